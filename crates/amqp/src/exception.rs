@@ -1,6 +1,7 @@
 //! Exceptions: the errors with which a server closes a channel or a connection (§4.8).
 
 use crate::codec::MethodId;
+use quorate_types::{Reason, Refusal};
 use std::fmt::Display;
 use thiserror::Error;
 
@@ -64,6 +65,22 @@ impl ReplyCode {
         )
     }
 
+    /// Creates an exception with this code for a refusal of the broker.
+    pub fn for_refusal(self, refusal: &Refusal) -> Exception {
+        self.because(&refusal.message).with_reason(refusal.reason)
+    }
+
+    const fn usual_reason(self) -> Reason {
+        match self {
+            Self::ConnectionForced | Self::InternalError => Reason::Unavailable,
+            Self::AccessRefused => Reason::PermissionDenied,
+            Self::NotFound => Reason::SubscriptionNotFound,
+            Self::ResourceLocked => Reason::WrongOwner,
+            Self::ResourceError => Reason::LimitReached,
+            _ => Reason::InvalidArgument,
+        }
+    }
+
     /// Creates an exception with this code. Where RabbitMQ has a text for the error, use its words, because
     /// applications search them.
     pub fn because(self, detail: impl Display) -> Exception {
@@ -74,7 +91,7 @@ impl ReplyCode {
             text.push_str(ELLIPSIS);
         }
 
-        Exception { code: self, text, method: MethodId::default() }
+        Exception { code: self, text, reason: self.usual_reason(), method: MethodId::default() }
     }
 }
 
@@ -90,6 +107,8 @@ pub struct Exception {
     pub text: String,
     /// The method that failed, or 0/0.
     pub method: MethodId,
+    /// The reason under which metrics and logs show the error.
+    pub reason: Reason,
 }
 
 impl Exception {
@@ -118,6 +137,12 @@ impl Exception {
             }
             _ => self,
         }
+    }
+
+    /// Replaces the reason that is usual for the reply code.
+    #[must_use]
+    pub fn with_reason(self, reason: Reason) -> Self {
+        Self { reason, ..self }
     }
 
     /// Names the method that failed.

@@ -1,20 +1,21 @@
-//! One node of a cluster, as a library: [`Node::start`] wires storage, consensus and services together.
+//! The broker of one node: every rule that does not depend on a protocol.
 //!
-//! Everything outside the process (disk, network, clocks, randomness) is passed in as an [`Environment`], which is the
-//! only difference between production and the simulator. ARCHITECTURE.md describes the modules and their allowed
-//! dependencies.
+//! A protocol implements [`Server`], and reaches the cluster only through [`Broker`]. That returns a [`ShardClient`] for
+//! publishing and consuming, and an [`Admin`] for all other calls. ARCHITECTURE.md describes the modules and their order.
 
 mod admin;
-mod amqp;
+pub mod amqp;
+mod api;
 mod auth;
 mod cluster;
 mod config;
 mod data;
 mod environment;
-mod grpc;
+pub mod grpc;
+pub mod grpc_admin;
 mod leader;
 mod lifecycle;
-mod management;
+pub mod management;
 mod messaging;
 mod net;
 mod observe;
@@ -22,18 +23,41 @@ mod peers;
 mod web;
 
 pub use admin::backup::check::BackupCheck;
-pub use auth::{Login, NameMatcher, TokenKeys, TokenKeysError, WebCredentials};
+pub use admin::hidden_names::HideNames;
+pub use admin::topology::listing::catalog::{Catalog, Names, SubscriptionEntry, TopicEntry};
+pub use admin::{Responses, definitions};
+pub use api::{
+    Admin, Broker, CallTarget, Handover, Opened, Proxy, Relay, VirtualHost, definitions_requirements,
+};
+pub use auth::tags::shown_tags;
+pub use auth::{
+    AccessControl, AsNode, AuthLayer, Authenticated, CALLER_HEADER, CachedCaller, Caller, LastLogin, Login,
+    LoginCredentials, NameMatcher, Requirement, TokenKeys, TokenKeysError, VisibleNames, is_health_check,
+    namespace_or_default,
+};
 pub use cluster::drain_wait::WAITING_TO_DRAIN;
 pub use cluster::identity::IdentityError;
 pub use cluster::recovery::{RecoverableGroup, Recovery, RecoveryError};
 pub use config::amqp::AmqpConfig;
 pub use config::auth::AuthConfig;
+pub use config::ports::Protocol;
 pub use config::tls::{ExposureError, TlsConfig};
 pub use config::{AdvertiseConfig, Config, ConfigError, ListenConfig, TraceConfig};
+pub use data::delivery::{MessageForm, MessageRun};
+pub use data::gateway::{CREDIT_DEFAULT, NamespaceShards, PUBLISH_BYTES_MAX, RequestLimits, ShardLocation};
+pub use data::message_options::publish_options;
+pub use data::{amqp_properties, host_settings};
 pub use environment::Environment;
 pub use environment::production::{EnvironmentError, SystemClock};
-pub use lifecycle::{Addresses, Failure, Node, RebuildError, StartError, cancel_rebuild, request_rebuild};
-pub use quorate_consensus::ConsensusOptions;
-pub use quorate_storage::{DiskOpenError, Mirror, StorageOptions};
-pub use quorate_wire::{InProcess, TlsError};
-pub use web::WebConnection;
+pub use lifecycle::{Failure, RebuildError, RunningBroker, StartError, cancel_rebuild, request_rebuild};
+pub use messaging::{
+    AttachRequest, Consumer, DeliveryRun, EncodedPublish, Namespace, OpenOptions, PendingPublish,
+    PendingSettle, Published, ReadLimits, Sequence, ShardClient, Shortage,
+};
+pub use net::{
+    Admission, BoundPort, Charge, Chunk, Client, ConnectionDetails, ConnectionTable, Origin, Port,
+    READ_BYTES_MAX, Server, Socket, spawn_for_client,
+};
+pub use peers::forward::check_forwarded;
+pub use peers::port::Protocols;
+pub use web::{WebConnection, WebServer};

@@ -1,3 +1,17 @@
-//! One node of a cluster, as a library.
+//! One node of a cluster, as a library: [`Node::start`] starts the broker and its protocols.
+//!
+//! Everything outside the process (disk, network, clocks, randomness) is passed in as an [`Environment`], which is the
+//! only difference between production and the simulator.
 
-pub use quorate_broker::*;
+mod node;
+
+pub use node::Node;
+pub use quorate_broker::{
+    AdvertiseConfig, AmqpConfig, AuthConfig, BackupCheck, BoundPort, Config, ConfigError, Environment,
+    EnvironmentError, ExposureError, Failure, IdentityError, ListenConfig, NameMatcher, Protocol,
+    RebuildError, RecoverableGroup, Recovery, RecoveryError, StartError, SystemClock, TlsConfig, TokenKeys,
+    TokenKeysError, TraceConfig, WAITING_TO_DRAIN, cancel_rebuild, request_rebuild,
+};
+pub use quorate_consensus::ConsensusOptions;
+pub use quorate_storage::{DiskOpenError, Mirror, StorageOptions};
+pub use quorate_wire::{InProcess, TlsError};

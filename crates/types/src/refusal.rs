@@ -90,6 +90,8 @@ reasons! {
     SubscriptionExists = "SUBSCRIPTION_EXISTS", Refused;
     /// The namespace still has topics or subscriptions, or is `default`.
     NamespaceNotEmpty = "NAMESPACE_NOT_EMPTY", Refused;
+    /// The namespace is protected from deletion.
+    NamespaceProtected = "NAMESPACE_PROTECTED", Refused;
     /// The topic is the dead-letter topic of a subscription or the alternate topic of another topic.
     TopicInUse = "TOPIC_IN_USE", Refused;
     /// The topic still has bindings to subscriptions or topics, and the request deletes only an unused topic.
@@ -243,6 +245,13 @@ impl Refusal {
     /// Returns whether the caller should retry the operation with the same sequence number.
     pub fn is_retryable(&self) -> bool {
         self.reason.kind() == Kind::Retryable
+    }
+
+    /// Whether the request is certain to have had no effect, and repeating it will not help. After any other refusal, the request
+    /// may have been applied.
+    #[must_use]
+    pub fn is_final(&self) -> bool {
+        self.reason.kind() == Kind::Refused && self.reason != Reason::Duplicate && !self.reason.ends_session()
     }
 }
 

@@ -49,6 +49,7 @@ pub const fn code_of(reason: Reason) -> Code {
         | Reason::UserExists
         | Reason::Duplicate => Code::AlreadyExists,
         Reason::NamespaceNotEmpty
+        | Reason::NamespaceProtected
         | Reason::WouldDeleteMessages
         | Reason::TopicInUse
         | Reason::TopicHasBindings

@@ -5,31 +5,30 @@ use super::batch::SubmittedBatch;
 use super::channel::commit_exception;
 use super::operations::Unanswered;
 use crate::exception::ReplyCode;
-use quorate_machine::{Answer, Appended, RenderedReply};
+use quorate_machine::Appended;
 use quorate_types::{Reason, Refusal};
 
+/// The outcome of each publish of an operation, or the refusal of the whole operation.
+pub type Outcomes = Result<Vec<Result<Appended, Refusal>>, Refusal>;
+
 impl Connection {
-    /// Answers the oldest unanswered [`crate::Request::Submit`]. A refusal must be final. If the outcome of the operation
-    /// is unknown, call [`Self::abort`] instead.
-    pub fn answered(&mut self, reply: RenderedReply) {
+    /// Answers the oldest unanswered [`crate::Request::Submit`]. `reply` has the outcome of each of its publishes. A refusal must be
+    /// final. If the outcome of the operation is unknown, call [`Self::abort`] instead.
+    pub fn answered(&mut self, reply: Outcomes) {
         // An aborted connection has forgotten its operations.
         let Some(operation) = self.context.operations.pop_answered() else { return };
 
         match (&operation, reply) {
-            (Unanswered::Publish(batch), Ok(Answer::Published { outcomes, .. })) => {
-                self.report_outcomes(
-                    batch,
-                    outcomes.into_iter().map(|outcome| outcome.map_err(Refusal::from)),
-                );
-            }
+            (Unanswered::Publish(batch), Ok(outcomes)) => self.report_outcomes(batch, outcomes.into_iter()),
             (Unanswered::Publish(batch), Err(refusal)) => {
                 self.report_outcomes(batch, std::iter::repeat(Err(refusal)))
             }
-            (Unanswered::Commit { channel, batch }, Ok(Answer::Committed { appended, .. })) => {
+            (Unanswered::Commit { channel, batch }, Ok(outcomes)) => {
+                let appended = Vec::from_iter(outcomes.into_iter().flatten());
                 self.with_channel(*channel, |channel, context| channel.committed(batch, &appended, context));
             }
             (Unanswered::Commit { channel, .. }, Err(refusal)) => {
-                self.close_channel(*channel, commit_exception(&refusal));
+                self.with_channel(*channel, |channel, _| channel.fail(commit_exception(&refusal)));
             }
             (Unanswered::Settle { .. }, Ok(_)) => {}
             // The queue was deleted, and its messages with it.
@@ -37,9 +36,6 @@ impl Connection {
             // The client believes that the messages are settled, so they would stay leased as long as it is connected.
             (Unanswered::Settle { .. }, Err(refusal)) => {
                 self.abort(ReplyCode::InternalError.because(refusal))
-            }
-            (_, Ok(answer)) => {
-                self.abort(ReplyCode::InternalError.because(format_args!("unexpected answer {answer:?}")))
             }
         }
 

@@ -27,6 +27,12 @@ pub(super) enum Ending {
 impl Connection {
     /// Reports that no more bytes can be read from the socket.
     pub fn end_input(&mut self) {
+        match &self.state {
+            State::Open => self.context.report_lost("the client closed its socket without connection.close"),
+            State::Finishing(Ending::Failed(exception)) => self.context.report(exception),
+            _ => {}
+        }
+
         match self.state {
             State::Open | State::Finishing(_) => self.state = State::Finishing(Ending::InputEnded),
             _ => self.close_socket(),
@@ -57,6 +63,7 @@ impl Connection {
             method_id: exception.method.method,
         };
         self.context.send(0, close);
+        self.context.report(&exception);
 
         self.wait_for_client();
     }

@@ -4,14 +4,35 @@ use super::Settings;
 use super::handshake::{ClientProperties, INITIAL_FRAME_MAX};
 use super::operations::Operations;
 use super::targets::Targets;
-use crate::codec::method::{ConnectionBlocked, ConnectionUnblocked};
-use crate::codec::{Method, encode_content};
+use crate::codec::method::{BasicPublish, ConnectionBlocked, ConnectionUnblocked};
+use crate::codec::{Method, MethodId, encode_content};
+use crate::exception::{Exception, ReplyCode};
 use crate::message::{PropertiesBuilder, StoredMessage};
 use crate::request::Request;
-use quorate_types::Parts;
+use quorate_types::{Parts, Reason, Refusal};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// A shortage during which the node accepts no publishes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Block {
+    /// The text of `connection.blocked`, such as `low on disk`.
+    pub reason: &'static str,
+    /// Whether a transaction that settles messages may still publish.
+    pub allows_settling_commits: bool,
+}
+
+/// An error that has closed a channel or the connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// A publish was refused before it was submitted.
+    RefusedPublish(Refusal),
+    /// Any other method or frame was refused.
+    RefusedRequest(Refusal),
+    /// The connection was lost or closed, through no request of the client.
+    Disconnected(Refusal),
+}
 
 /// The results of the handshake, and the two outputs of a connection: bytes for the client and requests for the node.
 pub(super) struct Context {
@@ -36,7 +57,9 @@ pub(super) struct Context {
     pub(super) spare_buffer: Vec<u8>,
     properties_builder: PropertiesBuilder,
     /// Why the node accepts no publishes. `None` if it accepts them.
-    blocked_reason: Option<String>,
+    pub(super) block: Option<Block>,
+    /// The errors that the node has not logged yet.
+    pub(super) errors: Vec<Failure>,
     /// Whether the client has received `connection.blocked`, and no `connection.unblocked` since.
     has_reported_block: bool,
 }
@@ -59,7 +82,8 @@ impl Context {
             ack_check_at: None,
             spare_buffer: Vec::new(),
             properties_builder: PropertiesBuilder::default(),
-            blocked_reason: None,
+            block: None,
+            errors: Vec::new(),
             has_reported_block: false,
         }
     }
@@ -96,25 +120,46 @@ impl Context {
         self.ack_check_at = self.ack_check_at.into_iter().chain(deadline).min();
     }
 
-    pub(super) fn is_blocked(&self) -> bool {
-        self.blocked_reason.is_some()
+    pub(super) fn report(&mut self, exception: &Exception) {
+        let refusal = Refusal::new(exception.reason, exception.text.clone());
+
+        self.errors.push(if exception.method == BasicPublish::ID {
+            Failure::RefusedPublish(refusal)
+        } else if exception.code == ReplyCode::ConnectionForced && exception.method == MethodId::default() {
+            Failure::Disconnected(refusal)
+        } else {
+            Failure::RefusedRequest(refusal)
+        });
     }
 
-    pub(super) fn set_blocked(&mut self, reason: Option<String>) {
-        self.blocked_reason = reason;
+    /// Reports a connection that ends without `connection.close`.
+    pub(super) fn report_lost(&mut self, cause: &str) {
+        self.errors.push(Failure::Disconnected(Refusal::new(Reason::Unavailable, cause)));
+    }
+
+    pub(super) fn is_blocked(&self) -> bool {
+        self.block.is_some()
+    }
+
+    pub(super) fn set_blocked(&mut self, block: Option<Block>) {
+        self.block = block;
 
         if !self.is_blocked() && std::mem::take(&mut self.has_reported_block) {
             self.send(0, ConnectionUnblocked {});
         }
     }
 
-    /// Tells the client that its publish is held. As in RabbitMQ, a client that only consumes is never told.
-    pub(super) fn report_block(&mut self) {
-        let Some(reason) = &self.blocked_reason else { return };
+    /// Whether a publish or commit must wait, in which case the client is notified. As in RabbitMQ, a client that only consumes
+    /// is never notified.
+    pub(super) fn hold_if_blocked(&mut self, may_settle: bool) -> bool {
+        let Some(block) = self.block.filter(|block| !(may_settle && block.allows_settling_commits)) else {
+            return false;
+        };
 
         if self.client.understands_blocked && !self.has_reported_block {
             self.has_reported_block = true;
-            Method::from(ConnectionBlocked { reason: reason.as_bytes() }).encode(0, self.output.inline());
+            self.send(0, ConnectionBlocked { reason: block.reason.as_bytes() });
         }
+        true
     }
 }

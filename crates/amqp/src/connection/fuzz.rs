@@ -130,7 +130,6 @@ impl Node {
 
     fn answer_operation(&mut self, source: &mut Source<'_>) {
         let Some(op) = self.operations.pop_front() else { return };
-        let log_id = LogId::default();
 
         let reply = match op {
             ShardOp::Settle { .. } if source.one_in(16) => {
@@ -140,14 +139,9 @@ impl Node {
                 let reason = if source.boolean() { Reason::BacklogFull } else { Reason::TopicNotFound };
                 Err(Refusal::new(reason, "refused"))
             }
-            ShardOp::Publish(publishes) => Ok(Answer::Published {
-                outcomes: appended(&publishes, source).into_iter().map(Ok).collect(),
-                log_id,
-            }),
-            ShardOp::Commit(commit) => {
-                Ok(Answer::Committed { appended: appended(&commit.publishes, source), log_id })
-            }
-            _ => Ok(Answer::Settled { results: Vec::new() }),
+            ShardOp::Publish(publishes) => Ok(appended(&publishes, source).into_iter().map(Ok).collect()),
+            ShardOp::Commit(commit) => Ok(appended(&commit.publishes, source).into_iter().map(Ok).collect()),
+            _ => Ok(Vec::new()),
         };
         self.harness.connection.answered(reply);
     }
@@ -203,7 +197,9 @@ impl Node {
             0..5 => self.answer_call(source),
             5..10 => self.answer_operation(source),
             10..15 => self.deliver(source),
-            _ => self.harness.connection.set_blocked(source.boolean().then(String::new)),
+            _ => self.harness.connection.set_blocked(
+                source.boolean().then(|| Block { reason: "", allows_settling_commits: source.boolean() }),
+            ),
         }
         self.observe();
     }

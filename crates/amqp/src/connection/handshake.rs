@@ -9,6 +9,7 @@ use crate::codec::method::{
 use crate::codec::{LongString, Method, PROTOCOL_HEADER, Table, TableBuilder, Value};
 use crate::exception::{Exception, ReplyCode};
 use crate::request::{Credentials, Request, Secret};
+use quorate_types::Reason;
 use quorate_wire::peer::AmqpHandover;
 use std::time::Duration;
 
@@ -103,7 +104,7 @@ impl Mechanism {
 /// The client's name and capabilities, from `connection.start-ok`.
 #[derive(Debug, Default)]
 pub(super) struct ClientProperties {
-    connection_name: Option<String>,
+    pub(super) connection_name: Option<String>,
     understands_login_failure: bool,
     pub(super) understands_blocked: bool,
     pub(super) understands_cancel: bool,
@@ -203,6 +204,7 @@ impl Connection {
     pub fn handover(&self) -> AmqpHandover {
         AmqpHandover {
             user: self.context.user.clone(),
+            connection_name: self.context.client.connection_name.clone(),
             virtual_host: self.context.virtual_host.clone(),
             frame_max: u32::try_from(self.context.frame_max).unwrap_or(OFFER.frame_max),
             channel_max: self.channel_max.into(),
@@ -250,6 +252,12 @@ impl Connection {
             self.state = State::Handshake(Step::StartOk);
         } else {
             self.context.output.inline().extend_from_slice(PROTOCOL_HEADER);
+            self.context.report(
+                &ReplyCode::FrameError.because(format_args!(
+                    "expected the header of AMQP 0-9-1, got {}",
+                    header.escape_ascii()
+                )),
+            );
             self.close_socket();
         }
     }
@@ -299,14 +307,18 @@ impl Connection {
     }
 
     fn refuse_login(&mut self, mechanism: Mechanism) {
-        if !self.context.client.understands_login_failure {
-            return self.close_socket();
-        }
-
-        self.abort(ReplyCode::AccessRefused.because(format_args!(
+        let text = format!(
             "Login was refused using authentication mechanism {}. For details see the broker logfile.",
             mechanism.name()
-        )));
+        );
+        let exception = ReplyCode::AccessRefused.because(text).with_reason(Reason::Unauthenticated);
+
+        if self.context.client.understands_login_failure {
+            self.abort(exception);
+        } else {
+            self.context.report(&exception);
+            self.close_socket();
+        }
     }
 
     fn tune(&mut self, tune_ok: ConnectionTuneOk) -> Result<(), Exception> {

@@ -19,6 +19,8 @@ mod targets;
 mod tests;
 mod timers;
 
+pub use answers::Outcomes;
+pub use context::{Block, Failure};
 pub use settings::Settings;
 
 use crate::codec::Frame;
@@ -113,7 +115,12 @@ impl Connection {
 
         match self.timers.due() {
             None => {}
-            Some(Due::Limit) => self.close_socket(),
+            Some(Due::Limit) => {
+                if matches!(self.state, State::Handshake(_)) {
+                    self.context.report_lost("the client did not finish the handshake in time");
+                }
+                self.close_socket();
+            }
             Some(Due::ClientSilent) => {
                 let seconds = self.timers.heartbeat.unwrap_or_default().as_secs();
                 self.abort(
@@ -174,6 +181,16 @@ impl Connection {
     /// Removes the next request for the node.
     pub fn next_request(&mut self) -> Option<Request> {
         self.context.operations.next_request()
+    }
+
+    /// Removes the errors that have closed channels or the connection. The refusals that were passed to [`Self::answered`] are left out.
+    pub fn take_errors(&mut self) -> Vec<Failure> {
+        std::mem::take(&mut self.context.errors)
+    }
+
+    /// The client property `connection_name`.
+    pub fn name(&self) -> Option<&str> {
+        self.context.client.connection_name.as_deref()
     }
 
     /// Removes the number of a channel whose settings or consumers may have changed since [`Self::describe_channel`].
@@ -244,20 +261,16 @@ impl Connection {
         self.context.is_blocked()
     }
 
-    /// Holds all publishes for a reason such as `low on disk`, or continues with them after `None`. A channel that
+    /// Holds publishes, or continues with them after `None`. A channel that
     /// publishes nothing keeps working, so that consumers can remove the shortage.
-    pub fn set_blocked(&mut self, reason: Option<String>) {
-        if !matches!(self.state, State::Open | State::Finishing(_)) {
+    pub fn set_blocked(&mut self, block: Option<Block>) {
+        if block == self.context.block || !matches!(self.state, State::Open | State::Finishing(_)) {
             return;
         }
 
-        let is_unblocked = self.is_blocked() && reason.is_none();
-        self.context.set_blocked(reason);
-
-        if is_unblocked {
-            for number in Vec::from_iter(self.channels.keys().copied()) {
-                self.with_channel(number, |_, _| Ok(()));
-            }
+        self.context.set_blocked(block);
+        for number in Vec::from_iter(self.channels.keys().copied()) {
+            self.with_channel(number, |_, _| Ok(()));
         }
         self.continue_closing();
     }

@@ -1,6 +1,7 @@
 //! A queue or an exchange as error texts name it, and RabbitMQ's errors about one.
 
 use crate::exception::{Exception, ReplyCode};
+use quorate_types::Reason;
 use std::fmt::{self, Display};
 
 /// A queue or an exchange. It is displayed as `queue 'orders' in vhost '/'`.
@@ -34,7 +35,9 @@ impl<'a> Resource<'a> {
 
     /// The resource does not exist.
     pub fn not_found(self) -> Exception {
-        ReplyCode::NotFound.because(format_args!("no {self}"))
+        let reason =
+            if self.kind == "exchange" { Reason::TopicNotFound } else { Reason::SubscriptionNotFound };
+        ReplyCode::NotFound.because(format_args!("no {self}")).with_reason(reason)
     }
 
     /// The queue is exclusive to another connection, or the declaration disagrees on whether it is exclusive.

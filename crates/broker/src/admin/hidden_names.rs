@@ -8,7 +8,7 @@ use crate::auth::{Caller, VisibleNames};
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_amqp::topology::DEFAULT_EXCHANGE;
-use quorate_types::{HIDDEN_NAME, Reason, Refusal};
+use quorate_types::{HIDDEN_NAME, Refusal};
 use quorate_wire::v1;
 use serde_json::Value as Json;
 
@@ -17,7 +17,8 @@ const ORIGIN_HEADERS: [&str; 3] =
     ["quorate-origin-topic", "quorate-dead-letter-topic", "quorate-dead-letter-subscription"];
 
 /// A part of a response that can name other topics or subscriptions.
-pub(crate) trait HideNames {
+pub trait HideNames {
+    /// Replaces each name that is not visible.
     fn hide_names(&mut self, visible: &VisibleNames);
 }
 
@@ -36,23 +37,6 @@ pub(crate) fn as_seen_by<T: HideNames>(
     }
 
     Ok(response)
-}
-
-/// Rewords a refusal of a publish or of a topic's deletion that names another object, unless the caller may see all names.
-pub(crate) fn hide_in_refusal(refusal: &mut Refusal, caller: &Caller, namespace: &str) {
-    let without_names = match refusal.reason {
-        Reason::BacklogFull => {
-            "nothing was stored, because the backlog or the dead letters of a subscription are at their limit: publish again when it has room, or publish less at a time"
-        }
-        Reason::TopicInUse => {
-            "the topic is a dead-letter or alternate topic: first reconfigure or delete the subscription or topic that uses it"
-        }
-        _ => return,
-    };
-
-    if !caller.sees_all_names(namespace) {
-        without_names.clone_into(&mut refusal.message);
-    }
 }
 
 /// Replaces a name that is not visible, and returns whether it did.

@@ -3,11 +3,14 @@
 pub(crate) mod access;
 pub(crate) mod backup;
 pub(crate) mod cluster;
-pub(crate) mod definitions;
+pub mod definitions;
+#[cfg(test)]
+mod fuzz;
 pub(crate) mod hidden_names;
 pub(crate) mod node_status;
 pub(crate) mod quotas;
 pub(crate) mod reader;
+pub(crate) mod requests;
 pub(crate) mod token_renewal;
 pub(crate) mod topology;
 
@@ -20,8 +23,8 @@ use std::time::Duration;
 /// The result of a gRPC method.
 pub(crate) type RpcResult<T> = Result<tonic::Response<T>, tonic::Status>;
 
-/// The response stream of a gRPC method.
-pub(crate) type Responses<T> = BoxStream<'static, Result<T, tonic::Status>>;
+/// The responses to a call that returns a stream. A refusal ends the stream.
+pub type Responses<T> = BoxStream<'static, Result<T, Refusal>>;
 
 /// Reads the state of the system group (group 0). The result reflects every change that was confirmed before the call.
 pub(crate) async fn read_system<R>(gateway: &Gateway, read: impl FnOnce(&System) -> R) -> Result<R, Refusal> {

@@ -204,23 +204,17 @@ impl Consumers {
 
         if self.virtual_host.is_queue_deletion(refusal) {
             protocol.queue_deleted(slot.channel, id);
-        } else if slot.attachment.consumer.gateway().is_draining() {
+        } else if self.virtual_host.shard.is_draining() {
             protocol.drain(unavailable(refusal));
         } else {
             protocol.abort(unavailable(refusal));
         }
     }
 
-    pub(super) fn record_ack(&self, id: ConsumerId) {
-        if let Some(slot) = self.slots.get(&id) {
-            slot.attachment.consumer.record_ack();
-        }
-    }
-
     /// Closes each channel that consumes from a queue which its user may no longer read.
     pub(super) fn check_permissions(&self, protocol: &mut Connection) {
         for slot in self.slots.values().filter(|slot| slot.is_consuming()) {
-            if let Some(queue) = &slot.attachment.checked_queue
+            if let Some(queue) = slot.attachment.consumer.permission_name()
                 && let Err(exception) = self.virtual_host.check_may_consume(queue)
             {
                 protocol.close_channel(slot.channel, exception);

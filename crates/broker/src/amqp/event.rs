@@ -1,14 +1,14 @@
 //! The results of the futures that a connection waits for, apart from its socket and its operations.
 
 use super::virtual_host::VirtualHost;
+use crate::api::Relay;
 use crate::auth::Caller;
-use crate::messaging::consumer::Consumer;
+use crate::messaging::Consumer;
 use futures::FutureExt;
 use futures::future::{AbortHandle, BoxFuture, abortable};
 use futures::stream::FuturesUnordered;
 use quorate_amqp::{AttachedConsumer, Exception, Pulled, Reply};
-use quorate_types::{ConsumerId, NodeId, Refusal, SubscriptionName};
-use quorate_wire::Socket;
+use quorate_types::{ConsumerId, Refusal};
 use std::sync::Arc;
 
 /// The futures of one connection. A future is polled only after it was woken, so idle consumers cost no time.
@@ -21,8 +21,8 @@ pub(super) enum Event {
     /// The same for the new token of an open connection.
     TokenChecked(Result<Option<Caller>, Refusal>),
     Opened(Result<Arc<VirtualHost>, Exception>),
-    /// Another node has taken over the connection, and waits for its bytes on this socket.
-    HandedOver(NodeId, Socket),
+    /// Another node has taken over the connection, and waits for its bytes.
+    HandedOver(Relay),
     /// The consumers are detached, and the exclusive queues are deleted.
     Released,
     Open(OpenEvent),
@@ -51,7 +51,7 @@ pub(super) enum OpenEvent {
     /// The node has stopped serving clients.
     Draining,
     /// The node session of the connection has ended, or the shard has left this node.
-    NodeSessionEnded,
+    NodeSessionEnded(Refusal),
 }
 
 /// An attached consumer.
@@ -60,8 +60,6 @@ pub(super) struct Attachment {
     pub(super) names: Box<AttachedConsumer>,
     /// The credit with which the consumer was attached.
     pub(super) credit: u32,
-    /// The queue or stream that the user must be allowed to read. Direct replies need no permission.
-    pub(super) checked_queue: Option<SubscriptionName>,
 }
 
 /// Adds a future to the events of an open connection.

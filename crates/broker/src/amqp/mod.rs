@@ -1,10 +1,10 @@
 //! Serves AMQP 0-9-1.
 //!
-//! [`quorate_amqp::Connection`] makes all decisions of the protocol. This folder gives it a socket and a clock (`task`),
+//! [`quorate_amqp::Connection`] makes all decisions of the protocol. This crate gives it a socket and a clock (`task`),
 //! and performs its requests on the shard of its virtual host (`open_connection`, `virtual_host` and `consumers`). A node
-//! without a replica of that shard passes the connection on (`relay`).
+//! without a replica of that shard passes the connection  on.
 //!
-//! A connection belongs to the node session in which it was opened. The forwarder sends its operations again after a
+//! A connection belongs to the node session in which it was opened. The broker sends its operations again after a
 //! change of leader, so the client notices only a pause. If the session ends, or the outcome of an operation stays
 //! unknown, the connection is closed with code 320. A failure never closes only a channel or cancels a consumer, because
 //! many applications recover only from a lost connection.
@@ -13,11 +13,11 @@ mod consumers;
 mod event;
 mod lines;
 mod open_connection;
-mod relay;
+
 mod server;
 mod slot;
-mod socket;
+
 mod task;
 mod virtual_host;
 
-pub(crate) use server::AmqpServer;
+pub use server::AmqpServer;

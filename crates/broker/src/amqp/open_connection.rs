@@ -2,20 +2,16 @@
 
 use super::consumers::Consumers;
 use super::event::{Events, OpenEvent, Wait, wait_for};
-use super::virtual_host::{VirtualHost, session_ended, unavailable};
-use crate::auth::Caller;
+use super::virtual_host::{PendingAnswer, VirtualHost, unavailable};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use quorate_amqp::{Call, Connection, Exception, Reply, ReplyCode};
-use quorate_machine::{RenderedReply, ShardOp, Verdict};
+use quorate_amqp::{Block, Call, Connection, Exception, Reply, ReplyCode};
+use quorate_machine::ShardOp;
 use quorate_types::{ConsumerId, Reason, simulation};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-
-/// The answer to a submitted operation.
-type PendingAnswer = BoxFuture<'static, Result<RenderedReply, Exception>>;
 
 /// An open connection's use of its virtual host. Dropping it detaches the consumers and deletes the exclusive queues.
 pub(super) struct OpenConnection {
@@ -31,8 +27,8 @@ pub(super) struct OpenConnection {
 
 impl OpenConnection {
     pub(super) fn new(virtual_host: Arc<VirtualHost>, events: &Events) -> Self {
-        wait_for(events, virtual_host.draining().map(|()| OpenEvent::Draining));
-        wait_for(events, virtual_host.node_session_ended().map(|()| OpenEvent::NodeSessionEnded));
+        wait_for(events, virtual_host.shard.draining().map(|()| OpenEvent::Draining));
+        wait_for(events, virtual_host.shard.session_ended().map(OpenEvent::NodeSessionEnded));
         // Users or roles may have changed since the login.
         let access_change = Wait::new(events, async { OpenEvent::AccessChanged });
 
@@ -45,30 +41,14 @@ impl OpenConnection {
         }
     }
 
-    pub(super) fn caller(&self) -> Caller {
-        self.virtual_host.caller()
-    }
-
-    /// Continues with the permissions and the expiry of a new token.
-    pub(super) fn replace_caller(&mut self, caller: Caller, protocol: &mut Connection, events: &Events) {
-        self.virtual_host.replace_caller(caller);
-        self.check_access(protocol, events);
-    }
-
     pub(super) fn is_submitting(&self) -> bool {
         self.submitting.is_some()
     }
 
     /// Begins to submit an operation. Call [`Self::poll_submit`] until it is ready, before any other request.
     pub(super) fn submit(&mut self, op: ShardOp, fragment: Bytes) {
-        if let ShardOp::Settle { consumer, settlements } = &op
-            && settlements.iter().any(|settlement| settlement.verdict == Verdict::Ack)
-        {
-            self.consumers.record_ack(*consumer);
-        }
-
         let virtual_host = Arc::clone(&self.virtual_host);
-        self.submitting = Some(Box::pin(async move { Ok(virtual_host.submit(op, fragment).await?.boxed()) }));
+        self.submitting = Some(Box::pin(async move { virtual_host.submit(op, fragment).await }));
     }
 
     pub(super) fn poll_submit(&mut self, protocol: &mut Connection, context: &mut Context<'_>) -> Poll<()> {
@@ -103,15 +83,12 @@ impl OpenConnection {
 
     /// Blocks the connection while the shard accepts no publishes. The reasons are RabbitMQ's.
     pub(super) fn check_pressure(&self, protocol: &mut Connection) {
-        let shortage = self.virtual_host.check_pressure().err();
+        let block = self.virtual_host.shard.shortage().map(|shortage| Block {
+            reason: if shortage.refusal.reason == Reason::DiskLow { "low on disk" } else { "low on memory" },
+            allows_settling_commits: shortage.allows_settling_commits,
+        });
 
-        if shortage.is_some() != protocol.is_blocked() {
-            let reason = shortage.map(|refusal| match refusal.reason {
-                Reason::DiskLow => "low on disk",
-                _ => "low on memory",
-            });
-            protocol.set_blocked(reason.map(str::to_owned));
-        }
+        protocol.set_blocked(block);
     }
 
     /// Whether the next request, which may be a call, can start now.
@@ -224,9 +201,9 @@ impl OpenConnection {
             OpenEvent::WaitAbandoned => {}
             OpenEvent::AccessChanged => self.check_access(protocol, events),
             OpenEvent::Draining => protocol.drain(closed_because("the node is stopping or being drained")),
-            OpenEvent::NodeSessionEnded => {
+            OpenEvent::NodeSessionEnded(refusal) => {
                 simulation::reached("AMQP connection closed with its node's session");
-                protocol.abort(session_ended());
+                protocol.abort(unavailable(&refusal));
             }
         }
     }
@@ -245,13 +222,15 @@ impl OpenConnection {
         }
     }
 
-    fn check_access(&mut self, protocol: &mut Connection, events: &Events) {
+    pub(super) fn check_access(&mut self, protocol: &mut Connection, events: &Events) {
         // Created before the check, so that no change falls between the check and the wait.
-        let changed = self.virtual_host.access_changed();
+        let changed = self.virtual_host.shard.access_changed();
 
         // There must be no further wait in this case: with an expired token it would end at once, again and again.
-        if self.virtual_host.check_access().is_err() {
-            return protocol.abort(closed_because("the user may no longer access the virtual host"));
+        if let Err(refusal) = self.virtual_host.shard.check_access() {
+            return protocol.abort(
+                closed_because("the user may no longer access the virtual host").with_reason(refusal.reason),
+            );
         }
         self.access_change = Wait::new(events, changed.map(|()| OpenEvent::AccessChanged));
 

@@ -3,7 +3,7 @@
 use super::event::{Attachment, Events, OpenEvent, Wait, wait_for};
 use super::lines::Lines;
 use super::virtual_host::deliveries_of;
-use crate::messaging::consumer::ReadLimits;
+use crate::messaging::ReadLimits;
 use futures::FutureExt;
 use quorate_amqp::Connection;
 use quorate_types::{ConsumerId, Refusal};

@@ -3,15 +3,21 @@
 use super::AmqpServer;
 use super::event::{Event, Events};
 use super::open_connection::OpenConnection;
-use super::relay;
-use super::socket::{READ_BYTES_MAX, Socket};
-use super::virtual_host::{Client, VirtualHost, unavailable};
+use super::virtual_host::{VirtualHost, open_exception, unavailable};
+use crate::api::{Handover, Opened, Relay};
 use crate::auth::Caller;
-use crate::net::{Admission, Charge};
+use crate::config::ports::Protocol;
+use crate::data::delivery::MessageForm;
+use crate::messaging::OpenOptions;
+use crate::net::{Charge, Client, READ_BYTES_MAX, Socket};
 use futures::StreamExt;
-use quorate_amqp::{Connection, Credentials, Request, Secret};
-use quorate_types::NodeId;
+use futures::future::BoxFuture;
+use prost::Message as _;
+use quorate_amqp::topology::namespace_of;
+use quorate_amqp::{Connection, Credentials, Failure, Request, Secret};
+use quorate_types::{Reason, Refusal};
 use quorate_wire::peer::AmqpHandover;
+use quorate_wire::sanitize_client_name;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -50,19 +56,19 @@ enum Source {
 /// One AMQP connection. Dropping it detaches its consumers and deletes its exclusive queues.
 pub(super) struct ConnectionTask {
     server: Arc<AmqpServer>,
-    admission: Arc<Admission>,
+    /// Anonymous until the login.
+    client: Client,
     socket: Socket,
     protocol: Connection,
     events: Events,
-    /// Set by the login.
-    caller: Option<Caller>,
+
     /// Set while a virtual host is open.
     open: Option<OpenConnection>,
     source: Source,
     /// The connection serves the management API, of this node or of one that relays it.
     is_for_management: bool,
-    /// The node that has taken over from this one, and the connection to it.
-    relay_target: Option<(NodeId, quorate_wire::Socket)>,
+    /// Set when another node has taken over from this one.
+    relay: Option<Relay>,
     /// Counts the buffers against the port's memory limit, from the login on.
     memory: Charge,
     started_at: Instant,
@@ -72,11 +78,7 @@ pub(super) struct ConnectionTask {
 }
 
 impl ConnectionTask {
-    pub(super) fn new(
-        server: Arc<AmqpServer>,
-        io: quorate_wire::Connection,
-        admission: Arc<Admission>,
-    ) -> Self {
+    pub(super) fn new(server: Arc<AmqpServer>, io: quorate_wire::Connection, client: Client) -> Self {
         let now = Instant::now();
 
         let mut protocol = Connection::new(Arc::clone(&server.settings));
@@ -86,16 +88,16 @@ impl ConnectionTask {
 
         Self {
             protocol,
-            memory: admission.charge(0),
+            memory: client.admission.charge(0),
             server,
-            admission,
+            client,
             socket: Socket::new(io),
             events: Events::new(),
-            caller: None,
+
             open: None,
             source: Source::Port,
             is_for_management: false,
-            relay_target: None,
+            relay: None,
             started_at: now,
             output_moved_at: now,
             timer: Box::pin(sleep_until(now)),
@@ -103,30 +105,40 @@ impl ConnectionTask {
     }
 
     /// Continues the handshake of another node, which has checked the login.
-    pub(super) fn take_over(&mut self, caller: Caller, handover: AmqpHandover) {
+    pub(super) fn take_over(&mut self, handover: AmqpHandover) {
         self.source = Source::Relay;
         self.is_for_management = handover.is_for_management;
         self.protocol.take_over(handover);
-        self.establish(caller);
+        self.establish();
     }
 
     /// Makes the login succeed as a user of the management API.
-    pub(super) fn act_for(&mut self, caller: Caller) {
+    pub(super) fn act_for_management(&mut self) {
         self.source = Source::Management;
         self.is_for_management = true;
-        self.caller = Some(caller);
+    }
+
+    /// Runs the connection within the CPU share of its user.
+    pub(super) fn run_in_turns(self) -> BoxFuture<'static, ()> {
+        let admission = Arc::clone(&self.client.admission);
+        let running = Box::pin(self.run());
+
+        Box::pin(async move { admission.run_in_turns(running).await })
     }
 
     pub(super) async fn run(mut self) {
         while !self.protocol.is_closed() {
             poll_fn(|context| self.poll_round(context)).await;
 
-            if let Some((node, target)) = self.relay_target.take() {
-                return Box::pin(self.relay(node, target)).await;
+            if let Some(relay) = self.relay.take() {
+                return Box::pin(self.relay(relay)).await;
             }
 
             if self.output_moved_at.elapsed() >= SEND_TIMEOUT {
-                return tracing::debug!(remote = %self.socket.info().remote, "closed an AMQP connection that reads nothing");
+                return self.client.log_error(&Refusal::new(
+                    Reason::Unavailable,
+                    "the client reads nothing from its connection",
+                ));
             }
 
             let room = self.delivery_room();
@@ -142,13 +154,9 @@ impl ConnectionTask {
         self.socket.close().await;
     }
 
-    async fn relay(mut self, node: NodeId, target: quorate_wire::Socket) {
-        let Ok(gateway) = self.server.gateway() else { return };
+    async fn relay(mut self, relay: Relay) {
         let early_input = self.protocol.take_early_input();
-
-        let client = self.socket.into_connection().await;
-        let copying = relay::copy_bytes(client, &early_input, target, gateway.draining());
-        gateway.liveness().run_while_heard(node, copying).await;
+        relay.run(self.socket.into_connection().await, &early_input).await;
     }
 
     /// Polls each source of work once, so that none can starve another. Ready if the next round may find more work.
@@ -170,6 +178,7 @@ impl ConnectionTask {
             open.resume_waiting_consumers(&self.protocol);
         }
         self.list_changed_channels();
+        self.report_errors();
         has_progressed |= self.poll_output(context, now);
 
         self.memory.set(self.protocol.buffered_bytes() + self.socket.output_bytes());
@@ -206,7 +215,7 @@ impl ConnectionTask {
         }
 
         let bytes_max =
-            if self.admission.is_established() { READ_BYTES_MAX } else { ANONYMOUS_READ_BYTES_MAX };
+            if self.client.admission.is_established() { READ_BYTES_MAX } else { ANONYMOUS_READ_BYTES_MAX };
         let protocol = &mut self.protocol;
         let read = self.socket.poll_read(context, bytes_max, |input| match input {
             [] => protocol.end_input(),
@@ -266,7 +275,27 @@ impl ConnectionTask {
 
     fn list_changed_channels(&mut self) {
         while let Some(number) = self.protocol.next_changed_channel() {
-            self.admission.details().set_channel(number, self.protocol.describe_channel(number));
+            self.client.admission.details().set_channel(number, self.protocol.describe_channel(number));
+        }
+    }
+
+    fn report_errors(&mut self) {
+        for error in self.protocol.take_errors() {
+            self.learn_name();
+
+            match error {
+                Failure::RefusedPublish(refusal) => self.client.report_refused_publish(&refusal),
+                Failure::RefusedRequest(refusal) => self.client.report_refusal(&refusal),
+                // The management API ends each connection by dropping it.
+                Failure::Disconnected(_) if self.is_for_management => {}
+                Failure::Disconnected(cause) => self.client.log_error(&cause),
+            }
+        }
+    }
+
+    fn learn_name(&mut self) {
+        if let Some(name) = self.protocol.name() {
+            self.client.name = sanitize_client_name(name.as_bytes()).into();
         }
     }
 
@@ -300,8 +329,8 @@ impl ConnectionTask {
     }
 
     fn log_in(&mut self, credentials: Credentials) {
-        if let Some(caller) = self.caller.take() {
-            return self.establish(caller);
+        if self.source == Source::Management {
+            return self.establish();
         }
 
         let server = Arc::clone(&self.server);
@@ -313,7 +342,7 @@ impl ConnectionTask {
 
     /// Only a token expires. RabbitMQ does not check the new secret of other logins either.
     fn update_secret(&mut self, secret: Secret) {
-        if !self.open.as_ref().is_some_and(|open| open.caller().has_token()) {
+        if !self.client.caller.has_token() {
             return self.protocol.secret_updated(true);
         }
 
@@ -325,59 +354,42 @@ impl ConnectionTask {
         }));
     }
 
-    /// A connection keeps its user, because its quotas and its exclusive queues belong to that user.
-    fn replace_caller(&mut self, caller: Option<Caller>) {
+    fn renew_token(&mut self, caller: Option<Caller>) {
         let Some(open) = &mut self.open else { return };
-        let caller = caller.filter(|caller| caller.user() == open.caller().user());
-
-        self.protocol.secret_updated(caller.is_some());
-        if let Some(caller) = caller {
-            open.replace_caller(caller, &mut self.protocol, &self.events);
-        }
+        self.protocol.secret_updated(caller.is_some_and(|login| self.client.caller.renew(&login)));
+        open.check_access(&mut self.protocol, &self.events);
     }
 
     fn open_virtual_host(&mut self, virtual_host: String, connection_name: Option<&str>) {
         if self.source != Source::Management {
             let relayed_for = (self.source == Source::Relay).then(|| self.socket.info().remote);
-            self.admission.details().set_amqp(&virtual_host, connection_name, relayed_for);
+            self.client.admission.details().set_amqp(&virtual_host, connection_name, relayed_for);
         }
 
-        let gateway = match self.server.gateway() {
-            Ok(gateway) => gateway.clone(),
-            Err(refusal) => return self.protocol.opened(Err(unavailable(&refusal))),
-        };
-        let client = Client {
-            caller: self.caller.take().unwrap_or(Caller::ANONYMOUS),
-            admission: Arc::clone(&self.admission),
-            remote: self.socket.info().remote,
-            entropy: Arc::clone(&self.server.settings.entropy),
-            is_for_management: self.is_for_management,
-        };
+        self.learn_name();
 
-        let handover = (self.source != Source::Relay).then(|| AmqpHandover {
-            caller: client
-                .caller
-                .to_header()
-                .map(|header| header.as_bytes().to_vec().into())
-                .unwrap_or_default(),
-            client_address: client.remote.to_string(),
-            connection_name: connection_name.map(str::to_owned),
-            relaying_node: gateway.me().node.get(),
-            is_for_management: self.is_for_management,
-            ..self.protocol.handover()
+        let handover = (self.source != Source::Relay).then(|| {
+            let state =
+                AmqpHandover { is_for_management: self.is_for_management, ..self.protocol.handover() };
+            Handover { protocol: Protocol::AMQP, state: state.encode_to_vec().into() }
         });
+        let options = OpenOptions {
+            client_retries: false,
+            is_long_lived: !self.is_for_management,
+            administrators_impersonate: false,
+            form: MessageForm::Stored,
+        };
+
         let server = Arc::clone(&self.server);
-
+        let client = self.client.clone();
         self.events.push(Box::pin(async move {
-            if let Some(handover) = handover {
-                match relay::connect(&gateway, &*server.net, &virtual_host, &handover).await {
-                    Ok(None) => {}
-                    Ok(Some((node, socket))) => return Event::HandedOver(node, socket),
-                    Err(refusal) => return Event::Opened(Err(unavailable(&refusal))),
-                }
+            match server.broker.open(&client, namespace_of(&virtual_host), options, handover).await {
+                Ok(Opened::Local(shard)) => Event::Opened(
+                    VirtualHost::new(virtual_host, shard, Arc::clone(&server.settings.entropy)).await,
+                ),
+                Ok(Opened::Relayed(relay)) => Event::HandedOver(relay),
+                Err(refusal) => Event::Opened(Err(open_exception(&virtual_host, &client.caller, &refusal))),
             }
-
-            Event::Opened(VirtualHost::open(gateway, &server.hosts, virtual_host, client).await)
         }));
     }
 
@@ -396,9 +408,12 @@ impl ConnectionTask {
 
     fn handle(&mut self, event: Event) {
         match event {
-            Event::LoggedIn(Ok(Some(caller))) => self.establish(caller),
+            Event::LoggedIn(Ok(Some(caller))) => {
+                self.client.caller = caller;
+                self.establish();
+            }
             Event::LoggedIn(Ok(None)) => self.protocol.logged_in(false),
-            Event::TokenChecked(Ok(caller)) => self.replace_caller(caller),
+            Event::TokenChecked(Ok(caller)) => self.renew_token(caller),
             Event::LoggedIn(Err(refusal)) | Event::TokenChecked(Err(refusal)) => {
                 self.protocol.abort(unavailable(&refusal))
             }
@@ -408,7 +423,7 @@ impl ConnectionTask {
                 open.check_pressure(&mut self.protocol);
             }
             Event::Opened(Err(exception)) => self.protocol.opened(Err(exception)),
-            Event::HandedOver(node, socket) => self.relay_target = Some((node, socket)),
+            Event::HandedOver(relay) => self.relay = Some(relay),
             Event::Released => self.protocol.released(),
             Event::Open(event) => {
                 if let Some(open) = &mut self.open {
@@ -418,18 +433,18 @@ impl ConnectionTask {
         }
     }
 
-    fn establish(&mut self, caller: Caller) {
+    fn establish(&mut self) {
         if self.source != Source::Management
-            && let Err(refusal) = self.admission.establish(caller.user())
+            && let Err(refusal) = self.client.admission.establish(self.client.caller.user())
         {
             return self.protocol.abort(unavailable(&refusal));
         }
 
-        self.memory = self.admission.charge(0);
-        if let Some(user) = caller.user() {
+        self.memory = self.client.admission.charge(0);
+        if let Some(user) = self.client.caller.user() {
             self.protocol.set_user(user);
         }
-        self.caller = Some(caller);
+
         self.protocol.logged_in(true);
     }
 }

@@ -9,6 +9,7 @@ use super::credentials::{self, Credentials};
 use super::password::Passwords;
 use super::queues::KeyedQueues;
 use super::renewal::RenewableCalls;
+use super::tags;
 use super::token::{KeyFingerprint, TokenKeys};
 use super::view::AccessView;
 use futures::FutureExt;
@@ -38,7 +39,7 @@ const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Authenticates callers and checks their permissions. Refuses all of them until the node has its replica of group 0,
 /// which stores the users and roles. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct AccessControl(Arc<Inner>);
+pub struct AccessControl(Arc<Inner>);
 
 struct Inner {
     view: RwLock<Option<Arc<AccessView>>>,
@@ -92,7 +93,7 @@ impl AccessControl {
     }
 
     /// Whether this node has loaded the users, and so can check credentials.
-    pub(crate) fn is_ready(&self) -> bool {
+    pub fn is_ready(&self) -> bool {
         self.0.view.read().is_some()
     }
 
@@ -121,7 +122,7 @@ impl AccessControl {
     ///
     /// # Errors
     /// `UNAUTHENTICATED`; `NOT_READY` until this node has the users; `OVERLOADED` if the password check waited too long.
-    pub(crate) async fn authenticate(
+    pub async fn authenticate(
         &self,
         headers: &HeaderMap,
         extensions: &Extensions,
@@ -227,12 +228,8 @@ impl AccessControl {
         unauthenticated()
     }
 
-    pub(crate) fn log_failed_login(
-        &self,
-        remote: Option<SocketAddr>,
-        user: Option<&str>,
-        error: &dyn Display,
-    ) {
+    /// Writes a failed login to the audit log, at a limited rate.
+    pub fn log_failed_login(&self, remote: Option<SocketAddr>, user: Option<&str>, error: &dyn Display) {
         if let Some(skipped) = self.0.failed_logins.allow() {
             let remote = remote.map(tracing::field::display);
             tracing::warn!(target: "audit", user, remote, %error, skipped, "login failed");
@@ -301,9 +298,10 @@ impl AccessControl {
         let view = self.view()?;
         let proof = identity.proof.read();
         let roles = self.current_roles(&view, &identity.user, &proof)?;
-        if view.permits(&roles, need)
-            || proof.account(&view, &identity.user).is_some_and(|user| user.permits(need))
-        {
+        let account = proof.account(&view, &identity.user);
+        let is_granted = |need| view.permits(&roles, need) || account.is_some_and(|user| user.permits(need));
+
+        if is_granted(need) || account.is_some_and(|user| tags::permit(&user.tags, need, is_granted)) {
             return Ok(());
         }
         let user = &identity.user;

@@ -3,7 +3,7 @@
 use super::caller::{Caller, Requirement};
 use super::layer::AuthLayer;
 use super::password::hash;
-use super::{AccessControl, AccessView, CALLER_HEADER, LastLogin, Login, WebCredentials};
+use super::{AccessControl, AccessView, CALLER_HEADER, LastLogin, Login, LoginCredentials};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::stream::FuturesUnordered;
@@ -127,8 +127,8 @@ async fn call_on_the_peer_port_without_an_identity_has_no_permissions() {
 async fn web_login_moves_to_other_connections_until_the_password_changes() {
     let access = node();
     let connection = ConnectionInfo { remote: ([10, 0, 0, 1], 1).into(), certified: None };
-    let password = |password| WebCredentials::Password { user: "admin", password };
-    for wrong in [password("wrong"), WebCredentials::Token("a\nb"), WebCredentials::Connection] {
+    let password = |password| LoginCredentials::Password { user: "admin", password };
+    for wrong in [password("wrong"), LoginCredentials::Token("a\nb"), LoginCredentials::Connection] {
         let refusal = Login::new(Some(&access), wrong, &connection).await.unwrap_err();
         assert_eq!(refusal.reason, Reason::Unauthenticated);
     }

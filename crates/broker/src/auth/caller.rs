@@ -2,6 +2,7 @@
 
 use super::access::AccessControl;
 use super::renewal::CallKey;
+use super::tags;
 use super::token::KeyFingerprint;
 use super::view::{AccessView, User};
 use futures::future::BoxFuture;
@@ -19,7 +20,7 @@ use tokio::sync::watch;
 /// The permission that a call requires. The string fields are the namespace and, if present, the name of a topic or
 /// subscription. An empty namespace means `default`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Requirement<'a> {
+pub enum Requirement<'a> {
     /// The permission for the named topic or subscription.
     OnName(Permission, &'a str, &'a str),
     /// The permission for at least one topic or subscription of the namespace.
@@ -36,6 +37,12 @@ pub(crate) enum Requirement<'a> {
     OnAllNames(Permission, &'a str),
     /// The permission for all names in all namespaces.
     Global(Permission),
+    /// Publishing messages that name another user as their publisher.
+    Impersonate,
+    /// Changing the policies of the namespace, except for operator policies.
+    ChangePolicies(&'a str),
+    /// Logging in to the management API.
+    UseManagementApi,
 }
 
 impl Requirement<'_> {
@@ -78,6 +85,14 @@ impl fmt::Display for Requirement<'_> {
                 write!(f, "{permission} for all names (\"#\") in namespace {}", ns(namespace))
             }
             Self::Global(permission) => write!(f, "{permission} for everything"),
+            Self::Impersonate => write!(f, "the tag {}", tags::IMPERSONATOR),
+            Self::ChangePolicies(namespace) => write!(
+                f,
+                "administer, or the tag {} and a permission, in namespace {}",
+                tags::POLICYMAKER,
+                ns(namespace)
+            ),
+            Self::UseManagementApi => write!(f, "observe in a namespace, or the tag {}", tags::MANAGEMENT),
         }
     }
 }
@@ -101,7 +116,7 @@ pub(super) enum Proof {
 
 /// The caller of a method. Cheap to clone.
 #[derive(Clone)]
-pub(crate) enum Caller {
+pub enum Caller {
     /// Has all permissions: another node, the program that runs this node, or any client while authentication is off.
     Unrestricted,
     /// Has no identity and no permissions.
@@ -111,7 +126,7 @@ pub(crate) enum Caller {
 }
 
 /// An authenticated user, and how it authenticated.
-pub(crate) struct AuthenticatedUser {
+pub struct AuthenticatedUser {
     pub(super) user: String,
     pub(super) remote: Option<SocketAddr>,
     /// Changes only when a token is renewed.
@@ -138,9 +153,6 @@ impl Proof {
 }
 
 impl Caller {
-    /// A constant to borrow as the default in [`Option::unwrap_or`].
-    pub(crate) const ANONYMOUS: Self = Self::Anonymous;
-
     pub(super) fn as_user(&self) -> Option<&Arc<AuthenticatedUser>> {
         match self {
             Self::User(identity) => Some(identity),
@@ -149,7 +161,7 @@ impl Caller {
     }
 
     /// The user's name, if the caller is a user.
-    pub(crate) fn user(&self) -> Option<&str> {
+    pub fn user(&self) -> Option<&str> {
         self.as_user().map(|identity| identity.user.as_str())
     }
 
@@ -161,33 +173,29 @@ impl Caller {
     }
 
     /// Whether the caller has some permission for every topic and subscription of the namespace.
-    pub(crate) fn sees_all_names(&self, namespace: &str) -> bool {
+    pub fn sees_all_names(&self, namespace: &str) -> bool {
         Permission::ALL.into_iter().any(|permission| self.may(Requirement::OnAllNames(permission, namespace)))
     }
 
     /// Whether the caller logged in with a token, which expires.
-    pub(crate) fn has_token(&self) -> bool {
+    pub fn has_token(&self) -> bool {
         self.as_user().is_some_and(|identity| matches!(*identity.proof.read(), Proof::Token { .. }))
     }
 
     /// The client's address, if the caller is a user.
-    pub(crate) fn remote(&self) -> Option<SocketAddr> {
+    pub fn remote(&self) -> Option<SocketAddr> {
         self.as_user().and_then(|identity| identity.remote)
     }
 
     /// The caller's current roles. Empty if it is not a user, or if its credentials are no longer valid.
-    pub(crate) fn roles(&self) -> Vec<String> {
+    pub fn roles(&self) -> Vec<String> {
         let roles = self.as_user().and_then(|identity| identity.access.roles_of(identity).ok());
         roles.map(|roles| roles.to_vec()).unwrap_or_default()
     }
 
     /// The caller's current [tags](super::tags). Empty if it is not a user.
-    pub(crate) fn tags(&self) -> Vec<String> {
+    pub(super) fn tags(&self) -> Vec<String> {
         self.as_user().map(|identity| identity.access.tags_of(identity)).unwrap_or_default()
-    }
-
-    pub(crate) fn has_tag(&self, wanted: &str) -> bool {
-        self.tags().iter().any(|tag| tag == wanted)
     }
 
     /// Whether the caller currently has the required permission.
@@ -199,7 +207,7 @@ impl Caller {
     ///
     /// # Errors
     /// `UNAUTHENTICATED` if the credentials are no longer valid.
-    pub(crate) fn grants(&self) -> Result<Vec<Grant>, Refusal> {
+    pub fn grants(&self) -> Result<Vec<Grant>, Refusal> {
         match self {
             Self::Unrestricted => Ok(vec![super::view::unlimited_grant()]),
             Self::Anonymous => Err(unauthenticated()),
@@ -211,7 +219,7 @@ impl Caller {
     ///
     /// # Errors
     /// `PERMISSION_DENIED` names the missing permission. `UNAUTHENTICATED` if the credentials are no longer valid.
-    pub(crate) fn check(&self, required: Requirement<'_>) -> Result<(), Refusal> {
+    pub fn check(&self, required: Requirement<'_>) -> Result<(), Refusal> {
         match self {
             Self::Unrestricted => Ok(()),
             Self::Anonymous => Err(unauthenticated()),
@@ -220,7 +228,7 @@ impl Caller {
     }
 
     /// Wraps the caller for a long-lived stream, so that the results of permission checks are cached.
-    pub(crate) fn with_cache(&self) -> CachedCaller {
+    pub fn with_cache(&self) -> CachedCaller {
         CachedCaller { caller: self.clone(), revision: self.revision(), permitted: HashSet::new() }
     }
 
@@ -230,7 +238,7 @@ impl Caller {
 }
 
 /// A caller whose permissions are cached until users or roles change.
-pub(crate) struct CachedCaller {
+pub struct CachedCaller {
     caller: Caller,
     revision: u64,
     /// Never iterated, so its order does not matter.
@@ -241,21 +249,11 @@ pub(crate) struct CachedCaller {
 const CACHED_PERMISSIONS_MAX: usize = 1_024;
 
 impl CachedCaller {
-    /// The caller itself, for checks that are too rare to cache.
-    pub(crate) fn uncached(&self) -> &Caller {
-        &self.caller
-    }
-
     /// Checks that the caller has a permission for a topic or subscription. Successful checks are cached.
     ///
     /// # Errors
     /// As [`Caller::check`]; `INVALID_ARGUMENT` for a name that is too long to be valid.
-    pub(crate) fn check(
-        &mut self,
-        permission: Permission,
-        namespace: &str,
-        name: &str,
-    ) -> Result<(), Refusal> {
+    pub fn check(&mut self, permission: Permission, namespace: &str, name: &str) -> Result<(), Refusal> {
         let Caller::User(identity) = &self.caller else {
             return self.caller.check(Requirement::OnName(permission, namespace, name));
         };
@@ -287,7 +285,7 @@ impl CachedCaller {
     ///
     /// # Errors
     /// `UNAUTHENTICATED` if they are not.
-    pub(crate) fn check_authenticated(&self) -> Result<(), Refusal> {
+    pub fn check_authenticated(&self) -> Result<(), Refusal> {
         match &self.caller {
             Caller::Unrestricted => Ok(()),
             Caller::Anonymous => Err(unauthenticated()),
@@ -295,34 +293,8 @@ impl CachedCaller {
         }
     }
 
-    /// Checks that the caller has a permission for all topics and subscriptions of a namespace.
-    ///
-    /// # Errors
-    /// As [`Caller::check`].
-    pub(crate) fn check_all_names(&self, permission: Permission, namespace: &str) -> Result<(), Refusal> {
-        self.caller.check(Requirement::OnAllNames(permission, namespace))
-    }
-
-    /// Checks that the caller may publish, consume or configure in a namespace.
-    ///
-    /// # Errors
-    /// As [`Caller::check`].
-    pub(crate) fn check_namespace(&self, namespace: &str) -> Result<(), Refusal> {
-        self.caller.check(Requirement::MessagingIn(namespace))
-    }
-
-    /// The user's name, if the caller is a user.
-    pub(crate) fn user(&self) -> Option<&str> {
-        self.caller.user()
-    }
-
-    /// Whether the caller has all permissions without being a user.
-    pub(crate) fn is_unrestricted(&self) -> bool {
-        matches!(self.caller, Caller::Unrestricted)
-    }
-
     /// Completes when the credentials are no longer valid.
-    pub(crate) fn logged_out(&self) -> BoxFuture<'static, Refusal> {
+    pub fn logged_out(&self) -> BoxFuture<'static, Refusal> {
         let mut caller = self.caller.with_cache();
 
         Box::pin(async move {

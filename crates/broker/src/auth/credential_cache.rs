@@ -34,7 +34,7 @@ pub(super) struct CredentialCache {
 /// The fingerprint of the last valid credentials that a connection used. A call that repeats them skips the login queue
 /// while they are cached. Clones share the value.
 #[derive(Clone, Default)]
-pub(crate) struct LastLogin(Arc<Mutex<Option<Fingerprint>>>);
+pub struct LastLogin(Arc<Mutex<Option<Fingerprint>>>);
 
 impl LastLogin {
     pub(super) fn get(&self) -> Option<Fingerprint> {

@@ -16,18 +16,18 @@ use tonic::service::Interceptor;
 use tonic::{Request, Status};
 
 /// The name of the header. With authentication on, a call on the peer port that lacks it is [`Caller::Anonymous`].
-pub(crate) const CALLER_HEADER: &str = "quorate-caller";
+pub const CALLER_HEADER: &str = "quorate-caller";
 
 /// The header's value in a call that a node makes on its own behalf.
 const NODE: &str = "node";
 
 /// Marks calls as made by the node itself, which has already checked its client's permissions.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct AsNode;
+pub struct AsNode;
 
 impl AsNode {
     /// The value of [`CALLER_HEADER`] in such a call.
-    pub(crate) const fn header() -> HeaderValue {
+    pub const fn header() -> HeaderValue {
         HeaderValue::from_static(NODE)
     }
 }
@@ -48,7 +48,7 @@ struct ForwardedIdentity {
 
 impl Caller {
     /// The header's value for this caller. `None` unless the caller is a user.
-    pub(crate) fn to_header(&self) -> Option<HeaderValue> {
+    pub fn to_header(&self) -> Option<HeaderValue> {
         let Self::User(caller) = self else { return None };
         let AuthenticatedUser { user, proof, remote, .. } = &**caller;
         let identity = ForwardedIdentity { user: user.clone(), proof: proof.read().clone(), remote: *remote };
@@ -60,7 +60,7 @@ impl Caller {
 
 impl AccessControl {
     /// Decodes the caller from the header that another node sent. [`Caller::Anonymous`] if the header is malformed.
-    pub(crate) fn caller_from_header(&self, header: &[u8]) -> Caller {
+    pub fn caller_from_header(&self, header: &[u8]) -> Caller {
         if header == NODE.as_bytes() {
             return Caller::Unrestricted;
         }

@@ -10,14 +10,14 @@ use tower::Layer;
 
 /// Whether a method belongs to the health service. It is the only service of the client port that needs no credentials,
 /// because probes and load balancers have none.
-pub(crate) fn is_health_check(path: &str) -> bool {
+pub fn is_health_check(path: &str) -> bool {
     path.starts_with("/grpc.health.v1.Health/")
 }
 
 /// Puts a [`Caller`] into the extensions of each call. On the client port it refuses a call that fails authentication,
 /// except for health checks.
 #[derive(Clone)]
-pub(crate) struct AuthLayer {
+pub struct AuthLayer {
     /// `None` if authentication is off.
     access: Option<AccessControl>,
     is_peer_port: bool,
@@ -25,12 +25,12 @@ pub(crate) struct AuthLayer {
 
 impl AuthLayer {
     /// Creates the layer for the client port, where each call carries its credentials.
-    pub(crate) fn for_clients(access: Option<AccessControl>) -> Self {
+    pub fn for_clients(access: Option<AccessControl>) -> Self {
         Self { access, is_peer_port: false }
     }
 
     /// Creates the layer for the peer port, where the calling node names the caller in the header [`CALLER_HEADER`].
-    pub(crate) fn for_peers(access: Option<AccessControl>) -> Self {
+    pub fn for_peers(access: Option<AccessControl>) -> Self {
         Self { access, is_peer_port: true }
     }
 }
@@ -45,7 +45,7 @@ impl<S> Layer<S> for AuthLayer {
 
 /// A service behind an [`AuthLayer`].
 #[derive(Clone)]
-pub(crate) struct Authenticated<S> {
+pub struct Authenticated<S> {
     layer: AuthLayer,
     inner: S,
 }

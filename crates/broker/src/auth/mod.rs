@@ -1,7 +1,7 @@
 //! Authentication and authorization.
 //!
-//! [`AuthLayer`] identifies the caller before any service sees a call. A guard around each service
-//! (`crate::grpc::guards`) then checks the permissions that the method needs; a method without a guard does not compile.
+//! [`AuthLayer`] identifies the caller before any service sees a call. The broker's calls (`api::calls`) and
+//! [`crate::ShardClient`] then check the permissions.
 //! Users and roles are stored in the system group (group 0), and each node keeps a copy in memory ([`AccessView`]).
 
 mod access;
@@ -13,6 +13,7 @@ mod credentials;
 mod forwarded_identity;
 #[cfg(test)]
 mod fuzz;
+mod hidden_refusals;
 mod layer;
 mod name_matcher;
 mod password;
@@ -24,18 +25,19 @@ mod renewal_tests;
 pub(crate) mod tags;
 mod token;
 mod view;
-mod watched_caller;
-mod web_login;
 
-pub(crate) use access::AccessControl;
-pub(crate) use caller::{CachedCaller, Caller, Requirement};
-pub(crate) use credential_cache::LastLogin;
-pub(crate) use forwarded_identity::{AsNode, CALLER_HEADER};
-pub(crate) use layer::{AuthLayer, Authenticated, is_health_check};
+mod login;
+
+pub use access::AccessControl;
+pub use caller::{CachedCaller, Caller, Requirement};
+pub use credential_cache::LastLogin;
+pub use forwarded_identity::{AsNode, CALLER_HEADER};
+pub(crate) use hidden_refusals::hide_in_refusal;
+pub use layer::{AuthLayer, Authenticated, is_health_check};
+pub use login::{Login, LoginCredentials};
 pub use name_matcher::NameMatcher;
 pub(crate) use password::Passwords;
 pub(crate) use rabbitmq_hash::{Digest, RabbitMqHash};
 pub use token::{TokenKeys, TokenKeysError};
-pub(crate) use view::{AccessView, VisibleNames, namespace_or_default};
-pub(crate) use watched_caller::WatchedCaller;
-pub use web_login::{Login, WebCredentials};
+pub(crate) use view::AccessView;
+pub use view::{VisibleNames, namespace_or_default};

@@ -48,7 +48,7 @@ impl NameMatcher {
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` if it is invalid or too large.
-    pub(crate) fn of_regex(text: &str) -> Result<Self, Refusal> {
+    pub fn of_regex(text: &str) -> Result<Self, Refusal> {
         let regex = compile(text)?;
 
         Ok(Self { pattern: NamePattern::Regex(text.to_owned()), regex: OnceLock::from(Some(regex)) })

@@ -3,7 +3,7 @@
 //! A client marks its calls with a random *renewal ID*. If calls were selected by subject or by the previous token,
 //! a renewal would also extend streams that were opened with a stolen token.
 
-use super::caller::{AuthenticatedUser, Caller};
+use super::caller::{AuthenticatedUser, Caller, Proof};
 use parking_lot::Mutex;
 use quorate_types::Refusal;
 use quorate_wire::RENEWAL_ID_KEY;
@@ -48,6 +48,17 @@ impl RenewableCalls {
     }
 }
 
+impl AuthenticatedUser {
+    fn replace_proof(&self, proof: &Proof) {
+        let previous = std::mem::replace(&mut *self.proof.write(), proof.clone());
+
+        if previous != *proof {
+            self.renewals.send_modify(|count| *count += 1);
+            tracing::debug!(target: "audit", user = self.user, "renewed the token of an open call");
+        }
+    }
+}
+
 impl Drop for AuthenticatedUser {
     fn drop(&mut self) {
         if let Some(key) = self.renewal_key.get() {
@@ -57,6 +68,19 @@ impl Drop for AuthenticatedUser {
 }
 
 impl Caller {
+    /// Continues with the token of a new login, in all clones of this caller. Returns `false` if that login is another user's,
+    /// because quotas and exclusive queues belong to a user.
+    pub fn renew(&self, login: &Self) -> bool {
+        let Some((own, new)) = self.as_user().zip(login.as_user()).filter(|(own, new)| own.user == new.user)
+        else {
+            return false;
+        };
+
+        let proof = new.proof.read().clone();
+        own.replace_proof(&proof);
+        true
+    }
+
     /// Makes this caller's call renewable, if it has a token and its headers have a renewal ID.
     pub(super) fn allow_renewal(&self, headers: &HeaderMap) {
         if let Some(identity) = self.as_user().filter(|_| self.has_token())
@@ -85,11 +109,7 @@ impl Caller {
 
         let proof = identity.proof.read().clone();
         for call in identity.access.renewable_calls().find(&identity.user, renewal_id.as_bytes()) {
-            let previous = std::mem::replace(&mut *call.proof.write(), proof.clone());
-            if previous != proof {
-                call.renewals.send_modify(|count| *count += 1);
-                tracing::debug!(target: "audit", user = identity.user, "renewed the token of an open call");
-            }
+            call.replace_proof(&proof);
         }
         Ok(())
     }

@@ -1,19 +1,20 @@
 //! RabbitMQ's user tags, and the grants that they stand for (<https://www.rabbitmq.com/docs/management#permissions>).
 
+use super::caller::{Caller, Requirement};
 use quorate_machine::{Grant, UserRecord};
-use quorate_types::{NamePattern, Permission};
+use quorate_types::{NamePattern, Permission, RoleName};
 use std::collections::BTreeSet;
 
 /// May administer the cluster. As in RabbitMQ, publishing and consuming still need permissions.
-pub(crate) const ADMINISTRATOR: &str = "administrator";
+const ADMINISTRATOR: &str = "administrator";
 /// May observe all namespaces.
-pub(crate) const MONITORING: &str = "monitoring";
+const MONITORING: &str = "monitoring";
 /// May observe the namespaces in which the user has grants of its own.
-pub(crate) const MANAGEMENT: &str = "management";
+pub(super) const MANAGEMENT: &str = "management";
 /// Like [`MANAGEMENT`], and may change the policies of those namespaces.
-pub(crate) const POLICYMAKER: &str = "policymaker";
+pub(super) const POLICYMAKER: &str = "policymaker";
 /// May publish messages with the `user_id` of another user.
-pub(crate) const IMPERSONATOR: &str = "impersonator";
+pub(super) const IMPERSONATOR: &str = "impersonator";
 
 /// A user's own grants, and the grants of the user's tags.
 pub(crate) fn personal_grants(user: &UserRecord) -> Vec<Grant> {
@@ -33,4 +34,58 @@ pub(crate) fn personal_grants(user: &UserRecord) -> Vec<Grant> {
 
     grants.extend_from_slice(&user.grants);
     grants
+}
+
+/// Whether a tag meets a requirement that no grant stands for. `is_granted` checks the user's grants.
+pub(super) fn permit<'a>(
+    tags: &[String],
+    required: Requirement<'a>,
+    is_granted: impl Fn(Requirement<'a>) -> bool,
+) -> bool {
+    let has_tag = |wanted| tags.iter().any(|tag| tag == wanted);
+
+    match required {
+        Requirement::Impersonate => has_tag(IMPERSONATOR),
+        Requirement::ChangePolicies(namespace) => {
+            has_tag(POLICYMAKER) && is_granted(Requirement::MessagingIn(namespace))
+        }
+        Requirement::UseManagementApi => has_tag(MANAGEMENT) || has_tag(POLICYMAKER),
+        _ => false,
+    }
+}
+
+pub(crate) fn is_administrator(tags: &[String]) -> bool {
+    tags.iter().any(|tag| tag == ADMINISTRATOR)
+}
+
+/// The tags that RabbitMQ's tools see for a stored user. The built-in admin role is shown as a tag.
+pub fn shown_tags(user: &UserRecord) -> Vec<String> {
+    if user.tags.is_empty() && user.roles.iter().any(|role| role.as_str() == RoleName::ADMIN) {
+        return vec![ADMINISTRATOR.to_owned()];
+    }
+    user.tags.clone()
+}
+
+impl Caller {
+    /// The caller's tags. A user whose permissions come from roles gets the tag that is closest to them.
+    pub fn shown_tags(&self) -> Vec<String> {
+        let tags = self.tags();
+        if !tags.is_empty() {
+            return tags;
+        }
+
+        let closest = if self.may(Requirement::Global(Permission::Administer)) {
+            ADMINISTRATOR
+        } else if self.may(Requirement::Global(Permission::Observe)) {
+            MONITORING
+        } else {
+            MANAGEMENT
+        };
+        vec![closest.to_owned()]
+    }
+
+    /// Whether the caller receives all permissions in a virtual host that it creates, as RabbitMQ's administrators do.
+    pub fn owns_new_virtual_hosts(&self) -> bool {
+        is_administrator(&self.tags())
+    }
 }

@@ -67,13 +67,15 @@ impl AccessView {
         !self.users.is_empty()
     }
 
-    /// Returns whether one of `roles` has a grant that meets the requirement. The built-in admin role meets all.
+    /// Returns whether one of `roles` has a grant that meets the requirement. The built-in admin role meets all that a
+    /// grant can meet.
     pub(super) fn permits(&self, roles: &[String], required: Requirement<'_>) -> bool {
         let required = required.widened();
 
         roles.iter().any(|role| {
             let grants = || self.roles.get(role).into_iter().flatten();
-            role == RoleName::ADMIN || grants().any(|grant| required.is_met_by(grant))
+            (role == RoleName::ADMIN && required != Requirement::Impersonate)
+                || grants().any(|grant| required.is_met_by(grant))
         })
     }
 
@@ -96,8 +98,10 @@ pub(super) fn unlimited_grant() -> Grant {
 /// The names in one namespace for which a caller has any permission. It evaluates [`Requirement::AnyOnName`] for many
 /// names.
 #[derive(Debug)]
-pub(crate) enum VisibleNames {
+pub enum VisibleNames {
+    /// Every name is visible.
     All,
+    /// The names that match one of these patterns are visible.
     Matching(Vec<NameMatcher>),
 }
 
@@ -112,7 +116,8 @@ impl VisibleNames {
         Self::Matching(grants.into_iter().map(|grant| grant.names).collect())
     }
 
-    pub(crate) fn contains(&self, name: &str) -> bool {
+    /// Whether the caller may see this topic or subscription.
+    pub fn contains(&self, name: &str) -> bool {
         match self {
             Self::All => true,
             Self::Matching(matchers) => matchers.iter().any(|names| covers(names, name)),
@@ -147,6 +152,13 @@ impl Requirement<'_> {
             Self::AnyInNamespace(namespace) => includes_any(&Permission::ALL, namespace),
             Self::MessagingIn(namespace) => includes_any(&Permission::MESSAGING, namespace),
             Self::Global(permission) => grant.permits_everywhere(permission),
+            Self::Impersonate => false,
+            Self::ChangePolicies(namespace) => {
+                includes_any(&[Permission::Administer], namespace) && grant.names.matches_all()
+            }
+            Self::UseManagementApi => {
+                grant.permissions.iter().any(|permission| permission.includes(Permission::Observe))
+            }
         }
     }
 }
@@ -164,7 +176,7 @@ fn covers(names: &NameMatcher, name: &str) -> bool {
 }
 
 /// Maps an empty namespace name to `default`.
-pub(crate) fn namespace_or_default(namespace: &str) -> &str {
+pub fn namespace_or_default(namespace: &str) -> &str {
     if namespace.is_empty() { quorate_types::NamespaceName::DEFAULT } else { namespace }
 }
 

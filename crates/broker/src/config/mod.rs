@@ -3,10 +3,12 @@
 pub(crate) mod amqp;
 pub(crate) mod auth;
 mod dashboard;
+pub(crate) mod ports;
 pub(crate) mod tls;
 
 use crate::config::amqp::AmqpConfig;
 use crate::config::auth::AuthConfig;
+use crate::config::ports::TlsMode;
 use crate::config::tls::TlsConfig;
 use quorate_consensus::ConsensusOptions;
 use quorate_storage::StorageOptions;
@@ -104,7 +106,7 @@ pub struct ListenConfig {
     pub peer: String,
     /// For `/metrics`, `/healthz`, `/startupz`, `/readyz`; `None`: not served.
     pub http: Option<String>,
-    /// For the router that is passed to [`crate::Node::serve_web`]. Default `None`: not served.
+    /// For the router that is passed to `Node::serve_web`. Default `None`: not served.
     pub dashboard: Option<String>,
     /// For clients that use AMQP 0-9-1, without TLS. Default `None`: not served.
     pub amqp: Option<String>,
@@ -244,25 +246,26 @@ impl Config {
         if !self.join && !self.peers.is_empty() && !self.peers.contains_key(&self.node) {
             return Err(ConfigError::NotAPeer { node: self.node });
         }
-        let listen = [("listen.client", &self.listen.client), ("listen.peer", &self.listen.peer)];
+        let listen = self
+            .client_ports()
+            .map(|port| (port.name, port.address))
+            .chain([("listen.peer", &self.listen.peer)]);
         let optional = [
             ("listen.http", &self.listen.http),
-            ("listen.dashboard", &self.listen.dashboard),
-            ("listen.amqp", &self.listen.amqp),
-            ("listen.amqps", &self.listen.amqps),
-            ("listen.management", &self.listen.management),
             ("advertise.client", &self.advertise.client),
             ("advertise.peer", &self.advertise.peer),
             ("trace.collector", &self.trace.collector),
         ];
         let optional = optional.iter().filter_map(|(what, a)| a.as_ref().map(|a| (*what, a)));
         let peers = self.peers.values().map(|a| ("peers", a));
-        for (what, address) in listen.into_iter().chain(optional).chain(peers) {
+        for (what, address) in listen.chain(optional).chain(peers) {
             check_address(what, address)?;
         }
         self.validate_dashboard_url()?;
-        if self.listen.amqps.is_some() && self.tls.client_cert.is_none() {
-            return Err(ConfigError::MissingSetting { given: "listen.amqps", missing: "tls.client_cert" });
+        if let Some(port) = self.client_ports().find(|port| port.tls == TlsMode::Always)
+            && self.tls.client_cert.is_none()
+        {
+            return Err(ConfigError::MissingSetting { given: port.name, missing: "tls.client_cert" });
         }
         self.tls.validate()?;
         self.auth.validate()?;

@@ -1,5 +1,6 @@
 //! The TLS settings of a node, and the check that refuses to expose an unprotected port to other hosts.
 
+use crate::config::ports::{ClientPort, TlsMode};
 use crate::config::{Config, ConfigError};
 use quorate_wire::{KeyFiles, PeerTls, ServerFiles};
 use std::net::IpAddr;
@@ -76,7 +77,7 @@ pub enum ExposureError {
         "{address} is reachable from other machines, but clients are not authenticated: set auth.enabled = true, or tls.client_ca, listen on 127.0.0.1, or pass --insecure"
     )]
     UnauthenticatedClients {
-        /// The listen address of the client port, the dashboard or the AMQPS port.
+        /// The listen address of the port.
         address: String,
     },
     /// Client traffic, including passwords, is not encrypted.
@@ -84,7 +85,7 @@ pub enum ExposureError {
         "{address} is reachable from other machines, but client traffic is not encrypted: set tls.client_cert and tls.client_key, listen on 127.0.0.1, or pass --insecure"
     )]
     ClientsInPlainText {
-        /// The listen address of the client port, the dashboard or the AMQPS port.
+        /// The listen address of the port.
         address: String,
     },
     /// The AMQP port, which has no TLS, is exposed without the operator's consent.
@@ -148,38 +149,30 @@ impl Config {
             return Ok(());
         }
 
-        let plain_management = self.listen.management.as_ref().filter(|_| self.amqp.allow_plaintext);
-        let other_management = self.listen.management.as_ref().filter(|_| !self.amqp.allow_plaintext);
-
-        let mut for_clients = std::iter::once(&self.listen.client)
-            .chain(&self.listen.dashboard)
-            .chain(&self.listen.amqps)
-            .chain(other_management);
-        if let Some(address) = for_clients.find(|address| !is_loopback(address)).cloned() {
-            if self.tls.client_cert.is_none() {
-                return Err(ExposureError::ClientsInPlainText { address });
-            }
-            if self.tls.client_ca.is_none() && !self.auth.enabled {
-                return Err(ExposureError::UnauthenticatedClients { address });
-            }
-        }
-
-        if let Some(address) =
-            self.listen.amqp.iter().chain(plain_management).find(|address| !is_loopback(address)).cloned()
-        {
-            if !self.amqp.allow_plaintext {
-                return Err(ExposureError::AmqpInPlainText { address });
-            }
-            // Without TLS there are no client certificates, so `tls.client_ca` does not protect this port.
-            if !self.auth.enabled {
-                return Err(ExposureError::UnauthenticatedAmqp { address });
-            }
+        for port in self.client_ports().filter(|port| !is_loopback(port.address)) {
+            self.check_protected(&port)?;
         }
 
         if !is_loopback(&self.listen.peer) && self.tls.peer_ca.is_none() {
             return Err(ExposureError::UnauthenticatedPeers { address: self.listen.peer.clone() });
         }
         Ok(())
+    }
+
+    fn check_protected(&self, port: &ClientPort<'_>) -> Result<(), ExposureError> {
+        let address = port.address.clone();
+
+        match port.tls {
+            TlsMode::Never if !self.amqp.allow_plaintext => Err(ExposureError::AmqpInPlainText { address }),
+            // Without TLS there are no client certificates, so `tls.client_ca` does not protect this port.
+            TlsMode::Never if !self.auth.enabled => Err(ExposureError::UnauthenticatedAmqp { address }),
+            TlsMode::Never => Ok(()),
+            _ if self.tls.client_cert.is_none() => Err(ExposureError::ClientsInPlainText { address }),
+            _ if self.tls.client_ca.is_none() && !self.auth.enabled => {
+                Err(ExposureError::UnauthenticatedClients { address })
+            }
+            _ => Ok(()),
+        }
     }
 }
 

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 
 /// Maximum number of headers of a message. Matching a message takes time for each header and each binding with header
 /// conditions, and 1 MiB could otherwise hold half a million headers.
-pub(crate) const HEADERS_MAX: usize = 1_000;
+pub const HEADERS_MAX: usize = 1_000;
 
 /// AMQP sends the properties in one frame of at most 128 KiB. The frame and the content header take 20 bytes of that.
 const PROPERTIES_BYTES_MAX: usize = (128 << 10) - 20;
@@ -23,7 +23,7 @@ const PROPERTIES_BYTES_MAX: usize = (128 << 10) - 20;
 ///
 /// # Errors
 /// `INVALID_ARGUMENT` if they are malformed; `MESSAGE_TOO_LARGE` if they do not fit into a frame.
-pub(crate) fn validate(encoded: &[u8]) -> Result<(), Refusal> {
+pub fn validate(encoded: &[u8]) -> Result<(), Refusal> {
     if encoded.is_empty() {
         return Ok(());
     }

@@ -9,26 +9,29 @@ use quorate_machine::{
     AnnotationChange, Annotations, ConfigureMode, Shard, ShardOp, SubscriptionConfig, SubscriptionKind,
     TopicConfig,
 };
-use quorate_types::{NamePattern, SubscriptionName, TopicName};
+use quorate_types::{NamePattern, Reason, Refusal, SubscriptionName, TopicName};
 use serde_json::{Map, Value as Json};
 use std::cmp::Reverse;
 
 const FIELD_PREFIX: &str = "amqp.vhost.";
 
 pub(crate) const DEFAULT_QUEUE_TYPE: &str = "default_queue_type";
-pub(crate) const IS_PROTECTED: &str = "protected_from_deletion";
+/// The field that is set while a virtual host cannot be deleted.
+pub const IS_PROTECTED: &str = "protected_from_deletion";
 pub(crate) const MAX_CONNECTIONS: &str = "max-connections";
-pub(crate) const MAX_QUEUES: &str = "max-queues";
+/// The limit on the queues of a virtual host.
+pub const MAX_QUEUES: &str = "max-queues";
 
-/// The fields that RabbitMQ calls the metadata, and the limits, of a virtual host.
+/// The fields that RabbitMQ calls the metadata of a virtual host.
 pub(crate) const METADATA: [&str; 4] = ["description", "tags", DEFAULT_QUEUE_TYPE, IS_PROTECTED];
-pub(crate) const LIMITS: [&str; 2] = [MAX_CONNECTIONS, MAX_QUEUES];
+/// The fields that RabbitMQ calls the limits of a virtual host.
+pub const LIMITS: [&str; 2] = [MAX_CONNECTIONS, MAX_QUEUES];
 
 static NO_ANNOTATIONS: Annotations = Annotations::new();
 
 /// The settings of one virtual host at one moment.
 #[derive(Default)]
-pub(crate) struct HostSettings {
+pub struct HostSettings {
     annotations: Annotations,
     policies: RankedPolicies,
     operator_policies: RankedPolicies,
@@ -36,9 +39,11 @@ pub(crate) struct HostSettings {
 
 /// The settings and annotations with which a topic or subscription is created.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct NewObject<C> {
-    pub(crate) config: C,
-    pub(crate) annotations: Annotations,
+pub struct NewObject<C> {
+    /// The settings, with the policies applied.
+    pub config: C,
+    /// The declaration, and the names of the applied policies.
+    pub annotations: Annotations,
 }
 
 impl HostSettings {
@@ -57,7 +62,8 @@ impl HostSettings {
         (*current != self.annotations).then(|| Self::new(current.clone()))
     }
 
-    pub(crate) fn annotations(&self) -> &Annotations {
+    /// The settings as they are stored.
+    pub fn annotations(&self) -> &Annotations {
         &self.annotations
     }
 
@@ -67,26 +73,37 @@ impl HostSettings {
     }
 
     /// The named fields that are set.
-    pub(crate) fn fields(&self, names: &[&str]) -> Map<String, Json> {
+    pub fn fields(&self, names: &[&str]) -> Map<String, Json> {
         names.iter().filter_map(|name| Some(((*name).to_owned(), self.field(name)?))).collect()
     }
 
     /// One of [`LIMITS`]. A negative number means no limit.
-    pub(crate) fn limit(&self, name: &str) -> Option<u64> {
+    pub fn limit(&self, name: &str) -> Option<u64> {
         self.field(name)?.as_u64()
     }
 
+    /// # Errors
+    /// `NAMESPACE_PROTECTED` if the virtual host is protected from deletion.
+    pub(crate) fn check_unprotected(&self) -> Result<(), Refusal> {
+        if self.field(IS_PROTECTED).is_some() {
+            let text = "the namespace is protected from deletion: remove the protection through the management API first";
+            return Err(Refusal::new(Reason::NamespaceProtected, text));
+        }
+        Ok(())
+    }
+
     /// The change that sets a field, or that removes it with `None`.
-    pub(crate) fn set_field(name: &str, value: Option<Json>) -> AnnotationChange {
+    pub fn set_field(name: &str, value: Option<Json>) -> AnnotationChange {
         AnnotationChange { key: format!("{FIELD_PREFIX}{name}"), value: value.map(|value| value.to_string()) }
     }
 
-    pub(crate) fn queue_type(&self, annotations: &Annotations) -> ObjectType {
+    /// The declared type of a queue with these annotations, or else the virtual host's default type.
+    pub fn queue_type(&self, annotations: &Annotations) -> ObjectType {
         ObjectType::of_queue(annotations, self.field(DEFAULT_QUEUE_TYPE).as_ref().and_then(Json::as_str))
     }
 
     /// Applies the policies to a queue that is about to be created.
-    pub(crate) fn new_queue(
+    pub fn new_queue(
         &self,
         name: &SubscriptionName,
         mut config: SubscriptionConfig,
@@ -105,7 +122,7 @@ impl HostSettings {
     }
 
     /// Applies the policies to an exchange or a stream that is about to be created.
-    pub(crate) fn new_topic(
+    pub fn new_topic(
         &self,
         name: &TopicName,
         config: TopicConfig,
@@ -210,4 +227,10 @@ impl RankedPolicies {
             .find(|(policy, names)| policy.applies_to(object) && names.matches(name))
             .map(|(policy, _)| policy)
     }
+}
+
+/// The refusal of a queue that would exceed [`MAX_QUEUES`].
+pub fn queue_limit_reached(limit: u64) -> Refusal {
+    let text = format!("the queue limit ({limit}) is reached: delete a queue, or raise {MAX_QUEUES}");
+    Refusal::new(Reason::LimitReached, text)
 }

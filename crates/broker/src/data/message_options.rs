@@ -8,7 +8,7 @@ use quorate_wire::MessageView;
 
 /// Returns the options for publishing a message: the routing options, the message ID, and whether the message
 /// is a tombstone.
-pub(crate) fn publish_options(view: &MessageView<'_>) -> MessageOptions {
+pub fn publish_options(view: &MessageView<'_>) -> MessageOptions {
     let message_id = KeyHash::of(view.message_id.as_bytes());
     let tombstone = !view.key.is_empty() && view.payload.is_empty();
     MessageOptions { message_id, tombstone, ..routing_options(view) }

@@ -1,15 +1,15 @@
 //! The data plane: the components that a message passes through between a service and the replicated log.
 
-pub(crate) mod amqp_properties;
+pub(crate) mod active_consumers;
+pub mod amqp_properties;
 pub(crate) mod batcher;
 pub(crate) mod delivery;
 pub(crate) mod forwarder;
 pub(crate) mod gateway;
 pub(crate) mod header_match;
-pub(crate) mod host_settings;
+pub mod host_settings;
 pub(crate) mod inboxes;
 pub(crate) mod message_options;
 pub(crate) mod pressure;
-pub(crate) mod publish_quota;
 pub(crate) mod quotas;
 pub(crate) mod session;

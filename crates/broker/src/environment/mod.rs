@@ -11,7 +11,7 @@ use quorate_types::{Clock, Entropy, Memory};
 use quorate_wire::{Connect, Listen, ServerTls};
 use std::sync::Arc;
 
-/// The external resources that [`crate::Node::start`] uses.
+/// The external resources that [`crate::Broker::start`] uses.
 #[derive(Clone)]
 pub struct Environment {
     /// The data directory: log segments, snapshots, identity.

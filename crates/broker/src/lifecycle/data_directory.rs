@@ -5,15 +5,16 @@
 //! rejoin with a new incarnation, which makes it a new Raft voter. If no majority agrees, it stops and leaves
 //! its data in place. A node that belongs to no cluster yet moves its data aside without asking.
 
+use super::StartError;
 use super::registration::register_request;
 use super::startup::own_record;
-use super::{Addresses, StartError};
 use crate::cluster::formation::PeerList;
 use crate::cluster::identity::{Identity, IdentityError};
 use crate::cluster::peer_pool::PeerPool;
 use crate::cluster::state::ClusterState;
 use crate::config::Config;
 use crate::environment::Environment;
+use crate::net::BoundPort;
 use quorate_storage::{Disk, OpenError, Storage, check_log_exists, set_aside, unused_aside_name};
 use quorate_types::{ClusterId, Incarnation, NodeId, Reason, simulation};
 use quorate_wire::peer::RegisterRequest;
@@ -39,7 +40,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) async fn open(
     config: &Config,
     environment: &Environment,
-    addresses: &Addresses,
+    ports: &[BoundPort],
 ) -> Result<(Identity, Storage), StartError> {
     let (disk, entropy) = (&*environment.disk, &*environment.entropy);
     let mut identity = Identity::open(disk, config.node, entropy, environment.clock.now()).await?;
@@ -53,8 +54,7 @@ pub(super) async fn open(
     identity.incarnation = Incarnation::new(entropy.next_u64());
     if let Some(cluster) = identity.cluster {
         tracing::error!(%damage, "the data of this node is damaged: asking the other nodes to rebuild it");
-        let request =
-            register_request(cluster, &own_record(config, &identity, addresses), &config.zone, false);
+        let request = register_request(cluster, &own_record(config, &identity, ports), &config.zone, false);
         let request = RegisterRequest { rebuild: true, ..request };
         let pool = PeerPool::new(Arc::clone(&environment.connect));
         if let Err(reason) = register_for_rebuild(request, peers(config, &identity), pool).await {

@@ -15,17 +15,13 @@ struct TestNode {
     _directory: tempfile::TempDir,
 }
 
-fn addresses() -> Addresses {
-    let nowhere = "127.0.0.1:1".parse().unwrap();
-    Addresses {
-        client: nowhere,
-        peer: nowhere,
-        http: None,
-        dashboard: None,
-        amqp: None,
-        amqps: None,
-        management: None,
-    }
+fn addresses() -> [BoundPort; 1] {
+    [BoundPort {
+        name: "listen.peer",
+        protocol: Protocol::PEER,
+        is_tls: false,
+        address: ([127, 0, 0, 1], 1).into(),
+    }]
 }
 
 impl TestNode {

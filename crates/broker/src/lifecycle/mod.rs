@@ -1,4 +1,4 @@
-//! `Node`: starts and stops a node. The submodules assemble its parts and contain the tasks that every node runs.
+//! Starts and stops a node's broker. The submodules assemble its parts and contain the tasks that every node runs.
 
 mod data_directory;
 mod failure;
@@ -15,27 +15,22 @@ pub use data_directory::{RebuildError, cancel_rebuild, request_rebuild};
 pub use failure::Failure;
 
 use crate::admin::cluster::ClusterService;
+use crate::api::Broker;
 use crate::cluster::identity::IdentityError;
+use crate::config::ConfigError;
 use crate::config::tls::ExposureError;
-use crate::config::{Config, ConfigError};
 use crate::environment::Environment;
-use crate::grpc::in_process;
-use crate::grpc::servers::ClientServices;
-use axum::Router;
+use crate::peers::port::Protocols;
 use failure::FailureSignal;
 use futures::future::BoxFuture;
 use quorate_consensus::Group;
 use quorate_storage::{OpenError, Storage};
-use quorate_wire::InProcess;
 use std::io;
-use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use thiserror::Error;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
-use tokio_util::sync::CancellationToken;
 
 /// Publishers and consumers get the shutdown time divided by this number. The rest is for leadership handovers and
 /// checkpoints.
@@ -54,7 +49,7 @@ pub enum StartError {
     Bind {
         /// The configured address.
         address: String,
-        /// The purpose of the port: clients, peers, HTTP, the dashboard or AMQP.
+        /// The setting that has the address.
         what: &'static str,
         /// The I/O error.
         source: io::Error,
@@ -80,41 +75,16 @@ pub enum StartError {
     },
 }
 
-/// The addresses that a node has bound.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Addresses {
-    /// The client port.
-    pub client: SocketAddr,
-    /// The peer port.
-    pub peer: SocketAddr,
-    /// The HTTP port for metrics and health checks, if enabled.
-    pub http: Option<SocketAddr>,
-    /// The port for the dashboard, if enabled.
-    pub dashboard: Option<SocketAddr>,
-    /// The AMQP port, if enabled.
-    pub amqp: Option<SocketAddr>,
-    /// The port for AMQP with TLS, if enabled.
-    pub amqps: Option<SocketAddr>,
-    /// The second port for the management API and the dashboard, if enabled.
-    pub management: Option<SocketAddr>,
-}
-
-/// A running node. Dropping it stops nothing: call [`Node::shutdown`].
-pub struct Node {
-    addresses: Addresses,
-    /// The handles for the readiness check and for a shutdown. Set once the node belongs to a cluster and has started
-    /// its replica of group 0.
-    serving: Arc<OnceLock<ClusterService>>,
-    clients: ClientServices,
-    /// Passes the router to the task of the dashboard port. `None` once it is used.
-    web_router: Option<oneshot::Sender<Router>>,
+/// The tasks and the storage of a started broker. Dropping it stops nothing: call [`Self::shutdown`].
+pub struct RunningBroker {
+    broker: Broker,
     storage: Storage,
     failure: FailureSignal,
-    stop: CancellationToken,
+
     tasks: Vec<JoinHandle<()>>,
 }
 
-impl Node {
+impl Broker {
     /// Binds the ports and opens the data directory, then returns. The node finds or forms its cluster in the
     /// background. If the data is damaged, this call first asks the cluster to rebuild this node, and moves the data
     /// aside once the cluster has agreed.
@@ -122,31 +92,20 @@ impl Node {
     /// # Errors
     /// [`StartError`] if the configuration is invalid or leaves a port unprotected, a port cannot be bound, or the data
     /// directory is unusable.
-    pub fn start(config: Config, environment: Environment) -> BoxFuture<'static, Result<Self, StartError>> {
+    pub fn start(
+        &self,
+        environment: Environment,
+        protocols: Protocols,
+    ) -> BoxFuture<'static, Result<RunningBroker, StartError>> {
         // Boxed, so that each caller links this code instead of compiling it again.
-        Box::pin(startup::start(config, environment))
+        Box::pin(startup::start(self.clone(), environment, protocols))
     }
+}
 
-    /// Returns the addresses that the node has bound.
-    pub fn addresses(&self) -> Addresses {
-        self.addresses
-    }
-
-    /// Serves `router`, and the management API under `/api`, on the dashboard and management ports until the node stops.
-    ///
-    /// Each request has a [`crate::WebConnection`] in its
-    /// extensions. Does nothing if the port is off, or if it already has a router.
-    pub fn serve_web(&mut self, router: Router) {
-        if let Some(sender) = self.web_router.take() {
-            // This fails only if the port is off.
-            drop(sender.send(router));
-        }
-    }
-
-    /// Returns the node's client services with all permissions, for the program that runs the node. Their calls do not
-    /// count as a connection.
-    pub fn services(&self) -> InProcess {
-        in_process::unrestricted(self.clients.clone())
+impl RunningBroker {
+    /// Starts a protocol's background task. Its panic stops the node, and a shutdown ends it.
+    pub fn spawn(&mut self, name: &'static str, task: BoxFuture<'static, ()>) {
+        self.tasks.push(self.failure.supervisor().spawn(name, task));
     }
 
     /// Returns a watch of the failure that forces the node to stop. Its value is `None` while the node is healthy.
@@ -154,17 +113,9 @@ impl Node {
         self.failure.subscribe()
     }
 
-    /// Returns why the node is not ready to serve, or `None` if it is ready.
-    pub fn unready(&self) -> Option<String> {
-        match self.serving.get() {
-            Some(serving) => serving.local.unready_reason(),
-            None => Some("the node does not belong to a cluster yet".to_owned()),
-        }
-    }
-
     /// The replicas that run on this node. Empty until it belongs to a cluster. For programs that embed a node.
     pub fn groups(&self) -> Vec<Group> {
-        self.serving.get().map(|serving| serving.local.registry.groups()).unwrap_or_default()
+        self.serving().map(|serving| serving.local.registry.groups()).unwrap_or_default()
     }
 
     /// Stops the node gracefully: finishes accepted operations, hands over leadership and writes checkpoints. Takes at
@@ -174,16 +125,20 @@ impl Node {
         Box::pin(self.stop(time_limit))
     }
 
+    fn serving(&self) -> Option<&ClusterService> {
+        Some(&self.broker.services().ok()?.cluster)
+    }
+
     async fn stop(self, time_limit: Duration) {
         let deadline = Instant::now() + time_limit;
-        if let Some(serving) = self.serving.get() {
+        if let Some(serving) = self.serving() {
             let clients_deadline = Instant::now() + time_limit / CLIENT_DRAIN_DIVISOR;
             serving.local.gateway.pause_for_shutdown(clients_deadline).await;
             hand_over_all(serving, deadline.min(Instant::now() + HANDOVER_TIMEOUT)).await;
         }
-        self.stop.cancel();
+        self.broker.0.stop.cancel();
         let close = async {
-            if let Some(serving) = self.serving.get() {
+            if let Some(serving) = self.serving() {
                 serving.local.registry.shutdown().await;
             }
             self.storage.close().await;

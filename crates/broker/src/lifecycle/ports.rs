@@ -1,67 +1,98 @@
-//! Binds the ports of a node (clients, peers, HTTP, dashboard and AMQP), and gives each its TLS settings and connection limits.
+//! Binds the ports of a node, and gives each its TLS settings and connection limits.
 
-use super::{Addresses, StartError};
+use super::StartError;
 use crate::config::Config;
+use crate::config::ports::{Protocol, TlsMode};
 use crate::environment::Environment;
-use crate::management::Listener;
-use crate::net::{ConnectionTable, Port, PortLimits, Protocol};
+use crate::net::{BoundPort, ConnectionTable, Port, PortLimits, Server};
 use crate::observe::metrics::{Connections, DataMetrics};
-use quorate_wire::ServerTls;
+use quorate_wire::{Listen, ServerTls};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// The ports that a node has bound.
 pub(super) struct Listeners {
-    pub(super) client: Port,
+    pub(super) clients: Vec<(Port, Arc<dyn Server>)>,
+    /// Shared by all ports for clients, so that a user's connections count against the same limits.
+    pub(super) client_table: Arc<ConnectionTable>,
     pub(super) peer: Port,
-    pub(super) http: Option<Port>,
-    pub(super) dashboard: Option<Port>,
-    pub(super) amqp: Option<Port>,
-    pub(super) amqps: Option<Port>,
-    pub(super) management: Option<Port>,
+    pub(super) monitoring: Option<Port>,
+    pub(super) bound: Vec<BoundPort>,
 }
 
-impl Listeners {
-    pub(super) fn addresses(&self) -> Addresses {
-        let address = |port: &Option<Port>| port.as_ref().map(|port| port.listener.address);
-
-        Addresses {
-            client: self.client.listener.address,
-            peer: self.peer.listener.address,
-            http: address(&self.http),
-            dashboard: address(&self.dashboard),
-            amqp: address(&self.amqp),
-            amqps: address(&self.amqps),
-            management: address(&self.management),
-        }
-    }
-
-    /// The ports that RabbitMQ also has, under its names for their protocols.
-    pub(super) fn for_management_api(&self) -> Vec<Listener> {
-        let optional = [&self.amqp, &self.amqps, &self.management, &self.dashboard];
-
-        let mut listeners = Vec::new();
-        for port in optional.into_iter().flatten().chain([&self.peer]) {
-            let protocol = match (port.protocol, port.tls.is_some()) {
-                (Protocol::Amqp, false) => "amqp",
-                (Protocol::Amqp, true) => "amqp/ssl",
-                (Protocol::Peer, _) => "clustering",
-                (_, false) => "http",
-                (_, true) => "https",
-            };
-            listeners.push(Listener { protocol, address: port.listener.address });
-        }
-
-        listeners
-    }
-}
-
-/// Binds all ports of the configuration.
+/// Binds the ports of the configuration, except those whose protocol has no server.
 pub(super) async fn bind(
     config: &Config,
     environment: &Environment,
+    servers: &[Arc<dyn Server>],
     metrics: &DataMetrics,
 ) -> Result<Listeners, StartError> {
-    let (listen, limits) = (&config.listen, PortLimits::new(environment.port_connections_max));
+    let mut binder = Binder { listen: &*environment.listen, bound: Vec::new() };
+    let limits = PortLimits::new(environment.port_connections_max);
+
+    let client_table =
+        ConnectionTable::new(client_limits(config, limits), metrics.client_connections.clone());
+    let mut clients = Vec::new();
+    for wanted in Vec::from_iter(config.client_ports()) {
+        let Some(server) = servers.iter().find(|server| server.protocol() == wanted.protocol) else {
+            continue;
+        };
+        let tls = environment
+            .client_tls
+            .as_ref()
+            .filter(|_| wanted.tls != TlsMode::Never)
+            .map(|tls| server.tls(tls));
+
+        let port = binder.bind(wanted.name, wanted.address, wanted.protocol, tls, &client_table).await?;
+        clients.push((port, Arc::clone(server)));
+    }
+
+    let table = ConnectionTable::new(limits, metrics.peer_connections.clone());
+    let peer = binder
+        .bind("listen.peer", &config.listen.peer, Protocol::PEER, environment.peer_tls.clone(), &table)
+        .await?;
+
+    let table = ConnectionTable::new(limits, Connections::default());
+    let monitoring = match &config.listen.http {
+        Some(address) => Some(binder.bind("listen.http", address, Protocol::MONITORING, None, &table).await?),
+        None => None,
+    };
+
+    Ok(Listeners { clients, client_table, peer, monitoring, bound: binder.bound })
+}
+
+/// The address that was bound for a setting.
+pub(super) fn address_of(ports: &[BoundPort], name: &str) -> Option<SocketAddr> {
+    ports.iter().find(|port| port.name == name).map(|port| port.address)
+}
+
+/// Binds ports and lists them.
+struct Binder<'a> {
+    listen: &'a dyn Listen,
+    bound: Vec<BoundPort>,
+}
+
+impl Binder<'_> {
+    async fn bind(
+        &mut self,
+        name: &'static str,
+        address: &str,
+        protocol: Protocol,
+        tls: Option<ServerTls>,
+        table: &Arc<ConnectionTable>,
+    ) -> Result<Port, StartError> {
+        let listener = self.listen.bind(address).await.map_err(|source| StartError::Bind {
+            address: address.to_owned(),
+            what: name,
+            source,
+        })?;
+
+        self.bound.push(BoundPort { name, protocol, is_tls: tls.is_some(), address: listener.address });
+        Ok(Port { listener, protocol, tls, connection_table: Arc::clone(table) })
+    }
+}
+
+fn client_limits(config: &Config, limits: PortLimits) -> PortLimits {
     let client_limits = PortLimits {
         established_max: limits.established_max.min(config.connections_max),
         bytes_max: config.client_buffer_bytes_max,
@@ -74,49 +105,5 @@ pub(super) async fn bind(
             "the open file limit is too low for connections_max: raise it with `ulimit -n` or LimitNOFILE"
         );
     }
-    let open = async |what, address: &str, protocol, tls, connection_table| {
-        let bind_error = |source| StartError::Bind { address: address.to_owned(), what, source };
-        let listener = environment.listen.bind(address).await.map_err(bind_error)?;
-        Ok::<_, StartError>(Port { listener, protocol, tls, connection_table })
-    };
-
-    let table = ConnectionTable::new(client_limits, metrics.client_connections.clone());
-    let client =
-        open("clients", &listen.client, Protocol::Grpc, environment.client_tls.clone(), table).await?;
-
-    let table = ConnectionTable::new(limits, metrics.peer_connections.clone());
-    let peer = open("peers", &listen.peer, Protocol::Peer, environment.peer_tls.clone(), table).await?;
-
-    let mut ports =
-        Listeners { client, peer, http: None, dashboard: None, amqp: None, amqps: None, management: None };
-    if let Some(address) = &listen.http {
-        let table = ConnectionTable::new(limits, Connections::default());
-        ports.http = Some(open("HTTP", address, Protocol::Http, None, table).await?);
-    }
-    if let Some(address) = &listen.dashboard {
-        let tls = environment.client_tls.as_ref().map(ServerTls::for_http1);
-        // Share the client port's table, so that a user's connections to both ports count against the same limits.
-        let table = Arc::clone(&ports.client.connection_table);
-        ports.dashboard = Some(open("the dashboard", address, Protocol::Dashboard, tls, table).await?);
-    }
-    if let Some(address) = &listen.amqp {
-        let table = Arc::clone(&ports.client.connection_table);
-        ports.amqp = Some(open("AMQP", address, Protocol::Amqp, None, table).await?);
-    }
-    if let Some(address) = &listen.management {
-        let tls = environment
-            .client_tls
-            .as_ref()
-            .filter(|_| !config.amqp.allow_plaintext)
-            .map(ServerTls::for_http1);
-        let table = Arc::clone(&ports.client.connection_table);
-        ports.management = Some(open("the management API", address, Protocol::Dashboard, tls, table).await?);
-    }
-    if let Some(address) = &listen.amqps {
-        let tls = environment.client_tls.as_ref().map(ServerTls::for_amqp);
-        let table = Arc::clone(&ports.client.connection_table);
-        ports.amqps = Some(open("AMQP with TLS", address, Protocol::Amqp, tls, table).await?);
-    }
-
-    Ok(ports)
+    client_limits
 }

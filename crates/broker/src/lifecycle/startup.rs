@@ -5,16 +5,16 @@ use super::data_directory::{self, join_recovered, persist_node_list};
 use super::failure::{Failure, FailureSignal};
 use super::first_user::{create_first_user, follow_users};
 use super::heartbeat::Heartbeats;
-use super::ports::{Listeners, bind};
+use super::ports::{Listeners, address_of, bind};
 use super::registration::Registration;
 use super::replicas::Replicas;
 use super::store_cleanup::clean_up_stores;
-use super::{Addresses, Node, StartError, state_check};
+use super::{RunningBroker, StartError, state_check};
 use crate::admin::access::AccessService;
 use crate::admin::cluster::ClusterService;
 use crate::admin::cluster::connections::LocalConnections;
 use crate::admin::node_status::NodeStatus;
-use crate::amqp::AmqpServer;
+use crate::api::{Broker, Proxy, Services};
 use crate::auth::{AccessControl, Passwords};
 use crate::cluster::drain_wait::DrainWait;
 use crate::cluster::formation::{Candidates, ForeignPeer, PeerList, find_cluster, wait_for_foreign_peer};
@@ -25,90 +25,81 @@ use crate::cluster::peer_pool::PeerPool;
 use crate::cluster::state::ClusterState;
 use crate::config::Config;
 use crate::data::delivery::{BlockCache, EffectRouter};
-use crate::data::gateway::{Gateway, GatewayLimits, GatewayParts};
+use crate::data::gateway::{Gateway, GatewayParts, RequestLimits};
 use crate::data::inboxes::Inboxes;
 use crate::data::pressure::{Pressure, Watermarks};
 use crate::environment::Environment;
-use crate::grpc::guards::Guarded;
-use crate::grpc::proxy::Proxy;
-use crate::grpc::servers::{ClientServices, DeferredRaft, serve_clients, serve_peers};
 use crate::leader::{Cooldown, Handover, LeaderTasks};
-use crate::management::{ManagementApi, Services};
-use crate::net::ConnectionTable;
+use crate::net::{BoundPort, ConnectionTable};
 use crate::observe::metrics::DataMetrics;
 use crate::observe::traces::Traces;
+use crate::peers::port::{self as peer_port, DeferredRaft, Protocols};
 use crate::peers::{PeersService, Serving};
-use crate::web::WebServer;
 use crate::web::monitoring::{self, Endpoints};
-use axum::Router;
 use futures::FutureExt;
 use quorate_consensus::{Registry, StartError as GroupStartError, spawn_supervised};
 use quorate_machine::NodeRecord;
 use quorate_storage::Storage;
 use quorate_types::ClusterId;
-use std::sync::{Arc, OnceLock};
-use tokio::sync::oneshot;
+use std::sync::Arc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// The implementation of [`Node::start`].
-pub(super) async fn start(config: Config, environment: Environment) -> Result<Node, StartError> {
+/// The implementation of [`Broker::start`].
+pub(super) async fn start(
+    broker: Broker,
+    environment: Environment,
+    protocols: Protocols,
+) -> Result<RunningBroker, StartError> {
+    let config = broker.config().clone();
     config.validate()?;
     config.check_exposure()?;
+
     let metrics = DataMetrics::default();
-    let listeners = bind(&config, &environment, &metrics).await?;
-    let addresses = listeners.addresses();
-    let (identity, storage) = data_directory::open(&config, &environment, &addresses).await?;
-    let me = own_record(&config, &identity, &addresses);
-    let (failure, stop, serving) = (FailureSignal::default(), CancellationToken::new(), Arc::default());
+    let listeners = bind(&config, &environment, &protocols.servers, &metrics).await?;
+    let ports = broker.0.ports.get_or_init(|| listeners.bound.clone());
+    let (identity, storage) = data_directory::open(&config, &environment, ports).await?;
+
+    let me = own_record(&config, &identity, ports);
     let mut peer_list = config.peers.clone();
     peer_list.entry(config.node).or_insert_with(|| me.peer_address.clone());
     let peers = PeersService::new(me.clone(), peer_list.clone());
     peers.set_identity(&identity);
-    let Environment { token_keys, clock, entropy, .. } = &environment;
-    let new_access_control =
-        || AccessControl::new(token_keys.clone(), Arc::clone(clock), Arc::clone(entropy));
+
     let tls = [("client", &environment.client_tls), ("peer", &environment.peer_tls)];
     let tls = tls.into_iter().filter_map(|(port, tls)| Some((port, tls.clone()?))).collect();
-    let access = config.auth.enabled.then(new_access_control);
-    let amqp =
-        AmqpServer::new(&config, access.clone(), Arc::clone(entropy), Arc::clone(&environment.connect));
-
+    let failure = FailureSignal::default();
     let startup = Startup {
-        management: ManagementApi::new(Arc::clone(&amqp), listeners.for_management_api()),
-        amqp,
         pages: Endpoints { metrics, tls, status: Arc::default(), is_restart: identity.cluster.is_some() },
         peers,
         raft: DeferredRaft::default(),
-        clients: ClientServices::default(),
-        client_connections: Arc::clone(&listeners.client.connection_table),
-        dashboard_url: addresses.dashboard.map(|bound| config.dashboard_url(bound)).unwrap_or_default(),
-        access,
+        client_connections: Arc::clone(&listeners.client_table),
         config,
         environment,
         identity,
         storage: storage.clone(),
         me,
         peer_list,
-        serving: Arc::clone(&serving),
+        broker: broker.clone(),
         failure: failure.clone(),
-        stop: stop.clone(),
+        stop: broker.0.stop.clone(),
     };
-    let (clients, (web_router, router)) = (startup.clients.clone(), oneshot::channel());
-    let mut tasks = startup.listen(listeners, router);
+
+    let mut tasks = startup.listen(listeners, protocols);
     tasks.push(failure.supervisor().spawn("startup and placement", startup.run()));
-    Ok(Node { addresses, serving, clients, web_router: Some(web_router), storage, failure, stop, tasks })
+    Ok(RunningBroker { broker, storage, failure, tasks })
 }
 
 /// Builds the record that this node advertises to the others.
-pub(super) fn own_record(config: &Config, identity: &Identity, addresses: &Addresses) -> NodeRecord {
+pub(super) fn own_record(config: &Config, identity: &Identity, ports: &[BoundPort]) -> NodeRecord {
+    let bound = |name| address_of(ports, name).map(|address| address.to_string()).unwrap_or_default();
     let peer = config.advertise.peer.clone().or_else(|| config.peers.get(&config.node).cloned());
     NodeRecord {
         node: identity.node,
         incarnation: identity.incarnation,
-        peer_address: peer.unwrap_or_else(|| addresses.peer.to_string()),
-        client_address: config.advertise.client.clone().unwrap_or_else(|| addresses.client.to_string()),
+        peer_address: peer.unwrap_or_else(|| bound("listen.peer")),
+        client_address: config.advertise.client.clone().unwrap_or_else(|| bound("listen.client")),
     }
 }
 
@@ -124,15 +115,9 @@ pub(super) struct Startup {
     pages: Endpoints,
     peers: PeersService,
     raft: DeferredRaft,
-    clients: ClientServices,
-    amqp: Arc<AmqpServer>,
-    management: Arc<ManagementApi>,
+
     client_connections: Arc<ConnectionTable>,
-    /// Empty if the node has no dashboard.
-    dashboard_url: String,
-    /// `None` if clients need not authenticate.
-    access: Option<AccessControl>,
-    serving: Arc<OnceLock<ClusterService>>,
+    broker: Broker,
     failure: FailureSignal,
     stop: CancellationToken,
 }
@@ -145,36 +130,30 @@ struct DataPlane {
 }
 
 impl Startup {
-    /// Serves all ports. The dashboard port waits for its router.
-    fn listen(&self, listeners: Listeners, router: oneshot::Receiver<Router>) -> Vec<JoinHandle<()>> {
+    /// Serves all ports.
+    fn listen(&self, listeners: Listeners, protocols: Protocols) -> Vec<JoinHandle<()>> {
+        let Listeners { clients, client_table, peer, monitoring, .. } = listeners;
         let supervisor = self.failure.supervisor();
-        let stop = || self.stop.clone();
-        let (access, raft) = (self.access.clone(), self.raft.clone());
-        let ports = (listeners.peer, Arc::clone(&listeners.client.connection_table));
-        let amqp = Arc::clone(&self.amqp);
-        let servers =
-            (self.clients.clone(), move |connection, admission| amqp.serve_relayed(connection, admission));
-        let peers = serve_peers(ports, self.peers.clone(), raft, servers, access, stop());
-        let clients = serve_clients(listeners.client, self.clients.clone(), self.access.clone(), stop());
-        let mut tasks = vec![supervisor.spawn("peer port", peers), supervisor.spawn("client port", clients)];
-        if let Some(port) = listeners.http {
-            tasks.push(supervisor.spawn("HTTP port", monitoring::serve(port, self.pages.clone(), stop())));
-        }
-        for port in listeners.amqp.into_iter().chain(listeners.amqps) {
-            tasks.push(supervisor.spawn("AMQP port", Arc::clone(&self.amqp).serve(port, stop())));
-        }
 
-        let router = router.shared();
-        for port in listeners.dashboard.into_iter().chain(listeners.management) {
-            let router = router.clone();
-            let api = Arc::clone(&self.management);
-            let server = WebServer::new(&self.config, self.clients.clone(), self.access.clone(), &port);
-            let stop = stop();
-            tasks.push(supervisor.spawn("dashboard port", async move {
-                if let Ok(router) = router.await {
-                    server.serve(port, api.in_front_of(router), stop).await;
-                }
-            }));
+        let peers = peer_port::serve(
+            self.broker.clone(),
+            peer,
+            client_table,
+            self.peers.clone(),
+            self.raft.clone(),
+            protocols,
+        );
+        let mut tasks = vec![supervisor.spawn("peer port", peers)];
+
+        for (port, server) in clients {
+            let serving = port
+                .serve(self.stop.clone(), move |connection, admission| server.serve(connection, admission));
+            tasks.push(supervisor.spawn("client port", serving));
+        }
+        if let Some(port) = monitoring {
+            tasks.push(
+                supervisor.spawn("HTTP port", monitoring::serve(port, self.pages.clone(), self.stop.clone())),
+            );
         }
         tasks
     }
@@ -281,7 +260,7 @@ impl Startup {
             liveness: Liveness::new(self.config.session_timeout),
             effects,
             block_cache: BlockCache::new(block_cache_bytes),
-            limits: GatewayLimits::new(&self.config),
+            limits: RequestLimits::new(&self.config),
             pressure: Arc::new(Pressure::new(watermarks, Arc::clone(&environment.memory))),
             metrics,
             stop: self.stop.clone(),
@@ -310,7 +289,7 @@ impl Startup {
         }
     }
 
-    /// Gives the peer, client, AMQP and HTTP services their dependencies, so that they start to answer requests.
+    /// Gives the services their dependencies, so that they start to answer requests.
     fn start_services(&self, plane: &DataPlane, handover: Handover) {
         let DataPlane { gateway, registry, state } = plane;
         let status = Arc::new(NodeStatus {
@@ -327,8 +306,8 @@ impl Startup {
                 table: Arc::clone(&self.client_connections),
             },
             tls: self.environment.client_tls.iter().chain(&self.environment.peer_tls).cloned().collect(),
-            dashboard_url: self.dashboard_url.clone(),
-            access: self.access.clone(),
+            dashboard_url: self.broker.dashboard_url().unwrap_or_default(),
+            access: self.broker.access_control().cloned(),
         });
         let inboxes = Inboxes::new(self.pages.metrics.clone());
         self.peers.serve(Serving { inboxes: inboxes.clone(), status: Arc::clone(&status) });
@@ -339,28 +318,22 @@ impl Startup {
         spawn_supervised("store cleanup", clean_up_stores(Arc::clone(&status), stores, self.stop.clone()));
         let cluster = ClusterService { local: Arc::clone(&status), handover };
         let access = AccessService { gateway: gateway.clone(), passwords: self.passwords() };
-        self.management.start(Services {
-            access: access.clone(),
-            cluster: cluster.clone(),
-            disk_free_bytes_min: self.config.disk_free_bytes_min,
-        });
-        self.clients
-            .serve(Guarded { gateway: gateway.clone(), inboxes, access, cluster: cluster.clone() }, proxy);
-        self.amqp.start(gateway.clone());
+        let services = Services { gateway: gateway.clone(), inboxes, access, cluster, proxy };
+
         // Both are set only here, once.
         drop(self.pages.status.set(status));
-        drop(self.serving.set(cluster));
+        drop(self.broker.0.services.set(Arc::new(services)));
     }
 
     fn passwords(&self) -> Passwords {
         let new = || Passwords::new(Arc::clone(&self.environment.entropy));
-        self.access.as_ref().map_or_else(new, AccessControl::passwords)
+        self.broker.access_control().map_or_else(new, AccessControl::passwords)
     }
 
     /// Spawns the background tasks that every node runs.
     fn spawn_tasks(&self, plane: DataPlane) {
         let DataPlane { gateway, registry, state } = plane;
-        if let Some(access) = self.access.clone() {
+        if let Some(access) = self.broker.access_control().cloned() {
             let file = self.config.auth.admin_password_file.clone();
             spawn_supervised(
                 "first user",

@@ -5,10 +5,11 @@ use super::error::{ApiError, Reply, no_content, ok};
 use super::exchanges::is_visible_exchange;
 use super::list::List;
 use super::queues::visible_queues;
-use super::request::{ApiRequest, Host};
+use super::request::ApiRequest;
 use crate::admin::definitions::fields::Fields;
 use crate::admin::definitions::objects::{arguments_of, binding_json, exchange_name, short_string};
 use crate::admin::topology::listing::catalog::{Catalog, Names};
+use crate::api::VirtualHost;
 use axum::http::StatusCode;
 use axum::http::header::LOCATION;
 use axum::response::IntoResponse;
@@ -196,7 +197,12 @@ pub(super) async fn delete(request: &ApiRequest<'_>, ends: Ends<'_>, key: &str) 
 }
 
 /// Some clients do not escape the key a second time for the path, so the plain routing key is accepted too.
-async fn find(request: &ApiRequest<'_>, host: &Host, ends: Ends<'_>, key: &str) -> Result<Json, ApiError> {
+async fn find(
+    request: &ApiRequest<'_>,
+    host: &VirtualHost,
+    ends: Ends<'_>,
+    key: &str,
+) -> Result<Json, ApiError> {
     let bindings = between(request, host, ends).await?;
     let with_key = |key: &str| bindings.iter().find(|binding| binding["properties_key"] == key).cloned();
 
@@ -205,7 +211,11 @@ async fn find(request: &ApiRequest<'_>, host: &Host, ends: Ends<'_>, key: &str) 
         .ok_or(ApiError::NotFound)
 }
 
-async fn between(request: &ApiRequest<'_>, host: &Host, ends: Ends<'_>) -> Result<Vec<Json>, ApiError> {
+async fn between(
+    request: &ApiRequest<'_>,
+    host: &VirtualHost,
+    ends: Ends<'_>,
+) -> Result<Vec<Json>, ApiError> {
     let catalog = request.catalog(host, Names::of([ends.source]), Names::of([ends.destination])).await?;
     let connects = |binding: &Json| {
         Side::Source.matches(binding, ends.source) && ends.side.matches(binding, ends.destination)
@@ -215,7 +225,10 @@ async fn between(request: &ApiRequest<'_>, host: &Host, ends: Ends<'_>) -> Resul
 }
 
 /// The bindings of which the user sees both ends. The default exchange comes first.
-fn visible_bindings<'a>(host: &'a Host, catalog: &'a Catalog) -> Box<dyn Iterator<Item = Json> + Send + 'a> {
+fn visible_bindings<'a>(
+    host: &'a VirtualHost,
+    catalog: &'a Catalog,
+) -> Box<dyn Iterator<Item = Json> + Send + 'a> {
     let implicit = visible_queues(host, catalog).into_iter().filter_map(|queue| {
         let route = Route::ToSubscription(
             wire::subscription(queue.name).ok()?,

@@ -1,18 +1,24 @@
 //! An AMQP channel within the node, through which a request acts as its user.
 
 use super::error::ApiError;
-use super::request::{ApiRequest, Host};
+use super::request::ApiRequest;
+use crate::api::VirtualHost;
 use quorate_amqp::client::{Client, ConnectOptions};
 use quorate_amqp::codec::Method;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tokio::io::DuplexStream;
 
 pub(super) const CHANNEL: u16 = 1;
 
 /// Opens [`CHANNEL`] on a new connection. Dropping the client ends the connection, and requeues its unacked messages.
-pub(super) async fn open(request: &ApiRequest<'_>, host: &Host) -> Result<Client<DuplexStream>, ApiError> {
-    let socket =
-        Arc::clone(&request.api.amqp).connect_as(request.caller.clone(), Arc::clone(&request.admission));
+pub(super) async fn open(
+    request: &ApiRequest<'_>,
+    host: &VirtualHost,
+) -> Result<Client<DuplexStream>, ApiError> {
+    request.has_channel.store(true, Ordering::Relaxed);
+
+    let socket = Arc::clone(&request.api.amqp).connect_as(request.admin.client().clone());
 
     let mut client =
         Client::connect(socket, ConnectOptions { virtual_host: &host.name, ..ConnectOptions::default() })
@@ -23,6 +29,10 @@ pub(super) async fn open(request: &ApiRequest<'_>, host: &Host) -> Result<Client
 }
 
 /// Performs one synchronous method.
-pub(super) async fn call(request: &ApiRequest<'_>, host: &Host, method: Method<'_>) -> Result<(), ApiError> {
+pub(super) async fn call(
+    request: &ApiRequest<'_>,
+    host: &VirtualHost,
+    method: Method<'_>,
+) -> Result<(), ApiError> {
     Ok(Box::pin(open(request, host)).await?.call(CHANNEL, method).await?)
 }

@@ -48,7 +48,7 @@ pub(super) async fn overview(request: &ApiRequest<'_>) -> Reply {
     let channels: usize = connections.iter().map(|connection| connection.channels.len()).sum();
 
     let node = node_name(request.me());
-    let listeners = request.api.listeners.iter().map(|listener| {
+    let listeners = request.api.listeners().into_iter().map(|listener| {
         json!({ "node": node, "protocol": listener.protocol, "ip_address": listener.address.ip(), "port": listener.address.port() })
     });
     let exchange_types = [
@@ -118,14 +118,18 @@ pub(super) async fn get_memory(request: &ApiRequest<'_>, name: &str) -> Reply {
 }
 
 pub(super) async fn status(request: &ApiRequest<'_>) -> Result<v1::StatusResponse, Refusal> {
-    Box::pin(request.services.cluster.status(&v1::StatusRequest {}, request.caller.clone())).await
+    Box::pin(request.admin.status(&v1::StatusRequest {})).await
 }
 
 async fn nodes(request: &ApiRequest<'_>) -> Result<Vec<Json>, Refusal> {
     request.require(Observe)?;
 
     let status = status(request).await?;
-    Ok(status.nodes.iter().map(|node| node_json(node, request.services.disk_free_bytes_min)).collect())
+    Ok(status
+        .nodes
+        .iter()
+        .map(|node| node_json(node, request.api.broker.config().disk_free_bytes_min))
+        .collect())
 }
 
 fn node_json(node: &v1::Node, disk_free_bytes_min: u64) -> Json {

@@ -4,9 +4,9 @@
 use super::error::{ApiError, Reply, no_content, ok};
 use super::list::{List, with_fields};
 use super::request::{ApiRequest, node_name};
-use quorate_types::Permission::{Administer, Observe};
+use quorate_types::Permission::Administer;
 use quorate_types::Reason;
-use quorate_wire::v1::{self, AmqpChannel, AmqpConsumer, ClientConnection};
+use quorate_wire::v1::{AmqpChannel, AmqpConsumer, ClientConnection};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -36,16 +36,7 @@ pub(super) async fn close(request: &ApiRequest<'_>, selection: Selection<'_>) ->
     }
 
     for connection in select(request, selection).await? {
-        if request.caller.user() != Some(&connection.user) {
-            request.require(Administer)?;
-        }
-
-        match request
-            .services
-            .cluster
-            .close_connection(&v1::CloseConnectionRequest { id: connection.id })
-            .await
-        {
+        match request.admin.close_visible_connection(connection).await {
             Err(refusal) if refusal.reason != Reason::ConnectionNotFound => return Err(refusal.into()),
             _ => {}
         }
@@ -110,9 +101,8 @@ pub(super) async fn select(
         request.host(host).await?;
     }
 
-    let sees_all = request.require(Observe).is_ok();
     let mut connections = amqp_connections(request).await?;
-    connections.retain(|connection| sees_all || request.caller.user() == Some(&connection.user));
+
     connections.retain(|connection| match selection {
         Selection::All => true,
         Selection::Host(host) => connection.virtual_host == host,
@@ -129,17 +119,7 @@ pub(super) async fn select(
 async fn amqp_connections(request: &ApiRequest<'_>) -> Result<Vec<ClientConnection>, ApiError> {
     request.wait_for_large_read().await;
 
-    let mut query = v1::ListConnectionsRequest { with_channels: true, ..Default::default() };
-    let mut connections = Vec::new();
-    loop {
-        let page = Box::pin(request.services.cluster.list_connections(&query)).await?;
-        let next = page.connections.last().filter(|_| page.has_more).map(|last| last.id.clone());
-        connections
-            .extend(page.connections.into_iter().filter(|connection| !connection.virtual_host.is_empty()));
-
-        let Some(after) = next else { break };
-        query.after = after;
-    }
+    let mut connections = request.admin.visible_connections().await?;
 
     // A relayed connection appears on two nodes. The node that serves it knows its channels.
     let relayed: BTreeSet<String> =

@@ -2,7 +2,7 @@
 
 use super::error::{ApiError, Reply, json_text, no_content, ok};
 use super::request::ApiRequest;
-use crate::admin::definitions;
+use crate::api::definitions_requirements;
 use quorate_types::Reason;
 use quorate_wire::{CLIENT_BYTES_MAX, v1};
 use serde_json::json;
@@ -11,13 +11,13 @@ pub(super) async fn export(request: &ApiRequest<'_>, host: Option<&str>) -> Repl
     let export = v1::ExportDefinitionsRequest { virtual_host: host.map(str::to_owned), ..Default::default() };
     request.wait_for_large_read().await;
 
-    Ok(json_text(definitions::export(&request.services.access, &export, request.caller.clone()).await?.file))
+    Ok(json_text(request.admin.export_definitions(&export).await?.file))
 }
 
 /// Answers with the report, unless the whole file was imported.
 pub(super) async fn import(request: &ApiRequest<'_>, host: Option<&str>) -> Reply {
     // Only an administrator may send a body of this size.
-    definitions::check_permission(&request.caller, host)?;
+    request.admin.check(definitions_requirements(request.caller, host))?;
 
     let import = v1::ImportDefinitionsRequest {
         file: request.bytes(CLIENT_BYTES_MAX).await?,
@@ -28,7 +28,7 @@ pub(super) async fn import(request: &ApiRequest<'_>, host: Option<&str>) -> Repl
     };
     request.wait_for_large_read().await;
 
-    let report = match definitions::import(&request.services.access, &import, request.caller.clone()).await {
+    let report = match request.admin.import_definitions(&import).await {
         Err(refusal) if refusal.reason == Reason::WouldDeleteMessages => {
             return Err(ApiError::invalid(format_args!("{}; add ?yes=true to remove them", refusal.message)));
         }

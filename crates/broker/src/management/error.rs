@@ -74,6 +74,7 @@ impl IntoResponse for ApiError {
             Reason::Unauthenticated | Reason::PermissionDenied => {
                 (StatusCode::UNAUTHORIZED, "not_authorized")
             }
+            Reason::NamespaceProtected => (StatusCode::PRECONDITION_FAILED, "precondition_failed"),
             _ if refusal.is_retryable() => (StatusCode::SERVICE_UNAVAILABLE, "service_unavailable"),
             _ => (StatusCode::BAD_REQUEST, "bad_request"),
         };

@@ -3,18 +3,19 @@
 use super::error::{ApiError, Reply, no_content, ok, stored};
 use super::list::{List, with_fields};
 use super::rates::{Counted, counters_json};
-use super::request::{ApiRequest, Host};
+use super::request::ApiRequest;
 use super::{channel, policies};
 use crate::admin::definitions::fields::Fields;
 use crate::admin::definitions::objects::{arguments_of, exchange_json, exchange_method, exchange_name};
 use crate::admin::hidden_names::HideNames;
 use crate::admin::topology::listing::catalog::{Names, TopicEntry};
+use crate::api::VirtualHost;
 use quorate_amqp::codec::method::ExchangeDelete;
 use quorate_amqp::topology::{DEFAULT_EXCHANGE, is_stream_topic};
 use serde_json::Value as Json;
 
 /// Whether the user sees the topic as an exchange.
-pub(super) fn is_visible_exchange(host: &Host, topic: &str) -> bool {
+pub(super) fn is_visible_exchange(host: &VirtualHost, topic: &str) -> bool {
     !is_stream_topic(topic) && host.visible.contains(topic)
 }
 
@@ -65,14 +66,14 @@ pub(super) async fn delete(request: &ApiRequest<'_>, host: &str, name: &str) -> 
     no_content()
 }
 
-async fn find(request: &ApiRequest<'_>, host: &Host, name: &str) -> Result<Option<Json>, ApiError> {
+async fn find(request: &ApiRequest<'_>, host: &VirtualHost, name: &str) -> Result<Option<Json>, ApiError> {
     let catalog = request.catalog(host, Names::of([name]), Names::NONE).await?;
     let topic = catalog.topics.get(name).filter(|_| is_visible_exchange(host, name));
 
     Ok(topic.map(|topic| describe(request, host, name, topic)))
 }
 
-fn describe(request: &ApiRequest<'_>, host: &Host, name: &str, topic: &TopicEntry) -> Json {
+fn describe(request: &ApiRequest<'_>, host: &VirtualHost, name: &str, topic: &TopicEntry) -> Json {
     let totals = [topic.received, topic.received.saturating_sub(topic.unrouted)];
     let counters = request.api.rates.observe(Counted::Exchange(host.group, name.to_owned()), totals);
 

@@ -7,11 +7,12 @@ use super::request::{ApiRequest, node_name};
 use axum::http::StatusCode;
 use quorate_wire::v1;
 use serde_json::{Value as Json, json};
+use std::time::Duration;
 
 /// Checks that a majority of the virtual host's replicas answers, and accepts publishes.
 pub(super) async fn test_aliveness(request: &ApiRequest<'_>, host: &str) -> Reply {
     let host = request.host(host).await?;
-    let checked = request.settings(&host).await.and_then(|_| request.gateway.pressure().check(host.group));
+    let checked = request.admin.check_aliveness(&host).await;
 
     verdict(checked.err().map(|refusal| json!({ "reason": refusal.message })))
 }
@@ -29,7 +30,7 @@ pub(super) async fn check(request: &ApiRequest<'_>, path: &[&str]) -> Reply {
             )
         }
         ["virtual-hosts" | "is-in-service" | "ready-to-serve-clients"] => {
-            request.services.cluster.local.unready_reason().map(|reason| json!({ "reason": reason }))
+            request.api.broker.unready_reason().map(|reason| json!({ "reason": reason }))
         }
         ["certificate-expiration", count, unit] => find_expiring_certificate(request, count, unit)?,
         ["port-listener", port] => return check_port(request, port),
@@ -75,7 +76,7 @@ fn find_expiring_certificate(
     count: &str,
     unit: &str,
 ) -> Result<Option<Json>, ApiError> {
-    const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
+    const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
     let count: u16 =
         count.parse().map_err(|_| ApiError::invalid("the time must be a small, positive integer"))?;
@@ -87,17 +88,18 @@ fn find_expiring_certificate(
         _ => return Err(ApiError::invalid("the unit must be days, weeks, months or years")),
     };
 
-    let node = &request.services.cluster.local;
-    let horizon_ms = node.wall_clock().get() + u64::from(count) * days_per_unit * DAY_MS;
-    Ok(node
-        .certificate_expires_at_ms()
-        .filter(|at| *at <= horizon_ms)
+    let horizon = DAY * u32::from(count) * days_per_unit;
+    Ok(request
+        .api
+        .broker
+        .certificate_time_left()
+        .filter(|left| *left <= horizon)
         .map(|_| json!({ "reason": "Certificates expiring" })))
 }
 
 fn check_port(request: &ApiRequest<'_>, port: &str) -> Reply {
     let port: u16 = port.parse().map_err(|_| ApiError::invalid("the port must be a number"))?;
-    let ports: Vec<u16> = request.api.listeners.iter().map(|listener| listener.address.port()).collect();
+    let ports: Vec<u16> = request.api.listeners().iter().map(|listener| listener.address.port()).collect();
 
     if ports.contains(&port) {
         return ok(&json!({ "status": "ok", "port": port }));
@@ -106,7 +108,7 @@ fn check_port(request: &ApiRequest<'_>, port: &str) -> Reply {
 }
 
 fn check_protocols(request: &ApiRequest<'_>, wanted: &str) -> Reply {
-    let protocols: Vec<&str> = request.api.listeners.iter().map(|listener| listener.protocol).collect();
+    let protocols: Vec<&str> = request.api.listeners().iter().map(|listener| listener.protocol).collect();
     let wanted = wanted.split(',').map(|name| match name {
         "amqp091" | "amqp0-9-1" => "amqp",
         "amqps" => "amqp/ssl",

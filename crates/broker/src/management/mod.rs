@@ -23,4 +23,4 @@ mod routes;
 mod server;
 mod users;
 
-pub(crate) use server::{Listener, ManagementApi, Services};
+pub use server::ManagementApi;

@@ -1,16 +1,15 @@
 //! `/api/policies` and `/api/operator-policies`.
 
 use super::error::{ApiError, Reply, no_content, ok, stored};
-use super::hosts::store;
+
 use super::list::List;
-use super::request::{ApiRequest, Host};
+use super::request::ApiRequest;
 use crate::admin::definitions::fields::Fields;
-use crate::admin::definitions::policies::{Preview, parse_policy, policy_json, policy_operations};
-use crate::admin::topology::listing::catalog::Names;
-use crate::auth::{Requirement, VisibleNames, tags};
-use crate::data::host_settings::HostSettings;
+use crate::admin::definitions::policies::{parse_policy, policy_json};
+use crate::api::VirtualHost;
+use crate::auth::VisibleNames;
 use quorate_amqp::topology::{EffectivePolicy, PolicyKind, namespace_of};
-use quorate_machine::{AnnotationChange, Annotations};
+use quorate_machine::Annotations;
 use serde_json::{Value as Json, json};
 
 /// The fields of a queue or exchange that name its policies. NServiceBus needs the definition even if it is empty.
@@ -44,8 +43,9 @@ pub(super) async fn put(request: &ApiRequest<'_>, kind: PolicyKind, host: &str, 
     }
 
     let change = kind.store(name, Some(&policy));
-    let is_new = request.settings(&host).await?.annotations().get(&change.key).is_none();
-    apply(request, &host, change).await?;
+    let is_new = request.admin.host_settings(&host).await?.annotations().get(&change.key).is_none();
+    request.wait_for_large_read().await;
+    request.admin.change_policy(&host, kind, name, Some(&policy)).await?;
     stored(is_new)
 }
 
@@ -53,32 +53,10 @@ pub(super) async fn delete(request: &ApiRequest<'_>, kind: PolicyKind, host: &st
     let host = host_to_change(request, kind, host).await?;
     let change = kind.store(name, None);
 
-    request.settings(&host).await?.annotations().get(&change.key).ok_or(ApiError::NotFound)?;
-    apply(request, &host, change).await?;
+    request.admin.host_settings(&host).await?.annotations().get(&change.key).ok_or(ApiError::NotFound)?;
+    request.wait_for_large_read().await;
+    request.admin.change_policy(&host, kind, name, None).await?;
     no_content()
-}
-
-/// Stores or deletes a policy, and waits until the queues and exchanges have their new settings.
-async fn apply(request: &ApiRequest<'_>, host: &Host, change: AnnotationChange) -> Result<(), ApiError> {
-    let catalog = request.stored_catalog(host, Names::All, Names::All).await?;
-    let old = catalog.host_settings();
-    let new = HostSettings::new(old.annotations().with(std::slice::from_ref(&change)));
-
-    // An object that refuses an earlier policy must not block this change.
-    let unfinished = policy_operations(&catalog, &old).await;
-    let mut ops = policy_operations(&catalog, &new).await;
-    ops.retain(|op| !unfinished.contains(op));
-
-    let preview = Preview::new(request.gateway, host.group, &catalog, ops).await?;
-    if let Some((name, refusal)) = preview.refused.first().filter(|_| change.value.is_some()) {
-        return Err(ApiError::invalid(format_args!(
-            "the policy cannot apply to {name}: {}",
-            refusal.message
-        )));
-    }
-
-    store(request, host, vec![change]).await?;
-    Ok(preview.wait_until_applied(request.gateway, host.namespace.as_str()).await?)
 }
 
 /// A policy names queues and exchanges, so only a user who sees all of them sees it.
@@ -91,7 +69,7 @@ async fn visible_policies(
 
     for host in request.hosts(host).await? {
         if matches!(host.visible, VisibleNames::All) {
-            let settings = request.settings(&host).await?;
+            let settings = request.admin.host_settings(&host).await?;
             policies
                 .extend(kind.stored(settings.annotations()).map(|policy| policy_json(&host.name, &policy)));
         }
@@ -100,12 +78,12 @@ async fn visible_policies(
     Ok(policies)
 }
 
-async fn host_to_change(request: &ApiRequest<'_>, kind: PolicyKind, host: &str) -> Result<Host, ApiError> {
-    let is_policymaker = request.caller.has_tag(tags::POLICYMAKER)
-        && request.caller.may(Requirement::MessagingIn(namespace_of(host)));
-    if !(is_policymaker && kind == PolicyKind::User) {
-        request.require_administrator_of(host)?;
-    }
+async fn host_to_change(
+    request: &ApiRequest<'_>,
+    kind: PolicyKind,
+    host: &str,
+) -> Result<VirtualHost, ApiError> {
+    request.admin.check_may_change_policies(namespace_of(host), kind)?;
 
     request.host(host).await
 }

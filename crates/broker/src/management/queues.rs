@@ -4,12 +4,13 @@ use super::connections::{self, Selection};
 use super::error::{ApiError, Reply, no_content, ok, stored};
 use super::list::{List, with_fields};
 use super::rates::{Counted, Counter, counters_json};
-use super::request::{ApiRequest, Host, node_name};
+use super::request::{ApiRequest, node_name};
 use super::{channel, policies};
 use crate::admin::definitions::fields::Fields;
 use crate::admin::definitions::objects::{arguments_of, queue_json, queue_method};
 use crate::admin::hidden_names::HideNames;
 use crate::admin::topology::listing::catalog::{Catalog, Names, SubscriptionEntry, TopicEntry};
+use crate::api::VirtualHost;
 use quorate_amqp::codec::method::{QueueDelete, QueuePurge};
 use quorate_amqp::topology::{
     DEFAULT_EXCHANGE, ObjectType, is_reply_address, is_stream_reader, stream_name, stream_topic,
@@ -42,7 +43,7 @@ pub(super) struct QueueStats {
 }
 
 impl QueueStats {
-    pub(super) fn add(&mut self, request: &ApiRequest<'_>, host: &Host, queue: &Queue<'_>) {
+    pub(super) fn add(&mut self, request: &ApiRequest<'_>, host: &VirtualHost, queue: &Queue<'_>) {
         // Like a message in RabbitMQ's delayed exchange, a delayed message is not ready, but it is still in the queue.
         let MessageCounters { routed, ready, leased, delayed, acked, redelivered, .. } = queue.counters;
         let delivered = queue.counters.delivered();
@@ -79,7 +80,7 @@ impl QueueStats {
 }
 
 /// The queues and streams of a catalog, sorted by name.
-pub(super) fn visible_queues<'a>(host: &Host, catalog: &'a Catalog) -> Vec<Queue<'a>> {
+pub(super) fn visible_queues<'a>(host: &VirtualHost, catalog: &'a Catalog) -> Vec<Queue<'a>> {
     let settings = catalog.host_settings();
     let mut queues = Vec::new();
 
@@ -127,7 +128,7 @@ impl<'a> Queue<'a> {
     }
 
     /// Every node serves every queue, so `node` is the one that answers.
-    fn to_json(&self, request: &ApiRequest<'_>, host: &Host) -> Json {
+    fn to_json(&self, request: &ApiRequest<'_>, host: &VirtualHost) -> Json {
         let config = self.subscription.map(|entry| &entry.config);
         let lifetime = config.map(|config| config.lifetime).unwrap_or_default();
         let mut stats = QueueStats::default();
@@ -212,7 +213,7 @@ pub(super) async fn purge(request: &ApiRequest<'_>, host: &str, name: &str) -> R
     no_content()
 }
 
-async fn find(request: &ApiRequest<'_>, host: &Host, name: &str) -> Result<Option<Json>, ApiError> {
+async fn find(request: &ApiRequest<'_>, host: &VirtualHost, name: &str) -> Result<Option<Json>, ApiError> {
     let stream = SubscriptionName::parse(name).ok().and_then(|name| stream_topic(&name));
     let topics = Names::of(stream.iter().map(|topic| topic.as_str()).chain([DEFAULT_EXCHANGE]));
 

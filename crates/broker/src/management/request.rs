@@ -1,25 +1,22 @@
 //! One request of an authenticated user, and the virtual hosts as this user sees them.
 
+use super::ManagementApi;
 use super::error::ApiError;
-use super::{ManagementApi, Services};
 use crate::admin::definitions::fields::decode_json;
-use crate::admin::read_system;
 use crate::admin::topology::listing::catalog::{Catalog, Names, TopicEntry};
-use crate::auth::{Caller, Requirement, VisibleNames};
-use crate::data::gateway::Gateway;
-use crate::data::host_settings::HostSettings;
-use crate::net::{Admission, Charge};
+use crate::api::{Admin, VirtualHost};
+use crate::auth::{Caller, Requirement};
+use crate::net::Charge;
 use axum::body::Body;
 use bytes::Bytes;
 use futures::StreamExt;
 use parking_lot::Mutex;
-use quorate_amqp::topology::{DEFAULT_EXCHANGE, ExchangeDeclaration, namespace_of, virtual_host_of};
-use quorate_machine::NamespaceView;
-use quorate_types::{GroupId, NamespaceName, NodeId, Permission, Refusal};
+use quorate_amqp::topology::{ExchangeDeclaration, namespace_of};
+use quorate_types::{NamespaceName, NodeId, Permission, Refusal};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tokio::sync::{OnceCell, SemaphorePermit};
 use tokio::time::timeout;
@@ -36,44 +33,27 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The context of a handler.
 pub(super) struct ApiRequest<'a> {
     pub(super) api: &'a ManagementApi,
-    pub(super) services: &'a Services,
-    pub(super) gateway: &'a Gateway,
-    pub(super) caller: Caller,
-    pub(super) admission: Arc<Admission>,
+    pub(super) admin: &'a Admin,
+    pub(super) caller: &'a Caller,
+    /// Set when the request opens an AMQP channel, which reports its own errors.
+    pub(super) has_channel: AtomicBool,
     parameters: BTreeMap<String, String>,
     body: Mutex<Body>,
     body_memory: Mutex<Charge>,
     large_read: OnceCell<Option<SemaphorePermit<'a>>>,
 }
 
-/// A virtual host in which the user has a permission.
-pub(super) struct Host {
-    pub(super) name: String,
-    pub(super) namespace: NamespaceName,
-    pub(super) group: GroupId,
-    /// The queues and exchanges that the user may see.
-    pub(super) visible: VisibleNames,
-}
-
 impl<'a> ApiRequest<'a> {
-    pub(super) fn new(
-        api: &'a ManagementApi,
-        services: &'a Services,
-        caller: Caller,
-        admission: Arc<Admission>,
-        query: &str,
-        body: Body,
-    ) -> Self {
+    pub(super) fn new(api: &'a ManagementApi, admin: &'a Admin, query: &str, body: Body) -> Self {
         Self {
             api,
-            services,
-            gateway: &services.access.gateway,
-            caller,
-            body_memory: Mutex::new(admission.charge(0)),
-            admission,
+            admin,
+            caller: &admin.client().caller,
+            body_memory: Mutex::new(admin.client().admission.charge(0)),
             parameters: form_urlencoded::parse(query.as_bytes()).into_owned().collect(),
             body: Mutex::new(body),
             large_read: OnceCell::new(),
+            has_channel: AtomicBool::new(false),
         }
     }
 
@@ -123,36 +103,25 @@ impl<'a> ApiRequest<'a> {
         self.caller.check(Requirement::OnAllNames(Permission::Administer, namespace_of(virtual_host)))
     }
 
-    /// Looks up a virtual host. The permission is checked first, so that strangers cannot learn which virtual hosts exist.
-    pub(super) async fn host(&self, name: &str) -> Result<Host, ApiError> {
+    /// Looks up a virtual host.
+    pub(super) async fn host(&self, name: &str) -> Result<VirtualHost, ApiError> {
         let namespace = NamespaceName::parse(namespace_of(name)).map_err(|_| ApiError::NotFound)?;
-        self.caller.check(Requirement::AnyInNamespace(namespace.as_str()))?;
-
-        let view = Box::pin(self.gateway.namespace(namespace.as_str())).await?;
-        self.to_host(view)?.ok_or(ApiError::NotFound)
+        self.admin.virtual_host(&namespace).await?.ok_or(ApiError::NotFound)
     }
 
     /// The named virtual host, or all that the user may see, sorted by name.
-    pub(super) async fn hosts(&self, name: Option<&str>) -> Result<Vec<Host>, ApiError> {
+    pub(super) async fn hosts(&self, name: Option<&str>) -> Result<Vec<VirtualHost>, ApiError> {
         if let Some(name) = name {
             return Ok(vec![self.host(name).await?]);
         }
 
-        let mut hosts = Vec::new();
-        for view in Box::pin(read_system(self.gateway, |system| system.usable_namespaces())).await? {
-            if self.caller.may(Requirement::AnyInNamespace(view.name.as_str())) {
-                hosts.extend(self.to_host(view)?);
-            }
-        }
-
-        hosts.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(hosts)
+        Ok(self.admin.virtual_hosts().await?)
     }
 
     /// Reads objects of a virtual host as they are stored. The result is not filtered by permissions.
     pub(super) async fn stored_catalog(
         &self,
-        host: &Host,
+        host: &VirtualHost,
         topics: Names,
         subscriptions: Names,
     ) -> Result<Catalog, Refusal> {
@@ -160,13 +129,13 @@ impl<'a> ApiRequest<'a> {
             self.wait_for_large_read().await;
         }
 
-        Box::pin(Catalog::fetch(self.gateway, host.namespace.as_str(), 0, topics, subscriptions)).await
+        self.admin.catalog(host, topics, subscriptions).await
     }
 
     /// Like [`Self::stored_catalog`], with the standard exchanges, which only the first connection creates.
     pub(super) async fn catalog(
         &self,
-        host: &Host,
+        host: &VirtualHost,
         topics: Names,
         subscriptions: Names,
     ) -> Result<Catalog, Refusal> {
@@ -184,30 +153,13 @@ impl<'a> ApiRequest<'a> {
         Ok(catalog)
     }
 
-    pub(super) async fn settings(&self, host: &Host) -> Result<HostSettings, Refusal> {
-        Ok(self.stored_catalog(host, Names::of([DEFAULT_EXCHANGE]), Names::NONE).await?.host_settings())
-    }
-
     /// Waits until this request may hold a whole catalog in memory. It keeps that right until it ends.
     pub(super) async fn wait_for_large_read(&self) {
         self.large_read.get_or_init(|| async { self.api.large_reads.acquire().await.ok() }).await;
     }
 
     pub(super) fn me(&self) -> NodeId {
-        self.gateway.me().node
-    }
-
-    /// A namespace with several shards is not a virtual host.
-    fn to_host(&self, view: NamespaceView) -> Result<Option<Host>, Refusal> {
-        let [group] = view.groups[..] else { return Ok(None) };
-        let visible = VisibleNames::new(self.caller.grants()?, view.name.as_str());
-
-        Ok(Some(Host {
-            name: virtual_host_of(view.name.as_str()).to_owned(),
-            namespace: view.name,
-            group,
-            visible,
-        }))
+        self.api.broker.config().node
     }
 }
 

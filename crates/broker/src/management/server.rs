@@ -4,11 +4,10 @@ use super::error::{ApiError, Reply};
 use super::rates::Rates;
 use super::request::ApiRequest;
 use super::routes;
-use crate::admin::access::AccessService;
-use crate::admin::cluster::ClusterService;
 use crate::amqp::AmqpServer;
-use crate::auth::{Caller, tags};
-use crate::grpc::guards::AuditEvent;
+use crate::api::Broker;
+use crate::auth::Requirement;
+use crate::config::ports::Protocol;
 use crate::web::WebConnection;
 use axum::Router;
 use axum::extract::Request;
@@ -18,28 +17,21 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 use futures::future::BoxFuture;
 use percent_encoding::percent_decode_str;
-use quorate_types::{Permission, Reason, Refusal};
+use quorate_types::{Reason, Refusal};
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tokio::sync::Semaphore;
 
 /// The most requests that hold the whole catalog of a virtual host in memory.
 const LARGE_READS_MAX: usize = 4;
 
 /// The management API of a node.
-pub(crate) struct ManagementApi {
+pub struct ManagementApi {
     pub(super) amqp: Arc<AmqpServer>,
-    pub(super) listeners: Vec<Listener>,
+    pub(super) broker: Broker,
     pub(super) rates: Rates,
     pub(super) large_reads: Semaphore,
-    services: OnceLock<Services>,
-}
-
-/// The components that exist once the node belongs to a cluster.
-pub(crate) struct Services {
-    pub(crate) access: AccessService,
-    pub(crate) cluster: ClusterService,
-    pub(crate) disk_free_bytes_min: u64,
 }
 
 /// A port of this node.
@@ -50,24 +42,32 @@ pub(crate) struct Listener {
 }
 
 impl ManagementApi {
-    /// Creates an API that answers every request with 503 until [`Self::start`].
-    pub(crate) fn new(amqp: Arc<AmqpServer>, listeners: Vec<Listener>) -> Arc<Self> {
-        Arc::new(Self {
-            amqp,
-            listeners,
-            rates: Rates::default(),
-            large_reads: Semaphore::new(LARGE_READS_MAX),
-            services: OnceLock::new(),
-        })
-    }
-
-    pub(crate) fn start(&self, services: Services) {
-        self.services.get_or_init(|| services);
+    /// Creates an API that answers every request with 503 until the node belongs to a cluster.
+    pub fn new(broker: Broker, amqp: Arc<AmqpServer>) -> Arc<Self> {
+        Arc::new(Self { amqp, broker, rates: Rates::default(), large_reads: Semaphore::new(LARGE_READS_MAX) })
     }
 
     /// Returns a router that serves `/api`, and passes all other requests to `pages`.
-    pub(crate) fn in_front_of(self: Arc<Self>, pages: Router) -> Router {
+    pub fn in_front_of(self: Arc<Self>, pages: Router) -> Router {
         Router::new().route("/api/{*path}", any(move |request| self.respond(request))).fallback_service(pages)
+    }
+
+    /// The ports that RabbitMQ also has.
+    pub(super) fn listeners(&self) -> Vec<Listener> {
+        let mut listeners = Vec::new();
+
+        for port in self.broker.ports() {
+            let protocol = match (port.protocol, port.is_tls) {
+                (Protocol::AMQP, false) => "amqp",
+                (Protocol::AMQP, true) => "amqp/ssl",
+                (Protocol::WEB, false) => "http",
+                (Protocol::WEB, true) => "https",
+                (Protocol::PEER, _) => "clustering",
+                _ => continue,
+            };
+            listeners.push(Listener { protocol, address: port.address });
+        }
+        listeners
     }
 
     fn respond(self: Arc<Self>, request: Request) -> BoxFuture<'static, Response> {
@@ -83,11 +83,12 @@ impl ManagementApi {
         }
 
         let not_ready = || Refusal::new(Reason::NotReady, "the node is starting: use another node");
-        let services = self.services.get().ok_or_else(not_ready)?;
+
         let connection = head.extensions.get::<WebConnection>().ok_or_else(not_ready)?;
 
-        let caller = connection.authenticate(&head.headers).await?;
-        if !is_management_user(&caller)? {
+        let admin = self.broker.admin(connection.authenticate(&head.headers).await?)?;
+        if let Err(refusal) = admin.check([Requirement::UseManagementApi]) {
+            admin.client().report_refusal(&refusal);
             return Err(ApiError::denied("Not management user"));
         }
 
@@ -96,12 +97,17 @@ impl ManagementApi {
         let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
 
         let query = head.uri.query().unwrap_or_default();
-        let request = ApiRequest::new(self, services, caller.clone(), connection.admission(), query, body);
+        let request = ApiRequest::new(self, &admin, query, body);
         let reply = routes::dispatch(&request, &head.method, &segments).await;
 
         if let Some(act) = audited_act(&head.method, &segments) {
-            let outcome = reply.as_ref().map_err(ApiError::to_refusal);
-            AuditEvent::new(act, path.to_owned(), caller, connection.remote()).log_outcome(&outcome);
+            admin.client().audit(act, path, reply.as_ref().err().map(ApiError::to_refusal).as_ref());
+        }
+        // Tools ask for an object to learn whether it exists, so a missing one is not their error.
+        if let Err(ApiError::Refused(refusal)) = &reply
+            && !request.has_channel.load(Ordering::Relaxed)
+        {
+            admin.client().report_refusal(refusal);
         }
         reply
     }
@@ -110,14 +116,6 @@ impl ManagementApi {
 /// A browser adds remembered passwords and client certificates to the requests of any page. Tools send neither header.
 fn is_from_web_page(headers: &HeaderMap) -> bool {
     headers.contains_key(ORIGIN) || headers.get("sec-fetch-site").is_some_and(|site| site != "none")
-}
-
-fn is_management_user(caller: &Caller) -> Result<bool, Refusal> {
-    let mut permissions = caller.grants()?.into_iter().flat_map(|grant| grant.permissions);
-
-    Ok(permissions.any(|permission| permission.includes(Permission::Observe))
-        || caller.has_tag(tags::MANAGEMENT)
-        || caller.has_tag(tags::POLICYMAKER))
 }
 
 /// The decoded segments after `/api`. A final slash is ignored.

@@ -1,3 +1,25 @@
-//! The rules for publishers and consumers.
+//! The one path on which every protocol publishes, consumes and settles.
+//!
+//! A protocol finds a [`Namespace`], and opens a [`ShardClient`] for one of its shards. The methods of that client apply
+//! permissions, quotas and shortages, and record metrics, spans and the audit log. [`OpenOptions`] names each way in which
+//! protocols differ.
 
-pub(crate) mod consumer;
+mod changes;
+mod consumer;
+mod header_routing;
+mod namespace;
+mod options;
+mod outcome;
+mod permissions;
+mod publish;
+pub(crate) mod sessions;
+mod settle;
+mod shard_client;
+
+pub use consumer::{AttachRequest, Consumer, DeliveryRun, ReadLimits};
+pub use namespace::Namespace;
+pub use options::OpenOptions;
+pub use outcome::{PendingPublish, Published};
+pub use publish::{EncodedPublish, Sequence, Shortage};
+pub use settle::PendingSettle;
+pub use shard_client::ShardClient;

@@ -12,13 +12,14 @@ use super::{ConnectionDetails, Origin};
 use crate::observe::metrics::Connections;
 use parking_lot::Mutex;
 use quorate_types::{Reason, Refusal};
-use quorate_wire::ReadMeter;
+use quorate_wire::{LogLimit, ReadMeter};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 use std::ops::Bound;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use tokio::sync::OwnedSemaphorePermit;
@@ -50,10 +51,13 @@ impl PortLimits {
 }
 
 /// The open connections of one port, and their memory use.
-pub(crate) struct ConnectionTable {
+pub struct ConnectionTable {
     limits: PortLimits,
-    metrics: Connections,
+    pub(super) metrics: Connections,
     table: Mutex<Table>,
+    pub(super) error_log: LogLimit,
+    /// Any user can cause denied actions as fast as it can send requests.
+    pub(super) denial_log: LogLimit,
     /// The sum of [`Slot::bytes`].
     bytes: AtomicUsize,
 }
@@ -79,7 +83,19 @@ struct Slot {
 
 impl ConnectionTable {
     pub(crate) fn new(limits: PortLimits, metrics: Connections) -> Arc<Self> {
-        Arc::new(Self { limits, metrics, table: Mutex::default(), bytes: AtomicUsize::new(0) })
+        Arc::new(Self {
+            limits,
+            metrics,
+            table: Mutex::default(),
+            error_log: LogLimit::default(),
+            denial_log: LogLimit::default(),
+            bytes: AtomicUsize::new(0),
+        })
+    }
+
+    /// A table that no metric shows, with limits on its sockets and on the bytes in their buffers.
+    pub fn without_metrics(sockets_max: usize, bytes_max: usize) -> Arc<Self> {
+        Self::new(PortLimits { bytes_max, ..PortLimits::new(sockets_max) }, Connections::default())
     }
 
     /// Registers a new connection as anonymous. At the limit, this evicts the oldest anonymous connection of the source
@@ -194,8 +210,8 @@ impl Owners {
 
 /// A connection's handle to its entry in the [`ConnectionTable`]. The connection reports its owner, activity and memory
 /// use through this handle. Dropping it removes the entry.
-pub(crate) struct Admission {
-    port: Arc<ConnectionTable>,
+pub struct Admission {
+    pub(super) port: Arc<ConnectionTable>,
     slot: Arc<Slot>,
     /// The client's address, which is the owner while the connection is anonymous.
     source: String,
@@ -210,9 +226,7 @@ pub(crate) struct Admission {
 impl Admission {
     /// An established connection of `owner` that belongs to no port: it is never listed or evicted, and no metric counts it.
     pub(crate) fn unlisted(owner: &str, origin: Origin) -> Arc<Self> {
-        let limits = PortLimits { anonymous_max: 1, established_max: 1, bytes_max: usize::MAX };
-        let admission =
-            ConnectionTable::new(limits, Connections::default()).admit(origin.remote.ip(), origin);
+        let admission = ConnectionTable::without_metrics(1, usize::MAX).admit(origin.remote.ip(), origin);
         // This cannot fail, because the table holds no other connection.
         drop(admission.establish(Some(owner)));
         admission
@@ -226,7 +240,7 @@ impl Admission {
     ///
     /// # Errors
     /// `UNAVAILABLE` if no connection can be evicted at the limit, or if this connection was itself evicted.
-    pub(crate) fn establish(&self, user: Option<&str>) -> Result<(), Refusal> {
+    pub fn establish(&self, user: Option<&str>) -> Result<(), Refusal> {
         let owner = user.unwrap_or(&self.source);
         let limit_reached = || {
             self.port.metrics.refused.inc();
@@ -263,20 +277,22 @@ impl Admission {
     }
 
     /// The user, or the source address if there is no user.
-    pub(crate) fn owner(&self) -> &str {
+    pub fn owner(&self) -> &str {
         self.owner.get().unwrap_or(&self.source)
     }
 
-    pub(crate) fn details(&self) -> &Arc<ConnectionDetails> {
+    /// The facts that a list of connections shows.
+    pub fn details(&self) -> &Arc<ConnectionDetails> {
         &self.slot.details
     }
 
-    pub(crate) fn is_established(&self) -> bool {
+    /// Whether the client is identified.
+    pub fn is_established(&self) -> bool {
         self.owner.get().is_some()
     }
 
     /// Records that the client has sent a request. The port closes connections that send none.
-    pub(crate) fn note_request(&self) {
+    pub fn note_request(&self) {
         self.has_request.store(true, Relaxed);
     }
 
@@ -290,12 +306,12 @@ impl Admission {
     }
 
     /// When the node last received bytes on this connection.
-    pub(crate) fn last_read(&self) -> Instant {
+    pub fn last_read(&self) -> Instant {
         *self.last_read.lock()
     }
 
     /// Completes when the connection must be closed: to make room for others, or because an operator asked for it.
-    pub(crate) async fn evicted(&self) {
+    pub async fn evicted(&self) {
         self.slot.evicted.cancelled().await;
     }
 
@@ -306,7 +322,7 @@ impl Admission {
 
     /// Runs `work` within the [`UserShare`] of this connection's owner. An anonymous connection has no share, because its
     /// protocol allows it very little work.
-    pub(crate) async fn run_in_turns<F: Future>(&self, work: F) -> F::Output {
+    pub async fn run_in_turns<F: Future>(&self, work: F) -> F::Output {
         let mut work = pin!(work);
         loop {
             let share = self.slot.user_share.get();
@@ -332,16 +348,17 @@ impl Admission {
 
     /// Counts memory of this connection against the port's limit, until the returned guard is dropped. A guard that is
     /// created while the connection is anonymous never counts anything.
-    pub(crate) fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
+    pub fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
         Charge::new(self, bytes, false)
     }
 
     /// Like [`Admission::charge`], for received bytes that are not decoded yet. These also count in [`Admission::unread_bytes`].
-    pub(crate) fn charge_unread(self: &Arc<Self>, bytes: usize) -> Charge {
+    pub fn charge_unread(self: &Arc<Self>, bytes: usize) -> Charge {
         Charge::new(self, bytes, true)
     }
 
-    pub(crate) fn unread_bytes(&self) -> usize {
+    /// Number of received bytes that are not decoded yet.
+    pub fn unread_bytes(&self) -> usize {
         self.unread_bytes.load(Relaxed)
     }
 }
@@ -372,14 +389,14 @@ impl Drop for Admission {
 }
 
 /// Spawns a task that serves a client, within the CPU share of its user.
-pub(crate) fn spawn_for_client(admission: Arc<Admission>, work: impl Future<Output = ()> + Send + 'static) {
+pub fn spawn_for_client(admission: Arc<Admission>, work: impl Future<Output = ()> + Send + 'static) {
     // Boxed, because the task would otherwise reserve space for `work` several times.
     let work = Box::pin(work);
     tokio::spawn(async move { admission.run_in_turns(work).await });
 }
 
 /// An amount of memory that counts against a connection and its port until this guard is dropped.
-pub(crate) struct Charge {
+pub struct Charge {
     admission: Arc<Admission>,
     bytes: usize,
     is_unread: bool,
@@ -396,12 +413,12 @@ impl Charge {
     }
 
     /// Sets the amount, unless it is already higher.
-    pub(crate) fn raise_to(&mut self, bytes: usize) {
+    pub fn raise_to(&mut self, bytes: usize) {
         self.set(bytes.max(self.bytes));
     }
 
     /// Changes the amount. If the port then exceeds its limit, connections are evicted, possibly including this one.
-    pub(crate) fn set(&mut self, bytes: usize) {
+    pub fn set(&mut self, bytes: usize) {
         let previous_bytes = std::mem::replace(&mut self.bytes, bytes);
         if bytes == previous_bytes || !self.is_established {
             return;

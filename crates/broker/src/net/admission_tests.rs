@@ -1,6 +1,7 @@
 //! Tests of which connection is evicted at each limit, and of the CPU shares.
 
-use super::{Admission, ConnectionTable, Origin, PortLimits, Protocol, spawn_for_client};
+use super::{Admission, ConnectionTable, Origin, PortLimits, spawn_for_client};
+use crate::config::ports::Protocol;
 use crate::observe::metrics::Connections;
 use futures::FutureExt;
 use quorate_types::Reason;
@@ -15,7 +16,7 @@ fn port(metrics: Connections) -> Arc<ConnectionTable> {
 
 fn admit(port: &Arc<ConnectionTable>, host: u8) -> Arc<Admission> {
     let remote = SocketAddr::from(([10, 0, 0, host], 50_000));
-    port.admit(remote.ip(), Origin { remote, protocol: Protocol::Grpc, tls: false })
+    port.admit(remote.ip(), Origin { remote, protocol: Protocol::GRPC, tls: false })
 }
 
 fn log_in(port: &Arc<ConnectionTable>, user: &str) -> Arc<Admission> {

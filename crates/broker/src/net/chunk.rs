@@ -5,13 +5,14 @@ use bytes::{Buf, Bytes};
 use std::sync::Arc;
 
 /// A part of a response. It counts against the memory limit until it is written to the socket.
-pub(crate) struct Chunk {
+pub struct Chunk {
     bytes: Bytes,
     _charge: Charge,
 }
 
 impl Chunk {
-    pub(crate) fn new(bytes: Bytes, admission: &Arc<Admission>) -> Self {
+    /// Counts `bytes` against the limit of this connection.
+    pub fn new(bytes: Bytes, admission: &Arc<Admission>) -> Self {
         Self { _charge: admission.charge(bytes.len()), bytes }
     }
 }

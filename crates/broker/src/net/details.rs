@@ -1,5 +1,6 @@
 //! The details shown in the list of connections: where each connection comes from, its user and its consumers.
 
+use crate::config::ports::Protocol;
 use parking_lot::Mutex;
 use quorate_types::{ConsumerId, GroupId, NamespaceName, SubscriptionName};
 use quorate_wire::sanitize_client_name;
@@ -9,48 +10,21 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use tokio::time::Instant;
 
-/// The protocol that a port serves.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Protocol {
-    Grpc,
-    /// AMQP 0-9-1.
-    Amqp,
-    /// gRPC calls of one user that another node passes on.
-    Proxy,
-    Dashboard,
-    /// Raft and the other calls between nodes.
-    Peer,
-    /// The health and metrics pages.
-    Http,
-}
-
-impl Protocol {
-    /// The name in a list of connections.
-    pub(crate) const fn name(self) -> &'static str {
-        match self {
-            Self::Grpc => "grpc",
-            Self::Amqp => "amqp",
-            Self::Proxy => "proxy",
-            Self::Dashboard => "dashboard",
-            Self::Peer => "peer",
-            Self::Http => "http",
-        }
-    }
-}
-
 /// Where a connection comes from, and how.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Origin {
-    pub(crate) remote: SocketAddr,
+pub struct Origin {
+    /// The other end of the socket.
+    pub remote: SocketAddr,
     pub(crate) protocol: Protocol,
     pub(crate) tls: bool,
 }
 
 /// The facts about a connection that a list of connections shows.
-pub(crate) struct ConnectionDetails {
+pub struct ConnectionDetails {
     /// Unique within the port's table. Newer connections have higher numbers.
-    pub(crate) number: u64,
-    pub(crate) origin: Origin,
+    pub number: u64,
+    /// The address and protocol of the connection.
+    pub origin: Origin,
     pub(crate) opened_at: Instant,
     /// Set when the connection is established, if clients authenticate.
     pub(super) user: OnceLock<String>,
@@ -74,7 +48,7 @@ impl ConnectionDetails {
     }
 
     /// The user who made the connection's first authenticated request.
-    pub(crate) fn user(&self) -> Option<&str> {
+    pub fn user(&self) -> Option<&str> {
         self.user.get().map(String::as_str)
     }
 
@@ -84,12 +58,12 @@ impl ConnectionDetails {
     }
 
     /// Records the client's name. Only the first call has an effect.
-    pub(crate) fn set_client_name(&self, name: &[u8]) {
+    pub fn set_client_name(&self, name: &[u8]) {
         self.client_name.get_or_init(|| sanitize_client_name(name));
     }
 
     /// Records what an AMQP client has said in its handshake. Only the first call has an effect. A long name is cut.
-    pub(crate) fn set_amqp(
+    pub fn set_amqp(
         &self,
         virtual_host: &str,
         connection_name: Option<&str>,
@@ -105,7 +79,7 @@ impl ConnectionDetails {
     }
 
     /// Records the state of an AMQP channel, or with `None` that it is closed.
-    pub(crate) fn set_channel(&self, number: u16, channel: Option<AmqpChannel>) {
+    pub fn set_channel(&self, number: u16, channel: Option<AmqpChannel>) {
         let Some(amqp) = self.amqp() else { return };
 
         match channel {

@@ -8,13 +8,21 @@ mod admission;
 #[cfg(test)]
 mod admission_tests;
 mod chunk;
+mod client;
 mod details;
 mod port;
 #[cfg(test)]
 mod port_tests;
+mod server;
+mod socket;
 mod user_share;
 
-pub(crate) use admission::{Admission, Charge, ConnectionTable, PortLimits, spawn_for_client};
-pub(crate) use chunk::Chunk;
-pub(crate) use details::{ConnectionDetails, ConsumerDetails, LastAck, ListedConsumer, Origin, Protocol};
-pub(crate) use port::Port;
+pub(crate) use admission::PortLimits;
+pub use admission::{Admission, Charge, ConnectionTable, spawn_for_client};
+pub use chunk::Chunk;
+pub use client::Client;
+pub use details::{ConnectionDetails, Origin};
+pub(crate) use details::{ConsumerDetails, LastAck, ListedConsumer};
+pub use port::{BoundPort, Port};
+pub use server::Server;
+pub use socket::{READ_BYTES_MAX, Socket};

@@ -1,10 +1,13 @@
 //! The accept loop of a port. It enters each connection in the port's [`ConnectionTable`], performs the TLS handshake,
 //! and passes the connection to the handler of the port's protocol.
 
-use super::{Admission, ConnectionTable, Origin, Protocol};
+use super::{Admission, ConnectionTable, Origin};
+use crate::config::ports::Protocol;
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use quorate_wire::{Connection, Listener, ServerTls};
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -14,8 +17,24 @@ use tokio_util::sync::CancellationToken;
 /// Time for the TLS handshake and the first request. Both together take three round trips.
 pub(super) const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The address that a node has bound for one of its settings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BoundPort {
+    /// The setting, such as `listen.client`.
+    pub name: &'static str,
+    /// The protocol that the port serves.
+    pub protocol: Protocol,
+    /// Whether the port uses TLS.
+    pub is_tls: bool,
+    /// The address, with the port number that the system has chosen if the setting has 0.
+    pub address: SocketAddr,
+}
+
+/// Serves one connection. It is a trait object, so that the accept loop is compiled once.
+type Handler = Arc<dyn Fn(Connection, Arc<Admission>) -> BoxFuture<'static, ()> + Send + Sync>;
+
 /// A bound port.
-pub(crate) struct Port {
+pub struct Port {
     pub(crate) listener: Listener,
     pub(crate) protocol: Protocol,
     /// `None` for plain text.
@@ -24,17 +43,30 @@ pub(crate) struct Port {
 }
 
 impl Port {
+    /// A port without TLS, which counts its connections in `connection_table`.
+    pub fn plain(listener: Listener, protocol: Protocol, connection_table: Arc<ConnectionTable>) -> Self {
+        Self { listener, protocol, tls: None, connection_table }
+    }
+
     /// Runs `handler` in a task for each connection, after the TLS handshake. The task is cancelled if the connection
     /// is evicted (closed to make room for others) or closed by an operator, or if the handler does not call
     /// [`Admission::note_request`] within [`FIRST_REQUEST_TIMEOUT`]. [`Admission::establish`] and
     /// [`Admission::hand_over`] also count as a request.
     ///
     /// When `stop` is cancelled, this closes the port and waits for the tasks. Dropping the future cancels them.
-    pub(crate) async fn serve<P, F>(self, stop: CancellationToken, handler: P)
+    pub async fn serve<P, F>(self, stop: CancellationToken, handler: P)
     where
-        P: FnOnce(Connection, Arc<Admission>) -> F + Clone + Send + 'static,
+        P: FnOnce(Connection, Arc<Admission>) -> F + Clone + Send + Sync + 'static,
         F: Future<Output = ()> + Send + 'static,
     {
+        self.accept(
+            stop,
+            Arc::new(move |connection, admission| Box::pin(handler.clone()(connection, admission))),
+        )
+        .await;
+    }
+
+    async fn accept(self, stop: CancellationToken, handler: Handler) {
         let Self { listener: Listener { mut incoming, .. }, protocol, tls, connection_table } = self;
         let mut tasks = JoinSet::new();
         loop {
@@ -64,11 +96,11 @@ impl Port {
     }
 }
 
-async fn serve_connection<F: Future<Output = ()>>(
+async fn serve_connection(
     socket: Connection,
     admission: Arc<Admission>,
     tls: Option<ServerTls>,
-    handler: impl FnOnce(Connection, Arc<Admission>) -> F,
+    handler: Handler,
 ) {
     let remote = socket.info().remote;
     let serve = async {
@@ -79,7 +111,7 @@ async fn serve_connection<F: Future<Output = ()>>(
         if let Some(tls) = tls {
             connection = Box::pin(tls.accept(connection)).await?;
         }
-        Box::pin(handler(connection, Arc::clone(&admission))).await;
+        handler(connection, Arc::clone(&admission)).await;
         Ok::<(), io::Error>(())
     };
     let timed_out = async {
@@ -90,7 +122,9 @@ async fn serve_connection<F: Future<Output = ()>>(
     };
     tokio::select! {
         biased;
-        () = admission.evicted() => tracing::debug!(%remote, "closed a connection to make room, or on request"),
+        () = admission.evicted() => if admission.is_established() {
+            admission.log_closed("the node closed the connection to make room for others, or for an operator");
+        },
         served = serve => if let Err(error) = served {
             tracing::debug!(%remote, %error, "a connection failed before its first request");
         },

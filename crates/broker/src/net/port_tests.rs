@@ -1,7 +1,8 @@
 //! Tests of the limits on a connection before its client is identified.
 
 use super::port::FIRST_REQUEST_TIMEOUT;
-use super::{Admission, ConnectionTable, Port, PortLimits, Protocol};
+use super::{Admission, ConnectionTable, Port, PortLimits};
+use crate::config::ports::Protocol;
 use crate::observe::metrics::Connections;
 use futures::{StreamExt, stream};
 use quorate_wire::{Connection, Listener};
@@ -17,7 +18,7 @@ fn connect() -> DuplexStream {
     let incoming = stream::iter([Ok(Connection::new(server, address))]).boxed();
     let connection_table = ConnectionTable::new(PortLimits::new(100), Connections::default());
     let listener = Listener { address, incoming };
-    let port = Port { listener, protocol: Protocol::Grpc, tls: None, connection_table };
+    let port = Port { listener, protocol: Protocol::GRPC, tls: None, connection_table };
     let protocol = |mut connection: Connection, admission: Arc<Admission>| async move {
         if connection.read_u8().await.unwrap() == b'!' {
             admission.establish(None).unwrap();

@@ -3,10 +3,10 @@
 //! envelope, and a [fragment](quorate_machine::block) with its payloads.
 
 use super::check_link;
-use crate::admin::Responses;
 use crate::admin::node_status::NodeStatus;
 use crate::data::batcher::{Batcher, LinkResponse, Outcome, ReplyTo, Submission};
 use crate::data::gateway::Gateway;
+use futures::stream::BoxStream;
 use quorate_machine::{Envelope, Origin, block, entry};
 use quorate_types::{GroupId, Reason, Refusal};
 use quorate_wire::peer::{ForwardRequest, ForwardResponse, forward_response};
@@ -23,7 +23,7 @@ const IN_FLIGHT_MAX: usize = 16_384;
 pub(crate) fn forward(
     local: Arc<NodeStatus>,
     requests: Streaming<ForwardRequest>,
-) -> Responses<ForwardResponse> {
+) -> BoxStream<'static, Result<ForwardResponse, Status>> {
     let (answers, answer_rx) = mpsc::unbounded_channel();
     let (end_tx, end_rx) = mpsc::channel(1);
     tokio::spawn(async move {
@@ -128,7 +128,7 @@ fn accept(
 ) -> Result<(), Refusal> {
     let envelope = entry::decode_envelope(&request.envelope)
         .map_err(|error| Refusal::invalid(format!("cannot decode a peer's operation: {error}")))?;
-    check_operation(&envelope, &request.fragment)?;
+    check_forwarded(&envelope, &request.fragment)?;
     match gateway.local_group(GroupId::new(request.group)) {
         Ok(local_group) => {
             let submission = Submission { envelope, fragment: request.fragment.into(), reply };
@@ -143,7 +143,7 @@ fn accept(
 
 /// Validates a forwarded operation instead of trusting the peer. The fragment must have the layout that the operation
 /// declares, because applying the entry relies on it.
-pub(crate) fn check_operation(envelope: &Envelope, fragment: &bytes::Bytes) -> Result<(), Refusal> {
+pub fn check_forwarded(envelope: &Envelope, fragment: &bytes::Bytes) -> Result<(), Refusal> {
     if envelope.origin == Origin::Unnumbered && !envelope.op.opens_or_closes_session() {
         return Err(Refusal::invalid(
             "only operations that open or close a session may omit the sequence number",

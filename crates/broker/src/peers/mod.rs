@@ -2,14 +2,18 @@
 //! heartbeats and forwarded operations. Most requests carry a link, which names the cluster, the sender and
 //! the intended receiver.
 
+mod deferred_service;
 pub(crate) mod forward;
+#[cfg(test)]
+mod fuzz;
+pub(crate) mod port;
 
+use crate::admin::RpcResult;
 use crate::admin::cluster::connections::list_local;
 use crate::admin::cluster::reports::{collect_reports, report};
 use crate::admin::cluster::stats::stats_to_proto;
 use crate::admin::node_status::{NodeStatus, placed_groups};
 use crate::admin::topology::listing;
-use crate::admin::{Responses, RpcResult};
 use crate::cluster::callers::Callers;
 use crate::cluster::formation::{PeerList, format_peer_list, record_from_proto, record_to_proto};
 use crate::cluster::identity::Identity;
@@ -17,6 +21,7 @@ use crate::cluster::liveness::has_fresh_quorum;
 use crate::data::inboxes::Inboxes;
 use crate::data::pressure::Shortage;
 use forward::forward;
+use futures::stream::BoxStream;
 use quorate_consensus::Group;
 use quorate_machine::{NodeRecord, Op, SystemOp, entry};
 use quorate_types::simulation::{self, Fact};
@@ -132,7 +137,7 @@ fn refuse(reason: Reason, text: impl Into<String>) -> Status {
 
 #[tonic::async_trait]
 impl Peers for PeersService {
-    type ForwardStream = Responses<peer::ForwardResponse>;
+    type ForwardStream = BoxStream<'static, Result<peer::ForwardResponse, Status>>;
 
     async fn identify(&self, _: Request<peer::IdentifyRequest>) -> RpcResult<peer::IdentifyResponse> {
         let mut response = peer::IdentifyResponse {

@@ -1,9 +1,8 @@
 //! The handle through which a request handler logs a user in and calls the node's services.
 
 use super::server::WebServer;
-use crate::auth::{Caller, Login, WebCredentials};
-use crate::grpc::in_process::InProcessCaller;
-use crate::net::{Admission, Charge};
+use crate::auth::{Caller, Login, LoginCredentials};
+use crate::net::{Admission, Charge, Client};
 use axum::http::{Extensions, HeaderMap};
 use parking_lot::Mutex;
 use quorate_types::Refusal;
@@ -47,7 +46,7 @@ impl WebConnection {
 
     /// Whether the connection is encrypted.
     pub fn is_tls(&self) -> bool {
-        self.0.server.is_tls
+        self.0.admission.details().origin.tls
     }
 
     /// The browser's address.
@@ -59,7 +58,7 @@ impl WebConnection {
     ///
     /// # Errors
     /// `UNAUTHENTICATED`; `NOT_READY` until this node has loaded the users; `OVERLOADED` if the password check waited too long.
-    pub async fn log_in(&self, credentials: WebCredentials<'_>) -> Result<Login, Refusal> {
+    pub async fn log_in(&self, credentials: LoginCredentials<'_>) -> Result<Login, Refusal> {
         Login::new(self.0.server.access.as_ref(), credentials, &self.0.info).await
     }
 
@@ -73,16 +72,14 @@ impl WebConnection {
         let Inner { server, info, admission, .. } = &*self.0;
         let caller = login.caller_at(info.remote)?;
         self.establish(login.user())?;
-        let (connection, admission) = (info.clone(), Arc::clone(admission));
-        Ok(InProcessCaller { caller, proxy_header: None, connection, admission }
-            .services(server.routes.clone()))
+        Ok((server.services)(Client::new(caller, Arc::clone(admission))))
     }
 
     /// Identifies the sender of a request by its header `Authorization` or by its certificate, as the client port does.
     ///
     /// # Errors
     /// As [`Self::log_in`] and [`Self::services`].
-    pub(crate) async fn authenticate(&self, headers: &HeaderMap) -> Result<Caller, Refusal> {
+    pub async fn authenticate(&self, headers: &HeaderMap) -> Result<Client, Refusal> {
         let mut extensions = Extensions::new();
         extensions.insert(self.0.info.clone());
 
@@ -92,11 +89,7 @@ impl WebConnection {
         };
         self.establish(caller.user())?;
 
-        Ok(caller)
-    }
-
-    pub(crate) fn admission(&self) -> Arc<Admission> {
-        Arc::clone(&self.0.admission)
+        Ok(Client::new(caller, Arc::clone(&self.0.admission)))
     }
 
     fn establish(&self, user: Option<&str>) -> Result<(), Refusal> {

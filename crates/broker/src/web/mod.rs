@@ -11,4 +11,4 @@ mod server;
 mod tests;
 
 pub use connection::WebConnection;
-pub(crate) use server::WebServer;
+pub use server::WebServer;

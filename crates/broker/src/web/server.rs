@@ -2,29 +2,31 @@
 
 use super::connection::WebConnection;
 use super::host::{UNKNOWN_HOST, is_known_host};
+use crate::api::Broker;
 use crate::auth::AccessControl;
-use crate::config::Config;
-use crate::grpc::servers::ClientServices;
-use crate::net::{Admission, Chunk, Port};
+use crate::config::ports::Protocol;
+use crate::net::{Admission, Chunk, Client, Server};
 use axum::Router;
 use axum::body::Body;
 use axum::http::header::CONNECTION;
 use axum::http::{HeaderValue, Request, StatusCode};
 use axum::response::{IntoResponse, Response};
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared};
 use http_body::{Frame, SizeHint};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use quorate_wire::Connection;
+use quorate_wire::{Connection, InProcess, ServerTls};
 use std::convert::Infallible;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
+use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use tonic::service::Routes;
 use tower::ServiceExt;
 
 /// Maximum size of a request's head. Browsers also send the cookies of all other sites on the same host, whatever their port.
@@ -39,38 +41,57 @@ pub(super) const ANONYMOUS_KEEP_ALIVE: Duration = Duration::from_secs(30);
 /// How long the last request of an anonymous connection may take. A login waits up to 5 s for its password check.
 pub(super) const LAST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The state that all connections of the dashboard port share.
-pub(crate) struct WebServer {
-    pub(super) routes: Routes,
+/// Serves the ports for browsers and for HTTP tools.
+pub struct WebServer {
+    /// Returns the node's gRPC services, called as a client.
+    pub(super) services: Box<dyn Fn(Client) -> InProcess + Send + Sync>,
     /// `None` if authentication is off.
     pub(super) access: Option<AccessControl>,
-    pub(super) is_tls: bool,
-    advertised_hosts: Vec<String>,
+    pub(super) router: Shared<oneshot::Receiver<Router>>,
+    pub(super) advertised_hosts: Vec<String>,
+    pub(super) stop: CancellationToken,
+}
+
+impl Server for WebServer {
+    fn protocol(&self) -> Protocol {
+        Protocol::WEB
+    }
+
+    fn tls(&self, settings: &ServerTls) -> ServerTls {
+        settings.for_http1()
+    }
+
+    fn serve(self: Arc<Self>, connection: Connection, admission: Arc<Admission>) -> BoxFuture<'static, ()> {
+        let stop = self.stop.clone();
+        let serving = async move {
+            let Ok(router) = self.router.clone().await else { return };
+            let remote = connection.info().remote;
+
+            let serve = Box::pin(self.serve_connection(connection, router, Arc::clone(&admission)));
+            if let Err(error) = admission.run_in_turns(serve).await {
+                tracing::debug!(%remote, %error, "a web connection failed");
+            }
+        };
+
+        // A stop closes the connection at once, because an event stream never ends.
+        Box::pin(stop.run_until_cancelled_owned(serving).map(drop))
+    }
 }
 
 impl WebServer {
-    pub(crate) fn new(
-        config: &Config,
-        services: ClientServices,
-        access: Option<AccessControl>,
-        port: &Port,
-    ) -> Self {
-        let routes = services.into_routes().prepare();
-        Self { routes, access, is_tls: port.tls.is_some(), advertised_hosts: config.advertised_hosts() }
-    }
-
-    /// Serves `router` until `stop` is cancelled. That closes all connections at once, because an event stream never ends.
-    pub(crate) async fn serve(self, port: Port, router: Router, stop: CancellationToken) {
-        let server = Arc::new(self);
-        let serve =
-            port.serve(stop.clone(), move |connection: Connection, admission: Arc<Admission>| async move {
-                let remote = connection.info().remote;
-                let serve = Box::pin(server.serve_connection(connection, router, Arc::clone(&admission)));
-                if let Err(error) = admission.run_in_turns(serve).await {
-                    tracing::debug!(%remote, %error, "a dashboard connection failed");
-                }
-            });
-        stop.run_until_cancelled(serve).await;
+    /// Creates a server whose connections wait for `router`. `services` implements [`WebConnection::services`].
+    pub fn new(
+        broker: &Broker,
+        router: oneshot::Receiver<Router>,
+        services: Box<dyn Fn(Client) -> InProcess + Send + Sync>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            services,
+            access: broker.access_control().cloned(),
+            router: router.shared(),
+            advertised_hosts: broker.config().advertised_hosts(),
+            stop: broker.stopping(),
+        })
     }
 
     async fn serve_connection(
@@ -80,7 +101,7 @@ impl WebServer {
         admission: Arc<Admission>,
     ) -> hyper::Result<()> {
         let web = WebConnection::new(Arc::clone(&self), connection.info().clone(), Arc::clone(&admission));
-        let client = Client { server: self, router, web, admission: Arc::clone(&admission) };
+        let responder = Responder { server: self, router, web, admission: Arc::clone(&admission) };
         let http = http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(HEAD_TIMEOUT)
@@ -89,7 +110,7 @@ impl WebServer {
             .writev(true)
             .serve_connection(
                 TokioIo::new(connection),
-                service_fn(move |request| client.clone().respond(request)),
+                service_fn(move |request| responder.clone().respond(request)),
             );
         let mut http = pin!(http);
         tokio::select! {
@@ -112,14 +133,14 @@ impl WebServer {
 
 /// The handles that the requests of one connection need.
 #[derive(Clone)]
-struct Client {
+struct Responder {
     server: Arc<WebServer>,
     router: Router,
     web: WebConnection,
     admission: Arc<Admission>,
 }
 
-impl Client {
+impl Responder {
     async fn respond(self, mut request: Request<Incoming>) -> Result<Response<ChargedBody>, Infallible> {
         let Self { server, router, web, admission } = self;
         admission.note_request();
@@ -127,7 +148,7 @@ impl Client {
         // with each request, which a browser does not send to another host name.
         let has_own_login = server.access.is_some() && request.uri().path().starts_with("/api/");
         let mut response =
-            if server.is_tls || has_own_login || is_known_host(request.headers(), &server.advertised_hosts) {
+            if web.is_tls() || has_own_login || is_known_host(request.headers(), &server.advertised_hosts) {
                 request.extensions_mut().insert(web.clone());
                 router.oneshot(request).await?
             } else {

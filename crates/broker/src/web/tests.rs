@@ -3,16 +3,16 @@
 use super::connection::ANONYMOUS_KEEP_ALIVE_BYTES_MAX;
 use super::server::{ANONYMOUS_KEEP_ALIVE, HEAD_TIMEOUT, LAST_REQUEST_TIMEOUT};
 use super::{WebConnection, WebServer};
-use crate::auth::WebCredentials;
+use crate::auth::LoginCredentials;
 use crate::config::Config;
-use crate::grpc::servers::ClientServices;
-use crate::net::{ConnectionTable, Port, PortLimits, Protocol};
+use crate::config::ports::Protocol;
+use crate::net::{ConnectionTable, Port, PortLimits, Server};
 use crate::observe::metrics::Connections;
 use axum::body::Body;
 use axum::routing::{get, post};
 use axum::{Extension, Router};
 use bytes::Bytes;
-use futures::{StreamExt, stream};
+use futures::{FutureExt, StreamExt, stream};
 use quorate_types::Reason;
 use quorate_wire::v1::WhoAmIRequest;
 use quorate_wire::v1::access_client::AccessClient;
@@ -29,7 +29,13 @@ const BYTES_MAX: usize = 1 << 20;
 const SECOND: Duration = Duration::from_secs(1);
 
 async fn log_in(web: &WebConnection) -> InProcess {
-    web.services(&web.log_in(WebCredentials::Connection).await.unwrap()).unwrap()
+    web.services(&web.log_in(LoginCredentials::Connection).await.unwrap()).unwrap()
+}
+
+fn unready_services() -> InProcess {
+    InProcess::new(tower::service_fn(async |_| {
+        Ok(status_of(&Refusal::new(Reason::NotReady, "starting")).into_http())
+    }))
 }
 
 fn router() -> Router {
@@ -76,9 +82,20 @@ impl Browser {
         );
         let listener = Listener { address, incoming };
         let port =
-            Port { listener, protocol: Protocol::Dashboard, tls: None, connection_table: Arc::clone(&table) };
-        let server = WebServer::new(&Config::default(), ClientServices::default(), None, &port);
-        tokio::spawn(server.serve(port, router(), stop.clone()));
+            Port { listener, protocol: Protocol::WEB, tls: None, connection_table: Arc::clone(&table) };
+
+        let (sender, receiver) = oneshot::channel();
+        sender.send(router()).unwrap();
+        let server = Arc::new(WebServer {
+            services: Box::new(|_| unready_services()),
+            access: None,
+            router: receiver.shared(),
+            advertised_hosts: Vec::new(),
+            stop: stop.clone(),
+        });
+        tokio::spawn(
+            port.serve(stop.clone(), move |connection, admission| server.serve(connection, admission)),
+        );
         Self { socket, table, metrics, stop }
     }
 

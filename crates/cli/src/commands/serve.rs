@@ -6,7 +6,7 @@ use crate::output::failure::Failure;
 use crate::process::runtime::block_on;
 use crate::process::signals::Signals;
 use clap::Args;
-use quorate_node::{Environment, Node};
+use quorate_node::{Environment, Node, Protocol};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -68,18 +68,17 @@ async fn serve(settings: Settings, exit_with_parent: bool) -> Result<(), Failure
         }
         started = Node::start(settings.node.clone(), environment) => started?,
     };
-    let addresses = node.addresses();
-    if addresses.dashboard.or(addresses.management).is_some() {
+    if node.ports().iter().any(|port| port.protocol == Protocol::WEB) {
         node.serve_web(quorate_dashboard::router(node.services()));
     }
+
+    let ports = node
+        .ports()
+        .iter()
+        .map(|port| format!("{}={}", port.name.trim_start_matches("listen."), port.address));
     tracing::info!(
-        client = %addresses.client,
-        peer = %addresses.peer,
-        http = addresses.http.map(tracing::field::display),
-        dashboard = addresses.dashboard.map(|bound| tracing::field::display(settings.node.dashboard_url(bound))),
-        amqp = addresses.amqp.map(tracing::field::display),
-        amqps = addresses.amqps.map(tracing::field::display),
-        management = addresses.management.map(tracing::field::display),
+        ports = Vec::from_iter(ports).join(" "),
+        dashboard = node.dashboard_url().map(tracing::field::display),
         data_dir = %settings.data_dir.display(),
         "listening"
     );

@@ -39,9 +39,9 @@ struct Dashboard {
     shared_pages: SharedPages,
 }
 
-/// Creates the dashboard of a node, for [`quorate_node::Node::serve_web`], and starts to sample the cluster.
+/// Creates the dashboard of a node, for `Node::serve_web`, and starts to sample the cluster.
 ///
-/// `services` must have all permissions: see [`quorate_node::Node::services`]. Only sampling uses `services`. Every
+/// `services` must have all permissions: see `Node::services`. Only sampling uses `services`. Every
 /// other call is made as the signed-in user. Sampling ends when the router and its clones are dropped.
 ///
 /// Must be called within a Tokio runtime.

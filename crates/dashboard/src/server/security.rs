@@ -9,7 +9,7 @@ use axum::http::header::{CACHE_CONTROL, HOST, ORIGIN};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use quorate_node::WebConnection;
+use quorate_broker::WebConnection;
 
 const HEADERS: [(&str, &str); 5] = [
     (

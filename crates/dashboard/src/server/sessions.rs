@@ -5,8 +5,8 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use parking_lot::Mutex;
+use quorate_broker::Login;
 use quorate_client::{Entropy, OsEntropy};
-use quorate_node::Login;
 use ring::hmac;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -11,8 +11,8 @@ use axum::body::Bytes;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{Html, IntoResponse, Redirect, Response};
+use quorate_broker::{LoginCredentials, WebConnection};
 use quorate_client::Reason;
-use quorate_node::{WebConnection, WebCredentials};
 use std::sync::Arc;
 
 /// The text that is signed to make the CSRF token of the sign-in form, whose user is not known yet.
@@ -43,8 +43,8 @@ pub(super) async fn submit(
         return refuse(StatusCode::FORBIDDEN, "The form was out of date. Try again.".into());
     }
     let credentials = match params.find("bearer") {
-        Some(token) => WebCredentials::Token(token.trim()),
-        None => WebCredentials::Password { user, password: params.get("password") },
+        Some(token) => LoginCredentials::Token(token.trim()),
+        None => LoginCredentials::Password { user, password: params.get("password") },
     };
     let login = match connection.log_in(credentials).await {
         Ok(login) => login,

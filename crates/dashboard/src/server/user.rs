@@ -11,9 +11,9 @@ use axum::http::request::Parts;
 use axum::http::{Method, StatusCode, Uri};
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::{RequestExt as _, body::Bytes};
+use quorate_broker::{Login, LoginCredentials, WebConnection};
 use quorate_client::stats::ClusterSample;
 use quorate_client::{Client, Reason, Refusal};
-use quorate_node::{Login, WebConnection, WebCredentials};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -54,7 +54,7 @@ impl FromRequestParts<Arc<Dashboard>> for User {
             cookies.session.as_ref().and_then(|id| dashboard.sessions.get(id)).filter(Login::is_valid);
         let (login, session) = match signed_in {
             Some(login) => (login, cookies.session.clone()),
-            None => (connection.log_in(WebCredentials::Connection).await.map_err(reject)?, None),
+            None => (connection.log_in(LoginCredentials::Connection).await.map_err(reject)?, None),
         };
         // Called for its side effect: the node now treats the connection as authenticated. The stricter limits
         // for anonymous connections must be lifted before the request's body is read.

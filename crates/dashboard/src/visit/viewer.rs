@@ -1,7 +1,7 @@
 //! The signed-in user and their permissions.
 
+use quorate_broker::NameMatcher;
 use quorate_client::v1;
-use quorate_node::NameMatcher;
 use quorate_types::Permission;
 
 /// The user who looks at a page.

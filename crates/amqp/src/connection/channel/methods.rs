@@ -23,6 +23,7 @@ impl Channel {
             }
             Method::BasicRecoverAsync(recover) => self.recover(recover.requeue, context)?,
             _ if context.operations.is_awaited_by(self.number) => return Ok(Progress::Deferred),
+            Method::TxCommit(_) if self.hold_commit(context) => return Ok(Progress::Deferred),
             _ => self.process_synchronous_method(method, context)?,
         }
         Ok(Progress::Done)

@@ -5,7 +5,7 @@
 //!
 //! - It has made a [`Call`]. Later methods must not run if the call fails.
 //! - A synchronous method follows unanswered publishes, whose effects and errors must come first.
-//! - A publish has arrived while the connection is blocked.
+//! - A publish, or a commit that publishes, has arrived while the connection is blocked.
 
 mod ack_timeouts;
 mod calls;
@@ -142,7 +142,7 @@ impl Channel {
         result: Result<(), Exception>,
         context: &mut Context,
     ) -> Result<(), Exception> {
-        result.or_else(|exception| self.fail(exception))?;
+        result.or_else(|exception| self.report_and_fail(exception, context))?;
         self.close_if_failed(context);
 
         if self.deferred.is_empty() {
@@ -154,7 +154,7 @@ impl Channel {
             match self.process(frame, context) {
                 Ok(Progress::Deferred) => break,
                 Ok(Progress::Done) => {}
-                Err(exception) => self.fail(exception)?,
+                Err(exception) => self.report_and_fail(exception, context)?,
             }
             deferred.advance(frame.encoded_len());
             self.close_if_failed(context);
@@ -166,8 +166,16 @@ impl Channel {
         Ok(())
     }
 
+    /// An exception that closes the connection is reported when `connection.close` is sent.
+    fn report_and_fail(&mut self, exception: Exception, context: &mut Context) -> Result<(), Exception> {
+        if matches!(self.phase, Phase::Open) && !exception.code.closes_connection() {
+            context.report(&exception);
+        }
+        self.fail(exception)
+    }
+
     /// Begins to close the channel. Returns the exception instead if it closes the connection.
-    fn fail(&mut self, exception: Exception) -> Result<(), Exception> {
+    pub(super) fn fail(&mut self, exception: Exception) -> Result<(), Exception> {
         if exception.code.closes_connection() {
             return Err(exception);
         }

@@ -61,7 +61,9 @@ impl Content {
             body_bytes: header.body_bytes,
         };
         if !target.may_impersonate {
-            incoming.check_user(&context.user)?;
+            incoming
+                .check_user(&context.user)
+                .map_err(|exception| exception.with_reason(Reason::PermissionDenied))?;
         }
         let published = incoming.options(target.rules)?;
         *options = published.options;
@@ -72,10 +74,12 @@ impl Content {
         *further_subjects = published.further_subjects;
 
         if header.body_bytes > BODY_BYTES_MAX {
-            return Err(ReplyCode::PreconditionFailed.because(format_args!(
-                "message size {} is larger than configured max size {BODY_BYTES_MAX}",
-                header.body_bytes
-            )));
+            return Err(ReplyCode::PreconditionFailed
+                .because(format_args!(
+                    "message size {} is larger than configured max size {BODY_BYTES_MAX}",
+                    header.body_bytes
+                ))
+                .with_reason(Reason::MessageTooLarge));
         }
 
         self.missing_bytes = Some(header.body_bytes);
@@ -125,8 +129,8 @@ impl Channel {
         if method.immediate {
             return Err(ReplyCode::NotImplemented.because("immediate=true"));
         }
-        if context.is_blocked() {
-            context.report_block();
+        // The ack of a transaction can follow its publishes, so the commit decides.
+        if context.hold_if_blocked(self.open.transaction.is_some()) {
             return Ok(Progress::Deferred);
         }
         let Some(target) = context.targets.get(method.exchange).cloned() else {
@@ -250,6 +254,7 @@ impl Channel {
             (_, Reason::TopicNotFound) => {
                 Resource::exchange(publish.topic.as_str(), &context.virtual_host).not_found()
             }
+            (_, Reason::PermissionDenied) => ReplyCode::AccessRefused.for_refusal(refusal),
             (Some(confirms), _) => {
                 confirms.answered += u64::from(publish.count);
                 confirms.sent = confirms.answered;

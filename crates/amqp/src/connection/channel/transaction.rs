@@ -62,6 +62,12 @@ impl Channel {
         Ok(())
     }
 
+    /// Whether the commit must wait for the end of a shortage.
+    pub(super) fn hold_commit(&self, context: &mut Context) -> bool {
+        let Some(Transaction { batch, settled }) = &self.open.transaction else { return false };
+        !batch.is_empty() && context.hold_if_blocked(!settled.is_empty())
+    }
+
     pub(super) fn commit(&mut self, context: &mut Context) -> Result<(), Exception> {
         let Transaction { batch, settled } = self.take_transaction()?;
         let settles = self.group_by_consumer(&settled);
@@ -128,10 +134,10 @@ impl Channel {
 
 /// The exception for a commit that the shard has refused as a whole.
 pub(in crate::connection) fn commit_exception(refusal: &Refusal) -> Exception {
-    let code = if refusal.reason == Reason::TopicNotFound {
-        ReplyCode::NotFound
-    } else {
-        ReplyCode::PreconditionFailed
+    let code = match refusal.reason {
+        Reason::TopicNotFound => ReplyCode::NotFound,
+        Reason::PermissionDenied => ReplyCode::AccessRefused,
+        _ => ReplyCode::PreconditionFailed,
     };
 
     code.because(format_args!("the transaction was not committed: {}", refusal.message))

@@ -77,7 +77,7 @@ fn abort_submits_no_later_publish() {
 #[test]
 fn blocked_connection_ends_with_its_socket() {
     let mut harness = Harness::open();
-    harness.connection.set_blocked(Some("low on disk".to_owned()));
+    harness.connection.set_blocked(Some(Block { reason: "low on disk", allows_settling_commits: true }));
     harness.publish(1, "q", b"m");
 
     harness.connection.end_input();

@@ -126,7 +126,7 @@ fn get_waits_for_an_earlier_requeue_and_keeps_its_consumer() {
     harness.send(1, get);
     assert_eq!(harness.settlements(), [range(3, 3, Verdict::Nack)]);
 
-    harness.connection.answered(Ok(Answer::Settled { results: Vec::new() }));
+    harness.connection.answered(Ok(Vec::new()));
     let [Request::Call { call: Call::Get { consumer: getter, .. }, .. }] = harness.requests()[..] else {
         panic!("no get")
     };

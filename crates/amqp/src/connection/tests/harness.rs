@@ -124,7 +124,8 @@ impl Harness {
     }
 
     pub(crate) fn answer_publish(&mut self, outcomes: Vec<Result<Appended, OpError>>) {
-        self.connection.answered(Ok(Answer::Published { outcomes, log_id: LogId::default() }));
+        self.connection
+            .answered(Ok(outcomes.into_iter().map(|outcome| outcome.map_err(Into::into)).collect()));
     }
 
     /// Starts a consumer with the tag `c` on channel 1.

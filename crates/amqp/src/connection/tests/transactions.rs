@@ -34,9 +34,7 @@ fn ack_and_publish_are_one_commit() {
     );
     assert!(harness.output().is_empty());
 
-    harness
-        .connection
-        .answered(Ok(Answer::Committed { appended: vec![Appended::default()], log_id: LogId::default() }));
+    harness.connection.answered(Ok(vec![Ok(Appended::default())]));
     assert_eq!(harness.output(), ["1 tx.commit-ok"]);
 }
 

@@ -56,7 +56,7 @@ pub(crate) async fn export(
         bytes_since_trim: 0,
     };
     Ok(Box::pin(try_unfold(backup, |mut backup| async move {
-        let part = backup.next().await.map_err(|refusal| backup.gateway.status(&refusal))?;
+        let part = backup.next().await?;
         Ok(part.map(|part| (v1::BackupPart { part: Some(part) }, backup)))
     })))
 }

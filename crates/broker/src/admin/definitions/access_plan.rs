@@ -255,7 +255,7 @@ fn takes_over_roles(current: &UserRecord, change: &UserChange) -> bool {
     let keeps_roles = change.roles.is_none() && !current.roles.is_empty();
     let locks_out_administrator =
         new.password.is_none() && current.roles.iter().any(|role| role.as_str() == RoleName::ADMIN);
-    let is_administrator = new.tags.iter().any(|tag| tag == tags::ADMINISTRATOR);
+    let is_administrator = tags::is_administrator(&new.tags);
 
     new.password != current.password && keeps_roles && (!is_administrator || locks_out_administrator)
 }

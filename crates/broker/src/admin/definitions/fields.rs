@@ -14,7 +14,7 @@ const PARSED_BYTES_MAX: usize = 256 << 20;
 ///
 /// # Errors
 /// `INVALID_ARGUMENT` with the line and column of the first mistake, or if the text has too many objects.
-pub(crate) fn decode_json(text: &[u8]) -> Result<Json, Refusal> {
+pub fn decode_json(text: &[u8]) -> Result<Json, Refusal> {
     if estimate_parsed_bytes(text) > PARSED_BYTES_MAX {
         return Err(Refusal::invalid("the JSON text has too many objects: split it into several files"));
     }
@@ -39,35 +39,41 @@ fn estimate_parsed_bytes(text: &[u8]) -> usize {
 
 /// The fields of an object. A field that is `null` counts as missing, and any value other than an object has no fields.
 #[derive(Clone, Copy)]
-pub(crate) struct Fields<'a>(pub(crate) &'a Json);
+pub struct Fields<'a>(pub &'a Json);
 
 impl<'a> Fields<'a> {
-    pub(crate) fn get(self, name: &str) -> Option<&'a Json> {
+    /// The value of a field, if it is set.
+    pub fn get(self, name: &str) -> Option<&'a Json> {
         self.0.get(name).filter(|value| !value.is_null())
     }
 
-    pub(crate) fn nested(self, name: &str) -> Self {
+    /// The fields of a nested object. It has none if it is missing.
+    pub fn nested(self, name: &str) -> Self {
         Self(&self.0[name])
     }
 
     /// A text for a report. Empty if the field is missing or has another type.
-    pub(crate) fn label(self, name: &str) -> &'a str {
+    pub fn label(self, name: &str) -> &'a str {
         self.0[name].as_str().unwrap_or_default()
     }
 
-    pub(crate) fn text(self, name: &str) -> Result<&'a str, Refusal> {
+    /// A required string. Like the other accessors, it fails with `INVALID_ARGUMENT` for another type.
+    pub fn text(self, name: &str) -> Result<&'a str, Refusal> {
         self.optional_text(name)?.ok_or_else(|| Refusal::invalid(format!("the field {name} is missing")))
     }
 
-    pub(crate) fn optional_text(self, name: &str) -> Result<Option<&'a str>, Refusal> {
+    /// An optional string.
+    pub fn optional_text(self, name: &str) -> Result<Option<&'a str>, Refusal> {
         self.convert(name, "a string", Json::as_str)
     }
 
-    pub(crate) fn flag(self, name: &str) -> Result<Option<bool>, Refusal> {
+    /// An optional boolean.
+    pub fn flag(self, name: &str) -> Result<Option<bool>, Refusal> {
         self.convert(name, "true or false", |value| value.as_bool().or_else(|| value.as_str()?.parse().ok()))
     }
 
-    pub(crate) fn integer<T: TryFrom<i128>>(self, name: &str) -> Result<Option<T>, Refusal> {
+    /// An optional integer, which must fit into `T`.
+    pub fn integer<T: TryFrom<i128>>(self, name: &str) -> Result<Option<T>, Refusal> {
         self.convert(name, "an integer within its range", |value| {
             let number = match value {
                 Json::Number(number) => number.as_i128()?,
@@ -78,7 +84,7 @@ impl<'a> Fields<'a> {
     }
 
     /// An object. Erlang writes an empty one as `[]`.
-    pub(crate) fn map(self, name: &str) -> Result<Map<String, Json>, Refusal> {
+    pub fn map(self, name: &str) -> Result<Map<String, Json>, Refusal> {
         let map = self.convert(name, "an object", |value| {
             value.as_object().cloned().or_else(|| value.as_array()?.is_empty().then(Map::new))
         })?;

@@ -6,47 +6,32 @@
 
 mod access_plan;
 mod export;
-pub(crate) mod fields;
+pub mod fields;
 mod file;
 #[cfg(test)]
 mod fuzz;
 mod host_plan;
 mod namespace_plan;
 mod native;
-pub(crate) mod objects;
-pub(crate) mod policies;
+pub mod objects;
+pub mod policies;
 mod steps;
-pub(crate) mod users;
+pub mod users;
 mod wanted;
 
 use crate::admin::access::AccessService;
-use crate::auth::{Caller, Requirement};
 use file::File;
 use namespace_plan::NamespacePlan;
-use quorate_amqp::topology::namespace_of;
-use quorate_types::{GroupId, Permission, Reason, Refusal};
+use quorate_types::{GroupId, Reason, Refusal};
 use quorate_wire::v1;
 use steps::Report;
 
 pub(crate) use steps::call_all;
 
-/// An import can bind any exchange to any queue, so a user who administers only one namespace needs all permissions in it.
-pub(crate) fn check_permission(caller: &Caller, virtual_host: Option<&str>) -> Result<(), Refusal> {
-    let checked = caller.check(Requirement::Global(Permission::Administer));
-    let Some(namespace) = virtual_host.filter(|_| checked.is_err()).map(namespace_of) else { return checked };
-
-    Permission::ALL
-        .into_iter()
-        .try_for_each(|permission| caller.check(Requirement::OnAllNames(permission, namespace)))
-}
-
 pub(crate) async fn export(
     service: &AccessService,
     request: &v1::ExportDefinitionsRequest,
-    caller: Caller,
 ) -> Result<v1::ExportDefinitionsResponse, Refusal> {
-    check_permission(&caller, request.virtual_host.as_deref())?;
-
     let file = Box::pin(export::build(&service.gateway, request)).await?;
     Ok(v1::ExportDefinitionsResponse { file: file.to_string().into() })
 }
@@ -54,10 +39,7 @@ pub(crate) async fn export(
 pub(crate) async fn import(
     service: &AccessService,
     request: &v1::ImportDefinitionsRequest,
-    caller: Caller,
 ) -> Result<v1::ImportDefinitionsResponse, Refusal> {
-    check_permission(&caller, request.virtual_host.as_deref())?;
-
     let gateway = &service.gateway;
     let mut report = Report::default();
     let json = fields::decode_json(&request.file)?;

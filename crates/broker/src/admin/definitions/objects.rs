@@ -13,15 +13,15 @@ use quorate_types::{NAME_BYTES_MAX, Refusal};
 use serde_json::{Value as Json, json};
 
 /// The version of RabbitMQ whose API and file format Quorate implements. Tools choose their requests by it.
-pub(crate) const RABBITMQ_VERSION: &str = "4.2.0";
+pub const RABBITMQ_VERSION: &str = "4.2.0";
 
 /// The field `arguments` of a queue, an exchange or a binding.
-pub(crate) fn arguments_of(fields: Fields<'_>) -> Result<TableBuilder, Refusal> {
+pub fn arguments_of(fields: Fields<'_>) -> Result<TableBuilder, Refusal> {
     Ok(TableBuilder::from_json(&fields.map("arguments")?))
 }
 
 /// Checks that a text fits into a field of an AMQP method, which would cut it.
-pub(crate) fn short_string(text: &str) -> Result<&[u8], Refusal> {
+pub fn short_string(text: &str) -> Result<&[u8], Refusal> {
     if text.len() > NAME_BYTES_MAX {
         return Err(Refusal::invalid(format!(
             "a name, key or property can have at most {NAME_BYTES_MAX} bytes"
@@ -31,7 +31,8 @@ pub(crate) fn short_string(text: &str) -> Result<&[u8], Refusal> {
     Ok(text.as_bytes())
 }
 
-pub(crate) fn queue_method<'a>(
+/// The `queue.declare` that creates the queue with these fields.
+pub fn queue_method<'a>(
     name: &'a str,
     fields: Fields<'_>,
     arguments: &'a TableBuilder,
@@ -45,7 +46,8 @@ pub(crate) fn queue_method<'a>(
     })
 }
 
-pub(crate) fn exchange_method<'a>(
+/// The `exchange.declare` that creates the exchange with these fields.
+pub fn exchange_method<'a>(
     name: &'a str,
     fields: Fields<'a>,
     arguments: &'a TableBuilder,
@@ -62,12 +64,7 @@ pub(crate) fn exchange_method<'a>(
 }
 
 /// Describes a queue or a stream.
-pub(crate) fn queue_json(
-    virtual_host: &str,
-    name: &str,
-    auto_delete: bool,
-    annotations: &Annotations,
-) -> Json {
+pub fn queue_json(virtual_host: &str, name: &str, auto_delete: bool, annotations: &Annotations) -> Json {
     json!({
         "name": name,
         "vhost": virtual_host,
@@ -77,7 +74,8 @@ pub(crate) fn queue_json(
     })
 }
 
-pub(crate) fn exchange_json(virtual_host: &str, topic: &str, entry: &TopicEntry) -> Json {
+/// An exchange in RabbitMQ's JSON form.
+pub fn exchange_json(virtual_host: &str, topic: &str, entry: &TopicEntry) -> Json {
     let mut json =
         queue_json(virtual_host, exchange_name(topic), entry.config.delete_when_unused, &entry.annotations);
     json["type"] = ExchangeDeclaration::type_of(&entry.annotations).into();
@@ -86,7 +84,8 @@ pub(crate) fn exchange_json(virtual_host: &str, topic: &str, entry: &TopicEntry)
     json
 }
 
-pub(crate) fn binding_json(virtual_host: &str, source: &str, route: &Route) -> Json {
+/// A binding of the topic `source` in RabbitMQ's JSON form.
+pub fn binding_json(virtual_host: &str, source: &str, route: &Route) -> Json {
     let (destination_type, destination) = match route {
         Route::ToSubscription(queue, _) => ("queue", queue.as_str()),
         Route::ToTopic(topic, _) => {
@@ -109,7 +108,7 @@ pub(crate) fn binding_json(virtual_host: &str, source: &str, route: &Route) -> J
 }
 
 /// RabbitMQ has each field of the metadata twice.
-pub(crate) fn host_json(name: &str, settings: &HostSettings) -> Json {
+pub fn host_json(name: &str, settings: &HostSettings) -> Json {
     let mut json = json!({ "description": "", "tags": [] });
     for (field, value) in settings.fields(&METADATA) {
         json[field] = value;
@@ -121,7 +120,7 @@ pub(crate) fn host_json(name: &str, settings: &HostSettings) -> Json {
 }
 
 /// The changes that store the metadata of a virtual host. A missing field keeps its value, and an empty one is removed.
-pub(crate) fn metadata_changes(fields: Fields<'_>) -> Result<Vec<AnnotationChange>, Refusal> {
+pub fn metadata_changes(fields: Fields<'_>) -> Result<Vec<AnnotationChange>, Refusal> {
     let mut changes = Vec::new();
 
     for name in METADATA {
@@ -148,7 +147,7 @@ pub(crate) fn metadata_changes(fields: Fields<'_>) -> Result<Vec<AnnotationChang
 }
 
 /// The change that sets a limit of a virtual host, or that removes it with `None`.
-pub(crate) fn limit_change(name: &str, value: Option<i64>) -> Result<AnnotationChange, Refusal> {
+pub fn limit_change(name: &str, value: Option<i64>) -> Result<AnnotationChange, Refusal> {
     if !LIMITS.contains(&name) {
         return Err(Refusal::invalid(format!("the limits of a virtual host are {}", LIMITS.join(" and "))));
     }
@@ -157,6 +156,6 @@ pub(crate) fn limit_change(name: &str, value: Option<i64>) -> Result<AnnotationC
 }
 
 /// The name in AMQP, which is empty for the default exchange.
-pub(crate) fn exchange_name(topic: &str) -> &str {
+pub fn exchange_name(topic: &str) -> &str {
     if topic == DEFAULT_EXCHANGE { "" } else { topic }
 }

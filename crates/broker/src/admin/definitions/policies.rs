@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Parses a policy. The caller must check its keys.
-pub(crate) fn parse_policy(virtual_host: &str, name: &str, fields: Fields<'_>) -> Result<Policy, Refusal> {
+pub fn parse_policy(virtual_host: &str, name: &str, fields: Fields<'_>) -> Result<Policy, Refusal> {
     let policy = Policy {
         name: name.to_owned(),
         pattern: fields.text("pattern")?.to_owned(),
@@ -39,7 +39,8 @@ pub(crate) fn parse_policy(virtual_host: &str, name: &str, fields: Fields<'_>) -
     Ok(policy)
 }
 
-pub(crate) fn policy_json(virtual_host: &str, policy: &Policy) -> Json {
+/// A policy in RabbitMQ's JSON form.
+pub fn policy_json(virtual_host: &str, policy: &Policy) -> Json {
     let mut json = json!(policy);
     json["vhost"] = virtual_host.into();
 

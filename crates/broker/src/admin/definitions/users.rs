@@ -12,7 +12,7 @@ pub(super) const PATTERN_FIELDS: [(&str, Permission); 3] =
     [("configure", Permission::Configure), ("write", Permission::Publish), ("read", Permission::Consume)];
 
 /// Describes a user with its password hash, which only an administrator may see.
-pub(crate) fn user_json(user: &UserRecord) -> Json {
+pub fn user_json(user: &UserRecord) -> Json {
     let hash = RabbitMqHash::from_stored(user.password.as_ref());
     let mut json = json!({
         "name": user.name,
@@ -29,7 +29,7 @@ pub(crate) fn user_json(user: &UserRecord) -> Json {
 }
 
 /// Describes the permissions of a user in each virtual host.
-pub(crate) fn permissions_json(user: &UserRecord) -> Vec<Json> {
+pub fn permissions_json(user: &UserRecord) -> Vec<Json> {
     let mut permissions = Vec::new();
 
     for grants in user.grants.chunk_by(|a, b| a.namespace == b.namespace) {
@@ -49,7 +49,7 @@ pub(crate) fn permissions_json(user: &UserRecord) -> Vec<Json> {
 }
 
 /// Adds the permissions for one virtual host to a change, in place of the previous ones.
-pub(crate) fn add_permissions(
+pub fn add_permissions(
     change: &mut UserChange,
     namespace: &NamespaceName,
     fields: Fields<'_>,

@@ -111,7 +111,7 @@ pub(crate) async fn read(
         // reads. Yield, so that this pause happens here and not during a disk read, when the stream holds one of its
         // user's few read permits.
         tokio::task::yield_now().await;
-        let response = cursor.response().await.map_err(|refusal| cursor.gateway.status(&refusal))?;
+        let response = cursor.response().await?;
         Ok(response.map(|response| (response, cursor)))
     })))
 }

@@ -2,9 +2,8 @@
 //!
 //! A change of several shards is not atomic: if one shard fails, the earlier ones keep the change.
 
-use crate::admin::hidden_names::hide_in_refusal;
 use crate::admin::topology::operations::{ChangeContext, ShardChange};
-use crate::auth::Caller;
+use crate::auth::{Caller, hide_in_refusal};
 use crate::data::gateway::{Gateway, NamespaceShards, ShardLocation};
 use crate::data::session;
 use futures::future::try_join_all;

@@ -11,7 +11,7 @@ use quorate_types::{Reason, Refusal};
 
 impl VirtualHost {
     pub(in crate::amqp) async fn bind(&self, binding: &Binding) -> Result<(), Exception> {
-        let route = self.check_binding(binding).await?;
+        let route = self.check_binding("bind", binding).await?;
         if let Route::ToTopic(to, _) = &route {
             self.read(|shard| publish_rules(shard, to).check_can_be_bound())?;
         }
@@ -23,7 +23,7 @@ impl VirtualHost {
 
     /// As in RabbitMQ, it is no error if the binding or one of its ends is missing.
     pub(in crate::amqp) async fn unbind(&self, binding: &Binding) -> Result<(), Exception> {
-        let route = match self.check_binding(binding).await {
+        let route = match self.check_binding("unbind", binding).await {
             Err(exception) if exception.code == ReplyCode::NotFound => return Ok(()),
             checked => checked?,
         };
@@ -44,13 +44,13 @@ impl VirtualHost {
     }
 
     /// Checks the permissions and both ends of a binding, and returns its route.
-    async fn check_binding(&self, binding: &Binding) -> Result<Route, Exception> {
+    async fn check_binding(&self, act: &str, binding: &Binding) -> Result<Route, Exception> {
         let destination = match &binding.destination {
             Destination::Queue(queue) => self.queue(queue),
             Destination::Exchange(exchange) => self.exchange(exchange),
         };
-        self.check_permission(Access::Write, destination)?;
-        self.check_permission(Access::Read, self.exchange(&binding.source))?;
+        self.check_permission(act, Access::Write, destination)?;
+        self.check_permission(act, Access::Read, self.exchange(&binding.source))?;
 
         let kind =
             self.look_up(|shard| self.find_exchange(shard, &binding.source).map(ExchangeKind::of)).await?;
@@ -72,9 +72,7 @@ impl VirtualHost {
         match (refusal.reason, &binding.destination) {
             (Reason::TopicNotFound, Destination::Queue(_)) => self.exchange(&binding.source).not_found(),
             // The refusal says which of the two exchanges was deleted since the check.
-            (Reason::TopicNotFound, Destination::Exchange(_)) => {
-                ReplyCode::NotFound.because(&refusal.message)
-            }
+            (Reason::TopicNotFound, Destination::Exchange(_)) => ReplyCode::NotFound.for_refusal(refusal),
             (_, Destination::Queue(queue)) => self.queue_exception(queue, refusal),
             (_, Destination::Exchange(_)) => refused(refusal),
         }

@@ -1,15 +1,14 @@
 //! Attaches consumers, and serves `basic.get`.
 
 use super::queues::QueueKind;
-use super::{VirtualHost, is_final, unavailable};
+use super::{VirtualHost, unavailable};
 use crate::amqp::event::Attachment;
-use crate::messaging::consumer::{AttachRequest, Consumer, DeliveryRun, ReadLimits};
+use crate::messaging::{AttachRequest, Consumer, DeliveryRun, ReadLimits};
 use quorate_amqp::topology::{QueueDeclaration, is_stream_topic};
 use quorate_amqp::{AttachedConsumer, ConsumeRequest, Deliveries, Exception, Pulled, ReplyCode};
-use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, Machine, Shard, ShardOp, SubscriptionKind};
+use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, Shard, ShardOp, SubscriptionKind};
 use quorate_types::{Reason, Refusal, SubscriptionName};
-use std::sync::Arc;
-use tokio::time::timeout_at;
+use tokio::time::timeout;
 
 impl VirtualHost {
     pub(in crate::amqp) async fn consume(&self, request: ConsumeRequest) -> Result<Attachment, Exception> {
@@ -18,7 +17,9 @@ impl VirtualHost {
 
         let mode = if request.exclusive { ConsumerMode::Exclusive } else { ConsumerMode::Normal };
         let mut attachment = match self.check_usable(queue).await? {
-            QueueKind::Queue => self.attach(queue, request.credit, request.priority, mode).await?,
+            QueueKind::Queue => {
+                self.attach(queue, Some(queue), request.credit, request.priority, mode).await?
+            }
             QueueKind::Stream(topic) => Box::pin(self.consume_stream(&request, topic)).await?,
         };
         attachment.names.ack_timeout = request.ack_timeout.or(attachment.names.ack_timeout);
@@ -39,8 +40,7 @@ impl VirtualHost {
             return Err(self.queue(&queue.name).locked());
         }
 
-        let attachment = self.attach(&queue.name, credit, 0, ConsumerMode::Exclusive).await?;
-        Ok(Attachment { checked_queue: None, ..attachment })
+        self.attach(&queue.name, None, credit, 0, ConsumerMode::Exclusive).await
     }
 
     /// Leases the first ready message of a queue to `getter`. Attaches a getter if it is missing, or if its queue was
@@ -61,7 +61,7 @@ impl VirtualHost {
         loop {
             let attachment = match getter {
                 Some(attachment) => attachment,
-                None => getter.insert(self.attach(queue, 1, 0, ConsumerMode::Passive).await?),
+                None => getter.insert(self.attach(queue, Some(queue), 1, 0, ConsumerMode::Passive).await?),
             };
             let consumer = Some(*attachment.names.clone());
 
@@ -80,12 +80,8 @@ impl VirtualHost {
     /// Whether a consumer was closed because its queue was deleted. A node that has missed the deletion, for example in a
     /// snapshot, only finds the consumer gone. The other cause of that is the end of the node's session.
     pub(in crate::amqp) fn is_queue_deletion(&self, refusal: &Refusal) -> bool {
-        if !matches!(refusal.reason, Reason::SubscriptionNotFound | Reason::ConsumerNotFound) {
-            return false;
-        }
-
-        let sessions = self.local_group.group.read(Machine::node_sessions);
-        sessions.iter().any(|open| open.session == self.connection.session)
+        matches!(refusal.reason, Reason::SubscriptionNotFound | Reason::ConsumerNotFound)
+            && self.shard.has_session()
     }
 
     /// A pull is needed if a message is ready, or to restart the queue's `x-expires`.
@@ -109,7 +105,7 @@ impl VirtualHost {
     /// Waits until the local replica has applied a pull, and reads its message. Returns `None` if the lease has already
     /// ended, for example because the queue was deleted.
     async fn read_pulled(&self, getter: &mut Consumer) -> Result<Option<Deliveries>, Exception> {
-        match timeout_at(self.gateway.deadline(), getter.ready()).await {
+        match timeout(self.shard.limits().operation_timeout, getter.ready()).await {
             Ok(Ok(())) => {}
             Ok(Err(refusal)) if self.is_queue_deletion(&refusal) => return Ok(None),
             Ok(Err(refusal)) => return Err(unavailable(&refusal)),
@@ -128,6 +124,7 @@ impl VirtualHost {
     pub(super) async fn attach(
         &self,
         queue: &SubscriptionName,
+        permission_name: Option<&SubscriptionName>,
         credit: u32,
         priority: i32,
         mode: ConsumerMode,
@@ -136,12 +133,19 @@ impl VirtualHost {
         let token = (u128::from(entropy.next_u64()) << 64 | u128::from(entropy.next_u64())).to_le_bytes();
 
         let identity = Some(ConsumerIdentity { token, epoch: 0 });
-        let request =
-            AttachRequest { subscription: queue.clone(), credit, priority, identity, mode, held: Vec::new() };
+        let request = AttachRequest {
+            subscription: queue.clone(),
+            permission_name: permission_name.cloned(),
+            credit,
+            priority,
+            identity,
+            mode,
+            held: Vec::new(),
+        };
 
-        let consumer = match Arc::clone(&self.consumer_scope).attach(request).await {
+        let consumer = match self.shard.attach(request).await {
             Ok(consumer) => Box::new(consumer),
-            Err(refusal) if !is_final(&refusal) => return Err(unavailable(&refusal)),
+            Err(refusal) if !refusal.is_final() => return Err(unavailable(&refusal)),
             Err(refusal) => return Err(self.queue_exception(queue, &refusal)),
         };
 
@@ -160,7 +164,7 @@ impl VirtualHost {
         });
         let names = Box::new(names.await?);
 
-        Ok(Attachment { consumer, names, credit, checked_queue: Some(queue.clone()) })
+        Ok(Attachment { consumer, names, credit })
     }
 }
 

@@ -2,7 +2,6 @@
 
 use super::permissions::Access;
 use super::{VirtualHost, refused};
-use crate::auth::tags;
 use futures::future::try_join_all;
 use quorate_amqp::topology::{
     DEFAULT_EXCHANGE, ExchangeDeclaration, ExchangeKind, PublishRules, is_reserved, is_stream_topic,
@@ -10,7 +9,6 @@ use quorate_amqp::topology::{
 use quorate_amqp::{Exception, PublishTarget, ReplyCode};
 use quorate_machine::{Annotations, Answer, Shard, ShardOp};
 use quorate_types::{Reason, TopicName};
-use std::sync::atomic::Ordering;
 
 impl VirtualHost {
     pub(in crate::amqp) async fn declare_exchange(
@@ -18,10 +16,10 @@ impl VirtualHost {
         declaration: &ExchangeDeclaration,
     ) -> Result<(), Exception> {
         let resource = self.exchange(&declaration.name);
-        self.check_permission(Access::Configure, resource)?;
+        self.check_permission("create_topic", Access::Configure, resource)?;
         if let Some(alternate) = &declaration.alternate_exchange {
-            self.check_permission(Access::Read, resource)?;
-            self.check_permission(Access::Write, self.exchange(alternate))?;
+            self.check_permission("create_topic", Access::Read, resource)?;
+            self.check_permission("create_topic", Access::Write, self.exchange(alternate))?;
         }
 
         let may_create = !is_reserved(declaration.name.as_str());
@@ -44,7 +42,7 @@ impl VirtualHost {
     }
 
     pub(in crate::amqp) async fn inspect_exchange(&self, name: &TopicName) -> Result<(), Exception> {
-        self.check_permission(Access::Inspect, self.exchange(name))?;
+        self.check_permission("describe_topic", Access::Inspect, self.exchange(name))?;
 
         self.read_current(|shard| self.find_exchange(shard, name).map(drop)).await
     }
@@ -55,16 +53,16 @@ impl VirtualHost {
         if_unused: bool,
     ) -> Result<(), Exception> {
         let resource = self.exchange(name);
-        self.check_permission(Access::Configure, resource)?;
+        self.check_permission("delete_topic", Access::Configure, resource)?;
 
         let Err(refusal) = self.call(ShardOp::DeleteTopic { topic: name.clone(), if_unused }).await? else {
             return Ok(());
         };
         match refusal.reason {
             Reason::TopicNotFound => Ok(()),
-            Reason::TopicHasBindings => {
-                Err(ReplyCode::PreconditionFailed.because(format_args!("{resource} in use")))
-            }
+            Reason::TopicHasBindings => Err(ReplyCode::PreconditionFailed
+                .because(format_args!("{resource} in use"))
+                .with_reason(refusal.reason)),
             _ => Err(refused(&refusal)),
         }
     }
@@ -80,9 +78,9 @@ impl VirtualHost {
             None => default_exchange()?,
         };
         let resource = self.exchange(&topic);
-        self.check_permission(Access::Write, resource)?;
+        self.check_may_publish(&topic)?;
 
-        let may_impersonate = self.caller().has_tag(tags::IMPERSONATOR);
+        let may_impersonate = self.shard.may_impersonate();
         let target = self.look_up(|shard| {
             if !is_default && ExchangeDeclaration::is_internal(self.find_exchange(shard, &topic)?) {
                 return Err(
@@ -93,7 +91,7 @@ impl VirtualHost {
             if shard.topic_annotations(topic.as_str()).map(ExchangeKind::of) == Some(ExchangeKind::Headers)
                 || shard.routes_shortly_after_storing(topic.as_str())
             {
-                self.uses_headers_exchange.store(true, Ordering::Relaxed);
+                self.shard.confirm_after_header_routing();
             }
 
             Ok(PublishTarget {
@@ -150,7 +148,7 @@ impl VirtualHost {
     /// Returns `false` if an exchange with this name exists.
     async fn create_exchange(&self, declaration: &ExchangeDeclaration) -> Result<bool, Exception> {
         let topic = declaration.name.clone();
-        let new = self.settings().new_topic(&topic, declaration.config(), declaration.annotations());
+        let new = self.shard.settings().new_topic(&topic, declaration.config(), declaration.annotations());
         let op = ShardOp::CreateTopic { topic, config: new.config, annotations: new.annotations };
 
         match self.call(op).await? {

@@ -6,14 +6,14 @@ use super::VirtualHost;
 use futures::StreamExt;
 use quorate_amqp::Exception;
 use quorate_machine::{DeleteConditions, ShardOp};
-use quorate_types::{NodeId, SubscriptionName};
+use quorate_types::SubscriptionName;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::MutexGuard;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 /// Number of remembered names below which expired and auto-deleted queues are not searched for.
 const PRUNE_NAMES_MIN: usize = 256;
@@ -21,11 +21,8 @@ const PRUNE_NAMES_MIN: usize = 256;
 /// The most deletions that one closed connection has in flight.
 const DELETIONS_MAX: usize = 64;
 
-/// How long to wait before checking an owner again, or before repeating a deletion.
+/// How long to wait before repeating a deletion.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-
-/// How long a restarted node may send heartbeats before it has replaced its former session.
-const RESTART_GRACE: Duration = Duration::from_secs(1);
 
 /// The names of the queues that a connection has created.
 #[derive(Default)]
@@ -98,7 +95,7 @@ impl VirtualHost {
 
             tokio::select! {
                 biased;
-                () = virtual_host.node_session_ended() => {}
+                _ = virtual_host.shard.session_ended() => {}
                 () = deletions => {}
             }
         };
@@ -107,42 +104,11 @@ impl VirtualHost {
 
     /// Repeats the deletion until the shard answers. The shard refuses it if the name now belongs to somebody else.
     async fn delete_exclusive_queue(&self, name: SubscriptionName) {
-        let conditions = DeleteConditions { owner: Some(self.connection), ..DeleteConditions::default() };
+        let conditions = DeleteConditions { owner: self.shard.owner(), ..DeleteConditions::default() };
 
         while self.call(ShardOp::DeleteSubscription { subscription: name.clone(), conditions }).await.is_err()
         {
             sleep(RETRY_INTERVAL).await;
         }
-    }
-
-    /// Waits while a queue is exclusive to a connection on a node that may be dead.
-    ///
-    /// A client whose node has died connects to another node and declares its exclusive queue again. The old queue exists
-    /// until the dead node's session expires, and most clients do not retry after 405.
-    pub(super) async fn wait_for_silent_owner(&self, name: &SubscriptionName) {
-        let liveness = self.gateway.liveness();
-        let started_at = Instant::now();
-
-        // The timeout of the session starts again if the dead node was the leader.
-        let mut deadline = started_at + 2 * liveness.session_timeout();
-
-        while Instant::now() < deadline
-            && let Some(node) = self.node_of_foreign_owner(name)
-        {
-            if let Some(heard_at) = liveness.last_heartbeat_at(node).filter(|heard_at| *heard_at > started_at)
-            {
-                deadline = deadline.min(heard_at + RESTART_GRACE);
-            }
-            sleep(RETRY_INTERVAL).await;
-        }
-    }
-
-    fn node_of_foreign_owner(&self, name: &SubscriptionName) -> Option<NodeId> {
-        let session = self.local_group.group.read(|machine| {
-            let owner = machine.shard()?.subscription_state(name.as_str())?.config.lifetime.owner?;
-            machine.node_sessions().into_iter().find(|session| session.session == owner.session)
-        });
-
-        session.map(|session| session.node).filter(|node| *node != self.gateway.me().node)
     }
 }

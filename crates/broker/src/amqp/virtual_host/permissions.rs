@@ -4,8 +4,7 @@
 //! both queues and exchanges.
 
 use super::{VirtualHost, unavailable};
-use crate::auth::{Caller, Requirement};
-use futures::future::BoxFuture;
+use crate::auth::Requirement;
 use quorate_amqp::topology::Resource;
 use quorate_amqp::{Exception, ReplyCode};
 use quorate_types::{Permission, Reason, Refusal, SubscriptionName, TopicName};
@@ -21,39 +20,33 @@ pub(super) enum Access {
 }
 
 impl VirtualHost {
-    pub(in crate::amqp) fn caller(&self) -> Caller {
-        self.caller.lock().clone()
-    }
-
     /// Removes the name of another exchange from the refusal of a declaration, unless the user may see all names.
     pub(super) fn hide_names(&self, exception: Exception) -> Exception {
-        if self.caller().sees_all_names(self.namespace.as_str()) {
+        if self.shard.client().caller.sees_all_names(self.shard.namespace().as_str()) {
             exception
         } else {
             exception.without_current_exchange()
         }
     }
 
-    pub(in crate::amqp) fn replace_caller(&self, caller: Caller) {
-        *self.caller.lock() = caller;
-    }
-
-    /// Completes when users or roles change.
-    pub(in crate::amqp) fn access_changed(&self) -> BoxFuture<'static, ()> {
-        self.caller().with_cache().changed()
-    }
-
-    /// Checks that the login is still valid, and that the user still has a permission in the virtual host.
-    pub(in crate::amqp) fn check_access(&self) -> Result<(), Refusal> {
-        self.caller().check(Requirement::MessagingIn(self.namespace.as_str()))
-    }
-
     pub(in crate::amqp) fn check_may_consume(&self, queue: &SubscriptionName) -> Result<(), Exception> {
-        self.check_permission(Access::Read, self.queue(queue))
+        self.shard.check_consume(queue).map_err(|refusal| self.denial("read", self.queue(queue), &refusal))
     }
 
-    pub(super) fn check_permission(&self, access: Access, resource: Resource<'_>) -> Result<(), Exception> {
-        let namespace = self.namespace.as_str();
+    pub(super) fn check_may_publish(&self, exchange: &TopicName) -> Result<(), Exception> {
+        self.shard
+            .check_publish(exchange.as_str())
+            .map_err(|refusal| self.denial("write", self.exchange(exchange), &refusal))
+    }
+
+    /// `act` names the action in the audit log.
+    pub(super) fn check_permission(
+        &self,
+        act: &str,
+        access: Access,
+        resource: Resource<'_>,
+    ) -> Result<(), Exception> {
+        let namespace = self.shard.namespace().as_str();
         let name = resource.name();
 
         let (word, required) = match access {
@@ -65,18 +58,17 @@ impl VirtualHost {
             }
         };
 
-        self.caller().check(required).map_err(|refusal| {
-            if refusal.reason != Reason::PermissionDenied {
-                return unavailable(&refusal);
-            }
+        self.shard.authorize(act, name, required).map_err(|refusal| self.denial(word, resource, &refusal))
+    }
 
-            self.audit(word, name).log_outcome::<()>(&Err(refusal));
+    fn denial(&self, permission: &str, resource: Resource<'_>, refusal: &Refusal) -> Exception {
+        if refusal.reason != Reason::PermissionDenied {
+            return unavailable(refusal);
+        }
 
-            let caller = self.caller();
-            let user = caller.user().unwrap_or_default();
-            ReplyCode::AccessRefused
-                .because(format_args!("{word} access to {resource} refused for user '{user}'"))
-        })
+        let user = self.shard.client().caller.user().unwrap_or_default();
+        ReplyCode::AccessRefused
+            .because(format_args!("{permission} access to {resource} refused for user '{user}'"))
     }
 
     pub(super) fn queue<'a>(&'a self, name: &'a SubscriptionName) -> Resource<'a> {

@@ -3,6 +3,7 @@
 use super::permissions::Access;
 use super::streams::{find_stream, stream_status};
 use super::{VirtualHost, refused};
+use crate::data::host_settings::{MAX_QUEUES, queue_limit_reached};
 use quorate_amqp::topology::QueueDeclaration;
 use quorate_amqp::{Exception, QueueStatus, ReplyCode};
 use quorate_machine::{Answer, DeleteConditions, RenderedReply, Shard, ShardOp, SubscriptionState};
@@ -37,10 +38,10 @@ impl VirtualHost {
         declaration: &QueueDeclaration,
     ) -> Result<QueueStatus, Exception> {
         let name = &declaration.name;
-        self.check_permission(Access::Configure, self.queue(name))?;
+        self.check_permission("create_subscription", Access::Configure, self.queue(name))?;
         if let Some(exchange) = declaration.dead_letter_exchange() {
-            self.check_permission(Access::Read, self.queue(name))?;
-            self.check_permission(Access::Write, self.exchange(exchange))?;
+            self.check_permission("create_subscription", Access::Read, self.queue(name))?;
+            self.check_permission("create_subscription", Access::Write, self.exchange(exchange))?;
         }
 
         // Applications declare their queues again and again. That needs no log entry.
@@ -52,7 +53,7 @@ impl VirtualHost {
         loop {
             if may_exist {
                 if declaration.exclusive {
-                    self.wait_for_silent_owner(name).await;
+                    self.shard.wait_for_silent_owner(name).await;
                 }
 
                 let existing = self.read_current(|shard| self.compare_queue(shard, declaration)).await?;
@@ -63,7 +64,6 @@ impl VirtualHost {
                 }
             }
 
-            self.check_queue_limit(name).await?;
             if self.create_queue(declaration).await? {
                 return Ok(QueueStatus::default());
             }
@@ -75,7 +75,7 @@ impl VirtualHost {
         &self,
         name: &SubscriptionName,
     ) -> Result<QueueStatus, Exception> {
-        self.check_permission(Access::Inspect, self.queue(name))?;
+        self.check_permission("describe_subscription", Access::Inspect, self.queue(name))?;
 
         let existing = self.read_current(|shard| match self.kind_of(shard, name)? {
             QueueKind::Queue => self.find_queue(shard, name).map(ExistingQueue::from),
@@ -108,7 +108,7 @@ impl VirtualHost {
 
     /// Returns the number of purged messages.
     pub(in crate::amqp) async fn purge_queue(&self, name: &SubscriptionName) -> Result<u64, Exception> {
-        self.check_permission(Access::Read, self.queue(name))?;
+        self.check_permission("purge_subscription", Access::Read, self.queue(name))?;
         if let QueueKind::Stream(_) = self.check_usable(name).await? {
             return Err(self.refuse_for_stream("queue.purge", name));
         }
@@ -124,7 +124,7 @@ impl VirtualHost {
         if_unused: bool,
         if_empty: bool,
     ) -> Result<u64, Exception> {
-        self.check_permission(Access::Configure, self.queue(name))?;
+        self.check_permission("delete_subscription", Access::Configure, self.queue(name))?;
 
         let deleted = async {
             if let QueueKind::Stream(topic) = self.check_usable(name).await? {
@@ -175,7 +175,7 @@ impl VirtualHost {
         let state = shard.subscription_state(name.as_str()).ok_or_else(|| self.queue(name).not_found())?;
 
         match state.config.lifetime.owner {
-            Some(owner) if owner != self.connection => Err(self.queue(name).locked()),
+            Some(owner) if Some(owner) != self.shard.owner() => Err(self.queue(name).locked()),
             _ => Ok(state),
         }
     }
@@ -184,7 +184,7 @@ impl VirtualHost {
     pub(super) fn queue_exception(&self, name: &SubscriptionName, refusal: &Refusal) -> Exception {
         let resource = self.queue(name);
 
-        match refusal.reason {
+        let exception = match refusal.reason {
             Reason::SubscriptionNotFound => resource.not_found(),
             Reason::SubscriptionInUse => {
                 ReplyCode::PreconditionFailed.because(format_args!("{resource} in use"))
@@ -196,7 +196,22 @@ impl VirtualHost {
                 ReplyCode::AccessRefused.because(format_args!("{resource} in exclusive use"))
             }
             _ => refused(refusal),
-        }
+        };
+        exception.with_reason(refusal.reason)
+    }
+
+    /// Uses RabbitMQ's words for the limit of a virtual host.
+    fn creation_exception(&self, name: &SubscriptionName, refusal: &Refusal) -> Exception {
+        let limit = self.shard.settings().limit(MAX_QUEUES);
+        let Some(limit) = limit.filter(|limit| *refusal == queue_limit_reached(*limit)) else {
+            return refused(refusal);
+        };
+
+        let text = format!(
+            "cannot declare queue '{name}': queue limit in vhost '{}' ({limit}) is reached",
+            self.name
+        );
+        ReplyCode::PreconditionFailed.because(text).with_reason(refusal.reason)
     }
 
     /// Returns `None` if the queue does not exist, and fails if it differs from the declaration.
@@ -216,7 +231,7 @@ impl VirtualHost {
         };
 
         declaration
-            .check_equivalent(state.config, annotations, Some(self.connection), &self.name)
+            .check_equivalent(state.config, annotations, self.shard.owner(), &self.name)
             .map_err(|exception| self.hide_names(exception))?;
         Ok(Some(state.into()))
     }
@@ -236,9 +251,9 @@ impl VirtualHost {
         let _creation =
             if declaration.exclusive { Some(self.begin_exclusive_queue(name).await?) } else { None };
 
-        let queue = self.settings().new_queue(
+        let queue = self.shard.settings().new_queue(
             name,
-            declaration.config(Some(self.connection)),
+            declaration.config(self.shard.owner()),
             declaration.annotations(),
         );
         let op = ShardOp::CreateSubscription {
@@ -250,7 +265,7 @@ impl VirtualHost {
         let is_new = match self.call(op).await? {
             Ok(answer) => answer == Answer::Created { is_new: true },
             Err(refusal) if refusal.reason == Reason::SubscriptionExists => false,
-            Err(refusal) => return Err(refused(&refusal)),
+            Err(refusal) => return Err(self.creation_exception(name, &refusal)),
         };
 
         if is_new {

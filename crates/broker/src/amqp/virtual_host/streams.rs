@@ -6,7 +6,7 @@ use super::{VirtualHost, refused};
 use crate::amqp::event::Attachment;
 use quorate_amqp::topology::{StreamDeclaration, StreamStart, is_stream_reader, stream_topic};
 use quorate_amqp::{ConsumeRequest, Exception, QueueStatus, ReplyCode};
-use quorate_machine::{ConsumerMode, DeleteConditions, Machine, Shard, ShardOp, Start};
+use quorate_machine::{ConsumerMode, DeleteConditions, Shard, ShardOp, Start};
 use quorate_types::{Filter, Millis, Reason, SubscriptionName, TopicName};
 
 /// The topic of the stream with this name, if it exists.
@@ -29,10 +29,10 @@ impl VirtualHost {
         declaration: &StreamDeclaration,
     ) -> Result<QueueStatus, Exception> {
         let StreamDeclaration { name, topic, config, .. } = declaration;
-        self.check_permission(Access::Configure, self.queue(name))?;
+        self.check_permission("create_topic", Access::Configure, self.queue(name))?;
         self.read_current(|shard| self.compare_stream(shard, declaration)).await?;
 
-        let new = self.settings().new_topic(topic, config.clone(), declaration.annotations());
+        let new = self.shard.settings().new_topic(topic, config.clone(), declaration.annotations());
         let create =
             ShardOp::CreateTopic { topic: topic.clone(), config: new.config, annotations: new.annotations };
         if let Err(refusal) = self.call(create).await?
@@ -145,7 +145,7 @@ impl VirtualHost {
         let next_offset = next_offset.await?;
 
         // The log time is current, because the reader was just created.
-        let start = start_of(request.stream_start, next_offset, self.local_group.group.read(Machine::now));
+        let start = start_of(request.stream_start, next_offset, self.shard.log_time());
         let selectors = vec![Filter::match_all().into()];
         let bind =
             ShardOp::Bind { topic, subscription: reader.clone(), selectors, start, create_topic: false };
@@ -154,9 +154,9 @@ impl VirtualHost {
             _ => refused(&refusal),
         })?;
 
-        let mut attachment = self.attach(reader, request.credit, 0, ConsumerMode::Exclusive).await?;
+        let mut attachment =
+            self.attach(reader, Some(&request.queue), request.credit, 0, ConsumerMode::Exclusive).await?;
         attachment.names.stream_reader = Some(reader.clone());
-        attachment.checked_queue = Some(request.queue.clone());
 
         Ok(attachment)
     }

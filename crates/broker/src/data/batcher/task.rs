@@ -115,11 +115,11 @@ impl Batcher {
     }
 
     fn start_spans(&self, submission: &Submission) -> Spans {
-        if self.traces.is_off() {
-            return Spans::default();
-        }
-        let count = submission.envelope.op.publishes().map(|publish| publish.count()).sum();
-        self.traces.begin_for_fragment(Kind::Commit, &submission.fragment, count, |_| {})
+        self.traces.begin_for_publishes(
+            Kind::Commit,
+            submission.envelope.op.publishes(),
+            &submission.fragment,
+        )
     }
 
     /// Queues an operation after all earlier ones. If this node does not lead the group, the operation is answered at

@@ -15,39 +15,39 @@ use std::sync::Arc;
 
 /// Consecutive messages of a topic that were written together.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct MessageRun {
+pub struct MessageRun {
     /// Offset of the first message in the topic that was read. It can differ from `run.first_offset`, see
     /// [`MessageReader::for_consumer`].
-    pub(crate) first: u64,
+    pub first: u64,
     /// The messages in the form that is sent to the client.
-    pub(crate) run: v1::Run,
+    pub run: v1::Run,
     /// Total encoded size of the messages, in bytes.
-    pub(crate) bytes: usize,
+    pub bytes: usize,
     /// For dead-lettered or forwarded messages: where they were first stored, and their deaths.
     pub(crate) provenance: Option<Box<Provenance>>,
 }
 
 impl MessageRun {
     /// Offset after the last message.
-    pub(crate) fn end(&self) -> u64 {
+    pub fn end(&self) -> u64 {
         self.first + self.run.messages.len() as u64
     }
 
     /// The topic to which the messages were published or last dead-lettered, before any forwarding.
-    pub(crate) fn addressed_topic(&self) -> &str {
+    pub fn addressed_topic(&self) -> &str {
         let Some(origin) = &self.provenance else { return &self.run.topic };
         origin.death().map_or(&origin.topic, |death| &death.next_address.topic).as_str()
     }
 
     /// The deaths of dead letters, newest first. Empty for other messages.
-    pub(crate) fn deaths(&self) -> &[Death] {
+    pub fn deaths(&self) -> &[Death] {
         self.provenance.as_ref().map_or(&[], |origin| &origin.deaths)
     }
 }
 
 /// The form in which a reader returns messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MessageForm {
+pub enum MessageForm {
     /// As gRPC clients see them, with their decoded AMQP headers, and headers that describe their origin.
     Grpc,
     /// The stored bytes, unchanged.

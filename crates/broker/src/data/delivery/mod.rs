@@ -22,7 +22,8 @@ pub(crate) use block_cache::BlockCache;
 pub(crate) use block_reader::{BlockReader, lost_message};
 pub(crate) use consumer_channel::ConsumerChannel;
 pub(crate) use effects::EffectRouter;
-pub(crate) use message_reader::{MessageForm, MessageReader, MessageRun};
+pub(crate) use message_reader::MessageReader;
+pub use message_reader::{MessageForm, MessageRun};
 #[cfg(test)]
 pub(crate) use replica::MessageLocations;
 pub(crate) use replica::{GroupReplica, MessageSource, Replica};

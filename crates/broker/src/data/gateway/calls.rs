@@ -7,7 +7,8 @@
 use super::Gateway;
 use crate::data::batcher::{Outcome, ReplyTo, Submission};
 use crate::data::forwarder::{Numbering, Operation};
-use quorate_machine::{Answer, Envelope, Op, Origin};
+use futures::future::BoxFuture;
+use quorate_machine::{Answer, Envelope, Op, Origin, ShardOp};
 use quorate_types::{GroupId, Reason, Refusal, Rope};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -32,17 +33,19 @@ impl Gateway {
     ///
     /// # Errors
     /// `SESSION_NOT_FOUND` if no client has this session; otherwise as [`Self::call`].
-    pub(crate) async fn call_with_origin(
+    pub(crate) fn call_with_origin(
         &self,
         group: GroupId,
         envelope: Envelope,
         deadline: Instant,
-    ) -> Result<Answer, Refusal> {
-        self.check_draining()?;
-        match self.remote_node(group) {
-            Some(remote) => self.call_remote(remote, group, envelope, deadline).await,
-            None => self.call_local(group, envelope, deadline).await,
-        }
+    ) -> BoxFuture<'_, Result<Answer, Refusal>> {
+        Box::pin(async move {
+            self.check_draining()?;
+            match self.remote_node(group) {
+                Some(remote) => self.call_remote(remote, group, envelope, deadline).await,
+                None => self.call_local(group, envelope, deadline).await,
+            }
+        })
     }
 
     /// Like [`Self::call`], for the node's own operations on a local group. Also works while the node is draining.
@@ -56,25 +59,38 @@ impl Gateway {
     }
 
     /// Submits one operation to a group that has a replica on this node.
-    pub(super) async fn call_local(
+    pub(super) fn call_local(
         &self,
         group: GroupId,
         Envelope { origin, op }: Envelope,
         deadline: Instant,
-    ) -> Result<Answer, Refusal> {
-        let local_group = self.local_group(group)?;
-        let numbering = match origin {
-            Origin::Session { session, sequence } => {
-                // Boxed, because this future is large and most calls do not need it.
-                Box::pin(self.check_client_session(&local_group, session, None, deadline)).await?;
-                Numbering::Client { session, sequence }
+    ) -> BoxFuture<'_, Result<Answer, Refusal>> {
+        Box::pin(async move {
+            let local_group = self.local_group(group)?;
+            let numbering = match origin {
+                Origin::Session { session, sequence } => {
+                    // Boxed, because this future is large and most calls do not need it.
+                    Box::pin(self.check_client_session(&local_group, session, None, deadline)).await?;
+                    Numbering::Client { session, sequence }
+                }
+                // Operations that open or close sessions are not numbered. Otherwise their refusal could be mistaken for
+                // the loss of this node's session.
+                Origin::Unnumbered if op.opens_or_closes_session() => Numbering::None,
+                Origin::Unnumbered => Numbering::Gateway,
+            };
+
+            if matches!(op, Op::Shard(ShardOp::CreateSubscription { .. })) {
+                // An import sets the limit on queues just before it creates them.
+                self.caught_up_replica(group, deadline).await?;
             }
-            // Operations that open or close sessions are not numbered. Otherwise their refusal could be mistaken for
-            // the loss of this node's session.
-            Origin::Unnumbered if op.opens_or_closes_session() => Numbering::None,
-            Origin::Unnumbered => Numbering::Gateway,
-        };
-        local_group.forwarder.call(Operation { numbering, op, fragment: Rope::new() }, deadline).await?.reply
+            let _reservation = self.admit_change(&local_group, &op, deadline).await?;
+
+            local_group
+                .forwarder
+                .call(Operation { numbering, op, fragment: Rope::new() }, deadline)
+                .await?
+                .reply
+        })
     }
 
     /// Proposes one operation as the group's leader, without a session. Used by the leader's background tasks, for

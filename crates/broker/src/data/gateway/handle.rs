@@ -3,7 +3,7 @@
 //! It also manages the data plane of each local group (its batcher, forwarder and delivery, see
 //! [`LocalGroup`]), and draining, during which the node serves no clients.
 
-use super::{GatewayLimits, LocalGroup};
+use super::{LocalGroup, RequestLimits};
 use crate::cluster::identity::BootCounter;
 use crate::cluster::leader_clock::LeaderClock;
 use crate::cluster::liveness::Liveness;
@@ -16,9 +16,8 @@ use crate::observe::traces::Traces;
 use parking_lot::Mutex;
 use quorate_consensus::Group;
 use quorate_types::{ClusterId, GroupId, Reason, Refusal, Voter};
-use quorate_wire::Traffic;
 use quorate_wire::peer::peers_client::PeersClient;
-use quorate_wire::{peer, status_of};
+use quorate_wire::{Traffic, peer};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -27,7 +26,6 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
-use tonic::{Response, Status};
 
 /// How often a draining node checks whether its unanswered operations have finished.
 const DRAIN_PERIOD: Duration = Duration::from_millis(10);
@@ -54,7 +52,7 @@ pub(crate) struct GatewayParts {
     /// The blocks that were last read from disk.
     pub(crate) block_cache: BlockCache,
     /// Limits on requests.
-    pub(crate) limits: GatewayLimits,
+    pub(crate) limits: RequestLimits,
     /// The disk and memory shortages of this node and of the groups' leaders.
     pub(crate) pressure: Arc<Pressure>,
     /// The data plane's metrics.
@@ -206,17 +204,6 @@ impl Gateway {
             .map_err(|_| Refusal::new(Reason::NoQuorum, format!("group {group} is still starting: retry")))
     }
 
-    /// Converts a refusal to a gRPC status, and counts it in the metrics.
-    pub(crate) fn status(&self, refusal: &Refusal) -> Status {
-        self.metrics().request_refused(refusal.reason);
-        status_of(refusal)
-    }
-
-    /// Converts the result of a client's call to a gRPC response. A refusal is counted in the metrics.
-    pub(crate) fn respond<T>(&self, result: Result<T, Refusal>) -> Result<Response<T>, Status> {
-        result.map(Response::new).map_err(|refusal| self.status(&refusal))
-    }
-
     /// Like [`Self::pause`], but [`Self::resume`] has no effect afterwards.
     pub(crate) async fn pause_for_shutdown(&self, deadline: Instant) {
         self.inner.shutting_down.store(true, Ordering::Relaxed);
@@ -289,7 +276,7 @@ impl Gateway {
         self.inner.parts.cluster
     }
 
-    pub(crate) fn limits(&self) -> &GatewayLimits {
+    pub(crate) fn limits(&self) -> &RequestLimits {
         &self.inner.parts.limits
     }
 

@@ -2,6 +2,8 @@
 //! delivery. Together they are the group's *data plane*.
 
 use super::GatewayParts;
+use super::namespace_rules::NamespaceRules;
+use crate::data::active_consumers::ActiveConsumers;
 use crate::data::batcher::{Batcher, BatcherOptions, GroupProposer};
 use crate::data::delivery::{Delivery, GroupReplica};
 use crate::data::forwarder::{Forwarder, ForwarderOptions, ForwarderParts, GroupRoutes};
@@ -25,6 +27,9 @@ pub(crate) struct LocalGroup {
     pub(crate) forwarder: Forwarder,
     /// Delivers messages to this node's consumers.
     pub(crate) delivery: Arc<Delivery>,
+    /// The consumers of this node's clients.
+    pub(crate) consumers: Arc<ActiveConsumers>,
+    pub(super) rules: Arc<NamespaceRules>,
     /// Client sessions that were opened through this node and that the local replica may not have applied yet.
     pub(super) client_sessions: Arc<Mutex<BTreeMap<SessionId, SessionOwner>>>,
     /// Stops the group's tasks. Its consumers are closed, and unanswered operations fail with an unknown outcome.
@@ -66,7 +71,16 @@ impl LocalGroup {
             block_cache: parts.block_cache.for_new_replica(),
         };
         let delivery = Delivery::spawn(me.node, Arc::new(replica), forwarder.clone(), stop.clone());
-        Self { group, batcher, forwarder, delivery, client_sessions: Arc::default(), stop }
+        Self {
+            group,
+            batcher,
+            forwarder,
+            delivery,
+            consumers: Arc::default(),
+            rules: Arc::default(),
+            client_sessions: Arc::default(),
+            stop,
+        }
     }
 
     /// Returns whether the group was stopped. A holder of a stopped handle must get a new one from the gateway.

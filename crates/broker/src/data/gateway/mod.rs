@@ -6,12 +6,14 @@ mod handle;
 mod limits;
 mod local_group;
 mod names;
+mod namespace_rules;
 mod read_index;
 mod remote;
 mod sessions;
 
 pub(crate) use calls::unexpected_answer;
 pub(crate) use handle::{Gateway, GatewayParts};
-pub(crate) use limits::{CREDIT_DEFAULT, GatewayLimits, PUBLISH_BYTES_MAX};
+pub use limits::{CREDIT_DEFAULT, PUBLISH_BYTES_MAX, RequestLimits};
 pub(crate) use local_group::LocalGroup;
-pub(crate) use names::{NamespaceShards, ShardLocation};
+pub use names::{NamespaceShards, ShardLocation};
+pub(crate) use namespace_rules::Reservation;

@@ -3,6 +3,7 @@
 //! A topic lives on its home shard, unless it is spread over all shards of its namespace.
 
 use super::Gateway;
+use crate::data::session::group_of;
 use quorate_consensus::Group;
 use quorate_machine::{NamespaceView, OpError};
 use quorate_types::{GroupId, NamespaceName, Reason, Refusal, ShardPlace, Shards, TopicName};
@@ -11,16 +12,23 @@ use quorate_wire::peer::query_request::Target;
 
 /// One shard of a namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ShardLocation {
+pub struct ShardLocation {
     /// The shard's Raft group.
-    pub(crate) group: GroupId,
+    pub group: GroupId,
     /// The shard's number, and the number of shards in the namespace.
-    pub(crate) place: ShardPlace,
+    pub place: ShardPlace,
+}
+
+impl ShardLocation {
+    /// Whether a client's session ID belongs to this shard.
+    pub fn has_session(&self, session: u64) -> bool {
+        group_of(session) == self.group
+    }
 }
 
 /// A namespace and the Raft groups of its shards.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct NamespaceShards {
+pub struct NamespaceShards {
     name: NamespaceName,
     groups: Vec<GroupId>,
     shards: Shards,
@@ -40,12 +48,12 @@ impl NamespaceShards {
     }
 
     /// Returns the number of shards.
-    pub(crate) fn shards(&self) -> Shards {
+    pub fn shards(&self) -> Shards {
         self.shards
     }
 
     /// Returns all shards, ordered by number.
-    pub(crate) fn all(&self) -> impl DoubleEndedIterator<Item = ShardLocation> {
+    pub fn all(&self) -> impl DoubleEndedIterator<Item = ShardLocation> {
         let places = self.shards.numbers().map(|shard| ShardPlace { shard, shards: self.shards });
         places.zip(&self.groups).map(|(place, group)| ShardLocation { group: *group, place })
     }
@@ -62,7 +70,7 @@ impl NamespaceShards {
     ///
     /// # Errors
     /// `WRONG_SHARD` if no shard has that number.
-    pub(crate) fn by_number(&self, shard: u32) -> Result<ShardLocation, Refusal> {
+    pub fn by_number(&self, shard: u32) -> Result<ShardLocation, Refusal> {
         self.all().find(|at| at.place.shard == shard).ok_or_else(|| {
             let text = format!("there is no shard {shard}: {}", self.describe());
             Refusal::new(Reason::WrongShard, text)
@@ -73,7 +81,7 @@ impl NamespaceShards {
     ///
     /// # Errors
     /// `WRONG_SHARD` if the shard does not exist, or if none is given and the namespace has several.
-    pub(crate) fn given_or_only(&self, shard: Option<u32>) -> Result<ShardLocation, Refusal> {
+    pub fn given_or_only(&self, shard: Option<u32>) -> Result<ShardLocation, Refusal> {
         match shard {
             Some(shard) => self.by_number(shard),
             None if self.shards.is_sharded() => {
@@ -87,6 +95,12 @@ impl NamespaceShards {
     /// Returns the shard that is stored in `group`.
     pub(crate) fn by_group(&self, group: GroupId) -> Option<ShardLocation> {
         self.all().find(|at| at.group == group)
+    }
+
+    /// The shard on which a client's session was opened. If the namespace has no such shard, returns shard 0, which then
+    /// refuses the session.
+    pub fn of_session(&self, session: u64) -> Result<ShardLocation, Refusal> {
+        self.by_group(group_of(session)).map_or_else(|| self.by_number(0), Ok)
     }
 
     fn describe(&self) -> String {
@@ -172,7 +186,7 @@ impl Gateway {
         if let Some(spread) = spread(&self.local_group(home)?.group) {
             return Ok(spread);
         }
-        let replica = Box::pin(self.caught_up_replica(home, self.deadline())).await?;
+        let replica = self.caught_up_replica(home, self.deadline()).await?;
         Ok(spread(&replica).unwrap_or(false))
     }
 

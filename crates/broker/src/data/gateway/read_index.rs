@@ -3,6 +3,7 @@
 
 use super::Gateway;
 use super::calls::group_stopping;
+use futures::future::BoxFuture;
 use quorate_consensus::Group;
 use quorate_types::{GroupId, Reason, Refusal, Voter, simulation};
 use quorate_wire::peer;
@@ -17,25 +18,28 @@ impl Gateway {
     ///
     /// # Errors
     /// `NOT_READY` if this node has no replica; `UNAVAILABLE` if the replica stops; `NO_QUORUM` if the deadline passes.
-    pub(crate) async fn caught_up_replica(
+    pub(crate) fn caught_up_replica(
         &self,
         group: GroupId,
         deadline: Instant,
-    ) -> Result<Group, Refusal> {
-        let replica = self.local_group(group)?.group;
-        let caught_up = async {
-            let index = self.read_index(&replica).await;
-            replica.wait_applied(index).await
-        };
-        match timeout_at(deadline, caught_up).await {
-            Ok(Ok(())) => Ok(replica),
-            Ok(Err(_stopped)) => Err(group_stopping(group)),
-            Err(_elapsed) => {
-                let text =
-                    format!("no majority of group {group} answered in time: this node's state may be stale");
-                Err(Refusal::new(Reason::NoQuorum, text))
+    ) -> BoxFuture<'_, Result<Group, Refusal>> {
+        Box::pin(async move {
+            let replica = self.local_group(group)?.group;
+            let caught_up = async {
+                let index = self.read_index(&replica).await;
+                replica.wait_applied(index).await
+            };
+            match timeout_at(deadline, caught_up).await {
+                Ok(Ok(())) => Ok(replica),
+                Ok(Err(_stopped)) => Err(group_stopping(group)),
+                Err(_elapsed) => {
+                    let text = format!(
+                        "no majority of group {group} answered in time: this node's state may be stale"
+                    );
+                    Err(Refusal::new(Reason::NoQuorum, text))
+                }
             }
-        }
+        })
     }
 
     /// Requests a read index from the current leader, and retries until one answers.

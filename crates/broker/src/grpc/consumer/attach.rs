@@ -4,65 +4,54 @@
 use super::connection::Connection;
 use super::outbox::Outbox;
 use super::settle;
-use crate::auth::{CachedCaller, WatchedCaller};
-use crate::data::delivery::MessageForm;
-use crate::data::gateway::{CREDIT_DEFAULT, Gateway};
-use crate::messaging::consumer::{AttachRequest, Consumer, ConsumerClient, ConsumerScope};
+use crate::api::Broker;
+use crate::data::gateway::{CREDIT_DEFAULT, RequestLimits};
+use crate::grpc::call::{STREAM, refuse};
+use crate::messaging::{AttachRequest, Consumer};
+use crate::net::Client;
 use quorate_machine::{ConsumerIdentity, ConsumerMode, ConsumerToken, LeaseRange};
-use quorate_types::{Permission, Reason, Refusal};
+use quorate_types::{Reason, Refusal};
 use quorate_wire::v1::consume_request::Request;
 use quorate_wire::v1::consume_response::Response;
 use quorate_wire::{self as wire, v1};
-use std::net::SocketAddr;
-use std::sync::Arc;
-use tokio::time::timeout_at;
+use tokio::time::timeout;
 use tonic::Streaming;
 
 /// Serves one stream, from its first request to the detach.
 pub(super) async fn serve(
-    gateway: Gateway,
+    broker: Broker,
+    client: Client,
     mut requests: Streaming<v1::ConsumeRequest>,
     outbox: Outbox,
-    caller: CachedCaller,
-    remote: SocketAddr,
-    client_name: String,
 ) {
     let first = tokio::select! {
         biased;
         () = outbox.tx.closed() => return,
-        () = gateway.draining().cancelled_owned() => {
+        () = broker.draining().cancelled_owned() => {
             let refusal = Refusal::new(Reason::Unavailable, "the node is stopping: attach to another node");
-            return outbox.end(gateway.status(&refusal));
+            return outbox.end(refuse(&client, &refusal));
         }
-        first = timeout_at(gateway.deadline(), requests.message()) => first,
+        first = timeout(broker.config().operation_timeout, requests.message()) => first,
     };
     let request = match first {
         Ok(Ok(Some(v1::ConsumeRequest { request: Some(Request::Attach(attach)) }))) => attach,
         Ok(Err(status)) => return outbox.end(status),
         Ok(Ok(_)) | Err(_) => {
             let text = "the first request of a Consume stream must be attach";
-            return outbox.end(gateway.status(&Refusal::invalid(text)));
+            return outbox.end(refuse(&client, &Refusal::invalid(text)));
         }
     };
 
-    let client = ConsumerClient {
-        admission: Arc::clone(&outbox.admission),
-        user: caller.user().map(str::to_owned),
-        remote,
-        name: client_name.into(),
-        form: MessageForm::Grpc,
-    };
-    let mut caller = WatchedCaller::new(caller);
-    let Attached { consumer, credit } = match attach(&gateway, &request, &mut caller, client).await {
+    let Attached { consumer, credit } = match attach(&broker, &client, &request).await {
         Ok(attached) => attached,
-        Err(refusal) => return outbox.end(gateway.status(&refusal)),
+        Err(refusal) => return outbox.end(refuse(&client, &refusal)),
     };
 
-    let node = gateway.me().node.get();
+    let node = broker.config().node.get();
     let attached = v1::Attached { consumer: consumer.id().to_string(), node, credit, kept: consumer.kept() };
     outbox.send(Response::Attached(attached)).await;
 
-    Connection::new(consumer, caller, outbox, &request).serve(requests).await;
+    Connection::new(consumer, outbox, &request).serve(requests).await;
 }
 
 /// A consumer whose attach has been committed by the shard.
@@ -71,27 +60,21 @@ struct Attached {
     credit: u32,
 }
 
-async fn attach(
-    gateway: &Gateway,
-    request: &v1::Attach,
-    caller: &mut WatchedCaller,
-    client: ConsumerClient,
-) -> Result<Attached, Refusal> {
-    caller.check(Permission::Consume, &request.namespace, &request.subscription)?;
+async fn attach(broker: &Broker, client: &Client, request: &v1::Attach) -> Result<Attached, Refusal> {
+    let namespace = broker.namespace(client, &request.namespace).await?;
+    let location = namespace.shards().given_or_only(request.shard)?;
+    let shard = namespace.open(location, STREAM).await?;
 
     let subscription = wire::subscription(&request.subscription)?;
-    let credit = validate_credit(request.credit, gateway)?;
+    let credit = validate_credit(request.credit, shard.limits())?;
     // Do not lease more messages than will be sent, so that other consumers can have the rest.
     let credit_cap = u32::try_from(request.messages_max).unwrap_or(u32::MAX);
     let credit = if credit_cap == 0 { credit } else { credit.min(credit_cap) };
     let identity = identity(request)?;
     let held = held_leases(request)?;
 
-    let location = gateway.shard(&request.namespace, request.shard).await?;
-    let namespace = wire::namespace(&request.namespace)?;
-    let scope = ConsumerScope::open(gateway.clone(), namespace, location, client).await?;
-
     let attach = AttachRequest {
+        permission_name: Some(subscription.clone()),
         subscription,
         credit,
         priority: request.priority,
@@ -99,15 +82,15 @@ async fn attach(
         mode: ConsumerMode::Normal,
         held,
     };
-    Ok(Attached { consumer: scope.attach(attach).await?, credit })
+    Ok(Attached { consumer: shard.attach(attach).await?, credit })
 }
 
 /// Validates a requested credit. 0 selects the default.
 ///
 /// # Errors
 /// `INVALID_ARGUMENT` if the credit exceeds the maximum.
-pub(super) fn validate_credit(given: u32, gateway: &Gateway) -> Result<u32, Refusal> {
-    let max = gateway.limits().machine.credit_max;
+pub(super) fn validate_credit(given: u32, limits: &RequestLimits) -> Result<u32, Refusal> {
+    let max = limits.machine.credit_max;
     match given {
         0 => Ok(CREDIT_DEFAULT),
         given if given <= max => Ok(given),

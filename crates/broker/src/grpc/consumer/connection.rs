@@ -2,21 +2,19 @@
 
 use super::outbox::{Outbox, Outgoing};
 use super::pending_settles::PendingSettles;
-use super::traced::TracedMessages;
 use super::{attach, settle};
-use crate::admin::millis;
-use crate::auth::WatchedCaller;
-use crate::data::forwarder::{Completion, wait_for_answer};
-use crate::messaging::consumer::{Consumer, DeliveryRun, ReadLimits};
-use quorate_types::{Permission, Reason, Refusal};
+
+use crate::grpc::call::refuse;
+use crate::messaging::{Consumer, DeliveryRun, ReadLimits};
+use futures::FutureExt;
+use futures::future::{BoxFuture, OptionFuture};
+use quorate_types::{Reason, Refusal};
 use quorate_wire::v1::consume_request::Request;
 use quorate_wire::v1::consume_response::Response;
 use quorate_wire::{REASON_KEY, refusal_of, v1};
 use std::collections::VecDeque;
 use std::time::Duration;
-use tokio::sync::oneshot;
-use tokio::sync::oneshot::error::TryRecvError;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tonic::Streaming;
 
 /// Limits of one response, in bytes and messages. Large enough to be efficient, and small enough to keep latency low. A
@@ -33,15 +31,14 @@ const FINISHED_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The stream of an attached consumer.
 pub(super) struct Connection {
     consumer: Consumer,
-    caller: WatchedCaller,
+    /// Completes when the permission must be checked again.
+    access_changed: BoxFuture<'static, ()>,
     outbox: Outbox,
     settles: PendingSettles,
     /// Responses other than deliveries that wait to be sent, oldest first.
     answers: VecDeque<Outgoing>,
     /// The credit change in flight. No further request is read until it completes.
-    pending_credit: Option<oneshot::Receiver<Completion>>,
-    /// The newest extension of the leases of unsent messages. Only one is in flight at a time.
-    pending_extension: Option<oneshot::Receiver<Completion>>,
+    pending_credit: Option<BoxFuture<'static, bool>>,
     flow: Flow,
     /// Number of messages that may still be sent to the consumer.
     remaining: u64,
@@ -51,7 +48,6 @@ pub(super) struct Connection {
     is_input_closed: bool,
     /// The consumer keeps its leases for a while if the connection breaks.
     keeps_leases: bool,
-    traced: TracedMessages,
 }
 
 /// How a stream ended, if not with an error.
@@ -71,26 +67,21 @@ enum Flow {
 }
 
 impl Connection {
-    pub(super) fn new(
-        consumer: Consumer,
-        caller: WatchedCaller,
-        outbox: Outbox,
-        attach: &v1::Attach,
-    ) -> Self {
+    pub(super) fn new(consumer: Consumer, outbox: Outbox, attach: &v1::Attach) -> Self {
         Self {
             consumer,
-            caller,
+            // Users or roles may have changed during the attach.
+            access_changed: Box::pin(async {}),
             outbox,
             settles: PendingSettles::default(),
             answers: VecDeque::new(),
             pending_credit: None,
-            pending_extension: None,
+
             flow: Flow::Sending,
             remaining: if attach.messages_max == 0 { u64::MAX } else { attach.messages_max },
             is_credit_zeroed: false,
             is_input_closed: false,
             keeps_leases: attach.keep_leases,
-            traced: TracedMessages::default(),
         }
     }
 
@@ -105,26 +96,15 @@ impl Connection {
         match end {
             Ok(End::Disconnected) if self.keeps_leases => self.wait_for_reconnect().await,
             Ok(End::Disconnected | End::Finished) => {}
-            Err(refusal) => self.outbox.end(self.consumer.gateway().status(&refusal)),
+            Err(refusal) => self.outbox.end(refuse(self.consumer.shard().client(), &refusal)),
         }
     }
 
     /// Keeps the sent messages leased until the consumer attaches again, or for the session timeout.
     async fn wait_for_reconnect(mut self) {
         self.zero_credit();
-        let Self { mut consumer, outbox, .. } = self;
-        drop(outbox);
-        if !consumer.holds_sent_messages() {
-            return;
-        }
-
-        let limit = consumer.gateway().liveness().session_timeout();
-        let waiting = async {
-            // A grant can still arrive until the new credit is applied.
-            while consumer.release_unsent().await.is_ok() && consumer.ready().await.is_ok() {}
-        };
-        // However the wait ends, the consumer is detached now.
-        let _ = timeout(limit, waiting).await;
+        drop(self.outbox);
+        self.consumer.wait_for_reconnect().await;
     }
 
     /// # Errors
@@ -148,21 +128,17 @@ impl Connection {
                 biased;
                 refusal = self.consumer.closed() => return Err(refusal),
                 () = self.outbox.tx.closed() => return Ok(End::Disconnected),
-                changed = self.caller.changed() => {
-                    changed?;
-                    self.check_permission()?;
-                }
-                answer = async { self.pending_credit.as_mut()?.await.ok() }, if self.pending_credit.is_some() => {
-                    self.handle_credit_answer(answer)?;
+                () = &mut self.access_changed => self.check_permission()?,
+                Some(is_applied) = OptionFuture::from(self.pending_credit.as_mut()) => {
+                    self.handle_credit_answer(is_applied)?;
                 }
                 Some(settled) = self.settles.next(), if !self.settles.is_empty() => {
-                    self.consumer.gateway().metrics().settled(&settled);
                     self.queue_answer(Response::Settled(settled));
                 }
                 // Polled before the output, because `Stop` must take effect even if the client reads as fast as the
                 // node sends.
                 request = requests.message(), if may_read => match request {
-                    Ok(Some(request)) => self.handle_request(request)?,
+                    Ok(Some(request)) => self.handle_request(request).await?,
                     Ok(None) => self.is_input_closed = true,
                     // An error with a reason code is this node's refusal to read the request. Any other error is
                     // treated as a disconnect of the client.
@@ -202,8 +178,10 @@ impl Connection {
     }
 
     fn check_permission(&mut self) -> Result<(), Refusal> {
-        let details = self.consumer.details();
-        self.caller.check(Permission::Consume, details.namespace.as_str(), details.subscription.as_str())
+        let shard = self.consumer.shard();
+        self.access_changed = shard.access_changed();
+
+        self.consumer.permission_name().map_or(Ok(()), |name| shard.check_consume(name))
     }
 
     fn queue_answer(&mut self, response: Response) {
@@ -229,7 +207,7 @@ impl Connection {
         let mut deliveries = Vec::with_capacity(runs.len());
         for run in runs {
             self.remaining -= run.count();
-            self.traced.deliver(self.consumer.gateway(), run.first_position, &run.messages);
+
             deliveries.push(v1::Delivery {
                 first_position: run.first_position,
                 attempt: run.attempt,
@@ -238,12 +216,15 @@ impl Connection {
             });
         }
 
-        let lease_timeout_ms = self.consumer.lease_timeout().map_or(0, millis);
+        let lease_timeout_ms = self
+            .consumer
+            .lease_timeout()
+            .map_or(0, |timeout| u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX));
         let response = Response::Deliveries(v1::Deliveries { deliveries, lease_timeout_ms });
         Ok(Some(self.outbox.outgoing(response, sent)))
     }
 
-    fn handle_request(&mut self, request: v1::ConsumeRequest) -> Result<(), Refusal> {
+    async fn handle_request(&mut self, request: v1::ConsumeRequest) -> Result<(), Refusal> {
         match request.request {
             None => return Err(Refusal::invalid("the request is empty")),
             Some(Request::Attach(_)) => {
@@ -251,7 +232,7 @@ impl Connection {
                     "the consumer is already attached: use one stream per consumer",
                 ));
             }
-            Some(Request::Settle(settle)) => self.settle(&settle),
+            Some(Request::Settle(settle)) => self.settle(&settle).await,
             Some(Request::Credit(v1::SetCredit { credit })) => self.set_credit(credit)?,
             Some(Request::Stop(v1::Stop {})) => {
                 self.flow = Flow::Stopped;
@@ -261,32 +242,16 @@ impl Connection {
         Ok(())
     }
 
-    fn settle(&mut self, request: &v1::Settle) {
-        let requested = &request.settlements;
-        let gateway = self.consumer.gateway();
-        gateway.metrics().settle_requests.inc();
-        if has_verdict(requested, v1::Verdict::Ack) {
-            self.consumer.record_ack();
-        }
-
-        let spans = self.traced.settle(gateway, requested);
-        let submitted = settle::settlements(requested).and_then(|valid| self.consumer.settle(valid));
-
+    async fn settle(&mut self, request: &v1::Settle) {
         let id = request.id;
-        let deadline = gateway.deadline();
-        let group = self.consumer.details().group;
-        let response = async move {
-            let answer = match submitted {
-                Ok(answer) => wait_for_answer(answer, deadline, group).await,
-                Err(refusal) => return settle::refused(id, &refusal),
-            };
-            spans.end(answer.reply.as_ref().err());
-            settle::settled(id, answer)
-        };
+        let requested = &request.settlements;
+
+        let pending = self.consumer.shard().settle(self.consumer.id(), settle::settlements(requested)).await;
+        let response = pending.outcome().map(move |outcome| settle::response(id, outcome));
         self.settles.push(settle::covered_messages(requested), Box::pin(response));
 
         if self.flow == Flow::Stopped && has_verdict(requested, v1::Verdict::Extend) {
-            self.extend_unsent();
+            self.consumer.extend_unsent();
         }
     }
 
@@ -296,12 +261,12 @@ impl Connection {
         if requested == 0 {
             return Err(Refusal::invalid("the credit is 0; it must be 1 or more"));
         }
-        let credit = attach::validate_credit(requested, self.consumer.gateway())?;
+        let credit = attach::validate_credit(requested, self.consumer.shard().limits())?;
 
         if self.flow == Flow::Stopped {
             self.flow = Flow::Resuming;
             self.is_credit_zeroed &= self.remaining == 0;
-            self.extend_unsent();
+            self.consumer.extend_unsent();
         }
 
         let credit = if self.is_credit_zeroed { 0 } else { credit };
@@ -311,13 +276,13 @@ impl Connection {
 
     /// # Errors
     /// `UNAVAILABLE` if a credit that resumes deliveries was not set. The consumer would otherwise keep a credit of 0.
-    fn handle_credit_answer(&mut self, answer: Option<Completion>) -> Result<(), Refusal> {
+    fn handle_credit_answer(&mut self, is_applied: bool) -> Result<(), Refusal> {
         self.pending_credit = None;
         if self.flow != Flow::Resuming {
             return Ok(());
         }
 
-        if answer.is_none_or(|answer| answer.reply.is_err()) {
+        if !is_applied {
             return Err(Refusal::new(Reason::Unavailable, "deliveries could not be resumed: attach again"));
         }
         self.flow = Flow::Sending;
@@ -328,20 +293,6 @@ impl Connection {
     fn zero_credit(&mut self) {
         if !self.is_credit_zeroed {
             self.is_credit_zeroed = self.consumer.set_credit(0).is_ok();
-        }
-    }
-
-    /// Extends the leases of messages that are held back by `Stop`. The client cannot extend messages that it has not
-    /// received, and an expired lease would use up an attempt.
-    fn extend_unsent(&mut self) {
-        let previous = self.pending_extension.as_mut().map(oneshot::Receiver::try_recv);
-        if matches!(previous, Some(Err(TryRecvError::Empty))) {
-            return;
-        }
-
-        let extensions = self.consumer.unsent_extensions();
-        if !extensions.is_empty() {
-            self.pending_extension = self.consumer.settle(extensions).ok();
         }
     }
 }

@@ -3,40 +3,30 @@
 
 mod attach;
 mod connection;
+#[cfg(test)]
+mod fuzz;
 mod outbox;
 mod pending_settles;
 mod settle;
-mod traced;
 
 pub(super) use attach::parse_consumer_token;
 pub(super) use settle::{check_count, settlements};
 
-use super::{admission, caller, not_from_client};
-use crate::admin::{Responses, RpcResult};
-use crate::data::gateway::Gateway;
-use crate::net::spawn_for_client;
-use quorate_wire::{CLIENT_NAME_KEY, ConnectionInfo, sanitize_client_name, v1};
+use crate::api::Broker;
+use crate::grpc::call::Responses;
+use crate::net::{Client, spawn_for_client};
+use quorate_wire::v1;
 use std::sync::Arc;
-use tonic::{Request, Response, Streaming};
+use tonic::Streaming;
 
-pub(super) fn consume(
-    gateway: &Gateway,
-    request: Request<Streaming<v1::ConsumeRequest>>,
-) -> RpcResult<Responses<v1::ConsumeResponse>> {
-    let (caller, admission) = (caller(&request), admission(&request)?);
-    let remote = request.extensions().get::<ConnectionInfo>().ok_or_else(not_from_client)?.remote;
-
+pub(crate) fn consume(
+    broker: Broker,
+    client: Client,
+    requests: Streaming<v1::ConsumeRequest>,
+) -> Responses<v1::ConsumeResponse> {
+    let admission = Arc::clone(&client.admission);
     let (outbox, responses) = outbox::outbox(Arc::clone(&admission));
 
-    let name = request.metadata().get(CLIENT_NAME_KEY).map(|name| sanitize_client_name(name.as_bytes()));
-    let serve = attach::serve(
-        gateway.clone(),
-        request.into_inner(),
-        outbox,
-        caller,
-        remote,
-        name.unwrap_or_default(),
-    );
-    spawn_for_client(admission, serve);
-    Ok(Response::new(responses))
+    spawn_for_client(admission, attach::serve(broker, client, requests, outbox));
+    responses
 }

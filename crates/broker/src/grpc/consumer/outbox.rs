@@ -1,6 +1,6 @@
 //! The queue of responses from a consumer's task to its gRPC stream. It tracks how many messages the stream has taken.
 
-use crate::admin::Responses;
+use crate::grpc::call::Responses;
 use crate::net::{Admission, Charge};
 use quorate_wire::v1;
 use quorate_wire::v1::consume_response::Response;

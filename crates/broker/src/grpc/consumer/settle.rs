@@ -1,8 +1,6 @@
 //! Validates the settlements that a client sends, and builds the responses to them.
 
-use crate::data::forwarder;
-use crate::data::gateway::unexpected_answer;
-use quorate_machine::{Answer, Backoff, Settlement, Verdict};
+use quorate_machine::{Backoff, SettleResult, Settlement, Verdict};
 use quorate_types::{FailureText, Limits, Reason, Refusal};
 use quorate_wire::{error_of, v1};
 
@@ -85,21 +83,14 @@ pub(super) fn covered_messages(requested: &[v1::Settlement]) -> u64 {
 }
 
 /// Converts the shard's answer to the response to a settle request.
-pub(super) fn settled(id: u64, answer: forwarder::Completion) -> v1::Settled {
-    match answer.reply {
-        Ok(Answer::Settled { results }) => {
-            let result =
-                |r: quorate_machine::SettleResult| v1::SettleResult { settled: r.settled, stale: r.stale };
-            v1::Settled { id, results: results.into_iter().map(result).collect(), error: None }
-        }
-        Ok(other) => refused(id, &unexpected_answer(&other)),
-        Err(refusal) => refused(id, &refusal),
-    }
-}
+pub(super) fn response(id: u64, outcome: Result<Vec<SettleResult>, Refusal>) -> v1::Settled {
+    let error = outcome.as_ref().err().map(error_of);
+    let results = outcome
+        .unwrap_or_default()
+        .into_iter()
+        .map(|SettleResult { settled, stale }| v1::SettleResult { settled, stale });
 
-/// The response to a settle request that failed.
-pub(super) fn refused(id: u64, refusal: &Refusal) -> v1::Settled {
-    v1::Settled { id, results: Vec::new(), error: Some(error_of(refusal)) }
+    v1::Settled { id, results: results.collect(), error }
 }
 
 #[cfg(test)]

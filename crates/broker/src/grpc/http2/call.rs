@@ -8,13 +8,13 @@ use bytes::Bytes;
 use h2::server::SendResponse;
 use h2::{RecvStream, SendStream};
 use http_body::Body as _;
+use quorate_wire::InProcess;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
-use tonic::service::Routes;
 use tower::ServiceExt;
 
 /// Roughly the memory of an idle call: its task, its headers and its state in `h2` and tonic.
@@ -26,7 +26,7 @@ const ENCODE_BUFFER_DIVISOR: usize = 4;
 
 /// Runs a call until its response is complete or the client cancels it.
 pub(super) async fn serve(
-    services: Authenticated<Routes>,
+    services: Authenticated<InProcess>,
     request: Request<RecvStream>,
     respond: SendResponse<Chunk>,
     admission: Arc<Admission>,
@@ -51,7 +51,7 @@ pub(super) async fn serve(
 }
 
 async fn answer(
-    services: Authenticated<Routes>,
+    services: Authenticated<InProcess>,
     request: Request<Body>,
     mut respond: SendResponse<Chunk>,
     admission: &Arc<Admission>,

@@ -5,16 +5,21 @@
 
 use super::call;
 use super::gate::Gate;
-use crate::auth::{AccessControl, AuthLayer, Authenticated, CALLER_HEADER, LastLogin, is_health_check};
+use crate::auth::{
+    AccessControl, AuthLayer, Authenticated, CALLER_HEADER, Caller, LastLogin, is_health_check,
+};
+use crate::config::ports::Protocol;
+use crate::grpc::call::refuse;
 use crate::grpc::proxy::CLIENT_ADDRESS_HEADER;
-use crate::net::{Admission, Chunk, spawn_for_client};
+use crate::net::{Admission, Chunk, Client, Server, spawn_for_client};
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use h2::server::SendResponse;
 use h2::{Ping, PingPong, RecvStream};
 use quorate_types::{Reason, Refusal};
 use quorate_wire::{
-    CLIENT_NAME_KEY, CONCURRENT_STREAMS_MAX, CONNECTION_WINDOW_BYTES, Connection, ConnectionInfo,
-    KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, PEER_STREAMS_MAX, STREAM_WINDOW_BYTES, status_of,
+    CLIENT_NAME_KEY, CONCURRENT_STREAMS_MAX, CONNECTION_WINDOW_BYTES, Connection, ConnectionInfo, InProcess,
+    KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, PEER_STREAMS_MAX, STREAM_WINDOW_BYTES,
 };
 use std::future::poll_fn;
 use std::pin::pin;
@@ -23,7 +28,6 @@ use std::time::Duration;
 use tokio::time::{sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tonic::codegen::http::Request;
-use tonic::service::Routes;
 use tower::Layer;
 
 /// Maximum size of an HTTP/2 frame. With frames of 64 KiB, publishing large messages was 12 % slower.
@@ -45,7 +49,7 @@ const LINGER: Duration = Duration::from_secs(1);
 /// Serves client connections. Cheap to clone.
 #[derive(Clone)]
 pub(in crate::grpc) struct ClientServer {
-    services: Authenticated<Routes>,
+    services: Authenticated<InProcess>,
     /// `None` if authentication is off.
     access: Option<AccessControl>,
     /// The connections come from nodes that pass on their clients' calls. The caller is then named in a header.
@@ -56,37 +60,47 @@ pub(in crate::grpc) struct ClientServer {
 impl ClientServer {
     /// When `stop` is cancelled, connections accept no new calls and close after their last one.
     pub(in crate::grpc) fn new(
-        routes: Routes,
+        services: InProcess,
         access: Option<AccessControl>,
         stop: CancellationToken,
     ) -> Self {
-        let services = AuthLayer::for_clients(access.clone()).layer(routes.prepare());
+        let services = AuthLayer::for_clients(access.clone()).layer(services);
         Self { services, access, is_for_proxies: false, stop }
     }
 
     /// Like [`ClientServer::new`], for connections to the peer port on which another node passes on the calls of one user.
     pub(in crate::grpc) fn for_proxies(
-        routes: Routes,
+        services: InProcess,
         access: Option<AccessControl>,
         stop: CancellationToken,
     ) -> Self {
-        let services = AuthLayer::for_peers(access.clone()).layer(routes.prepare());
+        let services = AuthLayer::for_peers(access.clone()).layer(services);
         Self { services, access, is_for_proxies: true, stop }
     }
 
     /// Serves one connection until it closes.
-    pub(in crate::grpc) async fn serve(self, connection: Connection, admission: Arc<Admission>) {
+    async fn run(self, connection: Connection, admission: Arc<Admission>) {
         let info = connection.info().clone();
         let (last_login, open_calls) = (LastLogin::default(), Arc::new(()));
-        let client = Client { server: self, info, admission, last_login, open_calls };
+        let client = ClientConnection { server: self, info, admission, last_login, open_calls };
         if let Err(error) = client.admission.run_in_turns(Box::pin(client.serve(connection))).await {
             tracing::debug!(remote = %client.info.remote, %error, "a client connection failed");
         }
     }
 }
 
+impl Server for ClientServer {
+    fn protocol(&self) -> Protocol {
+        Protocol::GRPC
+    }
+
+    fn serve(self: Arc<Self>, connection: Connection, admission: Arc<Admission>) -> BoxFuture<'static, ()> {
+        Box::pin(Self::clone(&self).run(connection, admission))
+    }
+}
+
 /// The state of one client connection.
-struct Client {
+struct ClientConnection {
     server: ClientServer,
     info: ConnectionInfo,
     admission: Arc<Admission>,
@@ -95,7 +109,7 @@ struct Client {
     open_calls: Arc<()>,
 }
 
-impl Client {
+impl ClientConnection {
     async fn serve(&self, connection: Connection) -> Result<(), h2::Error> {
         let streams_max = if self.server.is_for_proxies { PEER_STREAMS_MAX } else { CONCURRENT_STREAMS_MAX };
         // Cancelled when an anonymous connection has used up its allowance.
@@ -129,7 +143,10 @@ impl Client {
                     continue;
                 }
                 () = &mut lingered => return Ok(()),
-                () = &mut unresponsive => return Ok(()),
+                () = &mut unresponsive => {
+                    self.admission.log_closed("the client did not answer a ping");
+                    return Ok(());
+                }
             };
             // The connection is not read while this waits for a password check.
             self.start_call(request, respond).await;
@@ -169,15 +186,16 @@ impl Client {
         request.extensions_mut().insert(ConnectionInfo { remote, ..self.info.clone() });
         request.extensions_mut().insert(self.last_login.clone());
         request.extensions_mut().insert(Arc::clone(&self.admission));
-        if let Err(refusal) = self.admit(&request).await {
-            // This fails only if the client has cancelled the call.
-            drop(respond.send_response(status_of(&refusal).into_http(), true));
-            return;
-        }
-
         // A proxy's connection carries the calls of many clients.
         if let Some(name) = request.headers().get(CLIENT_NAME_KEY).filter(|_| !self.server.is_for_proxies) {
             self.admission.details().set_client_name(name.as_bytes());
+        }
+
+        if let Err(refusal) = self.admit(&request).await {
+            let client = Client { remote, ..Client::new(Caller::Anonymous, Arc::clone(&self.admission)) };
+            // This fails only if the client has cancelled the call.
+            drop(respond.send_response(refuse(&client, &refusal).into_http(), true));
+            return;
         }
 
         let (services, admission) = (self.server.services.clone(), Arc::clone(&self.admission));

@@ -2,8 +2,8 @@
 
 use super::ClientServer;
 use super::request_body::{RECEIVE_TIMEOUT, UNREAD_BYTES_MAX};
-use crate::net::{ConnectionTable, PortLimits};
-use crate::observe::metrics::Connections;
+use crate::net::{ConnectionTable, Server};
+
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::select_all;
@@ -12,7 +12,8 @@ use h2::client::{ResponseFuture, SendRequest};
 use quorate_wire::{CLIENT_BYTES_MAX, Connection, REASON_KEY};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
@@ -69,7 +70,7 @@ async fn read_all(request: axum::extract::Request) -> axum::response::Response {
 }
 
 fn port(bytes_max: usize) -> Arc<ConnectionTable> {
-    ConnectionTable::new(PortLimits { bytes_max, ..PortLimits::new(100) }, Connections::default())
+    ConnectionTable::without_metrics(100, bytes_max)
 }
 
 /// Starts the server for one connection, and returns the client's socket.
@@ -78,10 +79,9 @@ fn accept(port: &Arc<ConnectionTable>) -> DuplexStream {
     let address = SocketAddr::from(([127, 0, 0, 1], 1));
     let incoming = Box::pin(futures::stream::iter([Ok(Connection::new(socket, address))]));
     let listener = quorate_wire::Listener { address, incoming };
-    let protocol = crate::net::Protocol::Grpc;
-    let port = crate::net::Port { listener, protocol, tls: None, connection_table: Arc::clone(port) };
+    let port = Port::plain(listener, Protocol::GRPC, Arc::clone(port));
     let routes = Routes::from(axum::Router::new().fallback(read_all));
-    let server = ClientServer::new(routes, None, CancellationToken::new());
+    let server = Arc::new(ClientServer::new(InProcess::new(routes), None, CancellationToken::new()));
     tokio::spawn(
         port.serve(CancellationToken::new(), move |connection, admission| {
             server.serve(connection, admission)

@@ -14,110 +14,32 @@ mod body;
 mod fuzz;
 mod target;
 
+use crate::api::{Broker, Proxy};
 use crate::auth::{CALLER_HEADER, Caller};
-use crate::cluster::peer_pool::PeerPool;
-use crate::cluster::state::ClusterState;
-use crate::data::gateway::Gateway;
-use crate::grpc::deferred_service::DeferredService;
-use crate::grpc::not_from_client;
 use crate::net::Admission;
 use body::{ChargedBody, PeekableBody};
-use parking_lot::Mutex;
-use quorate_machine::{NodeRecord, System};
+use quorate_machine::NodeRecord;
 use quorate_types::{Reason, Refusal, simulation};
-use quorate_wire::{ChannelOptions, Connect, Traffic, status_of};
-use std::collections::BTreeMap;
+use quorate_wire::status_of;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use target::Target;
 use tonic::body::Body;
 use tonic::client::GrpcService;
 use tonic::codegen::{BoxFuture, Context, Poll, Service, http};
-use tonic::server::NamedService;
-use tonic::transport::Channel;
+use tonic::service::Routes;
 
 /// The header that tells the serving node the address of the client, because the call arrives on a connection of the proxy.
 pub(super) const CLIENT_ADDRESS_HEADER: &str = "quorate-client-address";
 
-/// The proxy keeps connections for up to this many users. At the limit it forgets them all, so that the idle ones close.
-const USERS_MAX: usize = 256;
-
-/// Finds and calls the node that can serve a call.
-pub(crate) struct Proxy {
-    gateway: Gateway,
-    state: ClusterState,
-    connect: Arc<dyn Connect>,
-    /// The connections to other nodes, by user.
-    pools: Mutex<BTreeMap<String, PeerPool>>,
-    /// Whether this node has a serving replica of every group, so that it can serve every call.
-    has_all_groups: AtomicBool,
-}
-
-impl Proxy {
-    pub(crate) fn new(gateway: Gateway, state: ClusterState, connect: Arc<dyn Connect>) -> Self {
-        Self { gateway, state, connect, pools: Mutex::default(), has_all_groups: AtomicBool::new(true) }
-    }
-
-    /// Returns the channel for the calls of `user` to the node at `address`.
-    fn channel(&self, user: &str, address: &str) -> Result<Channel, Refusal> {
-        let mut pools = self.pools.lock();
-        if pools.len() >= USERS_MAX && !pools.contains_key(user) {
-            pools.clear();
-        }
-        let new_pool = || PeerPool::with_options(Arc::clone(&self.connect), ChannelOptions::proxy());
-        pools.entry(user.to_owned()).or_insert_with(new_pool).channel(address, Traffic::Bulk)
-    }
-
-    /// The node to which a call is forwarded. `None` if this node handles it.
-    async fn remote_node(&self, target: Option<Target>) -> Option<NodeRecord> {
-        let target = target?;
-
-        // A node with all shards is best, because later requests of a stream may name other topics.
-        if let Some(node) = self.gateway.node_with_replicas(&target.groups(&self.state)?) {
-            return Some(node);
-        }
-
-        let group = Box::pin(target.group_of_topic(&self.gateway)).await?;
-        self.gateway.node_with_replicas(&[group])
-    }
-
-    /// Keeps `has_all_groups` up to date with the placement of groups, until the node stops.
-    pub(crate) async fn follow_placement(self: Arc<Self>) {
-        let me = self.gateway.me().node;
-        let has_all = move |system: &System| system.groups().iter().all(|placed| placed.nodes.contains(&me));
-        let state = self.state.clone();
-        state.follow(has_all, |has_all| self.has_all_groups.store(has_all, Ordering::Relaxed)).await;
-    }
-}
-
-/// Wraps a service so that calls that need a replica on another node are forwarded to that node.
+/// Wraps the services so that calls that need a replica on another node are forwarded to that node.
 #[derive(Clone)]
-pub(crate) struct Proxied<S> {
-    inner: S,
-    proxy: DeferredService<Arc<Proxy>>,
+pub(crate) struct Proxied {
+    pub(crate) inner: Routes,
+    pub(crate) broker: Broker,
 }
 
-impl<S> Proxied<S> {
-    /// Until `proxy` is set, all calls go to `inner`.
-    pub(crate) fn new(inner: S, proxy: DeferredService<Arc<Proxy>>) -> Self {
-        Self { inner, proxy }
-    }
-}
-
-impl<S: NamedService> NamedService for Proxied<S> {
-    const NAME: &'static str = S::NAME;
-}
-
-impl<S> Service<http::Request<Body>> for Proxied<S>
-where
-    S: Service<http::Request<Body>, Response = http::Response<Body>, Error = Infallible>
-        + Clone
-        + Send
-        + 'static,
-    S::Future: Send + 'static,
-{
+impl Service<http::Request<Body>> for Proxied {
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = BoxFuture<Self::Response, Infallible>;
@@ -129,16 +51,15 @@ where
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         let mut inner = self.inner.clone();
-        let proxy = self.proxy.get().filter(|proxy| !proxy.has_all_groups.load(Ordering::Relaxed));
-        let Some(proxy) = proxy.cloned() else { return Box::pin(inner.call(request)) };
+        let Some(proxy) = self.broker.proxy() else { return Box::pin(Service::call(&mut inner, request)) };
         let Some(parse) = target::parser_for(request.uri().path()) else {
-            return Box::pin(inner.call(request));
+            return Box::pin(Service::call(&mut inner, request));
         };
         Box::pin(async move {
             let mut request = request.map(PeekableBody::new);
             let target = request.body_mut().first_message().await.and_then(|message| parse(&message));
             match proxy.remote_node(target).await {
-                None => inner.call(request.map(Body::new)).await,
+                None => Service::call(&mut inner, request.map(Body::new)).await,
                 Some(remote) => Ok(forward(&proxy, &remote, request.map(Body::new)).await),
             }
         })
@@ -157,11 +78,9 @@ async fn forward(
             format!("cannot forward the call to node {}, which has the shard: {why}; try again", remote.node);
         status_of(&Refusal::new(Reason::Unavailable, text)).into_http()
     };
-    if proxy.gateway.is_draining() {
-        return unavailable("this node is draining".to_owned());
-    }
+
     let Some(admission) = request.extensions().get::<Arc<Admission>>().cloned() else {
-        return not_from_client().into_http();
+        return tonic::Status::internal("the call did not arrive on a client connection").into_http();
     };
     let mut channel = match proxy.channel(admission.owner(), &remote.peer_address) {
         Ok(channel) => channel,

@@ -1,25 +1,9 @@
 //! Finds the namespace and shard that a call targets, by decoding a few fields of its first message.
 
-use crate::cluster::state::ClusterState;
-use crate::data::gateway::Gateway;
-use crate::data::session::group_of;
+use crate::api::CallTarget;
 use prost::Message;
-use quorate_types::GroupId;
 use quorate_wire::raw_messages::PublishHead;
-use quorate_wire::{self as wire, v1};
-
-/// The namespace that a call targets, and the shard or session if the call names one.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Target {
-    namespace: String,
-    shard: Option<u32>,
-    /// The client's session, which belongs to one group. 0 means no session.
-    session: u64,
-    /// The topic, if it can determine the shard. Otherwise empty.
-    topic: String,
-    /// The key of one message of a publish. All keys of a valid publish belong to the same shard.
-    key: Vec<u8>,
-}
+use quorate_wire::v1;
 
 /// The fields that have the same numbers in most requests.
 #[derive(Clone, PartialEq, Message)]
@@ -66,7 +50,7 @@ struct BackupFields {
     shard: u32,
 }
 
-type TargetParser = fn(&[u8]) -> Option<Target>;
+type TargetParser = fn(&[u8]) -> Option<CallTarget>;
 
 /// The function that parses the first message of calls to `path`. `None` for calls that are never proxied.
 pub(super) fn parser_for(path: &str) -> Option<TargetParser> {
@@ -87,84 +71,49 @@ pub(super) fn parser_for(path: &str) -> Option<TargetParser> {
     }
 }
 
-fn parse_common(message: &[u8]) -> Option<Target> {
+fn parse_common(message: &[u8]) -> Option<CallTarget> {
     let CommonFields { namespace, shard } = CommonFields::decode(message).ok()?;
-    Some(Target { namespace, shard, ..Target::default() })
+    Some(CallTarget { namespace, shard, ..CallTarget::default() })
 }
 
-fn parse_with_topic(message: &[u8]) -> Option<Target> {
+fn parse_with_topic(message: &[u8]) -> Option<CallTarget> {
     let TopicField { topic } = TopicField::decode(message).ok()?;
 
-    Some(Target { topic, ..parse_common(message)? })
+    Some(CallTarget { topic, ..parse_common(message)? })
 }
 
-fn parse_backup(message: &[u8]) -> Option<Target> {
+fn parse_backup(message: &[u8]) -> Option<CallTarget> {
     let BackupFields { namespace, shard } = BackupFields::decode(message).ok()?;
-    Some(Target { namespace, shard: Some(shard), ..Target::default() })
+    Some(CallTarget { namespace, shard: Some(shard), ..CallTarget::default() })
 }
 
-fn parse_publish(message: &[u8]) -> Option<Target> {
+fn parse_publish(message: &[u8]) -> Option<CallTarget> {
     let PublishHead { namespace, shard, session, topic, .. } = PublishHead::decode(message).ok()?;
     let merged = MergedMessages::decode(message).ok().and_then(|messages| messages.merged);
 
-    Some(Target { namespace, shard, session, topic, key: merged.unwrap_or_default().key })
+    Some(CallTarget { namespace, shard, session, topic, key: merged.unwrap_or_default().key })
 }
 
-fn parse_close_session(message: &[u8]) -> Option<Target> {
+fn parse_close_session(message: &[u8]) -> Option<CallTarget> {
     let v1::CloseSessionRequest { namespace, session, .. } = v1::CloseSessionRequest::decode(message).ok()?;
-    Some(Target { namespace, shard: None, session, ..Target::default() })
+    Some(CallTarget { namespace, shard: None, session, ..CallTarget::default() })
 }
 
-fn parse_consume(message: &[u8]) -> Option<Target> {
+fn parse_consume(message: &[u8]) -> Option<CallTarget> {
     let CommonFields { namespace, shard } = ConsumeFields::decode(message).ok()?.attach?;
-    Some(Target { namespace, shard, ..Target::default() })
-}
-
-impl Target {
-    /// The groups that the call may need. `None` if the target is unknown, in which case this node serves the call and
-    /// reports the error.
-    pub(super) fn groups(&self, state: &ClusterState) -> Option<Vec<GroupId>> {
-        let name = wire::namespace(&self.namespace).ok()?;
-        let groups = state.read(|system| system.namespace(&name))??.groups;
-        if self.session != 0 {
-            return Some(vec![group_of(self.session)]).filter(|of| groups.contains(&of[0]));
-        }
-        match self.shard {
-            Some(shard) => groups.get(shard as usize).map(|group| vec![*group]),
-            None => Some(groups),
-        }
-    }
-
-    /// The group to which the topic or key belongs. `None` if the call names a shard or a session, or no topic.
-    pub(super) async fn group_of_topic(&self, gateway: &Gateway) -> Option<GroupId> {
-        if self.session != 0 || self.shard.is_some() {
-            return None;
-        }
-
-        let topic = wire::topic(&self.topic).ok()?;
-        let namespace = gateway.shards(&self.namespace).await.ok()?;
-
-        let mut shard = namespace.shards().home_shard(topic.as_str());
-        if let Some(of_key) = namespace.shards().shard_for_key(&self.key).filter(|of_key| *of_key != shard)
-            && gateway.is_spread(&namespace, &topic).await.ok()?
-        {
-            shard = of_key;
-        }
-
-        Some(namespace.by_number(shard).ok()?.group)
-    }
+    Some(CallTarget { namespace, shard, ..CallTarget::default() })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn parse_target(path: &str, message: &impl Message) -> Option<Target> {
+    fn parse_target(path: &str, message: &impl Message) -> Option<CallTarget> {
         parser_for(path)?(&message.encode_to_vec())
     }
 
-    fn target(namespace: &str, shard: Option<u32>, session: u64) -> Option<Target> {
-        Some(Target { namespace: namespace.to_owned(), shard, session, ..Target::default() })
+    fn target(namespace: &str, shard: Option<u32>, session: u64) -> Option<CallTarget> {
+        Some(CallTarget { namespace: namespace.to_owned(), shard, session, ..CallTarget::default() })
     }
 
     #[test]

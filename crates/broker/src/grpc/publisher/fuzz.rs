@@ -1,10 +1,9 @@
 //! Fuzz target for the requests of publishers: see docs/development/fuzzing.md.
 
-use super::authorize::Denied;
-use super::encode::{Encoded, encode};
+use super::encode::encode;
 use crate::config::Config;
-use crate::data::gateway::GatewayLimits;
-use crate::peers::forward::check_operation;
+use crate::data::gateway::RequestLimits;
+use crate::peers::forward::check_forwarded;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_fuzz::{Source, run};
@@ -49,20 +48,21 @@ fn request(source: &mut Source<'_>) -> v1::PublishRequest {
 /// log.
 #[test]
 fn fuzz_publish() {
-    let limits = GatewayLimits::new(&Config::default());
+    let limits = RequestLimits::new(&Config::default());
     run!(|source, seen| {
         let request = request(source);
         let denied = [(source.below(4), Refusal::new(Reason::PermissionDenied, "no"))];
         let topics = if source.one_in(8) { denied.into() } else { BTreeMap::new() };
-        let encoded = encode(&request, &limits, ShardPlace::ONLY, &Denied { commit: None, topics });
+        let encoded = encode(&request, &limits, ShardPlace::ONLY, &topics);
         seen.count_damaged(encoded.is_ok());
-        let Ok(Encoded { op, fragment, .. }) = encoded else { return };
+        let Ok(EncodedPublish { op, payloads: fragment, .. }) = encoded else { return };
         seen.count_valid();
         let block = Bytes::from(fragment.parts().iter().flatten().copied().collect::<Vec<u8>>());
-        let envelope = Envelope { origin: Origin::Session { session: SessionId::new(1), sequence: 1 }, op };
+        let envelope =
+            Envelope { origin: Origin::Session { session: SessionId::new(1), sequence: 1 }, op: op.into() };
         let forwarded = entry::decode_envelope(&entry::encode_envelope(&envelope));
         assert_eq!(forwarded.as_ref(), Ok(&envelope));
-        assert_eq!(check_operation(&envelope, &block), Ok(()));
+        assert_eq!(check_forwarded(&envelope, &block), Ok(()));
         let batch = Batch { timestamp: Millis::new(1), ops: vec![envelope], block };
         assert_eq!(entry::decode(entry::encode(&batch)), Ok(batch));
     });

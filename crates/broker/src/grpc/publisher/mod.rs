@@ -1,121 +1,82 @@
-//! `quorate.v1.Publisher`: publishing, and the sessions whose sequence numbers make retries idempotent.
+//! `quorate.v1.Publisher`: publishing, as a unary call or on a [`stream`].
 //!
-//! A publish passes once through four steps, whether it is a unary call or a message of a stream:
-//!
-//! 1. [`authorize`] checks the caller's permissions and quotas.
-//! 2. [`route`] finds the target shard.
-//! 3. [`encode`] validates the messages and encodes them as one operation.
-//! 4. [`submit`] checks the session and queues the operation for the leader of the shard.
-//!
-//! [`reply`] turns the answer of the shard into the response.
+//! [`route`] finds the shard of a request, and [`encode`] validates its messages. The broker publishes them, and [`reply`] turns
+//! the outcome into the response.
 
-mod authorize;
 mod encode;
 #[cfg(test)]
 mod fuzz;
 mod reply;
 mod request;
 mod route;
-pub(super) mod sessions;
 mod stream;
-mod submit;
 
-use crate::admin::{Responses, RpcResult};
-use crate::auth::CachedCaller;
-use crate::data::gateway::Gateway;
-use crate::grpc::{admission, caller};
-use authorize::{Denied, QuotaScope};
+pub(crate) use stream::serve as publish_stream;
+
+use crate::api::Broker;
+use crate::grpc::call::{REQUEST, RpcResult};
+use crate::messaging::{Sequence, ShardClient};
+use crate::net::Client;
 use quorate_types::Refusal;
-use quorate_wire::{self as wire, v1};
+use quorate_wire::{status_of, v1, with_retry_after};
 use reply::Pending;
-use request::RequestInfo;
-use route::Route;
-use submit::Submitted;
-use tokio::time::Instant;
-use tonic::{Request, Response, Streaming};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tonic::Response;
 
-/// How a request arrives.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Call {
-    /// As the only request of a call of `Publish`.
-    Unary,
-    /// On a `PublishStream`.
-    Stream,
-}
-
-/// The state that the requests of one call share.
-struct Pipeline {
-    gateway: Gateway,
-    call: Call,
-    caller: CachedCaller,
-    /// The quotas that the last request counted against.
-    quota_scope: Option<QuotaScope>,
-    /// The route of the last request.
-    route: Option<Route>,
-}
-
-impl Pipeline {
-    fn new(gateway: Gateway, call: Call, caller: CachedCaller) -> Self {
-        Self { gateway, call, caller, quota_scope: None, route: None }
-    }
-
-    /// Steps 2 to 4, after [`Self::authorize`].
-    async fn publish(
-        &mut self,
-        request: v1::PublishRequest,
-        info: &RequestInfo,
-        denied: &Denied,
-    ) -> Result<Submitted, Refusal> {
-        let Self { gateway, call, .. } = self;
-        if *call == Call::Unary && (info.session != 0 || info.sequence != 0) {
-            let text = "Publish uses the node's session: leave session and sequence 0, or use PublishStream";
-            return Err(Refusal::invalid(text));
-        }
-        let route = route::route(gateway, &request, self.route.take()).await?;
-        let encoded = encode::encode(&request, gateway.limits(), route.shard.place, denied);
-        // Free the request: only the encoded messages are needed from here on.
-        drop(request);
-        let encoded = match encoded {
-            // A unary request has no sequence number to use up. Refuse it here, because `submit` could hide the reason
-            // behind a temporary error such as `DISK_LOW`.
-            Err(refusal) if *call == Call::Unary => return Err(refusal),
-            encoded => encoded,
-        };
-        submit::submit(gateway, *call, self.caller.user(), self.route.insert(route), info, encoded).await
-    }
-}
-
-pub(super) async fn publish(
-    gateway: &Gateway,
-    request: Request<v1::PublishRequest>,
+pub(crate) async fn publish(
+    broker: &Broker,
+    client: Client,
+    request: v1::PublishRequest,
 ) -> RpcResult<v1::PublishResponse> {
-    let arrived = Instant::now();
-    let mut pipeline = Pipeline::new(gateway.clone(), Call::Unary, caller(&request));
-    let request = request.into_inner();
-    let info = RequestInfo::of(&request);
-    let authorized = pipeline.authorize(&request, &info).await;
-    let denied = authorized.map_err(|(refusal, retry_after)| match retry_after {
-        None => gateway.status(&refusal),
-        Some(wait) => {
-            gateway.metrics().publish_refused(refusal.reason);
-            wire::with_retry_after(gateway.status(&refusal), wait)
-        }
-    })?;
-    let spans = request::start_spans(gateway.traces(), &request);
-    let submitted = pipeline.publish(request, &info, &denied).await;
-    let pending = Pending { submitted, arrived, deadline: gateway.deadline(), spans };
-    let outcomes = pending.outcomes(gateway.metrics(), pipeline.caller.uncached()).await;
-    match &outcomes.first {
-        Err(refusal) if outcomes.is_single() => Err(gateway.status(refusal)),
-        _ => Ok(Response::new(outcomes.response(0))),
+    let opened = if request.session == 0 && request.sequence == 0 {
+        route::open(broker, &client, &request, REQUEST).await
+    } else {
+        Err(Refusal::invalid(
+            "Publish uses the node's session: leave session and sequence 0, or use PublishStream",
+        ))
+    };
+    let pending = match opened {
+        Ok(shard) => submit(&shard, request).await,
+        Err(refusal) => Pending::refused(&client, refusal),
+    };
+
+    let retry_after = pending.retry_after();
+    let outcomes = pending.outcomes().await;
+    match (outcomes.single_refusal(), retry_after) {
+        (Some(refusal), Some(wait)) => Err(with_retry_after(status_of(refusal), wait)),
+        (Some(refusal), None) => Err(status_of(refusal)),
+        (None, _) => Ok(Response::new(outcomes.response(0))),
     }
 }
 
-pub(super) fn publish_stream(
-    gateway: &Gateway,
-    request: Request<Streaming<v1::PublishRequest>>,
-) -> RpcResult<Responses<v1::PublishResponse>> {
-    let (caller, admission) = (caller(&request), admission(&request)?);
-    let responses = stream::serve(gateway.clone(), request.into_inner(), caller, admission);
-    Ok(Response::new(Box::pin(responses)))
+async fn submit(shard: &Arc<ShardClient>, request: v1::PublishRequest) -> Pending {
+    let sequence =
+        (request.session != 0).then_some(Sequence { session: request.session, number: request.sequence });
+    let encoded =
+        encode::encode(&request, shard.limits(), shard.location().place, &find_denied(shard, &request));
+    // The publish may wait for a quota, and only the encoded messages are needed.
+    drop(request);
+
+    Pending { group: shard.location().group, publish: Ok(shard.publish(encoded, sequence).await) }
+}
+
+/// The topics to which the client may not publish, by their index. The other topics of the request are still stored.
+fn find_denied(shard: &ShardClient, request: &v1::PublishRequest) -> BTreeMap<usize, Refusal> {
+    let mut denied = BTreeMap::new();
+    if shard.client().caller.user().is_none() || !request::has_publishes(request) {
+        return denied;
+    }
+
+    // Each check can scan the user's grants. A request with more topics is refused as a whole when it is encoded.
+    let topics_max = shard.limits().machine.publish_messages_max as usize;
+    for (index, (topic, messages, _)) in request::publishes(request).take(topics_max).enumerate() {
+        // A name that is not UTF-8 is also refused when it is encoded.
+        let topic = std::str::from_utf8(topic).unwrap_or_default();
+
+        if let Err(refusal) = shard.check_publish(topic).and_then(|()| shard.check_user_ids(messages)) {
+            denied.insert(index, refusal);
+        }
+    }
+    denied
 }

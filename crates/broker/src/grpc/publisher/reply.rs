@@ -1,49 +1,41 @@
-//! Turns the answer of a shard into the response to the publisher.
+//! Turns the outcome of a publish into the response to the publisher.
 
-use super::encode::Contents;
-use super::submit::Submitted;
-use crate::admin::hidden_names::hide_in_refusal;
-use crate::auth::Caller;
-use crate::data::forwarder::wait_for_answer;
-use crate::data::gateway::unexpected_answer;
-use crate::observe::metrics::DataMetrics;
-use crate::observe::traces::Spans;
-use quorate_machine::{Answer, Appended, Discarded, OpError, RenderedReply};
-use quorate_types::{GroupId, LogId, Reason, Refusal};
+use crate::messaging::{PendingPublish, Published};
+use crate::net::Client;
+use quorate_machine::{Appended, Discarded};
+use quorate_types::{GroupId, LogId, Refusal};
 use quorate_wire::error_of;
 use quorate_wire::v1::{self, publish_response, topic_outcome};
-use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::time::Instant;
 
-/// A request that has passed through the pipeline and waits for its response.
+/// A request that waits for its response.
 pub(super) struct Pending {
-    pub(super) submitted: Result<Submitted, Refusal>,
-    pub(super) arrived: Instant,
-    pub(super) deadline: Instant,
-    /// The traced messages of the request.
-    pub(super) spans: Spans,
+    /// The group that receipts name.
+    pub(super) group: GroupId,
+    pub(super) publish: Result<PendingPublish, Refusal>,
 }
 
 impl Pending {
-    /// Waits for the answer until the deadline, and records it in metrics and traces.
-    pub(super) async fn outcomes(self, metrics: &DataMetrics, caller: &Caller) -> Outcomes {
-        let outcomes = match self.submitted {
-            Ok(Submitted { namespace, group, answer, transfer_time, contents }) => {
-                let reply = wait_for_answer(answer, self.deadline + transfer_time, group).await.reply;
-                let mut outcomes = match contents {
-                    Ok(contents) => Outcomes::from_reply(group, reply, contents),
-                    Err(refusal) => Outcomes::from_refused_request(group, reply, refusal),
-                };
+    /// A request that has reached no shard.
+    pub(super) fn refused(client: &Client, refusal: Refusal) -> Self {
+        client.report_refused_publish(&refusal);
+        Self { group: GroupId::SYSTEM, publish: Err(refusal) }
+    }
 
-                outcomes.refusals_mut().for_each(|refusal| hide_in_refusal(refusal, caller, &namespace));
-                outcomes
-            }
-            Err(refusal) => Outcomes::refused(refusal),
+    pub(super) fn early_refusal(&self) -> Option<&Refusal> {
+        self.publish.as_ref().map_or_else(Some, PendingPublish::early_refusal)
+    }
+
+    pub(super) fn retry_after(&self) -> Option<Duration> {
+        self.publish.as_ref().ok()?.retry_after()
+    }
+
+    pub(super) async fn outcomes(self) -> Outcomes {
+        let result = match self.publish {
+            Ok(publish) => publish.outcome().await,
+            Err(refusal) => Err(refusal),
         };
-        outcomes.record_metrics(metrics, self.arrived.elapsed());
-        self.spans.end(outcomes.first.as_ref().err());
-        outcomes
+        Outcomes::new(self.group, result)
     }
 }
 
@@ -51,101 +43,24 @@ impl Pending {
 pub(super) struct Outcomes {
     pub(super) first: Result<v1::Receipt, Refusal>,
     more: Vec<Result<v1::Receipt, Refusal>>,
-    /// Encoded size of the messages that were stored.
-    bytes: u64,
 }
 
 impl Outcomes {
-    /// The whole request was refused.
-    fn refused(refusal: Refusal) -> Self {
-        Self { first: Err(refusal), more: Vec::new(), bytes: 0 }
+    fn new(group: GroupId, result: Result<Published, Refusal>) -> Self {
+        let Published { outcomes, log_id } = match result {
+            Ok(published) => published,
+            Err(refusal) => return Self { first: Err(refusal), more: Vec::new() },
+        };
+
+        let mut receipts = outcomes.into_iter().map(|outcome| Ok(receipt(group, outcome?, log_id)));
+        // A commit that only settles gets an empty receipt.
+        let first = receipts.next().unwrap_or_else(|| Ok(receipt(group, Appended::default(), log_id)));
+        Self { first, more: receipts.collect() }
     }
 
-    /// The outcomes of a submitted publish or commit, given the shard's reply.
-    fn from_reply(group: GroupId, reply: RenderedReply, contents: Contents) -> Self {
-        match reply {
-            Ok(Answer::Published { outcomes, log_id }) => {
-                Self::from_topic_outcomes(group, outcomes, log_id, contents)
-            }
-            Ok(Answer::Committed { appended, log_id }) if appended.is_empty() => {
-                let first = Ok(receipt(group, Appended::default(), log_id));
-                Self { first, more: Vec::new(), bytes: contents.bytes }
-            }
-            Ok(Answer::Committed { appended, log_id }) => {
-                Self::from_topic_outcomes(group, appended.into_iter().map(Ok).collect(), log_id, contents)
-            }
-            Ok(other) => Self::refused(unexpected_answer(&other)),
-            Err(refusal) => Self::refused(refusal),
-        }
-    }
-
-    /// The outcome of a request that this node refused, given the reply to the empty operation that was submitted
-    /// instead.
-    fn from_refused_request(group: GroupId, reply: RenderedReply, refusal: Refusal) -> Self {
-        match reply {
-            // An empty operation never succeeds. This is the result of an earlier attempt.
-            Ok(_) => Self::from_reply(group, reply, Contents::default()),
-            // The sequence number was not used up, or had been used before. The client needs to know that more than why
-            // this node refused the request.
-            Err(reply)
-                if reply.is_retryable()
-                    || reply.reason.ends_session()
-                    || reply.reason == Reason::Duplicate =>
-            {
-                Self::refused(reply)
-            }
-            Err(_) => Self::refused(refusal),
-        }
-    }
-
-    /// Combines the shard's outcome for each topic with this node's reasons for the topics that it refused.
-    fn from_topic_outcomes(
-        group: GroupId,
-        outcomes: Vec<Result<Appended, OpError>>,
-        log_id: LogId,
-        contents: Contents,
-    ) -> Self {
-        let is_stored =
-            |outcome: &Result<Appended, _>| outcome.as_ref().is_ok_and(|a| a.duplicate_of.is_none());
-        let stored = outcomes.iter().zip(contents.topic_bytes).filter(|(outcome, _)| is_stored(outcome));
-        let bytes = stored.map(|(_, bytes)| u64::from(bytes)).sum();
-        let mut refused_here: BTreeMap<usize, Refusal> = contents.refused.into_iter().collect();
-        let mut outcomes = outcomes.into_iter().enumerate().map(|(index, outcome)| match outcome {
-            // Even if this node refused the topic, an earlier attempt through a node with other limits may have been
-            // stored. Its result stands.
-            Ok(appended) => Ok(receipt(group, appended, log_id)),
-            Err(error) => Err(refused_here.remove(&index).unwrap_or_else(|| error.into())),
-        });
-        match outcomes.next() {
-            Some(first) => Self { first, more: outcomes.collect(), bytes },
-            None => Self::refused(unexpected_answer(&Answer::Published { outcomes: Vec::new(), log_id })),
-        }
-    }
-
-    fn refusals_mut(&mut self) -> impl Iterator<Item = &mut Refusal> {
-        std::iter::once(&mut self.first).chain(&mut self.more).filter_map(|outcome| outcome.as_mut().err())
-    }
-
-    /// Whether there is one outcome for the whole request.
-    pub(super) fn is_single(&self) -> bool {
-        self.more.is_empty()
-    }
-
-    /// Records stored, duplicate and refused messages in the metrics.
-    fn record_metrics(&self, metrics: &DataMetrics, latency: Duration) {
-        let mut messages = 0;
-        for outcome in std::iter::once(&self.first).chain(&self.more) {
-            match outcome {
-                Ok(receipt) if receipt.duplicate => {
-                    metrics.publish_duplicates.inc();
-                }
-                Ok(receipt) => messages += u64::from(receipt.count),
-                Err(refusal) => metrics.publish_refused(refusal.reason),
-            }
-        }
-        if messages > 0 {
-            metrics.published(messages, self.bytes, latency);
-        }
+    /// The refusal, if it is the only outcome of the request.
+    pub(super) fn single_refusal(&self) -> Option<&Refusal> {
+        self.first.as_ref().err().filter(|_| self.more.is_empty())
     }
 
     /// The response to the publisher.
@@ -182,5 +97,21 @@ fn receipt(group: GroupId, appended: Appended, log_id: LogId) -> v1::Receipt {
 }
 
 #[cfg(test)]
-#[path = "reply_tests.rs"]
-mod tests;
+mod tests {
+    use super::*;
+
+    #[test]
+    fn duplicate_gets_its_first_receipt() {
+        let duplicate = Appended { duplicate_of: Some(LogId { term: 1, index: 4 }), ..Appended::default() };
+        let published = Published {
+            outcomes: vec![Ok(duplicate), Ok(Appended::default())],
+            log_id: LogId { term: 2, index: 9 },
+        };
+
+        let Outcomes { first, more } = Outcomes::new(GroupId::new(1), Ok(published));
+
+        let receipts =
+            [first].into_iter().chain(more).flatten().map(|one| (one.duplicate, one.term, one.index));
+        assert_eq!(Vec::from_iter(receipts), [(true, 1, 4), (false, 2, 9)]);
+    }
+}

@@ -1,39 +1,7 @@
 //! Accessors for a publish request as the client sent it, before validation.
 
-use crate::observe::traces::{Kind, Spans, Traces};
 use bytes::Bytes;
 use quorate_wire::v1;
-
-/// A summary of a request for the steps of a publish, which remains available after the request is freed.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct RequestInfo {
-    pub(super) session: u64,
-    pub(super) sequence: u64,
-    /// See [`has_publishes`].
-    pub(super) has_publishes: bool,
-    /// Whether the request is a commit that settles messages.
-    pub(super) has_settlements: bool,
-    /// Number of messages to all topics.
-    pub(super) messages: u64,
-    /// Encoded size of these messages.
-    pub(super) message_bytes: u64,
-}
-
-impl RequestInfo {
-    pub(super) fn of(request: &v1::PublishRequest) -> Self {
-        let sum = |(count, bytes), message: &Bytes| (count + 1, bytes + message.len() as u64);
-        let (messages, message_bytes) = all_messages(request).fold((0, 0), sum);
-        let v1::PublishRequest { session, sequence, .. } = *request;
-        Self {
-            session,
-            sequence,
-            has_publishes: has_publishes(request),
-            has_settlements: settlement_count(request) > 0,
-            messages,
-            message_bytes,
-        }
-    }
-}
 
 /// The messages of a request to one topic: the topic, the messages, and whether they are mandatory.
 pub(super) type TopicPublish<'a> = (&'a [u8], &'a [Bytes], bool);
@@ -65,13 +33,4 @@ pub(super) fn failure_bytes(request: &v1::PublishRequest) -> usize {
     let settles = request.commit.iter().flat_map(|commit| &commit.settles);
 
     settles.flat_map(|settle| &settle.settlements).map(|settlement| settlement.failure.len()).sum()
-}
-
-/// Starts a span for each message of a request that is traced.
-pub(super) fn start_spans(traces: &Traces, request: &v1::PublishRequest) -> Spans {
-    traces.begin_for_messages(Kind::Publish, all_messages(request), |span| {
-        // The first topic is used for messages to further topics too. The publisher's own span has their actual topic.
-        span.set_str("messaging.destination.name", &request.topic);
-        span.set_str("quorate.namespace", &request.namespace);
-    })
 }

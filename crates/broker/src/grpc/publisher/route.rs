@@ -1,70 +1,64 @@
-//! Step 2 of a publish: finds the target shard of the request.
+//! Finds the target shard of a publish.
 //!
 //! The messages of a topic belong to its home shard. If the topic is spread, each message belongs to the
 //! shard of its key instead, or to any shard if it has no key.
 
 use super::request;
-use crate::data::gateway::{Gateway, LocalGroup, NamespaceShards, ShardLocation};
-use crate::data::session;
+use crate::api::Broker;
+use crate::auth::namespace_or_default;
+use crate::data::gateway::ShardLocation;
+use crate::messaging::{Namespace, OpenOptions, ShardClient};
+use crate::net::Client;
 use bytes::Bytes;
-use quorate_types::{Reason, Refusal, SessionId, ShardPlace, Shards, TopicName};
+use quorate_types::{Reason, Refusal, ShardPlace, Shards, TopicName};
 use quorate_wire::{self as wire, v1};
 use std::sync::Arc;
 
-/// The target shard of a request. It is cached because the next request of a stream usually has the same route.
-pub(super) struct Route {
-    pub(super) namespace: Arc<str>,
-    pub(super) shard: ShardLocation,
-    /// This node's replica of the shard; `None` until a request is submitted.
-    pub(super) replica: Option<LocalGroup>,
-    /// The client session that was last found to be valid.
-    pub(super) checked_session: SessionId,
+/// Whether `request` can use the shard of the previous request. In a namespace with several shards, only a request whose
+/// session was opened on that shard can.
+pub(super) fn can_reuse(previous: &ShardClient, request: &v1::PublishRequest) -> bool {
+    let ShardPlace { shard, shards } = previous.location().place;
+    let is_same_shard = match request.session {
+        0 => !shards.is_sharded() && request.shard.is_none_or(|named| named == shard),
+        session => !shards.is_sharded() || previous.location().has_session(session),
+    };
+
+    is_same_shard
+        && previous.is_serving()
+        && previous.namespace().as_str() == namespace_or_default(&request.namespace)
 }
 
-impl Route {
-    /// Whether `request` can reuse this route. In a namespace with several shards, only a request whose session was
-    /// opened on this route's shard can.
-    fn matches_request(&self, request: &v1::PublishRequest) -> bool {
-        let ShardLocation { group, place: ShardPlace { shard, shards } } = self.shard;
-        let is_same_shard = match request.session {
-            0 => !shards.is_sharded() && request.shard.is_none_or(|named| named == shard),
-            session => !shards.is_sharded() || session::group_of(session) == group,
-        };
-        let is_running = self.replica.as_ref().is_some_and(|replica| !replica.is_stopped());
-        is_same_shard && is_running && *self.namespace == *request.namespace
-    }
-}
-
-/// Finds the route of a request. `previous` is the route of the previous request on the same stream.
-///
-/// # Errors
-/// See [`find_shard`].
-pub(super) async fn route(
-    gateway: &Gateway,
+/// Opens the shard of a request.
+pub(super) async fn open(
+    broker: &Broker,
+    client: &Client,
     request: &v1::PublishRequest,
-    previous: Option<Route>,
-) -> Result<Route, Refusal> {
-    // A draining node must refuse requests. Discard the cached route, so that `submit` looks up the replica again,
-    // which fails while the node is draining.
-    if let Some(previous) = previous.filter(|route| route.matches_request(request) && !gateway.is_draining())
-    {
-        return Ok(previous);
-    }
-    let shard = find_shard(gateway, request).await?;
-    let namespace = request.namespace.as_str().into();
-    Ok(Route { namespace, shard, replica: None, checked_session: SessionId::NONE })
+    options: OpenOptions,
+) -> Result<Arc<ShardClient>, Refusal> {
+    let namespace =
+        broker.namespace(client, &request.namespace).await.map_err(|refusal| match refusal.reason {
+            // The refused request does not use up its sequence number, and SESSION_NOT_FOUND is the only reason that
+            // signals this. The client then tries to open a new session, which is refused with PERMISSION_DENIED.
+            Reason::PermissionDenied if request.session != 0 => {
+                Refusal::new(Reason::SessionNotFound, refusal.message)
+            }
+            _ => refusal,
+        })?;
+
+    let location = find_shard(&namespace, request).await?;
+    namespace.open(location, options).await
 }
 
 /// Returns the target shard. The first of these that exists is used: the shard of the request's session, the shard that
 /// the request names, the namespace's only shard, the shard that all of the request's messages belong to.
 ///
 /// # Errors
-/// `NAMESPACE_NOT_FOUND`. `WRONG_SHARD` if the request does not determine one shard. `CROSS_SHARD` if it is a commit
+/// `WRONG_SHARD` if the request does not determine one shard. `CROSS_SHARD` if it is a commit
 /// (an atomic request that can both publish and settle messages) whose messages belong to several shards.
-async fn find_shard(gateway: &Gateway, request: &v1::PublishRequest) -> Result<ShardLocation, Refusal> {
-    let namespace_shards = gateway.shards(&request.namespace).await?;
+async fn find_shard(namespace: &Namespace, request: &v1::PublishRequest) -> Result<ShardLocation, Refusal> {
+    let namespace_shards = namespace.shards();
     if request.session != 0 {
-        return shard_of_session(&namespace_shards, request.session);
+        return namespace_shards.of_session(request.session);
     }
     if request.shard.is_some() || !namespace_shards.shards().is_sharded() {
         return namespace_shards.given_or_only(request.shard);
@@ -76,19 +70,10 @@ async fn find_shard(gateway: &Gateway, request: &v1::PublishRequest) -> Result<S
     }
     let mut selector = ShardSelector::new(namespace_shards.shards(), request.commit.is_some());
     for (topic, messages) in topics(request)? {
-        let is_spread = gateway.is_spread(&namespace_shards, &topic).await?;
+        let is_spread = namespace.is_spread(&topic).await?;
         selector.add(topic.as_str(), is_spread, messages)?;
     }
     namespace_shards.by_number(selector.shard())
-}
-
-/// The shard on which a client's session was opened. If the namespace has no such shard, returns shard 0, for which
-/// [`session::from_client`] then refuses the session.
-pub(super) fn shard_of_session(
-    namespace_shards: &NamespaceShards,
-    session: u64,
-) -> Result<ShardLocation, Refusal> {
-    namespace_shards.by_group(session::group_of(session)).map_or_else(|| namespace_shards.by_number(0), Ok)
 }
 
 /// The topics of a request, with the messages to each.

@@ -1,18 +1,17 @@
 //! `PublishStream`: one task publishes the requests in their order, and the response stream answers them in the same order.
 
 use super::reply::Pending;
-use super::request::{self, RequestInfo};
-use super::{Call, Pipeline};
-use crate::auth::{CachedCaller, Caller};
-use crate::data::gateway::Gateway;
-use crate::net::{Admission, Charge, spawn_for_client};
-use futures::Stream;
+use super::{request, route, submit};
+use crate::api::Broker;
+use crate::grpc::call::{Responses, STREAM, refuse};
+use crate::messaging::ShardClient;
+use crate::net::{Charge, Client, spawn_for_client};
+use bytes::Bytes;
 use quorate_machine::Settlement;
 use quorate_types::{Reason, Refusal};
 use quorate_wire::v1;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tokio::time::Instant;
 use tonic::{Status, Streaming};
 
 /// Maximum number of unanswered requests per stream. Equal to the number of operations that a node has in flight to a
@@ -24,30 +23,30 @@ const TOPIC_BYTES: usize = 256;
 const TOPICS_PER_TURN: usize = 1_000;
 
 /// Publishes the requests of a stream. The returned stream yields their responses.
-///
-/// `admission` is the memory account of the client's connection.
-pub(super) fn serve(
-    gateway: Gateway,
+pub(crate) fn serve(
+    broker: Broker,
+    client: Client,
     requests: Streaming<v1::PublishRequest>,
-    caller: CachedCaller,
-    admission: Arc<Admission>,
-) -> impl Stream<Item = Result<v1::PublishResponse, Status>> + Send + 'static {
+) -> Responses<v1::PublishResponse> {
     let (tx, rx) = mpsc::channel(IN_FLIGHT_MAX);
     let first_error = Arc::new(FirstError::default());
-    let metrics = gateway.metrics().clone();
     let stream = PublishStream {
-        budget: Arc::new(Semaphore::new(gateway.limits().connection_bytes_max)),
-        admission: Arc::clone(&admission),
+        budget: Arc::new(Semaphore::new(broker.config().connection_bytes_max)),
+        broker,
+        client,
+        shard: None,
         tx,
         first_error: Arc::clone(&first_error),
-        pipeline: Pipeline::new(gateway, Call::Stream, caller),
     };
-    spawn_for_client(admission, stream.run(requests));
-    futures::stream::unfold((rx, first_error, metrics), |(mut rx, first_error, metrics)| async move {
+    spawn_for_client(Arc::clone(&stream.client.admission), stream.run(requests));
+
+    Box::pin(futures::stream::unfold((rx, first_error), |(mut rx, first_error)| async move {
         let response = match rx.recv().await? {
-            Ok(InFlight { sequence, caller, pending, reservation, charge }) => {
-                let outcomes = pending.outcomes(&metrics, &caller).await;
+            Ok(in_flight) => {
+                let InFlight { sequence, pending, reservation, charge } = *in_flight;
+                let outcomes = pending.outcomes().await;
                 drop((reservation, charge));
+
                 if let Err(refusal) = &outcomes.first {
                     first_error.record(refusal);
                 }
@@ -55,14 +54,14 @@ pub(super) fn serve(
             }
             Err(status) => Err(status),
         };
-        Some((response, (rx, first_error, metrics)))
-    })
+        Some((response, (rx, first_error)))
+    }))
 }
 
 /// A request that the response stream will answer.
 struct InFlight {
     sequence: u64,
-    caller: Caller,
+
     pending: Pending,
     /// The request's share of the stream's memory budget, which is released once the request is answered.
     reservation: OwnedSemaphorePermit,
@@ -90,12 +89,15 @@ impl FirstError {
 }
 
 struct PublishStream {
-    pipeline: Pipeline,
+    broker: Broker,
+    client: Client,
+    /// The shard of the last request. The next one usually has the same.
+    shard: Option<Arc<ShardClient>>,
     /// The stream's memory budget for unanswered requests, in bytes. No request is read while it is used up.
     budget: Arc<Semaphore>,
-    admission: Arc<Admission>,
+
     /// The channel to the response stream. An error ends that stream.
-    tx: mpsc::Sender<Result<InFlight, Status>>,
+    tx: mpsc::Sender<Result<Box<InFlight>, Status>>,
     first_error: Arc<FirstError>,
 }
 
@@ -112,9 +114,9 @@ impl PublishStream {
     /// # Errors
     /// The status that ends the response stream.
     async fn publish_all(&mut self, mut requests: Streaming<v1::PublishRequest>) -> Result<(), Status> {
-        let gateway = self.pipeline.gateway.clone();
-        let draining = gateway.draining();
-        let mut logged_out = self.pipeline.caller.logged_out();
+        let draining = self.broker.draining();
+        let caller = self.client.caller.with_cache();
+        let mut logged_out = caller.logged_out();
 
         loop {
             let request = tokio::select! {
@@ -122,14 +124,14 @@ impl PublishStream {
                 () = self.tx.closed() => return Ok(()),
                 () = draining.cancelled() => {
                     let refusal = Refusal::new(Reason::Unavailable, "the node is stopping: continue on another node");
-                    return Err(gateway.status(&refusal));
+                    return Err(refuse(&self.client, &refusal));
                 }
                 request = requests.message() => request?,
-                refusal = &mut logged_out => return Err(gateway.status(&refusal)),
+                refusal = &mut logged_out => return Err(refuse(&self.client, &refusal)),
             };
             let Some(request) = request else { return Ok(()) };
             // A client whose credentials have changed or expired opens another stream. The request uses up no sequence number.
-            self.pipeline.caller.check_authenticated().map_err(|refusal| gateway.status(&refusal))?;
+            caller.check_authenticated().map_err(|refusal| refuse(&self.client, &refusal))?;
             if request.extra_topics.len() > TOPICS_PER_TURN {
                 tokio::task::yield_now().await;
             }
@@ -141,46 +143,50 @@ impl PublishStream {
     }
 
     /// Publishes one request. `None` if the client has disconnected.
-    async fn publish(&mut self, request: v1::PublishRequest) -> Option<InFlight> {
-        let info = RequestInfo::of(&request);
-        let reservation = self.reserve_budget(&request, &info).await?;
-        let charge = self.admission.charge(topic_bytes(&request));
-        let spans = request::start_spans(self.pipeline.gateway.traces(), &request);
-        let authorized = tokio::select! {
-            biased;
-            authorized = self.pipeline.authorize(&request, &info) => authorized,
-            () = self.tx.closed() => return None,
+    async fn publish(&mut self, request: v1::PublishRequest) -> Option<Box<InFlight>> {
+        let sequence = request.sequence;
+        let reservation = self.reserve_budget(&request).await?;
+        let charge = self.client.admission.charge(topic_bytes(&request));
+
+        let pending = match self.shard_for(&request).await {
+            Ok(shard) => tokio::select! {
+                biased;
+                pending = submit(&shard, request) => pending,
+                () = self.tx.closed() => return None,
+            },
+            Err(refusal) => Pending::refused(&self.client, refusal),
         };
-        // Start the clock here, so that waiting for a quota counts towards neither the latency nor the deadline.
-        let (arrived, deadline) = (Instant::now(), self.pipeline.gateway.deadline());
-        let submitted = async {
-            let denied = authorized.map_err(|(refusal, _)| refusal)?;
-            self.first_error.check()?;
-            self.pipeline.publish(request, &info, &denied).await
-        }
-        .await;
-        if let Err(refusal) = &submitted {
+
+        if let Some(refusal) = pending.early_refusal() {
             self.first_error.record(refusal);
         }
-        let pending = Pending { submitted, arrived, deadline, spans };
-        let caller = self.pipeline.caller.uncached().clone();
-        Some(InFlight { sequence: info.sequence, caller, pending, reservation, charge })
+        Some(Box::new(InFlight { sequence, pending, reservation, charge }))
+    }
+
+    async fn shard_for(&mut self, request: &v1::PublishRequest) -> Result<Arc<ShardClient>, Refusal> {
+        self.first_error.check()?;
+        if let Some(shard) = self.shard.as_ref().filter(|shard| route::can_reuse(shard, request)) {
+            return Ok(Arc::clone(shard));
+        }
+
+        // The requests in flight keep the previous shard open, and one stream must not count as two publishers.
+        if let Some(previous) = self.shard.take() {
+            previous.stop_publishing();
+        }
+        let shard = Box::pin(route::open(&self.broker, &self.client, request, STREAM)).await?;
+        Ok(Arc::clone(self.shard.insert(shard)))
     }
 
     /// Waits until the request fits into the stream's memory budget. `None` if the client has disconnected. As long as
     /// the client reads its responses, the wait is bounded, because every request in flight is answered by its
     /// deadline.
-    async fn reserve_budget(
-        &self,
-        request: &v1::PublishRequest,
-        info: &RequestInfo,
-    ) -> Option<OwnedSemaphorePermit> {
+    async fn reserve_budget(&self, request: &v1::PublishRequest) -> Option<OwnedSemaphorePermit> {
         let settlements =
             request::settlement_count(request) * size_of::<Settlement>() + request::failure_bytes(request);
-        let messages = usize::try_from(info.message_bytes).unwrap_or(usize::MAX);
+        let messages = request::all_messages(request).map(Bytes::len).sum();
         // A request that is larger than a small configured budget takes the whole budget.
         let bytes = (topic_bytes(request) + settlements).saturating_add(messages);
-        let bytes = bytes.min(self.pipeline.gateway.limits().connection_bytes_max);
+        let bytes = bytes.min(self.broker.config().connection_bytes_max);
         let acquire = Arc::clone(&self.budget).acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX));
         tokio::select! {
             biased;

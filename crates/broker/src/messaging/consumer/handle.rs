@@ -2,109 +2,129 @@
 
 use super::granted_runs::{GrantedRuns, part_after};
 use super::registration::Registration;
-use super::{ConsumerScope, unsent};
+use super::unsent;
+use crate::data::active_consumers::ActiveGuard;
 use crate::data::delivery::{ConsumerChannel, MessageReader, MessageRun, Replica};
-use crate::data::forwarder::{Operation, Submitted, wait_for_answer};
-use crate::data::gateway::Gateway;
+use crate::data::forwarder::{Completion, Operation, Submitted, wait_for_answer};
 use crate::data::quotas::OpenStream;
+use crate::messaging::ShardClient;
 use crate::net::{ConsumerDetails, ListedConsumer};
 use crate::observe::metrics::ConsumerGuard;
+use futures::future::BoxFuture;
 use quorate_machine::{Op, Settlement, ShardOp, Verdict};
-use quorate_types::{ConsumerId, Reason, Refusal};
+use quorate_types::{ConsumerId, Reason, Refusal, SubscriptionName};
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::sync::oneshot::error::TryRecvError;
+use tokio::time::timeout;
 
 /// A consumer that is attached to a subscription. Dropping it detaches it, which requeues its messages.
 ///
 /// While it exists, it is listed in its connection's details, and counted in the metrics and the quotas on streams.
-pub(crate) struct Consumer {
-    scope: Arc<ConsumerScope>,
+pub struct Consumer {
+    shard: Arc<ShardClient>,
     registration: Registration,
     channel: Arc<ConsumerChannel>,
     runs: GrantedRuns,
     /// Number of messages that the consumer kept from its former attachment.
     kept: u64,
     listed: ListedConsumer,
+    active: ActiveGuard,
+    /// The newest extension of the leases of unsent messages. Only one is in flight at a time.
+    pending_extension: Option<oneshot::Receiver<Completion>>,
     _counted: ConsumerGuard,
     _open_stream: OpenStream,
 }
 
 /// The limits of one [`Consumer::read`].
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ReadLimits {
-    pub(crate) messages_max: u64,
+pub struct ReadLimits {
+    /// The most messages.
+    pub messages_max: u64,
     /// The last message may exceed this limit.
-    pub(crate) bytes_max: usize,
+    pub bytes_max: usize,
 }
 
 /// Consecutive messages that are leased to a consumer.
 #[derive(Debug)]
-pub(crate) struct DeliveryRun {
+pub struct DeliveryRun {
     /// The position of the first message in the subscription.
-    pub(crate) first_position: u64,
+    pub first_position: u64,
     /// The delivery attempt, from 1.
-    pub(crate) attempt: u32,
+    pub attempt: u32,
     /// Number of earlier attempts that do not count, because another message failed.
-    pub(crate) revocations: u32,
+    pub revocations: u32,
     /// Number of messages that were granted to the consumer before the first one.
-    pub(crate) granted_before: u64,
-    pub(crate) messages: MessageRun,
+    pub granted_before: u64,
+    /// The messages, with their topic and offsets.
+    pub messages: MessageRun,
 }
 
 impl DeliveryRun {
     /// Number of messages.
-    pub(crate) fn count(&self) -> u64 {
+    pub fn count(&self) -> u64 {
         self.messages.run.messages.len() as u64
     }
 
     /// The value for [`Consumer::set_sent`] once the whole run is sent.
-    pub(crate) fn granted_end(&self) -> u64 {
+    pub fn granted_end(&self) -> u64 {
         self.granted_before + self.count()
     }
 }
 
 impl Consumer {
     pub(super) fn new(
-        scope: Arc<ConsumerScope>,
+        shard: Arc<ShardClient>,
         details: ConsumerDetails,
         registration: Registration,
         channel: Arc<ConsumerChannel>,
+        active: ActiveGuard,
         open_stream: OpenStream,
     ) -> Self {
         Self {
-            listed: scope.client.admission.details().list_consumer(details),
-            _counted: scope.gateway.metrics().consumer(),
+            listed: shard.client.admission.details().list_consumer(details),
+            _counted: shard.gateway.metrics().consumer(),
             _open_stream: open_stream,
             runs: GrantedRuns::default(),
             kept: 0,
-            scope,
+            active,
+            pending_extension: None,
+            shard,
             registration,
             channel,
         }
     }
 
-    pub(crate) fn id(&self) -> ConsumerId {
+    /// Names the consumer in settles.
+    pub fn id(&self) -> ConsumerId {
         self.details().id
     }
 
     /// The consumer's namespace, subscription and client.
-    pub(crate) fn details(&self) -> &ConsumerDetails {
+    fn details(&self) -> &ConsumerDetails {
         self.listed.details()
     }
 
-    pub(crate) fn gateway(&self) -> &Gateway {
-        &self.scope.gateway
+    /// The client that has attached the consumer.
+    pub fn shard(&self) -> &Arc<ShardClient> {
+        &self.shard
+    }
+
+    /// See [`crate::AttachRequest::permission_name`]. Check it again after each [`ShardClient::access_changed`].
+    pub fn permission_name(&self) -> Option<&SubscriptionName> {
+        self.active.consumer.permission_name.as_ref()
     }
 
     /// The lease timeout of the subscription, if the local replica knows one.
-    pub(crate) fn lease_timeout(&self) -> Option<Duration> {
+    pub fn lease_timeout(&self) -> Option<Duration> {
         self.replica().lease_timeout(self.id())
     }
 
     /// Returns whether granted messages wait to be read.
-    pub(crate) fn has_runs(&self) -> bool {
+    pub fn has_runs(&self) -> bool {
         !self.runs.is_empty() || self.channel.has_runs()
     }
 
@@ -112,7 +132,7 @@ impl Consumer {
     ///
     /// # Errors
     /// The refusal with which the shard or this node has closed the consumer. Every later call returns it too.
-    pub(crate) fn ready(&self) -> impl Future<Output = Result<(), Refusal>> + Send + use<> {
+    pub fn ready(&self) -> impl Future<Output = Result<(), Refusal>> + Send + use<> {
         let channel = Arc::clone(&self.channel);
         let has_runs = !self.runs.is_empty();
 
@@ -123,7 +143,7 @@ impl Consumer {
     }
 
     /// Waits until the shard or this node closes the consumer, and returns the reason. Cancel safe.
-    pub(crate) async fn closed(&self) -> Refusal {
+    pub async fn closed(&self) -> Refusal {
         poll_fn(|context| self.channel.poll_closed(context)).await
     }
 
@@ -134,7 +154,7 @@ impl Consumer {
     ///
     /// # Errors
     /// `UNAVAILABLE` if this node has lost contact with the leader; `STORAGE_FAILED` if a block cannot be read.
-    pub(crate) async fn read(&mut self, limits: ReadLimits) -> Result<Vec<DeliveryRun>, Refusal> {
+    pub async fn read(&mut self, limits: ReadLimits) -> Result<Vec<DeliveryRun>, Refusal> {
         let replica = self.replica();
         if !replica.may_deliver() {
             let text = "this node has lost contact with the leader: attach to another node";
@@ -180,22 +200,22 @@ impl Consumer {
         }
 
         self.runs.shrink();
-        self.gateway().metrics().delivered_messages.inc_by(messages);
+        self.record_delivered(&deliveries);
         Ok(deliveries)
     }
 
     /// Number of granted messages, counted from the first, that the client may have received.
-    pub(crate) fn sent(&self) -> u64 {
+    pub fn sent(&self) -> u64 {
         self.registration.sent
     }
 
     /// Sets the value of [`Self::sent`]. When the consumer detaches, later messages keep their delivery attempt.
-    pub(crate) fn set_sent(&mut self, sent: u64) {
+    pub fn set_sent(&mut self, sent: u64) {
         self.registration.sent = sent.max(self.kept);
     }
 
     /// Number of messages that the consumer kept from its former attachment.
-    pub(crate) fn kept(&self) -> u64 {
+    pub fn kept(&self) -> u64 {
         self.kept
     }
 
@@ -207,21 +227,17 @@ impl Consumer {
     }
 
     /// Returns whether any sent message is still leased to the consumer, according to the local replica.
-    pub(crate) fn holds_sent_messages(&self) -> bool {
+    pub fn holds_sent_messages(&self) -> bool {
         self.replica().leases(self.id()).iter().any(|run| run.granted_before < self.sent())
     }
 
-    /// Records for the list of connections that the client has acked now.
-    pub(crate) fn record_ack(&self) {
-        self.channel.last_ack.record();
-    }
-
-    /// Submits a new credit.
+    /// Submits a new credit without waiting for room. The returned future says whether the shard has applied it.
     ///
     /// # Errors
-    /// As `Forwarder::submit`.
-    pub(crate) fn set_credit(&self, credit: u32) -> Submitted {
-        self.submit(Op::Shard(ShardOp::SetCredit { consumer: self.id(), credit }))
+    /// `OVERLOADED` or `UNAVAILABLE` if nothing was queued.
+    pub fn set_credit(&self, credit: u32) -> Result<BoxFuture<'static, bool>, Refusal> {
+        let answer = self.submit(Op::Shard(ShardOp::SetCredit { consumer: self.id(), credit }))?;
+        Ok(Box::pin(async move { answer.await.is_ok_and(|answer| answer.reply.is_ok()) }))
     }
 
     /// Submits a new credit when the forwarder has room. The returned future waits until the local replica has applied it.
@@ -229,40 +245,55 @@ impl Consumer {
     ///
     /// # Errors
     /// A retryable refusal, from this call or from the future, if the operation timeout passes.
-    pub(crate) async fn change_credit(
+    pub async fn change_credit(
         &mut self,
         credit: u32,
     ) -> Result<impl Future<Output = Result<(), Refusal>> + Send + use<>, Refusal> {
-        let scope = Arc::clone(&self.scope);
-        let group = scope.local_group.forwarder.group();
-        let deadline = scope.gateway.deadline();
+        let shard = Arc::clone(&self.shard);
+        let group = shard.local_group.forwarder.group();
+        let deadline = shard.gateway.deadline();
 
         let op = Op::Shard(ShardOp::SetCredit { consumer: self.id(), credit });
-        let answer = scope.submit_when_room(op, deadline).await?;
+        let answer = shard.submit_when_room(op, deadline).await?;
 
         Ok(async move {
             match wait_for_answer(answer, deadline, group).await.reply {
                 Err(refusal) if refusal.is_retryable() => Err(refusal),
                 // A final refusal means that the consumer is gone, which `ready` reports.
-                _ => scope.gateway.caught_up_replica(group, deadline).await.map(drop),
+                _ => shard.gateway.caught_up_replica(group, deadline).await.map(drop),
             }
         })
     }
 
-    /// Submits a settle.
-    ///
-    /// # Errors
-    /// As `Forwarder::submit`.
-    pub(crate) fn settle(&self, settlements: Vec<Settlement>) -> Submitted {
-        self.submit(Op::Shard(ShardOp::Settle { consumer: self.id(), settlements }))
+    /// Extends the leases of unsent messages. The client cannot extend messages that it has not received, and an expired lease
+    /// would use up an attempt.
+    pub fn extend_unsent(&mut self) {
+        let previous = self.pending_extension.as_mut().map(oneshot::Receiver::try_recv);
+        if matches!(previous, Some(Err(TryRecvError::Empty))) {
+            return;
+        }
+
+        let leases = self.replica().leases(self.id());
+        let mut settlements = unsent::settlements(&leases, self.sent(), Verdict::Extend);
+        settlements.truncate(Settlement::PER_OP_MAX);
+
+        if !settlements.is_empty() {
+            self.pending_extension =
+                self.submit(Op::Shard(ShardOp::Settle { consumer: self.id(), settlements })).ok();
+        }
     }
 
-    /// The settlements that extend the leases of unsent messages, as many as one settle may have.
-    pub(crate) fn unsent_extensions(&self) -> Vec<Settlement> {
-        let leases = self.replica().leases(self.id());
-        let mut extensions = unsent::settlements(&leases, self.sent(), Verdict::Extend);
-        extensions.truncate(Settlement::PER_OP_MAX);
-        extensions
+    /// Keeps the sent messages leased until the client attaches again, or for the session timeout. Then detaches the consumer.
+    /// Set the credit to 0 first.
+    pub async fn wait_for_reconnect(mut self) {
+        if !self.holds_sent_messages() {
+            return;
+        }
+
+        let limit = self.shard.gateway.liveness().session_timeout();
+        // A grant can still arrive until the new credit is applied.
+        let waiting = async { while self.release_unsent().await.is_ok() && self.ready().await.is_ok() {} };
+        timeout(limit, waiting).await.ok();
     }
 
     /// Returns the unsent messages to the subscription, without using up a delivery attempt. The caller must not send
@@ -271,8 +302,8 @@ impl Consumer {
     /// This covers the grants that the local replica has applied. [`Self::ready`] reports later ones as usual.
     ///
     /// # Errors
-    /// As `Forwarder::submit_when_room`.
-    pub(crate) async fn release_unsent(&mut self) -> Result<(), Refusal> {
+    /// A retryable refusal if there is no room within the operation timeout.
+    pub async fn release_unsent(&mut self) -> Result<(), Refusal> {
         // Empty the channel first, so that the leases include every run that was in it.
         drop(self.channel.take_runs());
         let leases = self.replica().leases(self.id());
@@ -282,10 +313,10 @@ impl Consumer {
         let releases = unsent::settlements(&leases, kept, Verdict::Release);
         self.runs.release(leases.last().map_or(0, |run| run.granted_before + run.count));
 
-        let deadline = self.gateway().deadline();
+        let deadline = self.shard.gateway.deadline();
         for settlements in releases.chunks(Settlement::PER_OP_MAX) {
             let op = Op::Shard(ShardOp::Settle { consumer: self.id(), settlements: settlements.to_vec() });
-            drop(self.scope.submit_when_room(op, deadline).await?);
+            drop(self.shard.submit_when_room(op, deadline).await?);
         }
         Ok(())
     }
@@ -295,37 +326,47 @@ impl Consumer {
     ///
     /// # Errors
     /// A retryable refusal if the detach is not answered within the operation timeout.
-    pub(crate) fn detach(self) -> impl Future<Output = Result<(), Refusal>> + Send + 'static {
+    pub fn detach(self) -> impl Future<Output = Result<(), Refusal>> + Send + 'static {
         let consumer = self.id();
         let written = self.sent();
-        let Self { scope, registration, .. } = self;
-        let deadline = scope.gateway.deadline();
+        let Self { shard, registration, .. } = self;
+        let deadline = shard.gateway.deadline();
         let submitted = registration.detach(consumer);
 
         async move {
             let answer = match submitted {
                 Ok(answer) => answer,
                 Err(_) => {
-                    scope.submit_when_room(Op::Shard(ShardOp::Detach { consumer, written }), deadline).await?
+                    shard.submit_when_room(Op::Shard(ShardOp::Detach { consumer, written }), deadline).await?
                 }
             };
-            wait_for_answer(answer, deadline, scope.local_group.forwarder.group()).await.reply.map(drop)
+            wait_for_answer(answer, deadline, shard.local_group.forwarder.group()).await.reply.map(drop)
+        }
+    }
+
+    fn record_delivered(&self, deliveries: &[DeliveryRun]) {
+        let gateway = &self.shard.gateway;
+        gateway.metrics().delivered_messages.inc_by(deliveries.iter().map(DeliveryRun::count).sum());
+
+        let mut traced = self.active.consumer.traced.lock();
+        for delivery in deliveries {
+            traced.deliver(gateway.traces(), delivery.first_position, &delivery.messages.run);
         }
     }
 
     fn replica(&self) -> Arc<dyn Replica> {
-        self.scope.local_group.delivery.replica()
+        self.shard.local_group.delivery.replica()
     }
 
     /// Creates a reader for one read. Between reads the consumer holds no block, because the client may be slow.
     fn reader(&self) -> MessageReader {
-        let client = &self.scope.client;
+        let client = &self.shard.client;
         MessageReader::new(self.replica())
             .for_client(Arc::clone(&client.admission))
-            .for_consumer(self.details().subscription.clone(), client.form)
+            .for_consumer(self.details().subscription.clone(), self.shard.options.form)
     }
 
     fn submit(&self, op: Op) -> Submitted {
-        self.scope.local_group.forwarder.submit(Operation::of_gateway(op))
+        self.shard.local_group.forwarder.submit(Operation::of_gateway(op))
     }
 }

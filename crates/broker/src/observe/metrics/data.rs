@@ -7,6 +7,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
+use quorate_machine::SettleResult;
 use quorate_types::Reason;
 use quorate_wire::v1;
 use std::time::Duration;
@@ -21,10 +22,6 @@ struct ReasonLabel {
 pub(crate) struct DataMetrics {
     published_messages: Counter,
     published_bytes: Counter,
-    publish_refused: Family<ReasonLabel, Counter>,
-    /// The sum of `publish_refused` over all reasons.
-    publishes_refused: Counter,
-    requests_refused: Family<ReasonLabel, Counter>,
     pub(crate) publish_duplicates: Counter,
     entries: Counter,
     histograms: Histograms,
@@ -33,9 +30,9 @@ pub(crate) struct DataMetrics {
     pub(crate) delivered_messages: Counter,
     pub(crate) settle_requests: Counter,
     pub(crate) read_messages: Counter,
-    settled_messages: Counter,
+    pub(crate) settled_messages: Counter,
     settle_stale: Counter,
-    settle_refused: Counter,
+    pub(crate) settle_refused: Counter,
     pub(crate) replies_dropped: Counter,
     pub(crate) spans_dropped: Counter,
     /// The connections of the client port.
@@ -44,7 +41,7 @@ pub(crate) struct DataMetrics {
     pub(crate) peer_connections: Connections,
 }
 
-/// The connections of one port. Clones share the values.
+/// The connections of one port, and the refusals of their clients. Clones share the values.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Connections {
     pub(crate) open: Gauge,
@@ -53,6 +50,21 @@ pub(crate) struct Connections {
     pub(crate) refused: Counter,
     /// Number of connections closed to make room for others.
     pub(crate) evicted: Counter,
+    requests_refused: Family<ReasonLabel, Counter>,
+    publish_refused: Family<ReasonLabel, Counter>,
+    /// The sum of `publish_refused` over all reasons.
+    publishes_refused: Counter,
+}
+
+impl Connections {
+    pub(crate) fn publish_refused(&self, reason: Reason) {
+        self.publishes_refused.inc();
+        self.publish_refused.get_or_create(&ReasonLabel { reason: reason.code() }).inc();
+    }
+
+    pub(crate) fn request_refused(&self, reason: Reason) {
+        self.requests_refused.get_or_create(&ReasonLabel { reason: reason.code() }).inc();
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -86,7 +98,7 @@ impl DataMetrics {
         let help = "Encoded bytes of messages confirmed by this node";
         registry.register("quorate_published_bytes", help, self.published_bytes);
         let help = "Publishes refused by this node, by reason";
-        registry.register("quorate_publish_refused", help, self.publish_refused);
+        registry.register("quorate_publish_refused", help, self.client_connections.publish_refused);
         let help = "Publishes skipped as duplicates because their topic already had the message ID";
         registry.register("quorate_publish_duplicates", help, self.publish_duplicates);
         let help = "Time from the arrival of a publish to its confirm";
@@ -107,8 +119,8 @@ impl DataMetrics {
         registry.register("quorate_settle_requests", help, self.settle_requests);
         let help = "Messages sent to readers through this node";
         registry.register("quorate_read_messages", help, self.read_messages);
-        let help = "Client requests refused by this node, by reason, excluding publishes on a stream";
-        registry.register("quorate_requests_refused", help, self.requests_refused);
+        let help = "Client requests refused by this node, by reason, excluding publishes and settles";
+        registry.register("quorate_requests_refused", help, self.client_connections.requests_refused);
         let help = "Messages settled by consumers connected to this node";
         registry.register("quorate_settled_messages", help, self.settled_messages);
         let help = "Messages that a consumer on this node tried to settle after its lease had ended";
@@ -139,7 +151,7 @@ impl DataMetrics {
         v1::NodeStats {
             published_messages: self.published_messages.get(),
             published_bytes: self.published_bytes.get(),
-            publishes_refused: self.publishes_refused.get(),
+            publishes_refused: self.client_connections.publishes_refused.get(),
             delivered_messages: self.delivered_messages.get(),
             settled_messages: self.settled_messages.get(),
             client_connections: gauge_value(&self.client_connections.open),
@@ -154,21 +166,9 @@ impl DataMetrics {
         self.histograms.publish_seconds.observe(latency.as_secs_f64());
     }
 
-    pub(crate) fn publish_refused(&self, reason: Reason) {
-        self.publishes_refused.inc();
-        self.publish_refused.get_or_create(&ReasonLabel { reason: reason.code() }).inc();
-    }
-
-    pub(crate) fn request_refused(&self, reason: Reason) {
-        self.requests_refused.get_or_create(&ReasonLabel { reason: reason.code() }).inc();
-    }
-
-    /// Counts the response to a settle request.
-    pub(crate) fn settled(&self, answer: &v1::Settled) {
-        if answer.error.is_some() {
-            self.settle_refused.inc();
-        }
-        for result in &answer.results {
+    /// Counts the results of a settle.
+    pub(crate) fn settled(&self, results: &[SettleResult]) {
+        for result in results {
             self.settled_messages.inc_by(result.settled);
             // A client can name a range of any size, so cap the count.
             self.settle_stale.inc_by(result.stale.min(STALE_PER_RANGE_MAX));

@@ -82,8 +82,8 @@ fn full() -> NodeStats {
 fn page() -> String {
     let metrics = DataMetrics::default();
     // A labelled counter has samples only after it was incremented.
-    metrics.publish_refused(Reason::DiskLow);
-    metrics.request_refused(Reason::TopicNotFound);
+    metrics.client_connections.publish_refused(Reason::DiskLow);
+    metrics.client_connections.request_refused(Reason::TopicNotFound);
     Scrape { certificates: vec![("client", 1)], stats: Some(full()) }.render(&metrics).unwrap()
 }
 

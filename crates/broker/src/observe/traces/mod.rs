@@ -13,6 +13,7 @@
 //!
 //! Tracing is off by default, and messages are then not inspected at all.
 
+mod deliveries;
 mod exporter;
 mod span;
 
@@ -20,11 +21,14 @@ use crate::config::Config;
 use crate::environment::Environment;
 use crate::observe::metrics::DataMetrics;
 use bytes::Bytes;
+pub(crate) use deliveries::TracedMessages;
 use exporter::Exporter;
 use opentelemetry_proto::tonic::trace::v1 as otlp;
+use quorate_amqp::codec::Properties;
 use quorate_consensus::spawn_supervised;
+use quorate_machine::{PublishView, block};
 use quorate_types::{Clock, ClusterId, Entropy, NodeId, Rope, TraceParent};
-use quorate_wire::{ChannelOptions, headers};
+use quorate_wire::{ChannelOptions, amqp_properties, headers};
 pub(crate) use span::{Kind, Span, Spans};
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -92,44 +96,37 @@ impl Traces {
     /// Returns the trace context of an encoded message, if the message is sampled.
     pub(crate) fn sampled_parent(&self, message: &[u8]) -> Option<TraceParent> {
         let inner = self.0.as_ref()?;
-        let (_, value) = headers(message).find(|(name, _)| *name == TraceParent::HEADER)?;
-        TraceParent::parse(value).ok().filter(|parent| parent.is_sampled() && inner.is_sampled(parent))
+        trace_parent(message).filter(|parent| parent.is_sampled() && inner.is_sampled(parent))
     }
 
-    /// Begins a span for each sampled message, and calls `annotate` on it. Costs nothing if tracing is off.
-    pub(crate) fn begin_for_messages<'a>(
+    /// Begins a span for each sampled message of an operation. `payloads` has the fragments of `publishes`. Costs nothing if
+    /// tracing is off.
+    pub(crate) fn begin_for_publishes<'a>(
         &self,
         kind: Kind,
-        messages: impl IntoIterator<Item = &'a Bytes>,
-        annotate: impl Fn(&mut Span),
+        publishes: impl Iterator<Item = PublishView<'a>>,
+        payloads: &Rope,
     ) -> Spans {
+        let mut spans = Spans::default();
         if self.is_off() {
-            return Spans::default();
+            return spans;
         }
-        let sampled = messages.into_iter().filter_map(|message| self.sampled_parent(message));
-        let spans = sampled.take(SPANS_PER_REQUEST_MAX).filter_map(|parent| self.begin(kind, parent));
-        let mut spans: Vec<Span> = spans.collect();
-        spans.iter_mut().for_each(annotate);
-        Spans(spans)
-    }
 
-    /// Like [`Self::begin_for_messages`], for the `count` messages in `fragment`, the encoded payloads of a publish
-    /// operation.
-    pub(crate) fn begin_for_fragment(
-        &self,
-        kind: Kind,
-        fragment: &Rope,
-        count: u64,
-        annotate: impl Fn(&mut Span),
-    ) -> Spans {
-        if self.is_off() || count == 0 {
-            return Spans::default();
+        let payloads = Bytes::from(payloads.parts().concat());
+        let mut fragment_start = 0_u32;
+        for publish in publishes {
+            // A malformed fragment gets no spans. It is refused elsewhere.
+            let count = u32::try_from(publish.count()).unwrap_or_default();
+            let messages = block::bodies(&payloads, fragment_start, 0, count).unwrap_or_default();
+            fragment_start = fragment_start.saturating_add(publish.fragment_bytes);
+
+            let begun = messages.iter().filter_map(|message| self.begin(kind, self.sampled_parent(message)?));
+            for mut span in begun.take(SPANS_PER_REQUEST_MAX - spans.0.len()) {
+                span.set_str("messaging.destination.name", publish.topic);
+                spans.0.push(span);
+            }
         }
-        let Ok(count) = u32::try_from(count) else { return Spans::default() };
-        let encoded = Bytes::from(fragment.parts().concat());
-        // A malformed fragment gets no spans. It is refused elsewhere.
-        let messages = quorate_machine::block::bodies(&encoded, 0, 0, count).unwrap_or_default();
-        self.begin_for_messages(kind, &messages, annotate)
+        spans
     }
 
     /// Begins a span now. Returns `None` if tracing is off.
@@ -160,5 +157,15 @@ fn sample_threshold(per_million: u32) -> u128 {
         + u128::from(per_million >= 1_000_000) * 1_000_000
 }
 
+/// The trace context in the headers of an encoded message, or else in its AMQP headers.
+fn trace_parent(message: &[u8]) -> Option<TraceParent> {
+    if let Some((_, value)) = headers(message).find(|(name, _)| *name == TraceParent::HEADER) {
+        return TraceParent::parse(value).ok();
+    }
+
+    let table = Properties::decode(amqp_properties(message)?).ok()?.headers?;
+    let header = table.entries().find(|entry| entry.name == TraceParent::HEADER.as_bytes())?;
+    TraceParent::parse(&header.value.to_text()?).ok()
+}
 #[cfg(test)]
 mod tests;

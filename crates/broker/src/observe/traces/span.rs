@@ -112,6 +112,11 @@ impl Spans {
         self.0.extend(span);
     }
 
+    /// Adds a string attribute to each span.
+    pub(crate) fn set_str(&mut self, name: &str, value: &str) {
+        self.0.iter_mut().for_each(|span| span.set_str(name, value));
+    }
+
     /// Ends all spans, and marks them as failed if a refusal is given.
     pub(crate) fn end(mut self, failed: Option<&Refusal>) {
         if let Some(refusal) = failed {

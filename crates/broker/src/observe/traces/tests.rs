@@ -2,6 +2,7 @@
 
 use super::*;
 use prost::Message as _;
+use quorate_machine::Publish;
 use quorate_types::Millis;
 use quorate_wire::v1;
 
@@ -42,6 +43,26 @@ fn message(traceparent: &str) -> Bytes {
 const LOW: &str = "00-ffffffffffffffff1000000000000000-00f067aa0ba902b7-01";
 const HIGH: &str = "00-0000000000000000f000000000000000-00f067aa0ba902b7-01";
 
+/// Begins the spans of an operation that has one publish for each list of messages.
+fn begin(traces: &Traces, kind: Kind, lists: &[&[Bytes]]) -> Spans {
+    let fragments: Vec<Bytes> = lists.iter().map(|messages| block::fragment(messages)).collect();
+    let publishes = lists.iter().zip(&fragments).map(|(messages, fragment)| Publish {
+        topic: TopicName::parse("orders").unwrap(),
+        runs: vec![PublishRun {
+            subject: Subject::default(),
+            count: messages.len().try_into().unwrap(),
+            options: MessageOptions::default(),
+        }],
+        fragment_bytes: fragment.len().try_into().unwrap(),
+        message_bytes_max: 0,
+        create_topic: false,
+        mandatory: false,
+    });
+
+    let publishes = Publishes::new(&Vec::from_iter(publishes));
+    traces.begin_for_publishes(kind, publishes.iter(), &Bytes::from(fragments.concat()).into())
+}
+
 #[test]
 fn sampling_follows_client_flag_and_configured_rate() {
     let is_sampled = |traces: &Traces, value: &str| traces.sampled_parent(&message(value)).is_some();
@@ -60,7 +81,7 @@ fn sampling_follows_client_flag_and_configured_rate() {
 async fn span_is_exported_on_end_with_client_span_as_parent() {
     let (traces, mut finished) = traces(1_000_000);
     let messages = [message(LOW), message("none")];
-    let spans = traces.begin_for_messages(Kind::Publish, &messages, |span| span.set_str("topic", "orders"));
+    let spans = begin(&traces, Kind::Publish, &[&messages]);
     tokio::time::advance(std::time::Duration::from_millis(20)).await;
     assert!(finished.try_recv().is_err(), "the span has not ended yet");
     let refusal = quorate_types::Refusal::new(quorate_types::Reason::NoQuorum, "no");
@@ -77,9 +98,8 @@ async fn span_is_exported_on_end_with_client_span_as_parent() {
 #[test]
 fn fragment_messages_get_spans_and_excess_spans_are_dropped() {
     let (traces, mut finished) = traces(1_000_000);
-    let fragment =
-        quorate_machine::block::fragment(&[message(LOW), message("none"), message(HIGH), message(LOW)]);
-    traces.begin_for_fragment(Kind::Commit, &Rope::from(fragment), 4, |_| {}).end(None);
+    begin(&traces, Kind::Commit, &[&[message(LOW), message("none")], &[message(HIGH), message(LOW)]])
+        .end(None);
     let finished: Vec<String> =
         std::iter::from_fn(|| finished.try_recv().ok()).map(|span| span.name).collect();
     assert_eq!(finished, ["quorate commit", "quorate commit"], "the queue holds only two of the three spans");

@@ -1,7 +1,8 @@
 //! Tests of the filters, the paging and the IDs of connections.
 
 use super::*;
-use crate::net::{Admission, ConnectionTable, ConsumerDetails, Origin, PortLimits, Protocol};
+use crate::config::ports::Protocol;
+use crate::net::{Admission, ConnectionTable, ConsumerDetails, Origin, PortLimits};
 use crate::observe::metrics::Connections;
 use quorate_types::{ConsumerId, GroupId, Millis, NodeId, SessionId};
 use std::cell::Cell;
@@ -18,7 +19,7 @@ fn node(id: u64) -> LocalConnections {
 
 fn connect(node: &LocalConnections) -> Arc<Admission> {
     let remote = SocketAddr::from(([10, 0, 0, 1], 50_000));
-    let admission = node.table.admit(remote.ip(), Origin { remote, protocol: Protocol::Proxy, tls: true });
+    let admission = node.table.admit(remote.ip(), Origin { remote, protocol: Protocol::PROXY, tls: true });
     admission.establish(Some("ann")).unwrap();
     admission
 }

@@ -4,10 +4,12 @@
 use super::{Source, list_shards, query, sources};
 use crate::data::gateway::{Gateway, ShardLocation};
 use crate::data::host_settings::HostSettings;
+use futures::future::BoxFuture;
 use quorate_amqp::topology::{DEFAULT_EXCHANGE, Route};
 use quorate_machine::{Annotations, MessageCounters, Shard, SubscriptionConfig, TopicConfig};
 use quorate_types::{Reason, Refusal, SubscriptionName, TopicName};
-use quorate_wire::peer::{ListResponse, list_query::Kind};
+use quorate_wire::peer::ListResponse;
+use quorate_wire::peer::list_query::Kind;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,41 +19,57 @@ const QUERY_NAMES_MAX: usize = 250;
 
 /// Topics and subscriptions of one shard.
 #[derive(Default, Serialize, Deserialize)]
-pub(crate) struct Catalog {
-    pub(crate) topics: BTreeMap<TopicName, TopicEntry>,
-    pub(crate) subscriptions: BTreeMap<SubscriptionName, SubscriptionEntry>,
+pub struct Catalog {
+    /// The topics that were read, by name.
+    pub topics: BTreeMap<TopicName, TopicEntry>,
+    /// The subscriptions that were read, by name.
+    pub subscriptions: BTreeMap<SubscriptionName, SubscriptionEntry>,
 }
 
+/// A topic in a [`Catalog`].
 #[derive(Default, Serialize, Deserialize)]
-pub(crate) struct TopicEntry {
-    pub(crate) config: TopicConfig,
-    pub(crate) annotations: Annotations,
-    pub(crate) routes: BTreeSet<Route>,
+pub struct TopicEntry {
+    /// The effective settings.
+    pub config: TopicConfig,
+    /// The annotations, which include an AMQP declaration.
+    pub annotations: Annotations,
+    /// The bindings that start at the topic.
+    pub routes: BTreeSet<Route>,
     /// Number of messages that the topic has ever received. `unrouted` of them matched no binding.
-    pub(crate) received: u64,
-    pub(crate) unrouted: u64,
+    pub received: u64,
+    /// Number of messages that matched no binding.
+    pub unrouted: u64,
     /// Number of retained messages.
-    pub(crate) messages: u64,
+    pub messages: u64,
 }
 
+/// A subscription in a [`Catalog`].
 #[derive(Serialize, Deserialize)]
-pub(crate) struct SubscriptionEntry {
-    pub(crate) config: SubscriptionConfig,
-    pub(crate) annotations: Annotations,
-    pub(crate) counters: MessageCounters,
-    pub(crate) consumers: u32,
+pub struct SubscriptionEntry {
+    /// The effective settings.
+    pub config: SubscriptionConfig,
+    /// The annotations, which include an AMQP declaration.
+    pub annotations: Annotations,
+    /// Number of messages in each state.
+    pub counters: MessageCounters,
+    /// Number of attached consumers.
+    pub consumers: u32,
 }
 
 /// The topics, or the subscriptions, to read. Names that do not exist are left out.
-pub(crate) enum Names {
+pub enum Names {
+    /// Every object of the shard.
     All,
+    /// The objects with these names.
     Only(Vec<String>),
 }
 
 impl Names {
-    pub(crate) const NONE: Self = Self::Only(Vec::new());
+    /// No object.
+    pub const NONE: Self = Self::Only(Vec::new());
 
-    pub(crate) fn of<'a>(names: impl IntoIterator<Item = &'a str>) -> Self {
+    /// The objects with these names.
+    pub fn of<'a>(names: impl IntoIterator<Item = &'a str>) -> Self {
         Self::Only(names.into_iter().map(str::to_owned).collect())
     }
 }
@@ -62,43 +80,45 @@ impl Catalog {
     ///
     /// # Errors
     /// `NAMESPACE_NOT_FOUND`, `NAMESPACE_RESTORING`, or a retryable refusal.
-    pub(crate) async fn fetch(
-        gateway: &Gateway,
-        namespace: &str,
+    pub(crate) fn fetch<'a>(
+        gateway: &'a Gateway,
+        namespace: &'a str,
         shard: u32,
         topics: Names,
         subscriptions: Names,
-    ) -> Result<Self, Refusal> {
-        let source = Box::pin(sources(gateway, namespace, Some(shard))).await?;
+    ) -> BoxFuture<'a, Result<Self, Refusal>> {
+        Box::pin(async move {
+            let source = Box::pin(sources(gateway, namespace, Some(shard))).await?;
 
-        let topics = match topics {
-            Names::Only(names) => names,
-            Names::All => ask(gateway, &source, Kind::TopicNames, &[]).await?.topic_names,
-        };
-        let subscriptions = match subscriptions {
-            Names::Only(names) => names,
-            Names::All => {
-                let summaries = ask(gateway, &source, Kind::Summaries, &[]).await?.summaries;
-                summaries.into_iter().map(|summary| summary.name).collect()
+            let topics = match topics {
+                Names::Only(names) => names,
+                Names::All => ask(gateway, &source, Kind::TopicNames, &[]).await?.topic_names,
+            };
+            let subscriptions = match subscriptions {
+                Names::Only(names) => names,
+                Names::All => {
+                    let summaries = ask(gateway, &source, Kind::Summaries, &[]).await?.summaries;
+                    summaries.into_iter().map(|summary| summary.name).collect()
+                }
+            };
+
+            let mut catalog = Self::default();
+            for (kind, names) in [(Kind::TopicCatalog, topics), (Kind::SubscriptionCatalog, subscriptions)] {
+                for names in names.chunks(QUERY_NAMES_MAX) {
+                    let part = Self::decode(&ask(gateway, &source, kind, names).await?.catalog)?;
+                    catalog.topics.extend(part.topics);
+                    catalog.subscriptions.extend(part.subscriptions);
+
+                    tokio::task::yield_now().await;
+                }
             }
-        };
 
-        let mut catalog = Self::default();
-        for (kind, names) in [(Kind::TopicCatalog, topics), (Kind::SubscriptionCatalog, subscriptions)] {
-            for names in names.chunks(QUERY_NAMES_MAX) {
-                let part = Self::decode(&ask(gateway, &source, kind, names).await?.catalog)?;
-                catalog.topics.extend(part.topics);
-                catalog.subscriptions.extend(part.subscriptions);
-
-                tokio::task::yield_now().await;
-            }
-        }
-
-        Ok(catalog)
+            Ok(catalog)
+        })
     }
 
     /// The settings of the virtual host. The catalog must include the default exchange, if that exists.
-    pub(crate) fn host_settings(&self) -> HostSettings {
+    pub fn host_settings(&self) -> HostSettings {
         HostSettings::new(
             self.topics.get(DEFAULT_EXCHANGE).map(|topic| topic.annotations.clone()).unwrap_or_default(),
         )

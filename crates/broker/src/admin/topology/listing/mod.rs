@@ -12,7 +12,7 @@ use super::queries::shards;
 use crate::admin::hidden_names::as_seen_by;
 use crate::auth::{Caller, VisibleNames};
 use crate::data::gateway::{Gateway, ShardLocation};
-use futures::future::try_join_all;
+use futures::future::{BoxFuture, try_join_all};
 use quorate_consensus::Group;
 use quorate_machine::NodeRecord;
 use quorate_types::{Reason, Refusal};
@@ -32,50 +32,63 @@ enum Source {
     Remote(NodeRecord),
 }
 
-pub(crate) async fn fetch_topics(
-    gateway: &Gateway,
-    request: &v1::ListTopicsRequest,
+pub(crate) fn fetch_topics<'a>(
+    gateway: &'a Gateway,
+    request: &'a v1::ListTopicsRequest,
     caller: Caller,
-) -> Result<v1::ListTopicsResponse, Refusal> {
-    let visible = VisibleNames::new(caller.grants()?, &request.namespace);
-    let sources = sources(gateway, &request.namespace, request.shard).await?;
-    let kind = if request.dead_letter_topics_only { Kind::DeadLetterTopicNames } else { Kind::TopicNames };
-    let responses = list_shards(gateway, &sources, query(kind, &request.name_contains, Vec::new())).await?;
-    let names = responses.into_iter().flat_map(|(_, response)| response.topic_names);
-    let names: Vec<String> = names.filter(|name| visible.contains(name)).collect();
-    let page = selection::topics(&names, request);
-    let parts = fetch_page(gateway, &sources, Kind::Topics, &page, |r| r.topics, |topic| &topic.name).await?;
-    let topics = as_seen_by(parts.into_iter().map(merge::topic).collect(), &caller, &request.namespace)?;
-    Ok(v1::ListTopicsResponse { topics, has_more: page.has_more(), total: page.total, skipped: page.skipped })
+) -> BoxFuture<'a, Result<v1::ListTopicsResponse, Refusal>> {
+    Box::pin(async move {
+        let visible = VisibleNames::new(caller.grants()?, &request.namespace);
+        let sources = sources(gateway, &request.namespace, request.shard).await?;
+        let kind =
+            if request.dead_letter_topics_only { Kind::DeadLetterTopicNames } else { Kind::TopicNames };
+        let responses =
+            list_shards(gateway, &sources, query(kind, &request.name_contains, Vec::new())).await?;
+        let names = responses.into_iter().flat_map(|(_, response)| response.topic_names);
+        let names: Vec<String> = names.filter(|name| visible.contains(name)).collect();
+        let page = selection::topics(&names, request);
+        let parts =
+            fetch_page(gateway, &sources, Kind::Topics, &page, |r| r.topics, |topic| &topic.name).await?;
+        let topics = as_seen_by(parts.into_iter().map(merge::topic).collect(), &caller, &request.namespace)?;
+        Ok(v1::ListTopicsResponse {
+            topics,
+            has_more: page.has_more(),
+            total: page.total,
+            skipped: page.skipped,
+        })
+    })
 }
 
-pub(crate) async fn fetch_subscriptions(
-    gateway: &Gateway,
-    request: &v1::ListSubscriptionsRequest,
+pub(crate) fn fetch_subscriptions<'a>(
+    gateway: &'a Gateway,
+    request: &'a v1::ListSubscriptionsRequest,
     caller: Caller,
-) -> Result<v1::ListSubscriptionsResponse, Refusal> {
-    let query = query(Kind::Summaries, &request.name_contains, distinct_names(&request.names)?);
-    let visible = VisibleNames::new(caller.grants()?, &request.namespace);
-    let sources = sources(gateway, &request.namespace, request.shard).await?;
-    let mut summaries = Vec::new();
-    for (_, response) in list_shards(gateway, &sources, query).await? {
-        summaries.reserve(response.summaries.len());
-        for summary in response.summaries.iter().filter(|summary| visible.contains(&summary.name)) {
-            summaries.push(shard::summary_from_proto(summary)?);
+) -> BoxFuture<'a, Result<v1::ListSubscriptionsResponse, Refusal>> {
+    Box::pin(async move {
+        let query = query(Kind::Summaries, &request.name_contains, distinct_names(&request.names)?);
+        let visible = VisibleNames::new(caller.grants()?, &request.namespace);
+        let sources = sources(gateway, &request.namespace, request.shard).await?;
+        let mut summaries = Vec::new();
+        for (_, response) in list_shards(gateway, &sources, query).await? {
+            summaries.reserve(response.summaries.len());
+            for summary in response.summaries.iter().filter(|summary| visible.contains(&summary.name)) {
+                summaries.push(shard::summary_from_proto(summary)?);
+            }
         }
-    }
-    let page = selection::subscriptions(summaries, request, gateway.leader_clock().wall())?;
-    let parts =
-        fetch_page(gateway, &sources, Kind::Subscriptions, &page, |r| r.subscriptions, |s| &s.name).await?;
-    Ok(v1::ListSubscriptionsResponse {
-        subscriptions: as_seen_by(
-            parts.into_iter().map(merge::subscription).collect(),
-            &caller,
-            &request.namespace,
-        )?,
-        has_more: page.has_more(),
-        total: page.total,
-        skipped: page.skipped,
+        let page = selection::subscriptions(summaries, request, gateway.leader_clock().wall())?;
+        let parts =
+            fetch_page(gateway, &sources, Kind::Subscriptions, &page, |r| r.subscriptions, |s| &s.name)
+                .await?;
+        Ok(v1::ListSubscriptionsResponse {
+            subscriptions: as_seen_by(
+                parts.into_iter().map(merge::subscription).collect(),
+                &caller,
+                &request.namespace,
+            )?,
+            has_more: page.has_more(),
+            total: page.total,
+            skipped: page.skipped,
+        })
     })
 }
 

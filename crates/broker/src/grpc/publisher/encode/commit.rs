@@ -1,32 +1,30 @@
 //! Encodes a commit: settlements and publishes that are applied atomically.
 
-use super::{Contents, Encoded, Encoder, request};
+use super::{Encoder, request};
 use crate::grpc::consumer;
-use quorate_machine::{Commit, CommitSettle, Invalid, Op, OpError, Publishes, ShardOp};
+use crate::messaging::EncodedPublish;
+use quorate_machine::{Commit, CommitSettle, Invalid, OpError, Publishes, ShardOp};
 use quorate_types::{Refusal, Rope};
 use quorate_wire::{self as wire, v1};
+use std::collections::BTreeMap;
 
 impl Encoder<'_> {
     /// Encodes a commit. If any part is invalid or denied, the whole commit is refused.
-    pub(super) fn commit(&self, commit: &v1::Commit) -> Result<Encoded, Refusal> {
+    pub(super) fn commit(&self, commit: &v1::Commit) -> Result<EncodedPublish, Refusal> {
         consumer::check_count(request::settlement_count(self.request))?;
         let settles = commit.settles.iter().map(settle).collect::<Result<Vec<_>, _>>()?;
-        let (publishes, fragment, contents) = if request::has_publishes(self.request) {
+        let (publishes, payloads, mut refused) = if request::has_publishes(self.request) {
             self.publishes()?
         } else if settles.is_empty() {
             return Err(OpError::from(Invalid::EmptyCommit).into());
         } else {
-            (Publishes::default(), Rope::new(), Contents::default())
+            (Publishes::default(), Rope::new(), BTreeMap::new())
         };
-        if let Some((_, refusal)) = contents.refused.first() {
-            return Err(refusal.clone());
+        if let Some((_, refusal)) = refused.pop_first() {
+            return Err(refusal);
         }
-        let op = Op::Shard(ShardOp::Commit(Box::new(Commit {
-            settles,
-            publishes,
-            must_store: commit.must_store,
-        })));
-        Ok(Encoded { op, fragment, contents })
+        let op = ShardOp::Commit(Box::new(Commit { settles, publishes, must_store: commit.must_store }));
+        Ok(EncodedPublish { op, payloads, refused })
     }
 }
 
@@ -43,8 +41,7 @@ fn settle(settle: &v1::CommitSettle) -> Result<CommitSettle, Refusal> {
 mod tests {
     use super::*;
     use crate::config::Config;
-    use crate::data::gateway::GatewayLimits;
-    use crate::grpc::publisher::authorize::Denied;
+    use crate::data::gateway::RequestLimits;
     use crate::grpc::publisher::encode::encode;
     use bytes::Bytes;
     use prost::Message as _;
@@ -90,9 +87,10 @@ mod tests {
             commit: Some(v1::Commit { settles, must_store: false }),
             ..Default::default()
         };
-        let limits = GatewayLimits::new(&Config::default());
-        let Encoded { op, fragment, .. } = encode(&request, &limits, ShardPlace::ONLY, &Denied::default())?;
-        let Op::Shard(ShardOp::Commit(commit)) = op else { panic!("{op:?}") };
+        let limits = RequestLimits::new(&Config::default());
+        let EncodedPublish { op, payloads: fragment, .. } =
+            encode(&request, &limits, ShardPlace::ONLY, &BTreeMap::new())?;
+        let ShardOp::Commit(commit) = op else { panic!("{op:?}") };
         Ok((*commit, fragment))
     }
 

@@ -8,9 +8,9 @@ use quorate_machine::ShardOp;
 use quorate_machine::block;
 use quorate_types::Reason;
 
-fn encode_request(request: &v1::PublishRequest) -> Result<Encoded, Refusal> {
-    let limits = GatewayLimits::new(&Config::default());
-    encode(request, &limits, ShardPlace::ONLY, &Denied::default())
+fn encode_request(request: &v1::PublishRequest) -> Result<EncodedPublish, Refusal> {
+    let limits = RequestLimits::new(&Config::default());
+    encode(request, &limits, ShardPlace::ONLY, &BTreeMap::new())
 }
 
 fn encoded(subject: &str, payload: usize) -> Bytes {
@@ -34,7 +34,8 @@ fn refused(messages: Vec<Bytes>) -> Refusal {
 #[test]
 fn messages_stay_encoded_and_consecutive_equal_subjects_share_a_run() {
     let messages = vec![encoded("a", 3), encoded("a", 300), encoded("b", 1), encoded("a", 1)];
-    let Encoded { op, fragment, .. } = encode_request(&request(messages.clone())).unwrap();
+    let EncodedPublish { op, payloads: fragment, .. } = encode_request(&request(messages.clone())).unwrap();
+    let op = Op::from(op);
     let publish = op.publishes().next().unwrap();
     let runs: Vec<(&str, u32)> = publish.runs.map(|run| (run.subject, run.count)).collect();
     assert_eq!(runs, [("a", 2), ("b", 1), ("a", 1)]);
@@ -56,8 +57,9 @@ fn refusal_of_a_publish_above_a_limit_names_the_limit() {
 #[test]
 fn priority_above_the_highest_counts_as_the_highest() {
     let message = v1::Message { priority: 256, ..Default::default() };
-    let Encoded { op, .. } = encode_request(&request(vec![message.encode_to_vec().into()])).unwrap();
+    let EncodedPublish { op, .. } = encode_request(&request(vec![message.encode_to_vec().into()])).unwrap();
 
+    let op = Op::from(op);
     let runs = op.publishes().flat_map(|publish| publish.runs);
     assert_eq!(runs.map(|run| run.options.priority).collect::<Vec<_>>(), [255]);
 }
@@ -102,15 +104,15 @@ fn each_topic_is_refused_on_its_own_and_accepted_fragments_are_concatenated() {
         ],
         ..request(vec![b.clone(), a.clone()])
     };
-    let Encoded { op, fragment, contents } = encode_request(&request).unwrap();
-    let Op::Shard(ShardOp::Publish(publishes)) = op else { panic!("{op:?}") };
+    let EncodedPublish { op, payloads: fragment, refused } = encode_request(&request).unwrap();
+    let ShardOp::Publish(publishes) = op else { panic!("{op:?}") };
     let topics: Vec<_> = publishes.iter().map(|p| (p.topic, p.count())).collect();
     let void = ("void", 0);
     assert_eq!(topics, [("orders", 2), void, ("stock", 2), void, void, void, ("orders", 1)]);
-    let refused: Vec<_> = contents.refused.iter().map(|(at, refusal)| (*at, refusal.reason)).collect();
+    let reasons: Vec<_> = refused.iter().map(|(at, refusal)| (*at, refusal.reason)).collect();
     let invalid = Reason::InvalidArgument;
-    assert_eq!(refused, [(1, invalid), (3, Reason::MessageTooLarge), (4, invalid), (5, invalid)]);
-    assert!(contents.refused[1].1.message.contains("message 1"), "{}", contents.refused[1].1);
+    assert_eq!(reasons, [(1, invalid), (3, Reason::MessageTooLarge), (4, invalid), (5, invalid)]);
+    assert!(refused[&3].message.contains("message 1"), "{}", refused[&3]);
     let mut rest = concat(&fragment);
     for (publish, messages) in
         publishes.iter().zip([vec![&b, &a], vec![], vec![&a, &b], vec![], vec![], vec![], vec![&b]])
@@ -120,7 +122,6 @@ fn each_topic_is_refused_on_its_own_and_accepted_fragments_are_concatenated() {
         assert_eq!(block::bodies(&own, 0, 0, count).unwrap().iter().collect::<Vec<_>>(), messages);
     }
     assert!(rest.is_empty());
-    assert_eq!(contents.topic_bytes, publishes.iter().map(|p| p.fragment_bytes).collect::<Vec<_>>());
 }
 
 #[test]
@@ -138,7 +139,7 @@ fn limits_apply_to_all_topics_of_a_request_together() {
 fn large_messages_are_not_copied_if_they_make_up_most_of_a_request() {
     let large = encoded("a", 16 << 10);
     let stays = |request: &v1::PublishRequest| {
-        let fragment = encode_request(request).unwrap().fragment;
+        let fragment = encode_request(request).unwrap().payloads;
         fragment.parts().iter().filter(|part| part.as_ptr() == large.as_ptr()).count()
     };
     assert_eq!(stays(&request(vec![large.clone(), encoded("b", 9), large.clone()])), 2);
@@ -161,11 +162,11 @@ fn large_messages_are_not_copied_if_they_make_up_most_of_a_request() {
 #[test]
 fn fragment_has_the_same_bytes_whether_messages_are_copied_or_not() {
     let messages = vec![encoded("a", 5_000), encoded("b", 9), encoded("c", 20_000)];
-    let one = encode_request(&request(messages.clone())).unwrap().fragment;
+    let one = encode_request(&request(messages.clone())).unwrap().payloads;
     assert!(one.parts().len() > 1);
     assert_eq!(concat(&one), block::fragment(&messages));
     let each =
         v1::PublishRequest { extra_topics: vec![more(b"stock", messages.clone())], ..request(messages) };
-    let each = encode_request(&each).unwrap().fragment;
+    let each = encode_request(&each).unwrap().payloads;
     assert_eq!(concat(&each), concat(&one).repeat(2));
 }

@@ -1,0 +1,107 @@
+//! Fuzz targets for the requests of administrators: see docs/development/fuzzing.md.
+
+use crate::admin::access::{grant, grant_to_proto};
+use crate::admin::backup::parts::{parse_part, parse_restore_token};
+use crate::admin::topology::parse::{parse_seek, parse_selector, parse_start};
+use crate::admin::topology::settings::{
+    parse_subscription_config, parse_topic_config, subscription_config_to_proto, topic_config_to_proto,
+};
+use bytes::Bytes;
+use prost::Message;
+use quorate_fuzz::{InputStats, Source, peak_bytes, run};
+use quorate_machine::{Envelope, Publish, Publishes, RestoreStep, ShardOp, block, entry};
+use quorate_types::Refusal;
+use quorate_wire::v1;
+use quorate_wire::v1::backup_part::Part;
+use quorate_wire::v1::seek_subscription_request::To;
+
+/// Generates a message of type `T` with arbitrary fields.
+fn any<T: Message + Default>(source: &mut Source<'_>) -> T {
+    let bytes = source.protobuf_message(|bytes| T::decode(bytes).is_ok());
+    T::decode(&bytes[..]).unwrap()
+}
+
+fn record_result<T>(seen: &InputStats, read: &Result<T, Refusal>) {
+    seen.count_damaged(read.is_ok());
+    if read.is_ok() {
+        seen.count_valid();
+    }
+}
+
+#[test]
+fn fuzz_admin_request() {
+    run!(|source, seen| {
+        match source.byte() % 6 {
+            0 => {
+                let read = parse_topic_config(Some(any(source)));
+                record_result(seen, &read);
+                if let Ok(read) = read {
+                    assert_eq!(parse_topic_config(Some(topic_config_to_proto(&read))), Ok(read));
+                }
+            }
+            1 => {
+                let read = parse_subscription_config(Some(any(source)));
+                record_result(seen, &read);
+                if let Ok(read) = read {
+                    // Compare the messages, because the `when_full` policy of an unlimited backlog does not survive the
+                    // round trip.
+                    let message = subscription_config_to_proto(&read);
+                    let again = parse_subscription_config(Some(message.clone()))
+                        .map(|read| subscription_config_to_proto(&read));
+                    assert_eq!(again, Ok(message));
+                }
+            }
+            2 => record_result(seen, &parse_selector(&any::<v1::Binding>(source))),
+            3 => {
+                let to = any::<v1::SeekSubscriptionRequest>(source).to.unwrap_or(To::Mark(source.text()));
+                record_result(seen, &parse_seek(Some(&to)));
+                parse_start(Some(any(source)));
+            }
+            4 => {
+                let read = grant(&any::<v1::Grant>(source));
+                record_result(seen, &read);
+                if let Ok(read) = read {
+                    assert_eq!(grant(&grant_to_proto(&read)), Ok(read));
+                }
+            }
+            _ => {
+                let name_regex = (source.below(2) == 0).then(|| source.text());
+                let given = v1::Grant {
+                    permissions: vec!["publish".to_owned()],
+                    namespace: source.text(),
+                    name_filter: if name_regex.is_some() { String::new() } else { source.text() },
+                    name_regex,
+                };
+                record_result(seen, &grant(&given));
+            }
+        }
+    });
+}
+
+/// Fuzzes a part of a backup file, as a client sends it during a restore.
+#[test]
+fn fuzz_copy_part() {
+    run!(|source, seen| {
+        let token = source.bytes(20);
+        assert_eq!(parse_restore_token(&token).is_ok(), token.len() == 16);
+
+        let part = match source.byte() % 4 {
+            0 => Part::Header(v1::BackupHeader { shard: 1, shards: 2, ..any(source) }),
+            1 => Part::Rows(any(source)),
+            2 => Part::Entries(any(source)),
+            _ => Part::Trailer(any(source)),
+        };
+        let mut bytes = v1::BackupPart { part: Some(part) }.encode_to_vec();
+        if source.boolean() {
+            source.damage(&mut bytes);
+        }
+        let Ok(part) = v1::BackupPart::decode(&bytes[..]) else { return seen.count_damaged(false) };
+        let (read, peak) = peak_bytes(|| parse_part(part));
+        assert!(peak <= (64 << 10) + 64 * bytes.len(), "{peak} bytes for {}", bytes.len());
+        record_result(seen, &read);
+        if let Ok((RestoreStep::Blocks(entries), payload)) = read {
+            let sum: usize = entries.iter().map(|entry| entry.fragment_bytes as usize).sum();
+            assert_eq!(sum, payload.len());
+        }
+    });
+}

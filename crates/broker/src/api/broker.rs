@@ -1,0 +1,162 @@
+//! The handle through which every protocol reaches the broker.
+
+use super::{Admin, Proxy};
+use crate::admin::access::AccessService;
+use crate::admin::cluster::ClusterService;
+use crate::auth::{AccessControl, Caller, Login, LoginCredentials};
+use crate::config::Config;
+use crate::data::gateway::Gateway;
+use crate::data::inboxes::Inboxes;
+use crate::environment::Environment;
+use crate::messaging::Namespace;
+use crate::net::{BoundPort, Client};
+use quorate_types::{Reason, Refusal};
+use quorate_wire::{Connect, ConnectionInfo};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+/// The broker of one node. Cheap to clone. Its calls fail with `NOT_READY` until the node belongs to a cluster.
+#[derive(Clone)]
+pub struct Broker(pub(crate) Arc<Shared>);
+
+pub(crate) struct Shared {
+    config: Config,
+    access: Option<AccessControl>,
+    pub(super) connect: Arc<dyn Connect>,
+    pub(crate) ports: OnceLock<Vec<BoundPort>>,
+    pub(crate) services: OnceLock<Arc<Services>>,
+    pub(crate) stop: CancellationToken,
+}
+
+/// The components that exist once the node belongs to a cluster.
+pub(crate) struct Services {
+    pub(crate) gateway: Gateway,
+    pub(crate) inboxes: Inboxes,
+    pub(crate) access: AccessService,
+    pub(crate) cluster: ClusterService,
+    pub(crate) proxy: Arc<Proxy>,
+}
+
+impl Broker {
+    /// Creates the handle, so that the servers of the protocols can be created before [`Self::start`].
+    pub fn new(config: Config, environment: &Environment) -> Self {
+        let Environment { token_keys, clock, entropy, connect, .. } = environment;
+        let access = config
+            .auth
+            .enabled
+            .then(|| AccessControl::new(token_keys.clone(), Arc::clone(clock), Arc::clone(entropy)));
+
+        Self(Arc::new(Shared {
+            config,
+            access,
+            connect: Arc::clone(connect),
+            ports: OnceLock::new(),
+            services: OnceLock::new(),
+            stop: CancellationToken::new(),
+        }))
+    }
+
+    /// The settings of the node.
+    pub fn config(&self) -> &Config {
+        &self.0.config
+    }
+
+    /// The ports that the node has bound. Empty before the start.
+    pub fn ports(&self) -> &[BoundPort] {
+        self.0.ports.get().map_or(&[], Vec::as_slice)
+    }
+
+    /// The URL at which browsers reach this node's dashboard, if it has a port for it.
+    pub fn dashboard_url(&self) -> Option<String> {
+        let port = self.ports().iter().find(|port| port.name == "listen.dashboard")?;
+        Some(self.config().dashboard_url(port.address))
+    }
+
+    /// Authenticates the requests of protocols over HTTP. `None` if authentication is off.
+    pub fn access_control(&self) -> Option<&AccessControl> {
+        self.0.access.as_ref()
+    }
+
+    /// Checks the credentials of a connection. While authentication is off, all credentials are accepted.
+    ///
+    /// # Errors
+    /// `UNAUTHENTICATED`, or a retryable refusal if the node cannot check the credentials now.
+    pub async fn log_in(
+        &self,
+        credentials: LoginCredentials<'_>,
+        connection: &ConnectionInfo,
+    ) -> Result<Caller, Refusal> {
+        Login::new(self.access_control(), credentials, connection).await?.caller_at(connection.remote)
+    }
+
+    /// Finds a namespace in which the client wants to publish or consume. An empty name means `default`.
+    ///
+    /// # Errors
+    /// `PERMISSION_DENIED`, `INVALID_ARGUMENT`, `NAMESPACE_NOT_FOUND`, or a retryable refusal.
+    pub async fn namespace(&self, client: &Client, name: &str) -> Result<Namespace, Refusal> {
+        Namespace::find(self.services()?.gateway.clone(), client.clone(), name).await
+    }
+
+    /// The calls that manage and inspect the cluster.
+    ///
+    /// # Errors
+    /// As [`Self::admit`].
+    pub fn admin(&self, client: Client) -> Result<Admin, Refusal> {
+        self.admit(&client)?;
+        Ok(Admin { services: Arc::clone(self.services()?), client })
+    }
+
+    /// Checks that the client may start a call, even one that needs no permission.
+    ///
+    /// # Errors
+    /// `NOT_READY` or `UNAUTHENTICATED`.
+    pub fn admit(&self, client: &Client) -> Result<(), Refusal> {
+        self.services()?;
+        client.caller.with_cache().check_authenticated()
+    }
+
+    /// Finds other nodes for single calls. `None` if this node can serve every call itself.
+    pub fn proxy(&self) -> Option<Arc<Proxy>> {
+        let proxy = &self.0.services.get()?.proxy;
+        proxy.is_needed().then(|| Arc::clone(proxy))
+    }
+
+    /// A token that is cancelled when the node stops serving clients, because it is drained or shuts down.
+    pub fn draining(&self) -> CancellationToken {
+        self.0.services.get().map_or_else(|| self.stopping(), |services| services.gateway.draining())
+    }
+
+    /// A token that is cancelled when all tasks of the node stop.
+    pub fn stopping(&self) -> CancellationToken {
+        self.0.stop.child_token()
+    }
+
+    /// Why the node is not ready to serve, or `None` if it is ready.
+    pub fn unready_reason(&self) -> Option<String> {
+        match self.0.services.get() {
+            Some(services) => services.cluster.local.unready_reason(),
+            None => Some("the node does not belong to a cluster yet".to_owned()),
+        }
+    }
+
+    /// When a periodic task should run next. The tasks of an idle node wake up together, which saves CPU time.
+    pub fn next_tick(&self, interval: Duration) -> Instant {
+        match self.0.services.get() {
+            Some(services) => services.cluster.local.registry.tick_schedule().next(interval),
+            None => Instant::now() + interval,
+        }
+    }
+
+    /// The time until the first of this node's certificates expires. `None` without TLS.
+    pub fn certificate_time_left(&self) -> Option<Duration> {
+        let node = &self.0.services.get()?.cluster.local;
+        Some(Duration::from_millis(node.certificate_expires_at_ms()?.saturating_sub(node.wall_clock().get())))
+    }
+
+    pub(crate) fn services(&self) -> Result<&Arc<Services>, Refusal> {
+        let text = "the node does not belong to a cluster yet: try again, or use another node";
+        self.0.services.get().ok_or_else(|| Refusal::new(Reason::NotReady, text))
+    }
+}

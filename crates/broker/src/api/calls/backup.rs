@@ -1,0 +1,48 @@
+//! The calls that back up and restore messages.
+
+use super::stream::while_permitted;
+use super::{Admin, calls};
+use crate::admin::Responses;
+use crate::admin::backup::{export, restore};
+use crate::auth::Requirement::{Global, OnAllNames};
+use quorate_types::Permission::Administer;
+use quorate_types::Refusal;
+use quorate_wire::v1;
+
+calls! {
+    |admin, request|
+
+    begin_restore(v1::BeginRestoreRequest) -> v1::BeginRestoreResponse {
+        needs: [OnAllNames(Administer, &request.namespace)],
+        audit: Some(request.namespace.clone()),
+        handler: restore::begin_restore(admin.gateway(), request),
+    }
+
+    end_restore(v1::EndRestoreRequest) -> v1::EndRestoreResponse {
+        needs: [OnAllNames(Administer, &request.namespace)],
+        audit: Some(request.namespace.clone()),
+        handler: restore::end_restore(admin.gateway(), request),
+    }
+
+    // A restore has thousands of parts, so only its beginning and its end are logged.
+    restore_part(v1::RestorePartRequest) -> v1::RestorePartResponse {
+        needs: [OnAllNames(Administer, &request.namespace)],
+        audit: None,
+        handler: restore::restore_part(admin.gateway(), request.clone()),
+    }
+
+    // A backup contains the messages of all topics, whatever their names.
+    export_shard(v1::ExportShardRequest) -> Responses<v1::BackupPart> {
+        needs: [Global(Administer)],
+        audit: Some(request.namespace.clone()),
+        handler: export_while_permitted(admin, request),
+    }
+}
+
+async fn export_while_permitted(
+    admin: &Admin,
+    request: &v1::ExportShardRequest,
+) -> Result<Responses<v1::BackupPart>, Refusal> {
+    let parts = export(admin.gateway(), request).await?;
+    Ok(while_permitted(parts, admin.caller(), |caller| caller.check(Global(Administer))))
+}

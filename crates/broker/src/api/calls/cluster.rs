@@ -1,0 +1,81 @@
+//! The calls for nodes, groups and connections.
+
+use super::calls;
+use crate::auth::Requirement::{self, Global, OneOfOnName};
+use quorate_types::Permission::{Administer, Configure, Consume, Observe};
+use quorate_wire::v1;
+
+calls! {
+    |admin, request|
+
+    // Clients call this to learn the layout of the cluster.
+    status(v1::StatusRequest) -> v1::StatusResponse {
+        needs: [],
+        audit: None,
+        handler: admin.cluster().status(request, admin.caller()),
+    }
+
+    // The statistics name the topics and subscriptions of all namespaces.
+    stats(v1::StatsRequest) -> v1::StatsResponse {
+        needs: [Global(Observe)],
+        audit: None,
+        handler: admin.cluster().stats(request),
+    }
+
+    transfer_leader(v1::TransferLeaderRequest) -> v1::TransferLeaderResponse {
+        needs: [Global(Administer)],
+        audit: Some(format!("group {}", request.group)),
+        handler: admin.cluster().transfer_leader(request),
+    }
+
+    rebalance(v1::RebalanceRequest) -> v1::RebalanceResponse {
+        needs: [Global(Administer)],
+        audit: Some(String::new()),
+        handler: admin.cluster().rebalance(request),
+    }
+
+    drain(v1::DrainRequest) -> v1::DrainResponse {
+        needs: [Global(Administer)],
+        audit: Some(format!("node {}", request.node)),
+        handler: admin.cluster().drain(request),
+    }
+
+    undrain(v1::UndrainRequest) -> v1::UndrainResponse {
+        needs: [Global(Administer)],
+        audit: Some(format!("node {}", request.node)),
+        handler: admin.cluster().undrain(request),
+    }
+
+    remove_node(v1::RemoveNodeRequest) -> v1::RemoveNodeResponse {
+        needs: [Global(Administer)],
+        audit: Some(format!("node {}", request.node)),
+        handler: admin.cluster().remove_node(request),
+    }
+
+    recover_group(v1::RecoverGroupRequest) -> v1::RecoverGroupResponse {
+        needs: [Global(Administer)],
+        audit: Some(format!("group {}", request.group)),
+        handler: admin.cluster().recover_group(request),
+    }
+
+    list_connections(v1::ListConnectionsRequest) -> v1::ListConnectionsResponse {
+        needs: [to_list_connections(request)],
+        audit: None,
+        handler: admin.cluster().list_connections(request),
+    }
+
+    close_connection(v1::CloseConnectionRequest) -> v1::CloseConnectionResponse {
+        needs: [Global(Administer)],
+        audit: Some(request.id.clone()),
+        handler: admin.cluster().close_connection(request),
+    }
+}
+
+/// A list for one subscription shows the users and addresses of its consumers, which a publisher must not see. The full
+/// list names the subscriptions of all namespaces.
+fn to_list_connections(request: &v1::ListConnectionsRequest) -> Requirement<'_> {
+    match request.subscription.as_str() {
+        "" => Global(Observe),
+        subscription => OneOfOnName(&[Consume, Configure, Observe], &request.namespace, subscription),
+    }
+}

@@ -1,0 +1,81 @@
+//! The calls for users and connections that follow RabbitMQ's rules. They have no protobuf messages, so the protocol writes the
+//! audit log.
+
+use super::Admin;
+use crate::admin::definitions::fields::Fields;
+use crate::admin::definitions::users::parse_user;
+use crate::admin::read_system;
+use crate::auth::Digest;
+use crate::auth::Requirement::Global;
+use quorate_machine::{AccessChange, System, UserRecord};
+use quorate_types::Permission::{Administer, Observe};
+use quorate_types::{Refusal, UserName};
+use quorate_wire::v1;
+
+impl Admin {
+    /// All stored users, with their password hashes.
+    pub async fn user_records(&self) -> Result<Vec<UserRecord>, Refusal> {
+        self.check([Global(Administer)])?;
+        read_system(self.gateway(), System::users).await
+    }
+
+    /// One stored user, with its password hash.
+    pub async fn user_record(&self, name: &str) -> Result<Option<UserRecord>, Refusal> {
+        self.check([Global(Administer)])?;
+        read_system(self.gateway(), |system| system.user(&UserName::parse(name).ok()?).cloned()).await
+    }
+
+    /// Creates or changes a user from its fields in a definitions file. Returns whether it is new.
+    pub async fn put_user(&self, name: &str, fields: Fields<'_>) -> Result<bool, Refusal> {
+        let current = self.user_record(name).await?;
+        let user = UserName::parse(name).map_err(Refusal::invalid)?;
+        let password = current.as_ref().and_then(|user| user.password.as_ref());
+        let change = parse_user(fields, password, Digest::Sha256, &self.access().passwords).await?;
+
+        let change = match current {
+            Some(_) => AccessChange::ChangeUser { user, change },
+            None => AccessChange::CreateUser {
+                user: UserRecord::new(user, None, Vec::new()).with(&change),
+                only_if_first: false,
+            },
+        };
+        self.change_access(change).await?;
+        Ok(current.is_none())
+    }
+
+    /// Changes a user or a role.
+    pub async fn change_access(&self, change: AccessChange) -> Result<(), Refusal> {
+        self.check([Global(Administer)])?;
+        self.access().change(change).await
+    }
+
+    /// The connections to virtual hosts, with their channels. A user who may not observe the cluster sees only its own.
+    pub async fn visible_connections(&self) -> Result<Vec<v1::ClientConnection>, Refusal> {
+        let sees_all = self.client.caller.may(Global(Observe));
+        let mut query = v1::ListConnectionsRequest { with_channels: true, ..Default::default() };
+        let mut connections = Vec::new();
+
+        loop {
+            let mut page = Box::pin(self.cluster().list_connections(&query)).await?;
+            let next = page.connections.last().filter(|_| page.has_more).map(|last| last.id.clone());
+            page.connections.retain(|one| !one.virtual_host.is_empty() && (sees_all || self.owns(one)));
+            connections.append(&mut page.connections);
+
+            let Some(after) = next else { return Ok(connections) };
+            query.after = after;
+        }
+    }
+
+    /// Closes one of the [`Self::visible_connections`]. A user needs no permission to close its own.
+    ///
+    /// # Errors
+    /// `CONNECTION_NOT_FOUND`.
+    pub async fn close_visible_connection(&self, connection: v1::ClientConnection) -> Result<(), Refusal> {
+        self.check((!self.owns(&connection)).then_some(Global(Administer)))?;
+        self.cluster().close_connection(&v1::CloseConnectionRequest { id: connection.id }).await.map(drop)
+    }
+
+    fn owns(&self, connection: &v1::ClientConnection) -> bool {
+        self.client.caller.user() == Some(&connection.user)
+    }
+}

@@ -1,0 +1,85 @@
+//! The calls for sessions and inboxes, and those that read messages without consuming them.
+
+use super::stream::while_permitted;
+use super::{Admin, calls};
+use crate::admin::reader::{self, inspect};
+use crate::admin::{Responses, requests};
+use crate::auth::Requirement::{self, MessagingIn, OnName, OnSomeName};
+use crate::messaging::sessions;
+use quorate_types::Permission::{Consume, Publish};
+use quorate_types::Refusal;
+use quorate_wire::v1;
+
+calls! {
+    |admin, request|
+
+    // Publishing need not be permitted, because admin changes use sessions too.
+    open_session(v1::OpenSessionRequest) -> v1::OpenSessionResponse {
+        needs: [MessagingIn(&request.namespace)],
+        audit: None,
+        handler: sessions::open_session(admin.gateway(), request, &admin.client),
+    }
+
+    open_producer(v1::OpenProducerRequest) -> v1::OpenProducerResponse {
+        needs: [OnSomeName(Publish, &request.namespace)],
+        audit: None,
+        handler: sessions::open_producer(admin.gateway(), request, &admin.client),
+    }
+
+    close_session(v1::CloseSessionRequest) -> v1::CloseSessionResponse {
+        needs: [MessagingIn(&request.namespace)],
+        audit: None,
+        handler: sessions::close_session(admin.gateway(), request, &admin.client),
+    }
+
+    peek(v1::PeekRequest) -> v1::PeekResponse {
+        needs: [OnName(Consume, &request.namespace, &request.subscription)],
+        audit: None,
+        handler: inspect::peek(admin.gateway(), request, admin.admission()),
+    }
+
+    trace(v1::TraceRequest) -> v1::TraceResponse {
+        needs: [OnName(Consume, &request.namespace, &request.topic)],
+        audit: None,
+        handler: inspect::trace(admin.gateway(), request, admin.admission(), admin.caller()),
+    }
+
+    read(v1::ReadRequest) -> Responses<v1::ReadResponse> {
+        needs: [to_read(request)],
+        audit: None,
+        handler: read_while_permitted(admin, request.clone()),
+    }
+
+    open_inbox(v1::OpenInboxRequest) -> Responses<v1::OpenInboxResponse> {
+        needs: [],
+        audit: None,
+        handler: open_inbox_while_logged_in(admin, request),
+    }
+
+    // The address of an inbox cannot be guessed, so knowing it is the permission.
+    reply(v1::ReplyRequest) -> v1::ReplyResponse {
+        needs: [],
+        audit: None,
+        handler: requests::reply(&admin.cluster().local, &admin.services.inboxes, request.clone()),
+    }
+}
+
+fn to_read(request: &v1::ReadRequest) -> Requirement<'_> {
+    OnName(Consume, &request.namespace, &request.topic)
+}
+
+async fn read_while_permitted(
+    admin: &Admin,
+    request: v1::ReadRequest,
+) -> Result<Responses<v1::ReadResponse>, Refusal> {
+    let messages = reader::read(admin.gateway(), &request, admin.admission()).await?;
+    Ok(while_permitted(messages, admin.caller(), move |caller| caller.check(to_read(&request))))
+}
+
+async fn open_inbox_while_logged_in(
+    admin: &Admin,
+    request: &v1::OpenInboxRequest,
+) -> Result<Responses<v1::OpenInboxResponse>, Refusal> {
+    let replies = requests::open_inbox(admin.gateway(), &admin.services.inboxes, request)?;
+    Ok(while_permitted(replies, admin.caller(), |caller| caller.with_cache().check_authenticated()))
+}

@@ -1,0 +1,111 @@
+//! The permission table: what each call needs, how the audit log shows it, and which handler serves it.
+//!
+//! The handlers are private to this crate, so a protocol can reach one only through its entry here.
+
+mod access;
+mod backup;
+mod cluster;
+mod definitions;
+mod management;
+mod messages;
+mod quotas;
+mod stream;
+mod topology;
+mod virtual_hosts;
+
+pub use definitions::definitions_requirements;
+pub use virtual_hosts::VirtualHost;
+
+use super::Services;
+use crate::admin::access::AccessService;
+use crate::admin::cluster::ClusterService;
+use crate::auth::{Caller, Requirement};
+use crate::data::gateway::Gateway;
+use crate::net::{Admission, Client};
+use quorate_types::{Refusal, UserName};
+use std::sync::Arc;
+
+/// Manages and inspects the cluster on behalf of one client.
+///
+/// Every method can fail with `PERMISSION_DENIED`, or with a retryable refusal if the cluster does not answer. A change is
+/// durable when its method returns.
+pub struct Admin {
+    pub(super) services: Arc<Services>,
+    pub(super) client: Client,
+}
+
+impl Admin {
+    /// The client whose permissions apply.
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Checks that the client has all of these permissions.
+    pub fn check<'a>(&self, needs: impl IntoIterator<Item = Requirement<'a>>) -> Result<(), Refusal> {
+        needs.into_iter().try_for_each(|need| self.client.caller.check(need))
+    }
+
+    fn audit(&self, act: &str, on: Option<String>, failure: Option<&Refusal>) {
+        if let Some(on) = on {
+            self.client.audit(act, &on, failure);
+        }
+    }
+
+    fn gateway(&self) -> &Gateway {
+        &self.services.gateway
+    }
+
+    fn access(&self) -> &AccessService {
+        &self.services.access
+    }
+
+    fn cluster(&self) -> &ClusterService {
+        &self.services.cluster
+    }
+
+    fn caller(&self) -> Caller {
+        self.client.caller.clone()
+    }
+
+    /// `None` if authentication is off.
+    fn user(&self) -> Option<UserName> {
+        UserName::parse(self.client.caller.user()?).ok()
+    }
+
+    fn admission(&self) -> Arc<Admission> {
+        Arc::clone(&self.client.admission)
+    }
+}
+
+/// Defines methods of [`Admin`]. The first line names the two variables that the entries can use.
+///
+/// - `needs` lists the required permissions.
+/// - `audit` is the object of the call in the audit log, or `None` if the call is not logged.
+/// - `handler` is the future that does the work. It runs only if the client has the permissions.
+macro_rules! calls {
+    (
+        |$admin:ident, $request:ident|
+        $($method:ident($message:ty) -> $response:ty {
+            needs: $needs:expr,
+            audit: $audit:expr,
+            handler: $handler:expr,
+        })*
+    ) => {
+        impl super::Admin {$(
+            #[doc = concat!("Serves a [`", stringify!($message), "`]. `proto/` describes the call.")]
+            pub async fn $method(&self, $request: &$message) -> Result<$response, quorate_types::Refusal> {
+                let $admin = self;
+                let permitted = self.check($needs);
+                let result = match permitted {
+                    // Boxed, because the futures would nest too deeply for the compiler to compute their size.
+                    Ok(()) => Box::pin($handler).await,
+                    Err(refusal) => Err(refusal),
+                };
+
+                self.audit(stringify!($method), $audit, result.as_ref().err());
+                result
+            }
+        )*}
+    };
+}
+use calls;

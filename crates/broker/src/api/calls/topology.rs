@@ -1,0 +1,343 @@
+//! The calls for namespaces, topics, subscriptions, bindings and producers.
+
+use super::calls;
+use crate::admin::topology::annotations::{AnnotationMap, changes_reserved_key};
+use crate::admin::topology::{changes, listing, namespaces, queries};
+use crate::auth::Requirement::{self, AnyInNamespace, AnyOnName, OnAllNames, OnName};
+use crate::auth::namespace_or_default;
+use quorate_types::Permission::{Administer, Configure, Consume, Publish};
+use quorate_wire::v1;
+
+calls! {
+    |admin, request|
+
+    create_namespace(v1::CreateNamespaceRequest) -> v1::CreateNamespaceResponse {
+        needs: [OnAllNames(Administer, &request.namespace)],
+        audit: Some(request.namespace.clone()),
+        handler: namespaces::create_and_open_namespace(admin.gateway(), request),
+    }
+
+    delete_namespace(v1::DeleteNamespaceRequest) -> v1::DeleteNamespaceResponse {
+        needs: [OnAllNames(Administer, &request.namespace)],
+        audit: Some(request.namespace.clone()),
+        handler: namespaces::close_and_delete_namespace(admin.gateway(), request),
+    }
+
+    // Every authenticated caller may see the names, IDs and groups of all namespaces.
+    list_namespaces(v1::ListNamespacesRequest) -> v1::ListNamespacesResponse {
+        needs: [],
+        audit: None,
+        handler: namespaces::fetch_namespaces(admin.gateway(), request),
+    }
+
+    describe_namespace(v1::DescribeNamespaceRequest) -> v1::DescribeNamespaceResponse {
+        needs: [AnyInNamespace(&request.namespace)],
+        audit: None,
+        handler: namespaces::fetch_namespace(admin.gateway(), request),
+    }
+
+    create_topic(v1::CreateTopicRequest) -> v1::CreateTopicResponse {
+        needs: topic(&request.namespace, &request.topic, request.config.as_ref(), None),
+        audit: audit_name(&request.namespace, &request.topic),
+        handler: changes::change(admin.gateway(), request, admin.user()),
+    }
+
+    configure_topic(v1::ConfigureTopicRequest) -> v1::ConfigureTopicResponse {
+        needs: topic(&request.namespace, &request.topic, request.config.as_ref(), request.update_mask.as_ref()),
+        audit: audit_name(&request.namespace, &request.topic),
+        handler: changes::change(admin.gateway(), request, admin.user()),
+    }
+
+    delete_topic(v1::DeleteTopicRequest) -> v1::DeleteTopicResponse {
+        needs: [OnName(Configure, &request.namespace, &request.topic)],
+        audit: audit_name(&request.namespace, &request.topic),
+        handler: changes::delete_topic(admin.gateway(), request, admin.caller()),
+    }
+
+    describe_topic(v1::DescribeTopicRequest) -> v1::DescribeTopicResponse {
+        needs: [AnyOnName(&request.namespace, &request.topic)],
+        audit: None,
+        handler: queries::fetch_topic(admin.gateway(), request, admin.caller()),
+    }
+
+    list_topics(v1::ListTopicsRequest) -> v1::ListTopicsResponse {
+        needs: [AnyInNamespace(&request.namespace)],
+        audit: None,
+        handler: listing::fetch_topics(admin.gateway(), request, admin.caller()),
+    }
+
+    create_subscription(v1::CreateSubscriptionRequest) -> v1::CreateSubscriptionResponse {
+        needs: subscription(request),
+        audit: audit_name(&request.namespace, &request.subscription),
+        handler: changes::create_subscription(admin.gateway(), request, admin.user()),
+    }
+
+    configure_subscription(v1::ConfigureSubscriptionRequest) -> v1::ConfigureSubscriptionResponse {
+        needs: configure_subscription(request),
+        audit: audit_name(&request.namespace, &request.subscription),
+        handler: changes::change(admin.gateway(), request, admin.user()),
+    }
+
+    delete_subscription(v1::DeleteSubscriptionRequest) -> v1::DeleteSubscriptionResponse {
+        needs: [OnName(Configure, &request.namespace, &request.subscription)],
+        audit: audit_name(&request.namespace, &request.subscription),
+        handler: changes::change(admin.gateway(), request, admin.user()),
+    }
+
+    describe_subscription(v1::DescribeSubscriptionRequest) -> v1::DescribeSubscriptionResponse {
+        needs: [AnyOnName(&request.namespace, &request.subscription)],
+        audit: None,
+        handler: queries::fetch_subscription(admin.gateway(), request, admin.caller()),
+    }
+
+    list_subscriptions(v1::ListSubscriptionsRequest) -> v1::ListSubscriptionsResponse {
+        needs: [AnyInNamespace(&request.namespace)],
+        audit: None,
+        handler: listing::fetch_subscriptions(admin.gateway(), request, admin.caller()),
+    }
+
+    purge_subscription(v1::PurgeSubscriptionRequest) -> v1::PurgeSubscriptionResponse {
+        needs: [OnName(Configure, &request.namespace, &request.subscription)],
+        audit: audit_name(&request.namespace, &request.subscription),
+        handler: changes::change(admin.gateway(), request, admin.user()),
+    }
+
+    pause_subscription(v1::PauseSubscriptionRequest) -> v1::PauseSubscriptionResponse {
+        needs: [OnName(Configure, &request.namespace, &request.subscription)],
+        audit: audit_name(&request.namespace, &request.subscription),
+        handler: changes::change(admin.gateway(), request, admin.user()),
+    }
+
+    resume_subscription(v1::ResumeSubscriptionRequest) -> v1::ResumeSubscriptionResponse {
+        needs: [OnName(Configure, &request.namespace, &request.subscription)],
+        audit: audit_name(&request.namespace, &request.subscription),
+        handler: changes::change(admin.gateway(), request, admin.user()),
+    }
+
+    redrive_dead_letters(v1::RedriveDeadLettersRequest) -> v1::RedriveDeadLettersResponse {
+        needs: [redrive(request)],
+        audit: audit_name(&request.namespace, &request.subscription),
+        handler: changes::change(admin.gateway(), request, admin.user()),
+    }
+
+    discard_dead_letters(v1::DiscardDeadLettersRequest) -> v1::DiscardDeadLettersResponse {
+        needs: [OnName(Configure, &request.namespace, &request.subscription)],
+        audit: audit_name(&request.namespace, &request.subscription),
+        handler: changes::change(admin.gateway(), request, admin.user()),
+    }
+
+    cancel_scheduled(v1::CancelScheduledRequest) -> v1::CancelScheduledResponse {
+        needs: [OnName(Configure, &request.namespace, &request.topic)],
+        audit: audit_name(&request.namespace, &request.topic),
+        handler: changes::change(admin.gateway(), request, admin.user()),
+    }
+
+    seek_subscription(v1::SeekSubscriptionRequest) -> v1::SeekSubscriptionResponse {
+        needs: [OnName(Configure, &request.namespace, &request.subscription)],
+        audit: audit_name(&request.namespace, &request.subscription),
+        handler: changes::change(admin.gateway(), request, admin.user()),
+    }
+
+    mark_subscription(v1::MarkSubscriptionRequest) -> v1::MarkSubscriptionResponse {
+        needs: [OnName(Configure, &request.namespace, &request.subscription)],
+        audit: audit_name(&request.namespace, &request.subscription),
+        handler: changes::change(admin.gateway(), request, admin.user()),
+    }
+
+    delete_mark(v1::DeleteMarkRequest) -> v1::DeleteMarkResponse {
+        needs: [OnName(Configure, &request.namespace, &request.subscription)],
+        audit: audit_name(&request.namespace, &request.subscription),
+        handler: changes::change(admin.gateway(), request, admin.user()),
+    }
+
+    list_producers(v1::ListProducersRequest) -> v1::ListProducersResponse {
+        needs: [AnyInNamespace(&request.namespace)],
+        audit: None,
+        handler: queries::fetch_producers(admin.gateway(), request),
+    }
+
+    describe_producer(v1::DescribeProducerRequest) -> v1::DescribeProducerResponse {
+        needs: [AnyInNamespace(&request.namespace)],
+        audit: None,
+        handler: queries::fetch_producer(admin.gateway(), request),
+    }
+
+    delete_producer(v1::DeleteProducerRequest) -> v1::DeleteProducerResponse {
+        needs: [OnName(Configure, &request.namespace, &request.producer)],
+        audit: audit_name(&request.namespace, &request.producer),
+        handler: changes::change(admin.gateway(), request, admin.user()),
+    }
+
+    bind(v1::BindRequest) -> v1::BindResponse {
+        needs: bind(request),
+        audit: audit_name(&request.namespace, binding_names(request.binding.as_ref()).1),
+        handler: changes::change(admin.gateway(), request, admin.user()),
+    }
+
+    unbind(v1::UnbindRequest) -> v1::UnbindResponse {
+        needs: [OnName(Configure, &request.namespace, binding_names(request.binding.as_ref()).1)],
+        audit: audit_name(&request.namespace, binding_names(request.binding.as_ref()).1),
+        handler: changes::change(admin.gateway(), request, admin.user()),
+    }
+
+    bind_topic(v1::BindTopicRequest) -> v1::BindTopicResponse {
+        needs: bind_topic(request),
+        audit: audit_name(&request.namespace, topic_binding_names(request.binding.as_ref()).0),
+        handler: changes::change(admin.gateway(), request, admin.user()),
+    }
+
+    unbind_topic(v1::UnbindTopicRequest) -> v1::UnbindTopicResponse {
+        needs: [OnName(Configure, &request.namespace, topic_binding_names(request.binding.as_ref()).0)],
+        audit: audit_name(&request.namespace, topic_binding_names(request.binding.as_ref()).0),
+        handler: changes::change(admin.gateway(), request, admin.user()),
+    }
+}
+
+/// The permission to change the annotations of a request, if the permission to configure does not suffice.
+fn annotations<'a>(
+    namespace: &'a str,
+    map: Option<&AnnotationMap>,
+    mask: Option<&v1::FieldMask>,
+) -> Option<Requirement<'a>> {
+    changes_reserved_key(map, mask).then_some(OnAllNames(Administer, namespace))
+}
+
+/// Permissions to create or configure a topic. An alternate topic receives the messages that match no binding, so
+/// setting one needs the same permissions as [`bind_topic`]. A topic that routes by name reaches every subscription
+/// without a binding, so its creator must be allowed to publish to all names.
+fn topic<'a>(
+    namespace: &'a str,
+    topic: &'a str,
+    config: Option<&'a v1::TopicConfig>,
+    mask: Option<&v1::FieldMask>,
+) -> Vec<Requirement<'a>> {
+    let alternate = config.map(|config| config.alternate_topic.as_str()).filter(|name| !name.is_empty());
+    let forwarding =
+        alternate.map(|alternate| [OnName(Consume, namespace, topic), OnName(Publish, namespace, alternate)]);
+    let routes_by_name = config.is_some_and(|config| config.routing() == v1::Routing::Name);
+
+    let mut needs = vec![OnName(Configure, namespace, topic)];
+    needs.extend(forwarding.into_iter().flatten());
+    needs.extend(routes_by_name.then_some(OnAllNames(Publish, namespace)));
+    needs.extend(annotations(namespace, config.map(|config| &config.annotations), mask));
+    needs
+}
+
+/// Permissions to create a subscription, which consumes its bound topics and publishes to its dead-letter topic.
+fn subscription(request: &v1::CreateSubscriptionRequest) -> Vec<Requirement<'_>> {
+    let namespace = &request.namespace;
+    let mut needs = vec![OnName(Configure, namespace, &request.subscription)];
+    if let Some(config) = request.config.as_ref().filter(|config| !config.dead_letter_topic.is_empty()) {
+        needs.push(OnName(Publish, namespace, &config.dead_letter_topic));
+    }
+    needs.extend(request.bindings.iter().map(|binding| OnName(Consume, namespace, &binding.topic)));
+    needs.extend(annotations(namespace, request.config.as_ref().map(|config| &config.annotations), None));
+    needs
+}
+
+/// Permissions to configure a subscription. A new dead-letter topic receives messages of the subscription, so the
+/// caller must be allowed to consume them.
+fn configure_subscription(request: &v1::ConfigureSubscriptionRequest) -> Vec<Requirement<'_>> {
+    let mut needs = vec![OnName(Configure, &request.namespace, &request.subscription)];
+    if let Some(config) = request.config.as_ref().filter(|config| !config.dead_letter_topic.is_empty()) {
+        needs.extend([
+            OnName(Consume, &request.namespace, &request.subscription),
+            OnName(Publish, &request.namespace, &config.dead_letter_topic),
+        ]);
+    }
+
+    let map = request.config.as_ref().map(|config| &config.annotations);
+    needs.extend(annotations(&request.namespace, map, request.update_mask.as_ref()));
+    needs
+}
+
+/// A redrive to origin returns dead letters to the subscriptions in which they failed. These can be any subscriptions
+/// of the namespace, and only the shard knows which ones.
+fn redrive(request: &v1::RedriveDeadLettersRequest) -> Requirement<'_> {
+    if request.to_origin {
+        OnAllNames(Configure, &request.namespace)
+    } else {
+        OnName(Configure, &request.namespace, &request.subscription)
+    }
+}
+
+fn binding_names(binding: Option<&v1::Binding>) -> (&str, &str) {
+    binding.map_or(("", ""), |binding| (&binding.topic, &binding.subscription))
+}
+
+fn topic_binding_names(binding: Option<&v1::TopicBinding>) -> (&str, &str) {
+    binding.map_or(("", ""), |binding| (&binding.from, &binding.to))
+}
+
+fn bind(request: &v1::BindRequest) -> [Requirement<'_>; 2] {
+    let (topic, subscription) = binding_names(request.binding.as_ref());
+    [OnName(Configure, &request.namespace, subscription), OnName(Consume, &request.namespace, topic)]
+}
+
+fn bind_topic(request: &v1::BindTopicRequest) -> [Requirement<'_>; 3] {
+    let (namespace, (from, to)) = (&request.namespace, topic_binding_names(request.binding.as_ref()));
+    [OnName(Configure, namespace, from), OnName(Consume, namespace, from), OnName(Publish, namespace, to)]
+}
+
+fn audit_name(namespace: &str, name: &str) -> Option<String> {
+    Some(format!("{}/{name}", namespace_or_default(namespace)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn alternate_topic_needs_consume_and_publish_permissions() {
+        let config = |to: &str| v1::TopicConfig { alternate_topic: to.to_owned(), ..Default::default() };
+        let configures = OnName(Configure, "shop", "payments");
+        assert_eq!(topic("shop", "payments", Some(&config("")), None), [configures]);
+        let forwarding = [configures, OnName(Consume, "shop", "payments"), OnName(Publish, "shop", "copy")];
+        assert_eq!(topic("shop", "payments", Some(&config("copy")), None), forwarding);
+    }
+
+    #[test]
+    fn only_an_administrator_may_set_or_remove_amqp_annotations() {
+        let administer = OnAllNames(Administer, "");
+
+        for (key, is_reserved) in [("amqp.type", true), ("amqp", false), ("owner", false)] {
+            let annotations = AnnotationMap::from([(key.to_owned(), "direct".to_owned())]);
+            let topic_config = v1::TopicConfig { annotations: annotations.clone(), ..Default::default() };
+            let config = Some(v1::SubscriptionConfig { annotations, ..Default::default() });
+            let mask = v1::FieldMask { paths: vec![format!("annotations.{key}")] };
+
+            let create = v1::CreateSubscriptionRequest { config: config.clone(), ..Default::default() };
+            let set = v1::ConfigureSubscriptionRequest { config, ..Default::default() };
+            let remove =
+                v1::ConfigureSubscriptionRequest { update_mask: Some(mask.clone()), ..Default::default() };
+            let all_needs = [
+                topic("", "t", Some(&topic_config), None),
+                topic("", "t", None, Some(&mask)),
+                subscription(&create),
+                configure_subscription(&set),
+                configure_subscription(&remove),
+            ];
+
+            assert_eq!(all_needs.map(|needs| needs.contains(&administer)), [is_reserved; 5], "{key}");
+        }
+    }
+
+    #[test]
+    fn routing_by_name_needs_permission_to_publish_to_all_names() {
+        let config = v1::TopicConfig { routing: v1::Routing::Name.into(), ..Default::default() };
+        let needs = [OnName(Configure, "shop", "direct"), OnAllNames(Publish, "shop")];
+        assert_eq!(topic("shop", "direct", Some(&config), None), needs);
+    }
+
+    #[test]
+    fn redrive_to_origin_needs_permission_for_the_whole_namespace() {
+        let request = |to_origin| v1::RedriveDeadLettersRequest {
+            namespace: "shop".to_owned(),
+            subscription: "failed".to_owned(),
+            to_origin,
+            ..Default::default()
+        };
+        assert_eq!(redrive(&request(false)), OnName(Configure, "shop", "failed"));
+        assert_eq!(redrive(&request(true)), OnAllNames(Configure, "shop"));
+    }
+}

@@ -1,0 +1,239 @@
+//! The calls for virtual hosts and their policies. They have no protobuf messages, so the protocol writes the audit log.
+
+use super::Admin;
+use crate::admin::definitions::call_all;
+use crate::admin::definitions::fields::Fields;
+use crate::admin::definitions::policies::{
+    Preview, create_standard_exchanges, policy_operations, store_settings,
+};
+use crate::admin::definitions::users::add_permissions;
+use crate::admin::read_system;
+use crate::admin::topology::listing::catalog::{Catalog, Names};
+use crate::admin::topology::namespaces::{close_and_delete_namespace, create_and_open_namespace};
+use crate::auth::Requirement::{AnyInNamespace, ChangePolicies, OnAllNames};
+use crate::auth::VisibleNames;
+use crate::data::host_settings::HostSettings;
+use quorate_amqp::topology::{DEFAULT_EXCHANGE, Policy, PolicyKind, virtual_host_of};
+use quorate_machine::{
+    AccessChange, AnnotationChange, DeleteConditions, NamespaceView, Op, OpError, ShardOp, System, UserChange,
+};
+use quorate_types::Permission::Administer;
+use quorate_types::{GroupId, NamespaceName, Reason, Refusal};
+use quorate_wire::v1;
+use serde_json::json;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The pause before a deletion is tried again, while the shard removes the messages of the deleted queues.
+const DELETE_RETRY_AFTER: Duration = Duration::from_millis(50);
+
+/// A namespace with one shard, in which the client has a permission.
+pub struct VirtualHost {
+    /// The name that RabbitMQ's clients use.
+    pub name: String,
+    /// The name that all other clients use.
+    pub namespace: NamespaceName,
+    /// The queues and exchanges that the client may see.
+    pub visible: VisibleNames,
+    /// The group of the shard. A virtual host that is created again has another one.
+    pub group: GroupId,
+}
+
+impl Admin {
+    /// Looks up a virtual host. Returns `None` for a namespace with several shards.
+    ///
+    /// # Errors
+    /// `NAMESPACE_NOT_FOUND`. The permission is checked first, so that strangers cannot learn which virtual hosts exist.
+    pub async fn virtual_host(&self, namespace: &NamespaceName) -> Result<Option<VirtualHost>, Refusal> {
+        self.check([AnyInNamespace(namespace.as_str())])?;
+        self.to_host(self.gateway().namespace(namespace.as_str()).await?)
+    }
+
+    /// The virtual hosts that the client may see, sorted by name.
+    pub async fn virtual_hosts(&self) -> Result<Vec<VirtualHost>, Refusal> {
+        let mut hosts = Vec::new();
+        for view in read_system(self.gateway(), System::usable_namespaces).await? {
+            if self.client.caller.may(AnyInNamespace(view.name.as_str())) {
+                hosts.extend(self.to_host(view)?);
+            }
+        }
+
+        hosts.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(hosts)
+    }
+
+    /// Reads objects as they are stored. Show the client only those that are [visible](VirtualHost::visible).
+    pub async fn catalog(
+        &self,
+        host: &VirtualHost,
+        topics: Names,
+        subscriptions: Names,
+    ) -> Result<Catalog, Refusal> {
+        Catalog::fetch(self.gateway(), host.namespace.as_str(), 0, topics, subscriptions).await
+    }
+
+    /// Reads the policies, limits and description of a virtual host.
+    pub async fn host_settings(&self, host: &VirtualHost) -> Result<HostSettings, Refusal> {
+        Ok(self.catalog(host, Names::of([DEFAULT_EXCHANGE]), Names::NONE).await?.host_settings())
+    }
+
+    /// Checks that a majority of the replicas answers, and accepts publishes.
+    pub async fn check_aliveness(&self, host: &VirtualHost) -> Result<(), Refusal> {
+        self.host_settings(host).await?;
+        self.gateway().pressure().check(host.group)
+    }
+
+    /// Creates a virtual host unless it exists. Returns whether it is new.
+    pub async fn create_virtual_host(&self, namespace: &NamespaceName) -> Result<bool, Refusal> {
+        self.check([OnAllNames(Administer, namespace.as_str())])?;
+
+        let is_new = read_system(self.gateway(), |system| system.namespace(namespace).is_none()).await?;
+        let request = v1::CreateNamespaceRequest { namespace: namespace.to_string(), shards: 1 };
+        create_and_open_namespace(self.gateway(), &request).await?;
+
+        if let Some(user) = self.user().filter(|_| is_new && self.client.caller.owns_new_virtual_hosts()) {
+            let mut change = UserChange::default();
+            let everything = json!({ "configure": ".*", "write": ".*", "read": ".*" });
+            add_permissions(&mut change, namespace, Fields(&everything))?;
+            self.access().change::<()>(AccessChange::ChangeUser { user, change }).await?;
+        }
+        Ok(is_new)
+    }
+
+    /// Deletes a virtual host with its queues, their messages, and all permissions for it, as RabbitMQ does.
+    ///
+    /// # Errors
+    /// `NAMESPACE_PROTECTED`, or `NAMESPACE_NOT_EMPTY` for the default one. Nothing is deleted then.
+    pub async fn delete_virtual_host(&self, host: &VirtualHost) -> Result<(), Refusal> {
+        self.check([OnAllNames(Administer, host.namespace.as_str())])?;
+        if host.namespace.as_str() == NamespaceName::DEFAULT {
+            return Err(OpError::DefaultNamespace.into());
+        }
+        self.host_settings(host).await?.check_unprotected()?;
+
+        // This also closes the connections of the applications, which would declare their queues again.
+        self.revoke_all(&host.namespace).await?;
+
+        let deadline = self.gateway().deadline();
+        while let Err(refusal) = self.delete_with_contents(host).await {
+            let may_pass = refusal.is_retryable() || refusal.reason == Reason::NamespaceNotEmpty;
+            if !may_pass || Instant::now() >= deadline {
+                return Err(refusal);
+            }
+            sleep(DELETE_RETRY_AFTER).await;
+        }
+        Ok(())
+    }
+
+    /// Changes the limits or the description of a virtual host.
+    pub async fn configure_virtual_host(
+        &self,
+        host: &VirtualHost,
+        changes: Vec<AnnotationChange>,
+    ) -> Result<(), Refusal> {
+        self.check([OnAllNames(Administer, host.namespace.as_str())])?;
+        self.store_settings(host, changes).await
+    }
+
+    /// Checks that the client may change the policies of this kind.
+    pub fn check_may_change_policies(&self, namespace: &str, kind: PolicyKind) -> Result<(), Refusal> {
+        self.check([match kind {
+            PolicyKind::User => ChangePolicies(namespace),
+            PolicyKind::Operator => OnAllNames(Administer, namespace),
+        }])
+    }
+
+    /// Stores a policy, or deletes it with `None`, and waits until the queues and exchanges have their new settings.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` if an object cannot have the settings of the policy.
+    pub async fn change_policy(
+        &self,
+        host: &VirtualHost,
+        kind: PolicyKind,
+        name: &str,
+        policy: Option<&Policy>,
+    ) -> Result<(), Refusal> {
+        self.check_may_change_policies(host.namespace.as_str(), kind)?;
+
+        let change = kind.store(name, policy);
+        let catalog = self.catalog(host, Names::All, Names::All).await?;
+        let old = catalog.host_settings();
+        let new = HostSettings::new(old.annotations().with(std::slice::from_ref(&change)));
+
+        // An object that refuses an earlier policy must not block this change.
+        let unfinished = policy_operations(&catalog, &old).await;
+        let mut ops = policy_operations(&catalog, &new).await;
+        ops.retain(|op| !unfinished.contains(op));
+
+        let preview = Preview::new(self.gateway(), host.group, &catalog, ops).await?;
+        if let Some((name, refusal)) = preview.refused.first().filter(|_| change.value.is_some()) {
+            return Err(Refusal::invalid(format_args!(
+                "the policy cannot apply to {name}: {}",
+                refusal.message
+            )));
+        }
+
+        self.store_settings(host, vec![change]).await?;
+        preview.wait_until_applied(self.gateway(), host.namespace.as_str()).await
+    }
+
+    async fn store_settings(
+        &self,
+        host: &VirtualHost,
+        changes: Vec<AnnotationChange>,
+    ) -> Result<(), Refusal> {
+        let gateway = self.gateway();
+
+        let catalog = self.catalog(host, Names::of([DEFAULT_EXCHANGE]), Names::NONE).await?;
+        if catalog.topics.is_empty() {
+            call_all(gateway, host.group, &create_standard_exchanges()).await?;
+        }
+
+        gateway.call(host.group, store_settings(changes)?, gateway.deadline()).await.map(drop)
+    }
+
+    async fn delete_with_contents(&self, host: &VirtualHost) -> Result<(), Refusal> {
+        let catalog = self.catalog(host, Names::All, Names::All).await?;
+
+        let conditions = DeleteConditions::default();
+        let queues = catalog
+            .subscriptions
+            .into_keys()
+            .map(|subscription| ShardOp::DeleteSubscription { subscription, conditions });
+        let exchanges =
+            catalog.topics.into_keys().map(|topic| ShardOp::DeleteTopic { topic, if_unused: false });
+        let ops: Vec<Op> = queues.chain(exchanges).map(Op::from).collect();
+        call_all(self.gateway(), host.group, &ops).await?;
+
+        let delete = v1::DeleteNamespaceRequest { namespace: host.namespace.to_string() };
+        Box::pin(close_and_delete_namespace(self.gateway(), &delete)).await.map(drop)
+    }
+
+    async fn revoke_all(&self, namespace: &NamespaceName) -> Result<(), Refusal> {
+        let mut users = read_system(self.gateway(), System::users).await?;
+        users.retain(|user| user.grants.iter().any(|grant| grant.namespace.as_ref() == Some(namespace)));
+
+        for user in users {
+            let change = UserChange { revoked: [namespace.clone()].into(), ..UserChange::default() };
+            match self.access().change::<()>(AccessChange::ChangeUser { user: user.name, change }).await {
+                Err(refusal) if refusal.reason != Reason::UserNotFound => return Err(refusal),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// A namespace with several shards is not a virtual host.
+    fn to_host(&self, view: NamespaceView) -> Result<Option<VirtualHost>, Refusal> {
+        let [group] = view.groups[..] else { return Ok(None) };
+        let visible = VisibleNames::new(self.client.caller.grants()?, view.name.as_str());
+
+        Ok(Some(VirtualHost {
+            name: virtual_host_of(view.name.as_str()).to_owned(),
+            namespace: view.name,
+            group,
+            visible,
+        }))
+    }
+}

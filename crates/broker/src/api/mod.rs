@@ -1,0 +1,12 @@
+//! The entry points of protocols: [`Broker`], and the handles that it returns.
+
+mod broker;
+mod calls;
+mod proxy;
+pub(crate) mod relay;
+
+pub use broker::Broker;
+pub(crate) use broker::Services;
+pub use calls::{Admin, VirtualHost, definitions_requirements};
+pub use proxy::{CallTarget, Proxy};
+pub use relay::{Handover, Opened, Relay};

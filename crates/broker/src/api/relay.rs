@@ -1,0 +1,195 @@
+//! Passes a connection on to a node that has a replica of its shard.
+//!
+//! The first node checks the login, hands the result of the handshake over, and then only copies bytes. The second node
+//! serves the connection like any other, and never passes it on again.
+
+use super::Broker;
+use crate::auth::Caller;
+use crate::config::ports::Protocol;
+use crate::data::gateway::Gateway;
+use crate::messaging::{OpenOptions, ShardClient};
+use crate::net::{Admission, Client, Server};
+use bytes::Bytes;
+use futures::future::{Either, select};
+use prost::Message as _;
+use quorate_machine::NodeRecord;
+use quorate_types::{NodeId, Reason, Refusal};
+use quorate_wire::{Connect, Connection, RELAY_MARKER, Socket, peer};
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, sink, split};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+/// Time to reach the other node, including the TLS handshake.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// After one direction has ended, the other has this long to carry the last confirms.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The largest handover. It has room for the longest token's roles, and for the protocol's state.
+const HANDOVER_BYTES_MAX: usize = 64 << 10;
+
+/// The part of a connection that another node needs in order to continue it.
+pub struct Handover {
+    /// Selects the [`Server`] on the other node.
+    pub protocol: Protocol,
+    /// The result of the handshake, in an encoding of the protocol. At most 32 KiB.
+    pub state: Bytes,
+}
+
+/// The result of [`Broker::open`].
+pub enum Opened {
+    /// This node serves the connection.
+    Local(Arc<ShardClient>),
+    /// Another node has taken over, and waits for the client's bytes.
+    Relayed(Relay),
+}
+
+/// The link to a node that has taken over a connection.
+pub struct Relay {
+    gateway: Gateway,
+    node: NodeId,
+    socket: Socket,
+}
+
+impl Broker {
+    /// Opens the only shard of a namespace for a connection, or hands the connection over to a node that has a replica. Pass no
+    /// `handover` for a connection that is already relayed.
+    ///
+    /// # Errors
+    /// As [`Self::namespace`] and [`crate::Namespace::open`]. `WRONG_SHARD` if the namespace has several shards.
+    pub async fn open(
+        &self,
+        client: &Client,
+        namespace: &str,
+        options: OpenOptions,
+        handover: Option<Handover>,
+    ) -> Result<Opened, Refusal> {
+        let namespace = self.namespace(client, namespace).await?;
+        let location = namespace.shards().given_or_only(None)?;
+        let gateway = &namespace.gateway;
+        gateway.check_draining()?;
+
+        let targets = gateway.nodes_with_replicas(&[location.group]);
+        let Some((Handover { protocol, state }, (last, preferred))) = handover.zip(targets.split_last())
+        else {
+            return namespace.open(location, options).await.map(Opened::Local);
+        };
+
+        let caller = client.caller.to_header().map(|header| header.as_bytes().to_vec());
+        let handover = peer::Handover {
+            caller: caller.unwrap_or_default().into(),
+            client_address: client.remote.to_string(),
+            relaying_node: gateway.me().node.get(),
+            protocol: protocol.0.to_owned(),
+            state,
+        };
+
+        // A node that has just crashed still counts as live.
+        for target in preferred {
+            if let Ok(relay) = hand_over(gateway, &*self.0.connect, target, &handover).await {
+                return Ok(Opened::Relayed(relay));
+            }
+        }
+        hand_over(gateway, &*self.0.connect, last, &handover).await.map(Opened::Relayed)
+    }
+}
+
+impl Relay {
+    /// Copies bytes in both directions until the connection ends, or the other node is silent. `early_input` was already read
+    /// from the client.
+    pub async fn run(self, client: Connection, early_input: &[u8]) {
+        let copying = copy_bytes(client, early_input, self.socket, self.gateway.draining());
+        self.gateway.liveness().run_while_heard(self.node, copying).await;
+    }
+}
+
+/// Passes a connection that another node relays to the server of its protocol.
+pub(crate) async fn take_over(
+    broker: Broker,
+    servers: Vec<Arc<dyn Server>>,
+    mut connection: Connection,
+    admission: Arc<Admission>,
+) {
+    let handover = match read_handover(&mut connection).await {
+        Ok(handover) => handover,
+        Err(error) => return tracing::debug!(%error, "could not take over a relayed connection"),
+    };
+    let Some(server) = servers.into_iter().find(|server| server.protocol().0 == handover.protocol) else {
+        return tracing::debug!(protocol = handover.protocol, "a relayed connection has an unknown protocol");
+    };
+    let Ok(services) = broker.services() else { return };
+    admission.note_request();
+
+    let caller = broker
+        .access_control()
+        .map_or(Caller::Unrestricted, |access| access.caller_from_header(&handover.caller));
+    let remote = handover.client_address.parse().unwrap_or(connection.info().remote);
+    let client = Client { remote, ..Client::new(caller, admission) };
+
+    let serving = server.take_over(Connection::new(connection, remote), client, handover.state);
+    services.gateway.liveness().run_while_heard(NodeId::new(handover.relaying_node), serving).await;
+}
+
+/// Connects to the peer port of `target`, and sends the handover.
+async fn hand_over(
+    gateway: &Gateway,
+    net: &dyn Connect,
+    target: &NodeRecord,
+    handover: &peer::Handover,
+) -> Result<Relay, Refusal> {
+    let body = handover.encode_to_vec();
+    let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
+
+    let send = async {
+        let mut socket = net.open(&target.peer_address).await?;
+        socket.write_all(&[&[RELAY_MARKER][..], &length.to_be_bytes(), &body].concat()).await?;
+        socket.flush().await?;
+        io::Result::Ok(Relay { gateway: gateway.clone(), node: target.node, socket })
+    };
+
+    timeout(CONNECT_TIMEOUT, send).await.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| {
+        let text = format!("cannot reach node {}, which has the shard: {error}", target.node);
+        Refusal::new(Reason::Unavailable, text)
+    })
+}
+
+/// Reads what [`hand_over`] has sent after the marker.
+async fn read_handover(connection: &mut Connection) -> io::Result<peer::Handover> {
+    let length = connection.read_u32().await? as usize;
+    if length > HANDOVER_BYTES_MAX {
+        return Err(io::Error::other(format!("the handover has {length} bytes")));
+    }
+
+    let mut body = vec![0; length];
+    connection.read_exact(&mut body).await?;
+    Ok(peer::Handover::decode(&*body)?)
+}
+
+/// When `draining` is cancelled, the target sees the end of the input. It then sends the outstanding confirms and closes.
+async fn copy_bytes(client: Connection, early_input: &[u8], target: Socket, draining: CancellationToken) {
+    let (from_client, mut to_client) = split(client);
+    let (mut from_target, mut to_target) = split(target);
+
+    // An error ends a direction just as the end of its input does.
+    let upstream = pin!(async {
+        draining.run_until_cancelled(copy(&mut early_input.chain(from_client), &mut to_target)).await;
+        to_target.shutdown().await.ok();
+    });
+
+    let downstream = pin!(async {
+        copy(&mut from_target, &mut to_client).await.ok();
+        to_client.shutdown().await.ok();
+
+        // Unread input would reset the connection, and the target might miss the last publishes.
+        copy(&mut from_target, &mut sink()).await.ok();
+    });
+
+    match select(upstream, downstream).await {
+        Either::Left(((), downstream)) => timeout(FINISH_TIMEOUT, downstream).await.ok(),
+        Either::Right(((), upstream)) => timeout(FINISH_TIMEOUT, upstream).await.ok(),
+    };
+}

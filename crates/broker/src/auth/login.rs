@@ -1,0 +1,108 @@
+//! A login with credentials that are not in an HTTP header. The dashboard keeps it in a session, so it can outlive its connection.
+
+use super::access::AccessControl;
+use super::caller::{Caller, unauthenticated};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use quorate_types::Refusal;
+use quorate_wire::ConnectionInfo;
+use std::fmt;
+use std::net::SocketAddr;
+use tonic::codegen::http::header::AUTHORIZATION;
+use tonic::codegen::http::{Extensions, HeaderMap, HeaderValue};
+
+/// The credentials of a client. While authentication is off, all credentials are accepted and give all permissions.
+#[derive(Clone, Copy)]
+pub enum LoginCredentials<'a> {
+    /// A user's name and password.
+    Password {
+        /// The user's name.
+        user: &'a str,
+        /// The user's password.
+        password: &'a str,
+    },
+    /// A signed token (JWT).
+    Token(&'a str),
+    /// The client certificate of the connection. A failure is not written to the audit log.
+    Connection,
+}
+
+impl<'a> LoginCredentials<'a> {
+    /// The credentials of a protocol that has no field for a token. A password with the form of a JWT is a token: it has three
+    /// parts, of which the first is a JSON object in Base64.
+    pub fn password_or_token(user: &'a str, password: &'a str) -> Self {
+        if password.starts_with("eyJ") && password.split('.').count() == 3 {
+            Self::Token(password)
+        } else {
+            Self::Password { user, password }
+        }
+    }
+
+    /// The `authorization` header that a gRPC client would send.
+    fn authorization(self) -> Option<String> {
+        match self {
+            Self::Password { user, password } => {
+                Some(format!("Basic {}", STANDARD.encode(format!("{user}:{password}"))))
+            }
+            Self::Token(token) => Some(format!("Bearer {}", token.trim())),
+            Self::Connection => None,
+        }
+    }
+}
+
+/// The result of a successful login, for keeping in a session. Holds no password or token. Cheap to clone.
+#[derive(Clone)]
+pub struct Login(Caller);
+
+impl Login {
+    /// Checks the credentials as if they came with a gRPC call on `connection`. `access` is `None` if authentication is off.
+    ///
+    /// # Errors
+    /// As [`AccessControl::authenticate`].
+    pub(crate) async fn new(
+        access: Option<&AccessControl>,
+        credentials: LoginCredentials<'_>,
+        connection: &ConnectionInfo,
+    ) -> Result<Self, Refusal> {
+        let Some(access) = access else { return Ok(Self(Caller::Unrestricted)) };
+        let (mut headers, mut extensions) = (HeaderMap::new(), Extensions::new());
+        if let Some(header) = credentials.authorization() {
+            headers.insert(AUTHORIZATION, HeaderValue::try_from(header).map_err(|_| unauthenticated())?);
+        }
+        extensions.insert(connection.clone());
+        let caller = access.authenticate(&headers, &extensions).await?;
+
+        match credentials {
+            // A name with a colon is split into another user and the start of a password.
+            LoginCredentials::Password { user, .. } if caller.user() != Some(user) => Err(unauthenticated()),
+            _ => Ok(Self(caller)),
+        }
+    }
+
+    /// The user's name, or `None` if authentication is off.
+    pub fn user(&self) -> Option<&str> {
+        self.0.user()
+    }
+
+    /// Returns whether the login is still valid. A password login ends when the password changes or the user is
+    /// deleted, a certificate login when the user is deleted, and a token login when the token expires or its key is removed.
+    pub fn is_valid(&self) -> bool {
+        self.0.with_cache().check_authenticated().is_ok()
+    }
+
+    /// The caller for requests from `remote`, which need not be the address that logged in.
+    ///
+    /// # Errors
+    /// `UNAUTHENTICATED` if the login is no longer valid.
+    pub(crate) fn caller_at(&self, remote: SocketAddr) -> Result<Caller, Refusal> {
+        self.0.with_cache().check_authenticated()?;
+        let Caller::User(identity) = &self.0 else { return Ok(self.0.clone()) };
+        Ok(identity.access.caller(identity.user.clone(), identity.proof.read().clone(), Some(remote)))
+    }
+}
+
+impl fmt::Debug for Login {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Login").field("user", &self.user()).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,62 @@
+//! Changes the topics, subscriptions and bindings of a shard for a client.
+
+use super::ShardClient;
+use crate::auth::hide_in_refusal;
+use crate::data::forwarder::{Operation, wait_for_answer};
+use futures::future::BoxFuture;
+use quorate_machine::{Answer, Op, ShardOp};
+use quorate_types::{Refusal, Rope};
+
+impl ShardClient {
+    /// Applies an operation that neither publishes nor settles, within the limits of the namespace, and writes it to the audit
+    /// log. It is durable when this returns.
+    ///
+    /// Call [`Self::authorize`] first. The permissions for a change are part of a protocol's definition: RabbitMQ lets a
+    /// consumer purge its queue, for example.
+    ///
+    /// # Errors
+    /// The outcome is unknown unless the refusal is [final](Refusal::is_final).
+    pub fn change(&self, op: ShardOp) -> BoxFuture<'_, Result<Answer, Refusal>> {
+        debug_assert!(!matches!(op, ShardOp::Publish(_) | ShardOp::Commit(_) | ShardOp::Settle { .. }));
+        let audited = audited_act(&op).map(|(act, name)| (act, format!("{}/{name}", self.namespace)));
+
+        Box::pin(async move {
+            let mut reply = self.apply(op.into()).await;
+
+            if let Err(refusal) = &mut reply {
+                hide_in_refusal(refusal, &self.client.caller, self.namespace.as_str());
+            }
+            if let Some((act, on)) = audited {
+                self.client.audit(act, &on, reply.as_ref().err());
+            }
+            reply
+        })
+    }
+
+    async fn apply(&self, op: Op) -> Result<Answer, Refusal> {
+        let _reservation = self.gateway.admit_change(&self.local_group, &op, self.gateway.deadline()).await?;
+        let answer =
+            self.submit(Operation { numbering: self.numbering(), op, fragment: Rope::new() }).await?;
+
+        wait_for_answer(answer, self.gateway.deadline(), self.location.group).await.reply
+    }
+}
+
+/// The name of the [`crate::Admin`] method that makes the same change, and its object. Exclusive queues are left out, because
+/// some applications create one for each request.
+fn audited_act(op: &ShardOp) -> Option<(&'static str, &str)> {
+    Some(match op {
+        ShardOp::CreateTopic { topic, .. } => ("create_topic", topic.as_str()),
+        ShardOp::DeleteTopic { topic, .. } => ("delete_topic", topic.as_str()),
+        ShardOp::BindTopic { from, .. } => ("bind_topic", from.as_str()),
+        ShardOp::UnbindTopic { from, .. } => ("unbind_topic", from.as_str()),
+        ShardOp::CreateSubscription { config, .. } if config.lifetime.owner.is_some() => return None,
+        ShardOp::CreateSubscription { subscription, .. } => ("create_subscription", subscription.as_str()),
+        ShardOp::DeleteSubscription { conditions, .. } if conditions.owner.is_some() => return None,
+        ShardOp::DeleteSubscription { subscription, .. } => ("delete_subscription", subscription.as_str()),
+        ShardOp::Purge { subscription, .. } => ("purge_subscription", subscription.as_str()),
+        ShardOp::Bind { subscription, .. } => ("bind", subscription.as_str()),
+        ShardOp::Unbind { subscription, .. } => ("unbind", subscription.as_str()),
+        _ => return None,
+    })
+}

@@ -1,0 +1,128 @@
+//! Attaches the consumers of one client to one shard.
+
+use super::Consumer;
+use super::registration::Registration;
+use crate::data::active_consumers::{ActiveConsumer, ConsumerKey};
+use crate::data::forwarder::{Operation, Submitted, wait_for_answer};
+use crate::messaging::ShardClient;
+use crate::net::ConsumerDetails;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, LeaseRange, Op, ShardOp};
+use quorate_types::{ConsumerId, Refusal, SessionId, SubscriptionName};
+use std::sync::Arc;
+use tokio::time::Instant;
+
+/// The settings of a new consumer.
+#[derive(Clone, Debug)]
+pub struct AttachRequest {
+    /// The subscription to consume from.
+    pub subscription: SubscriptionName,
+    /// The name for which the user needs the permission to consume. It differs from `subscription` if the protocol has created that
+    /// subscription for this client. `None` if its messages are addressed to this client, as replies are.
+    pub permission_name: Option<SubscriptionName>,
+    /// The number of unsettled messages that the consumer may hold.
+    pub credit: u32,
+    /// Consumers with a higher priority are served first.
+    pub priority: i32,
+    /// Identifies the consumer across connections, and in commits.
+    pub identity: Option<ConsumerIdentity>,
+    /// Whether the consumer is exclusive or passive.
+    pub mode: ConsumerMode,
+    /// The leases of its former attachment that the consumer still holds.
+    pub held: Vec<LeaseRange>,
+}
+
+impl ShardClient {
+    /// Attaches a consumer.
+    ///
+    /// If the future is dropped, or fails with an unknown outcome, the consumer is detached again.
+    ///
+    /// # Errors
+    /// `PERMISSION_DENIED`; the shard's refusal; `QUOTA_EXCEEDED` at the limit on streams; `UNAVAILABLE` if the node is draining;
+    /// `OVERLOADED` or `NO_QUORUM` after the operation timeout.
+    pub fn attach(self: &Arc<Self>, request: AttachRequest) -> BoxFuture<'static, Result<Consumer, Refusal>> {
+        let shard = Arc::clone(self);
+
+        Box::pin(async move {
+            if let Some(name) = &request.permission_name {
+                shard.check_consume(name)?;
+            }
+            // A client that cannot retry has waited when it opened the shard.
+            if shard.options.client_retries {
+                shard.wait_until_deliverable().await?;
+            }
+
+            shard.submit_attach(request).await
+        })
+    }
+
+    async fn submit_attach(self: Arc<Self>, request: AttachRequest) -> Result<Consumer, Refusal> {
+        let AttachRequest { subscription, permission_name, credit, priority, identity, mode, held } = request;
+        let group = self.local_group.forwarder.group();
+        let deadline = self.gateway.deadline();
+
+        self.gateway.check_draining()?;
+
+        let open_stream = self.gateway.quotas().open_stream(self.quota_keys.clone())?;
+
+        let number = self.gateway.next_consumer_number();
+        let (mut registration, channel) = Registration::new(Arc::clone(&self.local_group.delivery), number);
+
+        // The forwarder fills in the session.
+        let consumer = ConsumerId { session: SessionId::NONE, number };
+        let op = Op::Shard(ShardOp::Attach {
+            consumer,
+            subscription: subscription.clone(),
+            credit,
+            priority,
+            identity,
+            mode,
+            held,
+        });
+        let pending = self.submit_when_room(op, deadline).await?;
+        registration.record_submitted();
+
+        let answer = wait_for_answer(pending, deadline, group).await;
+        if let Err(refusal) = &answer.reply {
+            // After a retryable refusal, such as a timeout, the attach may still be committed.
+            if !refusal.is_retryable() {
+                registration.record_refused();
+            }
+            return Err(refusal.clone());
+        }
+
+        let id = ConsumerId { session: answer.session, number };
+        registration.record_attached(id);
+
+        let token = identity.map(|identity| ConsumerKey::Token(identity.token));
+        let active = self.local_group.consumers.insert(ActiveConsumer {
+            keys: token.into_iter().chain([ConsumerKey::Number(number)]).collect(),
+            subscription: subscription.clone(),
+            permission_name,
+            last_ack: Arc::clone(&channel.last_ack),
+            traced: Mutex::default(),
+        });
+
+        let details = ConsumerDetails {
+            id,
+            namespace: self.namespace.clone(),
+            subscription,
+            shard: self.location.place.shard,
+            group,
+            user: self.client.caller.user().map(str::to_owned),
+            remote: self.client.remote,
+            client_name: Arc::clone(&self.client.name),
+            last_ack: Arc::clone(&channel.last_ack),
+        };
+        let mut consumer = Consumer::new(self, details, registration, channel, active, open_stream);
+        if let Ok(Answer::Resumed { kept }) = answer.reply {
+            consumer.set_kept(kept);
+        }
+        Ok(consumer)
+    }
+
+    pub(super) async fn submit_when_room(&self, op: Op, deadline: Instant) -> Submitted {
+        self.local_group.forwarder.submit_when_room(Operation::of_gateway(op), deadline).await
+    }
+}

@@ -1,0 +1,104 @@
+//! The permissions of publishers and consumers. Each denial is written to the audit log.
+
+use super::ShardClient;
+use crate::auth::{Caller, Requirement};
+use crate::data::amqp_properties;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use quorate_machine::{CommitSettle, Publishes};
+use quorate_types::{Permission, Reason, Refusal, SubscriptionName};
+
+impl ShardClient {
+    /// Checks a requirement for the action `act` on the topic or subscription `name`.
+    ///
+    /// # Errors
+    /// Like all checks: `PERMISSION_DENIED`, or `UNAUTHENTICATED` if the credentials are no longer valid.
+    pub fn authorize(&self, act: &str, name: &str, required: Requirement<'_>) -> Result<(), Refusal> {
+        self.client.caller.check(required).inspect_err(|refusal| self.audit_denial(act, name, refusal))
+    }
+
+    /// Checks that the login is still valid, and that the user still has a permission in the namespace.
+    pub fn check_access(&self) -> Result<(), Refusal> {
+        self.client.caller.check(Requirement::MessagingIn(self.namespace.as_str()))
+    }
+
+    /// Completes when earlier checks may have become wrong. Create the future before the checks, so that it misses no change.
+    pub fn access_changed(&self) -> BoxFuture<'static, ()> {
+        self.client.caller.with_cache().changed()
+    }
+
+    /// Checks that the client may publish to a topic. [`Self::publish`] does this too, but refuses all of its topics together.
+    pub fn check_publish(&self, topic: &str) -> Result<(), Refusal> {
+        self.check_cached(Permission::Publish, topic)
+    }
+
+    /// Checks that the client may consume from a subscription. [`Self::attach`] does this too.
+    pub fn check_consume(&self, subscription: &SubscriptionName) -> Result<(), Refusal> {
+        self.check_cached(Permission::Consume, subscription.as_str())
+    }
+
+    /// Whether the client's messages may name another user as their publisher. While authentication is off, every client is
+    /// an administrator without tags.
+    pub fn may_impersonate(&self) -> bool {
+        let caller = &self.client.caller;
+        let administer = Requirement::OnAllNames(Permission::Administer, self.namespace.as_str());
+
+        (self.options.administrators_impersonate && caller.may(administer))
+            || (caller.user().is_some() && caller.may(Requirement::Impersonate))
+    }
+
+    /// Checks that no encoded message names another user as its publisher, unless [that is allowed](Self::may_impersonate).
+    pub fn check_user_ids(&self, messages: &[Bytes]) -> Result<(), Refusal> {
+        let Some(user) = self.client.caller.user() else { return Ok(()) };
+        let mut user_ids = messages.iter().filter_map(|message| amqp_properties::user_id(message));
+        let Some(other) = user_ids.find(|id| *id != user.as_bytes()).filter(|_| !self.may_impersonate())
+        else {
+            return Ok(());
+        };
+
+        let other = String::from_utf8_lossy(other);
+        let text = format!(
+            "a message of user {user} has the AMQP user_id {other:?}: that needs {}",
+            Requirement::Impersonate
+        );
+        Err(Refusal::new(Reason::PermissionDenied, text))
+    }
+
+    /// Checks the topics and subscriptions of a publish or commit.
+    pub(super) fn check_operation(
+        &self,
+        publishes: &Publishes,
+        settles: &[CommitSettle],
+    ) -> Result<(), Refusal> {
+        if matches!(self.client.caller, Caller::Unrestricted) {
+            return Ok(());
+        }
+
+        for settle in settles {
+            let consumer = self.local_group.consumers.of_commit(settle);
+            let name = consumer
+                .as_ref()
+                .map_or(Some(&settle.subscription), |consumer| consumer.permission_name.as_ref());
+            name.map_or(Ok(()), |name| self.check_consume(name))?;
+        }
+
+        let mut previous = None;
+        for publish in publishes.iter().filter(|publish| publish.fragment_bytes > 0) {
+            if previous.replace(publish.topic) != Some(publish.topic) {
+                self.check_publish(publish.topic)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn check_cached(&self, permission: Permission, name: &str) -> Result<(), Refusal> {
+        let checked = self.permissions.lock().check(permission, self.namespace.as_str(), name);
+        checked.inspect_err(|refusal| self.audit_denial(permission.as_str(), name, refusal))
+    }
+
+    fn audit_denial(&self, act: &str, name: &str, refusal: &Refusal) {
+        if refusal.reason == Reason::PermissionDenied {
+            self.client.audit(act, &format!("{}/{name}", self.namespace), Some(refusal));
+        }
+    }
+}

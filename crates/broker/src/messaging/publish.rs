@@ -1,0 +1,223 @@
+//! Admits a publish or a commit, and queues it for the shard's leader.
+
+use super::ShardClient;
+use super::outcome::{PendingPublish, Submission};
+use crate::data::forwarder::{Numbering, Operation};
+use crate::data::quotas::Exceeded;
+use crate::data::session;
+use crate::observe::traces::{Kind, Spans};
+use quorate_machine::{CommitSettle, Publishes, ShardOp};
+use quorate_types::{Refusal, Rope};
+use quorate_wire::slow_transfer_time;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
+
+/// How long a publish waits for a rate quota if its client cannot be asked to send it again.
+const QUOTA_WAIT_MAX: Duration = Duration::from_secs(60 * 60);
+
+/// The messages of a client, in the form in which a shard stores them.
+#[derive(Debug)]
+pub struct EncodedPublish {
+    /// [`ShardOp::Publish`] or [`ShardOp::Commit`].
+    pub op: ShardOp,
+    /// The fragments of all publishes in `op` (see [`quorate_machine::block`]).
+    pub payloads: Rope,
+    /// The publishes that the protocol has refused, by their index. They are in `op` without messages, so the shard refuses
+    /// them too, but it cannot know the reason.
+    pub refused: BTreeMap<usize, Refusal>,
+}
+
+/// The number that a client has given to a publish, so that a retry is not stored twice.
+#[derive(Clone, Copy, Debug)]
+pub struct Sequence {
+    /// The ID of the client's session.
+    pub session: u64,
+    /// The number within that session.
+    pub number: u64,
+}
+
+/// A lack of disk space or memory, during which a shard accepts no publishes.
+#[derive(Clone, Debug)]
+pub struct Shortage {
+    /// `DISK_LOW` or `MEMORY_HIGH`.
+    pub refusal: Refusal,
+    /// Whether a commit that settles messages may still publish, so that workers can drain a backlog.
+    pub allows_settling_commits: bool,
+}
+
+impl EncodedPublish {
+    fn parts(&self) -> Result<(&Publishes, &[CommitSettle]), Refusal> {
+        match &self.op {
+            ShardOp::Publish(publishes) => Ok((publishes, &[])),
+            ShardOp::Commit(commit) => Ok((&commit.publishes, &commit.settles)),
+            _ => Err(Refusal::invalid("the operation is neither a publish nor a commit")),
+        }
+    }
+}
+
+impl ShardClient {
+    /// Checks permissions, quotas and shortages, and queues a publish or commit. Waits for the rate quotas, which slows the
+    /// client down. Nothing is queued if the future is dropped.
+    ///
+    /// Pass a request that the protocol has refused too. It is then counted, and uses up its sequence number, so that the
+    /// client can continue its session with the next number.
+    pub async fn publish(
+        self: &Arc<Self>,
+        request: Result<EncodedPublish, Refusal>,
+        sequence: Option<Sequence>,
+    ) -> PendingPublish {
+        let mut spans = Spans::default();
+        let permitted = request.and_then(|request| {
+            let (publishes, settles) = request.parts()?;
+            spans =
+                self.gateway.traces().begin_for_publishes(Kind::Publish, publishes.iter(), &request.payloads);
+            spans.set_str("quorate.namespace", self.namespace.as_str());
+
+            self.check_operation(publishes, settles)?;
+            Ok(request)
+        });
+
+        let mut retry_after = None;
+        let submission = match permitted {
+            Ok(request) => match self.wait_for_rate_quotas(&request).await {
+                Ok(()) => self.submit_publish(request, sequence, &mut spans).await,
+                Err(exceeded) => {
+                    retry_after = Some(exceeded.wait);
+                    Err(exceeded.refusal)
+                }
+            },
+            Err(refusal) if sequence.is_some() && !refusal.is_retryable() => {
+                Box::pin(self.use_up(sequence, refusal)).await
+            }
+            Err(refusal) => Err(refusal),
+        };
+
+        PendingPublish { shard: Arc::clone(self), submission, retry_after, spans }
+    }
+
+    /// Stops counting the client against the quotas on streams, until its next publish.
+    pub fn stop_publishing(&self) {
+        *self.publisher.lock() = None;
+    }
+
+    /// The shortage that stops publishes to this shard now. Consuming and settling continue, because they free space.
+    pub fn shortage(&self) -> Option<Shortage> {
+        let pressure = self.gateway.pressure();
+        let refusal = pressure.check(self.location.group).err()?;
+
+        Some(Shortage {
+            refusal,
+            allows_settling_commits: pressure.check_settling_commit(self.location.group).is_ok(),
+        })
+    }
+
+    async fn wait_for_rate_quotas(&self, request: &EncodedPublish) -> Result<(), Exceeded> {
+        let quotas = self.gateway.quotas();
+        let messages = request.parts().map_or(0, |(publishes, _)| publishes.messages());
+        if messages == 0 || !quotas.has_quotas() {
+            return Ok(());
+        }
+
+        let deadline = Instant::now() + self.quota_wait_max();
+        while let Err(exceeded) =
+            quotas.charge_publish(&self.quota_keys, messages, request.payloads.len() as u64)
+        {
+            let retry_at = Instant::now() + exceeded.wait;
+            if retry_at > deadline
+                || self.gateway.draining().run_until_cancelled(sleep_until(retry_at)).await.is_none()
+            {
+                return Err(exceeded);
+            }
+        }
+        Ok(())
+    }
+
+    fn quota_wait_max(&self) -> Duration {
+        if !self.options.client_retries {
+            QUOTA_WAIT_MAX
+        } else if self.options.is_long_lived {
+            self.limits().operation_timeout
+        } else {
+            Duration::ZERO
+        }
+    }
+
+    async fn submit_publish(
+        &self,
+        request: EncodedPublish,
+        sequence: Option<Sequence>,
+        spans: &mut Spans,
+    ) -> Result<Submission, Refusal> {
+        // The wait for a quota counts towards neither the latency nor the deadline.
+        let started_at = Instant::now();
+        let (publishes, settles) = request.parts()?;
+        if publishes.messages() > 0 {
+            self.count_as_publisher()?;
+            self.check_shortage(!settles.is_empty())?;
+        }
+
+        let numbering = self.numbering_of(sequence).await?;
+        let settled_messages = self.begin_commit_settles(settles, spans);
+        let header_routing = self.header_routing(publishes, &request.payloads);
+        let publishes = publishes.clone();
+
+        let transfer_time = slow_transfer_time(request.payloads.len());
+        let answer =
+            self.submit(Operation { numbering, op: request.op.into(), fragment: request.payloads }).await?;
+        let deadline = self.gateway.deadline() + transfer_time;
+
+        Ok(Submission {
+            answer,
+            started_at,
+            deadline,
+            publishes,
+            settled_messages,
+            header_routing,
+            refused: Ok(request.refused),
+        })
+    }
+
+    /// Submits an operation without effect in place of a refused request. A producer keeps its number.
+    async fn use_up(&self, sequence: Option<Sequence>, refusal: Refusal) -> Result<Submission, Refusal> {
+        let empty = EncodedPublish {
+            op: ShardOp::Publish(Publishes::default()),
+            payloads: Rope::new(),
+            refused: BTreeMap::new(),
+        };
+        let submission = self.submit_publish(empty, sequence, &mut Spans::default()).await?;
+
+        Ok(Submission { refused: Err(refusal), ..submission })
+    }
+
+    fn count_as_publisher(&self) -> Result<(), Refusal> {
+        let mut publisher = self.publisher.lock();
+        if self.options.is_long_lived && publisher.is_none() {
+            *publisher = Some(self.gateway.quotas().open_stream(self.quota_keys.clone())?);
+        }
+        Ok(())
+    }
+
+    /// A protocol that holds publishes has accepted these before the shortage began, and cannot give them back.
+    fn check_shortage(&self, is_settling: bool) -> Result<(), Refusal> {
+        match self.shortage().filter(|_| self.options.client_retries) {
+            Some(shortage) if !(is_settling && shortage.allows_settling_commits) => Err(shortage.refusal),
+            _ => Ok(()),
+        }
+    }
+
+    async fn numbering_of(&self, sequence: Option<Sequence>) -> Result<Numbering, Refusal> {
+        let Some(sequence) = sequence else { return Ok(self.numbering()) };
+        let session = session::from_client(self.gateway.cluster(), self.location.group, sequence.session)?;
+
+        if session != *self.checked_session.lock() {
+            let user = self.client.caller.user().map(session::owner_of_user);
+            self.gateway
+                .check_client_session(&self.local_group, session, user, self.gateway.deadline())
+                .await?;
+            *self.checked_session.lock() = session;
+        }
+        Ok(Numbering::Client { session, sequence: sequence.number })
+    }
+}

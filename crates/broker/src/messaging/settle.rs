@@ -1,0 +1,99 @@
+//! Submits the settlements of a client, and records them.
+
+use super::ShardClient;
+use crate::data::active_consumers::ConsumerKey;
+use crate::data::forwarder::{Operation, Submitted, wait_for_answer};
+use crate::data::gateway::unexpected_answer;
+use crate::observe::traces::Spans;
+use quorate_machine::{Answer, CommitSettle, SettleResult, Settlement, ShardOp};
+use quorate_types::{ConsumerId, Refusal, Rope};
+use std::sync::Arc;
+use tokio::time::Instant;
+
+/// A settle whose outcome is not known yet.
+#[must_use = "the settle is counted when its outcome is awaited"]
+pub struct PendingSettle {
+    shard: Arc<ShardClient>,
+    submitted: Submitted,
+    deadline: Instant,
+    spans: Spans,
+}
+
+impl ShardClient {
+    /// Queues the settlements of a consumer that this client has attached. Pass a request that the protocol has refused too, so
+    /// that it is counted. Nothing is queued if the future is dropped.
+    pub async fn settle(
+        self: &Arc<Self>,
+        consumer: ConsumerId,
+        settlements: Result<Vec<Settlement>, Refusal>,
+    ) -> PendingSettle {
+        self.gateway.metrics().settle_requests.inc();
+
+        let mut spans = Spans::default();
+        let submitted = match settlements {
+            Ok(settlements) => {
+                if let Some(active) = self.local_group.consumers.get(ConsumerKey::Number(consumer.number)) {
+                    active.begin_settling(&settlements, self.gateway.traces(), &mut spans);
+                }
+
+                let op = ShardOp::Settle { consumer, settlements }.into();
+                self.submit(Operation { numbering: self.numbering(), op, fragment: Rope::new() }).await
+            }
+            Err(refusal) => Err(refusal),
+        };
+
+        PendingSettle { shard: Arc::clone(self), submitted, deadline: self.gateway.deadline(), spans }
+    }
+
+    /// Records the settlements of a commit like those of a settle. Returns the number of their messages.
+    pub(super) fn begin_commit_settles(&self, settles: &[CommitSettle], spans: &mut Spans) -> u64 {
+        if settles.is_empty() {
+            return 0;
+        }
+        self.gateway.metrics().settle_requests.inc();
+
+        for settle in settles {
+            if let Some(active) = self.local_group.consumers.of_commit(settle) {
+                active.begin_settling(&settle.settlements, self.gateway.traces(), spans);
+            }
+        }
+
+        // A retry of an applied commit succeeds whatever ranges it names, so the count is capped.
+        let held_max = u64::from(self.limits().machine.credit_max);
+        let ranges = settles.iter().flat_map(|settle| &settle.settlements);
+        ranges.map(|range| range.last.saturating_sub(range.first).saturating_add(1).min(held_max)).sum()
+    }
+}
+
+impl PendingSettle {
+    /// The refusal, if nothing was queued.
+    pub fn early_refusal(&self) -> Option<&Refusal> {
+        self.submitted.as_ref().err()
+    }
+
+    /// Waits for the result of each settlement, at most for the operation timeout. The results are durable.
+    ///
+    /// # Errors
+    /// Nothing was settled if the refusal is [final](Refusal::is_final). Otherwise the outcome is unknown.
+    pub async fn outcome(self) -> Result<Vec<SettleResult>, Refusal> {
+        let Self { shard, submitted, deadline, spans } = self;
+        let reply = match submitted {
+            Ok(answer) => wait_for_answer(answer, deadline, shard.location.group).await.reply,
+            Err(refusal) => Err(refusal),
+        };
+        let result = reply.and_then(|answer| match answer {
+            Answer::Settled { results } => Ok(results),
+            other => Err(unexpected_answer(&other)),
+        });
+
+        spans.end(result.as_ref().err());
+        match &result {
+            Ok(results) => shard.gateway.metrics().settled(results),
+            Err(refusal) => {
+                shard.gateway.metrics().settle_refused.inc();
+                shard.client.log_error(refusal);
+            }
+        }
+        result
+    }
+}

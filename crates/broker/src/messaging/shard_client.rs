@@ -1,0 +1,262 @@
+//! One client's handle to one shard: opening it, reading its replica, and its events.
+
+use super::{Namespace, OpenOptions};
+use crate::auth::CachedCaller;
+use crate::config::ports::Protocol;
+use crate::data::forwarder::{Numbering, Operation, Submitted};
+use crate::data::gateway::{Gateway, LocalGroup, RequestLimits, Reservation, ShardLocation};
+use crate::data::host_settings::HostSettings;
+use crate::data::quotas::{OpenStream, quota_keys};
+use crate::net::Client;
+use parking_lot::Mutex;
+use quorate_machine::{Machine, Owner, QuotaTarget, Shard};
+use quorate_types::{Millis, NamespaceName, NodeId, Reason, Refusal, SessionId, SubscriptionName};
+use quorate_wire::slow_transfer_time;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout_at};
+
+/// How long a client waits for this node's replica to catch up. After that, it is asked to use another node.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long to wait before checking the owner of a queue again.
+const OWNER_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a restarted node may send heartbeats before it has replaced its former session.
+const RESTART_GRACE: Duration = Duration::from_secs(1);
+
+/// A shard as one client uses it. Operations reach the shard in the order of the calls, if each call is awaited before the next.
+pub struct ShardClient {
+    pub(super) gateway: Gateway,
+    pub(super) local_group: LocalGroup,
+    pub(super) client: Client,
+    pub(super) namespace: NamespaceName,
+    pub(super) location: ShardLocation,
+    pub(super) options: OpenOptions,
+    pub(super) permissions: Mutex<CachedCaller>,
+    pub(super) quota_keys: Vec<QuotaTarget>,
+    /// Counts the client as a publisher, from its first message on.
+    pub(super) publisher: Mutex<Option<OpenStream>>,
+    /// The client session that was last found to be valid.
+    pub(super) checked_session: Mutex<SessionId>,
+    /// See [`Self::confirm_after_header_routing`].
+    pub(super) waits_for_header_routing: AtomicBool,
+    /// The node's session to which all operations belong. `None` if the client retries.
+    node_session: Option<SessionId>,
+    _connection: Option<Reservation<SocketAddr>>,
+}
+
+impl ShardClient {
+    pub(super) async fn open(
+        namespace: Namespace,
+        location: ShardLocation,
+        options: OpenOptions,
+    ) -> Result<Arc<Self>, Refusal> {
+        let Namespace { gateway, client, name, .. } = namespace;
+        if !options.client_retries {
+            gateway.wait_serving(location.group, gateway.deadline()).await?;
+        }
+
+        let mut shard = Self {
+            local_group: gateway.serving_group(location.group)?,
+            permissions: Mutex::new(client.caller.with_cache()),
+            quota_keys: quota_keys(&name, client.caller.user()),
+            gateway,
+            client,
+            namespace: name,
+            location,
+            options,
+            publisher: Mutex::default(),
+            checked_session: Mutex::new(SessionId::NONE),
+            waits_for_header_routing: AtomicBool::new(false),
+            node_session: None,
+            _connection: None,
+        };
+
+        if !options.client_retries {
+            shard.wait_until_deliverable().await?;
+            let session = *shard.local_group.forwarder.session().borrow();
+            shard.node_session = Some(session.ok_or_else(session_lost)?);
+        }
+
+        // An operator can use the dashboard while applications hold all connections.
+        if options.is_long_lived && shard.client.protocol() != Protocol::WEB {
+            shard._connection = Some(shard.local_group.admit_connection(shard.client.remote)?);
+        }
+        Ok(Arc::new(shard))
+    }
+
+    /// The client for which the shard was opened.
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// The namespace of the shard.
+    pub fn namespace(&self) -> &NamespaceName {
+        &self.namespace
+    }
+
+    /// The shard's group and number.
+    pub fn location(&self) -> ShardLocation {
+        self.location
+    }
+
+    /// Identifies the client's connection as the owner of exclusive queues. `None` if the client retries, because such a client
+    /// outlives its connection.
+    pub fn owner(&self) -> Option<Owner> {
+        Some(Owner { session: self.node_session?, connection: self.client.admission.details().number })
+    }
+
+    /// The node's limits on requests.
+    pub fn limits(&self) -> &RequestLimits {
+        self.gateway.limits()
+    }
+
+    /// The policies and limits of the namespace, from the local replica.
+    pub fn settings(&self) -> Arc<HostSettings> {
+        self.local_group.settings()
+    }
+
+    /// Reads the local replica, which may lag. The replica is locked during the query. No permission is checked.
+    ///
+    /// # Errors
+    /// `NOT_READY` if the replica has no state.
+    pub fn read<T>(&self, query: impl FnOnce(&Shard) -> T) -> Result<T, Refusal> {
+        let found = self.local_group.group.read(|machine| machine.shard().map(query));
+        found.ok_or_else(|| {
+            Refusal::new(Reason::NotReady, "the shard has no state on this node: use another node")
+        })
+    }
+
+    /// Waits until [`Self::read`] sees every operation that was confirmed before this call.
+    ///
+    /// # Errors
+    /// A retryable refusal after the operation timeout.
+    pub async fn catch_up(&self) -> Result<(), Refusal> {
+        self.gateway.caught_up_replica(self.location.group, self.gateway.deadline()).await.map(drop)
+    }
+
+    /// The log time of the local replica.
+    pub fn log_time(&self) -> Millis {
+        self.local_group.group.read(Machine::now)
+    }
+
+    /// Whether the node has stopped serving clients.
+    pub fn is_draining(&self) -> bool {
+        self.gateway.is_draining()
+    }
+
+    /// Whether the replica still runs and serves clients. Otherwise the shard must be opened again.
+    pub fn is_serving(&self) -> bool {
+        !self.is_draining() && !self.local_group.is_stopped()
+    }
+
+    /// Completes when the node stops serving clients.
+    pub fn draining(&self) -> impl Future<Output = ()> + Send + use<> {
+        self.gateway.draining().cancelled_owned()
+    }
+
+    /// Completes when the session of the [owner](Self::owner) has ended, or the shard has stopped on this node.
+    pub fn session_ended(&self) -> impl Future<Output = Refusal> + Send + use<> {
+        let own = self.node_session;
+        let mut session = self.local_group.forwarder.session();
+
+        async move {
+            drop(session.wait_for(|current| own.is_some() && *current != own).await);
+            session_lost()
+        }
+    }
+
+    /// Whether the local replica still has the session of the [owner](Self::owner).
+    pub fn has_session(&self) -> bool {
+        let sessions = self.local_group.group.read(Machine::node_sessions);
+        sessions.iter().any(|open| Some(open.session) == self.node_session)
+    }
+
+    /// Waits while a queue is exclusive to a connection on a node that may be dead.
+    ///
+    /// A client whose node has died connects to another node and declares its exclusive queue again. The old queue exists
+    /// until the dead node's session expires, and most clients do not retry after a refusal.
+    pub async fn wait_for_silent_owner(&self, name: &SubscriptionName) {
+        let liveness = self.gateway.liveness();
+        let started_at = Instant::now();
+
+        // The timeout of the session starts again if the dead node was the leader.
+        let mut deadline = started_at + 2 * liveness.session_timeout();
+
+        while Instant::now() < deadline
+            && let Some(node) = self.node_of_foreign_owner(name)
+        {
+            if let Some(heard_at) = liveness.last_heartbeat_at(node).filter(|heard_at| *heard_at > started_at)
+            {
+                deadline = deadline.min(heard_at + RESTART_GRACE);
+            }
+            sleep(OWNER_CHECK_INTERVAL).await;
+        }
+    }
+
+    fn node_of_foreign_owner(&self, name: &SubscriptionName) -> Option<NodeId> {
+        let session = self.local_group.group.read(|machine| {
+            let owner = machine.shard()?.subscription_state(name.as_str())?.config.lifetime.owner?;
+            machine.node_sessions().into_iter().find(|session| session.session == owner.session)
+        });
+
+        session.map(|session| session.node).filter(|node| *node != self.gateway.me().node)
+    }
+
+    /// The numbering of an operation that the client has not numbered.
+    pub(super) fn numbering(&self) -> Numbering {
+        self.node_session.map_or(Numbering::Gateway, Numbering::GatewaySession)
+    }
+
+    /// Queues an operation for the leader.
+    pub(super) async fn submit(&self, operation: Operation) -> Submitted {
+        let forwarder = &self.local_group.forwarder;
+
+        if !self.options.client_retries {
+            let deadline = self.gateway.deadline() + slow_transfer_time(operation.fragment.len());
+            forwarder.submit_when_room(operation, deadline).await
+        } else if self.options.is_long_lived {
+            forwarder.submit(operation)
+        } else {
+            forwarder.submit_while_awaited(operation)
+        }
+    }
+
+    /// Waits until this node may deliver the shard's messages: the leader has answered a recent heartbeat, and the
+    /// local replica has all confirmed entries. Otherwise, after a start or a partition, leased messages would remain
+    /// unsent until their leases expire.
+    pub(super) async fn wait_until_deliverable(&self) -> Result<(), Refusal> {
+        let deadline = self.gateway.deadline();
+        self.wait_for_leader(deadline).await?;
+
+        let deadline = deadline.min(Instant::now() + CATCH_UP_TIMEOUT);
+        self.gateway.caught_up_replica(self.location.group, deadline).await.map(drop).map_err(|_| {
+            let text =
+                "this node has not caught up with the shard's leader: attach to another node, or try again";
+            Refusal::new(Reason::Unavailable, text)
+        })
+    }
+
+    async fn wait_for_leader(&self, deadline: Instant) -> Result<(), Refusal> {
+        let replica = self.local_group.delivery.replica();
+        let mut liveness = self.gateway.liveness().changed();
+        let has_contact = async {
+            while !replica.may_deliver() {
+                if liveness.changed().await.is_err() {
+                    return;
+                }
+            }
+        };
+
+        timeout_at(deadline, has_contact).await.map_err(|_| {
+            let text = "this node cannot reach the shard's leader: attach to another node, or try again";
+            Refusal::new(Reason::Unavailable, text)
+        })
+    }
+}
+
+fn session_lost() -> Refusal {
+    Refusal::new(Reason::Unavailable, "the node has lost its session with the shard: connect again")
+}

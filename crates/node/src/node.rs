@@ -1,0 +1,106 @@
+//! Puts the protocols on top of the broker, and starts and stops them.
+
+use axum::Router;
+use futures::future::BoxFuture;
+use quorate_broker::amqp::AmqpServer;
+use quorate_broker::grpc::Grpc;
+use quorate_broker::management::ManagementApi;
+use quorate_broker::{
+    BoundPort, Broker, Caller, Client, Config, Environment, Failure, Protocols, RunningBroker, StartError,
+    WebServer,
+};
+use quorate_consensus::Group;
+use quorate_wire::InProcess;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{oneshot, watch};
+
+/// A running node. Dropping it stops nothing: call [`Node::shutdown`].
+pub struct Node {
+    broker: Broker,
+    running: RunningBroker,
+    grpc: Grpc,
+    management: Arc<ManagementApi>,
+    /// Passes the router to the web ports. `None` once it is used.
+    web_router: Option<oneshot::Sender<Router>>,
+}
+
+impl Node {
+    /// Binds the ports and opens the data directory, then returns. The node finds or forms its cluster in the
+    /// background. If the data is damaged, this call first asks the cluster to rebuild this node, and moves the data
+    /// aside once the cluster has agreed.
+    ///
+    /// # Errors
+    /// [`StartError`] if the configuration is invalid or leaves a port unprotected, a port cannot be bound, or the data
+    /// directory is unusable.
+    pub async fn start(config: Config, environment: Environment) -> Result<Self, StartError> {
+        let broker = Broker::new(config, &environment);
+
+        let admin_routes = quorate_broker::grpc_admin::routes(&broker);
+        let (routes, health_reports) =
+            quorate_broker::grpc_admin::with_health_and_reflection(admin_routes.clone(), &broker);
+        let grpc = Grpc::new(&broker, routes);
+
+        let amqp = AmqpServer::new(broker.clone(), Arc::clone(&environment.entropy));
+        let management = ManagementApi::new(broker.clone(), Arc::clone(&amqp));
+
+        let (web_router, router) = oneshot::channel();
+        let services = grpc.clone();
+        let web = WebServer::new(&broker, router, Box::new(move |client| services.in_process(client)));
+
+        let protocols = Protocols {
+            servers: vec![grpc.for_clients(), amqp, web],
+            proxied_calls: grpc.for_proxies(),
+            node_calls: admin_routes,
+        };
+        let mut running = broker.start(environment, protocols).await?;
+        running.spawn("health reports", health_reports);
+
+        Ok(Self { broker, running, grpc, management, web_router: Some(web_router) })
+    }
+
+    /// The ports that the node has bound.
+    pub fn ports(&self) -> &[BoundPort] {
+        self.broker.ports()
+    }
+
+    /// The URL at which browsers reach the dashboard, if it has a port.
+    pub fn dashboard_url(&self) -> Option<String> {
+        self.broker.dashboard_url()
+    }
+
+    /// Serves `router`, and the management API under `/api`, on the dashboard and management ports until the node stops.
+    ///
+    /// Each request has a [`quorate_broker::WebConnection`] in its extensions. Only the first call has an effect.
+    pub fn serve_web(&mut self, router: Router) {
+        if let Some(sender) = self.web_router.take() {
+            // This fails only if the node has stopped.
+            drop(sender.send(Arc::clone(&self.management).in_front_of(router)));
+        }
+    }
+
+    /// The node's gRPC services with all permissions, for the program that runs the node. Their calls do not count as a connection.
+    pub fn services(&self) -> InProcess {
+        self.grpc.in_process(Client::internal(Caller::Unrestricted))
+    }
+
+    /// A watch of the failure that forces the node to stop. Its value is `None` while the node is healthy.
+    pub fn failed(&self) -> watch::Receiver<Option<Failure>> {
+        self.running.failed()
+    }
+
+    /// Why the node is not ready to serve, or `None` if it is ready.
+    pub fn unready(&self) -> Option<String> {
+        self.broker.unready_reason()
+    }
+
+    /// The replicas that run on this node. Empty until it belongs to a cluster.
+    pub fn groups(&self) -> Vec<Group> {
+        self.running.groups()
+    }
+
+    /// Stops the node gracefully within `time_limit`: see [`RunningBroker::shutdown`].
+    pub fn shutdown(self, time_limit: Duration) -> BoxFuture<'static, ()> {
+        self.running.shutdown(time_limit)
+    }
+}
