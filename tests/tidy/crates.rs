@@ -13,6 +13,10 @@ pub const ALL: &[&str] = &[
     "amqp",
     "consensus",
     "broker",
+    "grpc",
+    "grpc-admin",
+    "amqp-server",
+    "management",
     "node",
     "client",
     "dashboard",
@@ -33,10 +37,14 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("amqp", &["types", "machine", "wire"]),
     ("consensus", &["types", "machine", "storage", "wire"]),
     ("broker", &["types", "machine", "storage", "wire", "amqp", "consensus"]),
-    ("node", &["broker"]),
+    ("grpc", &["types", "machine", "wire", "broker"]),
+    ("grpc-admin", &["wire", "broker", "grpc"]),
+    ("amqp-server", &["types", "machine", "wire", "amqp", "broker"]),
+    ("management", &["types", "machine", "wire", "amqp", "broker", "amqp-server"]),
+    ("node", &["storage", "wire", "consensus", "broker", "grpc", "grpc-admin", "amqp-server", "management"]),
     ("client", &["types", "wire"]),
-    // Uses the node only for its port, logins and grants. It gets all data through the client, as the command line does.
-    ("dashboard", &["types", "amqp", "node", "client"]),
+    // Uses the broker only for its port, logins and grants. It gets all data through the client, as the command line does.
+    ("dashboard", &["types", "amqp", "broker", "client"]),
     // Manages arbitrary processes from outside. It only knows the command line that starts a node.
     ("processes", &[]),
     ("bench", &["types", "amqp", "client", "processes"]),

@@ -10,14 +10,14 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("openraft", &["consensus"]),
     ("sled", &["storage"]),
     // The simulator supplies its own network.
-    ("tonic", &["wire", "broker", "client", "consensus", "tests"]),
-    ("prost", &["wire", "amqp", "broker", "client", "consensus"]),
+    ("tonic", &["wire", "broker", "grpc", "grpc-admin", "client", "consensus", "tests"]),
+    ("prost", &["wire", "amqp", "broker", "grpc", "amqp-server", "client", "consensus"]),
     ("rustls", &["wire"]),
     ("tokio-rustls", &["wire"]),
     ("argon2", &["broker"]),
     ("fancy-regex", &["broker"]),
     ("ring", &["broker", "dashboard", "cli"]),
-    ("axum", &["broker", "dashboard"]),
+    ("axum", &["broker", "management", "node", "dashboard"]),
     ("askama", &["dashboard"]),
     ("prometheus-client", &["broker"]),
     // A test collects the spans that nodes export.

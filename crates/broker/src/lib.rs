@@ -4,18 +4,14 @@
 //! publishing and consuming, and an [`Admin`] for all other calls. ARCHITECTURE.md describes the modules and their order.
 
 mod admin;
-pub mod amqp;
 mod api;
 mod auth;
 mod cluster;
 mod config;
 mod data;
 mod environment;
-pub mod grpc;
-pub mod grpc_admin;
 mod leader;
 mod lifecycle;
-pub mod management;
 mod messaging;
 mod net;
 mod observe;

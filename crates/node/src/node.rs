@@ -2,14 +2,14 @@
 
 use axum::Router;
 use futures::future::BoxFuture;
-use quorate_broker::amqp::AmqpServer;
-use quorate_broker::grpc::Grpc;
-use quorate_broker::management::ManagementApi;
+use quorate_amqp_server::AmqpServer;
 use quorate_broker::{
     BoundPort, Broker, Caller, Client, Config, Environment, Failure, Protocols, RunningBroker, StartError,
     WebServer,
 };
 use quorate_consensus::Group;
+use quorate_grpc::Grpc;
+use quorate_management::ManagementApi;
 use quorate_wire::InProcess;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,9 +36,9 @@ impl Node {
     pub async fn start(config: Config, environment: Environment) -> Result<Self, StartError> {
         let broker = Broker::new(config, &environment);
 
-        let admin_routes = quorate_broker::grpc_admin::routes(&broker);
+        let admin_routes = quorate_grpc_admin::routes(&broker);
         let (routes, health_reports) =
-            quorate_broker::grpc_admin::with_health_and_reflection(admin_routes.clone(), &broker);
+            quorate_grpc_admin::with_health_and_reflection(admin_routes.clone(), &broker);
         let grpc = Grpc::new(&broker, routes);
 
         let amqp = AmqpServer::new(broker.clone(), Arc::clone(&environment.entropy));

@@ -1,0 +1,175 @@
+//! One attached consumer of an AMQP connection, and what it does in its turn.
+
+use crate::event::{Attachment, Events, OpenEvent, Wait, wait_for};
+use crate::lines::Lines;
+use crate::virtual_host::deliveries_of;
+use futures::FutureExt;
+use quorate_amqp::Connection;
+use quorate_broker::ReadLimits;
+use quorate_types::{ConsumerId, Refusal};
+use std::time::Duration;
+
+/// The most messages that one consumer gets before the next consumer of the connection has its turn.
+const TURN_MESSAGES_MAX: u64 = 1_000;
+
+/// How long granted messages wait for room on their channel before they are released to other consumers. Short tasks make room
+/// within this time, and long tasks hardly notice the delay.
+const HOLD_TIME: Duration = Duration::from_millis(100);
+
+/// A consumer of a channel.
+pub(crate) struct Slot {
+    pub(crate) channel: u16,
+    pub(crate) attachment: Attachment,
+    pub(crate) mode: Mode,
+    /// The credit that the client's limits allow.
+    pub(crate) credit: u32,
+    /// The credit that was last submitted to the shard.
+    submitted_credit: u32,
+    /// Set until the local replica has applied `submitted_credit`. The consumer has no turn in that time: a release would miss
+    /// the last grants, and those messages would then overtake the released ones.
+    pub(crate) is_changing_credit: bool,
+    /// Set while the connection waits for the consumer's messages, or for the end of the [`HOLD_TIME`].
+    wait: Option<Wait>,
+}
+
+/// The handling of the messages that are granted to a consumer.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mode {
+    /// They are sent to the client.
+    Active,
+    /// They wait for room on the channel.
+    Held,
+    /// They are released, and the credit is 0 until the channel has room.
+    Paused,
+    /// They stay unsent, because the consumer is about to be detached or to become passive.
+    Stopping,
+    /// They are released. The shard granted them before the consumer became passive.
+    Passive,
+}
+
+/// The surroundings of a consumer's turn.
+pub(crate) struct Turn<'a> {
+    pub(crate) protocol: &'a mut Connection,
+    pub(crate) lines: &'a mut Lines,
+    pub(crate) events: &'a mut Events,
+    /// Number of bytes that may still be read.
+    pub(crate) bytes_left: usize,
+}
+
+impl Slot {
+    /// Creates a consumer that waits for its first messages.
+    pub(crate) fn new(channel: u16, attachment: Attachment, mode: Mode, events: &Events) -> Self {
+        let credit = attachment.credit;
+        let mut slot = Self {
+            channel,
+            attachment,
+            mode,
+            credit,
+            submitted_credit: credit,
+            is_changing_credit: false,
+            wait: None,
+        };
+
+        slot.wait_for_messages(events);
+        slot
+    }
+
+    /// Whether the client expects further messages.
+    pub(crate) fn is_consuming(&self) -> bool {
+        matches!(self.mode, Mode::Active | Mode::Held | Mode::Paused)
+    }
+
+    /// Does the consumer's next piece of work. Returns whether it needs another turn at once. Otherwise an event, or room on
+    /// its channel, gives it the next one.
+    pub(crate) async fn take_turn(&mut self, turn: &mut Turn<'_>) -> Result<bool, Refusal> {
+        if self.is_changing_credit {
+            return Ok(false);
+        }
+
+        let credit = if self.mode == Mode::Paused { 0 } else { self.credit };
+        if credit != self.submitted_credit && self.is_consuming() {
+            let consumer = self.id();
+            let applied = self.attachment.consumer.change_credit(credit).await?;
+            self.submitted_credit = credit;
+            self.is_changing_credit = true;
+
+            wait_for(turn.events, applied.map(move |result| OpenEvent::CreditChanged { consumer, result }));
+            return Ok(false);
+        }
+
+        match self.mode {
+            Mode::Active => return self.deliver_or_hold(turn).await,
+            Mode::Paused | Mode::Passive => {
+                self.attachment.consumer.release_unsent().await?;
+                self.wait_for_messages(turn.events);
+            }
+            Mode::Held | Mode::Stopping => {}
+        }
+        Ok(false)
+    }
+
+    async fn deliver_or_hold(&mut self, turn: &mut Turn<'_>) -> Result<bool, Refusal> {
+        let consumer = self.id();
+        let room = match turn.protocol.room(self.channel, consumer) {
+            None => TURN_MESSAGES_MAX,
+            Some(room) if turn.lines.is_next(self.channel, consumer) => room.min(TURN_MESSAGES_MAX),
+            Some(_) => 0,
+        };
+
+        if room == 0 && self.attachment.consumer.has_runs() {
+            self.mode = Mode::Held;
+            turn.lines.join(self.channel, consumer);
+            self.wait(
+                turn.events,
+                tokio::time::sleep(HOLD_TIME).map(move |()| OpenEvent::HoldEnded(consumer)),
+            );
+            return Ok(false);
+        }
+
+        turn.lines.leave(self.channel, consumer);
+        self.deliver(room, turn).await?;
+
+        if self.mode == Mode::Stopping {
+            return Ok(false);
+        }
+
+        let has_runs = self.attachment.consumer.has_runs();
+        if !has_runs {
+            self.wait_for_messages(turn.events);
+        }
+        Ok(has_runs)
+    }
+
+    async fn deliver(&mut self, messages_max: u64, turn: &mut Turn<'_>) -> Result<(), Refusal> {
+        let consumer = &mut self.attachment.consumer;
+
+        for run in consumer.read(ReadLimits { messages_max, bytes_max: turn.bytes_left }).await? {
+            let sent = run.granted_end();
+            turn.bytes_left = turn.bytes_left.saturating_sub(run.messages.bytes);
+
+            if !turn.protocol.deliver(self.channel, consumer.id(), &deliveries_of(run)) {
+                self.mode = Mode::Stopping;
+                break;
+            }
+            consumer.set_sent(sent);
+        }
+
+        Ok(())
+    }
+
+    fn wait_for_messages(&mut self, events: &Events) {
+        let consumer = self.id();
+        let granted = self.attachment.consumer.ready();
+
+        self.wait(events, granted.map(move |result| OpenEvent::ConsumerReady { consumer, result }));
+    }
+
+    /// Replaces the consumer's current wait.
+    fn wait(&mut self, events: &Events, event: impl Future<Output = OpenEvent> + Send + 'static) {
+        self.wait = Some(Wait::new(events, event));
+    }
+
+    fn id(&self) -> ConsumerId {
+        self.attachment.names.id
+    }
+}

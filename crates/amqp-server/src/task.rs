@@ -1,0 +1,448 @@
+//! The task of one AMQP connection: moves bytes between the socket and the protocol, and starts the protocol's requests.
+
+use crate::AmqpServer;
+use crate::event::{Event, Events};
+use crate::open_connection::OpenConnection;
+use crate::virtual_host::{VirtualHost, open_exception, unavailable};
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use prost::Message as _;
+use quorate_amqp::topology::namespace_of;
+use quorate_amqp::{Connection, Credentials, Failure, Request, Secret};
+use quorate_broker::{
+    Caller, Charge, Client, Handover, MessageForm, OpenOptions, Opened, Protocol, READ_BYTES_MAX, Relay,
+    Socket,
+};
+use quorate_types::{Reason, Refusal};
+use quorate_wire::peer::AmqpHandover;
+use quorate_wire::sanitize_client_name;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::time::{Instant, Sleep, sleep_until};
+
+/// The most bytes of one read before the client has logged in. It bounds what the protocol buffers while it waits.
+const ANONYMOUS_READ_BYTES_MAX: usize = 4 << 10;
+
+/// Messages are read for consumers until this many bytes wait for the socket.
+const DELIVERY_BYTES_MAX: usize = 256 << 10;
+
+/// When this many bytes wait for the socket, no input is read and no request is started. Deliveries alone never reach it, so
+/// the acks and heartbeats of a slow consumer are still read.
+const OUTPUT_BYTES_MAX: usize = 20 << 20;
+
+/// A connection is dropped if its output stays above [`OUTPUT_BYTES_MAX`] and the client reads nothing for this long, as in
+/// RabbitMQ.
+const SEND_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How often a blocked connection checks whether the shortage of disk space or memory has ended.
+const BLOCKED_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Where a connection comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    /// An AMQP port of this node.
+    Port,
+    /// Another node, which relays it.
+    Relay,
+    /// The management API. The admission belongs to the HTTP connection.
+    Management,
+}
+
+/// One AMQP connection. Dropping it detaches its consumers and deletes its exclusive queues.
+pub(crate) struct ConnectionTask {
+    server: Arc<AmqpServer>,
+    /// Anonymous until the login.
+    client: Client,
+    socket: Socket,
+    protocol: Connection,
+    events: Events,
+
+    /// Set while a virtual host is open.
+    open: Option<OpenConnection>,
+    source: Source,
+    /// The connection serves the management API, of this node or of one that relays it.
+    is_for_management: bool,
+    /// Set when another node has taken over from this one.
+    relay: Option<Relay>,
+    /// Counts the buffers against the port's memory limit, from the login on.
+    memory: Charge,
+    started_at: Instant,
+    /// When the output was last below [`OUTPUT_BYTES_MAX`], or last became shorter.
+    output_moved_at: Instant,
+    timer: Pin<Box<Sleep>>,
+}
+
+impl ConnectionTask {
+    pub(crate) fn new(server: Arc<AmqpServer>, io: quorate_wire::Connection, client: Client) -> Self {
+        let now = Instant::now();
+
+        let mut protocol = Connection::new(Arc::clone(&server.settings));
+        if io.info().certified.is_some() {
+            protocol.offer_certificate_login();
+        }
+
+        Self {
+            protocol,
+            memory: client.admission.charge(0),
+            server,
+            client,
+            socket: Socket::new(io),
+            events: Events::new(),
+
+            open: None,
+            source: Source::Port,
+            is_for_management: false,
+            relay: None,
+            started_at: now,
+            output_moved_at: now,
+            timer: Box::pin(sleep_until(now)),
+        }
+    }
+
+    /// Continues the handshake of another node, which has checked the login.
+    pub(crate) fn take_over(&mut self, handover: AmqpHandover) {
+        self.source = Source::Relay;
+        self.is_for_management = handover.is_for_management;
+        self.protocol.take_over(handover);
+        self.establish();
+    }
+
+    /// Makes the login succeed as a user of the management API.
+    pub(crate) fn act_for_management(&mut self) {
+        self.source = Source::Management;
+        self.is_for_management = true;
+    }
+
+    /// Runs the connection within the CPU share of its user.
+    pub(crate) fn run_in_turns(self) -> BoxFuture<'static, ()> {
+        let admission = Arc::clone(&self.client.admission);
+        let running = Box::pin(self.run());
+
+        Box::pin(async move { admission.run_in_turns(running).await })
+    }
+
+    pub(crate) async fn run(mut self) {
+        while !self.protocol.is_closed() {
+            poll_fn(|context| self.poll_round(context)).await;
+
+            if let Some(relay) = self.relay.take() {
+                return Box::pin(self.relay(relay)).await;
+            }
+
+            if self.output_moved_at.elapsed() >= SEND_TIMEOUT {
+                return self.client.log_error(&Refusal::new(
+                    Reason::Unavailable,
+                    "the client reads nothing from its connection",
+                ));
+            }
+
+            let room = self.delivery_room();
+            if let Some(open) = self.open.as_mut().filter(|open| room > 0 && open.has_ready_consumer()) {
+                // Boxed, because the future is large and an idle connection does not need it.
+                Box::pin(open.deliver(&mut self.protocol, room, &mut self.events)).await;
+            }
+        }
+
+        self.events.clear();
+        self.open = None;
+        self.socket.queue(self.protocol.take_output());
+        self.socket.close().await;
+    }
+
+    async fn relay(mut self, relay: Relay) {
+        let early_input = self.protocol.take_early_input();
+        relay.run(self.socket.into_connection().await, &early_input).await;
+    }
+
+    /// Polls each source of work once, so that none can starve another. Ready if the next round may find more work.
+    fn poll_round(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let now = Instant::now();
+        if self.open.as_ref().is_some_and(OpenConnection::is_submitting) {
+            self.protocol.excuse_silence();
+        }
+        self.protocol.tick(now - self.started_at);
+
+        let mut has_progressed = self.poll_events(context);
+        if let Some(open) = &mut self.open {
+            has_progressed |= open.poll_answers(&mut self.protocol, context);
+            open.check_pressure(&mut self.protocol);
+        }
+        has_progressed |= self.poll_input(context);
+        has_progressed |= self.poll_requests(context);
+        if let Some(open) = &mut self.open {
+            open.resume_waiting_consumers(&self.protocol);
+        }
+        self.list_changed_channels();
+        self.report_errors();
+        has_progressed |= self.poll_output(context, now);
+
+        self.memory.set(self.protocol.buffered_bytes() + self.socket.output_bytes());
+        has_progressed |= self.poll_timer(context, now);
+
+        let can_deliver =
+            self.delivery_room() > 0 && self.open.as_ref().is_some_and(OpenConnection::has_ready_consumer);
+        if has_progressed || can_deliver || self.protocol.is_closed() {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
+        }
+    }
+
+    fn poll_events(&mut self, context: &mut Context<'_>) -> bool {
+        let mut has_progressed = false;
+
+        while let Poll::Ready(Some(event)) = self.events.poll_next_unpin(context) {
+            self.handle(event);
+            has_progressed = true;
+        }
+        has_progressed
+    }
+
+    fn poll_input(&mut self, context: &mut Context<'_>) -> bool {
+        // A blocked connection may not read again for hours, so it would not notice that the client has left.
+        if self.socket.is_broken() && self.protocol.is_blocked() {
+            self.protocol.end_input();
+        }
+
+        let is_submitting = self.open.as_ref().is_some_and(OpenConnection::is_submitting);
+        if !self.protocol.wants_input() || is_submitting || self.is_output_full() {
+            return false;
+        }
+
+        let bytes_max =
+            if self.client.admission.is_established() { READ_BYTES_MAX } else { ANONYMOUS_READ_BYTES_MAX };
+        let protocol = &mut self.protocol;
+        let read = self.socket.poll_read(context, bytes_max, |input| match input {
+            [] => protocol.end_input(),
+            input => protocol.receive(input),
+        });
+        read.is_ready()
+    }
+
+    /// Starts requests in their order. While an operation waits for a quota or for room, no later request starts.
+    fn poll_requests(&mut self, context: &mut Context<'_>) -> bool {
+        let mut has_progressed = false;
+
+        loop {
+            if let Some(open) = self.open.as_mut().filter(|open| open.is_submitting()) {
+                if open.poll_submit(&mut self.protocol, context).is_pending() {
+                    break;
+                }
+                has_progressed = true;
+            }
+
+            let has_room =
+                !self.is_output_full() && self.open.as_ref().is_none_or(OpenConnection::may_start_call);
+            let request = if has_room { self.protocol.next_request() } else { None };
+            let Some(request) = request else { break };
+            self.start(request);
+            has_progressed = true;
+        }
+        has_progressed
+    }
+
+    fn poll_output(&mut self, context: &mut Context<'_>, now: Instant) -> bool {
+        let was_full = self.is_output_full();
+        self.socket.queue(self.protocol.take_output());
+
+        let has_written = self.socket.poll_write(context).is_ready();
+        if has_written || !was_full {
+            self.output_moved_at = now;
+        }
+        has_written
+    }
+
+    /// The timer is only moved to an earlier time. A heartbeat's deadline moves later with each frame, and resetting the
+    /// timer each time would cost more than waking too early once.
+    fn poll_timer(&mut self, context: &mut Context<'_>, now: Instant) -> bool {
+        let deadlines = [
+            self.protocol.next_deadline().map(|deadline| self.started_at + deadline),
+            self.protocol.is_blocked().then(|| now + BLOCKED_CHECK_INTERVAL),
+            self.is_output_full().then(|| self.output_moved_at + SEND_TIMEOUT),
+        ];
+        let Some(deadline) = deadlines.into_iter().flatten().min() else { return false };
+
+        if self.timer.deadline() <= now || deadline < self.timer.deadline() {
+            self.timer.as_mut().reset(deadline);
+        }
+        self.timer.as_mut().poll(context).is_ready()
+    }
+
+    fn list_changed_channels(&mut self) {
+        while let Some(number) = self.protocol.next_changed_channel() {
+            self.client.admission.details().set_channel(number, self.protocol.describe_channel(number));
+        }
+    }
+
+    fn report_errors(&mut self) {
+        for error in self.protocol.take_errors() {
+            self.learn_name();
+
+            match error {
+                Failure::RefusedPublish(refusal) => self.client.report_refused_publish(&refusal),
+                Failure::RefusedRequest(refusal) => self.client.report_refusal(&refusal),
+                // The management API ends each connection by dropping it.
+                Failure::Disconnected(_) if self.is_for_management => {}
+                Failure::Disconnected(cause) => self.client.log_error(&cause),
+            }
+        }
+    }
+
+    fn learn_name(&mut self) {
+        if let Some(name) = self.protocol.name() {
+            self.client.name = sanitize_client_name(name.as_bytes()).into();
+        }
+    }
+
+    fn is_output_full(&self) -> bool {
+        self.socket.output_bytes() >= OUTPUT_BYTES_MAX
+    }
+
+    /// Number of bytes that may be read for consumers now.
+    fn delivery_room(&self) -> usize {
+        if self.socket.is_broken() {
+            0
+        } else {
+            DELIVERY_BYTES_MAX.saturating_sub(self.socket.output_bytes())
+        }
+    }
+
+    fn start(&mut self, request: Request) {
+        match (request, &mut self.open) {
+            (Request::Login(credentials), _) => self.log_in(credentials),
+            (Request::Open { virtual_host, connection_name }, _) => {
+                self.open_virtual_host(virtual_host, connection_name.as_deref())
+            }
+            (Request::Release, _) => self.release(),
+            (Request::UpdateSecret(secret), _) => self.update_secret(secret),
+            (Request::Submit { op, fragment }, Some(open)) => open.submit(op, fragment),
+            (Request::Call { channel, call }, Some(open)) => open.start_call(channel, call, &self.events),
+            (Request::SetCredit { consumer, credit }, Some(open)) => open.set_credit(consumer, credit),
+            (Request::Detach(consumer), Some(open)) => open.detach(consumer),
+            (request, None) => debug_assert!(false, "{request:?} needs an open virtual host"),
+        }
+    }
+
+    fn log_in(&mut self, credentials: Credentials) {
+        if self.source == Source::Management {
+            return self.establish();
+        }
+
+        let server = Arc::clone(&self.server);
+        let connection = self.socket.info().clone();
+
+        self.events
+            .push(Box::pin(async move { Event::LoggedIn(server.log_in(&credentials, &connection).await) }));
+    }
+
+    /// Only a token expires. RabbitMQ does not check the new secret of other logins either.
+    fn update_secret(&mut self, secret: Secret) {
+        if !self.client.caller.has_token() {
+            return self.protocol.secret_updated(true);
+        }
+
+        let server = Arc::clone(&self.server);
+        let connection = self.socket.info().clone();
+        let credentials = Credentials::Password { user: String::new(), password: secret };
+        self.events.push(Box::pin(async move {
+            Event::TokenChecked(server.log_in(&credentials, &connection).await)
+        }));
+    }
+
+    fn renew_token(&mut self, caller: Option<Caller>) {
+        let Some(open) = &mut self.open else { return };
+        self.protocol.secret_updated(caller.is_some_and(|login| self.client.caller.renew(&login)));
+        open.check_access(&mut self.protocol, &self.events);
+    }
+
+    fn open_virtual_host(&mut self, virtual_host: String, connection_name: Option<&str>) {
+        if self.source != Source::Management {
+            let relayed_for = (self.source == Source::Relay).then(|| self.socket.info().remote);
+            self.client.admission.details().set_amqp(&virtual_host, connection_name, relayed_for);
+        }
+
+        self.learn_name();
+
+        let handover = (self.source != Source::Relay).then(|| {
+            let state =
+                AmqpHandover { is_for_management: self.is_for_management, ..self.protocol.handover() };
+            Handover { protocol: Protocol::AMQP, state: state.encode_to_vec().into() }
+        });
+        let options = OpenOptions {
+            client_retries: false,
+            is_long_lived: !self.is_for_management,
+            administrators_impersonate: false,
+            form: MessageForm::Stored,
+        };
+
+        let server = Arc::clone(&self.server);
+        let client = self.client.clone();
+        self.events.push(Box::pin(async move {
+            match server.broker.open(&client, namespace_of(&virtual_host), options, handover).await {
+                Ok(Opened::Local(shard)) => Event::Opened(
+                    VirtualHost::new(virtual_host, shard, Arc::clone(&server.settings.entropy)).await,
+                ),
+                Ok(Opened::Relayed(relay)) => Event::HandedOver(relay),
+                Err(refusal) => Event::Opened(Err(open_exception(&virtual_host, &client.caller, &refusal))),
+            }
+        }));
+    }
+
+    fn release(&mut self) {
+        // An unfinished call could create an exclusive queue after the others are deleted.
+        self.events.clear();
+
+        let released = self.open.take().map(OpenConnection::release);
+        self.events.push(Box::pin(async move {
+            if let Some(released) = released {
+                released.await;
+            }
+            Event::Released
+        }));
+    }
+
+    fn handle(&mut self, event: Event) {
+        match event {
+            Event::LoggedIn(Ok(Some(caller))) => {
+                self.client.caller = caller;
+                self.establish();
+            }
+            Event::LoggedIn(Ok(None)) => self.protocol.logged_in(false),
+            Event::TokenChecked(Ok(caller)) => self.renew_token(caller),
+            Event::LoggedIn(Err(refusal)) | Event::TokenChecked(Err(refusal)) => {
+                self.protocol.abort(unavailable(&refusal))
+            }
+            Event::Opened(Ok(virtual_host)) => {
+                let open = self.open.insert(OpenConnection::new(virtual_host, &self.events));
+                self.protocol.opened(Ok(()));
+                open.check_pressure(&mut self.protocol);
+            }
+            Event::Opened(Err(exception)) => self.protocol.opened(Err(exception)),
+            Event::HandedOver(relay) => self.relay = Some(relay),
+            Event::Released => self.protocol.released(),
+            Event::Open(event) => {
+                if let Some(open) = &mut self.open {
+                    open.handle(event, &mut self.protocol, &self.events);
+                }
+            }
+        }
+    }
+
+    fn establish(&mut self) {
+        if self.source != Source::Management
+            && let Err(refusal) = self.client.admission.establish(self.client.caller.user())
+        {
+            return self.protocol.abort(unavailable(&refusal));
+        }
+
+        self.memory = self.client.admission.charge(0);
+        if let Some(user) = self.client.caller.user() {
+            self.protocol.set_user(user);
+        }
+
+        self.protocol.logged_in(true);
+    }
+}

@@ -1,0 +1,80 @@
+//! Adds and removes bindings.
+
+use super::exchanges::publish_rules;
+use super::permissions::Access;
+use super::queues::QueueKind;
+use super::{VirtualHost, refused};
+use quorate_amqp::topology::{Binding, Destination, ExchangeKind, Route};
+use quorate_amqp::{Exception, ReplyCode};
+use quorate_machine::ShardOp;
+use quorate_types::{Reason, Refusal};
+
+impl VirtualHost {
+    pub(crate) async fn bind(&self, binding: &Binding) -> Result<(), Exception> {
+        let route = self.check_binding("bind", binding).await?;
+        if let Route::ToTopic(to, _) = &route {
+            self.read(|shard| publish_rules(shard, to).check_can_be_bound())?;
+        }
+
+        let op = route.bind(binding.source.clone());
+
+        self.call(op).await?.map(drop).map_err(|refusal| self.binding_exception(binding, &refusal))
+    }
+
+    /// As in RabbitMQ, it is no error if the binding or one of its ends is missing.
+    pub(crate) async fn unbind(&self, binding: &Binding) -> Result<(), Exception> {
+        let route = match self.check_binding("unbind", binding).await {
+            Err(exception) if exception.code == ReplyCode::NotFound => return Ok(()),
+            checked => checked?,
+        };
+        let source = binding.source.clone();
+
+        let op = match route {
+            Route::ToSubscription(subscription, selector) => {
+                ShardOp::Unbind { topic: source, subscription, selector }
+            }
+            Route::ToTopic(to, filter) => ShardOp::UnbindTopic { from: source, to, filter },
+        };
+
+        let Err(refusal) = self.call(op).await? else { return Ok(()) };
+        match refusal.reason {
+            Reason::BindingNotFound | Reason::TopicNotFound | Reason::SubscriptionNotFound => Ok(()),
+            _ => Err(refused(&refusal)),
+        }
+    }
+
+    /// Checks the permissions and both ends of a binding, and returns its route.
+    async fn check_binding(&self, act: &str, binding: &Binding) -> Result<Route, Exception> {
+        let destination = match &binding.destination {
+            Destination::Queue(queue) => self.queue(queue),
+            Destination::Exchange(exchange) => self.exchange(exchange),
+        };
+        self.check_permission(act, Access::Write, destination)?;
+        self.check_permission(act, Access::Read, self.exchange(&binding.source))?;
+
+        let kind =
+            self.look_up(|shard| self.find_exchange(shard, &binding.source).map(ExchangeKind::of)).await?;
+        let topic = match &binding.destination {
+            Destination::Queue(queue) => match self.check_usable(queue).await? {
+                QueueKind::Queue => return Ok(Route::ToSubscription(queue.clone(), binding.selector(kind)?)),
+                QueueKind::Stream(topic) => topic,
+            },
+            Destination::Exchange(exchange) => {
+                self.look_up(|shard| self.find_exchange(shard, exchange).map(drop)).await?;
+                exchange.clone()
+            }
+        };
+
+        Route::to_topic(topic, binding.selector(kind)?)
+    }
+
+    fn binding_exception(&self, binding: &Binding, refusal: &Refusal) -> Exception {
+        match (refusal.reason, &binding.destination) {
+            (Reason::TopicNotFound, Destination::Queue(_)) => self.exchange(&binding.source).not_found(),
+            // The refusal says which of the two exchanges was deleted since the check.
+            (Reason::TopicNotFound, Destination::Exchange(_)) => ReplyCode::NotFound.for_refusal(refusal),
+            (_, Destination::Queue(queue)) => self.queue_exception(queue, refusal),
+            (_, Destination::Exchange(_)) => refused(refusal),
+        }
+    }
+}

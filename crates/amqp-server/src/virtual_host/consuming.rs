@@ -1,0 +1,181 @@
+//! Attaches consumers, and serves `basic.get`.
+
+use super::queues::QueueKind;
+use super::{VirtualHost, unavailable};
+use crate::event::Attachment;
+use quorate_amqp::topology::{QueueDeclaration, is_stream_topic};
+use quorate_amqp::{AttachedConsumer, ConsumeRequest, Deliveries, Exception, Pulled, ReplyCode};
+use quorate_broker::{AttachRequest, Consumer, DeliveryRun, ReadLimits};
+use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, Shard, ShardOp, SubscriptionKind};
+use quorate_types::{Reason, Refusal, SubscriptionName};
+use tokio::time::timeout;
+
+impl VirtualHost {
+    pub(crate) async fn consume(&self, request: ConsumeRequest) -> Result<Attachment, Exception> {
+        let queue = &request.queue;
+        self.check_may_consume(queue)?;
+
+        let mode = if request.exclusive { ConsumerMode::Exclusive } else { ConsumerMode::Normal };
+        let mut attachment = match self.check_usable(queue).await? {
+            QueueKind::Queue => {
+                self.attach(queue, Some(queue), request.credit, request.priority, mode).await?
+            }
+            QueueKind::Stream(topic) => Box::pin(self.consume_stream(&request, topic)).await?,
+        };
+        attachment.names.ack_timeout = request.ack_timeout.or(attachment.names.ack_timeout);
+
+        // The connection checks its consumers when roles change, but did not know this one during the attach.
+        self.check_may_consume(queue)?;
+        Ok(attachment)
+    }
+
+    /// Creates the queue for a channel's direct replies, and attaches its consumer.
+    pub(crate) async fn consume_replies(
+        &self,
+        queue: &QueueDeclaration,
+        credit: u32,
+    ) -> Result<Attachment, Exception> {
+        // The check of permissions must not be skipped for a queue that somebody else has created.
+        if !self.create_queue(queue).await? {
+            return Err(self.queue(&queue.name).locked());
+        }
+
+        self.attach(&queue.name, None, credit, 0, ConsumerMode::Exclusive).await
+    }
+
+    /// Leases the first ready message of a queue to `getter`. Attaches a getter if it is missing, or if its queue was
+    /// deleted and created again.
+    pub(crate) async fn get(
+        &self,
+        queue: &SubscriptionName,
+        getter: &mut Option<Attachment>,
+    ) -> Result<Pulled, Exception> {
+        self.check_may_consume(queue)?;
+
+        // Workers poll empty queues all day. That must not write to the log.
+        let needs_pull = |shard: &Shard| self.needs_pull(shard, queue);
+        if self.read(needs_pull) != Ok(true) && !self.read_current(needs_pull).await? {
+            return Ok(Pulled::default());
+        }
+
+        loop {
+            let attachment = match getter {
+                Some(attachment) => attachment,
+                None => getter.insert(self.attach(queue, Some(queue), 1, 0, ConsumerMode::Passive).await?),
+            };
+            let consumer = Some(*attachment.names.clone());
+
+            match self.call(ShardOp::Pull { consumer: attachment.names.id }).await? {
+                Ok(Answer::Pulled { run: Some(_), remaining }) => {
+                    let message = self.read_pulled(&mut attachment.consumer).await?;
+                    return Ok(Pulled { consumer, message, remaining });
+                }
+                Ok(_) => return Ok(Pulled { consumer, ..Pulled::default() }),
+                Err(refusal) if refusal.reason == Reason::ConsumerNotFound => *getter = None,
+                Err(refusal) => return Err(self.queue_exception(queue, &refusal)),
+            }
+        }
+    }
+
+    /// Whether a consumer was closed because its queue was deleted. A node that has missed the deletion, for example in a
+    /// snapshot, only finds the consumer gone. The other cause of that is the end of the node's session.
+    pub(crate) fn is_queue_deletion(&self, refusal: &Refusal) -> bool {
+        matches!(refusal.reason, Reason::SubscriptionNotFound | Reason::ConsumerNotFound)
+            && self.shard.has_session()
+    }
+
+    /// A pull is needed if a message is ready, or to restart the queue's `x-expires`.
+    fn needs_pull(&self, shard: &Shard, queue: &SubscriptionName) -> Result<bool, Exception> {
+        if let QueueKind::Stream(_) = self.kind_of(shard, queue)? {
+            return Err(self.refuse_for_stream("basic.get", queue));
+        }
+
+        let state = self.find_queue(shard, queue)?;
+
+        if state.config.kind == SubscriptionKind::Failover {
+            return Err(ReplyCode::ResourceLocked.because(format_args!(
+                "cannot obtain access to locked {}. basic.get operations are not supported by queues with single active \
+                 consumer",
+                self.queue(queue)
+            )));
+        }
+        Ok(state.ready > 0 || state.config.lifetime.expires_after.is_some())
+    }
+
+    /// Waits until the local replica has applied a pull, and reads its message. Returns `None` if the lease has already
+    /// ended, for example because the queue was deleted.
+    async fn read_pulled(&self, getter: &mut Consumer) -> Result<Option<Deliveries>, Exception> {
+        match timeout(self.shard.limits().operation_timeout, getter.ready()).await {
+            Ok(Ok(())) => {}
+            Ok(Err(refusal)) if self.is_queue_deletion(&refusal) => return Ok(None),
+            Ok(Err(refusal)) => return Err(unavailable(&refusal)),
+            Err(_) => {
+                return Err(ReplyCode::ConnectionForced.because("the node has fallen behind the leader"));
+            }
+        }
+
+        let runs = getter.read(ReadLimits { messages_max: 1, bytes_max: 1 }).await;
+        let Some(run) = runs.map_err(|refusal| unavailable(&refusal))?.pop() else { return Ok(None) };
+
+        getter.set_sent(run.granted_end());
+        Ok(Some(deliveries_of(run)))
+    }
+
+    pub(super) async fn attach(
+        &self,
+        queue: &SubscriptionName,
+        permission_name: Option<&SubscriptionName>,
+        credit: u32,
+        priority: i32,
+        mode: ConsumerMode,
+    ) -> Result<Attachment, Exception> {
+        let entropy = &self.entropy;
+        let token = (u128::from(entropy.next_u64()) << 64 | u128::from(entropy.next_u64())).to_le_bytes();
+
+        let identity = Some(ConsumerIdentity { token, epoch: 0 });
+        let request = AttachRequest {
+            subscription: queue.clone(),
+            permission_name: permission_name.cloned(),
+            credit,
+            priority,
+            identity,
+            mode,
+            held: Vec::new(),
+        };
+
+        let consumer = match self.shard.attach(request).await {
+            Ok(consumer) => Box::new(consumer),
+            Err(refusal) if !refusal.is_final() => return Err(unavailable(&refusal)),
+            Err(refusal) => return Err(self.queue_exception(queue, &refusal)),
+        };
+
+        let names = self.look_up(|shard| {
+            let config = self.find_queue(shard, queue)?.config;
+
+            Ok(AttachedConsumer {
+                id: consumer.id(),
+                token,
+                may_lose_leases: config.lease_timeout.is_some() || config.kind == SubscriptionKind::KeyShared,
+                ack_timeout: shard
+                    .subscription_annotations(queue.as_str())
+                    .and_then(QueueDeclaration::ack_timeout),
+                stream_reader: None,
+            })
+        });
+        let names = Box::new(names.await?);
+
+        Ok(Attachment { consumer, names, credit })
+    }
+}
+
+/// Converts messages that a consumer has read to the form that the protocol takes.
+pub(crate) fn deliveries_of(run: DeliveryRun) -> Deliveries {
+    Deliveries {
+        first_position: run.first_position,
+        attempt: run.attempt,
+        topic: run.messages.addressed_topic().to_owned(),
+        deaths: run.messages.deaths().to_vec(),
+        first_stream_offset: is_stream_topic(&run.messages.run.topic).then_some(run.messages.first),
+        messages: run.messages.run.messages,
+    }
+}

@@ -1,0 +1,81 @@
+//! RabbitMQ's rules for permissions (<https://www.rabbitmq.com/docs/access-control#authorisation>).
+//!
+//! Its `configure`, `write` and `read` are Quorate's `Configure`, `Publish` and `Consume`. Each applies to the names of
+//! both queues and exchanges.
+
+use super::{VirtualHost, unavailable};
+use quorate_amqp::topology::Resource;
+use quorate_amqp::{Exception, ReplyCode};
+use quorate_broker::Requirement;
+use quorate_types::{Permission, Reason, Refusal, SubscriptionName, TopicName};
+
+/// A way to use a queue or an exchange.
+#[derive(Clone, Copy)]
+pub(super) enum Access {
+    Configure,
+    Write,
+    Read,
+    /// A passive declaration, for which any permission is enough.
+    Inspect,
+}
+
+impl VirtualHost {
+    /// Removes the name of another exchange from the refusal of a declaration, unless the user may see all names.
+    pub(super) fn hide_names(&self, exception: Exception) -> Exception {
+        if self.shard.client().caller.sees_all_names(self.shard.namespace().as_str()) {
+            exception
+        } else {
+            exception.without_current_exchange()
+        }
+    }
+
+    pub(crate) fn check_may_consume(&self, queue: &SubscriptionName) -> Result<(), Exception> {
+        self.shard.check_consume(queue).map_err(|refusal| self.denial("read", self.queue(queue), &refusal))
+    }
+
+    pub(super) fn check_may_publish(&self, exchange: &TopicName) -> Result<(), Exception> {
+        self.shard
+            .check_publish(exchange.as_str())
+            .map_err(|refusal| self.denial("write", self.exchange(exchange), &refusal))
+    }
+
+    /// `act` names the action in the audit log.
+    pub(super) fn check_permission(
+        &self,
+        act: &str,
+        access: Access,
+        resource: Resource<'_>,
+    ) -> Result<(), Exception> {
+        let namespace = self.shard.namespace().as_str();
+        let name = resource.name();
+
+        let (word, required) = match access {
+            Access::Configure => ("configure", Requirement::OnName(Permission::Configure, namespace, name)),
+            Access::Write => ("write", Requirement::OnName(Permission::Publish, namespace, name)),
+            Access::Read => ("read", Requirement::OnName(Permission::Consume, namespace, name)),
+            Access::Inspect => {
+                ("configure", Requirement::OneOfOnName(&Permission::MESSAGING, namespace, name))
+            }
+        };
+
+        self.shard.authorize(act, name, required).map_err(|refusal| self.denial(word, resource, &refusal))
+    }
+
+    fn denial(&self, permission: &str, resource: Resource<'_>, refusal: &Refusal) -> Exception {
+        if refusal.reason != Reason::PermissionDenied {
+            return unavailable(refusal);
+        }
+
+        let user = self.shard.client().caller.user().unwrap_or_default();
+        ReplyCode::AccessRefused
+            .because(format_args!("{permission} access to {resource} refused for user '{user}'"))
+    }
+
+    pub(super) fn queue<'a>(&'a self, name: &'a SubscriptionName) -> Resource<'a> {
+        Resource::queue(name.as_str(), &self.name)
+    }
+
+    pub(super) fn exchange<'a>(&'a self, name: &'a TopicName) -> Resource<'a> {
+        Resource::exchange(name.as_str(), &self.name)
+    }
+}

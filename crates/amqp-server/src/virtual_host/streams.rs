@@ -1,0 +1,183 @@
+//! Declares, reads and deletes streams. [`quorate_amqp::topology::StreamDeclaration`] describes how a stream is stored.
+
+use super::exchanges::default_exchange;
+use super::permissions::Access;
+use super::{VirtualHost, refused};
+use crate::event::Attachment;
+use quorate_amqp::topology::{StreamDeclaration, StreamStart, is_stream_reader, stream_topic};
+use quorate_amqp::{ConsumeRequest, Exception, QueueStatus, ReplyCode};
+use quorate_machine::{ConsumerMode, DeleteConditions, Shard, ShardOp, Start};
+use quorate_types::{Filter, Millis, Reason, SubscriptionName, TopicName};
+
+/// The topic of the stream with this name, if it exists.
+pub(super) fn find_stream(shard: &Shard, name: &SubscriptionName) -> Option<TopicName> {
+    stream_topic(name).filter(|topic| shard.topic_config(topic.as_str()).is_some())
+}
+
+pub(super) fn stream_status(shard: &Shard, topic: &TopicName) -> QueueStatus {
+    let status = shard
+        .topic(topic)
+        .map(|view| QueueStatus { messages: view.messages, consumers: view.bindings.len() as u64 });
+    status.unwrap_or_default()
+}
+
+impl VirtualHost {
+    /// Creates the topic, and binds it to the default exchange. Every declaration does both, which completes an earlier one
+    /// that was interrupted.
+    pub(crate) async fn declare_stream(
+        &self,
+        declaration: &StreamDeclaration,
+    ) -> Result<QueueStatus, Exception> {
+        let StreamDeclaration { name, topic, config, .. } = declaration;
+        self.check_permission("create_topic", Access::Configure, self.queue(name))?;
+        self.read_current(|shard| self.compare_stream(shard, declaration)).await?;
+
+        let new = self.shard.settings().new_topic(topic, config.clone(), declaration.annotations());
+        let create =
+            ShardOp::CreateTopic { topic: topic.clone(), config: new.config, annotations: new.annotations };
+        if let Err(refusal) = self.call(create).await?
+            && refusal.reason != Reason::TopicExists
+        {
+            return Err(refused(&refusal));
+        }
+
+        let filter = Filter::exact(name.as_str()).map_err(|error| ReplyCode::InternalError.because(error))?;
+        let bind = ShardOp::BindTopic { from: default_exchange()?, to: topic.clone(), filters: vec![filter] };
+        self.call(bind).await?.map_err(|refusal| refused(&refusal))?;
+
+        // Another connection may have created the stream first.
+        self.read_current(|shard| self.compare_stream(shard, declaration)).await
+    }
+
+    /// Creates a reader that starts at the requested message, and attaches the consumer to it.
+    pub(super) async fn consume_stream(
+        &self,
+        request: &ConsumeRequest,
+        topic: TopicName,
+    ) -> Result<Attachment, Exception> {
+        let stream = self.queue(&request.queue);
+        if request.no_ack {
+            return Err(ReplyCode::NotImplemented
+                .because(format_args!("automatic acknowledgement not supported by stream {stream}")));
+        }
+        if !request.has_prefetch {
+            return Err(ReplyCode::PreconditionFailed
+                .because(format_args!("consumer prefetch count is not set for stream {stream}")));
+        }
+
+        let reader = StreamDeclaration::reader(&*self.entropy, &self.name)?;
+        if !self.create_queue(&reader).await? {
+            return Err(self.queue(&reader.name).locked());
+        }
+
+        let attached = self.attach_reader(request, topic, &reader.name).await;
+        if attached.is_err() {
+            self.delete_reader(reader.name).await?;
+        }
+        attached
+    }
+
+    /// Deletes a stream and its readers, which cancels its consumers. Returns the number of deleted messages.
+    pub(super) async fn delete_stream(
+        &self,
+        name: &SubscriptionName,
+        topic: TopicName,
+        if_unused: bool,
+        if_empty: bool,
+    ) -> Result<u64, Exception> {
+        let stream = self.queue(name);
+        let view = self.read_current(|shard| shard.topic(&topic).ok_or_else(|| stream.not_found())).await?;
+        if if_empty && view.messages > 0 {
+            return Err(ReplyCode::PreconditionFailed.because(format_args!("{stream} not empty")));
+        }
+
+        self.call(ShardOp::DeleteTopic { topic, if_unused }).await?.map_err(|refusal| {
+            match refusal.reason {
+                Reason::TopicNotFound => stream.not_found(),
+                Reason::TopicHasBindings => {
+                    ReplyCode::PreconditionFailed.because(format_args!("{stream} in use"))
+                }
+                _ => refused(&refusal),
+            }
+        })?;
+
+        for binding in view.bindings {
+            if is_stream_reader(binding.subscription.as_str()) {
+                self.delete_reader(binding.subscription).await?;
+            }
+        }
+
+        Ok(view.messages)
+    }
+
+    /// The exception for a method that would remove messages from a stream.
+    pub(super) fn refuse_for_stream(&self, method: &str, name: &SubscriptionName) -> Exception {
+        ReplyCode::NotImplemented
+            .because(format_args!("{method} not supported by stream queues {}", self.queue(name)))
+    }
+
+    /// Fails if a queue or a different stream has the name.
+    fn compare_stream(
+        &self,
+        shard: &Shard,
+        declaration: &StreamDeclaration,
+    ) -> Result<QueueStatus, Exception> {
+        if let Some(annotations) = shard.subscription_annotations(declaration.name.as_str()) {
+            return Err(declaration.differs_from_queue(annotations, &self.name));
+        }
+        if let Some(annotations) = shard.topic_annotations(declaration.topic.as_str()) {
+            declaration.check_equivalent(annotations, &self.name)?;
+        }
+
+        Ok(stream_status(shard, &declaration.topic))
+    }
+
+    async fn attach_reader(
+        &self,
+        request: &ConsumeRequest,
+        topic: TopicName,
+        reader: &SubscriptionName,
+    ) -> Result<Attachment, Exception> {
+        let stream = self.queue(&request.queue);
+        let next_offset = self.read_current(|shard| {
+            shard.topic(&topic).map(|view| view.next_offset).ok_or_else(|| stream.not_found())
+        });
+        let next_offset = next_offset.await?;
+
+        // The log time is current, because the reader was just created.
+        let start = start_of(request.stream_start, next_offset, self.shard.log_time());
+        let selectors = vec![Filter::match_all().into()];
+        let bind =
+            ShardOp::Bind { topic, subscription: reader.clone(), selectors, start, create_topic: false };
+        self.call(bind).await?.map_err(|refusal| match refusal.reason {
+            Reason::TopicNotFound => stream.not_found(),
+            _ => refused(&refusal),
+        })?;
+
+        let mut attachment =
+            self.attach(reader, Some(&request.queue), request.credit, 0, ConsumerMode::Exclusive).await?;
+        attachment.names.stream_reader = Some(reader.clone());
+
+        Ok(attachment)
+    }
+
+    /// Does nothing if the reader is already deleted.
+    async fn delete_reader(&self, subscription: SubscriptionName) -> Result<(), Exception> {
+        self.call(ShardOp::DeleteSubscription { subscription, conditions: DeleteConditions::default() })
+            .await
+            .map(drop)
+    }
+}
+
+fn start_of(start: StreamStart, next_offset: u64, now: Millis) -> Start {
+    match start {
+        StreamStart::Next => Start::Latest,
+        StreamStart::Last => Start::Offset(next_offset.saturating_sub(1)),
+        StreamStart::Offset(offset) => Start::Offset(offset.min(next_offset)),
+        StreamStart::Time(time) => Start::Time(time),
+        StreamStart::Age(age) => {
+            let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+            Start::Time(Millis::new(now.get().saturating_sub(age_ms)))
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! `quorate.v1.Publisher`: publishing, as a unary call or on a [`stream`].
+//!
+//! [`route`] finds the shard of a request, and [`encode`] validates its messages. The broker publishes them, and [`reply`] turns
+//! the outcome into the response.
+
+mod encode;
+#[cfg(test)]
+mod fuzz;
+mod reply;
+mod request;
+mod route;
+mod stream;
+
+pub(crate) use stream::serve as publish_stream;
+
+use crate::call::{REQUEST, RpcResult};
+use quorate_broker::{Broker, Client, Sequence, ShardClient};
+use quorate_types::Refusal;
+use quorate_wire::{status_of, v1, with_retry_after};
+use reply::Pending;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tonic::Response;
+
+pub(crate) async fn publish(
+    broker: &Broker,
+    client: Client,
+    request: v1::PublishRequest,
+) -> RpcResult<v1::PublishResponse> {
+    let opened = if request.session == 0 && request.sequence == 0 {
+        route::open(broker, &client, &request, REQUEST).await
+    } else {
+        Err(Refusal::invalid(
+            "Publish uses the node's session: leave session and sequence 0, or use PublishStream",
+        ))
+    };
+    let pending = match opened {
+        Ok(shard) => submit(&shard, request).await,
+        Err(refusal) => Pending::refused(&client, refusal),
+    };
+
+    let retry_after = pending.retry_after();
+    let outcomes = pending.outcomes().await;
+    match (outcomes.single_refusal(), retry_after) {
+        (Some(refusal), Some(wait)) => Err(with_retry_after(status_of(refusal), wait)),
+        (Some(refusal), None) => Err(status_of(refusal)),
+        (None, _) => Ok(Response::new(outcomes.response(0))),
+    }
+}
+
+async fn submit(shard: &Arc<ShardClient>, request: v1::PublishRequest) -> Pending {
+    let sequence =
+        (request.session != 0).then_some(Sequence { session: request.session, number: request.sequence });
+    let encoded =
+        encode::encode(&request, shard.limits(), shard.location().place, &find_denied(shard, &request));
+    // The publish may wait for a quota, and only the encoded messages are needed.
+    drop(request);
+
+    Pending { group: shard.location().group, publish: Ok(shard.publish(encoded, sequence).await) }
+}
+
+/// The topics to which the client may not publish, by their index. The other topics of the request are still stored.
+fn find_denied(shard: &ShardClient, request: &v1::PublishRequest) -> BTreeMap<usize, Refusal> {
+    let mut denied = BTreeMap::new();
+    if shard.client().caller.user().is_none() || !request::has_publishes(request) {
+        return denied;
+    }
+
+    // Each check can scan the user's grants. A request with more topics is refused as a whole when it is encoded.
+    let topics_max = shard.limits().machine.publish_messages_max as usize;
+    for (index, (topic, messages, _)) in request::publishes(request).take(topics_max).enumerate() {
+        // A name that is not UTF-8 is also refused when it is encoded.
+        let topic = std::str::from_utf8(topic).unwrap_or_default();
+
+        if let Err(refusal) = shard.check_publish(topic).and_then(|()| shard.check_user_ids(messages)) {
+            denied.insert(index, refusal);
+        }
+    }
+    denied
+}

@@ -1,0 +1,160 @@
+//! `/api/overview`, `/api/nodes` and `/api/feature-flags`. Figures that tools require and Quorate lacks are constants.
+
+use crate::connections::{self, Selection};
+use crate::error::{ApiError, Reply, no_content, ok};
+use crate::exchanges::is_visible_exchange;
+use crate::list::List;
+use crate::queues::{QueueStats, visible_queues};
+use crate::request::{ApiRequest, node_name};
+use quorate_broker::Names;
+use quorate_broker::definitions::objects::RABBITMQ_VERSION;
+use quorate_types::Permission::{Administer, Observe};
+use quorate_types::Refusal;
+use quorate_wire::v1;
+use serde_json::{Map, Value as Json, json};
+
+/// The name of every cluster, as in the AMQP handshake.
+pub(crate) const NAME: &str = "quorate";
+
+/// The flags by which tools ask for features that Quorate always has.
+const FEATURE_FLAGS: [&str; 4] =
+    ["implicit_default_bindings", "quorum_queue", "stream_queue", "virtual_host_metadata"];
+
+const CHURN_COUNTERS: [&str; 7] = [
+    "connection_created",
+    "connection_closed",
+    "channel_created",
+    "channel_closed",
+    "queue_declared",
+    "queue_created",
+    "queue_deleted",
+];
+
+/// Reported as the limit on files and processes. Monitoring agents divide by it, so it is not 0.
+const NOMINAL_LIMIT: u64 = 1 << 20;
+
+/// The totals cover the objects that the user may see.
+pub(crate) async fn overview(request: &ApiRequest<'_>) -> Reply {
+    let mut stats = QueueStats::default();
+    let mut exchanges = 0;
+    for host in request.hosts(None).await? {
+        let catalog = request.catalog(&host, Names::All, Names::All).await?;
+
+        visible_queues(&host, &catalog).iter().for_each(|queue| stats.add(request, &host, queue));
+        exchanges += catalog.topics.keys().filter(|topic| is_visible_exchange(&host, topic.as_str())).count();
+    }
+
+    let connections = connections::select(request, Selection::All).await?;
+    let channels: usize = connections.iter().map(|connection| connection.channels.len()).sum();
+
+    let node = node_name(request.me());
+    let listeners = request.api.listeners().into_iter().map(|listener| {
+        json!({ "node": node, "protocol": listener.protocol, "ip_address": listener.address.ip(), "port": listener.address.port() })
+    });
+    let exchange_types = [
+        "direct",
+        "fanout",
+        "headers",
+        "topic",
+        "x-consistent-hash",
+        "x-delayed-message",
+        "x-message-deduplication",
+        "x-modulus-hash",
+    ];
+
+    ok(&json!({
+        "product_name": "Quorate",
+        "product_version": env!("CARGO_PKG_VERSION"),
+        "rabbitmq_version": RABBITMQ_VERSION,
+        "management_version": RABBITMQ_VERSION,
+        "erlang_version": "0",
+        "erlang_full_version": "none",
+        "cluster_name": NAME,
+        "node": node,
+        "disable_stats": false,
+        "rates_mode": "basic",
+        "statistics_db_event_queue": 0,
+        "churn_rates": Map::from_iter(CHURN_COUNTERS.map(|name| (name.to_owned(), 0.into()))),
+        "exchange_types": exchange_types.map(|name| json!({ "name": name, "description": name, "enabled": true })),
+        "queue_totals": stats.gauges_json(),
+        "message_stats": stats.events_json(),
+        "object_totals": {
+            "connections": connections.len(),
+            "channels": channels,
+            "queues": stats.queues,
+            "exchanges": exchanges,
+            "consumers": stats.consumers,
+        },
+        "listeners": Json::from_iter(listeners),
+    }))
+}
+
+pub(crate) fn feature_flags() -> Reply {
+    let flags = FEATURE_FLAGS.map(|name| {
+        json!({ "name": name, "state": "enabled", "stability": "required", "desc": "", "doc_url": "", "provided_by": NAME })
+    });
+
+    ok(&json!(flags))
+}
+
+pub(crate) fn enable_feature_flag(request: &ApiRequest<'_>, name: &str) -> Reply {
+    request.require(Administer)?;
+
+    if FEATURE_FLAGS.contains(&name) { no_content() } else { Err(ApiError::unsupported("this feature flag")) }
+}
+
+pub(crate) async fn list_nodes(request: &ApiRequest<'_>) -> Reply {
+    List::of(request, nodes(request).await?).await
+}
+
+pub(crate) async fn get_node(request: &ApiRequest<'_>, name: &str) -> Reply {
+    ok(nodes(request).await?.iter().find(|node| node["name"] == name).ok_or(ApiError::NotFound)?)
+}
+
+pub(crate) async fn get_memory(request: &ApiRequest<'_>, name: &str) -> Reply {
+    get_node(request, name).await?;
+
+    ok(&json!({ "memory": "not_available" }))
+}
+
+pub(crate) async fn status(request: &ApiRequest<'_>) -> Result<v1::StatusResponse, Refusal> {
+    Box::pin(request.admin.status(&v1::StatusRequest {})).await
+}
+
+async fn nodes(request: &ApiRequest<'_>) -> Result<Vec<Json>, Refusal> {
+    request.require(Observe)?;
+
+    let status = status(request).await?;
+    Ok(status
+        .nodes
+        .iter()
+        .map(|node| node_json(node, request.api.broker.config().disk_free_bytes_min))
+        .collect())
+}
+
+fn node_json(node: &v1::Node, disk_free_bytes_min: u64) -> Json {
+    if !node.reachable {
+        return json!({ "name": node_name(node.id), "type": "disc", "running": false, "being_drained": node.draining });
+    }
+
+    json!({
+        "name": node_name(node.id),
+        "type": "disc",
+        "running": true,
+        "being_drained": node.draining,
+        "uptime": node.uptime_ms,
+        "mem_used": node.memory_used_bytes,
+        "mem_limit": node.memory_limit_bytes,
+        "mem_alarm": node.memory_high,
+        "disk_free": node.free_bytes,
+        "disk_free_limit": disk_free_bytes_min,
+        "disk_free_alarm": node.disk_low,
+        "fd_used": 0,
+        "fd_total": NOMINAL_LIMIT,
+        "sockets_used": 0,
+        "proc_used": 0,
+        "proc_total": NOMINAL_LIMIT,
+        "run_queue": 0,
+        "partitions": [],
+    })
+}

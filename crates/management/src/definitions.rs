@@ -1,0 +1,45 @@
+//! `/api/definitions`, which does the same as `quorate definitions`.
+
+use crate::error::{ApiError, Reply, json_text, no_content, ok};
+use crate::request::ApiRequest;
+use quorate_broker::definitions_requirements;
+use quorate_types::Reason;
+use quorate_wire::{CLIENT_BYTES_MAX, v1};
+use serde_json::json;
+
+pub(crate) async fn export(request: &ApiRequest<'_>, host: Option<&str>) -> Reply {
+    let export = v1::ExportDefinitionsRequest { virtual_host: host.map(str::to_owned), ..Default::default() };
+    request.wait_for_large_read().await;
+
+    Ok(json_text(request.admin.export_definitions(&export).await?.file))
+}
+
+/// Answers with the report, unless the whole file was imported.
+pub(crate) async fn import(request: &ApiRequest<'_>, host: Option<&str>) -> Reply {
+    // Only an administrator may send a body of this size.
+    request.admin.check(definitions_requirements(request.caller, host))?;
+
+    let import = v1::ImportDefinitionsRequest {
+        file: request.bytes(CLIENT_BYTES_MAX).await?,
+        virtual_host: host.map(str::to_owned),
+        dry_run: request.flag("dry_run"),
+        allow_deletion: request.flag("yes"),
+        is_restore: false,
+    };
+    request.wait_for_large_read().await;
+
+    let report = match request.admin.import_definitions(&import).await {
+        Err(refusal) if refusal.reason == Reason::WouldDeleteMessages => {
+            return Err(ApiError::invalid(format_args!("{}; add ?yes=true to remove them", refusal.message)));
+        }
+        report => report?,
+    };
+
+    let skipped = report.objects.iter().filter(|object| object.action == "skip").count();
+    if skipped == 0 && !import.dry_run {
+        return no_content();
+    }
+    ok(
+        &json!({ "dry_run": import.dry_run, "skipped": skipped, "removed_messages": report.removed_messages, "objects": report.objects }),
+    )
+}

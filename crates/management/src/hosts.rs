@@ -1,0 +1,123 @@
+//! `/api/vhosts` and `/api/vhost-limits`.
+
+use crate::error::{ApiError, Reply, no_content, ok, stored};
+use crate::list::{List, with_fields};
+use crate::queues::{QueueStats, visible_queues};
+use crate::request::{ApiRequest, node_name};
+use quorate_broker::VirtualHost;
+
+use quorate_amqp::topology::namespace_of;
+use quorate_broker::Names;
+use quorate_broker::definitions::fields::Fields;
+use quorate_broker::definitions::objects::{host_json, limit_change, metadata_changes};
+use quorate_broker::host_settings::{HostSettings, IS_PROTECTED, LIMITS};
+use quorate_types::{NamespaceName, Reason, Refusal};
+use serde_json::{Value as Json, json};
+
+pub(crate) async fn list(request: &ApiRequest<'_>) -> Reply {
+    let mut list = List::new(request)?;
+    for host in request.hosts(None).await? {
+        list.push(describe(request, &host).await?).await;
+    }
+
+    list.finish()
+}
+
+pub(crate) async fn get(request: &ApiRequest<'_>, name: &str) -> Reply {
+    ok(&describe(request, &request.host(name).await?).await?)
+}
+
+pub(crate) async fn put(request: &ApiRequest<'_>, name: &str) -> Reply {
+    request.require_administrator_of(name)?;
+    let namespace = NamespaceName::parse(namespace_of(name)).map_err(ApiError::invalid)?;
+
+    let body = request.json().await?;
+    let changes = metadata_changes(Fields(&body))?;
+    if Fields(&body).flag("tracing")? == Some(true) {
+        return Err(ApiError::unsupported("the tracing of a virtual host"));
+    }
+
+    let is_new = request.admin.create_virtual_host(&namespace).await?;
+    request.admin.configure_virtual_host(&request.host(name).await?, changes).await?;
+    stored(is_new)
+}
+
+/// As in RabbitMQ, this deletes all queues with their messages, and the permissions for the virtual host.
+pub(crate) async fn delete(request: &ApiRequest<'_>, name: &str) -> Reply {
+    let host = administered_host(request, name).await?;
+    if host.namespace.as_str() == NamespaceName::DEFAULT {
+        return Err(ApiError::unsupported("deleting the virtual host /"));
+    }
+    request.wait_for_large_read().await;
+    match request.admin.delete_virtual_host(&host).await {
+        Ok(()) => no_content(),
+        Err(refusal) if refusal.reason == Reason::NamespaceProtected => {
+            let text =
+                format!("Refusing to delete virtual host '{name}' because it is protected from deletion");
+            Err(Refusal::new(refusal.reason, text).into())
+        }
+        Err(refusal) => Err(refusal.into()),
+    }
+}
+
+pub(crate) async fn protect(request: &ApiRequest<'_>, name: &str, is_protected: bool) -> Reply {
+    let host = administered_host(request, name).await?;
+
+    request
+        .admin
+        .configure_virtual_host(
+            &host,
+            vec![HostSettings::set_field(IS_PROTECTED, is_protected.then_some(true.into()))],
+        )
+        .await?;
+    no_content()
+}
+
+pub(crate) async fn list_limits(request: &ApiRequest<'_>, name: Option<&str>) -> Reply {
+    let mut list = List::new(request)?;
+
+    for host in request.hosts(name).await? {
+        let limits = request.admin.host_settings(&host).await?.fields(&LIMITS);
+        if !limits.is_empty() {
+            list.push(json!({ "vhost": host.name, "value": limits })).await;
+        }
+    }
+
+    list.finish()
+}
+
+pub(crate) async fn put_limit(request: &ApiRequest<'_>, name: &str, limit: &str) -> Reply {
+    let host = administered_host(request, name).await?;
+    let value = Fields(&request.json().await?)
+        .integer("value")?
+        .ok_or_else(|| ApiError::invalid("the field value is missing"))?;
+
+    request.admin.configure_virtual_host(&host, vec![limit_change(limit, Some(value))?]).await?;
+    no_content()
+}
+
+pub(crate) async fn delete_limit(request: &ApiRequest<'_>, name: &str, limit: &str) -> Reply {
+    let host = administered_host(request, name).await?;
+
+    request.admin.configure_virtual_host(&host, vec![limit_change(limit, None)?]).await?;
+    no_content()
+}
+
+async fn administered_host(request: &ApiRequest<'_>, name: &str) -> Result<VirtualHost, ApiError> {
+    request.require_administrator_of(name)?;
+
+    request.host(name).await
+}
+
+async fn describe(request: &ApiRequest<'_>, host: &VirtualHost) -> Result<Json, Refusal> {
+    let catalog = request.catalog(host, Names::All, Names::All).await?;
+
+    let mut stats = QueueStats::default();
+    visible_queues(host, &catalog).iter().for_each(|queue| stats.add(request, host, queue));
+
+    let mut json = with_fields(host_json(&host.name, &catalog.host_settings()), stats.to_json());
+    json["tracing"] = false.into();
+    json["cluster_state"][node_name(request.me())] = "running".into();
+
+    Ok(json)
+}

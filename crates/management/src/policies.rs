@@ -1,0 +1,88 @@
+//! `/api/policies` and `/api/operator-policies`.
+
+use crate::error::{ApiError, Reply, no_content, ok, stored};
+
+use crate::list::List;
+use crate::request::ApiRequest;
+use quorate_amqp::topology::{EffectivePolicy, PolicyKind, namespace_of};
+use quorate_broker::definitions::fields::Fields;
+use quorate_broker::definitions::policies::{parse_policy, policy_json};
+use quorate_broker::{VirtualHost, VisibleNames};
+use quorate_machine::Annotations;
+use serde_json::{Value as Json, json};
+
+/// The fields of a queue or exchange that name its policies. NServiceBus needs the definition even if it is empty.
+pub(crate) fn applied_json(annotations: &Annotations) -> Json {
+    let applied = EffectivePolicy::stored(annotations).unwrap_or_default();
+
+    json!({ "policy": applied.policy, "operator_policy": applied.operator_policy, "effective_policy_definition": applied.definition })
+}
+
+pub(crate) async fn list(request: &ApiRequest<'_>, kind: PolicyKind, host: Option<&str>) -> Reply {
+    List::of(request, visible_policies(request, kind, host).await?).await
+}
+
+pub(crate) async fn get(request: &ApiRequest<'_>, kind: PolicyKind, host: &str, name: &str) -> Reply {
+    let policies = visible_policies(request, kind, Some(host)).await?;
+
+    ok(policies.iter().find(|policy| policy["name"] == name).ok_or(ApiError::NotFound)?)
+}
+
+pub(crate) async fn put(request: &ApiRequest<'_>, kind: PolicyKind, host: &str, name: &str) -> Reply {
+    let host = host_to_change(request, kind, host).await?;
+    let policy = parse_policy(&host.name, name, Fields(&request.json().await?))?;
+
+    if policy.definition.is_empty() {
+        return Err(ApiError::invalid("the definition of a policy must have at least one key"));
+    }
+    if let Some((key, problem)) =
+        policy.definition.keys().find_map(|key| Some((key, kind.problem_with_key(key)?)))
+    {
+        return Err(ApiError::invalid(format_args!("invalid key {key}: {problem}")));
+    }
+
+    let change = kind.store(name, Some(&policy));
+    let is_new = request.admin.host_settings(&host).await?.annotations().get(&change.key).is_none();
+    request.wait_for_large_read().await;
+    request.admin.change_policy(&host, kind, name, Some(&policy)).await?;
+    stored(is_new)
+}
+
+pub(crate) async fn delete(request: &ApiRequest<'_>, kind: PolicyKind, host: &str, name: &str) -> Reply {
+    let host = host_to_change(request, kind, host).await?;
+    let change = kind.store(name, None);
+
+    request.admin.host_settings(&host).await?.annotations().get(&change.key).ok_or(ApiError::NotFound)?;
+    request.wait_for_large_read().await;
+    request.admin.change_policy(&host, kind, name, None).await?;
+    no_content()
+}
+
+/// A policy names queues and exchanges, so only a user who sees all of them sees it.
+async fn visible_policies(
+    request: &ApiRequest<'_>,
+    kind: PolicyKind,
+    host: Option<&str>,
+) -> Result<Vec<Json>, ApiError> {
+    let mut policies = Vec::new();
+
+    for host in request.hosts(host).await? {
+        if matches!(host.visible, VisibleNames::All) {
+            let settings = request.admin.host_settings(&host).await?;
+            policies
+                .extend(kind.stored(settings.annotations()).map(|policy| policy_json(&host.name, &policy)));
+        }
+    }
+
+    Ok(policies)
+}
+
+async fn host_to_change(
+    request: &ApiRequest<'_>,
+    kind: PolicyKind,
+    host: &str,
+) -> Result<VirtualHost, ApiError> {
+    request.admin.check_may_change_policies(namespace_of(host), kind)?;
+
+    request.host(host).await
+}

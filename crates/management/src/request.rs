@@ -1,0 +1,166 @@
+//! One request of an authenticated user, and the virtual hosts as this user sees them.
+
+use crate::ManagementApi;
+use crate::error::ApiError;
+use axum::body::Body;
+use bytes::Bytes;
+use futures::StreamExt;
+use parking_lot::Mutex;
+use quorate_amqp::topology::{ExchangeDeclaration, namespace_of};
+use quorate_broker::definitions::fields::decode_json;
+use quorate_broker::{Admin, Caller, Catalog, Charge, Names, Requirement, TopicEntry, VirtualHost};
+use quorate_types::{NamespaceName, NodeId, Permission, Refusal};
+use serde_json::Value as Json;
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+use tokio::sync::{OnceCell, SemaphorePermit};
+use tokio::time::timeout;
+
+/// The largest body, except for definitions. Publishing over HTTP is meant for tests, and not for large messages.
+const BODY_BYTES_MAX: usize = 1 << 20;
+
+/// Parsed JSON can take this many times the size of its text, if it consists of tiny objects.
+const JSON_EXPANSION: usize = 100;
+
+/// The longest pause in a body.
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The context of a handler.
+pub(crate) struct ApiRequest<'a> {
+    pub(crate) api: &'a ManagementApi,
+    pub(crate) admin: &'a Admin,
+    pub(crate) caller: &'a Caller,
+    /// Set when the request opens an AMQP channel, which reports its own errors.
+    pub(crate) has_channel: AtomicBool,
+    parameters: BTreeMap<String, String>,
+    body: Mutex<Body>,
+    body_memory: Mutex<Charge>,
+    large_read: OnceCell<Option<SemaphorePermit<'a>>>,
+}
+
+impl<'a> ApiRequest<'a> {
+    pub(crate) fn new(api: &'a ManagementApi, admin: &'a Admin, query: &str, body: Body) -> Self {
+        Self {
+            api,
+            admin,
+            caller: &admin.client().caller,
+            body_memory: Mutex::new(admin.client().admission.charge(0)),
+            parameters: form_urlencoded::parse(query.as_bytes()).into_owned().collect(),
+            body: Mutex::new(body),
+            large_read: OnceCell::new(),
+            has_channel: AtomicBool::new(false),
+        }
+    }
+
+    /// A parameter of the query. An empty one counts as missing.
+    pub(crate) fn parameter(&self, name: &str) -> Option<&str> {
+        self.parameters.get(name).map(String::as_str).filter(|value| !value.is_empty())
+    }
+
+    pub(crate) fn flag(&self, name: &str) -> bool {
+        self.parameter(name) == Some("true")
+    }
+
+    /// Reads the body as a JSON object. An empty body has no fields.
+    pub(crate) async fn json(&self) -> Result<Json, ApiError> {
+        let text = self.bytes(BODY_BYTES_MAX).await?;
+        self.body_memory.lock().set(text.len() * JSON_EXPANSION);
+
+        if matches!(text.trim_ascii(), b"" | b"null") { Ok(Json::Null) } else { Ok(decode_json(&text)?) }
+    }
+
+    pub(crate) async fn bytes(&self, bytes_max: usize) -> Result<Bytes, ApiError> {
+        let mut chunks = std::mem::take(&mut *self.body.lock()).into_data_stream();
+        let mut body = Vec::new();
+
+        while let Some(chunk) = timeout(BODY_TIMEOUT, chunks.next())
+            .await
+            .map_err(|_| ApiError::invalid("the body did not arrive in time"))?
+        {
+            body.extend_from_slice(&chunk.map_err(ApiError::invalid)?);
+            self.body_memory.lock().set(body.capacity());
+
+            if body.len() > bytes_max {
+                return Err(ApiError::invalid(format_args!("the body has more than {bytes_max} bytes")));
+            }
+        }
+
+        Ok(body.into())
+    }
+
+    /// Checks that the user has a permission for the whole cluster.
+    pub(crate) fn require(&self, permission: Permission) -> Result<(), Refusal> {
+        self.caller.check(Requirement::Global(permission))
+    }
+
+    /// Checks that the user administers a virtual host, which need not exist.
+    pub(crate) fn require_administrator_of(&self, virtual_host: &str) -> Result<(), Refusal> {
+        self.caller.check(Requirement::OnAllNames(Permission::Administer, namespace_of(virtual_host)))
+    }
+
+    /// Looks up a virtual host.
+    pub(crate) async fn host(&self, name: &str) -> Result<VirtualHost, ApiError> {
+        let namespace = NamespaceName::parse(namespace_of(name)).map_err(|_| ApiError::NotFound)?;
+        self.admin.virtual_host(&namespace).await?.ok_or(ApiError::NotFound)
+    }
+
+    /// The named virtual host, or all that the user may see, sorted by name.
+    pub(crate) async fn hosts(&self, name: Option<&str>) -> Result<Vec<VirtualHost>, ApiError> {
+        if let Some(name) = name {
+            return Ok(vec![self.host(name).await?]);
+        }
+
+        Ok(self.admin.virtual_hosts().await?)
+    }
+
+    /// Reads objects of a virtual host as they are stored. The result is not filtered by permissions.
+    pub(crate) async fn stored_catalog(
+        &self,
+        host: &VirtualHost,
+        topics: Names,
+        subscriptions: Names,
+    ) -> Result<Catalog, Refusal> {
+        if matches!((&topics, &subscriptions), (Names::All, _) | (_, Names::All)) {
+            self.wait_for_large_read().await;
+        }
+
+        self.admin.catalog(host, topics, subscriptions).await
+    }
+
+    /// Like [`Self::stored_catalog`], with the standard exchanges, which only the first connection creates.
+    pub(crate) async fn catalog(
+        &self,
+        host: &VirtualHost,
+        topics: Names,
+        subscriptions: Names,
+    ) -> Result<Catalog, Refusal> {
+        let mut catalog = self.stored_catalog(host, topics, subscriptions).await?;
+
+        for exchange in ExchangeDeclaration::standard() {
+            let entry = TopicEntry {
+                config: exchange.config(),
+                annotations: exchange.annotations(),
+                ..TopicEntry::default()
+            };
+            catalog.topics.entry(exchange.name).or_insert(entry);
+        }
+
+        Ok(catalog)
+    }
+
+    /// Waits until this request may hold a whole catalog in memory. It keeps that right until it ends.
+    pub(crate) async fn wait_for_large_read(&self) {
+        self.large_read.get_or_init(|| async { self.api.large_reads.acquire().await.ok() }).await;
+    }
+
+    pub(crate) fn me(&self) -> NodeId {
+        self.api.broker.config().node
+    }
+}
+
+/// The name of a node, in the form that RabbitMQ's tools expect.
+pub(crate) fn node_name(id: impl Display) -> String {
+    format!("quorate@node-{id}")
+}

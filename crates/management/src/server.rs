@@ -1,0 +1,137 @@
+//! Accepts the requests for `/api`: refuses other web sites, logs the user in, and writes the audit log.
+
+use crate::error::{ApiError, Reply};
+use crate::rates::Rates;
+use crate::request::ApiRequest;
+use crate::routes;
+use axum::Router;
+use axum::extract::Request;
+use axum::http::header::{CACHE_CONTROL, ORIGIN, X_CONTENT_TYPE_OPTIONS};
+use axum::http::{HeaderMap, Method};
+use axum::response::{IntoResponse, Response};
+use axum::routing::any;
+use futures::future::BoxFuture;
+use percent_encoding::percent_decode_str;
+use quorate_amqp_server::AmqpServer;
+use quorate_broker::{Broker, Protocol, Requirement, WebConnection};
+use quorate_types::{Reason, Refusal};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use tokio::sync::Semaphore;
+
+/// The most requests that hold the whole catalog of a virtual host in memory.
+const LARGE_READS_MAX: usize = 4;
+
+/// The management API of a node.
+pub struct ManagementApi {
+    pub(crate) amqp: Arc<AmqpServer>,
+    pub(crate) broker: Broker,
+    pub(crate) rates: Rates,
+    pub(crate) large_reads: Semaphore,
+}
+
+/// A port of this node.
+pub(crate) struct Listener {
+    /// RabbitMQ's name for the protocol, such as `amqp/ssl`.
+    pub(crate) protocol: &'static str,
+    pub(crate) address: SocketAddr,
+}
+
+impl ManagementApi {
+    /// Creates an API that answers every request with 503 until the node belongs to a cluster.
+    pub fn new(broker: Broker, amqp: Arc<AmqpServer>) -> Arc<Self> {
+        Arc::new(Self { amqp, broker, rates: Rates::default(), large_reads: Semaphore::new(LARGE_READS_MAX) })
+    }
+
+    /// Returns a router that serves `/api`, and passes all other requests to `pages`.
+    pub fn in_front_of(self: Arc<Self>, pages: Router) -> Router {
+        Router::new().route("/api/{*path}", any(move |request| self.respond(request))).fallback_service(pages)
+    }
+
+    /// The ports that RabbitMQ also has.
+    pub(crate) fn listeners(&self) -> Vec<Listener> {
+        let mut listeners = Vec::new();
+
+        for port in self.broker.ports() {
+            let protocol = match (port.protocol, port.is_tls) {
+                (Protocol::AMQP, false) => "amqp",
+                (Protocol::AMQP, true) => "amqp/ssl",
+                (Protocol::WEB, false) => "http",
+                (Protocol::WEB, true) => "https",
+                (Protocol::PEER, _) => "clustering",
+                _ => continue,
+            };
+            listeners.push(Listener { protocol, address: port.address });
+        }
+        listeners
+    }
+
+    fn respond(self: Arc<Self>, request: Request) -> BoxFuture<'static, Response> {
+        let headers = [(CACHE_CONTROL, "no-store"), (X_CONTENT_TYPE_OPTIONS, "nosniff")];
+
+        Box::pin(async move { (headers, self.handle(request).await).into_response() })
+    }
+
+    async fn handle(&self, request: Request) -> Reply {
+        let (head, body) = request.into_parts();
+        if is_from_web_page(&head.headers) {
+            return Err(ApiError::denied("a web page may not call the management API"));
+        }
+
+        let not_ready = || Refusal::new(Reason::NotReady, "the node is starting: use another node");
+
+        let connection = head.extensions.get::<WebConnection>().ok_or_else(not_ready)?;
+
+        let admin = self.broker.admin(connection.authenticate(&head.headers).await?)?;
+        if let Err(refusal) = admin.check([Requirement::UseManagementApi]) {
+            admin.client().report_refusal(&refusal);
+            return Err(ApiError::denied("Not management user"));
+        }
+
+        let path = head.uri.path();
+        let segments = split_path(path)?;
+        let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
+
+        let query = head.uri.query().unwrap_or_default();
+        let request = ApiRequest::new(self, &admin, query, body);
+        let reply = routes::dispatch(&request, &head.method, &segments).await;
+
+        if let Some(act) = audited_act(&head.method, &segments) {
+            admin.client().audit(act, path, reply.as_ref().err().map(ApiError::to_refusal).as_ref());
+        }
+        // Tools ask for an object to learn whether it exists, so a missing one is not their error.
+        if let Err(ApiError::Refused(refusal)) = &reply
+            && !request.has_channel.load(Ordering::Relaxed)
+        {
+            admin.client().report_refusal(refusal);
+        }
+        reply
+    }
+}
+
+/// A browser adds remembered passwords and client certificates to the requests of any page. Tools send neither header.
+fn is_from_web_page(headers: &HeaderMap) -> bool {
+    headers.contains_key(ORIGIN) || headers.get("sec-fetch-site").is_some_and(|site| site != "none")
+}
+
+/// The decoded segments after `/api`. A final slash is ignored.
+fn split_path(path: &str) -> Result<Vec<String>, ApiError> {
+    let segments = path.strip_suffix('/').unwrap_or(path).split('/').skip(2);
+    let decoded: Result<_, _> =
+        segments.map(|segment| percent_decode_str(segment).decode_utf8().map(String::from)).collect();
+
+    decoded.map_err(|_| ApiError::invalid("the path must be UTF-8 text"))
+}
+
+/// Changes are logged, and so are the reads that reveal password hashes. AMQP logs the changes that it makes.
+fn audited_act(method: &Method, path: &[&str]) -> Option<&'static str> {
+    match (method.as_str(), path) {
+        (_, ["queues" | "exchanges" | "bindings", ..]) => None,
+        ("GET", ["definitions" | "users", ..]) => Some("http_get"),
+        ("PUT", _) => Some("http_put"),
+        ("POST", _) => Some("http_post"),
+        ("DELETE", _) => Some("http_delete"),
+        _ => None,
+    }
+}

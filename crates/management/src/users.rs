@@ -1,0 +1,130 @@
+//! `/api/users`, `/api/permissions` and `/api/whoami`. Except for the last, they are for administrators of the cluster.
+
+use crate::error::{ApiError, Reply, no_content, ok, stored};
+use crate::list::List;
+use crate::request::ApiRequest;
+use quorate_broker::definitions::fields::Fields;
+use quorate_broker::definitions::users::{add_permissions, permissions_json, user_json};
+use quorate_broker::shown_tags;
+use quorate_machine::{AccessChange, UserChange, UserRecord};
+use quorate_types::Permission::Administer;
+use quorate_types::{NamespaceName, Refusal, UserName};
+use serde_json::{Value as Json, json};
+
+pub(crate) fn who_am_i(request: &ApiRequest<'_>) -> Reply {
+    let caller = request.caller;
+
+    ok(&json!({ "name": caller.user().unwrap_or("guest"), "tags": caller.shown_tags() }))
+}
+
+pub(crate) async fn list(request: &ApiRequest<'_>, is_wanted: fn(&UserRecord) -> bool) -> Reply {
+    let users =
+        request.admin.user_records().await?.iter().filter(|user| is_wanted(user)).map(describe).collect();
+
+    List::of(request, users).await
+}
+
+pub(crate) async fn get(request: &ApiRequest<'_>, name: &str) -> Reply {
+    ok(&describe(&request.admin.user_record(name).await?.ok_or(ApiError::NotFound)?))
+}
+
+pub(crate) async fn put(request: &ApiRequest<'_>, name: &str) -> Reply {
+    request.require(Administer)?;
+    stored(request.admin.put_user(name, Fields(&request.json().await?)).await?)
+}
+
+pub(crate) async fn delete(request: &ApiRequest<'_>, name: &str) -> Reply {
+    let user = request.admin.user_record(name).await?.ok_or(ApiError::NotFound)?;
+
+    request.admin.change_access(AccessChange::DeleteUser { user: user.name }).await?;
+    no_content()
+}
+
+pub(crate) async fn delete_many(request: &ApiRequest<'_>) -> Reply {
+    let users = request.admin.user_records().await?;
+    let body = request.json().await?;
+    let names =
+        body["users"].as_array().ok_or_else(|| ApiError::invalid("the field users must be a list"))?;
+
+    for user in users {
+        if names.contains(&json!(user.name)) {
+            request.admin.change_access(AccessChange::DeleteUser { user: user.name }).await?;
+        }
+    }
+
+    no_content()
+}
+
+pub(crate) async fn list_permissions(
+    request: &ApiRequest<'_>,
+    host: Option<&str>,
+    user: Option<&str>,
+) -> Reply {
+    List::of(request, permissions(request, host, user).await?).await
+}
+
+pub(crate) async fn get_permission(request: &ApiRequest<'_>, host: &str, user: &str) -> Reply {
+    ok(permissions(request, Some(host), Some(user)).await?.first().ok_or(ApiError::NotFound)?)
+}
+
+pub(crate) async fn put_permission(request: &ApiRequest<'_>, host: &str, name: &str) -> Reply {
+    let is_new = match permissions(request, Some(host), Some(name)).await {
+        Err(ApiError::NotFound) => return Err(ApiError::invalid("vhost_or_user_not_found")),
+        permissions => permissions?.is_empty(),
+    };
+
+    let mut change = UserChange::default();
+    add_permissions(&mut change, &request.host(host).await?.namespace, Fields(&request.json().await?))?;
+
+    change_user(request, name, change).await?;
+    stored(is_new)
+}
+
+pub(crate) async fn delete_permission(request: &ApiRequest<'_>, host: &str, name: &str) -> Reply {
+    permissions(request, Some(host), Some(name)).await?.first().ok_or(ApiError::NotFound)?;
+
+    change_user(request, name, revocation(&request.host(host).await?.namespace)).await?;
+    no_content()
+}
+
+fn revocation(namespace: &NamespaceName) -> UserChange {
+    UserChange { revoked: [namespace.clone()].into(), ..UserChange::default() }
+}
+
+fn describe(user: &UserRecord) -> Json {
+    let mut json = user_json(user);
+    json["tags"] = shown_tags(user).into();
+
+    json
+}
+
+/// Checks the permission, and lists the permissions of the virtual host and the user, which must exist if they are named.
+async fn permissions(
+    request: &ApiRequest<'_>,
+    host: Option<&str>,
+    user: Option<&str>,
+) -> Result<Vec<Json>, ApiError> {
+    let users = match user {
+        Some(name) => vec![request.admin.user_record(name).await?.ok_or(ApiError::NotFound)?],
+        None => request.admin.user_records().await?,
+    };
+    if let Some(host) = host {
+        request.host(host).await?;
+    }
+
+    Ok(users
+        .iter()
+        .flat_map(permissions_json)
+        .filter(|permission| host.is_none_or(|host| permission["vhost"] == host))
+        .collect())
+}
+
+async fn change_user(request: &ApiRequest<'_>, name: &str, change: UserChange) -> Result<(), Refusal> {
+    request
+        .admin
+        .change_access(AccessChange::ChangeUser {
+            user: UserName::parse(name).map_err(Refusal::invalid)?,
+            change,
+        })
+        .await
+}
