@@ -396,6 +396,49 @@ async fn user_can_do_only_what_its_role_permits() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn imported_administrator_can_be_demoted_and_cannot_promote_itself() -> Result<()> {
+    let cluster = start_with_auth(1, no_extra_arguments).await?;
+    cluster.create_subscribed_topic("orders").await?;
+    let admin = cluster.client(0)?;
+    let namespaces = ["default".to_owned()];
+    let denied = Reason::PermissionDenied;
+
+    let definitions = serde_json::json!({
+        "users": [{ "name": "clerk", "password": CLERK_PASSWORD, "tags": ["administrator"] }],
+        "permissions": [{ "user": "clerk", "vhost": "/", "configure": ".*", "write": ".*", "read": ".*" }],
+    });
+    let request = v1::ImportDefinitionsRequest { file: definitions.to_string().into(), ..Default::default() };
+    admin.import_definitions(request).await?;
+    let clerk = cluster.client_as(Some(Credentials::password("clerk", CLERK_PASSWORD)?))?;
+    wait_until("the clerk to be an administrator", async || {
+        clerk.users().await?;
+        Ok(())
+    })
+    .await?;
+
+    expect_refusal(Reason::InvalidArgument, admin.set_tags("clerk", &["a,b".to_owned()]).await)?;
+    admin.set_tags("clerk", &["impersonator".to_owned()]).await?;
+    wait_until("the clerk to be demoted", async || expect_refusal(denied, clerk.users().await)).await?;
+
+    // A user may change only the password of its own account.
+    expect_refusal(denied, clerk.set_tags("clerk", &["administrator".to_owned()]).await)?;
+    expect_refusal(denied, clerk.set_tags("clerk", &[]).await)?;
+    expect_refusal(denied, clerk.revoke_grants("clerk", &namespaces).await)?;
+
+    publish_one(&clerk, "orders").await?;
+    admin.revoke_grants("clerk", &namespaces).await?;
+    wait_until("the clerk to lose its grants", async || {
+        expect_refusal(denied, publish_one(&clerk, "orders").await)
+    })
+    .await?;
+
+    let stored = admin.users().await?.into_iter().find(|user| user.name == "clerk").context("no clerk")?;
+    ensure!(stored.tags == ["impersonator"] && stored.grants.is_empty(), "{stored:?}");
+
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by `cargo e2e`"]
 async fn revoked_permissions_apply_to_open_streams() -> Result<()> {
     let cluster = start_with_auth(1, no_extra_arguments).await?;

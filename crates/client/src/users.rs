@@ -39,7 +39,8 @@ impl Client {
     pub async fn change_password(&self, user: &str, password: Option<&str>) -> Result<(), CallError> {
         let client = self.for_password(password)?;
         let (remove_password, password) = (password.is_none(), password.map(str::to_owned));
-        let request = v1::UpdateUserRequest { user: user.to_owned(), password, remove_password, roles: None };
+        let request =
+            v1::UpdateUserRequest { user: user.to_owned(), password, remove_password, ..Default::default() };
         client.update_user(request).await
     }
 
@@ -50,6 +51,27 @@ impl Client {
     pub async fn set_roles(&self, user: &str, roles: &[String]) -> Result<(), CallError> {
         let roles = Some(v1::Roles { names: roles.to_vec() });
         let request = v1::UpdateUserRequest { user: user.to_owned(), roles, ..Default::default() };
+        self.update_user(request).await
+    }
+
+    /// Replaces all RabbitMQ tags of a user, such as `administrator`.
+    ///
+    /// # Errors
+    /// [`CallError`]: `USER_NOT_FOUND`, `INVALID_ARGUMENT`, `PERMISSION_DENIED`, or no answer.
+    pub async fn set_tags(&self, user: &str, tags: &[String]) -> Result<(), CallError> {
+        let tags = Some(v1::Tags { names: tags.to_vec() });
+        let request = v1::UpdateUserRequest { user: user.to_owned(), tags, ..Default::default() };
+        self.update_user(request).await
+    }
+
+    /// Removes a user's personal grants in these namespaces, if it has any. The user keeps its roles and tags.
+    ///
+    /// # Errors
+    /// [`CallError`]: `USER_NOT_FOUND`, `INVALID_ARGUMENT`, `PERMISSION_DENIED`, or no answer.
+    pub async fn revoke_grants(&self, user: &str, namespaces: &[String]) -> Result<(), CallError> {
+        let revoke_namespaces = namespaces.to_vec();
+        let request =
+            v1::UpdateUserRequest { user: user.to_owned(), revoke_namespaces, ..Default::default() };
         self.update_user(request).await
     }
 

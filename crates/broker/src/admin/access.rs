@@ -6,6 +6,7 @@ use crate::data::gateway::Gateway;
 use quorate_machine::{AccessChange, Grant, RoleRecord, SystemOp, UserChange, UserRecord};
 use quorate_types::{GroupId, NamePattern, NamespaceName, Permission, Reason, Refusal, RoleName, UserName};
 use quorate_wire::v1;
+use std::collections::BTreeSet;
 
 /// Serves `quorate.v1.Access`.
 #[derive(Clone)]
@@ -74,8 +75,10 @@ impl AccessService {
             (None, false) => None,
         };
         let roles = request.roles.as_ref().map(|new| roles(&new.names)).transpose()?;
+        let tags = request.tags.as_ref().map(|new| parse_tags(&new.names)).transpose()?;
+        let revoked = parse_namespaces(&request.revoke_namespaces)?;
 
-        let change = UserChange { password, roles, ..UserChange::default() };
+        let change = UserChange { password, roles, tags, revoked, granted: Vec::new() };
         self.change(AccessChange::ChangeUser { user, change }).await
     }
 
@@ -127,6 +130,21 @@ fn user(name: &str) -> Result<UserName, Refusal> {
 
 fn role(name: &str) -> Result<RoleName, Refusal> {
     RoleName::parse(name).map_err(Refusal::invalid)
+}
+
+/// Unknown tags are allowed, as in RabbitMQ. A list such as `a,b` is refused, because it would become one unknown tag.
+fn parse_tags(names: &[String]) -> Result<Vec<String>, Refusal> {
+    for name in names {
+        if name.is_empty() || name.contains(|c: char| c == ',' || c.is_whitespace() || c.is_control()) {
+            return Err(Refusal::invalid("a tag is invalid: write each tag as one word without commas"));
+        }
+    }
+
+    Ok(names.to_vec())
+}
+
+fn parse_namespaces(names: &[String]) -> Result<BTreeSet<NamespaceName>, Refusal> {
+    names.iter().map(|name| NamespaceName::parse(name).map_err(Refusal::invalid)).collect()
 }
 
 pub(crate) fn parse_role(proto: &v1::UserRole) -> Result<RoleRecord, Refusal> {

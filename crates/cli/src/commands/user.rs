@@ -1,4 +1,4 @@
-//! `quorate user`: manages users, their passwords and their roles.
+//! `quorate user`: manages users, with their passwords, roles, tags and personal grants.
 
 use super::role::{format_grant, grant_document};
 use crate::connect::clients::ClientArgs;
@@ -19,6 +19,8 @@ Examples:
   quorate user add shop.example.com --role clerk --no-password      logs in with a certificate or a token
   quorate user password ann
   quorate user roles ann clerk reader
+  quorate user tags ann monitoring
+  quorate user revoke ann shop
   quorate user list
   quorate user whoami";
 
@@ -66,8 +68,29 @@ pub(crate) enum UserCommand {
     Roles {
         /// Name of the user.
         name: String,
-        /// New roles; a user without roles has no permissions.
+        /// New roles; omit them to remove all roles.
         roles: Vec<String>,
+    },
+    /// Replace a user's RabbitMQ tags.
+    Tags {
+        /// Name of the user.
+        name: String,
+        /// New tags; omit them to remove all tags.
+        ///
+        /// The tags administrator, monitoring, management, policymaker and impersonator give permissions. Other tags
+        /// are stored and ignored.
+        #[arg(value_name = "TAG")]
+        tags: Vec<String>,
+    },
+    /// Remove a user's personal grants in some namespaces.
+    ///
+    /// Personal grants are RabbitMQ's permissions for a virtual host. The user keeps its roles and tags.
+    Revoke {
+        /// Name of the user.
+        name: String,
+        /// Namespaces of the grants, as `quorate user list` shows them.
+        #[arg(value_name = "NAMESPACE", required = true)]
+        namespaces: Vec<String>,
     },
     /// List the users.
     List,
@@ -96,8 +119,16 @@ pub(crate) async fn run(command: UserCommand, args: ClientArgs, output: Output) 
         }
         UserCommand::Roles { name, roles } => {
             args.connect().await?.set_roles(&name, &roles).await?;
-            let text = if roles.is_empty() { "none".to_owned() } else { roles.join(", ") };
+            let text = join_or_none(&roles);
             output.result(format!("roles of user {name}: {text}"), &json!({ "user": name, "roles": roles }))
+        }
+        UserCommand::Tags { name, tags } => {
+            args.connect().await?.set_tags(&name, &tags).await?;
+            let text = join_or_none(&tags);
+            output.result(format!("tags of user {name}: {text}"), &json!({ "user": name, "tags": tags }))
+        }
+        UserCommand::Revoke { name, namespaces } => {
+            revoke(&args.connect().await?, &name, &namespaces, output).await
         }
         UserCommand::List => output.list(&args.connect().await?.users().await?, COLUMNS, document),
         UserCommand::Delete { name } => {
@@ -106,6 +137,21 @@ pub(crate) async fn run(command: UserCommand, args: ClientArgs, output: Output) 
         }
         UserCommand::Whoami => show_caller(&args.connect().await?, output).await,
     }
+}
+
+/// Prints the remaining grants, because a mistyped namespace removes none and is not an error.
+async fn revoke(client: &Client, name: &str, namespaces: &[String], output: Output) -> Result<(), Failure> {
+    client.revoke_grants(name, namespaces).await?;
+
+    let user = client.users().await?.into_iter().find(|user| user.name == name).unwrap_or_default();
+    let grants: Vec<String> = user.grants.iter().map(format_grant).collect();
+    let text = format!("remaining grants of user {name}, without its roles: {}", join_or_none(&grants));
+
+    output.result(text, &document(&user))
+}
+
+fn join_or_none(words: &[String]) -> String {
+    if words.is_empty() { "none".to_owned() } else { words.join(", ") }
 }
 
 async fn show_caller(client: &Client, output: Output) -> Result<(), Failure> {
