@@ -35,6 +35,7 @@ mod timer_queue;
 
 pub use backup::{ExtractedEntry, ShardBackup};
 pub use codec::entry;
+pub use op::publish_batch::{NewMessage, PublishBatch};
 pub use op::restore::{
     ContentHash, EncodedRow, NamespaceRestore, Restore, RestoreEntry, RestoreStep, RestoreToken, ShardHeader,
 };

@@ -13,6 +13,7 @@ mod delete_conditions;
 mod identity;
 mod node_record;
 mod publish;
+pub(crate) mod publish_batch;
 pub(crate) mod publishes;
 pub(crate) mod restore;
 mod session;

@@ -1,0 +1,168 @@
+//! Collects single messages into [`Publishes`], for protocols whose clients publish one message at a time.
+
+use super::publishes::{PublishView, Publishes, PublishesBuilder, RunView, Runs};
+use crate::block;
+use crate::message::options::MessageOptions;
+use bytes::{Bytes, BytesMut};
+use quorate_types::TopicName;
+use std::ops::Range;
+
+/// The sizes of consecutive messages in a publish differ by at most this factor.
+const SIZE_FACTOR_MAX: usize = 2;
+
+/// Messages that are not yet submitted, in order. Consecutive ones share a publish where that changes no result.
+#[derive(Debug, Default)]
+pub struct PublishBatch {
+    /// The stored forms of all messages, and a subject list for each message with several subjects.
+    stored: Vec<u8>,
+    messages: Vec<BatchedMessage>,
+    publishes: Vec<BatchedPublish>,
+}
+
+/// A message for [`PublishBatch::push`].
+#[derive(Debug)]
+pub struct NewMessage<'a> {
+    /// The topic to publish to.
+    pub topic: &'a TopicName,
+    /// An encoded `quorate.v1.Message`.
+    pub stored: &'a [u8],
+    /// The part of `stored` by which the message is routed. It must be a valid subject.
+    pub subject: Range<usize>,
+    /// Continues the subject as a list, if the message has further subjects.
+    pub further_subjects: &'a str,
+    /// The options that the state machine needs.
+    pub options: MessageOptions,
+    /// Whether the message may share the outcome of the previous one. The shard stores or refuses a publish as a whole.
+    pub may_share_outcome: bool,
+    /// Whether a subscription has a limit in bytes. The shard counts the average size of a publish's messages.
+    pub needs_exact_size: bool,
+}
+
+/// The ranges refer to [`PublishBatch::stored`].
+#[derive(Debug)]
+struct BatchedMessage {
+    stored: Range<usize>,
+    subject: Range<usize>,
+    options: MessageOptions,
+}
+
+#[derive(Debug)]
+struct BatchedPublish {
+    topic: TopicName,
+    count: usize,
+}
+
+impl PublishBatch {
+    /// Whether the batch has no message.
+    pub fn is_empty(&self) -> bool {
+        self.messages.is_empty()
+    }
+
+    /// Number of messages.
+    pub fn len(&self) -> usize {
+        self.messages.len()
+    }
+
+    /// Total size of the stored forms.
+    pub fn bytes(&self) -> usize {
+        self.stored.len()
+    }
+
+    /// The memory that the batch holds, in bytes.
+    pub fn memory_bytes(&self) -> usize {
+        self.stored.capacity() + size_of_val(&self.messages[..]) + size_of_val(&self.publishes[..])
+    }
+
+    /// Appends a message. Returns whether it has joined the last publish instead of starting a new one.
+    pub fn push(&mut self, message: &NewMessage<'_>) -> bool {
+        let suits_previous = self.messages.last().is_some_and(|previous| previous.can_share_publish(message));
+        let start = self.stored.len();
+        self.stored.extend_from_slice(message.stored);
+        let end = self.stored.len();
+
+        let mut subject = start + message.subject.start..start + message.subject.end;
+        if !message.further_subjects.is_empty() {
+            self.stored.extend_from_within(subject);
+            self.stored.extend_from_slice(message.further_subjects.as_bytes());
+            subject = end..self.stored.len();
+        }
+        self.messages.push(BatchedMessage { stored: start..end, subject, options: message.options });
+
+        if let Some(last) =
+            self.publishes.last_mut().filter(|last| suits_previous && last.topic == *message.topic)
+        {
+            last.count += 1;
+            return true;
+        }
+        self.publishes.push(BatchedPublish { topic: message.topic.clone(), count: 1 });
+        false
+    }
+
+    /// Returns the publishes and their fragments. None is mandatory, so the outcomes list unroutable messages one by one.
+    pub fn encode(self) -> (Publishes, Bytes) {
+        let Self { stored, messages, publishes } = self;
+        let header_bytes: usize =
+            publishes.iter().map(|publish| block::fragment_bytes(publish.count, 0)).sum();
+
+        let mut builder = PublishesBuilder::default();
+        let mut fragments = BytesMut::with_capacity(header_bytes + stored.len());
+        let mut bodies = Vec::new();
+        let mut runs = Vec::new();
+        let mut messages = messages.iter();
+
+        for publish in &publishes {
+            bodies.clear();
+            runs.clear();
+            for message in messages.by_ref().take(publish.count) {
+                bodies.push(&stored[message.stored.clone()]);
+                add_to_runs(&stored[message.subject.clone()], message.options, &mut runs);
+            }
+
+            let fragment_start = to_u32(fragments.len());
+            block::append_fragment(&mut fragments, &bodies);
+
+            builder.push(&PublishView {
+                unmatched: None,
+                split_fragments: &[],
+                topic: publish.topic.as_str(),
+                runs: Runs::Listed(&runs),
+                fragment_bytes: to_u32(fragments.len()) - fragment_start,
+                message_bytes_max: to_u32(bodies.iter().map(|body| body.len()).max().unwrap_or(0)),
+                create_topic: false,
+                mandatory: false,
+            });
+        }
+
+        (builder.build(), fragments.freeze())
+    }
+}
+
+impl BatchedMessage {
+    fn can_share_publish(&self, next: &NewMessage<'_>) -> bool {
+        // A queue can get a limit in bytes later, so the average size of a publish must never be far off.
+        let factor_max = if next.needs_exact_size { 1 } else { SIZE_FACTOR_MAX };
+        let smaller = self.stored.len().min(next.stored.len());
+        let larger = self.stored.len().max(next.stored.len());
+
+        // The shard recognizes a duplicate only if it is alone in its publish.
+        let has_id = self.options.message_id.is_some() || next.options.message_id.is_some();
+
+        next.may_share_outcome && !has_id && larger <= smaller * factor_max
+    }
+}
+
+fn add_to_runs<'a>(subject: &'a [u8], options: MessageOptions, runs: &mut Vec<RunView<'a>>) {
+    match runs.last_mut() {
+        Some(run) if run.subject.as_bytes() == subject && run.options == options => run.count += 1,
+        _ => {
+            let subject = std::str::from_utf8(subject);
+            debug_assert!(subject.is_ok(), "routing keys are validated when they arrive");
+            runs.push(RunView { subject: subject.unwrap_or_default(), count: 1, options });
+        }
+    }
+}
+
+/// A batch is limited to a few MiB.
+fn to_u32(bytes: usize) -> u32 {
+    u32::try_from(bytes).unwrap_or(u32::MAX)
+}
