@@ -5,14 +5,14 @@
 use crate::decode_limits;
 use crate::raw_messages::PublishRequest;
 use crate::status::status_of;
-use bytes::Buf;
+use bytes::{Buf, Bytes};
 use prost::Message;
 use quorate_types::{Reason, Refusal};
 use std::any::TypeId;
 use std::marker::PhantomData;
 use tonic::Status;
 use tonic::codec::{DecodeBuf, Decoder};
-use tonic_prost::{ProstDecoder, ProstEncoder};
+use tonic_prost::ProstEncoder;
 
 /// Encodes `T` and decodes `U`.
 pub(crate) struct Codec<T, U>(PhantomData<(T, U)>);
@@ -38,31 +38,35 @@ where
     }
 
     fn decoder(&mut self) -> LimitedDecoder<U> {
-        LimitedDecoder(ProstDecoder::default())
+        LimitedDecoder(PhantomData)
     }
 }
 
 /// A decoder that limits the number of repeated elements in a request before decoding it.
-pub(crate) struct LimitedDecoder<U>(ProstDecoder<U>);
+pub(crate) struct LimitedDecoder<U>(PhantomData<U>);
 
 impl<U: Message + Default + 'static> Decoder for LimitedDecoder<U> {
     type Item = U;
     type Error = Status;
 
     fn decode(&mut self, message: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
-        let refuse = |refusal: Refusal| status_of(&refusal);
-        // tonic buffers the complete message contiguously, so `chunk` returns all of it.
-        if !decode_limits::has_too_many_elements::<U>(message.chunk()).map_err(refuse)? {
-            return self.0.decode(message);
+        // tonic buffers the complete message contiguously, so this copies nothing.
+        let mut encoded = message.copy_to_bytes(message.remaining());
+        if decode_limits::has_too_many_elements::<U>(&encoded).map_err(|refusal| status_of(&refusal))? {
+            encoded =
+                replace_oversized(TypeId::of::<U>(), &encoded).map_err(|refusal| status_of(&refusal))?;
         }
-        if TypeId::of::<U>() != TypeId::of::<PublishRequest>() {
-            let text = "the request has too many list elements: split it into smaller requests";
-            return Err(refuse(Refusal::new(Reason::LimitReached, text)));
-        }
-        let substitute = PublishRequest::oversized_substitute(message.chunk()).map_err(refuse)?;
-        message.advance(message.remaining());
-        U::decode(&substitute[..]).map(Some).map_err(|error| Status::internal(error.to_string()))
+
+        U::decode(encoded).map(Some).map_err(|error| Status::internal(error.to_string()))
     }
+}
+
+fn replace_oversized(request: TypeId, encoded: &[u8]) -> Result<Bytes, Refusal> {
+    if request != TypeId::of::<PublishRequest>() {
+        let text = "the request has too many list elements: split it into smaller requests";
+        return Err(Refusal::new(Reason::LimitReached, text));
+    }
+    PublishRequest::oversized_substitute(encoded).map(Bytes::from)
 }
 
 #[cfg(test)]

@@ -22,8 +22,13 @@ pub(crate) enum RepeatedFields {
 impl RepeatedFields {
     /// The repeated fields of request type `T`. `None` if it has none, in which case decoding needs no limit.
     pub(crate) fn of<T: 'static>() -> Option<Self> {
+        Self::of_type(TypeId::of::<T>())
+    }
+
+    /// Not generic, so that the table is compiled once.
+    fn of_type(wanted: TypeId) -> Option<Self> {
         let requests = include!(concat!(env!("OUT_DIR"), "/repeated_fields.rs"));
-        requests.into_iter().find(|(request, _)| *request == TypeId::of::<T>()).map(|(_, fields)| fields)
+        requests.into_iter().find(|(request, _)| *request == wanted).map(|(_, fields)| fields)
     }
 
     /// Counts the elements in encoded content, including nested elements.
