@@ -6,10 +6,9 @@ use crate::admin::topology::parse::{parse_seek, parse_selector, parse_start};
 use crate::admin::topology::settings::{
     parse_subscription_config, parse_topic_config, subscription_config_to_proto, topic_config_to_proto,
 };
-use bytes::Bytes;
 use prost::Message;
 use quorate_fuzz::{InputStats, Source, peak_bytes, run};
-use quorate_machine::{Envelope, Publish, Publishes, RestoreStep, ShardOp, block, entry};
+use quorate_machine::RestoreStep;
 use quorate_types::Refusal;
 use quorate_wire::v1;
 use quorate_wire::v1::backup_part::Part;

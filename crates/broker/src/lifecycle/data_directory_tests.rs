@@ -3,6 +3,7 @@
 use super::*;
 use crate::cluster::callers::Callers;
 use crate::cluster::formation::{Candidates, find_cluster};
+use crate::config::ports::Protocol;
 use quorate_storage::{SimDisk, SimStore};
 use quorate_types::{GroupId, NodeId};
 

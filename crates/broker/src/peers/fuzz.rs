@@ -1,6 +1,7 @@
 //! Fuzz target for the operations of other nodes: see docs/development/fuzzing.md.
 
 use super::forward::check_forwarded;
+use bytes::Bytes;
 use quorate_fuzz::{Source, run};
 use quorate_machine::{Envelope, Publish, Publishes, ShardOp, block, entry};
 

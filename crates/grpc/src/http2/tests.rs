@@ -2,7 +2,8 @@
 
 use super::ClientServer;
 use super::request_body::{RECEIVE_TIMEOUT, UNREAD_BYTES_MAX};
-use quorate_broker::{ConnectionTable, Server};
+use quorate_broker::{ConnectionTable, Port, Protocol, Server};
+use quorate_wire::InProcess;
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -205,10 +206,7 @@ async fn anonymous_connection_may_have_two_calls_open() {
 
 #[tokio::test(start_paused = true)]
 async fn health_is_answered_at_the_connection_limit() {
-    let port = ConnectionTable::new(
-        PortLimits { established_max: 0, ..PortLimits::new(100) },
-        Connections::default(),
-    );
+    let port = ConnectionTable::without_metrics(0, usize::MAX);
     let (mut client, _) = connect(&port).await;
     assert_eq!(code(start(&mut client, UNARY, 0, 0).0).await, Code::Unavailable);
     let (response, mut body) = start(&mut client, CHECK, 0, 0);

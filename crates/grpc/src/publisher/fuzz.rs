@@ -3,7 +3,7 @@
 use super::encode::encode;
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_broker::{Config, RequestLimits, check_forwarded};
+use quorate_broker::{Config, EncodedPublish, RequestLimits, check_forwarded};
 use quorate_fuzz::{Source, run};
 use quorate_machine::{Batch, Envelope, Origin, entry};
 use quorate_types::{Millis, Reason, Refusal, SessionId, ShardPlace};

@@ -7,7 +7,6 @@ use quorate_consensus::{GroupStatus, Leadership, Members, Role};
 use quorate_machine::{DeadLettersView, MessageCounters, ShardStats, SubscriptionStats, TopicStats};
 use quorate_storage::StorageStats;
 use quorate_types::{GroupId, Incarnation, MemoryUse, Millis, NodeId, Reason, Voter};
-use quorate_wire::v1;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -161,9 +160,12 @@ fn stats_are_rendered_with_their_values() {
 #[test]
 fn settled_and_stale_messages_are_counted() {
     let metrics = DataMetrics::default();
-    let results = vec![v1::SettleResult { settled: 3, stale: 1 }, v1::SettleResult { settled: 2, stale: 0 }];
-    metrics.settled(&v1::Settled { id: 1, results, error: None });
-    metrics.settled(&v1::Settled { id: 2, results: Vec::new(), error: Some(v1::Error::default()) });
+    let results = vec![
+        quorate_machine::SettleResult { settled: 3, stale: 1 },
+        quorate_machine::SettleResult { settled: 2, stale: 0 },
+    ];
+    metrics.settled(&results);
+    metrics.settle_refused.inc();
     let page = Scrape::default().render(&metrics).unwrap();
     for line in [
         "quorate_settled_messages_total 5",

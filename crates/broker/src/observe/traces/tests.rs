@@ -2,8 +2,8 @@
 
 use super::*;
 use prost::Message as _;
-use quorate_machine::Publish;
-use quorate_types::Millis;
+use quorate_machine::{MessageOptions, Publish, PublishRun, Publishes};
+use quorate_types::{Millis, Subject, TopicName};
 use quorate_wire::v1;
 
 struct Fixed;

@@ -4,7 +4,7 @@ use super::*;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_broker::Config;
-use quorate_machine::{ShardOp, block};
+use quorate_machine::{Op, ShardOp, block};
 use quorate_types::Reason;
 
 fn encode_request(request: &v1::PublishRequest) -> Result<EncodedPublish, Refusal> {
