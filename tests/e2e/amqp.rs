@@ -24,7 +24,7 @@ const PROPERTIES: &[u8] =
     b"\xB0\x00\x0Atext/plain\x00\x00\x00\x12\x01zb\x07\x06regionS\x00\x00\x00\x02eu\x02";
 
 const CLERK: ConnectOptions<'static> =
-    ConnectOptions { user: "clerk", password: CLERK_PASSWORD, virtual_host: "/", heartbeat_s: 0 };
+    ConnectOptions { user: "clerk", password: CLERK_PASSWORD, virtual_host: "/", heartbeat_s: 0, name: None };
 
 type Connection = Client<TcpStream>;
 

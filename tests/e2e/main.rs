@@ -20,6 +20,7 @@ mod backup;
 mod commands;
 mod compacted_read;
 mod connections;
+mod contract;
 mod damage;
 mod dead_letters;
 mod disk;

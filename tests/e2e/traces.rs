@@ -18,7 +18,7 @@ use tonic::{Request, Response, Status};
 
 /// An OpenTelemetry collector that stores all exported spans in memory.
 #[derive(Clone, Default)]
-struct Collector(Arc<Mutex<Vec<Span>>>);
+pub struct Collector(Arc<Mutex<Vec<Span>>>);
 
 #[tonic::async_trait]
 impl TraceService for Collector {
@@ -35,7 +35,7 @@ impl TraceService for Collector {
 
 impl Collector {
     /// Starts the server on an ephemeral port, and returns the port.
-    async fn start(&self) -> Result<u16> {
+    pub async fn start(&self) -> Result<u16> {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
         let port = listener.local_addr()?.port();
         let server = tonic::transport::Server::builder().add_service(TraceServiceServer::new(self.clone()));
@@ -43,7 +43,7 @@ impl Collector {
         Ok(port)
     }
 
-    fn spans_of(&self, parent: TraceParent) -> Vec<Span> {
+    pub fn spans_of(&self, parent: TraceParent) -> Vec<Span> {
         let spans = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         spans.iter().filter(|span| span.trace_id == parent.trace()).cloned().collect()
     }

@@ -27,10 +27,14 @@ pub fn target_directory() -> PathBuf {
 }
 
 /// Returns the path of the `quorate` binary, and builds it first if it is out of date. `cargo test --workspace` has
-/// already built it for the command-line tests.
+/// already built it for the command-line tests. The variable `QUORATE_BIN` selects another binary.
 pub fn quorate() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| {
+        if let Some(other) = std::env::var_os("QUORATE_BIN") {
+            return other.into();
+        }
+
         let binary = target_directory().join(format!("quorate{}", std::env::consts::EXE_SUFFIX));
         if is_older_than_sources(&binary) {
             build().expect("the quorate binary builds");

@@ -38,11 +38,13 @@ pub struct ConnectOptions<'a> {
     /// The heartbeat timeout in seconds. Default 0, which turns heartbeats off. With any other value, call
     /// [`Client::send_heartbeat`] twice within each timeout.
     pub heartbeat_s: u16,
+    /// The name under which the server lists the connection. Default: none.
+    pub name: Option<&'a str>,
 }
 
 impl Default for ConnectOptions<'_> {
     fn default() -> Self {
-        Self { user: "guest", password: "guest", virtual_host: "/", heartbeat_s: 0 }
+        Self { user: "guest", password: "guest", virtual_host: "/", heartbeat_s: 0, name: None }
     }
 }
 
@@ -172,6 +174,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
         let mut properties = TableBuilder::default();
         properties.push("product", Value::String(env!("CARGO_PKG_NAME").as_bytes()));
         properties.push("capabilities", Value::Table(capabilities.table()));
+
+        if let Some(name) = options.name {
+            properties.push("connection_name", Value::String(name.as_bytes()));
+        }
 
         let response = format!("\0{}\0{}", options.user, options.password);
         let start_ok = ConnectionStartOk {

@@ -8,11 +8,12 @@ use crate::codec::method::{
     QueueDeclare, QueueDelete, TxCommit, TxRollback, TxSelect,
 };
 use crate::codec::{LongString, Method, PROTOCOL_HEADER};
+use crate::connection::Block;
 use crate::topology::DIRECT_REPLY_TO;
 use crate::{Call, Pulled, QueueStatus, Reply, ReplyCode, Request};
 use quorate_fuzz::{Source, peak_bytes, run};
-use quorate_machine::{Answer, Appended, Discarded, Publishes, Settlement, ShardOp};
-use quorate_types::{LogId, Reason, Refusal};
+use quorate_machine::{Appended, Discarded, Publishes, Settlement, ShardOp};
+use quorate_types::{Reason, Refusal};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The node's side. It checks that each leased message is settled at most once, and never after its consumer's detach.

@@ -2,6 +2,7 @@ use super::harness::Harness;
 use crate::codec::method::{
     BasicAck, ChannelClose, ChannelCloseOk, ChannelOpen, ConfirmSelect, ConnectionClose, ConnectionCloseOk,
 };
+use crate::connection::Block;
 use crate::{ReplyCode, Request};
 use quorate_machine::Appended;
 use std::time::Duration;

@@ -5,7 +5,7 @@ use crate::codec::method::{
 };
 use crate::{AttachedConsumer, Call, Pulled, Reply, Request};
 use quorate_fuzz::count_allocations;
-use quorate_machine::{Answer, Settlement, ShardOp, Verdict};
+use quorate_machine::{Settlement, ShardOp, Verdict};
 use quorate_types::ConsumerId;
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
 use super::harness::{Harness, NO_PROPERTIES, encode_publish, target};
 use crate::codec::method::{BasicPublish, BasicQos, ChannelOpen, ConfirmSelect, QueueDeclare};
+use crate::connection::Block;
 use crate::{Call, PublishTarget, Reply, ReplyCode, Request};
 use quorate_fuzz::{count_allocations, peak_bytes};
 use quorate_machine::{Appended, Discarded, ShardOp, block};

@@ -1,8 +1,8 @@
 use super::harness::{Harness, consumer, deliveries};
 use crate::codec::method::{BasicAck, BasicConsume, TxCommit, TxRollback, TxSelect};
 use crate::{AttachedConsumer, Call, Reply, Request};
-use quorate_machine::{Answer, Appended, Settlement, ShardOp, Verdict};
-use quorate_types::{LogId, Reason, Refusal};
+use quorate_machine::{Appended, Settlement, ShardOp, Verdict};
+use quorate_types::{Reason, Refusal};
 
 /// A transaction that has acked the message at position 9, and has published a result.
 fn processed_one_message() -> Harness {

@@ -1,0 +1,35 @@
+//! The rules of a namespace, for the callers that no adapter covers.
+
+use super::fixture::Fixture;
+use crate::access::IntoRefusal;
+use anyhow::{Result, ensure};
+use quorate_client::Reason;
+use serde_json::json;
+
+#[tokio::test]
+async fn import_creates_queues_only_up_to_the_limit() -> Result<()> {
+    let node = Fixture::start().await?;
+    let queues = Vec::from_iter(
+        (0..50).map(|number| json!({ "name": format!("q{number}"), "vhost": "shop", "durable": true })),
+    );
+
+    node.import(json!({ "vhosts": [{ "name": "shop", "limits": { "max-queues": 20 } }], "queues": queues }))
+        .await?;
+
+    ensure!(node.admin.subscriptions().await?.len() == 20);
+    node.finish().await
+}
+
+#[tokio::test]
+async fn protected_namespace_cannot_be_deleted_over_grpc() -> Result<()> {
+    let node = Fixture::start().await?;
+
+    node.import(json!({ "vhosts": [{ "name": "shop", "metadata": { "protected_from_deletion": true } }] }))
+        .await?;
+
+    ensure!(
+        node.admin.delete_topic("amq.default").await.into_refusal()?.reason == Reason::NamespaceProtected
+    );
+    ensure!(node.admin.delete_namespace("shop").await.into_refusal()?.reason == Reason::NamespaceProtected);
+    node.finish().await
+}

@@ -1,0 +1,265 @@
+//! The rules that hold for every protocol.
+
+use super::fixture::{APP, Fixture, JOBS, RESULTS, SECRET};
+use super::{Adapter, Login, Outgoing};
+use crate::harness::wait_until;
+use anyhow::{Context, Result, ensure};
+use quorate_client::{Reason, TraceParent, v1};
+use serde_json::json;
+use std::time::Duration;
+use tokio::time::Instant;
+
+const PLAIN: Outgoing = Outgoing { trace: None, user_id: None };
+
+pub async fn publishes_deliveries_and_acks_are_counted<A: Adapter>(node: &mut Fixture) -> Result<()> {
+    let mut app: A = node.connect(APP).await?;
+    for _ in 0..3 {
+        app.publish(JOBS, PLAIN).await?;
+        let delivery = app.receive(JOBS).await?;
+        app.ack(delivery).await?;
+    }
+
+    for counter in [
+        "published_messages_total",
+        "publish_seconds_count",
+        "delivered_messages_total",
+        "settle_requests_total",
+        "settled_messages_total",
+    ] {
+        node.expect_metric(counter, 3).await?;
+    }
+    ensure!(node.metric("published_bytes_total").await? >= 3 * super::PAYLOAD.len() as u64);
+    node.expect_metric("consumers", 1).await
+}
+
+pub async fn transactions_are_counted<A: Adapter>(node: &mut Fixture) -> Result<()> {
+    node.add_job().await?;
+
+    let mut worker: A = node.connect(APP).await?;
+    let job = worker.receive(JOBS).await?;
+    worker.commit(Some(job), RESULTS).await?;
+
+    node.expect_metric("published_messages_total", 2).await?;
+    node.expect_metric("settled_messages_total", 1).await
+}
+
+pub async fn refusals_are_counted_once_by_reason<A: Adapter>(node: &mut Fixture) -> Result<()> {
+    node.add_full_queue("app.full").await?;
+
+    ensure!(node.connect::<A>(APP).await?.publish(JOBS, PLAIN).await.is_err());
+    ensure!(node.connect::<A>(APP).await?.publish("app.missing", PLAIN).await.is_err());
+    ensure!(node.connect::<A>(APP).await?.receive("app.missing").await.is_err());
+
+    node.expect_metric(r#"publish_refused_total{reason="BACKLOG_FULL"}"#, 1).await?;
+    node.expect_metric(r#"publish_refused_total{reason="TOPIC_NOT_FOUND"}"#, 1).await?;
+    node.expect_metric(r#"requests_refused_total{reason="SUBSCRIPTION_NOT_FOUND"}"#, 1).await?;
+    node.expect_metric("published_messages_total", 1).await
+}
+
+pub async fn message_is_traced_from_publish_to_ack<A: Adapter>(node: &mut Fixture) -> Result<()> {
+    let trace = TraceParent::new_root([7, 8], 9, true);
+    let mut app: A = node.connect(APP).await?;
+
+    app.publish(JOBS, Outgoing { trace: Some(trace), ..PLAIN }).await?;
+    let delivery = app.receive(JOBS).await?;
+    app.ack(delivery).await?;
+
+    node.expect_all_spans(trace).await
+}
+
+pub async fn ack_in_a_transaction_is_traced<A: Adapter>(node: &mut Fixture) -> Result<()> {
+    let trace = TraceParent::new_root([7, 8], 9, true);
+    let mut app: A = node.connect(APP).await?;
+
+    app.publish(JOBS, Outgoing { trace: Some(trace), ..PLAIN }).await?;
+    let job = app.receive(JOBS).await?;
+    app.commit(Some(job), RESULTS).await?;
+
+    node.expect_all_spans(trace).await
+}
+
+pub async fn changes_are_audited<A: Adapter>(node: &mut Fixture) -> Result<()> {
+    let mut app: A = node.connect(APP).await?;
+    app.create_queue("app.new").await?;
+    app.delete_queue("app.new").await?;
+
+    for act in ["create_subscription", "delete_subscription"] {
+        node.expect_log(
+            "audit",
+            json!({ "message": "done", "user": "app", "act": act, "on": "shop/app.new" }),
+        )
+        .await?;
+    }
+    Ok(())
+}
+
+pub async fn forbidden_actions_are_refused_and_audited<A: Adapter>(node: &mut Fixture) -> Result<()> {
+    ensure!(node.connect::<A>(APP).await?.publish(SECRET, PLAIN).await.is_err());
+    ensure!(node.connect::<A>(APP).await?.commit(None, SECRET).await.is_err());
+    ensure!(node.connect::<A>(APP).await?.receive(SECRET).await.is_err());
+    ensure!(node.connect::<A>(APP).await?.create_queue(SECRET).await.is_err());
+    ensure!(node.connect::<A>(APP).await?.delete_queue(SECRET).await.is_err());
+
+    for act in ["publish", "consume", "create_subscription", "delete_subscription"] {
+        node.expect_log(
+            "audit",
+            json!({ "user": "app", "act": act, "on": "shop/secret", "reason": "PERMISSION_DENIED" }),
+        )
+        .await?;
+    }
+    ensure!(node.counters(SECRET).await?.routed == 0);
+    Ok(())
+}
+
+pub async fn wrong_password_and_foreign_namespace_are_refused<A: Adapter>(node: &mut Fixture) -> Result<()> {
+    for login in [Login { password: "wrong", ..APP }, Login { namespace: "other", ..APP }] {
+        ensure!(async { node.connect::<A>(login).await?.receive(JOBS).await }.await.is_err());
+    }
+
+    node.expect_log("audit", json!({ "message": "login failed", "user": "app" })).await?;
+    node.expect_log("client", json!({ "user": "app", "reason": "PERMISSION_DENIED" })).await
+}
+
+pub async fn revoked_permission_stops_an_open_client<A: Adapter>(node: &mut Fixture) -> Result<()> {
+    let mut publisher: A = node.connect(APP).await?;
+    let mut consumer: A = node.connect(APP).await?;
+    publisher.publish(JOBS, PLAIN).await?;
+    let _held = consumer.receive(JOBS).await?;
+
+    node.permit("^nothing$").await?;
+
+    ensure!(consumer.receive(JOBS).await.is_err());
+    ensure!(publisher.publish(JOBS, PLAIN).await.is_err());
+    ensure!(node.counters(JOBS).await?.routed == 1);
+    Ok(())
+}
+
+pub async fn only_an_impersonator_publishes_as_another_user<A: Adapter>(node: &mut Fixture) -> Result<()> {
+    let as_app = Outgoing { user_id: Some("app"), ..PLAIN };
+    let mut app: A = node.connect(APP).await?;
+
+    app.publish(JOBS, as_app).await?;
+    ensure!(app.publish(JOBS, Outgoing { user_id: Some("admin"), ..PLAIN }).await.is_err());
+    node.connect::<A>(Login { user: "shovel", ..APP }).await?.publish(JOBS, as_app).await?;
+
+    ensure!(node.counters(JOBS).await?.routed == 2);
+    Ok(())
+}
+
+pub async fn refusal_hides_a_name_that_the_user_may_not_see<A: Adapter>(node: &mut Fixture) -> Result<()> {
+    node.add_full_queue("payroll").await?;
+
+    let error = node
+        .connect::<A>(APP)
+        .await?
+        .commit(None, JOBS)
+        .await
+        .err()
+        .context("the commit must fail")?
+        .to_string();
+
+    ensure!(error.contains("backlog") && !error.contains("payroll"), "{error}");
+    Ok(())
+}
+
+pub async fn rate_quota_slows_a_publisher_down<A: Adapter>(node: &mut Fixture) -> Result<()> {
+    node.set_quota(v1::Quota { messages_per_second: Some(2), ..Default::default() }).await?;
+    let mut app: A = node.connect(APP).await?;
+
+    let started_at = Instant::now();
+    for _ in 0..8 {
+        app.publish(JOBS, PLAIN).await?;
+    }
+
+    ensure!(started_at.elapsed() >= Duration::from_secs(2), "{:?}", started_at.elapsed());
+    Ok(())
+}
+
+pub async fn stream_quota_counts_publishers_and_consumers<A: Adapter>(node: &mut Fixture) -> Result<()> {
+    node.set_quota(v1::Quota { streams_max: Some(2), ..Default::default() }).await?;
+    let mut first: A = node.connect(APP).await?;
+    first.publish(JOBS, PLAIN).await?;
+    let held = first.receive(JOBS).await?;
+
+    node.expect_put_off(Reason::QuotaExceeded, node.publish_once::<A>()).await?;
+
+    drop((held, first));
+    wait_until("room for a publisher", async || node.publish_once::<A>().await).await
+}
+
+pub async fn connection_limit_of_a_namespace_holds<A: Adapter>(node: &mut Fixture) -> Result<()> {
+    node.import(json!({ "vhosts": [{ "name": "shop", "limits": { "max-connections": 1 } }] })).await?;
+    let mut first: A = node.connect(APP).await?;
+    first.publish(JOBS, PLAIN).await?;
+
+    node.expect_put_off(Reason::QuotaExceeded, node.publish_once::<A>()).await?;
+
+    drop(first);
+    wait_until("room for a connection", async || node.publish_once::<A>().await).await
+}
+
+pub async fn queue_limit_of_a_namespace_holds<A: Adapter>(node: &mut Fixture) -> Result<()> {
+    node.import(json!({ "vhosts": [{ "name": "shop", "limits": { "max-queues": 4 } }] })).await?;
+    let mut app: A = node.connect(APP).await?;
+
+    app.create_queue("app.fourth").await?;
+    app.create_queue("app.fourth").await.context("an existing queue needs no room")?;
+    ensure!(
+        app.create_queue("app.fifth").await.is_err_and(|error| error.to_string().contains("queue limit"))
+    );
+
+    let mut app: A = node.connect(APP).await?;
+    app.delete_queue("app.fourth").await?;
+    app.create_queue("app.fifth").await
+}
+
+pub async fn shortage_stops_publishers_but_lets_a_worker_drain<A: Adapter>(node: &mut Fixture) -> Result<()> {
+    node.add_job().await?;
+    node.restart_with_disk_limit(140).await?;
+
+    node.expect_put_off(Reason::DiskLow, node.connect::<A>(APP).await?.commit(None, RESULTS)).await?;
+    node.expect_put_off(Reason::DiskLow, node.publish_once::<A>()).await?;
+
+    let mut worker: A = node.connect(APP).await?;
+    let job = worker.receive(JOBS).await?;
+    worker.commit(Some(job), RESULTS).await?;
+
+    let jobs = node.counters(JOBS).await?;
+    ensure!(jobs.routed == 1 && jobs.acked == 1 && node.counters(RESULTS).await?.routed == 1);
+    Ok(())
+}
+
+pub async fn critical_shortage_also_stops_transactions<A: Adapter>(node: &mut Fixture) -> Result<()> {
+    node.add_job().await?;
+    node.restart_with_disk_limit(1_000).await?;
+
+    let mut worker: A = node.connect(APP).await?;
+    let job = worker.receive(JOBS).await?;
+    node.expect_put_off(Reason::DiskLow, worker.commit(Some(job), RESULTS)).await?;
+
+    ensure!(node.counters(RESULTS).await?.routed == 0);
+    Ok(())
+}
+
+pub async fn errors_are_logged_at_a_limited_rate<A: Adapter>(node: &mut Fixture) -> Result<()> {
+    let started_at = Instant::now();
+    for _ in 0..60 {
+        ensure!(node.connect::<A>(APP).await?.receive("app.missing").await.is_err());
+    }
+    ensure!(
+        node.connect::<A>(Login { name: "quiet", ..APP }).await?.publish("app.typo", PLAIN).await.is_err()
+    );
+
+    // The noisy client does not hide the error of the quiet one.
+    node.expect_log("client", json!({ "name": "quiet", "user": "app", "reason": "TOPIC_NOT_FOUND" })).await?;
+
+    let lines = node.log_lines("client", &json!({ "name": APP.name, "user": "app" }));
+    let first = lines.first().context("no error was logged")?;
+    ensure!(
+        first["error"].to_string().contains("app.missing")
+            && first["remote"].to_string().contains("127.0.0.1:"),
+        "{first}"
+    );
+    ensure!(lines.len() as u64 <= 5 * (started_at.elapsed().as_secs() + 2), "{} lines", lines.len());
+    Ok(())
+}
