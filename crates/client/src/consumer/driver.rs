@@ -26,6 +26,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc, watch};
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
@@ -106,7 +107,12 @@ impl Driver {
             }
         };
         let (shared, prefetched) = (Arc::clone(&driver.shared), driver.prefetched.clone());
-        Ok(Source { attachment: receiver, prefetched, shared, task: tokio::spawn(driver.run(stream)) })
+        Ok(Source { attachment: receiver, prefetched, shared, task: driver.spawn(stream) })
+    }
+
+    /// Not `async`, so that the task is compiled once, in this crate.
+    fn spawn(self, stream: Stream) -> JoinHandle<()> {
+        tokio::spawn(self.run(stream))
     }
 
     async fn run(mut self, mut stream: Stream) {
