@@ -22,6 +22,7 @@ pub const ALL: &[&str] = &[
     "dashboard",
     "processes",
     "bench",
+    "cli-core",
     "cli",
     "fuzz",
     "tests",
@@ -48,7 +49,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     // Manages arbitrary processes from outside. It only knows the command line that starts a node.
     ("processes", &[]),
     ("bench", &["types", "amqp", "client", "processes"]),
-    ("cli", &["types", "amqp", "node", "client", "dashboard", "processes", "bench"]),
+    ("cli-core", &["types", "amqp", "node", "client", "processes", "bench"]),
+    ("cli", &["types", "amqp", "node", "client", "dashboard", "processes", "cli-core"]),
     // Helpers shared by fuzz targets, independent of the formats under test.
     ("fuzz", &[]),
     ("tests", ALL),
@@ -72,6 +74,11 @@ pub fn check_order(dependencies: &[Dependency]) -> Vec<Violation> {
             ),
         })
         .collect()
+}
+
+/// Whether a crate is directly above the broker. `node` only starts and stops it.
+pub fn is_protocol(krate: &str) -> bool {
+    krate != "node" && krate != "tests" && allowed(krate).contains(&"broker")
 }
 
 fn allowed(krate: &str) -> &'static [&'static str] {

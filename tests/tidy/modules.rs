@@ -26,7 +26,8 @@ const FOLDERS: &[(&str, &[&str])] = &[
             "lifecycle",
         ],
     ),
-    ("cli", &["config", "output", "process", "connect", "prove", "commands", "app", "main.rs"]),
+    ("cli-core", &["output", "process", "connect", "prove", "commands"]),
+    ("cli", &["config", "commands", "app", "main.rs"]),
     ("dashboard", &["view", "monitor", "diagnosis", "visit", "pages", "actions", "server"]),
 ];
 

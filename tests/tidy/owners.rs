@@ -22,9 +22,9 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("prometheus-client", &["broker"]),
     // A test collects the spans that nodes export.
     ("opentelemetry", &["broker", "tests"]),
-    ("clap", &["cli", "bench", "tests"]),
-    ("indicatif", &["cli", "tests"]),
-    ("comfy-table", &["cli"]),
+    ("clap", &["cli-core", "cli", "bench", "tests"]),
+    ("indicatif", &["cli-core", "cli", "tests"]),
+    ("comfy-table", &["cli-core"]),
     ("turmoil", &["tests"]),
     ("bolero", &["fuzz"]),
     // Libraries use error enums. `anyhow` is for binaries, including the benchmark driver, and for tests.

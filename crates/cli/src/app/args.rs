@@ -1,13 +1,12 @@
 //! The list of commands, and the option `--output`. Each command declares its own arguments next to its code.
 
 use crate::commands::{
-    backup, bench, cluster, completion, connection, consume, dead_letters, definitions, dev, export, health,
-    import, move_messages, namespace, producer, profile, prove, publish, quota, read, request, restore, role,
-    serve, subscription, token, top, topic, user,
+    backup, cluster, completion, connection, dead_letters, definitions, dev, health, namespace, producer,
+    profile, quota, request, restore, role, serve, subscription, token, top, topic, user,
 };
-use crate::output::COMMON_OPTIONS;
-use crate::output::Format;
 use clap::{Parser, Subcommand};
+use quorate_cli_core::commands::{bench, consume, export, import, move_messages, prove, publish, read};
+use quorate_cli_core::output::{COMMON_OPTIONS, Format};
 
 /// A clustered, durable publish/subscribe broker.
 #[derive(Debug, Parser)]

@@ -2,16 +2,15 @@
 
 use crate::app::args::{Cli, Command};
 use crate::app::environment::warn_about_unknown_variables;
-use crate::app::help;
-use crate::app::not_found;
 use crate::app::parse::{Invocation, parse};
+use crate::app::{help, not_found};
 use crate::commands;
 use crate::commands::profile::ProfileCommand;
-use crate::output::Output;
-use crate::output::failure::{Exit, Failure};
-use crate::process::runtime::block_on;
 use clap::CommandFactory;
-use std::pin::Pin;
+use quorate_cli_core::commands::{bench, consume, export, import, move_messages, prove, publish, read};
+use quorate_cli_core::output::Output;
+use quorate_cli_core::output::failure::{Exit, Failure};
+use quorate_cli_core::process::runtime::{Work, block_on};
 use std::process::ExitCode;
 
 /// Parses the command line, runs the command and returns its exit status.
@@ -31,7 +30,7 @@ fn run(cli: Cli, invocation: &Invocation, output: Output) -> Result<(), Failure>
     // Returns the connection options of a command such as `topic`, whose subcommands get them from
     // `ClientArgs::add_to`. For those commands, `invocation.client` is always set.
     let client = || invocation.client.clone().ok_or(Failure::Usage("no node was given".to_owned()));
-    let work: Pin<Box<dyn Future<Output = Result<(), Failure>>>> = match cli.command {
+    let work: Work<'_> = match cli.command {
         // `serve` builds its own runtime, with the configured number of threads.
         Command::Serve(args) => {
             warn_about_unknown_variables(output);
@@ -52,28 +51,31 @@ fn run(cli: Cli, invocation: &Invocation, output: Output) -> Result<(), Failure>
         Command::Connection(args) => Box::pin(commands::connection::run(args, client()?, output)),
         Command::User(args) => Box::pin(commands::user::run(args, client()?, output)),
         Command::Role(args) => Box::pin(commands::role::run(args, client()?, output)),
-        Command::Publish(args) => Box::pin(commands::publish::run(args, output)),
+        Command::Publish(args) => publish::run(args, output),
         Command::Request(args) => Box::pin(commands::request::run(args, output)),
-        Command::Consume(args) => Box::pin(commands::consume::run(args, output)),
+        Command::Consume(args) => consume::run(args, output),
         Command::Redrive(args) => Box::pin(commands::dead_letters::redrive(args, output)),
         Command::Discard(args) => Box::pin(commands::dead_letters::discard(args, output)),
-        Command::Move(args) => Box::pin(commands::move_messages::run(args, output)),
-        Command::Read(args) => Box::pin(commands::read::run(args, output)),
+        Command::Move(args) => move_messages::run(args, output),
+        Command::Read(args) => read::run(args, output),
         Command::Cluster(args) => Box::pin(commands::cluster::run(args, output)),
         Command::Backup(args) => Box::pin(commands::backup::run(args, output)),
         Command::Restore(args) => Box::pin(commands::restore::run(args, output)),
         Command::Definitions(args) => Box::pin(commands::definitions::run(args, client()?, output)),
-        Command::Export(args) => Box::pin(commands::export::run(args, output)),
-        Command::Import(args) => Box::pin(commands::import::run(args, output)),
-        Command::Bench(args) => Box::pin(commands::bench::run(args, output)),
-        Command::Prove(args) => Box::pin(commands::prove::run(args, output)),
+        Command::Export(args) => export::run(args, output),
+        Command::Import(args) => import::run(args, output),
+        Command::Bench(args) => bench::run(args, output),
+        Command::Prove(args) => prove::run(args, output),
     };
-    block_on(None, async {
-        match work.await {
-            Ok(()) => Ok(()),
-            Err(failure) => Err(not_found::explain(failure, invocation).await),
-        }
-    })
+    block_on(
+        None,
+        Box::pin(async {
+            match work.await {
+                Ok(()) => Ok(()),
+                Err(failure) => Err(not_found::explain(failure, invocation).await),
+            }
+        }),
+    )
 }
 
 #[cfg(test)]
@@ -84,10 +86,13 @@ mod tests {
 
     #[test]
     fn runtime_has_the_requested_number_of_threads() {
-        let ran = block_on(NonZeroUsize::new(3), async {
-            assert_eq!(Handle::current().metrics().num_workers(), 3);
-            Ok(())
-        });
+        let ran = block_on(
+            NonZeroUsize::new(3),
+            Box::pin(async {
+                assert_eq!(Handle::current().metrics().num_workers(), 3);
+                Ok(())
+            }),
+        );
         assert!(ran.is_ok());
     }
 }

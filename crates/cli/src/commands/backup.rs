@@ -1,18 +1,15 @@
 //! `quorate backup`: writes a copy of namespaces to a file or to standard output.
 
 use super::restore::verify;
-use crate::connect::clients::ClientArgs;
-use crate::output::Output;
-use crate::output::failure::Failure;
-use crate::output::terminal;
-use crate::process::input;
-use crate::process::output_file::{OutputFile, PartialFile};
 use clap::Args;
 use futures::TryFutureExt;
+use quorate_cli_core::connect::clients::ClientArgs;
+use quorate_cli_core::output::failure::Failure;
+use quorate_cli_core::output::{Output, terminal};
+use quorate_cli_core::process::input;
+use quorate_cli_core::process::output_file::{OutputFile, PartialFile};
 use quorate_client::syntax::format_rounded_size;
-use quorate_client::{
-    BackupError, BackupSource, BackupWriter, Client, FormatError, NamespaceSummary, ShardSummary, v1,
-};
+use quorate_client::{BackupError, BackupSource, BackupWriter, Client, NamespaceSummary, ShardSummary, v1};
 use quorate_node::SystemClock;
 use quorate_types::Clock;
 use serde_json::json;
@@ -184,15 +181,4 @@ pub(super) fn shard_lines(name: &str, summary: &NamespaceSummary) -> String {
         format!("\n{name} shard {shard}: log index {index}, content hash {content_hash}")
     };
     summary.shards.iter().map(line).collect()
-}
-
-impl From<BackupError> for Failure {
-    fn from(error: BackupError) -> Self {
-        match error {
-            BackupError::Call(error) => error.into(),
-            BackupError::Interrupted { .. } => Self::BackupInterrupted(error.to_string()),
-            BackupError::Format(FormatError::Io(error)) => Self::Output(error),
-            BackupError::Format(error) => Self::Backup(error),
-        }
-    }
 }

@@ -1,10 +1,10 @@
 //! `quorate connection`: lists and closes client connections.
 
 use super::time;
-use crate::connect::clients::ClientArgs;
-use crate::output::failure::Failure;
-use crate::output::{Column, Output};
 use clap::Subcommand;
+use quorate_cli_core::connect::clients::ClientArgs;
+use quorate_cli_core::output::failure::Failure;
+use quorate_cli_core::output::{Column, Output};
 use quorate_client::{CallError, Client, v1};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;

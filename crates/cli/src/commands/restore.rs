@@ -2,14 +2,13 @@
 
 use super::backup::shard_lines;
 use super::definitions::format_report;
-use crate::connect::clients::ClientArgs;
-use crate::output::Output;
-use crate::output::failure::Failure;
-use crate::process::input;
 use clap::Args;
+use quorate_cli_core::connect::clients::ClientArgs;
+use quorate_cli_core::output::Output;
+use quorate_cli_core::output::failure::Failure;
+use quorate_cli_core::process::input;
 use quorate_client::{
-    BackupItem, BackupReader, CallError, Client, FormatError, NamespaceSummary, Reason, Refusal,
-    RestoreError, v1,
+    BackupItem, BackupReader, CallError, Client, NamespaceSummary, Reason, Refusal, RestoreError, v1,
 };
 use quorate_node::BackupCheck;
 use serde_json::{Value, json};
@@ -172,20 +171,6 @@ pub(super) async fn verify(input: impl AsyncRead + Unpin) -> Result<Vec<Namespac
                 ))
             })?,
             BackupItem::End(namespaces) => return Ok(namespaces),
-        }
-    }
-}
-
-impl From<RestoreError> for Failure {
-    fn from(error: RestoreError) -> Self {
-        match error {
-            RestoreError::Call(error) => error.into(),
-            RestoreError::Format(FormatError::Io(source)) => {
-                Self::Input { path: PathBuf::from("the backup"), source }
-            }
-            RestoreError::Format(error) => Self::Backup(error),
-            RestoreError::Missing(_) => Self::Usage(error.to_string()),
-            RestoreError::HashMismatch { .. } => Self::RestoreMismatch(error.to_string()),
         }
     }
 }

@@ -1,11 +1,11 @@
 //! `quorate serve`: loads the configuration and runs one node until it is stopped or fails.
 
 use crate::config::{RawSettings, Settings, read};
-use crate::output::Output;
-use crate::output::failure::Failure;
-use crate::process::runtime::block_on;
-use crate::process::signals::Signals;
 use clap::Args;
+use quorate_cli_core::output::Output;
+use quorate_cli_core::output::failure::Failure;
+use quorate_cli_core::process::runtime::block_on;
+use quorate_cli_core::process::signals::Signals;
 use quorate_node::{Environment, Node, Protocol};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -51,8 +51,8 @@ pub(crate) fn run(args: ServeArgs, output: Output) -> Result<(), Failure> {
     }
     // Check this before any file is created or port is opened.
     settings.node.check_exposure()?;
-    crate::process::logging::install(&settings.log, settings.node.node.get())?;
-    block_on(settings.worker_threads, serve(settings, args.exit_with_parent))
+    crate::config::logging::install(&settings.log, settings.node.node.get())?;
+    block_on(settings.worker_threads, Box::pin(serve(settings, args.exit_with_parent)))
 }
 
 async fn serve(settings: Settings, exit_with_parent: bool) -> Result<(), Failure> {

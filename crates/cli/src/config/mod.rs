@@ -5,10 +5,11 @@
 //! [`Settings`]. Defaults are declared only in [`quorate_node::Config`] and in `settings`.
 
 mod file;
+pub(crate) mod logging;
 mod raw;
 mod settings;
 mod units;
 
-pub(crate) use file::{ConfigFailure, read};
+pub(crate) use file::read;
 pub(crate) use raw::RawSettings;
 pub(crate) use settings::{LogFormat, LogSettings, Settings};

@@ -1,9 +1,9 @@
 //! Applies the raw settings of `quorate serve` to the defaults, and validates the resulting [`Settings`].
 
-use super::file::ConfigFailure;
 use super::raw::{Auth, Peer, RawSettings, Tls};
 use super::units::{ByteSize, Milliseconds};
 use clap::ValueEnum;
+use quorate_cli_core::output::config_failure::ConfigFailure;
 use quorate_node::{AuthConfig, Config, TlsConfig};
 use quorate_types::NodeId;
 use serde::{Deserialize, Serialize};

@@ -1,10 +1,10 @@
 //! `quorate cluster drain` and `undrain`. Draining moves leadership and clients off a node, so that it can be stopped
 //! safely.
 
-use crate::connect::clients::ClientArgs;
-use crate::output::Output;
-use crate::output::failure::Failure;
 use clap::Args;
+use quorate_cli_core::connect::clients::ClientArgs;
+use quorate_cli_core::output::Output;
+use quorate_cli_core::output::failure::Failure;
 use quorate_client::{Client, is_certificate_error, v1};
 use quorate_node::WAITING_TO_DRAIN;
 use serde_json::json;

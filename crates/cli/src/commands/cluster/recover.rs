@@ -4,10 +4,10 @@
 //! Group 0 is the system group, which holds the cluster's metadata and has no namespace.
 
 use crate::commands::time;
-use crate::connect::clients::ClientArgs;
-use crate::output::failure::Failure;
-use crate::output::{Output, table};
 use clap::Args;
+use quorate_cli_core::connect::clients::ClientArgs;
+use quorate_cli_core::output::failure::Failure;
+use quorate_cli_core::output::{Output, table};
 use quorate_client::v1;
 use quorate_node::{Config, Environment, EnvironmentError, Mirror, RecoverableGroup, Recovery};
 use serde_json::{Value, json};

@@ -2,8 +2,8 @@
 //!
 //! Group 0 is the system group, which holds the cluster's metadata and has no namespace.
 
-use crate::output::failure::Failure;
-use crate::output::table;
+use quorate_cli_core::output::failure::Failure;
+use quorate_cli_core::output::table;
 use quorate_client::syntax::{format_rounded_ms, format_rounded_size};
 use quorate_client::v1;
 use serde_json::{Value, json};

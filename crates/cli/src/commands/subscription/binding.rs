@@ -2,11 +2,11 @@
 //! to a subscription that match a subject filter and, optionally, headers.
 
 use crate::commands::choices::{Choices, one_of, word_for};
-use crate::output::Output;
-use crate::output::failure::Failure;
-use crate::output::message_text::parse_header;
 use clap::Args;
 use quorate_amqp::topology::ExchangeKind;
+use quorate_cli_core::output::Output;
+use quorate_cli_core::output::failure::Failure;
+use quorate_cli_core::output::message_text::parse_header;
 use quorate_client::syntax::format_binding;
 use quorate_client::{Client, Start, v1};
 use quorate_types::FilterKind;

@@ -4,11 +4,11 @@ use super::KINDS;
 use super::binding::bindings_document;
 use super::consumer_clients::ConsumerClients;
 use crate::commands::annotations::format_annotations;
-use crate::commands::{choices::word_for, time};
-use crate::output::failure::Failure;
-use crate::output::{Column, Output};
-use quorate_client::syntax;
-use quorate_client::{Client, SettingTable, SubscriptionSettings, v1};
+use crate::commands::choices::word_for;
+use crate::commands::time;
+use quorate_cli_core::output::failure::Failure;
+use quorate_cli_core::output::{Column, Output};
+use quorate_client::{Client, SettingTable, SubscriptionSettings, syntax, v1};
 use serde_json::{Value, json};
 
 pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Failure> {

@@ -1,9 +1,8 @@
 //! Prints the updates of `top`. On a terminal, each update replaces the previous one.
 
 use super::rates::{Frame, GroupRow, NodeRow, SubscriptionRow, TopicRow};
-use crate::output::failure::Failure;
-use crate::output::terminal;
-use crate::output::{Column, Output, table, table_of};
+use quorate_cli_core::output::failure::Failure;
+use quorate_cli_core::output::{Column, Output, table, table_of, terminal};
 use quorate_client::stats::Condition;
 use quorate_client::syntax::{format_rounded_ms, format_rounded_size};
 use serde_json::{Value, json};

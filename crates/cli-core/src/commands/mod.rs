@@ -1,0 +1,11 @@
+//! The commands that handle many messages.
+
+pub mod bench;
+pub mod consume;
+mod copies;
+pub mod export;
+pub mod import;
+pub mod move_messages;
+pub mod prove;
+pub mod publish;
+pub mod read;
