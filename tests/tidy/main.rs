@@ -18,6 +18,7 @@ mod layout;
 mod manifests;
 mod modules;
 mod owners;
+mod protocols;
 mod reasons;
 mod sizes;
 mod source;
@@ -67,6 +68,11 @@ fn crates_depend_only_on_lower_crates() {
 #[test]
 fn folders_use_only_lower_ones() {
     enforce_in_every_source(modules::folders_are_in_order);
+}
+
+#[test]
+fn protocols_use_only_the_interface_of_the_broker() {
+    enforce_in_every_source(protocols::use_only_the_interface);
 }
 
 #[test]
