@@ -84,4 +84,12 @@ mod tests {
         tokio::time::advance(Duration::from_secs(1)).await;
         assert_eq!([limit.allow(), limit.allow()], [Some(100 - LINES_PER_SECOND), Some(0)]);
     }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_source_leaves_lines_for_the_others() {
+        let limit = LogLimit::default();
+
+        assert_eq!((0..100).filter_map(|_| limit.allow_from("noisy".to_owned())).count(), 5);
+        assert_eq!(limit.allow_from("quiet".to_owned()), Some(95));
+    }
 }
