@@ -142,9 +142,13 @@ impl Context {
     }
 
     pub(super) fn set_blocked(&mut self, block: Option<Block>) {
+        // A channel that must still wait notifies the client again.
+        let has_eased = block.is_none_or(|new| {
+            new.allows_settling_commits && self.block.is_some_and(|old| !old.allows_settling_commits)
+        });
         self.block = block;
 
-        if !self.is_blocked() && std::mem::take(&mut self.has_reported_block) {
+        if has_eased && std::mem::take(&mut self.has_reported_block) {
             self.send(0, ConnectionUnblocked {});
         }
     }

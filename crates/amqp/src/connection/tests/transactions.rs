@@ -1,6 +1,6 @@
 use super::harness::{Harness, consumer, deliveries};
 use crate::codec::method::{BasicAck, BasicConsume, TxCommit, TxRollback, TxSelect};
-use crate::{AttachedConsumer, Call, Reply, Request};
+use crate::{AttachedConsumer, Block, Call, Reply, Request};
 use quorate_machine::{Appended, Settlement, ShardOp, Verdict};
 use quorate_types::{Reason, Refusal};
 
@@ -93,4 +93,39 @@ fn commit_names_the_messages_of_a_deleted_queue_only_if_their_leases_can_time_ou
         };
         assert_eq!(commit.settles.len(), usize::from(may_lose_leases));
     }
+}
+
+const LOW: Block = Block { reason: "low on disk", allows_settling_commits: true };
+
+#[test]
+fn commit_that_settles_waits_only_while_the_shortage_is_critical() {
+    let mut harness = processed_one_message();
+    harness.connection.set_blocked(Some(Block { allows_settling_commits: false, ..LOW }));
+
+    harness.send(1, TxCommit {});
+    assert_eq!(harness.operations(), []);
+    assert_eq!(harness.output(), ["0 connection.blocked"]);
+
+    harness.connection.set_blocked(Some(LOW));
+    assert_eq!(harness.operations().len(), 1);
+    assert_eq!(
+        harness.output(),
+        ["0 connection.unblocked"],
+        "some clients stop publishing until this arrives"
+    );
+}
+
+#[test]
+fn commit_that_only_publishes_waits_for_the_end_of_the_shortage() {
+    let mut harness = Harness::open();
+    harness.send(1, TxSelect {});
+    harness.connection.set_blocked(Some(LOW));
+
+    harness.publish(1, "results", b"m");
+    harness.send(1, TxCommit {});
+    assert_eq!(harness.operations(), []);
+    assert_eq!(harness.output(), ["1 tx.select-ok", "0 connection.blocked"]);
+
+    harness.connection.set_blocked(None);
+    assert_eq!(harness.operations().len(), 1);
 }
