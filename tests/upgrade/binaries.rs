@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 /// The commit to upgrade from. It has the same disk formats and peer protocol as this tree. Until 1.0, a change that
 /// replaces a format must set this to a commit that already has the new format.
-pub(crate) const OLDER_COMMIT: &str = "613907db81fa855cd379a42a3fc942ccfc80cc9c";
+pub(crate) const OLDER_COMMIT: &str = "1530844a2a3c455ebc0d3d4a15d1e2326c62e775";
 
 /// The paths of both binaries.
 #[derive(Clone, Debug)]
