@@ -59,7 +59,7 @@ impl EncodedPublish {
 
 impl ShardClient {
     /// Checks permissions, quotas and shortages, and queues a publish or commit. Waits for the rate quotas, which slows the
-    /// client down. Nothing is queued if the future is dropped.
+    /// client down. A dropped future queues nothing.
     ///
     /// Pass a request that the protocol has refused too. It is then counted, and uses up its sequence number, so that the
     /// client can continue its session with the next number.

@@ -21,7 +21,7 @@ pub struct PendingSettle {
 
 impl ShardClient {
     /// Queues the settlements of a consumer that this client has attached. Pass a request that the protocol has refused too, so
-    /// that it is counted. Nothing is queued if the future is dropped.
+    /// that it is counted. A dropped future queues nothing.
     pub async fn settle(
         self: &Arc<Self>,
         consumer: ConsumerId,
@@ -45,7 +45,7 @@ impl ShardClient {
         PendingSettle { shard: Arc::clone(self), submitted, deadline: self.gateway.deadline(), spans }
     }
 
-    /// Records the settlements of a commit like those of a settle. Returns the number of their messages.
+    /// Records the settlements of a commit as if they were a settle. Returns the number of their messages.
     pub(super) fn begin_commit_settles(&self, settles: &[CommitSettle], spans: &mut Spans) -> u64 {
         if settles.is_empty() {
             return 0;

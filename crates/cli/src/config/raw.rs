@@ -320,7 +320,7 @@ section! {
     Log {
         /// Log level: error, warn, info, debug or trace.
         ///
-        /// Levels can be set per module, as in "info,quorate_node=debug".
+        /// Levels can be set per module, as in "info,quorate_broker=debug".
         #[arg(id = "log.filter", long = "log-filter", value_name = "FILTER", env = "QUORATE_LOG_FILTER")]
         filter: String,
         /// Format of log lines.

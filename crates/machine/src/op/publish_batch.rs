@@ -98,7 +98,7 @@ impl PublishBatch {
         false
     }
 
-    /// Returns the publishes and their fragments. None is mandatory, so the outcomes list unroutable messages one by one.
+    /// Returns the publishes and their fragments. No publish is mandatory, so the outcomes list unroutable messages one by one.
     pub fn encode(self) -> (Publishes, Bytes) {
         let Self { stored, messages, publishes } = self;
         let header_bytes: usize =

@@ -1,5 +1,5 @@
-//! The calls for users and connections that follow RabbitMQ's rules. They have no protobuf messages, so the protocol writes the
-//! audit log.
+//! The calls for users and connections that follow RabbitMQ's rules. They have no protobuf messages, so the protocol
+//! writes the audit log.
 
 use super::Admin;
 use crate::admin::definitions::fields::Fields;

@@ -1,4 +1,4 @@
-//! The calls for sessions and inboxes, and those that read messages without consuming them.
+//! The calls for sessions and inboxes, and for reading messages without consuming them.
 
 use super::stream::while_permitted;
 use super::{Admin, calls};

@@ -62,7 +62,7 @@ impl Admin {
         Ok(hosts)
     }
 
-    /// Reads objects as they are stored. Show the client only those that are [visible](VirtualHost::visible).
+    /// Reads objects as they are stored. Show the client only the objects that are [visible](VirtualHost::visible).
     pub async fn catalog(
         &self,
         host: &VirtualHost,
@@ -103,7 +103,7 @@ impl Admin {
     /// Deletes a virtual host with its queues, their messages, and all permissions for it, as RabbitMQ does.
     ///
     /// # Errors
-    /// `NAMESPACE_PROTECTED`, or `NAMESPACE_NOT_EMPTY` for the default one. Nothing is deleted then.
+    /// `NAMESPACE_PROTECTED`, or `NAMESPACE_NOT_EMPTY` for the default one. The virtual host is then unchanged.
     pub async fn delete_virtual_host(&self, host: &VirtualHost) -> Result<(), Refusal> {
         self.check([OnAllNames(Administer, host.namespace.as_str())])?;
         if host.namespace.as_str() == NamespaceName::DEFAULT {
