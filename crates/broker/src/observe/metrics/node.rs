@@ -13,7 +13,7 @@ pub(super) fn write(page: &mut Page<'_>, stats: &NodeStats) -> fmt::Result {
     page.gauges("quorate_build_info", "The binary's versions, as labels; always 1", [(build, 1_u64)])?;
     let node: [Label<'_>; 2] =
         [("cluster", stats.cluster.as_str().into()), ("node", stats.node.to_string().into())];
-    page.gauges("quorate_broker_info", "The cluster and node IDs, as labels; always 1", [(node, 1_u64)])?;
+    page.gauges("quorate_node_info", "The cluster and node IDs, as labels; always 1", [(node, 1_u64)])?;
     let help = "1 while this node is ready to serve clients, as /readyz reports";
     page.gauge("quorate_ready", help, u64::from(stats.is_ready))?;
     let help = "Time at which the node started to serve, in seconds since 1970";
