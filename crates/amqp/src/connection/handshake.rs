@@ -337,7 +337,7 @@ impl Connection {
 
     fn open(&mut self, open: &ConnectionOpen<'_>) {
         let virtual_host = String::from_utf8_lossy(open.virtual_host).into_owned();
-        let connection_name = self.context.client.connection_name.take();
+        let connection_name = self.context.client.connection_name.clone();
 
         self.context.virtual_host.clone_from(&virtual_host);
         self.context.request(Request::Open { virtual_host, connection_name });
