@@ -17,7 +17,9 @@ pub(crate) async fn export(request: &ApiRequest<'_>, host: Option<&str>) -> Repl
 /// Answers with the report, unless the whole file was imported.
 pub(crate) async fn import(request: &ApiRequest<'_>, host: Option<&str>) -> Reply {
     // Only an administrator may send a body of this size.
-    request.admin.check(definitions_requirements(request.caller, host))?;
+    request.admin.check(definitions_requirements(request.caller, host)).inspect_err(|refusal| {
+        request.admin.client().audit("import_definitions", host.unwrap_or_default(), Some(refusal));
+    })?;
 
     let import = v1::ImportDefinitionsRequest {
         file: request.bytes(CLIENT_BYTES_MAX).await?,
