@@ -13,6 +13,7 @@ use crate::data::host_settings::{HostSettings, NewObject};
 use quorate_amqp::topology::{DEFAULT_EXCHANGE, is_reserved, namespace_of};
 use quorate_machine::{AnnotationChange, Annotations, ConfigureMode, Op, ShardOp};
 use quorate_types::{GroupId, NamespaceName, Reason, Refusal, ShardPlace, Shards, TopicName};
+use quorate_wire::peer::query_request::Target;
 use quorate_wire::v1;
 
 /// The steps that import one virtual host.
@@ -263,6 +264,10 @@ impl ShardPlan {
         };
 
         for steps in phases {
+            if changes_policies && !steps.is_empty() {
+                // Brings the replica that checks the limits of the namespace up to date.
+                gateway.query(group, Target::Topic(DEFAULT_EXCHANGE.to_owned()), gateway.deadline()).await?;
+            }
             steps::apply(gateway, group, steps, report).await?;
         }
         if changes_policies {

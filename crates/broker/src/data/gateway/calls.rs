@@ -8,7 +8,7 @@ use super::Gateway;
 use crate::data::batcher::{Outcome, ReplyTo, Submission};
 use crate::data::forwarder::{Numbering, Operation};
 use futures::future::BoxFuture;
-use quorate_machine::{Answer, Envelope, Op, Origin, ShardOp};
+use quorate_machine::{Answer, Envelope, Op, Origin};
 use quorate_types::{GroupId, Reason, Refusal, Rope};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -79,10 +79,6 @@ impl Gateway {
                 Origin::Unnumbered => Numbering::Gateway,
             };
 
-            if matches!(op, Op::Shard(ShardOp::CreateSubscription { .. })) {
-                // An import sets the limit on queues just before it creates them.
-                self.caught_up_replica(group, deadline).await?;
-            }
             let _reservation = self.admit_change(&local_group, &op, deadline).await?;
 
             local_group
