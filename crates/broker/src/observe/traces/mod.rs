@@ -112,7 +112,10 @@ impl Traces {
             return spans;
         }
 
-        let payloads = Bytes::from(payloads.parts().concat());
+        let payloads = match payloads.parts() {
+            [whole] => whole.clone(),
+            parts => Bytes::from(parts.concat()),
+        };
         let mut fragment_start = 0_u32;
         for publish in publishes {
             // A malformed fragment gets no spans. It is refused elsewhere.
