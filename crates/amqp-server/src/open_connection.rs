@@ -8,7 +8,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use quorate_amqp::{Block, Call, Connection, Exception, Reply, ReplyCode};
 use quorate_machine::ShardOp;
-use quorate_types::{ConsumerId, Reason, simulation};
+use quorate_types::{ConsumerId, simulation};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -81,10 +81,10 @@ impl OpenConnection {
         has_progressed
     }
 
-    /// Blocks the connection while the shard accepts no publishes. The reasons are RabbitMQ's.
+    /// Blocks the connection while the shard accepts no publishes.
     pub(crate) fn check_pressure(&self, protocol: &mut Connection) {
         let block = self.virtual_host.shard.shortage().map(|shortage| Block {
-            reason: if shortage.refusal.reason == Reason::DiskLow { "low on disk" } else { "low on memory" },
+            reason: shortage.refusal.reason,
             allows_settling_commits: shortage.allows_settling_commits,
         });
 

@@ -1,5 +1,6 @@
 //! Runs the contract over AMQP 0-9-1.
 
+use super::fixture::{APP, Fixture, JOBS, RESULTS};
 use super::{Adapter, Login, Outgoing, PAYLOAD, encode};
 use crate::harness::Node;
 use anyhow::{Result, bail, ensure};
@@ -8,6 +9,7 @@ use quorate_amqp::codec::method::{
     BasicPublish, ConfirmSelect, QueueDeclare, QueueDelete, TxCommit, TxSelect,
 };
 use quorate_amqp::codec::{Properties, TableBuilder, Value};
+use quorate_client::{Reason, v1};
 use std::collections::VecDeque;
 use tokio::net::TcpStream;
 
@@ -116,4 +118,22 @@ impl Adapter for Amqp {
     async fn delete_queue(&mut self, name: &str) -> Result<()> {
         Ok(self.client.call(MAIN, QueueDelete { queue: name.as_bytes(), ..Default::default() }).await?)
     }
+}
+
+#[tokio::test]
+async fn stream_quota_does_not_close_a_worker_that_holds_a_job() -> Result<()> {
+    let node = Fixture::start().await?;
+    node.set_quota(v1::Quota { streams_max: Some(1), ..Default::default() }).await?;
+    node.add_job().await?;
+
+    let mut worker: Amqp = node.connect(APP).await?;
+    let job = worker.receive(JOBS).await?;
+    node.expect_put_off(Reason::QuotaExceeded, worker.publish(RESULTS, Outgoing::default())).await?;
+
+    node.set_quota(v1::Quota { streams_max: Some(2), ..Default::default() }).await?;
+    while !matches!(worker.next_answer().await?, Event::Confirm(_)) {}
+    worker.ack(job).await?;
+    node.expect_metric("settled_messages_total", 1).await?;
+
+    node.finish().await
 }

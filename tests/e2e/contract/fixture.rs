@@ -4,7 +4,7 @@ use super::{Adapter, Login, Outgoing};
 use crate::access::start_with_auth;
 use crate::harness::{Cluster, get, wait_until};
 use crate::traces::Collector;
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use quorate_client::{Client, Message, Reason, TraceParent, v1};
 use serde_json::{Value as Json, json};
 
@@ -132,24 +132,29 @@ impl Fixture {
         .await
     }
 
-    /// Checks that a publish is not accepted for now: it fails, or its client is asked to retry.
+    /// Checks that a publish is not accepted for now, and is counted under this reason. Its client may fail or keep retrying.
     pub async fn expect_put_off(
         &self,
         reason: Reason,
         publish: impl Future<Output = Result<()>>,
     ) -> Result<()> {
-        let series = format!("publish_refused_total{{reason=\"{}\"}}", reason.code());
-        let before = self.metric(&series).await?;
-        let retried = wait_until(&series, async || {
-            ensure!(self.metric(&series).await? > before);
+        let before = self.refusals(reason).await?;
+        let counted = wait_until(reason.code(), async || {
+            ensure!(self.refusals(reason).await? > before, "no such refusal is counted");
             Ok(())
         });
 
         tokio::select! {
             biased;
-            outcome = publish => outcome.err().map(drop).context("the publish was accepted"),
-            retried = retried => retried,
+            Ok(()) = publish => bail!("the publish was accepted"),
+            counted = counted => counted,
         }
+    }
+
+    async fn refusals(&self, reason: Reason) -> Result<u64> {
+        let suffix = format!("refused_total{{reason=\"{}\"}}", reason.code());
+        Ok(self.metric(&format!("publish_{suffix}")).await?
+            + self.metric(&format!("requests_{suffix}")).await?)
     }
 
     pub async fn expect_all_spans(&self, trace: TraceParent) -> Result<()> {

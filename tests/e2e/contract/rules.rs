@@ -94,6 +94,16 @@ pub async fn changes_are_audited<A: Adapter>(node: &mut Fixture) -> Result<()> {
 }
 
 pub async fn forbidden_actions_are_refused_and_audited<A: Adapter>(node: &mut Fixture) -> Result<()> {
+    // A client may look a topic up before it publishes, and would otherwise stop there.
+    let observe = v1::Grant {
+        permissions: vec!["observe".to_owned()],
+        namespace: APP.namespace.to_owned(),
+        name_filter: "#".to_owned(),
+        name_regex: None,
+    };
+    node.admin.put_role("observer", vec![observe]).await?;
+    node.admin.set_roles(APP.user, &["observer".to_owned()]).await?;
+
     ensure!(node.connect::<A>(APP).await?.publish(SECRET, PLAIN).await.is_err());
     ensure!(node.connect::<A>(APP).await?.commit(None, SECRET).await.is_err());
     ensure!(node.connect::<A>(APP).await?.receive(SECRET).await.is_err());
@@ -247,11 +257,16 @@ pub async fn errors_are_logged_at_a_limited_rate<A: Adapter>(node: &mut Fixture)
         ensure!(node.connect::<A>(APP).await?.receive("app.missing").await.is_err());
     }
     ensure!(
-        node.connect::<A>(Login { name: "quiet", ..APP }).await?.publish("app.typo", PLAIN).await.is_err()
+        node.connect::<A>(Login { name: "quiet", user: "shovel", ..APP })
+            .await?
+            .publish("app.typo", PLAIN)
+            .await
+            .is_err()
     );
 
     // The noisy client does not hide the error of the quiet one.
-    node.expect_log("client", json!({ "name": "quiet", "user": "app", "reason": "TOPIC_NOT_FOUND" })).await?;
+    node.expect_log("client", json!({ "name": "quiet", "user": "shovel", "reason": "TOPIC_NOT_FOUND" }))
+        .await?;
 
     let lines = node.log_lines("client", &json!({ "name": APP.name, "user": "app" }));
     let first = lines.first().context("no error was logged")?;
@@ -260,6 +275,10 @@ pub async fn errors_are_logged_at_a_limited_rate<A: Adapter>(node: &mut Fixture)
             && first["remote"].to_string().contains("127.0.0.1:"),
         "{first}"
     );
-    ensure!(lines.len() as u64 <= 5 * (started_at.elapsed().as_secs() + 2), "{} lines", lines.len());
+    ensure!(
+        lines.len() < 60 && lines.len() as u64 <= 5 * (started_at.elapsed().as_secs() + 2),
+        "{} lines",
+        lines.len()
+    );
     Ok(())
 }

@@ -64,6 +64,7 @@ impl VirtualHost {
 
     /// Queues a publish, commit or settle, and returns a future for its final outcome. Waits for the rate quotas and for room.
     pub(crate) async fn submit(&self, op: ShardOp, fragment: Bytes) -> Result<PendingAnswer, Exception> {
+        let spans_channels = matches!(op, ShardOp::Publish(_));
         let is_queued;
         let answer = if let ShardOp::Settle { consumer, settlements } = op {
             let pending = self.shard.settle(consumer, Ok(settlements)).await;
@@ -83,8 +84,11 @@ impl VirtualHost {
             return Ok(answer);
         }
         // An exception must close the connection before a later operation overtakes this one.
-        let refused = answer.await?;
-        Ok(Box::pin(async { Ok(refused) }))
+        match answer.await? {
+            // One channel has just lost a permission. The others must not get an error that their applications take as final.
+            Err(refusal) if spans_channels => Err(unavailable(&refusal)),
+            refused => Ok(Box::pin(async { Ok(refused) })),
+        }
     }
 
     /// Submits an operation without payloads, and waits for the shard's final reply.

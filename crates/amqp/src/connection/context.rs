@@ -14,19 +14,33 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// How often a held publish counts as refused again, as the retries of other clients do. An alert needs a steady rate.
+const BLOCK_REPORT_INTERVAL: Duration = Duration::from_secs(10);
+
 /// A shortage during which the node accepts no publishes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Block {
-    /// The text of `connection.blocked`, such as `low on disk`.
-    pub reason: &'static str,
+    /// `DISK_LOW`, `MEMORY_HIGH` or `QUOTA_EXCEEDED`.
+    pub reason: Reason,
     /// Whether a transaction that settles messages may still publish.
     pub allows_settling_commits: bool,
 }
 
-/// An error that has closed a channel or the connection.
+impl Block {
+    /// The text of `connection.blocked`. The first two are RabbitMQ's.
+    fn text(self) -> &'static str {
+        match self.reason {
+            Reason::DiskLow => "low on disk",
+            Reason::MemoryHigh => "low on memory",
+            _ => "the quota on publishers and consumers is used up",
+        }
+    }
+}
+
+/// An error that the node counts and logs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// A publish was refused before it was submitted.
+    /// A publish was refused before it was submitted, or has blocked the connection.
     RefusedPublish(Refusal),
     /// Any other method or frame was refused.
     RefusedRequest(Refusal),
@@ -60,8 +74,8 @@ pub(super) struct Context {
     pub(super) block: Option<Block>,
     /// The errors that the node has not logged yet.
     pub(super) errors: Vec<Failure>,
-    /// Whether the client has received `connection.blocked`, and no `connection.unblocked` since.
-    has_reported_block: bool,
+    /// When a held publish was last reported. `None` if none was held since the shortage began or eased.
+    block_reported_at: Option<Duration>,
 }
 
 impl Context {
@@ -84,7 +98,7 @@ impl Context {
             properties_builder: PropertiesBuilder::default(),
             block: None,
             errors: Vec::new(),
-            has_reported_block: false,
+            block_reported_at: None,
         }
     }
 
@@ -148,7 +162,7 @@ impl Context {
         });
         self.block = block;
 
-        if has_eased && std::mem::take(&mut self.has_reported_block) {
+        if has_eased && self.block_reported_at.take().is_some() && self.client.understands_blocked {
             self.send(0, ConnectionUnblocked {});
         }
     }
@@ -160,10 +174,27 @@ impl Context {
             return false;
         };
 
-        if self.client.understands_blocked && !self.has_reported_block {
-            self.has_reported_block = true;
-            self.send(0, ConnectionBlocked { reason: block.reason.as_bytes() });
+        if self.block_reported_at.is_none() {
+            self.report_block(block);
+
+            if self.client.understands_blocked {
+                self.send(0, ConnectionBlocked { reason: block.text().as_bytes() });
+            }
         }
         true
+    }
+
+    pub(super) fn report_block_again_if_due(&mut self) {
+        if let Some((block, at)) = self.block.zip(self.block_reported_at)
+            && at + BLOCK_REPORT_INTERVAL <= self.now
+        {
+            self.report_block(block);
+        }
+    }
+
+    fn report_block(&mut self, block: Block) {
+        let text = format!("the connection is blocked: {}", block.text());
+        self.errors.push(Failure::RefusedPublish(Refusal::new(block.reason, text)));
+        self.block_reported_at = Some(self.now);
     }
 }

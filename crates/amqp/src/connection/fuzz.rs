@@ -199,7 +199,9 @@ impl Node {
             5..10 => self.answer_operation(source),
             10..15 => self.deliver(source),
             _ => self.harness.connection.set_blocked(
-                source.boolean().then(|| Block { reason: "", allows_settling_commits: source.boolean() }),
+                source
+                    .boolean()
+                    .then(|| Block { reason: Reason::DiskLow, allows_settling_commits: source.boolean() }),
             ),
         }
         self.observe();

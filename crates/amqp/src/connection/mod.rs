@@ -102,6 +102,7 @@ impl Connection {
         self.timers.now = now;
         self.context.targets.expire(now);
         self.context.now = now;
+        self.context.report_block_again_if_due();
 
         if self.context.ack_check_at.take_if(|at| *at <= now).is_some() && self.is_open() {
             for number in Vec::from_iter(self.channels.keys().copied()) {

@@ -128,7 +128,7 @@ pub(crate) async fn take_over(
         .access_control()
         .map_or(Caller::Unrestricted, |access| access.caller_from_header(&handover.caller));
     let remote = handover.client_address.parse().unwrap_or(connection.info().remote);
-    let client = Client { remote, ..Client::new(caller, admission) };
+    let client = Client { remote, protocol: server.protocol(), ..Client::new(caller, admission) };
 
     let serving = server.take_over(Connection::new(connection, remote), client, handover.state);
     services.gateway.liveness().run_while_heard(NodeId::new(handover.relaying_node), serving).await;

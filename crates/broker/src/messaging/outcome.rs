@@ -7,7 +7,7 @@ use crate::data::forwarder::{Completion, wait_for_answer};
 use crate::data::gateway::unexpected_answer;
 use crate::observe::metrics::DataMetrics;
 use crate::observe::traces::Spans;
-use quorate_machine::{Answer, Appended, Publishes, RenderedReply};
+use quorate_machine::{Answer, Appended, RenderedReply};
 use quorate_types::{LogId, Refusal};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,7 +29,8 @@ pub(super) struct Submission {
     pub(super) answer: oneshot::Receiver<Completion>,
     pub(super) started_at: Instant,
     pub(super) deadline: Instant,
-    pub(super) publishes: Publishes,
+    /// The size of each publish's payloads.
+    pub(super) sizes: Vec<u32>,
     /// Number of messages that a commit settles.
     pub(super) settled_messages: u64,
     pub(super) header_routing: Option<Box<HeaderRouting>>,
@@ -97,7 +98,7 @@ impl Submission {
         let result = Published::from_reply(reply, self.refused);
         match &result {
             Ok(published) => {
-                published.record(&self.publishes, self.started_at.elapsed(), metrics);
+                published.record(&self.sizes, self.started_at.elapsed(), metrics);
                 metrics.settled_messages.inc_by(self.settled_messages);
             }
             Err(_) if self.settled_messages > 0 => {
@@ -131,33 +132,23 @@ impl Published {
         }
     }
 
-    fn record(&self, publishes: &Publishes, latency: Duration, metrics: &DataMetrics) {
+    fn record(&self, sizes: &[u32], latency: Duration, metrics: &DataMetrics) {
         let mut messages = 0;
-        for appended in self.outcomes.iter().flatten() {
+        let mut bytes = 0;
+        for (outcome, size) in self.outcomes.iter().zip(sizes) {
+            let Ok(appended) = outcome else { continue };
+
             if appended.duplicate_of.is_some() {
                 metrics.publish_duplicates.inc();
             } else {
                 messages += u64::from(appended.count);
+                bytes += u64::from(*size);
             }
         }
 
         if messages > 0 {
-            // Decoding a thousand publishes takes time, and usually all of them are stored.
-            let bytes = if messages == publishes.messages() {
-                publishes.fragment_bytes()
-            } else {
-                self.stored_bytes(publishes)
-            };
             metrics.published(messages, bytes, latency);
         }
-    }
-
-    fn stored_bytes(&self, publishes: &Publishes) -> u64 {
-        let stored = publishes
-            .iter()
-            .zip(&self.outcomes)
-            .filter(|(_, outcome)| outcome.as_ref().is_ok_and(|appended| appended.duplicate_of.is_none()));
-        stored.map(|(publish, _)| u64::from(publish.fragment_bytes)).sum()
     }
 }
 

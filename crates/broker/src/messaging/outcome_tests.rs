@@ -1,8 +1,8 @@
 //! Tests of how a shard's answer becomes the outcome of a publish.
 
 use super::*;
-use quorate_machine::{Invalid, MessageOptions, OpError, Publish, PublishRun};
-use quorate_types::{Reason, Subject, TopicName};
+use quorate_machine::{Invalid, OpError};
+use quorate_types::Reason;
 
 fn stored(first_offset: u64) -> Result<Appended, OpError> {
     Ok(Appended { first_offset, count: 1, ..Appended::default() })
@@ -34,20 +34,12 @@ fn refusal_of_this_node_replaces_that_of_the_shard_unless_the_topic_was_stored()
 
 #[test]
 fn duplicates_and_refused_publishes_are_not_counted_as_stored() {
-    let publishes = [10, 20, 40].map(|fragment_bytes| Publish {
-        topic: TopicName::parse("orders").unwrap(),
-        runs: vec![PublishRun { subject: Subject::default(), count: 1, options: MessageOptions::default() }],
-        fragment_bytes,
-        message_bytes_max: 1,
-        create_topic: false,
-        mandatory: false,
-    });
     let duplicate = Appended { count: 1, duplicate_of: Some(LogId::default()), ..Appended::default() };
     let reply = answer(vec![Ok(duplicate), stored(5), Err(OpError::TopicNotFound("gone".to_owned()))]);
     let metrics = DataMetrics::default();
 
     Published::from_reply(reply, Ok(BTreeMap::new())).unwrap().record(
-        &Publishes::new(&publishes),
+        &[10, 20, 40],
         Duration::ZERO,
         &metrics,
     );

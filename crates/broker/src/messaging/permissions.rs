@@ -1,4 +1,4 @@
-//! The permissions of publishers and consumers. Each denial is written to the audit log.
+//! The permissions of publishers and consumers. A missing permission for a name is written to the audit log.
 
 use super::ShardClient;
 use crate::auth::{Caller, Requirement};

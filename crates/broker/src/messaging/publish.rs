@@ -38,13 +38,26 @@ pub struct Sequence {
     pub number: u64,
 }
 
-/// A lack of disk space or memory, during which a shard accepts no publishes.
+/// A lack of disk space, of memory or of room in a quota on streams, during which a client cannot publish.
 #[derive(Clone, Debug)]
 pub struct Shortage {
-    /// `DISK_LOW` or `MEMORY_HIGH`.
+    /// `DISK_LOW`, `MEMORY_HIGH` or `QUOTA_EXCEEDED`.
     pub refusal: Refusal,
     /// Whether a commit that settles messages may still publish, so that workers can drain a backlog.
     pub allows_settling_commits: bool,
+}
+
+/// The facts about a request that quotas and shortages depend on.
+#[derive(Clone, Copy)]
+struct Demand {
+    messages: u64,
+    bytes: u64,
+    is_settling: bool,
+}
+
+impl Demand {
+    /// Using up a sequence number writes to the log, so it is not free. It must not stop a worker's session either.
+    const OF_REFUSED_REQUEST: Self = Self { messages: 1, bytes: 0, is_settling: true };
 }
 
 impl EncodedPublish {
@@ -69,6 +82,7 @@ impl ShardClient {
         sequence: Option<Sequence>,
     ) -> PendingPublish {
         let mut spans = Spans::default();
+        let mut demand = Demand::OF_REFUSED_REQUEST;
         let permitted = request.and_then(|request| {
             let (publishes, settles) = request.parts()?;
             spans =
@@ -76,34 +90,36 @@ impl ShardClient {
             spans.set_str("quorate.namespace", self.namespace.as_str());
 
             self.check_operation(publishes, settles)?;
+            demand = Demand {
+                messages: publishes.messages(),
+                bytes: publishes.fragment_bytes(),
+                is_settling: !settles.is_empty(),
+            };
             Ok(request)
         });
 
         let mut retry_after = None;
         let submission = match permitted {
-            Ok(request) => match self.wait_for_rate_quotas(&request).await {
-                Ok(()) => self.submit_publish(request, sequence, &mut spans).await,
-                Err(exceeded) => {
-                    retry_after = Some(exceeded.wait);
-                    Err(exceeded.refusal)
-                }
+            Err(refusal) if sequence.is_none() || refusal.is_retryable() => Err(refusal),
+            permitted => match (self.admit(demand, &mut retry_after).await, permitted) {
+                (Ok(()), Ok(request)) => self.submit_publish(request, sequence, &mut spans).await,
+                (Ok(()), Err(refusal)) => Box::pin(self.use_up(sequence, refusal)).await,
+                (Err(refusal), _) => Err(refusal),
             },
-            Err(refusal) if sequence.is_some() && !refusal.is_retryable() => {
-                Box::pin(self.use_up(sequence, refusal)).await
-            }
-            Err(refusal) => Err(refusal),
         };
 
         PendingPublish { shard: Arc::clone(self), submission, retry_after, spans }
     }
 
-    /// Stops counting the client against the quotas on streams, until its next publish.
-    pub fn stop_publishing(&self) {
-        *self.publisher.lock() = None;
-    }
-
-    /// The shortage that stops publishes to this shard now. Consuming and settling continue, because they free space.
+    /// The shortage that stops this client's publishes now. Consuming and settling continue, because they free space.
     pub fn shortage(&self) -> Option<Shortage> {
+        if self.options.is_long_lived
+            && self.publisher.lock().is_none()
+            && let Err(refusal) = self.gateway.quotas().check_room_for_stream(&self.quota_keys)
+        {
+            return Some(Shortage { refusal, allows_settling_commits: false });
+        }
+
         let pressure = self.gateway.pressure();
         let refusal = pressure.check(self.location.group).err()?;
 
@@ -113,17 +129,28 @@ impl ShardClient {
         })
     }
 
-    async fn wait_for_rate_quotas(&self, request: &EncodedPublish) -> Result<(), Exceeded> {
+    /// A request that is refused for another reason takes nothing from the rate quotas.
+    async fn admit(&self, demand: Demand, retry_after: &mut Option<Duration>) -> Result<(), Refusal> {
+        if demand.messages == 0 {
+            return Ok(());
+        }
+        self.count_as_publisher()?;
+        self.check_shortage(demand.is_settling)?;
+
+        self.wait_for_rate_quotas(demand).await.map_err(|exceeded| {
+            *retry_after = Some(exceeded.wait);
+            exceeded.refusal
+        })
+    }
+
+    async fn wait_for_rate_quotas(&self, demand: Demand) -> Result<(), Exceeded> {
         let quotas = self.gateway.quotas();
-        let messages = request.parts().map_or(0, |(publishes, _)| publishes.messages());
-        if messages == 0 || !quotas.has_quotas() {
+        if !quotas.has_quotas() {
             return Ok(());
         }
 
         let deadline = Instant::now() + self.quota_wait_max();
-        while let Err(exceeded) =
-            quotas.charge_publish(&self.quota_keys, messages, request.payloads.len() as u64)
-        {
+        while let Err(exceeded) = quotas.charge_publish(&self.quota_keys, demand.messages, demand.bytes) {
             let retry_at = Instant::now() + exceeded.wait;
             if retry_at > deadline
                 || self.gateway.draining().run_until_cancelled(sleep_until(retry_at)).await.is_none()
@@ -153,15 +180,11 @@ impl ShardClient {
         // The wait for a quota counts towards neither the latency nor the deadline.
         let started_at = Instant::now();
         let (publishes, settles) = request.parts()?;
-        if publishes.messages() > 0 {
-            self.count_as_publisher()?;
-            self.check_shortage(!settles.is_empty())?;
-        }
 
         let numbering = self.numbering_of(sequence).await?;
         let settled_messages = self.begin_commit_settles(settles, spans);
         let header_routing = self.header_routing(publishes, &request.payloads);
-        let publishes = publishes.clone();
+        let sizes = publishes.iter().map(|publish| publish.fragment_bytes).collect();
 
         let transfer_time = slow_transfer_time(request.payloads.len());
         let answer =
@@ -172,7 +195,7 @@ impl ShardClient {
             answer,
             started_at,
             deadline,
-            publishes,
+            sizes,
             settled_messages,
             header_routing,
             refused: Ok(request.refused),
@@ -193,9 +216,19 @@ impl ShardClient {
 
     fn count_as_publisher(&self) -> Result<(), Refusal> {
         let mut publisher = self.publisher.lock();
-        if self.options.is_long_lived && publisher.is_none() {
-            *publisher = Some(self.gateway.quotas().open_stream(self.quota_keys.clone())?);
+        if !self.options.is_long_lived || publisher.is_some() {
+            return Ok(());
         }
+
+        // As in `check_shortage`, a protocol that holds publishes has already accepted this one.
+        let quotas = self.gateway.quotas();
+        let keys = self.quota_keys.clone();
+
+        *publisher = Some(if self.options.client_retries {
+            quotas.open_stream(keys)?
+        } else {
+            quotas.open_stream_beyond_limit(keys)
+        });
         Ok(())
     }
 

@@ -44,7 +44,7 @@ pub struct ShardClient {
     pub(super) waits_for_header_routing: AtomicBool,
     /// The node's session to which all operations belong. `None` if the client retries.
     node_session: Option<SessionId>,
-    _connection: Option<Reservation<SocketAddr>>,
+    connection: Mutex<Option<Reservation<SocketAddr>>>,
 }
 
 impl ShardClient {
@@ -71,7 +71,7 @@ impl ShardClient {
             checked_session: Mutex::new(SessionId::NONE),
             waits_for_header_routing: AtomicBool::new(false),
             node_session: None,
-            _connection: None,
+            connection: Mutex::default(),
         };
 
         if !options.client_retries {
@@ -81,10 +81,18 @@ impl ShardClient {
         }
 
         // An operator can use the dashboard while applications hold all connections.
-        if options.is_long_lived && shard.client.protocol() != Protocol::WEB {
-            shard._connection = Some(shard.local_group.admit_connection(shard.client.remote)?);
+        if options.is_long_lived && shard.client.protocol != Protocol::WEB {
+            *shard.connection.get_mut() = Some(shard.local_group.admit_connection(shard.client.remote)?);
         }
         Ok(Arc::new(shard))
+    }
+
+    /// Stops counting the client as a connection and as a publisher. Call this if it has left while pending outcomes or a
+    /// consumer keep the handle alive.
+    pub fn leave(&self) {
+        *self.connection.lock() = None;
+        *self.publisher.lock() = None;
+        *self.permissions.lock() = self.client.caller.with_cache();
     }
 
     /// The client for which the shard was opened.

@@ -23,13 +23,21 @@ pub struct Client {
     pub remote: SocketAddr,
     /// The name that the client has given itself, or an empty one.
     pub name: Arc<str>,
+    /// The protocol that the client speaks.
+    pub protocol: Protocol,
 }
 
 impl Client {
     /// The client at the other end of a connection.
     pub fn new(caller: Caller, admission: Arc<Admission>) -> Self {
         let details = admission.details();
-        Self { caller, remote: details.origin.remote, name: details.client_name().into(), admission }
+        Self {
+            caller,
+            remote: details.origin.remote,
+            name: details.client_name().into(),
+            protocol: details.origin.protocol,
+            admission,
+        }
     }
 
     /// A node that makes a call itself. It counts as no connection, and its errors are not reported.
@@ -55,7 +63,7 @@ impl Client {
 
     /// Logs an error with the target `client`, at a limited rate.
     pub fn log_error(&self, Refusal { reason, message }: &Refusal) {
-        if self.protocol() == Protocol::INTERNAL {
+        if self.protocol == Protocol::INTERNAL {
             return;
         }
         let Some(skipped) = self.admission.port.error_log.allow_from(self.log_source()) else { return };
@@ -65,7 +73,7 @@ impl Client {
         name = &*self.name,
         user = self.user_in_logs(),
         remote = %self.remote,
-        protocol = self.protocol().0,
+        protocol = self.protocol.0,
         reason = reason.code(),
         error = shortened(message),
         skipped,
@@ -83,8 +91,8 @@ impl Client {
             return tracing::info!(target: "audit", user, %remote, act, on, "done");
         };
 
-        let allowed = if *reason == Reason::PermissionDenied {
-            self.admission.port.denial_log.allow()
+        let allowed = if matches!(reason, Reason::PermissionDenied | Reason::LimitReached) {
+            self.admission.port.denial_log.allow_from(format!("{} {act}", self.log_source()))
         } else {
             Some(0)
         };
@@ -93,13 +101,9 @@ impl Client {
         }
     }
 
-    pub(crate) fn protocol(&self) -> Protocol {
-        self.admission.details().origin.protocol
-    }
-
-    /// Has no port number, so that a client which connects again after each error stays one source.
+    /// Has no port number and no name, because a client can change both after each error.
     fn log_source(&self) -> String {
-        format!("{} {} {}", self.remote.ip(), self.user_in_logs(), self.name)
+        format!("{} {}", self.remote.ip(), self.user_in_logs())
     }
 
     fn user_in_logs(&self) -> &str {

@@ -55,7 +55,7 @@ impl DeferredRaft {
     }
 }
 
-/// Serves the peer port until stopped. One server handles Raft, `Peers`, and the `Access`, `Admin` and `Cluster` calls that nodes
+/// Serves the peer port until stopped. One server handles Raft, `Peers`, and the administrative calls that nodes
 /// make to each other. A second server handles the connections that carry proxied client calls. Each of those counts as
 /// a connection of its user in `client_table`, so the limits on memory and CPU time are the same as for a client that
 /// is connected directly. The same holds for relayed connections.

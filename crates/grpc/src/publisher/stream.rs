@@ -8,7 +8,9 @@ use quorate_broker::{Broker, Charge, Client, ShardClient, spawn_for_client};
 use quorate_machine::Settlement;
 use quorate_types::{Reason, Refusal};
 use quorate_wire::v1;
+use std::future::poll_fn;
 use std::sync::{Arc, OnceLock};
+use std::task::Poll;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tonic::{Status, Streaming};
 
@@ -77,6 +79,11 @@ impl FirstError {
         if refusal.is_retryable() {
             self.0.get_or_init(|| refusal.clone());
         }
+    }
+
+    /// Completes if there is an error when it is polled, but wakes no task. It stops a request that has waited for a quota.
+    fn when_polled(&self) -> impl Future<Output = Refusal> {
+        poll_fn(|_| self.check().err().map_or(Poll::Pending, Poll::Ready))
     }
 
     fn check(&self) -> Result<(), Refusal> {
@@ -149,6 +156,7 @@ impl PublishStream {
         let pending = match self.shard_for(&request).await {
             Ok(shard) => tokio::select! {
                 biased;
+                refusal = self.first_error.when_polled() => Pending::refused(&self.client, refusal),
                 pending = submit(&shard, request) => pending,
                 () = self.tx.closed() => return None,
             },
@@ -169,7 +177,7 @@ impl PublishStream {
 
         // The requests in flight keep the previous shard open, and one stream must not count as two publishers.
         if let Some(previous) = self.shard.take() {
-            previous.stop_publishing();
+            previous.leave();
         }
         let shard = Box::pin(route::open(&self.broker, &self.client, request, STREAM)).await?;
         Ok(Arc::clone(self.shard.insert(shard)))

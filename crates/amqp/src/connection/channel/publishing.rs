@@ -254,7 +254,7 @@ impl Channel {
             (_, Reason::TopicNotFound) => {
                 Resource::exchange(publish.topic.as_str(), &context.virtual_host).not_found()
             }
-            (_, Reason::PermissionDenied) => ReplyCode::AccessRefused.for_refusal(refusal),
+
             (Some(confirms), _) => {
                 confirms.answered += u64::from(publish.count);
                 confirms.sent = confirms.answered;

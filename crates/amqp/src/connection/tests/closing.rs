@@ -5,6 +5,7 @@ use crate::codec::method::{
 use crate::connection::Block;
 use crate::{ReplyCode, Request};
 use quorate_machine::Appended;
+use quorate_types::Reason;
 use std::time::Duration;
 
 #[test]
@@ -78,7 +79,7 @@ fn abort_submits_no_later_publish() {
 #[test]
 fn blocked_connection_ends_with_its_socket() {
     let mut harness = Harness::open();
-    harness.connection.set_blocked(Some(Block { reason: "low on disk", allows_settling_commits: true }));
+    harness.connection.set_blocked(Some(Block { reason: Reason::DiskLow, allows_settling_commits: true }));
     harness.publish(1, "q", b"m");
 
     harness.connection.end_input();

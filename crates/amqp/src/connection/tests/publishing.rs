@@ -193,7 +193,7 @@ fn synchronous_method_waits_only_for_the_publishes_of_its_channel() {
 #[test]
 fn blocked_connection_holds_publishes_and_serves_other_channels() {
     let mut harness = Harness::open();
-    harness.connection.set_blocked(Some(Block { reason: "low on disk", allows_settling_commits: true }));
+    harness.connection.set_blocked(Some(Block { reason: Reason::DiskLow, allows_settling_commits: true }));
     assert!(harness.output().is_empty(), "only a publisher is notified");
 
     harness.publish(1, "q", b"m");

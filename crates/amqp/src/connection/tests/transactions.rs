@@ -3,6 +3,7 @@ use crate::codec::method::{BasicAck, BasicConsume, TxCommit, TxRollback, TxSelec
 use crate::{AttachedConsumer, Block, Call, Reply, Request};
 use quorate_machine::{Appended, Settlement, ShardOp, Verdict};
 use quorate_types::{Reason, Refusal};
+use std::time::Duration;
 
 /// A transaction that has acked the message at position 9, and has published a result.
 fn processed_one_message() -> Harness {
@@ -95,7 +96,7 @@ fn commit_names_the_messages_of_a_deleted_queue_only_if_their_leases_can_time_ou
     }
 }
 
-const LOW: Block = Block { reason: "low on disk", allows_settling_commits: true };
+const LOW: Block = Block { reason: Reason::DiskLow, allows_settling_commits: true };
 
 #[test]
 fn commit_that_settles_waits_only_while_the_shortage_is_critical() {
@@ -128,4 +129,19 @@ fn commit_that_only_publishes_waits_for_the_end_of_the_shortage() {
 
     harness.connection.set_blocked(None);
     assert_eq!(harness.operations().len(), 1);
+}
+
+#[test]
+fn held_publish_is_reported_every_ten_seconds() {
+    let mut harness = Harness::open();
+    harness.connection.set_blocked(Some(LOW));
+    harness.publish(1, "results", b"m");
+
+    let reports = [0, 9, 10].map(|seconds| {
+        harness.connection.excuse_silence();
+        harness.connection.tick(Duration::from_secs(seconds));
+        harness.connection.take_errors().len()
+    });
+
+    assert_eq!(reports, [1, 0, 1]);
 }

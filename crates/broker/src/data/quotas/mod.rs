@@ -111,9 +111,33 @@ impl Quotas {
     /// `QUOTA_EXCEEDED`.
     pub(crate) fn open_stream(&self, keys: Vec<QuotaTarget>) -> Result<OpenStream, Refusal> {
         let mut state = self.inner.state.lock();
+        state.check_room(&keys)?;
+        Ok(self.count_stream(&mut state, keys))
+    }
+
+    /// Checks that [`Self::open_stream`] would succeed now.
+    pub(crate) fn check_room_for_stream(&self, keys: &[QuotaTarget]) -> Result<(), Refusal> {
+        if self.has_quotas() { self.inner.state.lock().check_room(keys) } else { Ok(()) }
+    }
+
+    /// Like [`Self::open_stream`], but never refuses the stream.
+    pub(crate) fn open_stream_beyond_limit(&self, keys: Vec<QuotaTarget>) -> OpenStream {
+        self.count_stream(&mut self.inner.state.lock(), keys)
+    }
+
+    fn count_stream(&self, state: &mut State, keys: Vec<QuotaTarget>) -> OpenStream {
         for key in &keys {
-            let max = state.quotas.get(key).and_then(|usage| usage.quota.streams_max);
-            let open = state.streams.get(key).copied().unwrap_or_default();
+            *state.streams.entry(key.clone()).or_default() += 1;
+        }
+        OpenStream { quotas: self.clone(), keys }
+    }
+}
+
+impl State {
+    fn check_room(&self, keys: &[QuotaTarget]) -> Result<(), Refusal> {
+        for key in keys {
+            let max = self.quotas.get(key).and_then(|usage| usage.quota.streams_max);
+            let open = self.streams.get(key).copied().unwrap_or_default();
             if let Some(max) = max.filter(|max| open >= *max) {
                 let text = format!(
                     "{} has {open} streams open through this node, and the limit is {max}: close one, or use another node",
@@ -122,11 +146,7 @@ impl Quotas {
                 return Err(Refusal::new(Reason::QuotaExceeded, text));
             }
         }
-        for key in &keys {
-            *state.streams.entry(key.clone()).or_default() += 1;
-        }
-        drop(state);
-        Ok(OpenStream { quotas: self.clone(), keys })
+        Ok(())
     }
 }
 

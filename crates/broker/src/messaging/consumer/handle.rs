@@ -290,6 +290,9 @@ impl Consumer {
             return;
         }
 
+        // The client connects again from another address, and may need its place.
+        self.shard.leave();
+
         let limit = self.shard.gateway.liveness().session_timeout();
         // A grant can still arrive until the new credit is applied.
         let waiting = async { while self.release_unsent().await.is_ok() && self.ready().await.is_ok() {} };
