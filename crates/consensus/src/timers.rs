@@ -1,4 +1,4 @@
-//! Raft's heartbeat and election timers, which replace those of openraft.
+//! Raft's heartbeat and election timers, which replace openraft's timers.
 //!
 //! openraft's timers use random timeouts, and detect a dead leader only when its *lease* expires:
 //! the time after a leader's last request during which followers refuse to vote for another node. Here a group sleeps
