@@ -659,6 +659,10 @@ async fn cli_manages_users_and_roles_without_secrets_in_arguments() -> Result<()
         let output = quorate("admin", &admin, arguments).await?;
         ensure!(output.code == Some(0), "{arguments:?}: {output:?}");
     }
+
+    let mistyped = quorate("admin", &admin, &["user", "revoke", "clerk", "/"]).await?;
+    ensure!(mistyped.code != Some(0) && mistyped.stderr.contains("no personal grants"), "{mistyped:?}");
+
     let created = wait_until("the node to know the clerk", async || {
         let output = quorate("clerk", &clerk, &["topic", "create", "orders"]).await?;
         ensure!(output.code == Some(0), "{output:?}");

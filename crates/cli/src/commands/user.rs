@@ -7,6 +7,7 @@ use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::output::{Column, Output};
 use quorate_cli_core::process::secrets;
 use quorate_client::{Client, v1};
+use quorate_types::Refusal;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
@@ -139,15 +140,39 @@ pub(crate) async fn run(command: UserCommand, args: ClientArgs, output: Output) 
     }
 }
 
-/// Prints the remaining grants, because a mistyped namespace removes none and is not an error.
+/// Removes personal grants, and prints the remaining ones.
+///
+/// The node ignores a namespace without grants, so that a request can be retried. This command refuses it, because a typing
+/// error would leave the user's access in place.
 async fn revoke(client: &Client, name: &str, namespaces: &[String], output: Output) -> Result<(), Failure> {
+    if let Some(user) = find_user(client, name).await? {
+        check_has_grants(&user, namespaces).map_err(Failure::Refused)?;
+    }
     client.revoke_grants(name, namespaces).await?;
 
-    let user = client.users().await?.into_iter().find(|user| user.name == name).unwrap_or_default();
+    let user = find_user(client, name).await?.unwrap_or_default();
     let grants: Vec<String> = user.grants.iter().map(format_grant).collect();
     let text = format!("remaining grants of user {name}, without its roles: {}", join_or_none(&grants));
 
     output.result(text, &document(&user))
+}
+
+async fn find_user(client: &Client, name: &str) -> Result<Option<v1::User>, Failure> {
+    Ok(client.users().await?.into_iter().find(|user| user.name == name))
+}
+
+fn check_has_grants(user: &v1::User, namespaces: &[String]) -> Result<(), Refusal> {
+    for namespace in namespaces {
+        if !user.grants.iter().any(|grant| grant.namespace == *namespace) {
+            return Err(Refusal::invalid(format!(
+                "user {} has no personal grants in {namespace}, so nothing was revoked: choose a namespace that \
+                 `quorate user list` shows",
+                user.name
+            )));
+        }
+    }
+
+    Ok(())
 }
 
 fn join_or_none(words: &[String]) -> String {
