@@ -75,7 +75,7 @@ class Kubernetes(unittest.TestCase):
                 assert_command(self, consistency.drain(objects)[1:])
 
     def test_probed_http_paths_exist(self):
-        served = (ROOT / "crates" / "node" / "src" / "rpc" / "http.rs").read_text()
+        served = (ROOT / "crates" / "broker" / "src" / "web" / "monitoring.rs").read_text()
         for page in [*consistency.PROBES.values(), "/metrics"]:
             self.assertIn(f'.route("{page}"', served)
 
