@@ -33,3 +33,17 @@ async fn protected_namespace_cannot_be_deleted_over_grpc() -> Result<()> {
     ensure!(node.admin.delete_namespace("shop").await.into_refusal()?.reason == Reason::NamespaceProtected);
     node.finish().await
 }
+
+#[tokio::test]
+async fn streams_count_against_the_queue_limit() -> Result<()> {
+    let node = Fixture::start().await?;
+    node.import(json!({ "vhosts": [{ "name": "shop", "limits": { "max-queues": 4 } }] })).await?;
+    node.admin.create_topic("amq.stream.fourth", Default::default()).await?;
+
+    let stream = node.admin.create_topic("amq.stream.fifth", Default::default()).await;
+    let queue = node.admin.create_subscription("fifth", Default::default(), &[]).await;
+
+    ensure!(stream.into_refusal()?.reason == Reason::LimitReached);
+    ensure!(queue.into_refusal()?.reason == Reason::LimitReached);
+    node.finish().await
+}

@@ -198,7 +198,7 @@ impl VirtualHost {
     }
 
     /// Uses RabbitMQ's words for the limit of a virtual host.
-    fn creation_exception(&self, name: &SubscriptionName, refusal: &Refusal) -> Exception {
+    pub(super) fn creation_exception(&self, name: &SubscriptionName, refusal: &Refusal) -> Exception {
         let limit = self.shard.settings().limit(MAX_QUEUES);
         let Some(limit) = limit.filter(|limit| *refusal == queue_limit_reached(*limit)) else {
             return refused(refusal);

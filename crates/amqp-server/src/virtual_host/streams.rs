@@ -38,7 +38,7 @@ impl VirtualHost {
         if let Err(refusal) = self.call(create).await?
             && refusal.reason != Reason::TopicExists
         {
-            return Err(refused(&refusal));
+            return Err(self.creation_exception(name, &refusal));
         }
 
         let filter = Filter::exact(name.as_str()).map_err(|error| ReplyCode::InternalError.because(error))?;

@@ -3,7 +3,9 @@
 use super::{Gateway, LocalGroup};
 use crate::data::host_settings::{HostSettings, MAX_CONNECTIONS, MAX_QUEUES, queue_limit_reached};
 use parking_lot::Mutex;
-use quorate_amqp::topology::{DEFAULT_EXCHANGE, is_reply_address, is_stream_reader};
+use quorate_amqp::topology::{
+    DEFAULT_EXCHANGE, is_reply_address, is_stream_reader, is_stream_topic, stream_name, stream_topic,
+};
 use quorate_machine::{Op, Shard, ShardOp};
 use quorate_types::{Reason, Refusal, SubscriptionName};
 use std::collections::BTreeMap;
@@ -103,6 +105,12 @@ impl Gateway {
                     self.admit_queue(shard, subscription, deadline).await
                 };
             }
+            Op::Shard(ShardOp::CreateTopic { topic, .. }) => {
+                return match stream_name(topic.as_str()).and_then(|name| SubscriptionName::parse(name).ok()) {
+                    Some(stream) => self.admit_queue(shard, &stream, deadline).await,
+                    None => Ok(None),
+                };
+            }
             // The default exchange stores the protection.
             Op::Shard(ShardOp::DeleteTopic { topic, .. }) => topic.as_str() == DEFAULT_EXCHANGE,
             Op::Shard(ShardOp::CloseShard { .. }) => true,
@@ -144,8 +152,14 @@ impl Gateway {
 }
 
 fn exceeds_limit(shard: &Shard, name: &SubscriptionName, earlier: &[SubscriptionName], limit: u64) -> bool {
-    let is_new = |name: &SubscriptionName| shard.subscription_state(name.as_str()).is_none();
-    let unapplied = earlier.iter().filter(|other| *other != name && is_new(other)).count();
+    let streams = shard.topic_names().filter(|topic| is_stream_topic(topic.as_str())).count();
+    let unapplied = earlier.iter().filter(|other| *other != name && !has_queue(shard, other)).count();
 
-    is_new(name) && (shard.subscription_count() + unapplied) as u64 >= limit
+    !has_queue(shard, name) && (shard.subscription_count() + streams + unapplied) as u64 >= limit
+}
+
+/// A stream counts as a queue, although it is stored as a topic.
+fn has_queue(shard: &Shard, name: &SubscriptionName) -> bool {
+    shard.subscription_state(name.as_str()).is_some()
+        || stream_topic(name).is_some_and(|topic| shard.topic_config(topic.as_str()).is_some())
 }
