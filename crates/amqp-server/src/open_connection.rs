@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use quorate_amqp::{Block, Call, Connection, Exception, Reply, ReplyCode};
+use quorate_broker::ShardClient;
 use quorate_machine::ShardOp;
 use quorate_types::{ConsumerId, simulation};
 use std::collections::VecDeque;
@@ -39,6 +40,10 @@ impl OpenConnection {
             answers: VecDeque::new(),
             access_change,
         }
+    }
+
+    pub(crate) fn shard(&self) -> &ShardClient {
+        &self.virtual_host.shard
     }
 
     pub(crate) fn is_submitting(&self) -> bool {

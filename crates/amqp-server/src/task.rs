@@ -287,6 +287,11 @@ impl ConnectionTask {
                 // The management API ends each connection by dropping it.
                 Failure::Disconnected(_) if self.is_for_management => {}
                 Failure::Disconnected(cause) => self.client.log_error(&cause),
+                Failure::Impersonation { topic, claimed } => {
+                    if let Some(open) = &self.open {
+                        open.shard().refuse_impersonation(topic.as_str(), &claimed);
+                    }
+                }
             }
         }
     }
@@ -392,6 +397,9 @@ impl ConnectionTask {
     }
 
     fn release(&mut self) {
+        // Some errors are audited through the virtual host.
+        self.report_errors();
+
         // An unfinished call could create an exclusive queue after the others are deleted.
         self.events.clear();
 

@@ -34,17 +34,6 @@ pub(crate) struct PublishOptions {
 }
 
 impl IncomingMessage<'_> {
-    /// Checks that the message names no other user than its publisher.
-    pub(crate) fn check_user(&self, user: &str) -> Result<(), Exception> {
-        let Some(claimed) = self.properties.user_id.filter(|claimed| *claimed != user.as_bytes()) else {
-            return Ok(());
-        };
-
-        let claimed = String::from_utf8_lossy(claimed);
-        Err(ReplyCode::PreconditionFailed
-            .because(format_args!("user_id property set to '{claimed}' but authenticated user was '{user}'")))
-    }
-
     /// Returns the options of the message in an exchange with these rules.
     pub(crate) fn options(&self, rules: PublishRules) -> Result<PublishOptions, Exception> {
         let properties = &self.properties;

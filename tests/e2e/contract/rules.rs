@@ -153,7 +153,7 @@ pub async fn only_an_impersonator_publishes_as_another_user<A: Adapter>(node: &m
     node.connect::<A>(Login { user: "shovel", ..APP }).await?.publish(JOBS, as_app).await?;
 
     ensure!(node.counters(JOBS).await?.routed == 2);
-    Ok(())
+    node.expect_log("audit", json!({ "user": "app", "act": "impersonate", "on": "shop/app.jobs" })).await
 }
 
 pub async fn refusal_hides_a_name_that_the_user_may_not_see<A: Adapter>(node: &mut Fixture) -> Result<()> {

@@ -9,7 +9,7 @@ use crate::codec::{Method, MethodId, encode_content};
 use crate::exception::{Exception, ReplyCode};
 use crate::message::{PropertiesBuilder, StoredMessage};
 use crate::request::Request;
-use quorate_types::{Parts, Reason, Refusal};
+use quorate_types::{Parts, Reason, Refusal, TopicName};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,6 +46,13 @@ pub enum Failure {
     RefusedRequest(Refusal),
     /// The connection was lost or closed, through no request of the client.
     Disconnected(Refusal),
+    /// A message named another user as its publisher. Its refusal is reported separately.
+    Impersonation {
+        /// The topic of the message.
+        topic: TopicName,
+        /// Its `user_id`.
+        claimed: String,
+    },
 }
 
 /// The results of the handshake, and the two outputs of a connection: bytes for the client and requests for the node.
@@ -144,6 +151,14 @@ impl Context {
         } else {
             Failure::RefusedRequest(refusal)
         });
+    }
+
+    pub(super) fn refuse_impersonation(&mut self, topic: &TopicName, claimed: &[u8]) -> Exception {
+        let claimed = String::from_utf8_lossy(claimed).into_owned();
+        let text = format!("user_id property set to '{claimed}' but authenticated user was '{}'", self.user);
+
+        self.errors.push(Failure::Impersonation { topic: topic.clone(), claimed });
+        ReplyCode::PreconditionFailed.because(text).with_reason(Reason::PermissionDenied)
     }
 
     /// Reports a connection that ends without `connection.close`.

@@ -48,7 +48,7 @@ impl ShardClient {
     }
 
     /// Checks that no encoded message names another user as its publisher, unless [that is allowed](Self::may_impersonate).
-    pub fn check_user_ids(&self, messages: &[Bytes]) -> Result<(), Refusal> {
+    pub fn check_user_ids(&self, topic: &str, messages: &[Bytes]) -> Result<(), Refusal> {
         let Some(user) = self.client.caller.user() else { return Ok(()) };
         let mut user_ids = messages.iter().filter_map(|message| amqp_properties::user_id(message));
         let Some(other) = user_ids.find(|id| *id != user.as_bytes()).filter(|_| !self.may_impersonate())
@@ -56,12 +56,20 @@ impl ShardClient {
             return Ok(());
         };
 
-        let other = String::from_utf8_lossy(other);
+        Err(self.refuse_impersonation(topic, &String::from_utf8_lossy(other)))
+    }
+
+    /// Writes an attempt to publish as the user `claimed` to the audit log, and returns its refusal.
+    pub fn refuse_impersonation(&self, topic: &str, claimed: &str) -> Refusal {
+        let user = self.client.caller.user().unwrap_or_default();
         let text = format!(
-            "a message of user {user} has the AMQP user_id {other:?}: that needs {}",
+            "a message of user {user} has the AMQP user_id {claimed:?}: that needs {}",
             Requirement::Impersonate
         );
-        Err(Refusal::new(Reason::PermissionDenied, text))
+        let refusal = Refusal::new(Reason::PermissionDenied, text);
+
+        self.audit_denial("impersonate", topic, &refusal);
+        refusal
     }
 
     /// Checks the topics and subscriptions of a publish or commit.

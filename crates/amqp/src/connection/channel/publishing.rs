@@ -48,7 +48,7 @@ impl Content {
         &mut self,
         frame: Frame<'_>,
         consumers: &Consumers,
-        context: &Context,
+        context: &mut Context,
     ) -> Result<(), Exception> {
         let header = expect_header(frame)?;
         let properties = Properties::decode(header.properties)
@@ -60,10 +60,11 @@ impl Content {
             properties,
             body_bytes: header.body_bytes,
         };
-        if !target.may_impersonate {
-            incoming
-                .check_user(&context.user)
-                .map_err(|exception| exception.with_reason(Reason::PermissionDenied))?;
+        if let Some(claimed) = properties.user_id
+            && claimed != context.user.as_bytes()
+            && !target.may_impersonate
+        {
+            return Err(context.refuse_impersonation(&target.topic, claimed));
         }
         let published = incoming.options(target.rules)?;
         *options = published.options;
