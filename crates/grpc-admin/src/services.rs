@@ -37,12 +37,12 @@ service! {
     create_topic(CreateTopicRequest) -> CreateTopicResponse;
     configure_topic(ConfigureTopicRequest) -> ConfigureTopicResponse;
     delete_topic(DeleteTopicRequest) -> DeleteTopicResponse;
-    describe_topic(DescribeTopicRequest) -> DescribeTopicResponse;
+    describe_topic(DescribeTopicRequest) -> DescribeTopicResponse | TopicNotFound;
     list_topics(ListTopicsRequest) -> ListTopicsResponse;
     create_subscription(CreateSubscriptionRequest) -> CreateSubscriptionResponse;
     configure_subscription(ConfigureSubscriptionRequest) -> ConfigureSubscriptionResponse;
     delete_subscription(DeleteSubscriptionRequest) -> DeleteSubscriptionResponse;
-    describe_subscription(DescribeSubscriptionRequest) -> DescribeSubscriptionResponse;
+    describe_subscription(DescribeSubscriptionRequest) -> DescribeSubscriptionResponse | SubscriptionNotFound;
     list_subscriptions(ListSubscriptionsRequest) -> ListSubscriptionsResponse;
     purge_subscription(PurgeSubscriptionRequest) -> PurgeSubscriptionResponse;
     pause_subscription(PauseSubscriptionRequest) -> PauseSubscriptionResponse;
@@ -54,7 +54,7 @@ service! {
     mark_subscription(MarkSubscriptionRequest) -> MarkSubscriptionResponse;
     delete_mark(DeleteMarkRequest) -> DeleteMarkResponse;
     list_producers(ListProducersRequest) -> ListProducersResponse;
-    describe_producer(DescribeProducerRequest) -> DescribeProducerResponse;
+    describe_producer(DescribeProducerRequest) -> DescribeProducerResponse | ProducerNotFound;
     delete_producer(DeleteProducerRequest) -> DeleteProducerResponse;
     bind(BindRequest) -> BindResponse;
     unbind(UnbindRequest) -> UnbindResponse;

@@ -26,12 +26,13 @@ pub type RpcResult<T> = Result<Response<T>, Status>;
 pub(crate) type Responses<T> = BoxStream<'static, Result<T, Status>>;
 
 /// Implements a gRPC service for a type with the field `broker`. The braces hold handwritten items. Each line after them
-/// passes a call to the method of [`Admin`] with the same name, or with the name after `=`.
+/// passes a call to the method of [`Admin`] with the same name, or with the name after `=`. The reason after `|` is an ordinary
+/// answer, which is neither counted nor logged: programs describe an object to learn whether it exists.
 #[macro_export]
 macro_rules! service {
     (
         impl $service:ident for $type:ident { $($handwritten:tt)* }
-        $($method:ident($request:ident) -> $response:ident $(= $target:ident)?;)*
+        $($method:ident($request:ident) -> $response:ident $(| $answer:ident)? $(= $target:ident)?;)*
     ) => {
         #[tonic::async_trait]
         impl $service for $type {
@@ -43,7 +44,12 @@ macro_rules! service {
             ) -> $crate::RpcResult<quorate_wire::v1::$response> {
                 let admin = $crate::admin(&self.broker, &request)?;
                 let result = $crate::service!(@call admin, request, $($target)? $method).await;
-                result.map(tonic::Response::new).map_err(|refusal| $crate::refuse(admin.client(), &refusal))
+                result.map(tonic::Response::new).map_err(|refusal| {
+                    $(if refusal.reason == quorate_types::Reason::$answer {
+                        return quorate_wire::status_of(&refusal);
+                    })?
+                    $crate::refuse(admin.client(), &refusal)
+                })
             })*
         }
     };

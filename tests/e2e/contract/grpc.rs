@@ -1,8 +1,9 @@
 //! Runs the contract through the Rust client.
 
+use super::fixture::Fixture;
 use super::{Adapter, Login, Outgoing, PAYLOAD, encode};
 use crate::harness::Node;
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use quorate_amqp::codec::Properties;
 use quorate_client::{Client, ClientOptions, Commit, Consumer, Credentials, Delivery, Message, Publisher};
 
@@ -73,4 +74,16 @@ impl Adapter for Grpc {
     async fn delete_queue(&mut self, name: &str) -> Result<()> {
         Ok(self.client.delete_subscription(name).await?)
     }
+}
+
+#[tokio::test]
+async fn looking_for_a_missing_name_is_not_an_error() -> Result<()> {
+    let node = Fixture::start().await?;
+
+    ensure!(node.admin.describe_subscription("missing").await.is_err());
+    ensure!(node.admin.describe_topic("missing").await.is_err());
+
+    ensure!(node.metric(r#"requests_refused_total{reason="SUBSCRIPTION_NOT_FOUND"}"#).await? == 0);
+    ensure!(node.metric(r#"requests_refused_total{reason="TOPIC_NOT_FOUND"}"#).await? == 0);
+    node.finish().await
 }

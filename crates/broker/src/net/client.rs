@@ -31,11 +31,13 @@ impl Client {
     /// The client at the other end of a connection.
     pub fn new(caller: Caller, admission: Arc<Admission>) -> Self {
         let details = admission.details();
+        let is_proxied = details.origin.protocol == Protocol::PROXY;
+
         Self {
             caller,
             remote: details.origin.remote,
             name: details.client_name().into(),
-            protocol: details.origin.protocol,
+            protocol: if is_proxied { Protocol::GRPC } else { details.origin.protocol },
             admission,
         }
     }
