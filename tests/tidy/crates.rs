@@ -39,7 +39,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("consensus", &["types", "machine", "storage", "wire"]),
     ("broker", &["types", "machine", "storage", "wire", "amqp", "consensus"]),
     ("grpc", &["types", "machine", "wire", "broker"]),
-    ("grpc-admin", &["wire", "broker", "grpc"]),
+    ("grpc-admin", &["types", "wire", "broker", "grpc"]),
     ("amqp-server", &["types", "machine", "wire", "amqp", "broker"]),
     ("management", &["types", "machine", "wire", "amqp", "broker", "amqp-server"]),
     ("node", &["storage", "wire", "consensus", "broker", "grpc", "grpc-admin", "amqp-server", "management"]),
