@@ -272,7 +272,7 @@ def grace(o):
     [expires_after] = [int(word[len("--expires-after=") : -1]) for word in drain(o) if word.startswith("--expires-after=")]
     if expires_after <= grace_seconds:
         yield f"the drain slot expires after {expires_after} s, but the pod may take {grace_seconds} s to stop"
-    if drain(o)[:4] != ["/quorate", "cluster", "drain", "--local"]:
+    if drain(o)[:4] != ["/quorate", "cluster", "drain", f"--as-node={o.container['args'][-1]}"]:
         yield f"the preStop hook is {drain(o)}"
     if "--unless-all-stop" not in drain(o):
         yield "the pods would wait for each other when the release is deleted"
@@ -374,7 +374,7 @@ def security(o):
     if not (encrypted and authenticated) and o.env.get("QUORATE_INSECURE") != "true":
         yield "TLS or authentication is missing and QUORATE_INSECURE is not set, so the nodes would refuse to start"
     calls = {"QUORATE_CA": encrypted, "QUORATE_USER": authenticated, "QUORATE_PASSWORD_FILE": authenticated}
-    yield from (f"the preStop hook lacks {name}" for name, needed in calls.items() if needed and name not in o.env)
+    yield from (f"`kubectl exec` lacks {name}" for name, needed in calls.items() if needed and name not in o.env)
     if encrypted and authenticated and o.env.get("QUORATE_INSECURE"):
         yield "QUORATE_INSECURE is set although TLS and authentication are enabled"
 

@@ -19,7 +19,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tonic::metadata::MetadataValue;
 
-const ADMIN_PASSWORD: &str = "a-password-of-the-admin";
+pub const ADMIN_PASSWORD: &str = "a-password-of-the-admin";
 pub const CLERK_PASSWORD: &str = "a-password-of-the-clerk";
 
 /// Starts a cluster that requires authentication. The clients that it creates log in as `admin`.

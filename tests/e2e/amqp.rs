@@ -1,6 +1,6 @@
 //! Tests the AMQP port with real nodes: failover, exchanging messages with gRPC clients, logins and permissions.
 
-use crate::access::{CLERK_PASSWORD, no_extra_arguments, start_with_auth};
+use crate::access::{ADMIN_PASSWORD, CLERK_PASSWORD, no_extra_arguments, start_with_auth};
 use crate::harness::{Cluster, WAIT_TIMEOUT, wait_until};
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
@@ -126,6 +126,25 @@ async fn amqp_connection_is_relayed_right_after_a_replica_has_crashed() -> Resul
     let mut connection = connect(&cluster, 4, ConnectOptions::default()).await?;
     connection.call(CHANNEL, queue("orders")).await?;
     connection.close().await?;
+
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn messages_of_a_killed_node_move_long_before_its_session_ends() -> Result<()> {
+    let mut cluster = start_with_auth(3, |_| Ok(vec!["--session-timeout-ms=10m".to_owned()])).await?;
+    cluster.create_subscribed_topic("shop").await?;
+    cluster.client(0)?.publisher(PublisherOptions::default()).publish("shop", Message::new("job")).await?;
+    let admin = ConnectOptions { user: "admin", password: ADMIN_PASSWORD, ..CLERK };
+
+    let mut first = connect(&cluster, 0, admin).await?;
+    first.consume(CHANNEL, "shop").await?;
+    next_delivery(&mut first).await?;
+    cluster.nodes[0].kill().await?;
+
+    let mut second = connect(&cluster, 1, admin).await?;
+    second.consume(CHANNEL, "shop").await?;
+    ensure!(next_delivery(&mut second).await?.redelivered);
 
     cluster.finish().await
 }

@@ -261,8 +261,11 @@ async fn refused_restore_leaves_the_existing_namespace_usable() -> Result<()> {
         names.find(|name| shards.home_shard(name) == shard).context("no name belongs to the shard")
     };
 
-    // The restore closes shard 0, which is empty, before it finds the topic on shard 1.
-    shop.create_topic(&topic_on(1)?, TopicConfig::default()).await?;
+    // The restore closes shard 0, which is empty, before it finds the message on shard 1.
+    let topic = topic_on(1)?;
+    shop.create_topic(&topic, TopicConfig::default()).await?;
+    run_json(&cluster, &["subscription", "create", "s", "--topic", &topic, "--namespace", "shop"]).await?;
+    run_json(&cluster, &["publish", &topic, "kept", "--namespace", "shop"]).await?;
     let (_, reason) = run_failing(&cluster, &["restore", "--file", file]).await?;
     assert_eq!(reason, "NAMESPACE_NOT_EMPTY");
     shop.create_topic(&topic_on(0)?, TopicConfig::default()).await.context("shard 0 must be open")?;

@@ -1,5 +1,6 @@
 //! Tests commands as they run in a Kubernetes pod: the `preStop` hook, and an audit on a read-only file system.
 
+use crate::access::{no_extra_arguments, start_with_auth};
 use crate::harness::{Authority, Cluster, quorate, run, run_with_timeout, wait_until};
 use anyhow::{Result, ensure};
 use futures::future::join_all;
@@ -109,5 +110,30 @@ async fn drain_stops_waiting_when_its_caller_disconnects() -> Result<()> {
         waiting = wait_until("the drain to wait", async || is_waiting(true).await) => waiting?,
     }
     wait_until("the drain to end", async || is_waiting(false).await).await?;
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn hook_needs_the_key_of_its_node_and_no_password() -> Result<()> {
+    let cluster = start_with_auth(3, no_extra_arguments).await?;
+    let node = &cluster.nodes[0];
+    let file = cluster.directory()?.join("node.toml");
+    let as_node = format!("--as-node={}", file.display());
+
+    let mut settings = format!("node = 1\npeers = [{:?}]\n[tls]\n", node.as_peer());
+    std::fs::write(&file, &settings)?;
+    let without_key = run(&["cluster", "drain", &as_node, "--timeout=1s"]).await?;
+    ensure!(without_key.code != Some(0), "{}", without_key.stdout);
+
+    for (name, path) in
+        node.arguments.iter().filter_map(|flag| flag.strip_prefix("--tls-peer-")?.split_once('='))
+    {
+        settings += &format!("peer_{name} = {path:?}\n");
+    }
+    std::fs::write(&file, &settings)?;
+    let with_key = run(&["cluster", "drain", &as_node, "--unless-all-stop"]).await?;
+    ensure!(with_key.stdout.contains("drained node 1"), "{}", with_key.stderr);
+
+    cluster.client_of(0)?.undrain(1).await?;
     cluster.finish().await
 }

@@ -57,7 +57,7 @@ pub const BUGS: &[&str] = &[
     "retry with a new sequence number",
     "ignore the key when choosing a shard",
     "a leader short of disk or memory keeps leading",
-    "a slow leader keeps leading",
+    "a sick leader keeps leading",
 ];
 
 /// Looks up a name in [`BUGS`] and returns it as a static string.

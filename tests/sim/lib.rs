@@ -28,7 +28,8 @@ mod workload;
 mod world;
 
 pub use bugs::{BUGS, find_bug};
-pub use faults::FaultKind;
+pub use faults::{FaultKind, Sickness};
+pub use net::PeerLoss;
 pub use oracle::Violation;
 pub use plan::Plan;
 pub use pool::Pool;

@@ -1,5 +1,6 @@
 //! Implements the `Listen` and `Connect` traits on turmoil's simulated network.
 
+use crate::plan::PEER_PORT;
 use crate::trace;
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -9,7 +10,7 @@ use quorate_wire::{
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -67,6 +68,31 @@ pub(crate) fn set_stale_host(host: Option<String>) {
     STALE_HOST.set(host);
 }
 
+/// The traffic between one node and the others that is lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PeerLoss {
+    /// Connections to its peer port pass no data.
+    Inbound,
+    /// Its own connections pass no data.
+    Outbound,
+    /// A connection stops at its first large frame, as with a wrong MTU.
+    LargeFrames,
+    /// It can send everything except frames of the size of a log entry, so only a leader's lack of progress shows the fault.
+    SentEntries,
+}
+
+const FRAME_BYTES_MAX: usize = 1_400;
+const ENTRY_BYTES_MAX: usize = 12_000;
+
+thread_local! {
+    static PEER_LOSS: Cell<Option<(IpAddr, PeerLoss)>> = const { Cell::new(None) };
+}
+
+/// Starts a loss that lasts for the rest of the run.
+pub(crate) fn lose_peer_traffic(node: IpAddr, loss: PeerLoss) {
+    PEER_LOSS.set(Some((node, loss)));
+}
+
 /// A resolver whose servers do not answer gives up after this time, as glibc's does by default.
 const UNRESOLVED_AFTER: Duration = Duration::from_secs(10);
 
@@ -101,12 +127,12 @@ pub(crate) fn set_exited(host: &str, exited: bool) {
 async fn dial(known: KnownAddresses, uri: http::Uri) -> io::Result<TracedStream> {
     let no_address = || io::Error::new(io::ErrorKind::InvalidInput, format!("{uri} has no host and port"));
     let authority = uri.authority().ok_or_else(no_address)?;
-    Ok(TracedStream(connect(&known, authority.as_str()).await?))
+    Ok(TracedStream::new(connect(&known, authority.as_str()).await?))
 }
 
 /// Opens a plain TCP connection to a simulated host.
 pub(crate) async fn open(host: &str, port: u16) -> io::Result<TracedStream> {
-    Ok(TracedStream(TcpStream::connect((turmoil::lookup(host), port)).await?))
+    Ok(TracedStream::new(TcpStream::connect((turmoil::lookup(host), port)).await?))
 }
 
 impl Listen for SimNet {
@@ -117,7 +143,7 @@ impl Listen for SimNet {
             let incoming = futures::stream::unfold(listener, |listener| async move {
                 let accepted = listener.accept().await;
                 Some((
-                    accepted.map(|(stream, remote)| Connection::new(TracedStream(stream), remote)),
+                    accepted.map(|(stream, remote)| Connection::new(TracedStream::new(stream), remote)),
                     listener,
                 ))
             });
@@ -127,7 +153,37 @@ impl Listen for SimNet {
 }
 
 /// A socket that adds everything written to it to the trace hash.
-pub(crate) struct TracedStream(TcpStream);
+pub(crate) struct TracedStream {
+    socket: TcpStream,
+    /// A write was lost. TCP would repeat it forever, so no later byte arrives either.
+    is_blocked: bool,
+}
+
+impl TracedStream {
+    fn new(socket: TcpStream) -> Self {
+        Self { socket, is_blocked: false }
+    }
+
+    fn loses(&self, bytes: usize) -> io::Result<bool> {
+        let Some((sick, loss)) = PEER_LOSS.get() else { return Ok(false) };
+        let mut ends = [self.socket.local_addr()?, self.socket.peer_addr()?];
+        ends.sort_by_key(|end| end.port() == PEER_PORT);
+        let [caller, callee] = ends;
+
+        Ok(callee.port() == PEER_PORT
+            && match loss {
+                PeerLoss::Inbound => callee.ip() == sick,
+                PeerLoss::Outbound => caller.ip() == sick,
+                PeerLoss::LargeFrames => {
+                    bytes > FRAME_BYTES_MAX && (caller.ip() == sick || callee.ip() == sick)
+                }
+                PeerLoss::SentEntries => {
+                    self.socket.local_addr()?.ip() == sick
+                        && (FRAME_BYTES_MAX..ENTRY_BYTES_MAX).contains(&bytes)
+                }
+            })
+    }
+}
 
 impl AsyncRead for TracedStream {
     fn poll_read(
@@ -135,22 +191,27 @@ impl AsyncRead for TracedStream {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buf)
+        Pin::new(&mut self.socket).poll_read(cx, buf)
     }
 }
 
 impl AsyncWrite for TracedStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let written = ready!(Pin::new(&mut self.0).poll_write(cx, bytes))?;
+        self.is_blocked |= self.loses(bytes.len())?;
+        if self.is_blocked {
+            return Poll::Ready(Ok(bytes.len()));
+        }
+
+        let written = ready!(Pin::new(&mut self.socket).poll_write(cx, bytes))?;
         trace::bytes(bytes.get(..written).unwrap_or_default());
         Poll::Ready(Ok(written))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
+        Pin::new(&mut self.socket).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx)
+        Pin::new(&mut self.socket).poll_shutdown(cx)
     }
 }

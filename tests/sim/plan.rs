@@ -1,7 +1,7 @@
 //! The plan of a run: the cluster configuration, the faults and the workload, all chosen from the seed before the run
 //! starts.
 
-use crate::faults::{FaultKind, Shortage};
+use crate::faults::{FaultKind, Shortage, Sickness};
 use crate::rng::Rng;
 use quorate_node::{AdvertiseConfig, Config, ConsensusOptions, ListenConfig, StorageOptions};
 use quorate_types::NodeId;
@@ -15,7 +15,7 @@ pub(crate) const NODES: u64 = 3;
 pub(crate) const CLIENT_PORT: u16 = 7411;
 /// The AMQP port of every node.
 pub(crate) const AMQP_PORT: u16 = 5672;
-const PEER_PORT: u16 = 7421;
+pub(crate) const PEER_PORT: u16 = 7421;
 
 /// The configuration, faults and workload of one run.
 #[derive(Clone, Debug)]
@@ -34,6 +34,8 @@ pub struct Plan {
     pub(crate) shortage: Option<Shortage>,
     /// At the end of the run, kill a leader while name resolution is down.
     pub(crate) dns_outage: bool,
+    /// Otherwise, make one node sick at the end of the run.
+    pub(crate) sickness: Option<Sickness>,
     /// Rows hold only a few records, so that the state fills many of them.
     pub(crate) small_pages: bool,
     /// At the end of the run, restore a backup and compare it with the original.
@@ -107,6 +109,7 @@ impl Plan {
             faults: choose_faults(seed),
             shortage,
             dns_outage,
+            sickness: choose_sickness(seed),
             small_pages: Rng::new(seed, "pages").percent(50),
             restore: Rng::new(seed, "restore").percent(40),
             workload,
@@ -256,6 +259,11 @@ fn choose_shards(seed: u64) -> u32 {
 fn choose_shortage(seed: u64) -> Option<Shortage> {
     let mut rng = Rng::new(seed, "burden");
     if rng.percent(20) { rng.pick(&[Shortage::Memory, Shortage::LowDisk, Shortage::SlowDisk]) } else { None }
+}
+
+fn choose_sickness(seed: u64) -> Option<Sickness> {
+    let mut rng = Rng::new(seed, "sickness");
+    if rng.percent(60) { rng.pick(Sickness::ALL) } else { None }
 }
 
 /// Chooses a random subset of the fault kinds (swarm testing, Groce et al. 2012). One fault can mask a bug that another

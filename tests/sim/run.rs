@@ -2,17 +2,17 @@
 //! invariants.
 
 use crate::cluster::SimNode;
-use crate::determinism;
-use crate::faults::{self, FaultKind};
-use crate::net;
+use crate::faults::{self, FaultKind, Sickness};
+use crate::oracle::progress::ProgressCheck;
 use crate::oracle::{Violation, end_of_run, restore};
 use crate::plan::Plan;
 use crate::rng::Rng;
-use crate::trace;
 use crate::workload::Phase;
 use crate::world::World;
+use crate::{determinism, net, trace};
 use quorate_types::simulation;
 use serde::{Deserialize, Serialize};
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -25,6 +25,8 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 const PUBLISH_AFTER_FAULTS: Duration = Duration::from_secs(1);
 /// Time limit for replacing a killed leader. Simulated leases and election timeouts are at most one second.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time in which nodes replace the idle connections that earlier faults have broken.
+const SETTLING_TIME: Duration = Duration::from_secs(5);
 /// How often a condition is checked while waiting for it.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -177,6 +179,55 @@ fn run_phases(world: &mut World<'_>) {
     }
     if world.plan.dns_outage {
         check_failover_without_dns(world);
+    } else if let Some(sickness) = world.plan.sickness {
+        // A corrupted node may still fail, and no other node may be sick then.
+        let mut rng = Rng::new(world.plan.seed, "sick node");
+        let leader = world.shard_leader().filter(|_| rng.percent(50));
+        check_progress(
+            world,
+            sickness,
+            world.corrupted().or(leader).unwrap_or(rng.index(world.cluster.nodes.len())),
+        );
+    }
+}
+
+/// Leaves one node sick, and checks that the clients of another make progress.
+pub(crate) fn check_progress(world: &mut World<'_>, sickness: Sickness, node_index: usize) {
+    cancel_storage_failures(world);
+    if !advance(world, SETTLING_TIME) {
+        return;
+    }
+
+    let is_prepared = Rc::new(Cell::new(false));
+    let check = ProgressCheck {
+        sickness,
+        sick_host: world.cluster.node(node_index).host.clone(),
+        healthy_host: world.cluster.node(node_index + 1).host.clone(),
+        is_prepared: Rc::clone(&is_prepared),
+    };
+    let task = world.spawn_client("survivor", check.run());
+
+    while !task.is_done() && world.step() {
+        if is_prepared.take() {
+            sickness.inject(world, node_index);
+        }
+    }
+
+    if let Some(Err(detail)) = task.take_result() {
+        trace_replicas(world);
+        world
+            .shared
+            .oracle
+            .borrow_mut()
+            .report(Violation::new("progress", format!("{sickness:?}: {detail}")));
+    }
+}
+
+/// Cancels the failures that are still pending, because they would restart a second node.
+fn cancel_storage_failures(world: &World<'_>) {
+    for node in &world.cluster.nodes {
+        node.disk.fail_sync_after(u64::MAX);
+        node.store.fail_apply_after(u64::MAX);
     }
 }
 
@@ -199,11 +250,7 @@ fn check_restore(world: &mut World<'_>) -> bool {
 fn check_failover_without_dns(world: &mut World<'_>) {
     let Some(leader) = world.shard_leader() else { return };
     trace::line(format_args!("name resolution is down; killing {}", world.cluster.node(leader).host));
-    // A storage failure that is still pending would restart a second node, which then has no remembered addresses.
-    for node in &world.cluster.nodes {
-        node.disk.fail_sync_after(u64::MAX);
-        node.store.fail_apply_after(u64::MAX);
-    }
+    cancel_storage_failures(world);
     net::set_names_resolve(false);
     world.cluster.node(leader).kill(&mut world.sim);
     wait_for(world, FAILOVER_TIMEOUT, "no leader was elected without name resolution", leaderless_group);

@@ -4,15 +4,18 @@
 //! simulated time explicitly. Nodes are identified by their IDs, starting at 1.
 
 use crate::cluster::ProcessState;
-use crate::determinism;
-use crate::plan::{Plan, host};
-use crate::trace;
+use crate::faults::Sickness;
+use crate::oracle::Violation;
+use crate::plan::{AMQP_PORT, Plan, host};
 use crate::world::{ClientTask, World};
+use crate::{determinism, trace};
+use quorate_amqp::client as amqp;
 use quorate_client::Client;
 use quorate_machine::{Shard, System};
 use quorate_node::{Config, Recovery};
 use quorate_storage::{SimDisk, Storage};
 use quorate_types::{GroupId, NodeId, Voter, simulation};
+use quorate_wire::Socket;
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -84,6 +87,23 @@ impl Scenario {
         })
     }
 
+    /// Starts a task with an AMQP connection to a node. Its channel 1 is open, and it has no heartbeats.
+    pub fn spawn_amqp(
+        &mut self,
+        node: u64,
+        work: impl AsyncFnOnce(&mut amqp::Client<Socket>) -> Result<(), amqp::ClientError> + 'static,
+    ) -> ClientTask<Result<(), amqp::ClientError>> {
+        self.spawn_host(async move {
+            let socket: Socket = Box::pin(crate::net::open(&host_name(node), AMQP_PORT).await?);
+            let mut client =
+                amqp::Client::connect(socket, amqp::ConnectOptions { heartbeat_s: 0, ..Default::default() })
+                    .await?;
+
+            client.open_channel(1).await?;
+            work(&mut client).await
+        })
+    }
+
     fn spawn_host<T: 'static>(&mut self, work: impl Future<Output = T> + 'static) -> ClientTask<T> {
         self.tasks_started += 1;
         self.world.spawn_client(&format!("w{}", self.tasks_started), work)
@@ -123,6 +143,12 @@ impl Scenario {
     /// Enables a planted bug from now on.
     pub fn enable_bug(&mut self, bug: &'static str) {
         simulation::start(Some(bug));
+    }
+
+    /// Leaves a node sick for the rest of the scenario, and returns the first promise to other clients that the cluster breaks.
+    pub fn check_progress(&mut self, node: u64, sickness: Sickness) -> Option<Violation> {
+        crate::run::check_progress(&mut self.world, sickness, node_index(node));
+        self.world.shared.oracle.borrow_mut().take_violation()
     }
 
     /// The disk of a node.
@@ -253,6 +279,15 @@ impl Scenario {
     /// # Panics
     /// If the recovery fails.
     pub fn recover_from(&mut self, survivor: u64) {
+        self.recover_alone(survivor);
+        (1..=self.node_count()).filter(|node| *node != survivor).for_each(|node| self.start(node));
+    }
+
+    /// Like [`Self::recover_from`], but the other nodes stay down.
+    ///
+    /// # Panics
+    /// If the recovery fails.
+    pub fn recover_alone(&mut self, survivor: u64) {
         for node in 1..=self.node_count() {
             self.kill(node);
             if node != survivor {
@@ -266,7 +301,7 @@ impl Scenario {
         let recovered = self.finish(&recovery);
         assert!(recovered.is_ok(), "the recovery failed: {recovered:?}");
 
-        (1..=self.node_count()).for_each(|node| self.start(node));
+        self.start(survivor);
     }
 
     /// Starts an additional node, which joins the cluster. Returns its ID.

@@ -57,7 +57,9 @@ pub(crate) fn fact(fact: &Fact) {
         }
         // These facts follow from the applied entries and the network traffic, which are already hashed.
         Fact::Leased { .. } | Fact::Evicted { .. } | Fact::HeartbeatReceived { .. } => {}
-        Fact::NodeExpiring { by, node } => line(format_args!("node {by} expires node {node}")),
+        Fact::NodeExpiring { by, group, node } => {
+            line(format_args!("node {by} expires node {node} in group {group}"))
+        }
         Fact::Truncated { voter, group, last } => {
             line(format_args!("{voter} truncates the log of group {group} after {last:?}"));
         }

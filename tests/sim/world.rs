@@ -272,6 +272,12 @@ impl World<'_> {
             let why = failure.as_deref().unwrap_or("shutdown was requested");
             trace::line(format_args!("{} exited: {why}", node.host));
         }
+        // The error tells the operator to do this.
+        if self.corrupted == Some(node_index)
+            && failure.as_ref().is_some_and(|text| text.contains("start this node with an empty one"))
+        {
+            node.wipe();
+        }
         if let Some(failure) = failure
             && !node.may_fail.get()
             && !node.disk_full.get()

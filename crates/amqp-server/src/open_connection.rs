@@ -30,6 +30,7 @@ impl OpenConnection {
     pub(crate) fn new(virtual_host: Arc<VirtualHost>, events: &Events) -> Self {
         wait_for(events, virtual_host.shard.draining().map(|()| OpenEvent::Draining));
         wait_for(events, virtual_host.shard.session_ended().map(OpenEvent::NodeSessionEnded));
+        wait_for(events, virtual_host.shard.cut_off().map(OpenEvent::NodeSessionEnded));
         // Users or roles may have changed since the login.
         let access_change = Wait::new(events, async { OpenEvent::AccessChanged });
 
@@ -246,6 +247,7 @@ impl OpenConnection {
 
 impl Drop for OpenConnection {
     fn drop(&mut self) {
+        self.virtual_host.shard.leave();
         self.virtual_host.delete_exclusive_queues();
     }
 }

@@ -18,7 +18,7 @@ mod publish_options;
 mod request;
 mod routing_keys;
 
-pub use connection::{Block, Connection, Failure, Outcomes, Settings};
+pub use connection::{Block, CLOSE_PAUSE, Connection, Failure, Outcomes, Settings};
 pub use death_headers::first_and_last_death;
 pub use exception::{Exception, ReplyCode};
 pub use request::{

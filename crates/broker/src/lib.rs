@@ -23,7 +23,8 @@ pub use admin::hidden_names::HideNames;
 pub use admin::topology::listing::catalog::{Catalog, Names, SubscriptionEntry, TopicEntry};
 pub use admin::{Responses, definitions};
 pub use api::{
-    Admin, Broker, CallTarget, Handover, Opened, Proxy, Relay, VirtualHost, definitions_requirements,
+    Admin, Broker, CallTarget, Handover, Opened, PeerPortError, Proxy, Relay, VirtualHost, connect_as_node,
+    definitions_requirements,
 };
 pub use auth::tags::shown_tags;
 pub use auth::{
@@ -47,7 +48,7 @@ pub use environment::Environment;
 pub use environment::production::{EnvironmentError, SystemClock};
 pub use lifecycle::{Failure, RebuildError, RunningBroker, StartError, cancel_rebuild, request_rebuild};
 pub use messaging::{
-    AttachRequest, Consumer, DeliveryRun, EncodedPublish, Namespace, OpenOptions, PendingPublish,
+    AttachRequest, Consumer, DeliveryRun, EncodedPublish, Holders, Namespace, OpenOptions, PendingPublish,
     PendingSettle, Published, ReadLimits, Sequence, ShardClient, Shortage,
 };
 pub use net::{

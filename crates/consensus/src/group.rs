@@ -8,6 +8,7 @@
 
 use crate::codec;
 use crate::error::{MembershipError, ProposeError};
+use crate::network::{Client, Peers};
 use crate::replica::{FrozenState, Replica, StateHash};
 use crate::status::{GroupStatus, Leadership, Members};
 use crate::timers::LeaderLiveness;
@@ -18,7 +19,8 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::impls::OneshotResponder;
-use openraft::raft::VoteRequest;
+use openraft::network::{NetTransferLeader, RPCOption};
+use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use openraft::{ChangeMembers, Instant as _, ReadPolicy};
 use quorate_machine::{History, Machine, Reply};
 use quorate_storage::StorageError;
@@ -39,6 +41,7 @@ pub struct Group {
 struct Inner {
     raft: Raft,
     replica: Arc<Replica>,
+    peers: Arc<Peers>,
     leadership: watch::Receiver<Leadership>,
     /// The term and the id of the newest leader that sent a request.
     newest_leader: watch::Sender<Option<(u64, Voter)>>,
@@ -65,6 +68,7 @@ impl Group {
     pub(crate) fn new(
         raft: Raft,
         replica: Arc<Replica>,
+        peers: Arc<Peers>,
         leadership: watch::Receiver<Leadership>,
         newest_leader: watch::Sender<Option<(u64, Voter)>>,
         stop: watch::Sender<bool>,
@@ -72,6 +76,7 @@ impl Group {
         let inner = Inner {
             raft,
             replica,
+            peers,
             leadership,
             newest_leader,
             leader_liveness: LeaderLiveness::new(),
@@ -241,6 +246,19 @@ impl Group {
         self.inner.replica.applied.subscribe()
     }
 
+    /// Returns the most bytes that a leader must send in order to apply its next entry. `None` if all entries are applied.
+    pub fn next_append_bytes(&self) -> Option<usize> {
+        let Replica { storage, applied, options, .. } = &*self.inner.replica;
+        let applied = *applied.borrow();
+        if storage.last()?.index <= applied {
+            return None;
+        }
+
+        let total = storage.log_bytes_since(applied);
+        let oldest = total.saturating_sub(storage.log_bytes_since(applied + 1));
+        usize::try_from(total.min(options.append_bytes as u64).max(oldest)).ok()
+    }
+
     /// Watches whether the state machine needs the leader to scan blocks ([`quorate_machine::Scan`]).
     pub fn scan_pending(&self) -> watch::Receiver<bool> {
         self.inner.replica.scan_pending.subscribe()
@@ -317,6 +335,31 @@ impl Group {
             let this = self.clone();
             tokio::spawn(async move { this.step_down_if_transfer_times_out(term).await });
             Ok(())
+        })
+    }
+
+    /// Like [`Self::transfer_leader`], for a leader that may be unable to send its last entries. If `to` has not taken over after
+    /// a heartbeat interval, it campaigns with the log that it has. It then needs the votes of a majority without this
+    /// replica, so only uncommitted entries can be lost.
+    pub fn resign(&self, to: Voter) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let Inner { replica, peers, .. } = &*self.inner;
+            let mut leadership = self.leadership();
+            let term = leadership.borrow().term;
+            let transferred = async {
+                drop(self.transfer_leader(to).await);
+                drop(leadership.wait_for(|current| !current.is_leader_in(term)).await);
+            };
+
+            if timeout(replica.options.heartbeat_interval, transferred).await.is_err()
+                && let Some(address) = self.members().addresses.get(&to)
+            {
+                let request = TransferLeaderRequest::new(Vote::new_committed(term, replica.me), to, None);
+                let time_limit = RPCOption::new(replica.options.election_timeout_min);
+
+                // If this fails, the followers campaign when the lease expires.
+                drop(Client::new(peers, replica, to, address).transfer_leader(request, time_limit).await);
+            }
         })
     }
 

@@ -15,6 +15,7 @@ mod codec;
 mod effects;
 mod error;
 mod group;
+mod log_budget;
 mod log_store;
 mod maintenance;
 mod network;

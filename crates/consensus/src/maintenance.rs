@@ -5,6 +5,7 @@ use crate::options::ConsensusOptions;
 use crate::replica::Replica;
 use crate::type_config::Raft;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
@@ -59,7 +60,8 @@ pub(crate) fn purge_point(replica: &Replica, options: &ConsensusOptions, snapsho
     let purged = replica.storage.purged().map(|id| id.index);
     let by_entries = snapshot.saturating_sub(options.tail_entries);
     let by_bytes = first_within(purged.map_or(0, |index| index + 1), snapshot, |index| {
-        replica.storage.log_bytes_since(index) <= options.tail_bytes
+        replica.storage.log_bytes_since(index)
+            <= options.tail_bytes.min(replica.tail_bytes.load(Ordering::Relaxed))
     });
     let upto = by_entries.max(by_bytes);
     let is_within_limit = |at: &u64| replica.storage.log_bytes_since(*at) <= options.transfer_log_bytes;

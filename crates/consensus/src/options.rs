@@ -28,7 +28,8 @@ pub struct ConsensusOptions {
     pub snapshot_bytes: u64,
     /// Applied entries that trigger a snapshot. Default 100,000.
     pub snapshot_entries: u64,
-    /// Maximum bytes of log retained although a snapshot covers them, for followers that are behind. Default 64 MiB.
+    /// Maximum bytes of log retained although a snapshot covers them, for followers that are behind. All groups of a node
+    /// share this budget ([`crate::Registry::divide_log_budget`]). Default 64 MiB.
     pub tail_bytes: u64,
     /// Maximum entries retained although a snapshot covers them, for followers that are behind. Default 50,000.
     pub tail_entries: u64,

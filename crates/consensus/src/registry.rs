@@ -176,7 +176,7 @@ impl Registry {
             "replica maintenance",
             maintain(Arc::clone(&replica), raft.clone(), stopped.clone()),
         );
-        let group = Group::new(raft, replica, leadership, newest_leader_tx, stop);
+        let group = Group::new(raft, replica, Arc::clone(&shared.peers), leadership, newest_leader_tx, stop);
         spawn_supervised("Raft timers", timers::run(group.clone(), Arc::clone(&shared.peers), stopped));
         shared.running.lock().insert(id, group.clone());
         shared.started.send_replace(());

@@ -23,29 +23,19 @@ use openraft::error::Fatal;
 use openraft::network::{NetVote, RPCOption};
 use openraft::raft::TransferLeaderRequest;
 use quorate_types::{Voter, simulation};
+use quorate_wire::closes_its_port;
 use std::cmp::Reverse;
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 /// Voters campaign one after another in the order of their ids, this far apart, so that the first one wins without a
 /// split vote. An election takes two round trips and a sync. This replaces Raft's random timeouts, which can collide.
 const VOTER_STAGGER: Duration = Duration::from_millis(100);
 /// How long a voter waits to learn where the logs of the others end. The election has the rest of [`VOTER_STAGGER`].
 const LOG_QUERY_TIMEOUT: Duration = Duration::from_millis(40);
-/// Delays before each attempt to connect to the leader's port. An exiting process may close its port after its streams.
-const PORT_CHECK_DELAYS: [Duration; 5] = [
-    Duration::ZERO,
-    Duration::from_millis(20),
-    Duration::from_millis(80),
-    Duration::from_millis(200),
-    Duration::from_millis(400),
-];
-/// Timeout of a connection attempt. A timeout does not show that the process has exited.
-const PORT_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 /// openraft timestamps a request slightly later than [`LeaderLiveness::record_contact`] does. Wait this much longer, so
 /// that its lease has expired too.
 const LEASE_MARGIN: Duration = Duration::from_millis(20);
@@ -306,18 +296,10 @@ impl Timers {
 async fn leader_exited(group: &Group, peers: &Peers, address: &str) {
     loop {
         group.leader_liveness().stream_closed.notified().await;
-        for delay in PORT_CHECK_DELAYS {
-            sleep(delay).await;
-            if refuses_connections(peers, address).await {
-                return;
-            }
+        if closes_its_port(&*peers.connect, address).await {
+            return;
         }
     }
-}
-
-async fn refuses_connections(peers: &Peers, address: &str) -> bool {
-    let answer = timeout(PORT_CHECK_TIMEOUT, peers.connect.probe(address)).await;
-    matches!(answer, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
 /// Waits until the leader's lease has expired, counting from its last request or from `since`, whichever is later.

@@ -62,8 +62,8 @@ pub use op::settlement::{LeaseRange, Settlement, Verdict};
 pub use op::{
     Commit, CommitSettle, CompactedBlock, ConsumerIdentity, ConsumerMode, ConsumerToken, DeadLetterAction,
     DeadLetterRange, DeadLetterRun, DeadLetterSource, DeleteConditions, Match, MovedBlock, MovedFragments,
-    NodeRecord, Op, ProducerInstance, Publish, PublishRun, RetainedRun, Rewrite, RunLocation, RunRef, SeekTo,
-    SessionOp, ShardOp, Start, SystemOp,
+    NodeFailure, NodeRecord, Op, ProducerInstance, Publish, PublishRun, RetainedRun, Rewrite, RunLocation,
+    RunRef, SeekTo, SessionOp, ShardOp, Start, SystemOp,
 };
 pub use op_error::{
     Entity, Invalid, InvalidMessage, InvalidSetting, Limit, OpError, RestoreError, UnsupportedVersion,

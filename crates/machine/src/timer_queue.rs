@@ -40,6 +40,11 @@ impl<K: Copy + Ord> TimerQueue<K> {
         self.by_deadline.first().map(|(deadline, _)| *deadline)
     }
 
+    /// The keys that have a deadline.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = K> {
+        self.deadlines.keys().copied()
+    }
+
     /// The key with the earliest deadline, if that deadline is at or before `now`.
     pub(crate) fn first_due(&self, now: Millis) -> Option<K> {
         self.by_deadline.first().filter(|(deadline, _)| *deadline <= now).map(|(_, key)| *key)

@@ -7,8 +7,9 @@
 
 use crate::disk::Disk;
 use crate::envelope::{Encoder, Malformed, unseal};
-use crate::error::{Result, corrupt};
+use crate::error::{OpenError, Result, corrupt, io};
 use crate::file;
+use crate::log::END_FILE;
 use quorate_types::{GroupId, LogId};
 use std::collections::BTreeMap;
 
@@ -27,15 +28,25 @@ pub(crate) struct DepartedGroup {
 /// The retained state of all groups that were removed from this node.
 pub(crate) type DepartedGroups = BTreeMap<GroupId, DepartedGroup>;
 
-/// Reads the file. Returns an empty map if the file does not exist.
+/// Reads the file, or creates it in a new data directory. It is created before the log, so that its loss is noticed.
 ///
 /// # Errors
-/// [`StorageError::Corrupt`](crate::StorageError::Corrupt) if the file is damaged.
-pub(crate) async fn read(disk: &dyn Disk) -> Result<DepartedGroups> {
-    let Some(bytes) = file::read_checked(disk, DEPARTED_GROUPS_FILE).await? else {
-        return Ok(DepartedGroups::new());
-    };
-    decode(&bytes).map_err(|reason| corrupt(DEPARTED_GROUPS_FILE, 0, reason))
+/// If the file is damaged or lost.
+pub(crate) async fn open(disk: &dyn Disk) -> Result<DepartedGroups, OpenError> {
+    if let Some(bytes) = file::read_checked(disk, DEPARTED_GROUPS_FILE).await? {
+        return Ok(decode(&bytes).map_err(|reason| corrupt(DEPARTED_GROUPS_FILE, 0, reason))?);
+    }
+
+    let names = disk.list("").await.map_err(io("listing", "the data directory"))?;
+    if names.iter().any(|name| name == END_FILE) {
+        return Err(OpenError::LogLost {
+            path: DEPARTED_GROUPS_FILE,
+            reason: "the votes of former replicas are missing",
+        });
+    }
+
+    write(disk, &DepartedGroups::new()).await?;
+    Ok(DepartedGroups::new())
 }
 
 /// Replaces the file. Durable on return.

@@ -27,6 +27,9 @@ pub enum Malformed {
     /// The data has a format version that this binary does not support.
     #[error("format version {0} is not supported: the data was written by a newer version")]
     Version(u8),
+    /// The log lacks messages that the state refers to.
+    #[error("messages that are still needed are missing")]
+    MissingBlock,
     /// A field has an invalid value.
     #[error("a field has an invalid value")]
     Field,

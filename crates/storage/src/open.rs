@@ -48,7 +48,7 @@ pub(crate) async fn open(
 ) -> Result<Storage, OpenError> {
     snapshot::prepare(&*disk).await?;
     check_damage_marker(&*disk).await?;
-    let departed_groups = departed_groups::read(&*disk).await?;
+    let departed_groups = departed_groups::open(&*disk).await?;
     let mut log = replay(&*disk, &options).await?;
     let loaded = open_rows(&*disk, &*opener, &log).await?;
     loaded.check_log_reaches_rows(&log)?;
@@ -302,7 +302,7 @@ async fn rebuild(disk: &dyn Disk, store: Arc<dyn Store>, log: &Replay) -> Result
         // If the log ends before the snapshot, the install record was never written. `finish_installs` writes it.
         group_rows.installed = (log.last(group) < Some(snapshot.last)).then_some(snapshot.last);
         // A block that is missing from the log was dropped by an entry after the snapshot. That entry will be applied
-        // again.
+        // again, which the replica verifies before it starts.
         snapshot.live_blocks.retain(|index| log.contains(group, *index));
         store.apply(group_rows.commit_changes(group, &snapshot.live_blocks)).await?;
         rows_by_group.insert(group, (group_rows, BTreeSet::from_iter(snapshot.live_blocks)));

@@ -248,10 +248,14 @@ async fn sealed_segment_is_kept_until_next_segment_has_its_metadata() {
     for cut in [true, false] {
         let (disk, store) = (SimDisk::new(3), SimStore::new(3));
         let mut storage = vote_in_an_empty_segment(&disk, &store, &[9]).await;
-        disk.stall_commits(true);
         let next = start_append(&storage.group(GROUP), vec![entry(2, 0, 12_000)]);
         let begun = || disk.files().iter().any(|(path, ..)| path.contains("0002-"));
-        eventually("the next segment exists", begun).await;
+        // The end of the full segment needs a commit too, so only later commits may stall.
+        for _ in (0..10_000).take_while(|_| !begun()) {
+            tokio::task::yield_now().await;
+        }
+        assert!(begun());
+        disk.stall_commits(true);
         for _ in 0..200 {
             tokio::task::yield_now().await;
         }

@@ -126,6 +126,8 @@ pub enum Fact {
     },
     /// A node received a heartbeat from another node.
     HeartbeatReceived {
+        /// The group whose session the heartbeat renews.
+        group: GroupId,
         /// The receiver.
         by: NodeId,
         /// The sender.
@@ -133,6 +135,8 @@ pub enum Fact {
     },
     /// A leader is about to expire the session of a node that has stopped sending heartbeats.
     NodeExpiring {
+        /// The group of the session.
+        group: GroupId,
         /// The leader.
         by: NodeId,
         /// The silent node.

@@ -13,6 +13,7 @@ pub mod vectored_body;
 
 mod change;
 mod client_name;
+mod closed_port;
 mod codec;
 mod decode_limits;
 mod enum_names;
@@ -38,6 +39,7 @@ mod view;
 
 pub use change::{ChangeError, ChangeRequest, change_shards};
 pub use client_name::{CLIENT_NAME_BYTES_MAX, CLIENT_NAME_KEY, is_control, sanitize_client_name};
+pub use closed_port::closes_its_port;
 pub use headers::{add_headers, amqp_properties, headers, replace_subject};
 pub use in_process::InProcess;
 pub use known_addresses::KnownAddresses;
@@ -47,8 +49,8 @@ pub use limits::{
 };
 pub use log_limit::LogLimit;
 pub use net::{
-    APPEND_MARKER, AddressError, ChannelOptions, Connect, Connection, ConnectionInfo, Io, Listen, Listener,
-    PeerUse, RELAY_MARKER, ReadMeter, Socket, Traffic, channel, open, server,
+    APPEND_MARKER, AddressError, ChannelOptions, Connect, Connection, ConnectionInfo, EXIT_WATCH_MARKER, Io,
+    Listen, Listener, PeerUse, RELAY_MARKER, ReadMeter, Socket, Traffic, channel, open, server,
 };
 pub use parse::{
     check_subject, filter, mark, message_view, namespace, producer, subject, subscription, topic,

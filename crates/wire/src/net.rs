@@ -161,6 +161,9 @@ pub const RELAY_MARKER: u8 = 2;
 /// The first byte of a connection that carries the log entries of one Raft group.
 pub const APPEND_MARKER: u8 = 3;
 
+/// The first byte of a connection whose end tells a node that another may have exited.
+pub const EXIT_WATCH_MARKER: u8 = 4;
+
 /// The purpose of a connection from another node to the peer port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerUse {
@@ -168,6 +171,8 @@ pub enum PeerUse {
     OwnCalls,
     /// The log entries of one Raft group, in [frames](crate::framed).
     Append,
+    /// No content. The other node waits for the end of this process.
+    ExitWatch,
     /// The gRPC calls of one user.
     Proxy,
     /// One AMQP connection. It starts with a [`crate::peer::AmqpHandover`].
@@ -329,6 +334,7 @@ impl Connection {
             PROXY_MARKER => PeerUse::Proxy,
             APPEND_MARKER => PeerUse::Append,
             RELAY_MARKER => PeerUse::Relay,
+            EXIT_WATCH_MARKER => PeerUse::ExitWatch,
             _ => return Ok(PeerUse::OwnCalls),
         };
 

@@ -92,7 +92,7 @@ tls:
 auth:
   # Users, passwords and tokens. Needs tls.enabled.
   enabled: false
-  # A Secret with the key `password`: the first password of the user `admin`. The preStop hook logs in with it.
+  # A Secret with the key `password`: the first password of the user `admin`. `kubectl exec` logs in with it.
   adminSecret: quorate-admin
   # Create that Secret with a random password if it does not exist. Set to false for tools that run `helm template`, such as
   # Argo CD: they cannot see that the Secret exists, and would replace the password.

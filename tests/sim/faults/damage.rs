@@ -39,6 +39,14 @@ pub(super) fn inject(world: &mut World<'_>, kind: FaultKind, rng: &mut Rng) -> O
             node.store.damage();
             "row store damaged".to_owned()
         }
+        FaultKind::DamagedFiles => {
+            let description = damage_several_files(&node.disk, rng);
+            if rng.percent(25) {
+                node.store.damage();
+            }
+            world.mark_corrupted(node_index);
+            description
+        }
         _ => {
             // If the file no longer exists, nothing is damaged.
             let description = damage_files(&node.disk, kind, rng)?;
@@ -104,6 +112,26 @@ fn damage_files(disk: &SimDisk, kind: FaultKind, rng: &mut Rng) -> Option<String
             Some(format!("{path} is truncated to {offset} bytes"))
         }
     }
+}
+
+/// Often includes the files that would reveal the other damage: `log-end` and the indexes.
+fn damage_several_files(disk: &SimDisk, rng: &mut Rng) -> String {
+    let kinds =
+        [FaultKind::BitFlip, FaultKind::ZeroedSector, FaultKind::TruncatedFile, FaultKind::DeletedFiles];
+    let mut done: Vec<String> =
+        (0..rng.between(1, 4)).filter_map(|_| damage_files(disk, rng.pick(&kinds)?, rng)).collect();
+
+    if rng.percent(40) && disk.truncate_file("log-end", rng.index(3) << 12).is_ok() {
+        done.push("log-end loses its last pages".to_owned());
+    }
+    if rng.percent(50) {
+        disk.files()
+            .iter()
+            .filter(|(path, ..)| path.ends_with(".idx"))
+            .for_each(|(path, ..)| disk.delete(path));
+        done.push("the indexes are deleted".to_owned());
+    }
+    done.join("; ")
 }
 
 /// Picks a file and an offset to damage. One pick in three is the last write of the log, where damage looks most like a

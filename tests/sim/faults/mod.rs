@@ -14,9 +14,11 @@ mod leader;
 mod members;
 mod network;
 mod process;
+mod sickness;
 
 pub(crate) use leader::{DISK_FREE_BYTES_MIN, Shortage, set_shortage};
 pub(crate) use network::Links;
+pub use sickness::Sickness;
 
 use crate::rng::Rng;
 use crate::trace;
@@ -92,6 +94,8 @@ pub enum FaultKind {
     ClientCrash,
     /// The clients are partitioned from one node.
     ClientPartition,
+    /// Several files of one disk are damaged or deleted at once.
+    DamagedFiles,
 }
 
 impl FaultKind {
@@ -130,6 +134,7 @@ impl FaultKind {
         Self::RemoveVoter,
         Self::ClientCrash,
         Self::ClientPartition,
+        Self::DamagedFiles,
     ];
 }
 
@@ -171,6 +176,7 @@ pub(crate) fn inject(world: &mut World<'_>, kind: FaultKind, rng: &mut Rng) {
         | FaultKind::TruncatedFile
         | FaultKind::ZeroedSector
         | FaultKind::DeletedFiles
+        | FaultKind::DamagedFiles
         | FaultKind::DamagedStore => damage::inject(world, kind, rng),
         FaultKind::BitRot | FaultKind::LostSector => damage::inject_while_running(world, kind, rng),
         FaultKind::Pause

@@ -5,8 +5,8 @@
 
 use super::Violation;
 use crate::world::TICK;
-use quorate_types::NodeId;
 use quorate_types::simulation::Fact;
+use quorate_types::{GroupId, NodeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -14,17 +14,17 @@ use std::time::Duration;
 #[derive(Default)]
 pub(crate) struct ExpiryChecker {
     pub(crate) session_timeout: Duration,
-    last_heartbeat: BTreeMap<(NodeId, NodeId), Duration>,
+    last_heartbeat: BTreeMap<(NodeId, GroupId, NodeId), Duration>,
 }
 
 impl ExpiryChecker {
     pub(super) fn check(&mut self, fact: &Fact, now: Duration) -> Result<(), Violation> {
         match *fact {
-            Fact::HeartbeatReceived { by, node } => {
-                self.last_heartbeat.insert((by, node), now);
+            Fact::HeartbeatReceived { by, group, node } => {
+                self.last_heartbeat.insert((by, group, node), now);
                 Ok(())
             }
-            Fact::NodeExpiring { by, node } => match self.last_heartbeat.get(&(by, node)) {
+            Fact::NodeExpiring { by, group, node } => match self.last_heartbeat.get(&(by, group, node)) {
                 // A node's clock can be up to one tick ahead of `now`.
                 Some(last_heartbeat) if now.saturating_sub(*last_heartbeat) + TICK < self.session_timeout => {
                     let detail = format!(

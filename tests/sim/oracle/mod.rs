@@ -17,6 +17,7 @@ mod history;
 mod leases;
 mod lost;
 mod order;
+pub(crate) mod progress;
 mod queues;
 mod raft;
 mod replicas;

@@ -21,7 +21,7 @@ const KNOWN: &[(&str, u64)] = &[
     ("ignore checksums", 12),
     ("write rows ahead of the log", 69),
     ("deliver expired messages", 19),
-    ("a slow leader keeps leading", 25),
+    ("a sick leader keeps leading", 25),
     ("connect by name only", 14),
     ("a full backlog does not evict", 18),
     ("a full backlog accepts publishes", 15),

@@ -20,6 +20,7 @@ mod routing;
 mod runner;
 mod seeds;
 mod shards;
+mod sick_nodes;
 
 use quorate_fuzz::is_full_run;
 use quorate_sim::{Pool, Report};

@@ -202,3 +202,29 @@ fn node_serves_again_when_its_drain_expires() {
     };
     Scenario::run(1, |_| {}, script);
 }
+
+#[test]
+fn lost_nodes_are_replaced_one_at_a_time_after_a_recovery() {
+    let _core = one_core();
+
+    Scenario::run(
+        1,
+        |_| {},
+        |scenario| {
+            scenario.run_client(prepare).unwrap();
+            scenario.advance(Duration::from_secs(1));
+            scenario.recover_alone(3);
+
+            for lost in [1, 2] {
+                let new = scenario.join();
+                scenario.wait_until(|scenario| scenario.is_ready(new));
+                scenario.run_client(async move |client: Client| client.remove_node(lost).await).unwrap();
+                scenario.wait_until(|scenario| !is_member(scenario, 3, lost));
+            }
+
+            scenario.wait_until(|scenario| {
+                scenario.groups(3).into_iter().all(|group| scenario.members(3, group).0 == [3, 4, 5])
+            });
+        },
+    );
+}

@@ -5,6 +5,7 @@ use crate::one_core;
 use quorate_client::{
     Client, Commit, ConsumerOptions, Headers, Message, PublishError, PublisherOptions, Reason, Start, v1,
 };
+use quorate_node::{Config, ConsensusOptions};
 use quorate_sim::Scenario;
 use quorate_types::GroupId;
 use std::time::Duration;
@@ -177,5 +178,48 @@ fn leader_with_a_slow_disk_hands_over() {
     let _core = one_core();
     assert_leader_hands_over(|scenario, node, on| {
         scenario.set_disk_latency(node, if on { Duration::from_secs(3) } else { Duration::ZERO });
+    });
+}
+
+/// Stores 400 kB in each of eight namespaces.
+async fn fill_namespaces(client: Client) {
+    for number in 0..8 {
+        client.create_namespace(&format!("n{number}"), 1).await.unwrap();
+        let client = client.namespace(&format!("n{number}"));
+        client.create_topic("t", v1::TopicConfig::default()).await.unwrap();
+        client.create_subscription("s", v1::SubscriptionConfig::default(), &[("t", "#")]).await.unwrap();
+
+        let publisher = client.publisher(PublisherOptions::default());
+        for _ in 0..8 {
+            publisher.publish("t", Message::new(vec![1; 50_000])).await.unwrap();
+        }
+    }
+}
+
+#[test]
+fn idle_namespaces_share_one_log_budget_and_give_it_up_in_a_disk_alarm() {
+    let _core = one_core();
+    let configure = |config: &mut Config| {
+        config.consensus = ConsensusOptions { tail_bytes: 1 << 20, ..ConsensusOptions::default() };
+        config.storage.segment_bytes = 128 << 10;
+        config.storage.spare_segments = 2;
+        config.disk_free_bytes_min = 8 << 20;
+    };
+
+    Scenario::run(1, configure, |scenario| {
+        scenario.run_client(fill_namespaces);
+        scenario.run_client(async |client: Client| {
+            for number in 0..8 {
+                client.namespace(&format!("n{number}")).delete_subscription("s").await.unwrap();
+            }
+        });
+        scenario.advance(Duration::from_secs(15));
+        let used_bytes = scenario.disk(1).used_bytes();
+        assert!(used_bytes < 2_500_000, "{used_bytes} bytes remain of 3.2 MB");
+
+        scenario.set_disk_free(1, 1 << 20);
+        scenario.advance(Duration::from_secs(15));
+        let used_bytes = scenario.disk(1).used_bytes();
+        assert!(used_bytes < 150_000, "{used_bytes} bytes remain during the alarm");
     });
 }

@@ -8,6 +8,7 @@ use quorate_client::{
 };
 use quorate_node::{Config, ConsensusOptions};
 use quorate_sim::Scenario;
+use quorate_storage::SimDisk;
 use quorate_types::GroupId;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -194,20 +195,21 @@ fn messages_confirmed_after_a_recovery_are_stored() {
     check("session IDs are reused after a recovery", |_| {}, publishers_survive_recovery);
 }
 
-/// Confirms messages while node 3 is down. Node 2 then loses them from the end of its log, and starts with node 3
+/// Confirms messages while node 3 is down. Node 2 then loses the last from the end of its log, and starts with node 3
 /// before node 1, which has the only copy.
-fn lose_the_end_of_a_log(scenario: &mut Scenario) {
+fn lose_the_end_of_a_log(scenario: &mut Scenario, further_damage: fn(&SimDisk)) {
     scenario.advance(Duration::from_secs(1));
     scenario.kill(3);
+    scenario.run_client(publish_large_messages);
     let files = scenario.disk(2).files();
     let (segment, _, last_write) =
         files.into_iter().filter(|(path, ..)| path.ends_with(".seg")).max().unwrap();
-    scenario.run_client(publish_large_messages);
 
     scenario.kill(1);
     scenario.kill(2);
     scenario.expect_damage(2);
     scenario.disk(2).truncate_file(&segment, usize::try_from(last_write).unwrap()).unwrap();
+    further_damage(&scenario.disk(2));
 
     scenario.start(2);
     scenario.start(3);
@@ -227,7 +229,7 @@ fn log_only(config: &mut Config) {
 fn node_that_lost_the_end_of_its_log_does_not_vote() {
     let _core = one_core();
     Scenario::run(1, log_only, |scenario| {
-        lose_the_end_of_a_log(scenario);
+        lose_the_end_of_a_log(scenario, |_| {});
         assert_eq!(scenario.run_client(stored_payloads).len(), usize::from(MESSAGES));
     });
 }
@@ -238,8 +240,77 @@ fn overlooked_end_of_the_log_is_detected() {
     let _core = one_core();
     Scenario::run(1, log_only, |scenario| {
         scenario.enable_bug("overlook the lost end of the log");
-        lose_the_end_of_a_log(scenario);
+        lose_the_end_of_a_log(scenario, |_| {});
     });
+}
+
+fn lose_the_live_slot(disk: &SimDisk) {
+    disk.truncate_file("log-end", 8 << 10).unwrap();
+}
+
+#[test]
+fn node_that_also_lost_the_record_of_its_end_does_not_vote() {
+    let _core = one_core();
+    Scenario::run(1, log_only, |scenario| {
+        lose_the_end_of_a_log(scenario, lose_the_live_slot);
+        assert_eq!(scenario.run_client(stored_payloads).len(), usize::from(MESSAGES));
+    });
+}
+
+#[test]
+#[should_panic(expected = "leader completeness")]
+fn ignored_loss_of_the_live_slot_is_detected() {
+    let _core = one_core();
+    Scenario::run(1, log_only, |scenario| {
+        scenario.enable_bug("ignore a damaged live slot");
+        lose_the_end_of_a_log(scenario, lose_the_live_slot);
+    });
+}
+
+/// Shortens an old segment of node 1 whose successor is deleted, and deletes the indexes. Returns whether a reader on that node
+/// then gets all messages.
+fn reads_everything_after_losing_old_blocks(scenario: &mut Scenario) -> bool {
+    scenario.run_client(publish_large_messages);
+    let disk = scenario.disk(1);
+    let (segment, _, last_write) =
+        disk.files().into_iter().filter(|(path, ..)| path.ends_with(".seg")).max().unwrap();
+
+    scenario.run_client(async |client: Client| {
+        client.create_topic("nowhere", Default::default()).await.unwrap();
+        let publisher = client.publisher(PublisherOptions::default());
+        for _ in 0..40 {
+            publisher.publish("nowhere", Message::new(vec![0; 30_000])).await.unwrap();
+        }
+    });
+    scenario.advance(Duration::from_secs(12));
+
+    scenario.kill(1);
+    scenario.expect_damage(1);
+    disk.truncate_file(&segment, usize::try_from(last_write / 2).unwrap()).unwrap();
+    disk.files().iter().filter(|(path, ..)| path.ends_with(".idx")).for_each(|(path, ..)| disk.delete(path));
+    scenario.start(1);
+    scenario.wait_until(|scenario| scenario.is_ready(1));
+
+    let reading = scenario.spawn(Some(1), async |client: Client| {
+        let mut reader = client.read("t", ReadOptions { from: ReadFrom::Oldest, ..ReadOptions::default() });
+        let mut count = 0;
+        while let Some(Ok(stored)) = reader.next().await {
+            assert_eq!(stored.message.payload[0], count, "a reader must not skip a missing message");
+            count += 1;
+        }
+        count == MESSAGES
+    });
+    scenario.advance(Duration::from_secs(10));
+    reading.is_done() && scenario.finish(&reading)
+}
+
+#[test]
+fn node_that_lost_old_blocks_and_their_index_is_rebuilt() {
+    let configure = |config: &mut Config| {
+        small_segments(config);
+        config.storage.segment_bytes = 160 << 10;
+    };
+    check("overlook missing blocks", configure, reads_everything_after_losing_old_blocks);
 }
 
 #[test]

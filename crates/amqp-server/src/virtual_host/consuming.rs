@@ -132,7 +132,7 @@ impl VirtualHost {
         let entropy = &self.entropy;
         let token = (u128::from(entropy.next_u64()) << 64 | u128::from(entropy.next_u64())).to_le_bytes();
 
-        let identity = Some(ConsumerIdentity { token, epoch: 0 });
+        let identity = Some(ConsumerIdentity { token, epoch: ConsumerIdentity::LAST_EPOCH });
         let request = AttachRequest {
             subscription: queue.clone(),
             permission_name: permission_name.cloned(),

@@ -5,6 +5,7 @@ use super::streams::{find_stream, stream_status};
 use super::{VirtualHost, refused};
 use quorate_amqp::topology::QueueDeclaration;
 use quorate_amqp::{Exception, QueueStatus, ReplyCode};
+use quorate_broker::Holders;
 use quorate_broker::host_settings::{MAX_QUEUES, queue_limit_reached};
 use quorate_machine::{Answer, DeleteConditions, RenderedReply, Shard, ShardOp, SubscriptionState};
 use quorate_types::{Reason, Refusal, SubscriptionName, TopicName};
@@ -52,9 +53,7 @@ impl VirtualHost {
         // Another connection can create or delete the queue between the two steps.
         loop {
             if may_exist {
-                if declaration.exclusive {
-                    self.shard.wait_for_silent_owner(name).await;
-                }
+                self.shard.wait_for_failed_holders(name, Holders::OfLifetime).await;
 
                 let existing = self.read_current(|shard| self.compare_queue(shard, declaration)).await?;
                 if let Some(existing) = existing
@@ -73,6 +72,7 @@ impl VirtualHost {
 
     pub(crate) async fn inspect_queue(&self, name: &SubscriptionName) -> Result<QueueStatus, Exception> {
         self.check_permission("describe_subscription", Access::Inspect, self.queue(name))?;
+        self.shard.wait_for_failed_holders(name, Holders::Owner).await;
 
         let existing = self.read_current(|shard| match self.kind_of(shard, name)? {
             QueueKind::Queue => self.find_queue(shard, name).map(ExistingQueue::from),
@@ -145,6 +145,7 @@ impl VirtualHost {
 
     /// Checks that a queue or stream exists, and is not exclusive to another connection.
     pub(super) async fn check_usable(&self, name: &SubscriptionName) -> Result<QueueKind, Exception> {
+        self.shard.wait_for_failed_holders(name, Holders::Owner).await;
         let is_own = self.created_queues.lock().is_newest(name);
 
         let checked = self.look_up(|shard| match self.kind_of(shard, name) {

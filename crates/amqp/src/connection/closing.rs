@@ -13,6 +13,10 @@ use std::time::Duration;
 /// How long the server waits for `connection.close-ok`, or for the client to close its socket.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// The pause between the last confirm of a drained connection and its close. pika reports a publish as failed if it reads both at
+/// once, and the application then publishes the message again.
+pub const CLOSE_PAUSE: Duration = Duration::from_millis(250);
+
 /// Why a connection accepts no more input.
 #[derive(Debug)]
 pub(super) enum Ending {
@@ -22,6 +26,8 @@ pub(super) enum Ending {
     InputEnded,
     /// The server will send `connection.close`.
     Failed(Exception),
+    /// Like `Failed`, but [`CLOSE_PAUSE`] comes first.
+    Drained(Exception),
 }
 
 impl Connection {
@@ -40,11 +46,15 @@ impl Connection {
         self.continue_closing();
     }
 
-    /// Stops accepting input, sends the outstanding confirms and replies, and then sends `connection.close`.
+    /// Stops accepting input, sends the outstanding confirms and replies, and sends `connection.close` after a pause.
     pub fn drain(&mut self, exception: Exception) {
+        self.finish(Ending::Drained, exception);
+    }
+
+    fn finish(&mut self, ending: fn(Exception) -> Ending, exception: Exception) {
         match self.state {
             State::Handshake(_) => self.abort(exception),
-            State::Open => self.state = State::Finishing(Ending::Failed(exception)),
+            State::Open => self.state = State::Finishing(ending(exception)),
             State::Finishing(_) | State::Releasing | State::Closing | State::Closed => {}
         }
         self.continue_closing();
@@ -76,6 +86,18 @@ impl Connection {
         }
     }
 
+    /// Handles the end of the time that the current state may take.
+    pub(super) fn time_out(&mut self) {
+        match &self.state {
+            State::Finishing(Ending::Drained(exception)) => return self.abort(exception.clone()),
+            State::Handshake(_) => {
+                self.context.report_lost("the client did not finish the handshake in time")
+            }
+            _ => {}
+        }
+        self.close_socket();
+    }
+
     /// Closes the connection because of an exception in one of its frames or calls.
     pub(super) fn fail(&mut self, exception: Exception) {
         match self.state {
@@ -85,7 +107,7 @@ impl Connection {
             State::Finishing(Ending::ClientClosed) => {
                 self.state = State::Finishing(Ending::Failed(exception))
             }
-            _ => self.drain(exception),
+            _ => self.finish(Ending::Failed, exception),
         }
     }
 
@@ -118,6 +140,7 @@ impl Connection {
             Ending::ClientClosed => self.release(State::Releasing),
             Ending::InputEnded => self.close_socket(),
             Ending::Failed(exception) => self.abort(exception.clone()),
+            Ending::Drained(_) => self.timers.set_limit_once(CLOSE_PAUSE),
         }
     }
 

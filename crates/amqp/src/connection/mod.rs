@@ -20,6 +20,7 @@ mod tests;
 mod timers;
 
 pub use answers::Outcomes;
+pub use closing::CLOSE_PAUSE;
 pub use context::{Block, Failure};
 pub use settings::Settings;
 
@@ -116,12 +117,7 @@ impl Connection {
 
         match self.timers.due() {
             None => {}
-            Some(Due::Limit) => {
-                if matches!(self.state, State::Handshake(_)) {
-                    self.context.report_lost("the client did not finish the handshake in time");
-                }
-                self.close_socket();
-            }
+            Some(Due::Limit) => self.time_out(),
             Some(Due::ClientSilent) => {
                 let seconds = self.timers.heartbeat.unwrap_or_default().as_secs();
                 self.abort(

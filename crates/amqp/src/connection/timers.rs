@@ -30,6 +30,10 @@ impl Timers {
         self.limit = timeout.map(|timeout| self.now + timeout);
     }
 
+    pub(super) fn set_limit_once(&mut self, timeout: Duration) {
+        self.limit.get_or_insert(self.now + timeout);
+    }
+
     pub(super) fn record_sent(&mut self) {
         self.last_sent = self.now;
     }

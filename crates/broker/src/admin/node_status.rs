@@ -4,6 +4,7 @@
 use crate::admin::cluster::connections::LocalConnections;
 use crate::auth::AccessControl;
 use crate::cluster::drain_wait::DrainWait;
+use crate::cluster::health::Fault;
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
 use crate::observe::stats::{GroupStats, NodeStats};
@@ -133,6 +134,9 @@ impl NodeStatus {
                 return Some(format!("group {id} still has a previous incarnation of this node as a voter"));
             }
         }
+        if self.gateway.health().is_stalled(id) {
+            return Some(format!("this node makes no progress in group {id}"));
+        }
         if !liveness.may_deliver(id) {
             return Some(format!("the leader of group {id} does not answer this node"));
         }
@@ -171,6 +175,7 @@ impl NodeStatus {
         }
         let (pending_bytes, pending_bytes_max) = gateway.pending_bytes();
         let shortage = pressure.own();
+        let fault = gateway.health().fault_of(self.me());
         NodeStats {
             cluster: gateway.cluster().to_string(),
             node: self.me().get(),
@@ -180,6 +185,7 @@ impl NodeStatus {
             memory: pressure.memory(),
             disk_low: shortage.disk,
             memory_high: shortage.memory,
+            faults: Fault::ALL.map(|known| (known.code(), fault == Some(known))).into(),
             free_bytes: pressure.free_bytes(),
             pending_bytes,
             pending_bytes_max,

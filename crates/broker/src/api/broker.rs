@@ -10,7 +10,7 @@ use crate::data::inboxes::Inboxes;
 use crate::environment::Environment;
 use crate::messaging::Namespace;
 use crate::net::{BoundPort, Client};
-use quorate_types::{Reason, Refusal};
+use quorate_types::{Entropy, Reason, Refusal};
 use quorate_wire::{Connect, ConnectionInfo};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -25,6 +25,7 @@ pub(crate) struct Shared {
     config: Config,
     access: Option<AccessControl>,
     pub(super) connect: Arc<dyn Connect>,
+    pub(super) entropy: Arc<dyn Entropy>,
     pub(crate) ports: OnceLock<Vec<BoundPort>>,
     pub(crate) services: OnceLock<Arc<Services>>,
     pub(crate) stop: CancellationToken,
@@ -52,6 +53,7 @@ impl Broker {
             config,
             access,
             connect: Arc::clone(connect),
+            entropy: Arc::clone(entropy),
             ports: OnceLock::new(),
             services: OnceLock::new(),
             stop: CancellationToken::new(),

@@ -1,10 +1,12 @@
 //! The entry points of protocols: [`Broker`], and the handles that it returns.
 
+mod as_node;
 mod broker;
 mod calls;
 mod proxy;
 pub(crate) mod relay;
 
+pub use as_node::{PeerPortError, connect_as_node};
 pub use broker::Broker;
 pub(crate) use broker::Services;
 pub use calls::{Admin, VirtualHost, definitions_requirements};

@@ -5,6 +5,7 @@
 
 use super::Broker;
 use crate::auth::Caller;
+use crate::cluster::relays::RelayEnd;
 use crate::config::ports::Protocol;
 use crate::data::gateway::Gateway;
 use crate::messaging::{OpenOptions, ShardClient};
@@ -12,6 +13,7 @@ use crate::net::{Admission, Client, Server};
 use bytes::Bytes;
 use futures::future::{Either, select};
 use prost::Message as _;
+use quorate_amqp::CLOSE_PAUSE;
 use quorate_machine::NodeRecord;
 use quorate_types::{NodeId, Reason, Refusal};
 use quorate_wire::{Connect, Connection, RELAY_MARKER, Socket, peer};
@@ -20,7 +22,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, sink, split};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 /// Time to reach the other node, including the TLS handshake.
@@ -28,6 +30,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// After one direction has ended, the other has this long to carry the last confirms.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long one end continues after the other is gone. Its messages then move within 15 s in all.
+const ORPHAN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The largest handover. It has room for the longest token's roles, and for the protocol's state.
 const HANDOVER_BYTES_MAX: usize = 64 << 10;
@@ -51,7 +56,7 @@ pub enum Opened {
 /// The link to a node that has taken over a connection.
 pub struct Relay {
     gateway: Gateway,
-    node: NodeId,
+    end: RelayEnd,
     socket: Socket,
 }
 
@@ -86,6 +91,7 @@ impl Broker {
             relaying_node: gateway.me().node.get(),
             protocol: protocol.0.to_owned(),
             state,
+            relay: self.0.entropy.next_u64(),
         };
 
         // A node that has just crashed still counts as live.
@@ -102,8 +108,9 @@ impl Relay {
     /// Copies bytes in both directions until the connection ends, or the other node is silent. `early_input` was already read
     /// from the client.
     pub async fn run(self, client: Connection, early_input: &[u8]) {
+        let _connection = self.gateway.count_connection();
         let copying = copy_bytes(client, early_input, self.socket, self.gateway.draining());
-        self.gateway.liveness().run_while_heard(self.node, copying).await;
+        run_while_connected(&self.gateway, self.end, copying).await;
     }
 }
 
@@ -131,7 +138,23 @@ pub(crate) async fn take_over(
     let client = Client { remote, protocol: server.protocol(), ..Client::new(caller, admission) };
 
     let serving = server.take_over(Connection::new(connection, remote), client, handover.state);
-    services.gateway.liveness().run_while_heard(NodeId::new(handover.relaying_node), serving).await;
+    let end = services.gateway.relays().open(NodeId::new(handover.relaying_node), handover.relay);
+    run_while_connected(&services.gateway, end, serving).await;
+}
+
+/// Runs `work`, but drops it if the other node is silent or has lost its end.
+async fn run_while_connected(gateway: &Gateway, end: RelayEnd, work: impl Future<Output = ()>) {
+    let orphaned = async {
+        end.orphaned.cancelled().await;
+        // The other end may have finished in order, and its last bytes may still be in a buffer.
+        sleep(ORPHAN_TIMEOUT).await;
+    };
+
+    tokio::select! {
+        biased;
+        () = gateway.liveness().run_while_heard(end.other_node, work) => {}
+        () = orphaned => {}
+    }
 }
 
 /// Connects to the peer port of `target`, and sends the handover.
@@ -148,7 +171,11 @@ async fn hand_over(
         let mut socket = net.open(&target.peer_address).await?;
         socket.write_all(&[&[RELAY_MARKER][..], &length.to_be_bytes(), &body].concat()).await?;
         socket.flush().await?;
-        io::Result::Ok(Relay { gateway: gateway.clone(), node: target.node, socket })
+        io::Result::Ok(Relay {
+            gateway: gateway.clone(),
+            end: gateway.relays().open(target.node, handover.relay),
+            socket,
+        })
     };
 
     timeout(CONNECT_TIMEOUT, send).await.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| {
@@ -182,6 +209,9 @@ async fn copy_bytes(client: Connection, early_input: &[u8], target: Socket, drai
 
     let downstream = pin!(async {
         copy(&mut from_target, &mut to_client).await.ok();
+        if draining.is_cancelled() {
+            sleep(CLOSE_PAUSE).await;
+        }
         to_client.shutdown().await.ok();
 
         // Unread input would reset the connection, and the target might miss the last publishes.

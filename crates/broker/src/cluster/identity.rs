@@ -18,7 +18,8 @@ use thiserror::Error;
 /// The file names of the two copies, in the order in which they are written and read. Each is replaced atomically, and
 /// the second only after the first is durable. So the first readable copy is never the older one.
 pub(crate) const COPY_PATHS: [&str; 2] = ["identity", "identity.copy"];
-const VERSION: u32 = 1;
+/// Also changes with the set of files in a data directory, so that an older directory is not mistaken for a damaged one.
+const VERSION: u32 = 2;
 
 /// The content of the files: JSON inside a checksummed envelope, so that an operator can read it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,9 +61,9 @@ pub enum IdentityError {
         /// The configured ID of this node.
         expected: NodeId,
     },
-    /// The identity file has a newer format than this binary supports.
+    /// The identity file has a format that this binary does not support.
     #[error(
-        "the identity file has format version {found}, but this binary supports {VERSION}: run a newer quorate"
+        "the identity file has format version {found}, but this binary supports {VERSION}: run the version of quorate that wrote it"
     )]
     Version {
         /// The format version in the file.
@@ -132,8 +133,8 @@ impl Identity {
     /// Reads the first intact copy. Returns `None` for a directory that never held data.
     ///
     /// # Errors
-    /// [`IdentityError::Lost`] when there is data and no copy can be read; [`IdentityError::Version`] when a newer
-    /// binary wrote the file.
+    /// [`IdentityError::Lost`] when there is data and no copy can be read; [`IdentityError::Version`] when the file has
+    /// another format.
     pub(crate) async fn read(disk: &dyn Disk) -> Result<Option<Self>, IdentityError> {
         let mut first_error = None;
         for path in COPY_PATHS {
@@ -164,7 +165,7 @@ impl Identity {
             version: u32,
         }
         let Versioned { version } = serde_json::from_slice(bytes)?;
-        if version > VERSION {
+        if version != VERSION {
             return Err(IdentityError::Version { found: version });
         }
         Ok(serde_json::from_slice(bytes)?)

@@ -67,11 +67,15 @@ async fn power_cut_at_any_moment_leaves_an_intact_copy() {
 }
 
 #[tokio::test]
-async fn newer_format_with_other_fields_is_not_reported_as_damage() {
-    let disk = SimDisk::new(1);
-    for path in COPY_PATHS {
-        file::replace_checked(&*disk.mount(), path, br#"{"version": 2, "name": "one"}"#).await.unwrap();
+async fn older_or_newer_format_is_not_reported_as_damage() {
+    for version in [1, 3] {
+        let disk = SimDisk::new(1);
+        let content = format!(r#"{{"version": {version}, "name": "one"}}"#);
+        for path in COPY_PATHS {
+            file::replace_checked(&*disk.mount(), path, content.as_bytes()).await.unwrap();
+        }
+
+        let error = open(&disk).await.unwrap_err();
+        assert!(matches!(error, IdentityError::Version { found } if found == version), "{error}");
     }
-    let error = open(&disk).await.unwrap_err();
-    assert!(matches!(error, IdentityError::Version { found: 2 }), "{error}");
 }

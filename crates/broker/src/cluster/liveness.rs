@@ -3,7 +3,7 @@
 //!
 //! Both sides use monotonic time. A node stops delivering for a group half a session timeout after it *sent* the last
 //! heartbeat that the group's leader answered. A leader expires a node a full session timeout after it *received* the
-//! node's last heartbeat. So whatever the network does, a node stops delivering before its leases are given to other
+//! last such heartbeat. So whatever the network does, a node stops delivering before its leases are given to other
 //! consumers.
 
 use parking_lot::Mutex;
@@ -14,6 +14,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
+
+/// Heartbeats per session timeout: several may be lost before a node counts as dead.
+const HEARTBEATS_PER_SESSION_TIMEOUT: u32 = 10;
+/// The longest time between two heartbeats. A long session timeout must not delay the detection of faults.
+const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_secs(1);
+/// A node is silent after this time without a heartbeat. That leaves 200 ms to stop its deliveries within 2 s.
+const SILENCE_MAX: Duration = Duration::from_millis(1_800);
 
 /// The heartbeat state of this node. Written by the heartbeat task and the peer service; read by delivery, the leader's
 /// tasks and the status reports. Cheap to clone.
@@ -21,6 +29,7 @@ use tokio::time::{Instant, sleep_until};
 pub(crate) struct Liveness {
     inner: Arc<Mutex<Inner>>,
     changed: watch::Sender<u64>,
+    started_at: Instant,
     session_timeout: Duration,
 }
 
@@ -32,6 +41,10 @@ struct Inner {
     leader_index: BTreeMap<GroupId, (u64, Instant)>,
     /// The last heartbeat received from each node. Used when this node leads a group.
     heartbeats: BTreeMap<NodeId, LastHeartbeat>,
+    /// When this node, as a group's leader, last allowed another node to deliver.
+    renewals: BTreeMap<(GroupId, NodeId), Instant>,
+    /// See [`Liveness::cut_off`].
+    cut_off: BTreeMap<GroupId, CancellationToken>,
 }
 
 /// A node's last heartbeat.
@@ -46,7 +59,12 @@ pub(crate) struct LastHeartbeat {
 impl Liveness {
     /// Creates an empty state with the cluster's session timeout.
     pub(crate) fn new(session_timeout: Duration) -> Self {
-        Self { inner: Arc::default(), changed: watch::Sender::new(0), session_timeout }
+        Self {
+            inner: Arc::default(),
+            changed: watch::Sender::new(0),
+            started_at: Instant::now(),
+            session_timeout,
+        }
     }
 
     /// How long a node may be silent before leaders detach its consumers.
@@ -54,9 +72,47 @@ impl Liveness {
         self.session_timeout
     }
 
+    pub(crate) fn heartbeat_interval(&self) -> Duration {
+        (self.session_timeout / HEARTBEATS_PER_SESSION_TIMEOUT).min(HEARTBEAT_INTERVAL_MAX)
+    }
+
+    /// How long a node may be silent before its consumers get no new messages.
+    pub(crate) fn silence_max(&self) -> Duration {
+        SILENCE_MAX.min(self.session_timeout / 2)
+    }
+
     /// Whether deliveries of the group may be sent now.
     pub(crate) fn may_deliver(&self, group: GroupId) -> bool {
-        self.inner.lock().deliver_until.get(&group).is_some_and(|until| Instant::now() < *until)
+        self.may_deliver_at(group, Instant::now())
+    }
+
+    /// Whether the current permission to deliver lasts beyond `time`.
+    pub(crate) fn may_deliver_at(&self, group: GroupId, time: Instant) -> bool {
+        self.inner.lock().deliver_until.get(&group).is_some_and(|until| time < *until)
+    }
+
+    /// Returns a token that the next [`Self::revoke`] of the group cancels.
+    pub(crate) fn cut_off(&self, group: GroupId) -> CancellationToken {
+        self.inner.lock().cut_off.entry(group).or_default().clone()
+    }
+
+    /// Ends the permission to deliver, and with it the connections that depend on the node's session.
+    pub(crate) fn revoke(&self, group: GroupId) {
+        let mut inner = self.inner.lock();
+        inner.deliver_until.remove(&group);
+
+        if let Some(token) = inner.cut_off.remove(&group) {
+            token.cancel();
+        }
+    }
+
+    /// Records that this node, as the group's leader, allows `node` to deliver.
+    pub(crate) fn record_renewal(&self, group: GroupId, node: NodeId) {
+        self.inner.lock().renewals.insert((group, node), Instant::now());
+    }
+
+    pub(crate) fn renewed_at(&self, group: GroupId, node: NodeId) -> Option<Instant> {
+        self.inner.lock().renewals.get(&(group, node)).copied()
     }
 
     /// Returns a watch that changes when delivery becomes allowed for a group. The permission expires without a
@@ -111,6 +167,11 @@ impl Liveness {
     /// Returns whether the last heartbeat of `node` arrived less than `age` ago.
     pub(crate) fn heard_within(&self, node: NodeId, age: Duration) -> bool {
         self.last_heartbeat_at(node).is_some_and(|at| at.elapsed() < age)
+    }
+
+    /// The time since the last heartbeat of `node`, or since this node started.
+    pub(crate) fn silence_of(&self, node: NodeId) -> Duration {
+        self.last_heartbeat_at(node).unwrap_or(self.started_at).elapsed()
     }
 
     /// Runs `work`, but drops it if no heartbeat of `node` arrives for a session timeout.

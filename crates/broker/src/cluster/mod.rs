@@ -2,10 +2,13 @@
 
 pub(crate) mod callers;
 pub(crate) mod drain_wait;
+pub(crate) mod exit_watch;
 pub(crate) mod formation;
+pub(crate) mod health;
 pub(crate) mod identity;
 pub(crate) mod leader_clock;
 pub(crate) mod liveness;
 pub(crate) mod peer_pool;
 pub(crate) mod recovery;
+pub(crate) mod relays;
 pub(crate) mod state;

@@ -281,6 +281,6 @@ mod tests {
     #[tokio::test]
     async fn missing_block_fails_the_scan() {
         let refused = scan_with(Arc::new(Fake { block: None, dead_letter: None }), &["b"], (10, 15)).await;
-        assert_eq!(refused.map_err(|refusal| refusal.reason), Err(Reason::NotReady));
+        assert_eq!(refused.map_err(|refusal| refusal.reason), Err(Reason::Unavailable));
     }
 }

@@ -8,7 +8,7 @@
 use super::LeaderTasks;
 use super::handover::{Handover, is_caught_up};
 use quorate_consensus::Group;
-use quorate_machine::System;
+use quorate_machine::{Machine, System};
 use quorate_types::{GroupId, NodeId, simulation};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,7 +30,10 @@ impl LeaderTasks {
         let Some(preferred) = preferred.filter(|node| node != me && self.can_lead(group, *node)) else {
             return;
         };
-        if !self.handover_cooldown.try_start(HANDOVER_INTERVAL) {
+        // A new leader would start the timeout of a failed node's session again.
+        let has_failed_node =
+            group.read(Machine::node_sessions).iter().any(|session| session.failure.is_some());
+        if has_failed_node || !self.handover_cooldown.try_start(HANDOVER_INTERVAL) {
             return;
         }
         *wait_start = Instant::now();
@@ -39,35 +42,9 @@ impl LeaderTasks {
         self.handover.to_matching(group, |voter| voter.node == preferred).await;
     }
 
-    /// Hands the group over if this node has a shortage (low disk, high memory or a slow disk) and another voter has
-    /// none. Otherwise the group's publishes would be refused or slow on all nodes only because this node leads.
-    /// Balancing never picks a node with a shortage, so it does not hand the group back until this node has recovered.
-    pub(super) async fn hand_over_on_shortage(&self, group: &Group) {
-        let me = self.handover.me;
-        let short = self.gateway.pressure().of_node(me);
-        if !short.is_any() {
-            return;
-        }
-        let keeps_leading = if short.slow {
-            simulation::bug_enabled("a slow leader keeps leading")
-        } else {
-            simulation::bug_enabled("a leader short of disk or memory keeps leading")
-        };
-        if keeps_leading {
-            return;
-        }
-        let can_lead = |node: NodeId| node != me && self.can_lead(group, node);
-        if !group.members().voting_nodes().into_iter().any(can_lead) {
-            return;
-        }
-        simulation::reached("leader handed over for a shortage");
-        tracing::warn!(group = %group.id(), ?short, "this node has a resource shortage: handing over leadership");
-        self.handover.to_matching(group, |voter| can_lead(voter.node)).await;
-    }
-
     /// Returns whether a node is fit to lead: it is a live voter, is not leaving or draining, has caught up, has no
-    /// shortage, and has a correct clock. No node is fit while the voters are changing.
-    fn can_lead(&self, group: &Group, node: NodeId) -> bool {
+    /// shortage or fault, and has a correct clock. No node is fit while the voters are changing.
+    pub(super) fn can_lead(&self, group: &Group, node: NodeId) -> bool {
         let Handover { me, state, liveness } = &self.handover;
         let status = group.status();
         let incarnations: Vec<_> = status.members.voters.iter().filter(|voter| voter.node == node).collect();
@@ -79,6 +56,7 @@ impl LeaderTasks {
             && !status.members.is_changing
             && is_caught_up(&status, *voter)
             && !self.gateway.pressure().has_shortage(node)
+            && self.gateway.health().fault_of(node).is_none()
             && !self.gateway.leader_clock().is_skewed(&voters, *me, node)
     }
 }

@@ -26,6 +26,11 @@ impl Handover {
         self.to_matching(group, |_| true).await;
     }
 
+    /// Whether another node has sent no heartbeat for a session timeout.
+    pub(super) fn is_lost(&self, node: NodeId) -> bool {
+        node != self.me && self.liveness.silence_of(node) >= self.liveness.session_timeout()
+    }
+
     /// Of the other voters that pass the filter, asks the one with the most entries to take over. A silent or draining
     /// node is chosen only if there is no other. Does not wait for the handover to finish.
     pub(crate) async fn to_matching(&self, group: &Group, is_eligible: impl Fn(&Voter) -> bool) {

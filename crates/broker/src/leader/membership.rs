@@ -21,8 +21,7 @@ const PLACEMENT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Makes one change towards the desired membership. Returns true if there was none to make, which is also the case
 /// while a learner is catching up.
 pub(crate) async fn reconcile(group: &Group, gateway: &Gateway, handover: &Handover) -> bool {
-    let state = &handover.state;
-    if pending_change(group, state).is_none() {
+    if pending_change(group, handover).is_none() {
         return true;
     }
     // With a stale placement, the leader could re-add a voter whose node deletes its replica as soon as it learns of
@@ -30,7 +29,7 @@ pub(crate) async fn reconcile(group: &Group, gateway: &Gateway, handover: &Hando
     if gateway.caught_up_replica(GroupId::SYSTEM, Instant::now() + PLACEMENT_TIMEOUT).await.is_err() {
         return false;
     }
-    let Some(change) = pending_change(group, state) else { return false };
+    let Some(change) = pending_change(group, handover) else { return false };
     let outcome = match change {
         Change::AddLearner(record) => {
             tracing::info!(group = %group.id(), voter = %record.voter(), "adding a learner");
@@ -61,9 +60,10 @@ pub(crate) async fn reconcile(group: &Group, gateway: &Gateway, handover: &Hando
 
 /// Returns the next change according to this node's replica of group 0, or `None` if the membership is as desired, a
 /// learner must catch up first, or the placement is unknown.
-fn pending_change(group: &Group, state: &ClusterState) -> Option<Change> {
+fn pending_change(group: &Group, handover: &Handover) -> Option<Change> {
     let members = group.members();
-    let desired = desired_members(state, group.id(), &members.voting_nodes())?;
+    let mut desired = desired_members(&handover.state, group.id(), &members.voting_nodes())?;
+    desired.postpone_lost_nodes(&members.voting_nodes(), |node| handover.is_lost(node));
     let status = group.status();
     let change = next_change(&members.voters, &members.learners, members.is_changing, &desired, |v| {
         is_caught_up(&status, v)
@@ -110,6 +110,23 @@ struct DesiredMembers {
     voters: Vec<NodeRecord>,
     /// The nodes that should receive the log without voting.
     learners: Vec<NodeRecord>,
+}
+
+impl DesiredMembers {
+    /// Keeps lost nodes that do not vote as learners, unless the group would then shrink. After a recovery, a group is still
+    /// placed on its lost nodes, and the replacement of one must not wait for the other.
+    fn postpone_lost_nodes(&mut self, voting: &[NodeId], is_lost: impl Fn(NodeId) -> bool) {
+        let (lost, others): (Vec<_>, Vec<_>) = self
+            .voters
+            .iter()
+            .cloned()
+            .partition(|record| !voting.contains(&record.node) && is_lost(record.node));
+
+        if others.len() >= voting.len() {
+            self.voters = others;
+            self.learners.extend(lost);
+        }
+    }
 }
 
 /// Returns the next change towards one up-to-date replica on each desired node.

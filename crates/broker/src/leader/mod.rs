@@ -10,11 +10,13 @@ pub(crate) mod handover;
 mod machine_version;
 mod membership;
 
+mod node_sessions;
 mod placement;
 mod policies;
 mod rewrite;
 
 mod tasks;
+mod unfit;
 
 pub(crate) use cooldown::Cooldown;
 pub(crate) use handover::Handover;

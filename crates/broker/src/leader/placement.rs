@@ -54,13 +54,25 @@ impl LeaderTasks {
     /// later call.
     pub(super) fn report_arrival(&self, group: &Group) {
         let id = group.id();
-        let to = self.handover.state.read(|system| system.moves().get(&id).cloned()).flatten();
-        let Some(to) = to.filter(|to| has_exact_voters(group, to)) else { return };
+        let planned = self
+            .handover
+            .state
+            .read(|system| Some((system.placement(id)?.nodes.clone(), system.moves().get(&id)?.clone())));
+        let Some((from, to)) = planned.flatten() else { return };
+
+        // A lost node that was in the placement before, and has no vote, is not part of this move.
+        let voting = group.members().voting_nodes();
+        let mut voters = to.clone();
+        voters.retain(|node| voting.contains(node) || !from.contains(node) || !self.handover.is_lost(*node));
+        if !has_exact_voters(group, &voters) {
+            return;
+        }
+
         let (gateway, group) = (self.gateway.clone(), group.clone());
         spawn_supervised("report of a move", async move {
             // Confirm the leadership first: a deposed leader could mistake a later move to the same nodes for the one
             // that it finished.
-            if group.read_index().await.is_err() || !has_exact_voters(&group, &to) {
+            if group.read_index().await.is_err() || !has_exact_voters(&group, &voters) {
                 return;
             }
             let deadline = Instant::now() + REPORT_TIMEOUT;

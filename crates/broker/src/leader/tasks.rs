@@ -1,21 +1,21 @@
 //! Starts the background tasks of a Raft group when this node becomes its leader, and stops them when the term ends.
 //!
-//! The main loop fires the state machine's timers, ends the sessions of silent nodes, and maintains the group's members
+//! The main loop fires the state machine's timers and maintains the group's members
 //! and leadership. To *hand over* is to transfer the leadership to another voter. The tasks that read stored messages
-//! (backfill, dead letters and rewriting) run next to that loop.
+//! (backfill, dead letters and rewriting) run next to that loop, and so do the tasks that watch for failing nodes.
 
 use super::block_work::LeaderTerm;
 use super::cooldown::Cooldown;
-use super::{Handover, backfill, dead_letters, machine_version, membership, policies, rewrite};
+use super::{
+    Handover, backfill, dead_letters, machine_version, membership, node_sessions, policies, rewrite,
+};
 use crate::cluster::leader_clock::SKEW_MAX;
 use crate::config::Config;
 use crate::data::gateway::Gateway;
-use futures::future::join5;
+use futures::future::{join, join5};
 use quorate_consensus::{Group, TickSchedule};
-use quorate_machine::{NodeRecord, Op, SessionOp, SystemOp};
-use quorate_types::simulation::{self, Fact};
-use quorate_types::{GroupId, NodeId};
-use std::collections::BTreeMap;
+use quorate_machine::{NodeRecord, Op, SystemOp};
+use quorate_types::{GroupId, simulation};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -24,9 +24,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 /// due. There is no pause after a successful tick.
 const TIMER_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Time between two checks of nodes, membership and leadership. These change only through operators and failures.
-const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(500);
-/// Time between two checks for a resource shortage on this node. Equal to the measurement interval.
-const SHORTAGE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs the background work of every group that this node leads.
 pub(crate) struct LeaderTasks {
@@ -60,7 +58,7 @@ impl LeaderTasks {
             let messages = local_group.delivery.replica();
             let term = LeaderTerm { gateway: self.gateway.clone(), group: group.clone(), number, messages };
             let background = join5(
-                self.watch_for_shortage(&group),
+                join(self.hand_over_when_unfit(&group), node_sessions::run(&term, self.tick_schedule)),
                 backfill::run(&term),
                 dead_letters::run(&term),
                 policies::run(&term),
@@ -75,30 +73,19 @@ impl LeaderTasks {
         }
     }
 
-    /// Hands over leadership when this node has a resource shortage. This runs separately from [`Self::lead`], because
-    /// on a slow disk each proposal made there takes seconds.
-    async fn watch_for_shortage(&self, group: &Group) {
-        loop {
-            sleep_until(self.tick_schedule.next(SHORTAGE_CHECK_INTERVAL)).await;
-            self.hand_over_on_shortage(group).await;
-        }
-    }
-
-    /// Fires timers and maintains node sessions, membership and leadership, until the term ends.
+    /// Fires timers and maintains membership and leadership, until the term ends.
     async fn lead(&self, term: &LeaderTerm) {
         let group = &term.group;
         let term_start = Instant::now();
         let next_maintenance = || self.tick_schedule.next(MAINTENANCE_INTERVAL);
         let (mut maintenance_at, mut last_balanced) = (next_maintenance(), term_start);
-        let mut without_replica = BTreeMap::new();
+
         let mut applied = group.applied();
         while !term.has_ended() {
             self.form_cluster(group).await;
             applied.mark_unchanged();
             let due_in = self.fire_timers(term).await;
             if Instant::now() >= maintenance_at {
-                without_replica = sessions_without_replica(group, &without_replica);
-                self.expire_nodes(group, term_start, &without_replica).await;
                 if membership::reconcile(group, &self.gateway, &self.handover).await {
                     self.report_arrival(group);
                 }
@@ -150,34 +137,6 @@ impl LeaderTasks {
         Some(if is_applied { Duration::ZERO } else { TIMER_CHECK_INTERVAL })
     }
 
-    /// Ends the sessions of other nodes that have sent no heartbeat, or have had no replica of the group, for a full
-    /// session timeout during this term.
-    async fn expire_nodes(&self, group: &Group, term_start: Instant, without_replica: &NoticedAt) {
-        let (me, liveness) = (self.handover.me, &self.handover.liveness);
-        for session in group.read(|m| m.node_sessions()) {
-            let last_heard =
-                liveness.last_heartbeat_at(session.node).map_or(term_start, |at| at.max(term_start));
-            // A node without a replica no longer gets its permission to deliver renewed, so it expires even if it is
-            // alive.
-            let noticed_at = without_replica.get(&session.node).copied();
-            let last_heard = noticed_at.map_or(last_heard, |noticed_at| noticed_at.min(last_heard));
-            let timeout_divisor = if simulation::bug_enabled("expire nodes too early") { 10 } else { 1 };
-            if session.node == me || last_heard.elapsed() < liveness.session_timeout() / timeout_divisor {
-                continue;
-            }
-            tracing::info!(group = %group.id(), node = %session.node, "no heartbeat for a session timeout: detaching the node's consumers");
-            // The simulator checks expiries against the node's last heartbeat. Skip a node without a replica: it stopped
-            // delivering half a timeout after the leader's last answer, even if it still sends heartbeats.
-            if noticed_at.is_none() {
-                simulation::record(|| Fact::NodeExpiring { by: me, node: session.node });
-            }
-            let op = Op::Session(SessionOp::ExpireNode { session: session.session });
-            if self.gateway.propose_as_leader(group.id(), op).await.is_err() {
-                return;
-            }
-        }
-    }
-
     /// Hands over to the voter with the best clock if this node's clock is far from the median of the voters' clocks.
     async fn hand_over_if_skewed(&self, group: &Group) {
         let (me, voters) = (self.handover.me, group.members().voting_nodes());
@@ -198,16 +157,4 @@ impl LeaderTasks {
             self.handover.to_any(group).await;
         }
     }
-}
-
-/// For each node, the time when the leader first saw it without a replica.
-type NoticedAt = BTreeMap<NodeId, Instant>;
-
-/// Returns the nodes that have a session with the group but are not its members. `previous` is the last result.
-fn sessions_without_replica(group: &Group, previous: &NoticedAt) -> NoticedAt {
-    let members = group.members();
-    let is_member = |node: &NodeId| members.voters.iter().chain(&members.learners).any(|m| m.node == *node);
-    let sessions = group.read(|m| m.node_sessions());
-    let nodes = sessions.iter().map(|session| session.node).filter(|node| !is_member(node));
-    nodes.map(|node| (node, previous.get(&node).copied().unwrap_or_else(Instant::now))).collect()
 }

@@ -6,6 +6,7 @@
 //! peer's clock.
 
 use super::failure::{Failure, FailureSignal};
+use crate::cluster::health::EXIT_GRACE;
 use crate::cluster::liveness::quorum_age;
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
@@ -17,12 +18,13 @@ use quorate_machine::{Machine, NodeRecord};
 use quorate_types::{GroupId, Millis, Reason, SessionId};
 use quorate_wire::peer::{HeartbeatGroup, HeartbeatRequest};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// Heartbeats per session timeout: several may be lost before a node counts as dead.
-const HEARTBEATS_PER_SESSION_TIMEOUT: u32 = 10;
-/// While this node may not deliver for some group, as after a start, heartbeats are this many times as frequent.
+/// While this node has news, or lacks the answer of a group's leader, heartbeats are this many times as frequent.
 const UNANSWERED_SPEEDUP: u32 = 20;
+/// A node that cannot refute its exit for this long closes its clients. The rest of [`EXIT_GRACE`] covers the time between two checks.
+const SUSPICION_MAX: Duration = Duration::from_millis(200);
 
 /// Sends heartbeats to all other nodes.
 pub(super) struct Heartbeats {
@@ -38,20 +40,22 @@ impl Heartbeats {
     /// Sends heartbeats until the node stops.
     pub(super) async fn run(self) {
         let liveness = self.gateway.liveness();
-        let interval = liveness.session_timeout() / HEARTBEATS_PER_SESSION_TIMEOUT;
+        let interval = liveness.heartbeat_interval();
         let schedule = self.registry.tick_schedule();
 
         // Each peer has at most one heartbeat in flight, so that a silent peer does not delay the others.
         let mut in_flight = FuturesUnordered::new();
         let mut awaited = BTreeSet::new();
         let mut started = self.registry.started();
+        let mut news = self.gateway.health().news();
         let this = &self;
 
         loop {
             let regular = schedule.next(interval);
             let early = schedule.next(interval / UNANSWERED_SPEEDUP);
             let groups = self.registry.groups();
-            groups.iter().for_each(|g| self.renew_as_leader(g));
+            groups.iter().for_each(|g| self.update_permission(g));
+            let is_suspected = groups.iter().any(|g| self.is_suspected_for(Duration::ZERO, g));
 
             for peer in self.state.read(|system| system.nodes()).unwrap_or_default() {
                 if peer.node != self.gateway.me().node && awaited.insert(peer.node) {
@@ -65,8 +69,11 @@ impl Heartbeats {
 
             loop {
                 // A group's consumers wait until its leader answers, so retry sooner if an answer is missing.
+                let soon = Instant::now() + liveness.session_timeout() / 4;
                 let may_deliver_all =
-                    !groups.is_empty() && groups.iter().all(|g| liveness.may_deliver(g.id()));
+                    !groups.is_empty() && groups.iter().all(|g| liveness.may_deliver_at(g.id(), soon));
+                let is_calm = may_deliver_all && !is_suspected && news.borrow().elapsed() > EXIT_GRACE;
+
                 tokio::select! {
                     biased;
                     () = self.gateway.stopping().cancelled() => return,
@@ -74,19 +81,32 @@ impl Heartbeats {
                         awaited.remove(&node);
                     }
                     Ok(()) = started.changed() => break,
-                    () = sleep_until(if may_deliver_all { regular } else { early }) => break,
+                    Ok(()) = news.changed() => break,
+                    () = sleep_until(if is_calm { regular } else { early }) => break,
                 }
             }
         }
     }
 
-    /// Renews the permission to deliver for a group that this node leads. The last acknowledgement by a majority takes
-    /// the place of a leader's heartbeat response.
-    fn renew_as_leader(&self, group: &Group) {
+    /// Renews the permission to deliver for a group that this node leads, and revokes one that has ended. The last
+    /// acknowledgement by a majority takes the place of a leader's heartbeat response.
+    fn update_permission(&self, group: &Group) {
+        let liveness = self.gateway.liveness();
+        if self.is_suspected_for(SUSPICION_MAX, group) {
+            return liveness.revoke(group.id());
+        }
+
         let now = Instant::now();
         if let Some(acked_at) = quorum_age(group).and_then(|age| now.checked_sub(age)) {
-            self.gateway.liveness().record_answer(group.id(), acked_at);
+            liveness.record_answer(group.id(), acked_at);
         }
+        if !liveness.may_deliver(group.id()) {
+            liveness.revoke(group.id());
+        }
+    }
+
+    fn is_suspected_for(&self, time: Duration, group: &Group) -> bool {
+        self.gateway.health().is_suspected_for(time, &group.members().voting_nodes())
     }
 
     async fn send_heartbeat(&self, peer: &NodeRecord, groups: &[Group]) {
@@ -104,15 +124,20 @@ impl Heartbeats {
         let sessions: BTreeMap<GroupId, SessionId> =
             groups.iter().map(Group::id).filter_map(session_of).collect();
         let shortage = pressure.own();
+        let health = gateway.health();
+        let stalled: BTreeSet<GroupId> =
+            groups.iter().map(Group::id).filter(|id| health.is_stalled(*id)).collect();
         let request = HeartbeatRequest {
             link: Some(gateway.link(peer.voter())),
             disk_low: shortage.disk,
             memory_high: shortage.memory,
-            disk_slow: shortage.slow,
+            health: Some(health.own_report()),
             shortage_critical: shortage.critical,
             machine_version: Machine::VERSION,
             peer_address: self.address.clone(),
-            groups: led_by_peer.map(|g| HeartbeatGroup { group: g.id().get() }).collect(),
+            groups: led_by_peer
+                .map(|g| HeartbeatGroup { group: g.id().get(), is_stalled: stalled.contains(&g.id()) })
+                .collect(),
         };
         let Ok(mut client) = gateway.peer(&peer.peer_address) else { return };
         let sent_at = Instant::now();
@@ -122,14 +147,20 @@ impl Heartbeats {
             Ok(Err(_)) | Err(_) => return,
         };
         gateway.leader_clock().record_peer_time(peer.node, sent_at, Millis::new(answer.clock_ms));
+        health.record_answer(peer.node, answer.health.unwrap_or_default());
+
         for led_group in answer.led {
             let id = GroupId::new(led_group.group);
-            liveness.record_answer(id, sent_at);
             liveness.record_leader_index(id, led_group.applied_index, sent_at);
+            if stalled.contains(&id) {
+                continue;
+            }
+
+            liveness.record_answer(id, sent_at);
             let shortage = Shortage {
                 disk: led_group.disk_low,
                 memory: led_group.memory_high,
-                slow: false,
+
                 critical: led_group.shortage_critical,
             };
             pressure.record_leader(id, shortage);

@@ -3,7 +3,9 @@
 mod data_directory;
 mod failure;
 mod first_user;
+mod health_check;
 mod heartbeat;
+mod peer_checks;
 mod ports;
 mod registration;
 mod replicas;

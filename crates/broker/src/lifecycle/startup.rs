@@ -4,7 +4,9 @@
 use super::data_directory::{self, join_recovered, persist_node_list};
 use super::failure::{Failure, FailureSignal};
 use super::first_user::{create_first_user, follow_users};
+use super::health_check::HealthCheck;
 use super::heartbeat::Heartbeats;
+use super::peer_checks::PeerChecks;
 use super::ports::{Listeners, address_of, bind};
 use super::registration::Registration;
 use super::replicas::Replicas;
@@ -372,6 +374,20 @@ impl Startup {
         };
         spawn_supervised("registration", registration.run());
         spawn_supervised("state check", state_check::run(gateway.clone(), registry.clone()));
+
+        let own_check = HealthCheck {
+            gateway: gateway.clone(),
+            registry: registry.clone(),
+            storage: self.storage.clone(),
+        };
+        spawn_supervised("health check", own_check.run());
+        let peer_checks = PeerChecks {
+            gateway: gateway.clone(),
+            state: state.clone(),
+            net: Arc::clone(&self.environment.connect),
+            schedule: registry.tick_schedule(),
+        };
+        spawn_supervised("checks of other nodes", peer_checks.run());
 
         let address = self.me.peer_address.clone();
         spawn_supervised(

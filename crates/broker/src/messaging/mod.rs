@@ -7,6 +7,7 @@
 mod changes;
 mod consumer;
 mod header_routing;
+mod holders;
 mod namespace;
 mod options;
 mod outcome;
@@ -17,6 +18,7 @@ mod settle;
 mod shard_client;
 
 pub use consumer::{AttachRequest, Consumer, DeliveryRun, ReadLimits};
+pub use holders::Holders;
 pub use namespace::Namespace;
 pub use options::OpenOptions;
 pub use outcome::{PendingPublish, Published};

@@ -8,23 +8,19 @@ use crate::data::gateway::{Gateway, LocalGroup, RequestLimits, Reservation, Shar
 use crate::data::host_settings::HostSettings;
 use crate::data::quotas::{OpenStream, quota_keys};
 use crate::net::Client;
+use futures::FutureExt;
 use parking_lot::Mutex;
 use quorate_machine::{Machine, Owner, QuotaTarget, Shard};
-use quorate_types::{Millis, NamespaceName, NodeId, Reason, Refusal, SessionId, SubscriptionName};
+use quorate_types::{Millis, NamespaceName, Reason, Refusal, SessionId};
 use quorate_wire::slow_transfer_time;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// How long a client waits for this node's replica to catch up. After that, it is asked to use another node.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// How long to wait before checking the owner of a queue again.
-const OWNER_CHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// How long a restarted node may send heartbeats before it has replaced its former session.
-const RESTART_GRACE: Duration = Duration::from_secs(1);
 
 /// A shard as one client uses it. Operations reach the shard in the order of the calls, if each call is awaited before the next.
 pub struct ShardClient {
@@ -45,6 +41,10 @@ pub struct ShardClient {
     /// The node's session to which all operations belong. `None` if the client retries.
     node_session: Option<SessionId>,
     connection: Mutex<Option<Reservation<SocketAddr>>>,
+    /// Without it, a request for one of the client's exclusive queues waits for the deletion instead of being refused.
+    ownership: Mutex<Option<Reservation<u64>>>,
+    /// Lets a client that cannot retry receive its last confirms before the node stops.
+    _delays_drain: Option<Arc<()>>,
 }
 
 impl ShardClient {
@@ -54,6 +54,9 @@ impl ShardClient {
         options: OpenOptions,
     ) -> Result<Arc<Self>, Refusal> {
         let Namespace { gateway, client, name, .. } = namespace;
+        if gateway.health().is_stalled(location.group) && !gateway.liveness().may_deliver(location.group) {
+            return Err(cut_off());
+        }
         if !options.client_retries {
             gateway.wait_serving(location.group, gateway.deadline()).await?;
         }
@@ -62,6 +65,7 @@ impl ShardClient {
             local_group: gateway.serving_group(location.group)?,
             permissions: Mutex::new(client.caller.with_cache()),
             quota_keys: quota_keys(&name, client.caller.user()),
+            _delays_drain: (!options.client_retries).then(|| gateway.count_connection()),
             gateway,
             client,
             namespace: name,
@@ -72,12 +76,15 @@ impl ShardClient {
             waits_for_header_routing: AtomicBool::new(false),
             node_session: None,
             connection: Mutex::default(),
+            ownership: Mutex::default(),
         };
 
         if !options.client_retries {
             shard.wait_until_deliverable().await?;
             let session = *shard.local_group.forwarder.session().borrow();
             shard.node_session = Some(session.ok_or_else(session_lost)?);
+            *shard.ownership.get_mut() =
+                shard.owner().map(|owner| shard.local_group.register_owner(owner.connection));
         }
 
         // An operator can use the dashboard while applications hold all connections.
@@ -91,6 +98,7 @@ impl ShardClient {
     /// consumer keep the handle alive.
     pub fn leave(&self) {
         *self.connection.lock() = None;
+        *self.ownership.lock() = None;
         *self.publisher.lock() = None;
         *self.permissions.lock() = self.client.caller.with_cache();
     }
@@ -176,41 +184,16 @@ impl ShardClient {
         }
     }
 
+    /// Completes when this node has lost the shard's leader or applies nothing, well before its session ends. A protocol must
+    /// then close its connection, because another client may soon get its exclusive queues.
+    pub fn cut_off(&self) -> impl Future<Output = Refusal> + Send + use<> {
+        self.gateway.liveness().cut_off(self.location.group).cancelled_owned().map(|()| cut_off())
+    }
+
     /// Whether the local replica still has the session of the [owner](Self::owner).
     pub fn has_session(&self) -> bool {
         let sessions = self.local_group.group.read(Machine::node_sessions);
         sessions.iter().any(|open| Some(open.session) == self.node_session)
-    }
-
-    /// Waits while a queue is exclusive to a connection on a node that may be dead.
-    ///
-    /// A client whose node has died connects to another node and declares its exclusive queue again. The old queue exists
-    /// until the dead node's session expires, and most clients do not retry after a refusal.
-    pub async fn wait_for_silent_owner(&self, name: &SubscriptionName) {
-        let liveness = self.gateway.liveness();
-        let started_at = Instant::now();
-
-        // The timeout of the session starts again if the dead node was the leader.
-        let mut deadline = started_at + 2 * liveness.session_timeout();
-
-        while Instant::now() < deadline
-            && let Some(node) = self.node_of_foreign_owner(name)
-        {
-            if let Some(heard_at) = liveness.last_heartbeat_at(node).filter(|heard_at| *heard_at > started_at)
-            {
-                deadline = deadline.min(heard_at + RESTART_GRACE);
-            }
-            sleep(OWNER_CHECK_INTERVAL).await;
-        }
-    }
-
-    fn node_of_foreign_owner(&self, name: &SubscriptionName) -> Option<NodeId> {
-        let session = self.local_group.group.read(|machine| {
-            let owner = machine.shard()?.subscription_state(name.as_str())?.config.lifetime.owner?;
-            machine.node_sessions().into_iter().find(|session| session.session == owner.session)
-        });
-
-        session.map(|session| session.node).filter(|node| *node != self.gateway.me().node)
     }
 
     /// The numbering of an operation that the client has not numbered.
@@ -239,12 +222,16 @@ impl ShardClient {
         let deadline = self.gateway.deadline();
         self.wait_for_leader(deadline).await?;
 
-        let deadline = deadline.min(Instant::now() + CATCH_UP_TIMEOUT);
-        self.gateway.caught_up_replica(self.location.group, deadline).await.map(drop).map_err(|_| {
+        // An election only delays the client. A replica that is far behind sends it to another node.
+        let replica = &self.local_group.group;
+        let index = timeout_at(deadline, self.gateway.read_index(replica)).await.map_err(|_| cut_off())?;
+
+        if !matches!(timeout(CATCH_UP_TIMEOUT, replica.wait_applied(index)).await, Ok(Ok(()))) {
             let text =
                 "this node has not caught up with the shard's leader: attach to another node, or try again";
-            Refusal::new(Reason::Unavailable, text)
-        })
+            return Err(Refusal::new(Reason::Unavailable, text));
+        }
+        Ok(())
     }
 
     async fn wait_for_leader(&self, deadline: Instant) -> Result<(), Refusal> {
@@ -258,13 +245,17 @@ impl ShardClient {
             }
         };
 
-        timeout_at(deadline, has_contact).await.map_err(|_| {
-            let text = "this node cannot reach the shard's leader: attach to another node, or try again";
-            Refusal::new(Reason::Unavailable, text)
-        })
+        timeout_at(deadline, has_contact).await.map_err(|_| cut_off())
     }
 }
 
 fn session_lost() -> Refusal {
     Refusal::new(Reason::Unavailable, "the node has lost its session with the shard: connect again")
+}
+
+fn cut_off() -> Refusal {
+    Refusal::new(
+        Reason::Unavailable,
+        "this node cannot reach the shard's leader or keep up with it: use another node, or try again",
+    )
 }

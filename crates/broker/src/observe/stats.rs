@@ -25,6 +25,8 @@ pub(crate) struct NodeStats {
     pub(crate) disk_low: bool,
     /// Used memory is above the limit: publishes are refused.
     pub(crate) memory_high: bool,
+    /// The code of each fault, and whether the node has it.
+    pub(crate) faults: Vec<(&'static str, bool)>,
     pub(crate) free_bytes: u64,
     pub(crate) pending_bytes: u64,
     pub(crate) pending_bytes_max: u64,

@@ -25,7 +25,7 @@ use futures::stream::BoxStream;
 use quorate_consensus::Group;
 use quorate_machine::{NodeRecord, Op, SystemOp, entry};
 use quorate_types::simulation::{self, Fact};
-use quorate_types::{GroupId, NodeId, Reason, Refusal};
+use quorate_types::{GroupId, NodeId, Reason, Refusal, SessionId};
 use quorate_wire::peer::peers_server::Peers;
 use quorate_wire::{peer, status_of, voter};
 use std::sync::{Arc, OnceLock};
@@ -115,6 +115,7 @@ fn check_link(local: &NodeStatus, link: Option<&peer::Link>) -> Result<NodeId, R
         let text = format!("node {} was removed from the cluster", source.node);
         return Err(Refusal::new(Reason::NodeRemoved, text));
     }
+    local.gateway.health().record_call(source.node);
     Ok(source.node)
 }
 
@@ -194,18 +195,43 @@ impl Peers for PeersService {
         let (local, from) =
             self.admit(request.link.as_ref()).inspect_err(|_| self.record_caller(&request))?;
         local.gateway.liveness().record_heartbeat(from, request.machine_version);
-        simulation::record(|| Fact::HeartbeatReceived { by: self.me.node, node: from });
-        let (disk, memory, slow) = (request.disk_low, request.memory_high, request.disk_slow);
-        local
-            .gateway
-            .pressure()
-            .record_node(from, Shortage { disk, memory, slow, critical: request.shortage_critical });
-        let requested_groups =
-            request.groups.iter().filter_map(|g| local.registry.group(GroupId::new(g.group)));
+        local.gateway.health().record_heartbeat(from, request.health.unwrap_or_default());
+        let shortage = Shortage {
+            disk: request.disk_low,
+            memory: request.memory_high,
+            critical: request.shortage_critical,
+        };
+        local.gateway.pressure().record_node(from, shortage);
+
         Ok(Response::new(peer::HeartbeatResponse {
-            led: requested_groups.filter_map(|group| led_group(local, &group, from)).collect(),
+            led: request.groups.iter().filter_map(|group| renew_session(local, group, from)).collect(),
             clock_ms: local.wall_clock().get(),
+            health: Some(local.gateway.health().own_report()),
         }))
+    }
+
+    async fn echo(&self, request: Request<peer::EchoMessage>) -> RpcResult<peer::EchoMessage> {
+        Ok(Response::new(request.into_inner()))
+    }
+
+    async fn check_session(
+        &self,
+        request: Request<peer::CheckSessionRequest>,
+    ) -> RpcResult<peer::CheckSessionResponse> {
+        let peer::CheckSessionRequest { link, group, session, connection } = request.into_inner();
+        let (local, _) = self.admit(link.as_ref())?;
+
+        let is_serving =
+            local.gateway.serves_session(GroupId::new(group), SessionId::new(session), connection);
+        Ok(Response::new(peer::CheckSessionResponse { is_serving }))
+    }
+
+    async fn check_relays(&self, request: Request<peer::RelayList>) -> RpcResult<peer::RelayList> {
+        let peer::RelayList { link, mut relays } = request.into_inner();
+        let (local, from) = self.admit(link.as_ref())?;
+
+        relays.retain(|id| !local.gateway.relays().is_open(from, *id));
+        Ok(Response::new(peer::RelayList { link: None, relays }))
     }
 
     async fn read_index(
@@ -309,6 +335,18 @@ impl Peers for PeersService {
     }
 }
 
+/// Answers a heartbeat for one group, and starts the timeout of the sender's session again if it can serve that group.
+fn renew_session(local: &NodeStatus, request: &peer::HeartbeatGroup, node: NodeId) -> Option<peer::LedGroup> {
+    let group = GroupId::new(request.group);
+    let answer = led_group(local, &local.registry.group(group)?, node)?;
+
+    if !request.is_stalled {
+        local.gateway.liveness().record_renewal(group, node);
+        simulation::record(|| Fact::HeartbeatReceived { by: local.me(), group, node });
+    }
+    Some(answer)
+}
+
 /// The heartbeat response for one group. `None` if this node is not its leader, or cannot be sure that it still is,
 /// or if `from` is not a member of the group.
 fn led_group(local: &NodeStatus, group: &Group, from: NodeId) -> Option<peer::LedGroup> {
@@ -321,7 +359,7 @@ fn led_group(local: &NodeStatus, group: &Group, from: NodeId) -> Option<peer::Le
     has_fresh_quorum(group, local.gateway.liveness().session_timeout()).then(|| peer::LedGroup {
         group: group.id().get(),
         applied_index: *group.applied().borrow(),
-        has_session: group.read(|m| m.node_sessions().iter().any(|s| s.node == from)),
+        has_session: group.read(|m| m.node_sessions().iter().any(|s| s.node == from && !s.has_exited())),
         disk_low: shortage.disk,
         memory_high: shortage.memory,
         shortage_critical: shortage.critical,

@@ -4,6 +4,7 @@ use super::PeersService;
 use super::deferred_service::DeferredService;
 use crate::api::{Broker, relay};
 use crate::auth::AuthLayer;
+use crate::cluster::exit_watch;
 use crate::config::ports::Protocol;
 use crate::net::{Admission, ConnectionTable, Port, Server};
 use quorate_consensus::RaftService;
@@ -86,6 +87,7 @@ pub(crate) async fn serve(
         .serve(stop.clone(), move |connection, admission| proxied_calls.serve(connection, admission));
 
     let (relay_sender, relay_port) = port_for_clients_of_peers(&port, &client_table);
+    let watched = broker.clone();
     let serve_relays = relay_port.serve(stop.clone(), move |connection, admission| {
         relay::take_over(broker, servers, connection, admission)
     });
@@ -95,6 +97,7 @@ pub(crate) async fn serve(
     let dispatch = move |mut connection: Connection, admission: Arc<Admission>| async move {
         let sender = match connection.read_peer_use().await {
             Ok(PeerUse::Append) => return raft.serve_appends(connection, &admission, &stop_appends).await,
+            Ok(PeerUse::ExitWatch) => return serve_exit_watch(&watched, connection, &admission).await,
             // All nodes count as one owner, so that none is evicted for another.
             Ok(PeerUse::OwnCalls) if admission.establish(Some("nodes")).is_ok() => peer_sender,
             Ok(PeerUse::OwnCalls) | Err(_) => return,
@@ -125,4 +128,16 @@ fn port_for_clients_of_peers(
     };
 
     (sender, Port::plain(listener, Protocol::PROXY, Arc::clone(client_table)))
+}
+
+async fn serve_exit_watch(broker: &Broker, connection: Connection, admission: &Admission) {
+    if admission.establish(Some("nodes")).is_err() {
+        return;
+    }
+
+    if let Some(Ok(watcher)) = broker.stopping().run_until_cancelled(exit_watch::serve(connection)).await
+        && let Ok(services) = broker.services()
+    {
+        services.gateway.health().record_closed_watch(watcher);
+    }
 }

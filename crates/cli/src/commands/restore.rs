@@ -7,9 +7,7 @@ use quorate_cli_core::connect::clients::ClientArgs;
 use quorate_cli_core::output::Output;
 use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::process::input;
-use quorate_client::{
-    BackupItem, BackupReader, CallError, Client, NamespaceSummary, Reason, Refusal, RestoreError, v1,
-};
+use quorate_client::{BackupItem, BackupReader, Client, NamespaceSummary, RestoreError, v1};
 use quorate_node::BackupCheck;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -133,26 +131,9 @@ async fn check_before_restoring(
 
     // The cluster checks the first target itself before it changes anything.
     for NamespaceSummary { namespace, .. } in namespaces.iter().skip(1) {
-        match check_empty(client, names.get(namespace).unwrap_or(namespace)).await {
-            Err(error) if error.refusal().reason != Reason::NamespaceNotFound => return Err(error.into()),
-            _ => {}
-        }
+        client.check_restore_target(names.get(namespace).unwrap_or(namespace)).await?;
     }
     Ok(())
-}
-
-async fn check_empty(client: &Client, namespace: &str) -> Result<(), CallError> {
-    let client = client.namespace(namespace);
-    let topics = client.list_topics(v1::ListTopicsRequest { limit: 1, ..Default::default() }).await?.topics;
-    let request = v1::ListSubscriptionsRequest { limit: 1, ..Default::default() };
-    if topics.is_empty() && client.list_subscriptions(request).await?.subscriptions.is_empty() {
-        return Ok(());
-    }
-
-    let text = format!(
-        "namespace {namespace} already has topics or subscriptions: delete them, or restore under another name"
-    );
-    Err(Refusal::new(Reason::NamespaceNotEmpty, text).into())
 }
 
 /// Reads a whole backup, and checks that each of its shards can be restored.

@@ -36,6 +36,16 @@ struct RestoreJob<'a> {
 }
 
 impl Client {
+    /// Checks that a restore could create or replace a namespace now. Changes nothing.
+    ///
+    /// # Errors
+    /// [`CallError`]: `NAMESPACE_NOT_EMPTY`, `NAMESPACE_PROTECTED`, or no answer.
+    pub async fn check_restore_target(&self, namespace: &str) -> Result<(), CallError> {
+        let request =
+            v1::BeginRestoreRequest { namespace: namespace.to_owned(), dry_run: true, ..Default::default() };
+        self.call(request, async |node, r| node.backup().begin_restore(r).await).await.map(drop)
+    }
+
     /// Restores namespaces from a backup. `names` maps the namespaces to restore to their target names. If it is empty,
     /// all namespaces are restored under their own names. A target namespace must be empty or not exist. `progress` is
     /// called with the number of parts read so far.
@@ -109,7 +119,12 @@ impl RestoreJob<'_> {
             Err(error) => return Err(error.into()),
         };
 
-        let request = v1::BeginRestoreRequest { namespace: name.clone(), shards, token: self.token.clone() };
+        let request = v1::BeginRestoreRequest {
+            namespace: name.clone(),
+            shards,
+            token: self.token.clone(),
+            dry_run: false,
+        };
         self.client.call(request, async |node, r| node.backup().begin_restore(r).await).await?;
 
         self.replaced.extend(existing.map(|shards| (name.clone(), shards)));

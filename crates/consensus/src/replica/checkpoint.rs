@@ -102,6 +102,15 @@ impl Replica {
         state.bytes_since_snapshot >= delayed(bytes_max) || entries >= delayed(entries_max)
     }
 
+    /// Starts to purge the log down to [`Self::tail_bytes`], unless the snapshot would take more than the `gain_bytes` that it frees.
+    pub(crate) fn shorten_log(&self, gain_bytes: u64) {
+        let mut state = self.lock();
+        if state.snapshot_index < Some(state.applied_index()) && gain_bytes > state.snapshot_size_bytes {
+            state.make_snapshot_due();
+        }
+        self.log_released.notify_one();
+    }
+
     /// Prevents checkpoints from releasing any block until the returned guard is dropped. Used while a snapshot is
     /// received, because its sender skips the blocks that this replica has, and while an [`Image`] is read.
     pub(crate) fn prevent_block_drops(self: &Arc<Self>) -> BlockDropGuard {
@@ -111,6 +120,11 @@ impl Replica {
 }
 
 impl State {
+    pub(super) fn make_snapshot_due(&mut self) {
+        // Above every threshold, with room to add more bytes without overflow.
+        self.bytes_since_snapshot = u64::MAX / 2;
+    }
+
     fn take_checkpoint(&mut self, now: Instant) -> Option<Checkpoint> {
         self.expire_transfer_image(now);
         let pins: Vec<Arc<Image>> = self.pinned_images.iter().filter_map(std::sync::Weak::upgrade).collect();

@@ -9,6 +9,7 @@
 //! ([`crate::maintenance`]) and the public handle ([`crate::Group`]).
 
 mod apply;
+mod blocks;
 mod checkpoint;
 mod hash_history;
 mod image;
@@ -31,6 +32,7 @@ use quorate_storage::{GroupStorage, Row, StorageError};
 use quorate_types::simulation::{self, Fact};
 use quorate_types::{GroupId, LogId, Voter};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
@@ -61,8 +63,10 @@ pub(crate) struct Replica {
     pub(crate) needs_merge: watch::Sender<bool>,
     /// Notified when a checkpoint or snapshot may be due.
     pub(crate) maintenance_wakeup: Notify,
-    /// Notified when a [`LogRetentionGuard`] is dropped.
+    /// Notified when more of the log may be purged, for example because a [`LogRetentionGuard`] was dropped.
     pub(crate) log_released: Arc<Notify>,
+    /// This replica's share of [`ConsensusOptions::tail_bytes`].
+    pub(crate) tail_bytes: AtomicU64,
 }
 
 /// The state that changes as entries are applied. Locked for one entry at a time, and never across an await.
@@ -135,13 +139,14 @@ impl Replica {
         state.snapshot_size_bytes = stored.as_ref().map_or(0, |(_, image)| image.size_bytes());
         state.stored_snapshot = stored;
         state.use_rows_if_snapshot_unreadable(storage.purged());
-        state.pending_drops = orphaned_blocks(&storage, &state.machine);
+        state.pending_drops = blocks::check(&storage, &state.machine).await.map_err(unreadable)?;
         let (applied, caught_up) = (state.applied_index(), state.replay_until.is_none());
         let replica = Self {
             me,
             group,
             storage,
             effects,
+            tail_bytes: AtomicU64::new(options.tail_bytes),
             options,
             state: Mutex::new(state),
             write_lock: Arc::default(),
@@ -263,8 +268,7 @@ impl State {
         simulation::reached("checkpoint used in place of a snapshot");
         tracing::warn!(?purged, ?covered, "the newest snapshot is unreadable; writing a new one");
         self.stored_snapshot = Some((self.meta(), Arc::new(Image::stored(self.rows()))));
-        // Above the snapshot threshold, with room to add more bytes without overflow.
-        self.bytes_since_snapshot = u64::MAX / 2;
+        self.make_snapshot_due();
     }
 
     fn new(machine: Machine, membership: StoredMembership) -> Self {
@@ -330,14 +334,4 @@ pub(crate) fn checkpointed_machine(
 
 fn validated_meta(group: GroupId, meta: Vec<u8>) -> Result<SnapshotMeta, StartError> {
     codec::decode_snapshot_meta(meta.into()).map_err(|source| StartError::Format { group, source })
-}
-
-/// Returns the stored blocks that the state machine no longer needs. They remain if the node stopped while a transfer
-/// or a backup was delaying their release.
-fn orphaned_blocks(storage: &GroupStorage, machine: &Machine) -> Vec<u64> {
-    let Some(applied) = machine.applied() else { return Vec::new() };
-    let mut live = machine.live_blocks();
-    live.sort_unstable();
-    let stored_blocks = storage.held_blocks(u64::MAX).into_iter().map(|(index, _)| index);
-    stored_blocks.filter(|index| *index <= applied.index && live.binary_search(index).is_err()).collect()
 }

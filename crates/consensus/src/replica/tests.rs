@@ -12,12 +12,11 @@ use bytes::Bytes;
 use futures::FutureExt;
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use parking_lot::Mutex;
-use quorate_machine::block;
 use quorate_machine::{
     Annotations, Answer, Batch, Envelope, KeyHash, Machine, MessageOptions, Op, Origin, Publish, PublishRun,
-    Reply, SessionOp, SessionOwner, ShardOp, Start, SubscriptionConfig, TopicConfig, entry,
+    Reply, SessionOp, SessionOwner, ShardOp, Start, SubscriptionConfig, TopicConfig, block, entry,
 };
-use quorate_storage::{Record, SimDisk, SimStore, Storage, StorageError, StorageOptions};
+use quorate_storage::{Checkpoint, Record, SimDisk, SimStore, Storage, StorageError, StorageOptions};
 use quorate_types::{
     Filter, GroupId, LogId, Millis, NodeId, SessionId, Subject, SubscriptionName, TopicName, Voter,
 };
@@ -511,4 +510,28 @@ async fn first_snapshots_are_staggered_by_node() {
         fixture.publish(b"x").await;
     }
     assert_eq!(fixture.next, 70);
+}
+
+#[tokio::test]
+async fn replica_that_lacks_a_needed_block_does_not_start() {
+    let mut fixture = Fixture::new().await;
+    let index = fixture.publish(b"unsettled").await;
+    fixture.replica.checkpoint().await.unwrap();
+
+    let storage = fixture.storage.group(GROUP);
+    let (applied, meta) = storage.checkpoint_metadata().await;
+    storage
+        .checkpoint(Checkpoint {
+            applied: applied.unwrap(),
+            meta: meta.unwrap(),
+            rows: Vec::new(),
+            dropped: vec![index],
+        })
+        .await
+        .unwrap();
+
+    assert!(Replica::recover(Voter::from(1), GROUP, storage, fixture.events, Arc::default()).await.is_err());
+    let reopened =
+        Storage::open(fixture.disk.mount(), fixture.store.mount(), StorageOptions::default()).await;
+    assert!(reopened.is_err_and(|error| error.is_damage()));
 }

@@ -96,6 +96,7 @@ pub(crate) fn impairment(node: &v1::Node) -> Option<&'static str> {
     let impairments = [
         (node.draining, "is drained: restart it or undrain it first"),
         (!node.reachable, "does not answer: bring it back first"),
+        (!node.fault.is_empty(), "has a fault of its disk or network: fix that first"),
         (node.damaged_entries > 0, "has damaged entries: wait until they are repaired"),
         (node.disk_low, "is low on disk space: free some first"),
         (node.memory_high, "is low on memory: fix that first"),

@@ -228,6 +228,7 @@ impl Op {
                     | SessionOp::OpenSession { .. }
                     | SessionOp::CloseSession { .. }
                     | SessionOp::ExpireNode { .. }
+                    | SessionOp::SetNodeFailure { .. }
             ) | Self::Shard(ShardOp::OpenShard { .. } | ShardOp::Restore(_))
                 | Self::Tick
                 | Self::RaiseVersion { .. }

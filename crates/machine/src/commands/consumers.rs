@@ -26,6 +26,8 @@ pub(crate) struct NewConsumer<'a> {
     pub(crate) identity: Option<ConsumerIdentity>,
     pub(crate) mode: ConsumerMode,
     pub(crate) held: &'a [LeaseRange],
+    /// See [`Consumer::suspended_after`].
+    pub(crate) suspended_after: Option<u64>,
 }
 
 impl Shard {
@@ -37,7 +39,7 @@ impl Shard {
         name: &SubscriptionName,
         ctx: &mut Context,
     ) -> Reply {
-        let NewConsumer { id, node, credit, priority, identity, mode, held } = new;
+        let NewConsumer { id, node, credit, priority, identity, mode, held, suspended_after } = new;
         let max = ctx.limits.credit_max;
         let has_valid_credit = mode == ConsumerMode::Passive || (1..=max).contains(&credit);
         refuse_if!(!has_valid_credit, Invalid::Credit { credit, max });
@@ -74,6 +76,7 @@ impl Shard {
             attach_order,
             identity,
             mode,
+            suspended_after,
             ..Consumer::default()
         };
 
@@ -194,11 +197,7 @@ impl Shard {
         consumer.credit = credit;
         ctx.touch(consumer.row_key());
         if let Some(subscription) = self.subscriptions.get_mut(&consumer.subscription) {
-            if consumer.available_credit() > 0 {
-                subscription.with_credit.insert(consumer);
-            } else {
-                subscription.with_credit.remove(consumer);
-            }
+            subscription.update_credit_of(consumer);
             ctx.touch_subscription(subscription.id);
         }
         Ok(Answer::Done)

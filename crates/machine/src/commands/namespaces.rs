@@ -122,8 +122,7 @@ impl Shard {
     ///
     /// Idempotent. If the shard was opened at a later revision, the request is outdated and the shard stays open.
     pub(crate) fn close(&mut self, revision: u64, ctx: &mut Context) -> Reply {
-        let created = self.closing.revision;
-        refuse_if!(revision < created, OpError::CreatedDuringDeletion { created, deleted: revision });
+        self.check_revision(revision)?;
         let (topics, subscriptions) = (self.topic_names.len(), self.subscription_names.len());
         refuse_if!(topics > 0 || subscriptions > 0, OpError::NamespaceNotEmpty { topics, subscriptions });
         // Deleted topics and subscriptions are still being removed. Later ticks finish that, so the refusal is
@@ -134,6 +133,24 @@ impl Shard {
         self.closing = Closing { revision, is_closed: true };
         ctx.touch(RowKey::ShardStatus);
         Ok(Answer::Done)
+    }
+
+    /// Closes a shard in which no application has worked yet, before a restore replaces it.
+    pub(crate) fn close_for_restore(&mut self, revision: u64, dry_run: bool, ctx: &mut Context) -> Reply {
+        self.check_revision(revision)?;
+        refuse_if!(self.holds_messages() || self.has_processed_messages(), OpError::RestoreTargetInUse);
+
+        if !dry_run {
+            self.closing = Closing { revision, is_closed: true };
+            ctx.touch(RowKey::ShardStatus);
+        }
+        Ok(Answer::Done)
+    }
+
+    fn check_revision(&self, revision: u64) -> Result<(), OpError> {
+        let created = self.closing.revision;
+        refuse_if!(revision < created, OpError::CreatedDuringDeletion { created, deleted: revision });
+        Ok(())
     }
 }
 

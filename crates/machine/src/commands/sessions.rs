@@ -4,10 +4,12 @@
 
 use crate::context::Context;
 use crate::machine::Machine;
+use crate::op::NodeFailure;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::sessions::owner::SessionOwner;
 use crate::sessions::{NodeSession, Session, SessionKind};
+use crate::shard::Consumer;
 use quorate_types::{BootId, NodeId, SessionId, simulation};
 use std::time::Duration;
 
@@ -62,7 +64,8 @@ impl Machine {
             refuse_if!(current >= boot, OpError::StaleBoot { node, boot, current });
             self.end_node_session(session, &OpError::NodeRestarted(node), ctx);
         }
-        let session = self.sessions.open(SessionKind::Node { node, boot }, ctx.now, &mut ctx.dirty);
+        let session =
+            self.sessions.open(SessionKind::Node { node, boot, failure: None }, ctx.now, &mut ctx.dirty);
         Ok(Answer::SessionOpened { session })
     }
 
@@ -77,6 +80,30 @@ impl Machine {
         };
         simulation::reached("node expired");
         self.end_node_session(session, &OpError::NodeExpired(node), ctx);
+        Ok(Answer::Done)
+    }
+
+    /// Suspends or resumes the consumers of a node. Succeeds without effect if the session is not that of a running node.
+    pub(crate) fn set_node_failure(
+        &mut self,
+        session: SessionId,
+        failure: Option<NodeFailure>,
+        ctx: &mut Context,
+    ) -> Reply {
+        let open = self.sessions.node(session).and_then(|node| self.sessions.node_session(node));
+        let Some(NodeSession { node, .. }) = open.filter(|open| !open.has_exited()) else {
+            return Ok(Answer::Done);
+        };
+
+        self.sessions.set_node_failure(node, failure, &mut ctx.dirty);
+        let Some(shard) = self.shard_mut() else { return Ok(Answer::Done) };
+        shard.suspend_consumers(session, failure.map(|failure| failure.last_index), ctx);
+
+        if failure.is_some_and(|failure| failure.has_exited) {
+            simulation::reached("clients of an exited node removed");
+            shard.close_consumers(session, Consumer::ends_with_connection, &OpError::NodeExpired(node), ctx);
+            shard.abandon_subscriptions_of(session, ctx);
+        }
         Ok(Answer::Done)
     }
 }

@@ -75,7 +75,7 @@ fn group_rows() -> Vec<Example> {
                 timeout: Duration::from_millis(1_500),
             },
         ),
-        ("node", SessionKind::Node { node: NodeId::new(3), boot: BootId::new(9) }),
+        ("node", SessionKind::Node { node: NodeId::new(3), boot: BootId::new(9), failure: None }),
         ("producer", SessionKind::Producer(Box::new(producer))),
     ];
     let page = ReplyPage { count: 2, bytes: vec![2, 0, 0, 1, 0] };
@@ -258,6 +258,7 @@ fn subscription_rows() -> Vec<Example> {
         consumer: consumer(),
         deadline: Some(Millis::new(1 << 42)),
         granted_before: 70_000,
+        granted_in: 300,
         label: label(),
     };
     let delayed = DelayedRun { run, due: Millis::new(1 << 41) };
@@ -303,6 +304,7 @@ fn subscription_rows() -> Vec<Example> {
             attach_order: 1 << 40,
             identity,
             mode: ConsumerMode::Passive,
+            suspended_after: Some(300),
             ..Consumer::default()
         };
         consumer.granted = 1 << 40;

@@ -16,8 +16,9 @@ use crate::op::publishes::Publishes;
 use crate::op::settlement::{Settlement, Verdict};
 use crate::op::{
     Commit, CommitSettle, CompactedBlock, ConsumerIdentity, ConsumerMode, DeadLetterAction, DeadLetterRange,
-    DeadLetterSource, DeleteConditions, Match, MovedBlock, MovedFragments, NodeRecord, Op, Publish,
-    PublishRun, RetainedRun, Rewrite, RunLocation, RunRef, SeekTo, SessionOp, ShardOp, Start, SystemOp,
+    DeadLetterSource, DeleteConditions, Match, MovedBlock, MovedFragments, NodeFailure, NodeRecord, Op,
+    Publish, PublishRun, RetainedRun, Rewrite, RunLocation, RunRef, SeekTo, SessionOp, ShardOp, Start,
+    SystemOp,
 };
 use crate::op_error::OpError;
 use crate::sessions::SessionKind;
@@ -188,6 +189,10 @@ fn session_ops() -> Vec<SessionOp> {
         SessionOp::DeleteProducer { producer },
         SessionOp::CloseSession { session: SessionId::new(300) },
         SessionOp::ExpireNode { session: SessionId::new(301) },
+        SessionOp::SetNodeFailure {
+            session: SessionId::new(301),
+            failure: Some(NodeFailure { last_index: 300, has_exited: true }),
+        },
     ]
 }
 
@@ -244,6 +249,7 @@ fn metadata_ops() -> Vec<ShardOp> {
         },
         ShardOp::SetPaused { subscription: subscription(), paused: true, user: UserName::parse("ann").ok() },
         ShardOp::CloseShard { revision: 300 },
+        ShardOp::CloseForRestore { revision: 300, dry_run: true },
         ShardOp::OpenShard { revision: 301, place: ShardPlace { shard: 2, shards: Shards::new(3).unwrap() } },
     ]
 }
@@ -431,7 +437,7 @@ fn nested_values() -> Vec<Example> {
     };
     let session_kinds = [
         SessionKind::Client { owner: SessionOwner::User(KeyHash::of(b"anna")), timeout: second },
-        SessionKind::Node { node: NodeId::new(3), boot: BootId::new(300) },
+        SessionKind::Node { node: NodeId::new(3), boot: BootId::new(300), failure: None },
         SessionKind::Producer(Box::new(producer)),
     ];
     let mut all =

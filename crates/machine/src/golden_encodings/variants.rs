@@ -53,11 +53,11 @@ macro_rules! variants {
 
 variants! {
     "op" Op { Session Shard System Tick RaiseVersion }
-    "session_op" SessionOp { OpenNodeSession OpenSession OpenProducer DeleteProducer CloseSession ExpireNode }
+    "session_op" SessionOp { OpenNodeSession OpenSession OpenProducer DeleteProducer CloseSession ExpireNode SetNodeFailure }
     "shard_op" ShardOp {
         CreateTopic ConfigureTopic DeleteTopic CreateSubscription ConfigureSubscription DeleteSubscription RenewSubscription Bind Unbind
         BindTopic UnbindTopic Publish Commit Cancel Attach Detach SetCredit MakePassive Pull Settle SetPaused Purge Seek PreviewSeek Mark DeleteMark
-        ResolveDeadLetters Backfill Rewrite MoveDeadLetters CloseShard OpenShard Restore
+        ResolveDeadLetters Backfill Rewrite MoveDeadLetters CloseShard CloseForRestore OpenShard Restore
     }
     "system_op" SystemOp {
         FormCluster RegisterNode JoinNode RemoveNode ForgetNode BeginDrain EndDrain MoveGroup GroupMoved

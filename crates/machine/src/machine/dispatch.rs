@@ -30,6 +30,7 @@ impl Machine {
             Op::Shard(op) => {
                 self.require_shard()?;
                 check_shard_origin(op, origin, &self.sessions)?;
+                check_not_exited(origin, &self.sessions)?;
                 self.execute_shard_op(op, origin, fragment, ctx)
             }
             Op::System(op) => self.execute_system_op(op, origin, ctx),
@@ -53,6 +54,10 @@ impl Machine {
             SessionOp::ExpireNode { session } => {
                 require_leader(origin)?;
                 self.expire_node(*session, ctx)
+            }
+            SessionOp::SetNodeFailure { session, failure } => {
+                require_leader(origin)?;
+                self.set_node_failure(*session, *failure, ctx)
             }
         }
     }
@@ -123,8 +128,10 @@ impl Machine {
                 ref held,
             } => {
                 let node = node_of_consumer(id, origin, &self.sessions)?;
+                let suspended_after =
+                    self.sessions.node_session(node).and_then(|session| Some(session.failure?.last_index));
                 self.require_shard()?.attach(
-                    NewConsumer { id, node, credit, priority, identity, mode, held },
+                    NewConsumer { id, node, credit, priority, identity, mode, held, suspended_after },
                     subscription,
                     ctx,
                 )
@@ -167,6 +174,9 @@ impl Machine {
                 self.require_shard()?.move_dead_letters(*subscription, runs, ctx)
             }
             ShardOp::CloseShard { revision } => self.require_shard()?.close(*revision, ctx),
+            ShardOp::CloseForRestore { revision, dry_run } => {
+                self.require_shard()?.close_for_restore(*revision, *dry_run, ctx)
+            }
             ShardOp::OpenShard { revision, place } => self.require_shard()?.open(*revision, *place, ctx),
             ShardOp::Restore(restore) => self.restore(restore, fragment, ctx),
         }
@@ -254,6 +264,7 @@ fn check_shard_origin(op: &ShardOp, origin: Option<SessionId>, sessions: &Sessio
         | ShardOp::Rewrite(_)
         | ShardOp::MoveDeadLetters { .. }
         | ShardOp::CloseShard { .. }
+        | ShardOp::CloseForRestore { .. }
         | ShardOp::OpenShard { .. }
         | ShardOp::Restore(_) => Ok(()),
     }
@@ -295,4 +306,12 @@ fn require_leader(origin: Option<SessionId>) -> Result<(), OpError> {
 /// The position of an operation's payloads. Refuses the operation if the lengths in its batch do not add up.
 fn payloads(fragment: Option<u32>) -> Result<u32, Invalid> {
     fragment.ok_or(Invalid::FragmentMismatch)
+}
+
+/// Refuses an operation that arrives after the exit of its node. It could name a consumer that is being removed.
+fn check_not_exited(origin: Option<SessionId>, sessions: &Sessions) -> Result<(), OpError> {
+    match sessions.node_sessions().find(|open| open.has_exited() && Some(open.session) == origin) {
+        Some(exited) => Err(OpError::NodeExpired(exited.node)),
+        None => Ok(()),
+    }
 }

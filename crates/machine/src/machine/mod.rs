@@ -91,9 +91,14 @@ impl Machine {
 
     /// Applies all operations of one committed log entry, in order. Never panics, whatever the batch contains.
     pub fn apply(&mut self, id: LogId, batch: &Batch) -> Applied {
+        let previous_time = self.now;
         self.now = self.now.max(batch.timestamp);
         let mut ctx = Context::new(id, self.now, self.limits.clone(), std::mem::take(&mut self.dirty));
         ctx.block_bytes = u32::try_from(batch.block.len()).unwrap_or(u32::MAX);
+        if let Some(shard) = self.shard_mut() {
+            shard.discount_outage(previous_time, &mut ctx);
+        }
+
         let mut fragment = fragments_fill_block(batch).then_some(0u32);
         let mut replies = Vec::with_capacity(batch.ops.len());
         for envelope in &batch.ops {
@@ -152,8 +157,9 @@ impl Machine {
 
     /// The log time at which a tick next has work to do. Equal to [`Self::now`] if work is due already.
     pub fn next_due(&self) -> Option<Millis> {
-        let state_due =
-            self.shard().map_or_else(|| self.system().and_then(System::next_due), Shard::next_due);
+        let state_due = self
+            .shard()
+            .map_or_else(|| self.system().and_then(System::next_due), |shard| shard.next_due(self.now));
         [state_due, self.sessions.next_expiry()].into_iter().flatten().min().map(|at| at.max(self.now))
     }
 
@@ -310,6 +316,11 @@ impl Machine {
         if self.shard().is_some_and(Shard::is_restoring) && !op.is_allowed_during_restore() {
             return Err(OpError::NamespaceRestoring);
         }
+        // The shard is about to be replaced, so it must confirm no message.
+        if self.shard().is_some_and(Shard::awaits_restore) && op.fragment_bytes() > 0 {
+            return Err(OpError::NamespaceRestoring);
+        }
+
         ctx.count_steps(self.base_steps(op));
         self.execute(op, origin, fragment, ctx)
     }
@@ -318,7 +329,7 @@ impl Machine {
     pub(crate) fn end_node_session(&mut self, session: SessionId, reason: &OpError, ctx: &mut Context) {
         self.sessions.end(session, &mut ctx.dirty);
         if let Some(shard) = self.shard_mut() {
-            shard.close_session_consumers(session, reason, ctx);
+            shard.close_consumers(session, |_| true, reason, ctx);
             shard.abandon_subscriptions_of(session, ctx);
         }
     }

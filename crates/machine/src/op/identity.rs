@@ -21,4 +21,8 @@ pub struct ConsumerIdentity {
 impl ConsumerIdentity {
     /// Length of a token: enough random bits that two consumers never choose the same one.
     pub const TOKEN_BYTES: usize = 16;
+
+    /// The epoch of a consumer that ends with its connection, and needs an identity only for its commits. Its leases are not
+    /// kept for it when its node exits.
+    pub const LAST_EPOCH: u64 = u64::MAX;
 }

@@ -31,7 +31,7 @@ pub use delete_conditions::DeleteConditions;
 pub use identity::{ConsumerIdentity, ConsumerToken, ProducerInstance};
 pub use node_record::NodeRecord;
 pub use publish::{Commit, CommitSettle, Publish, PublishRun};
-pub use session::SessionOp;
+pub use session::{NodeFailure, SessionOp};
 pub use shard::ShardOp;
 pub use start::{SeekTo, Start};
 pub use system::SystemOp;

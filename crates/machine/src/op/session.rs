@@ -55,6 +55,23 @@ pub enum SessionOp {
         /// The node's session.
         session: SessionId,
     },
+    /// Records that a node has failed before its session expires, or has recovered. The consumers of a failed node keep their
+    /// leases, but get no new ones.
+    SetNodeFailure {
+        /// The node's session.
+        session: SessionId,
+        /// `None` if the node has recovered. A node that has exited does not recover.
+        failure: Option<NodeFailure>,
+    },
+}
+
+/// The leader's knowledge about a node that cannot serve its consumers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeFailure {
+    /// Index of the last log entry that the node is known to have received. A lease from a later entry costs no attempt.
+    pub last_index: u64,
+    /// The node's process has ended. This ends the subscriptions that it owns, and the consumers that cannot attach again.
+    pub has_exited: bool,
 }
 
 impl From<SessionOp> for Op {

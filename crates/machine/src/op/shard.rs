@@ -326,6 +326,16 @@ pub enum ShardOp {
         /// The revision of the namespace that is to be deleted.
         revision: u64,
     },
+    /// Like [`Self::CloseShard`], before a restore replaces the namespace. The shard may have the topics and subscriptions that
+    /// reconnecting applications declare. It then refuses publishes too.
+    ///
+    /// Refused (`NAMESPACE_NOT_EMPTY`) if the shard holds a message, or a permanent subscription has had an ack.
+    CloseForRestore {
+        /// The revision of the namespace that is to be replaced.
+        revision: u64,
+        /// Only checks whether the shard could be closed.
+        dry_run: bool,
+    },
     /// Opens a shard because its namespace was created, or its deletion was cancelled. The shard then accepts topics
     /// and subscriptions, and refuses a [`Self::CloseShard`] with an earlier revision. Refused (`NAMESPACE_CHANGED`) if
     /// the shard was closed at this revision or a later one.

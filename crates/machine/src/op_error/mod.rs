@@ -313,6 +313,10 @@ pub enum OpError {
         "user {0} cannot have a password, because the name contains a colon: log in with a token or a certificate"
     )]
     PasswordNotAllowed(UserName),
+    #[error(
+        "it holds messages, or its consumers have processed some: delete its subscriptions and topics, or restore under another name"
+    )]
+    RestoreTargetInUse,
 }
 
 /// A topic or a message that belongs on another shard (`WRONG_SHARD`).
@@ -361,7 +365,9 @@ impl OpError {
             | Self::NamespaceClosed(_)
             | Self::RestoreTargetDeleted => Reason::NamespaceNotFound,
             Self::NamespaceExists { .. } | Self::RestoreTargetExists(_) => Reason::NamespaceExists,
-            Self::NamespaceNotEmpty { .. } | Self::DefaultNamespace => Reason::NamespaceNotEmpty,
+            Self::NamespaceNotEmpty { .. } | Self::RestoreTargetInUse | Self::DefaultNamespace => {
+                Reason::NamespaceNotEmpty
+            }
             Self::NamespaceCleanupPending | Self::BackfillPending { .. } => Reason::NotReady,
             Self::CreatedDuringDeletion { .. }
             | Self::DeletedDuringCreation { .. }

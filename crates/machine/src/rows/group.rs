@@ -61,7 +61,7 @@ mod tests {
 
     #[test]
     fn session_round_trip() {
-        let node = SessionKind::Node { node: NodeId::new(3), boot: BootId::new(9) };
+        let node = SessionKind::Node { node: NodeId::new(3), boot: BootId::new(9), failure: None };
         let producer = Producer {
             name: ProducerName::parse("ingest").unwrap(),
             timeout: Duration::from_secs(60),

@@ -174,6 +174,7 @@ mod tests {
             consumer: ConsumerId { session: SessionId::new(u64::from(u32::MAX)), number: u64::MAX },
             deadline: Some(Millis::new(1 << 42)),
             granted_before: u64::MAX - 2,
+            granted_in: 7,
             label: label(),
         }
     }

@@ -8,6 +8,8 @@ pub(crate) mod owner;
 pub(crate) mod producers;
 pub(crate) mod reply_cache;
 
+use crate::expected::Expected;
+use crate::op::NodeFailure;
 use crate::op::applied::Reply;
 use crate::op_error::OpError;
 use crate::rows::RowKey;
@@ -34,7 +36,7 @@ pub(crate) enum SessionKind {
         timeout: Duration,
     },
     /// One boot of a node. The session is ended by `OpenNodeSession` or `ExpireNode`.
-    Node { node: NodeId, boot: BootId },
+    Node { node: NodeId, boot: BootId, failure: Option<NodeFailure> },
     /// A client that can resume the session after a restart. The session expires when it has been idle for the
     /// producer's timeout.
     Producer(Box<Producer>),
@@ -101,6 +103,15 @@ pub struct NodeSession {
     pub node: NodeId,
     /// The boot (process start) of the node that opened the session.
     pub boot: BootId,
+    /// `None` while the node is healthy.
+    pub failure: Option<NodeFailure>,
+}
+
+impl NodeSession {
+    /// Whether the leader has found that the process which opened the session has ended.
+    pub fn has_exited(&self) -> bool {
+        self.failure.is_some_and(|failure| failure.has_exited)
+    }
 }
 
 /// The number of sessions and the reply cache size of one user or address.
@@ -183,8 +194,8 @@ impl Sessions {
         }
         match &session.kind {
             SessionKind::Client { .. } => {}
-            &SessionKind::Node { node, boot } => {
-                _ = self.nodes.insert(node, NodeSession { session: id, node, boot })
+            &SessionKind::Node { node, boot, failure } => {
+                _ = self.nodes.insert(node, NodeSession { session: id, node, boot, failure })
             }
             SessionKind::Producer(producer) => self.producers.insert(id, producer),
         }
@@ -364,6 +375,21 @@ impl Sessions {
     /// The session of a node.
     pub(crate) fn node_session(&self, node: NodeId) -> Option<NodeSession> {
         self.nodes.get(&node).copied()
+    }
+
+    /// Replaces the failure in the session of a node.
+    pub(crate) fn set_node_failure(
+        &mut self,
+        node: NodeId,
+        failure: Option<NodeFailure>,
+        dirty: &mut DirtyRows,
+    ) {
+        let Some(listed) = self.nodes.get_mut(&node).expected() else { return };
+        let Some(session) = self.open.get_mut(&listed.session).expected() else { return };
+
+        listed.failure = failure;
+        session.kind = SessionKind::Node { node, boot: listed.boot, failure };
+        dirty.insert(RowKey::Session(listed.session));
     }
 
     /// The node that owns a session; `None` if it is not an open node session.

@@ -42,11 +42,8 @@ impl Shard {
         if self.is_restoring() {
             return violations;
         }
-        let (topics, subscriptions) = (self.topics.len(), self.subscriptions.len());
-        if self.is_closed() && topics + subscriptions > 0 {
-            let problem =
-                format!("the shard is closed but has {topics} topics and {subscriptions} subscriptions");
-            violations.push(Violation(problem));
+        if self.is_closed() && self.holds_messages() {
+            violations.push(Violation("the shard is closed but has messages".to_owned()));
         }
         for subscription in self.subscriptions.values() {
             let mut report =
@@ -142,7 +139,7 @@ impl Shard {
         }
 
         for consumer in consumers {
-            let set = if self.ending_sessions.contains(&consumer.id.session) {
+            let set = if consumer.is_closed {
                 &subscription.closed_consumers
             } else if consumer.is_passive() {
                 &subscription.passive_consumers

@@ -12,6 +12,7 @@
 //! by a crashed node causes at most a refusal, because a later revision supersedes it.
 
 use super::Shard;
+use crate::config::lifetime::Lifetime;
 use crate::op_error::{Entity, OpError};
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +21,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct Closing {
     /// The highest revision at which the shard was closed or opened; 0 if neither has happened.
     pub(crate) revision: u64,
-    /// The shard is empty and refuses to create topics and subscriptions.
+    /// The shard has no messages, and refuses to create topics and subscriptions.
     pub(crate) is_closed: bool,
 }
 
@@ -28,6 +29,24 @@ impl Shard {
     /// Whether the shard refuses new topics and subscriptions because its namespace is being deleted.
     pub fn is_closed(&self) -> bool {
         self.closing.is_closed
+    }
+
+    /// Whether the shard was closed for a restore while it had topics.
+    pub(crate) fn awaits_restore(&self) -> bool {
+        self.is_closed() && !self.topics.is_empty()
+    }
+
+    pub(crate) fn holds_messages(&self) -> bool {
+        self.topics.values().any(|topic| !topic.blocks.is_empty())
+    }
+
+    /// Tells a working shard whose consumers keep up from a new one. Subscriptions that end with their clients do not
+    /// count, because idle workers use them to greet each other.
+    pub(crate) fn has_processed_messages(&self) -> bool {
+        self.live_subscriptions().any(|subscription| {
+            let Lifetime { owner, delete_when_unused, .. } = subscription.config.lifetime;
+            subscription.counters.acked > 0 && owner.is_none() && !delete_when_unused
+        })
     }
 
     /// Refuses to create a topic or subscription if the shard is closed.

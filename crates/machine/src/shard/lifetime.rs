@@ -2,11 +2,13 @@
 //!
 //! Every log entry ends by deleting the subscriptions that are due. A subscription is therefore gone before the reply to
 //! the operation that removed its last consumer. If more are due than one entry can delete, the leader proposes ticks.
+//!
+//! Consumers cannot attach during an outage, so it must not count towards an expiry for lack of use. While such an expiry is
+//! pending, the shard asks for ticks at shrinking intervals. An entry that comes much later than the next tick reveals an outage.
 
 use super::sets::set_member;
 use super::{Annotated, Shard, Subscription};
-use crate::context::Context;
-use crate::context::STEPS_PER_LEASE;
+use crate::context::{Context, STEPS_PER_LEASE};
 use crate::op::applied::Effect;
 use crate::op_error::OpError;
 use crate::rows::RowKey;
@@ -14,12 +16,23 @@ use crate::timer_queue::TimerQueue;
 use quorate_types::{Millis, SessionId, SubscriptionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// Steps for deleting a subscription without bindings and consumers. It changes about ten rows and indexes.
 const STEPS_PER_DELETION: u64 = 10 * STEPS_PER_LEASE;
 
 /// Steps for each binding, mark or consumer of a deleted subscription. Each has a row and entries in indexes.
 const STEPS_PER_DELETED_PART: u64 = 2 * STEPS_PER_LEASE;
+
+/// The time until the next expiry is divided by this number to get the time until the next tick. An outage
+/// therefore takes little of the remaining time, and an expiry after a week needs only 130 ticks.
+const TICKS_PER_REMAINING_TIME: u64 = 10;
+
+/// The shortest time between two such ticks, which limits the writes of an idle shard.
+const TICK_INTERVAL_MS_MIN: u64 = 250;
+
+/// A running leader proposes a tick within this time after it is due.
+const TICK_DELAY_MAX: Duration = Duration::from_millis(500);
 
 /// Why a subscription is deleted as soon as possible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,9 +63,12 @@ impl LifetimeIndex {
         }
     }
 
-    /// When the next subscription is due to be deleted; 0 means immediately.
-    pub(super) fn next_due(&self) -> Option<Millis> {
-        self.deletions.next_deadline()
+    /// When the next tick is due, if the last entry has the time `now`.
+    pub(super) fn next_due(&self, now: Millis) -> Option<Millis> {
+        let remaining_ms = self.deletions.next_deadline()?.get().saturating_sub(now.get());
+        let interval_ms = (remaining_ms / TICKS_PER_REMAINING_TIME).max(TICK_INTERVAL_MS_MIN);
+
+        Some(now.after(Duration::from_millis(interval_ms.min(remaining_ms))))
     }
 
     fn owned_by(&self, session: SessionId) -> Vec<SubscriptionId> {
@@ -114,6 +130,26 @@ impl Shard {
         if subscription.expires_at != previous {
             self.lifetimes.update(subscription);
             ctx.touch(RowKey::Subscription(id));
+        }
+    }
+
+    /// Postpones all expiries by the delay of a missed tick. The time until that tick still counts, because otherwise
+    /// nothing would expire on a slow disk.
+    pub(crate) fn discount_outage(&mut self, previous_time: Millis, ctx: &mut Context) {
+        let Some(due) = self.lifetimes.next_due(previous_time) else { return };
+        let outage = Duration::from_millis(ctx.now.get().saturating_sub(due.get()));
+        if outage <= TICK_DELAY_MAX {
+            return;
+        }
+
+        for id in Vec::from_iter(self.lifetimes.deletions.keys()) {
+            if let Some(subscription) = self.subscriptions.get_mut(&id)
+                && let Some(expires_at) = &mut subscription.expires_at
+            {
+                *expires_at = expires_at.after(outage);
+                self.lifetimes.update(subscription);
+                ctx.touch(RowKey::Subscription(id));
+            }
         }
     }
 

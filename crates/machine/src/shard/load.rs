@@ -218,8 +218,7 @@ impl Shard {
     /// Validates the loaded rows and rebuilds the derived state that depends on several kinds of rows. `is_open` tells
     /// whether the node session of a consumer or an owner is still open.
     pub(crate) fn finish_loading(&mut self, is_open: impl Fn(SessionId) -> bool) -> Result<(), LoadError> {
-        let is_empty = self.topics.is_empty() && self.subscriptions.is_empty();
-        refuse_if!(self.is_closed() && !is_empty, LoadError::contradiction(RowKey::ShardStatus));
+        refuse_if!(self.is_closed() && self.holds_messages(), LoadError::contradiction(RowKey::ShardStatus));
         if let Some(topic) = self.topics.values().find(|topic| !topic.message_ids.is_complete()) {
             return Err(LoadError::contradiction(RowKey::Topic(topic.id)));
         }
@@ -305,11 +304,13 @@ impl Shard {
             let previous =
                 consumer.identity.and_then(|i| subscription.identities.insert(i.token, consumer.id));
             refuse_if!(previous.is_some(), LoadError::contradiction(consumer.row_key()));
-            if is_open(consumer.id.session) {
-                subscription.add_consumer(consumer);
-            } else {
+
+            if consumer.is_closed {
                 subscription.closed_consumers.insert(consumer.id);
                 self.ending_sessions.insert(consumer.id.session);
+            } else {
+                refuse_if!(!is_open(consumer.id.session), LoadError::contradiction(consumer.row_key()));
+                subscription.add_consumer(consumer);
             }
         }
         Ok(())

@@ -16,6 +16,7 @@ mod compaction;
 
 mod delivery;
 mod entries;
+mod failed_nodes;
 mod lifetime;
 mod load;
 mod pages;
@@ -81,11 +82,9 @@ pub(crate) use topic::origin::Origin;
 
 pub(crate) use topic::{Binding, Block, BlockPart, RemovedBinding, Topic};
 
-use crate::op::applied::Effect;
 use crate::timer_queue::TimerQueue;
 use quorate_types::{ConsumerId, SessionId, ShardPlace, SubscriptionId, SubscriptionName, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
 use timers::TimerTask;
 use topic::names::TopicNames;
 use topic::users::TopicUsers;
@@ -127,7 +126,7 @@ pub struct Shard {
     at_dead_letter_limit: BTreeSet<SubscriptionId>,
     /// Subscriptions that had pending dead letters at the end of the last entry. Derived.
     with_pending_dead_letters: BTreeSet<SubscriptionId>,
-    /// Ended sessions whose consumers have not all been removed yet, because their leases are still being requeued.
+    /// Sessions whose closed consumers have not all been removed yet, because their leases are still being requeued.
     /// Derived.
     ending_sessions: BTreeSet<SessionId>,
     /// Backfills that wait for the leader to scan message payloads. Derived.
@@ -203,41 +202,6 @@ impl Shard {
         self.run_task(TimerTask::Purge(id), ctx);
     }
 
-    /// Closes the consumers of an ended session and starts requeuing their leases. Ticks finish the work that exceeds
-    /// the entry's budget.
-    pub(crate) fn close_session_consumers(
-        &mut self,
-        session: SessionId,
-        refusal: &OpError,
-        ctx: &mut Context,
-    ) {
-        for (id, consumer) in self.consumers.range(consumer_ids(session)) {
-            if let Some(subscription) = self.subscriptions.get_mut(&consumer.subscription) {
-                subscription.remove_consumer(consumer, ctx.now);
-                subscription.closed_consumers.insert(*id);
-                self.lifetimes.update(subscription);
-                // Another consumer may now be granted the ready messages.
-                ctx.touch_subscription(subscription.id);
-            }
-            ctx.cancel_deliveries(*id);
-            let close =
-                Effect::CloseConsumer { node: consumer.node, consumer: *id, refusal: refusal.clone() };
-            ctx.effects.push(close);
-            self.ending_sessions.insert(session);
-        }
-        self.run_task(TimerTask::RequeueSessionLeases(session), ctx);
-        self.schedule(TimerTask::RequeueSessionLeases(session));
-    }
-
-    /// Removes a session from `ending_sessions` once it has no consumers. A replica that loads a snapshot derives that
-    /// set from the consumers, and all replicas must agree.
-    pub(crate) fn forget_session_if_empty(&mut self, session: SessionId) {
-        let is_empty = self.consumers.range(consumer_ids(session)).next().is_none();
-        if is_empty && self.ending_sessions.remove(&session) {
-            self.schedule(TimerTask::RequeueSessionLeases(session));
-        }
-    }
-
     /// Runs at the end of every log entry. Deletes the subscriptions whose lifetime has ended. In the subscriptions
     /// that changed, expires messages, enforces backlog limits and grants leases. Then applies retention to the topics
     /// that changed, and releases log entries that are no longer needed. `has_block` is set if this entry has payloads.
@@ -275,9 +239,4 @@ impl Shard {
         let entries = self.update_retained_entries(has_block, ctx);
         self.update_compaction_index(entries, ctx);
     }
-}
-
-/// The IDs that the consumers of a session can have.
-fn consumer_ids(session: SessionId) -> RangeInclusive<ConsumerId> {
-    ConsumerId { session, number: 0 }..=ConsumerId { session, number: u64::MAX }
 }

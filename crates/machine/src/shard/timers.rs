@@ -7,7 +7,7 @@
 
 use super::delivery::requeue::LeaseEndReason;
 use super::sets::set_member;
-use super::{RemovedRun, Shard, Subscription, Topic, consumer_ids};
+use super::{RemovedRun, Shard, Subscription, Topic};
 use crate::context::Context;
 use crate::message::finished::Outcome;
 use quorate_types::simulation;
@@ -16,7 +16,7 @@ use quorate_types::{Millis, SessionId, SubscriptionId, TopicId};
 /// A task in the shard's timer queue. A task that runs out of budget stays due, so the next tick continues it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum TimerTask {
-    /// Requeues the leases of an ended session.
+    /// Requeues the leases of a session's closed consumers.
     RequeueSessionLeases(SessionId),
     /// Drops the messages of a purged or deleted subscription.
     Purge(SubscriptionId),
@@ -38,8 +38,8 @@ const IMMEDIATELY: Option<Millis> = Some(Millis::new(0));
 
 impl Shard {
     /// When the next timer task, or the next deletion of a subscription, is due; 0 means immediately.
-    pub(crate) fn next_due(&self) -> Option<Millis> {
-        self.timers.next_deadline().into_iter().chain(self.lifetimes.next_due()).min()
+    pub(crate) fn next_due(&self, now: Millis) -> Option<Millis> {
+        self.timers.next_deadline().into_iter().chain(self.lifetimes.next_due(now)).min()
     }
 
     /// Runs the timer tasks that are due, within the entry's budget.
@@ -134,20 +134,6 @@ impl Shard {
         self.schedule(TimerTask::ExpireMessageIds(id));
         self.schedule(TimerTask::ExpireKeys(id));
         set_member(&mut self.compacted_topics, id, self.topics.get(&id).is_some_and(Topic::is_compacted));
-    }
-
-    fn requeue_session_leases(&mut self, session: SessionId, ctx: &mut Context) {
-        while let Some((&id, consumer)) = self.consumers.range(consumer_ids(session)).next() {
-            if !ctx.spend() {
-                return;
-            }
-            let (subscription, lease) = (consumer.subscription, consumer.lease_starts.first().copied());
-            match lease {
-                Some(position) => self.end_lease(subscription, position, LeaseEndReason::Detached, ctx),
-                None => self.detach(id, u64::MAX, ctx),
-            }
-        }
-        self.ending_sessions.remove(&session);
     }
 
     fn expire_leases(&mut self, id: SubscriptionId, ctx: &mut Context) {

@@ -41,6 +41,7 @@ pub(super) fn header(source: &mut Source<'_>, body: &[u8]) -> Header {
         Kind::Install,
         Kind::Remove,
         Kind::Noop,
+        Kind::SegmentEnd,
     ];
     Header {
         kind: *source.choose(&kinds).unwrap(),

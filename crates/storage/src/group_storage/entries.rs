@@ -3,9 +3,10 @@
 //! A purged entry stays readable while its block is live.
 
 use super::GroupStorage;
-use crate::error::{Result, check_len};
+use crate::envelope::Malformed;
+use crate::error::{Result, StorageError, check_len, corrupt};
 use crate::log::record::{BODY_BYTES_MAX, Kind};
-use crate::log::{DurableCallback, GroupLog, QueuedRecord, Record};
+use crate::log::{self, DurableCallback, GroupLog, QueuedRecord, Record};
 use bytes::Bytes;
 use quorate_types::{LogId, simulation};
 
@@ -90,6 +91,18 @@ impl GroupStorage {
     /// Returns the total size in bytes of the entries after `index`.
     pub fn log_bytes_since(&self, index: u64) -> u64 {
         self.inspect(|group| group.bytes_since(index)).unwrap_or(0)
+    }
+
+    /// Returns the bytes that a purge of the whole log would free. Visits every unpurged entry.
+    pub fn purgeable_bytes(&self) -> u64 {
+        self.inspect(GroupLog::purgeable_bytes).unwrap_or(0)
+    }
+
+    /// Stops the storage because the state machine needs a block that is not in the log, and returns the fatal error. The
+    /// next start treats the data directory as damaged.
+    pub async fn report_missing_block(&self, index: u64) -> StorageError {
+        tracing::error!(group = %self.id, index, "the messages of a log entry are missing from this disk");
+        self.shared.log.fail(corrupt(log::DIR, 0, Malformed::MissingBlock)).await
     }
 
     /// Removes the entries after `last`, or all unpurged entries if `last` is `None`. Does nothing if `last` is at or

@@ -9,7 +9,7 @@
 //! file has three *slots*, each in its own page:
 //!
 //! - The writer updates the *live* slot after every commit, without a sync. This slot survives the end of the process.
-//! - Two *synced* slots are written in turn, so that a power cut can tear only one of them.
+//! - Two *synced* slots are written in turn, so that one bad sector leaves the other.
 //!
 //! Only a power cut together with damage to the writes of the last [`SYNC_DELAY`] remains undetected.
 
@@ -62,7 +62,7 @@ impl LogExtent {
     /// Reads the most demanding values of all intact slots. Returns `None` if the file does not exist.
     ///
     /// # Errors
-    /// `StorageError::Corrupt` if no slot is intact.
+    /// `StorageError::Corrupt` if the live slot is damaged.
     pub(super) async fn read(disk: &dyn Disk) -> Result<Option<Self>> {
         let file = match disk.open(END_FILE, false).await {
             Ok(file) => file,
@@ -76,13 +76,23 @@ impl LogExtent {
         let bytes = bytes.map_err(io("reading", END_FILE))?;
 
         let mut intact = Vec::new();
-        for slot in bytes.chunks(SLOT_BYTES) {
-            match Self::decode(slot) {
+        for number in 0..SLOT_COUNT {
+            let offset = number * SLOT_BYTES;
+
+            match Self::decode(bytes.get(offset..).unwrap_or_default()) {
                 Ok(extent) => intact.push(extent),
                 Err(newer @ Malformed::Version(_)) => return Err(corrupt(END_FILE, 0, newer)),
+                // A slot is smaller than a sector, so no power cut tears it. The same damage may have taken the newest
+                // entries, which only this slot covers.
+                Err(reason)
+                    if number == LIVE_SLOT && !simulation::bug_enabled("ignore a damaged live slot") =>
+                {
+                    return Err(corrupt(END_FILE, offset as u64, reason));
+                }
                 Err(_) => {}
             }
         }
+
         let extent = intact.into_iter().reduce(|a, b| Self {
             end: a.end.max(b.end),
             retired_segments: a.retired_segments.max(b.retired_segments),

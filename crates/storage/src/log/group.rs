@@ -4,7 +4,7 @@
 //! its block is live. Methods that remove entries return them as [`Released`]; their space is freed once the
 //! removal is durable.
 
-use super::record::{GroupMetadata, Location};
+use super::record::{GroupMetadata, Location, record_size};
 use bytes::Bytes;
 use quorate_types::LogId;
 use std::collections::{BTreeMap, VecDeque};
@@ -257,6 +257,11 @@ impl GroupLog {
     pub(crate) fn bytes_since(&self, index: u64) -> u64 {
         let skip = usize::try_from((index + 1).saturating_sub(self.first_index())).unwrap_or(usize::MAX);
         self.entries.iter().skip(skip).map(|slot| u64::from(slot.len)).sum()
+    }
+
+    /// Returns the size on disk of the unpurged entries that have no live block.
+    pub(crate) fn purgeable_bytes(&self) -> u64 {
+        self.entries.iter().filter(|slot| !slot.has_block).map(|slot| record_size(slot.len)).sum()
     }
 
     /// Builds the index from the result of a replay.

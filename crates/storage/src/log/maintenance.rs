@@ -22,16 +22,13 @@ use bytes::Bytes;
 use quorate_types::simulation;
 use std::sync::Arc;
 
-/// The entries of a sealed segment are relocated when less than 1/N of its bytes are live, or when it is damaged.
-const RELOCATE_LIVE_DIVISOR: u64 = 4;
-/// This many of the newest sealed segments are not relocated, because Raft will soon purge their entries.
-const RELOCATE_SKIP_NEWEST: usize = 2;
 /// Relocation waits for a sync after about this many bytes.
 const RELOCATE_BATCH_BYTES: u64 = 256 << 10;
 
 /// One unit of maintenance work.
 enum Work {
     Retire(u64),
+    DeleteSpare(Spare),
     Zero { segment: SegmentId, from: u64, len: u64 },
     Index { segment: SegmentId, end: u64 },
     Relocate { segment: SegmentId },
@@ -63,6 +60,7 @@ impl MaintenanceTask {
             log.state.lock().check_usable()?;
             match self.next_work() {
                 Some(Work::Retire(number)) => self.retire(number).await?,
+                Some(Work::DeleteSpare(spare)) => remove_if_exists(&*log.disk, &spare.path).await?,
                 Some(Work::Zero { segment, from, len }) => self.prefill(segment, from, len).await?,
                 Some(Work::Index { segment, end }) => self.write_index(segment, end).await?,
                 Some(Work::Relocate { segment }) => self.relocate(segment).await?,
@@ -78,6 +76,12 @@ impl MaintenanceTask {
             // discarded entries must stay. Maintenance resumes with the next normal start.
             return None;
         }
+        if state.scarce_free_bytes.is_some()
+            && let Some(spare) = state.spares.pop()
+        {
+            return Some(Work::DeleteSpare(spare));
+        }
+
         let sealed = || state.segments.values().filter(|segment| segment.is_sealed);
         let sealed_count = sealed().count();
         let planted_bug = simulation::bug_enabled("retire a segment that is still in use");
@@ -91,12 +95,7 @@ impl MaintenanceTask {
         let other_work = if let Some(segment) = sealed().find(|segment| !segment.is_indexed) {
             Some(Work::Index { segment: segment.id, end: segment.end })
         } else {
-            let mut older = sealed().take(sealed_count.saturating_sub(RELOCATE_SKIP_NEWEST));
-            let to_relocate = older.find(|segment| {
-                let is_sparse = segment.live_bytes < segment.end / RELOCATE_LIVE_DIVISOR;
-                !segment.relocation_failed && (segment.is_damaged || is_sparse)
-            });
-            to_relocate.map(|segment| Work::Relocate { segment: segment.id })
+            state.segment_to_relocate().map(|segment| Work::Relocate { segment: segment.id })
         };
         let options = &self.log.options;
         let (_, active) = state.segments.last_key_value()?;
@@ -172,7 +171,8 @@ impl MaintenanceTask {
     async fn retire(&mut self, number: u64) -> Result<()> {
         let (segment, needs_spare) = {
             let mut state = self.log.state.lock();
-            let needs_spare = state.spares.len() < self.log.options.spare_segments;
+            let needs_spare =
+                state.spares.len() < self.log.options.spare_segments && state.scarce_free_bytes.is_none();
             (state.segments.remove(&number), needs_spare)
         };
         let Some(segment) = segment else { return Ok(()) };

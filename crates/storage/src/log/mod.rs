@@ -22,6 +22,7 @@ mod replay;
 mod salvage;
 pub(crate) mod scan;
 pub(crate) mod segment;
+mod space;
 mod state;
 mod verifier;
 mod writer;
@@ -179,6 +180,17 @@ impl Log {
         self.wake_all();
         fail_callbacks(queued, &first_error);
         StorageError::Stopped(first_error)
+    }
+
+    /// Starts a write without content if the log is idle, so that the statistics show the current speed of the disk.
+    pub fn start_test_write(&self) {
+        if let Ok(mut state) = self.lock_if_usable()
+            && state.sync_start.is_none()
+            && state.is_queue_empty()
+        {
+            state.enqueue(Op::Record(QueuedRecord::noop()));
+            self.wake_writer.notify_one();
+        }
     }
 
     fn wake_all(&self) {

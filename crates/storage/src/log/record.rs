@@ -52,6 +52,8 @@ pub(crate) enum Kind {
     Remove = 10,
     /// An empty record. A replay appends one after the valid part of a torn write, to mark where that write ends.
     Noop = 11,
+    /// The last record of a sealed segment. It shows that the file was not shortened, even without its index and its successor.
+    SegmentEnd = 12,
 }
 
 impl Kind {
@@ -68,6 +70,7 @@ impl Kind {
             9 => Self::Install,
             10 => Self::Remove,
             11 => Self::Noop,
+            12 => Self::SegmentEnd,
             _ => return None,
         })
     }

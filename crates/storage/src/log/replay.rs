@@ -145,7 +145,7 @@ impl Replay {
         }
         match kind {
             Kind::SegmentStart => self.groups_in_head = Some(BTreeSet::new()),
-            Kind::Noop => {}
+            Kind::Noop | Kind::SegmentEnd => {}
             Kind::Remove => drop(self.groups.remove(&group)),
             _ => self.groups.entry(group).or_default().apply(record, location)?,
         }
@@ -181,7 +181,7 @@ impl ReplayedGroup {
                 self.metadata.update(kind, &GroupMetadata::decode(&record.body)?, location);
                 self.apply_metadata();
             }
-            Kind::SegmentStart | Kind::Remove | Kind::Noop => {}
+            Kind::SegmentStart | Kind::Remove | Kind::Noop | Kind::SegmentEnd => {}
         }
         Ok(())
     }
@@ -353,8 +353,7 @@ async fn read_sealed_segments(
                     None => segment_start(newest_scan),
                 };
                 let end = start.and_then(|start| start.previous).filter(|(number, _)| *number == id.number);
-                let end = end.map_or(End::AtLeast(0), |(_, end)| End::Exactly(end));
-                (index::scan_unindexed(disk, &file, id, end, OnDestroyed::Fail).await?, false)
+                (scan_sealed(disk, &file, id, end.map(|(_, end)| end)).await?, false)
             }
         };
         check_end(previous_end, &segment_scan)?;
@@ -370,6 +369,23 @@ async fn read_sealed_segments(
         replay.segments.insert(id.number, segment);
     }
     Ok(check_end(previous_end, newest_scan)?)
+}
+
+/// Scans a sealed segment that has no index. `end` is known if the next segment still exists.
+async fn scan_sealed(
+    disk: &dyn Disk,
+    file: &Arc<dyn DiskFile>,
+    id: SegmentId,
+    end: Option<u64>,
+) -> Result<Scan> {
+    let expected = end.map_or(End::AtLeast(0), End::Exactly);
+    let scan = index::scan_unindexed(disk, file, id, expected, OnDestroyed::Fail).await?;
+
+    let has_last_record = scan.records.last().is_some_and(|record| record.header.kind == Kind::SegmentEnd);
+    if end.is_none() && !has_last_record && !simulation::bug_enabled("overlook missing blocks") {
+        return Err(corrupt(&id.path(), scan.end, Malformed::Length));
+    }
+    Ok(scan)
 }
 
 /// Decodes the segment's [`Kind::SegmentStart`] record, if the scan found one.

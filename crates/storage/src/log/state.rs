@@ -35,17 +35,32 @@ pub(crate) struct QueuedRecord {
     pub(crate) old_location: Option<Location>,
     /// The [`Slot::append_id`] of the entry.
     pub(crate) append_id: u64,
+    /// Seals the active segment even if the record would fit.
+    pub(crate) starts_segment: bool,
 }
 
 impl QueuedRecord {
     pub(crate) fn new(kind: Kind, group: GroupId, id: LogId, body: Bytes) -> Self {
         let header = Header::new(kind, group, id, &body);
-        Self { header, body, metadata: None, released: Vec::new(), old_location: None, append_id: 0 }
+        Self {
+            header,
+            body,
+            metadata: None,
+            released: Vec::new(),
+            old_location: None,
+            append_id: 0,
+            starts_segment: false,
+        }
     }
 
     /// Creates an empty record.
     pub(crate) fn noop() -> Self {
         Self::new(Kind::Noop, GroupId::SYSTEM, LogId::default(), Bytes::new())
+    }
+
+    /// Creates the last record of a segment.
+    pub(crate) fn segment_end() -> Self {
+        Self::new(Kind::SegmentEnd, GroupId::SYSTEM, LogId::default(), Bytes::new())
     }
 
     /// Creates a record that sets the group's purge point and last log ID.
@@ -106,6 +121,8 @@ pub(crate) struct Segment {
     pub(crate) is_damaged: bool,
     /// Whether live bytes remained after a relocation. If so, relocation is not attempted again.
     pub(crate) relocation_failed: bool,
+    /// Whether the segment is sealed before it is full, in order to free its file.
+    pub(crate) is_abandoned: bool,
 }
 
 impl Segment {
@@ -120,6 +137,7 @@ impl Segment {
             pending_index: None,
             is_damaged: false,
             relocation_failed: false,
+            is_abandoned: false,
         }
     }
 }
@@ -195,6 +213,8 @@ pub(crate) struct State {
     pub(super) lost: BTreeSet<(GroupId, u64)>,
     /// Whether a damaged log was opened for a cluster recovery. If so, no file is changed or removed in the background.
     pub(crate) is_salvaged: bool,
+    /// The free bytes of the disk while it is low on space. The log then frees space even at the cost of more writes.
+    pub(super) scarce_free_bytes: Option<u64>,
     /// The counters. [`Log::stats`](super::Log::stats) fills in the gauges.
     pub(super) counters: StorageStats,
     /// The start time of the group commit in progress.

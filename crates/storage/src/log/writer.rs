@@ -7,7 +7,7 @@
 //! no longer needed.
 
 use super::Log;
-use super::record::{GroupMetadata, HEADER_LEN, Header, Kind, Location, SegmentStart, put};
+use super::record::{GroupMetadata, HEADER_LEN, Header, Kind, Location, SegmentStart, put, record_size};
 use super::scan::{Scan, ScannedRecord};
 use super::segment::{DIR, SegmentId};
 use super::state::{DurableCallback, Op, Prefill, QueuedRecord, Segment, fail_callbacks};
@@ -164,7 +164,12 @@ impl Writer {
                 Op::Callback(done) => write.callbacks.push(done),
                 Op::Record(record) => {
                     let used_bytes = self.tail.end + self.parts.len() as u64;
-                    if used_bytes > 0 && used_bytes + record.header.size() > self.log.options.segment_bytes {
+                    let needed_bytes = record.header.size() + record_size(0);
+                    if used_bytes > 0
+                        && (used_bytes + needed_bytes > self.log.options.segment_bytes
+                            || record.starts_segment)
+                    {
+                        self.put(&mut write, &QueuedRecord::segment_end());
                         ops.push_front(Op::Record(record));
                         break;
                     }

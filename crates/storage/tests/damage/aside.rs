@@ -41,7 +41,10 @@ async fn foreign_files_are_not_moved() {
     assert_eq!(unused_aside_name(&*mount).await.unwrap(), "aside-2");
     open(&disk, &store).await.unwrap().close().await;
     let names = mount.list("").await.unwrap();
-    assert_eq!(names, ["aside-1", "log", "log-end", "lost+found", "notes.txt", "snapshots"]);
+    assert_eq!(
+        names,
+        ["aside-1", "departed-groups", "log", "log-end", "lost+found", "notes.txt", "snapshots"]
+    );
 }
 
 #[tokio::test]

@@ -67,11 +67,17 @@ async fn every_loss_of_a_part_of_the_log_is_detected_at_every_start() {
 }
 
 #[tokio::test]
-async fn one_bad_sector_in_the_end_file_is_harmless() {
+async fn bad_sector_in_the_end_file_is_damage_only_in_the_live_slot() {
     for page in 0..3 {
         let (disk, store, _) = killed_with_two_segments().await;
         disk.lose_sector("log-end", page * 4_096).unwrap();
-        assert_eq!(read_all(&open(&disk, &store).await.unwrap().group(GROUP)).await.len(), 50);
+
+        let opened = open(&disk, &store).await;
+        if page == 2 {
+            assert!(opened.is_err_and(|error| error.is_damage()));
+        } else {
+            assert_eq!(read_all(&opened.unwrap().group(GROUP)).await.len(), 50);
+        }
     }
 }
 
@@ -254,4 +260,13 @@ async fn destroyed_head_of_only_segment_is_damage() {
     disk.flip_bit(&segment(&disk, 2), 100, 1).unwrap();
     disk.flip_bit(&segment(&disk, 2), 101, 1).unwrap();
     assert!(open(&disk, &store).await.err().unwrap().is_damage());
+}
+
+#[tokio::test]
+async fn loss_of_the_votes_of_former_replicas_is_damage() {
+    let (disk, store, _) = ten_entries(1).await;
+
+    disk.delete("departed-groups");
+
+    assert!(open(&disk, &store).await.is_err_and(|error| error.is_damage()));
 }

@@ -17,7 +17,7 @@
 # The same authority signs clients' certificates, so only certificates with this name count as nodes.
 - name: QUORATE_TLS_PEER_NAMES
   value: "*.{{ include "quorate.peerDomain" $ }}"
-# For commands in this container: the preStop hook and `kubectl exec`.
+# For commands that run with `kubectl exec`.
 - name: QUORATE_CA
   value: /etc/quorate-tls/client/ca.crt
 {{ end }}{{ end -}}
@@ -46,7 +46,7 @@
 - /quorate
 - cluster
 - drain
-- --local
+- --as-node=/etc/quorate/quorate.toml
 - --unless-all-stop
 - --timeout={{ .Values.drain.timeoutSeconds }}s
 {{/* Long enough for the drain, the stop and the start of the next pod. */}}

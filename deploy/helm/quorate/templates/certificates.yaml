@@ -67,7 +67,7 @@ spec:
     - {{ . | quote }}
     {{- end }}
     - localhost
-  # The preStop hook calls its own pod.
+  # For `kubectl exec` and `kubectl port-forward`.
   ipAddresses: {{ prepend $external.ips "127.0.0.1" | uniq | toJson }}
   usages: [digital signature, server auth]
   duration: {{ .duration }}

@@ -100,3 +100,18 @@ fn both_sides_can_close_a_channel_at_the_same_time() {
     let close = "1 channel.close PRECONDITION_FAILED - unknown delivery tag 7";
     assert_eq!(harness.output(), [close, "1 channel.close-ok", "1 channel.open-ok"]);
 }
+
+#[test]
+fn drain_pauses_between_the_last_confirm_and_the_close() {
+    let mut harness = Harness::open();
+    harness.send(1, ConfirmSelect { no_wait: true });
+    harness.publish(1, "q", b"m");
+    harness.operations();
+
+    harness.connection.drain(ReplyCode::ConnectionForced.because("the node is stopping"));
+    harness.answer_publish(vec![Ok(Appended::default())]);
+    assert_eq!(harness.output().len(), 1, "only the confirm is sent");
+
+    harness.connection.tick(crate::CLOSE_PAUSE);
+    assert!(harness.output()[0].starts_with("0 connection.close"));
+}

@@ -17,9 +17,14 @@ pub(crate) async fn begin_restore(
     gateway: &Gateway,
     request: &v1::BeginRestoreRequest,
 ) -> Result<v1::BeginRestoreResponse, Refusal> {
-    let (namespace, token) = (wire::namespace(&request.namespace)?, parse_restore_token(&request.token)?);
+    if request.dry_run {
+        return close_existing_namespace(gateway, request).await.map(|_| v1::BeginRestoreResponse {});
+    }
+
+    let namespace = wire::namespace(&request.namespace)?;
+    let token = parse_restore_token(&request.token)?;
     let deadline = gateway.deadline();
-    let closed_view = close_existing_namespace(gateway, &request.namespace).await?;
+    let closed_view = close_existing_namespace(gateway, request).await?;
     let replaces = closed_view.as_ref().map(|view| (view.id, view.revision));
     let begin = NamespaceRestore::Begin { namespace, shards: request.shards, token, replaces };
     let begun = namespace_step(gateway, begin).await;
@@ -79,12 +84,13 @@ pub(crate) async fn end_restore(
     Ok(v1::EndRestoreResponse { content_hashes })
 }
 
-/// If the namespace already exists, closes its shards as a delete would, which succeeds only if they are empty.
+/// If the namespace already exists, closes its shards , which succeeds only if they are unused.
 /// Returns the closed namespace, or `None` if it does not exist or is already being restored.
 async fn close_existing_namespace(
     gateway: &Gateway,
-    namespace: &str,
+    request: &v1::BeginRestoreRequest,
 ) -> Result<Option<NamespaceView>, Refusal> {
+    let namespace = &request.namespace;
     let (view, is_restoring) = match gateway.namespace_including_restoring(namespace).await {
         Err(refusal) if refusal.reason == Reason::NamespaceNotFound => return Ok(None),
         result => result?,
@@ -92,7 +98,9 @@ async fn close_existing_namespace(
     if is_restoring {
         return Ok(None);
     }
-    close_shards(gateway, &view, gateway.deadline()).await.map_err(|refusal| {
+
+    let close = ShardOp::CloseForRestore { revision: view.revision, dry_run: request.dry_run };
+    close_shards(gateway, &view, close, gateway.deadline()).await.map_err(|refusal| {
         Refusal::new(refusal.reason, format!("namespace {namespace} already exists: {}", refusal.message))
     })?;
     Ok(Some(view))

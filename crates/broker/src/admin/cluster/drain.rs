@@ -9,6 +9,7 @@
 use super::ClusterService;
 use super::reports::{Reports, collect_reports};
 use crate::admin::remote_result;
+use crate::cluster::health::Fault;
 use crate::data::gateway::Gateway;
 use quorate_consensus::Group;
 use quorate_machine::{Op, SystemOp};
@@ -201,7 +202,9 @@ impl ClusterService {
         let others = voters.iter().filter(|node| **node != me);
         let (caught_up_voters, lagging_voters): (Vec<NodeId>, Vec<NodeId>) = others.partition(|node| {
             reports.replica(**node, id).is_some_and(|replica| {
-                reports.is_leader_or_follower(**node, id) && replica.last_index + LAG_MAX >= commit_index
+                self.local.gateway.health().fault_of(**node).is_none_or(|fault| fault == Fault::DiskSlow)
+                    && reports.is_leader_or_follower(**node, id)
+                    && replica.last_index + LAG_MAX >= commit_index
             })
         });
         let needed = voters.len() / 2 + 1;
@@ -210,7 +213,7 @@ impl ClusterService {
         }
         let lagging_voters: Vec<String> = lagging_voters.iter().map(ToString::to_string).collect();
         refusal(format!(
-            "without node {me} group {id} would have {} of the {needed} voters that a majority needs: nodes {} are unreachable or lagging; bring them back first",
+            "without node {me} group {id} would have {} of the {needed} voters that a majority needs: nodes {} are unreachable, faulty or lagging; bring them back first",
             caught_up_voters.len(),
             lagging_voters.join(", ")
         ))

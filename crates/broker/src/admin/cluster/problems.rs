@@ -1,6 +1,7 @@
 //! Derives the problems that `Cluster.Status` reports, with advice for each, from the status of nodes and groups.
 
 use crate::cluster::drain_wait::WAITING_TO_DRAIN;
+use crate::cluster::health::Fault;
 use crate::cluster::leader_clock::SLOWDOWN_DIVISOR;
 use quorate_types::units::{format_rounded_ms, format_rounded_size};
 use quorate_types::{LAG_MAX, Millis};
@@ -62,6 +63,13 @@ fn node_problems(node: &Node) -> Vec<Problem> {
         let advice =
             "wait: the node copies its data from the other nodes as soon as a majority of them is up";
         problems.push(problem(Severity::Warning, "DATA_LOST", text, advice));
+    } else if let Some(fault) = Fault::from_code(&node.fault) {
+        problems.push(problem(
+            Severity::Warning,
+            fault.code(),
+            format!("node {id} {}", fault.description()),
+            fault.advice(),
+        ));
     } else if !node.reachable {
         let since = node.since_last_contact_ms.map_or_else(
             || "and has not been seen since the reporting node started".to_owned(),

@@ -5,6 +5,7 @@ use super::{ClusterService, problems};
 use crate::admin::hidden_names::as_seen_by;
 use crate::admin::millis;
 use crate::auth::Caller;
+use crate::cluster::health::Fault;
 use quorate_machine::{NodeRecord, System};
 use quorate_types::{GroupId, NodeId, Refusal};
 use quorate_wire::{peer, v1};
@@ -81,6 +82,14 @@ impl ClusterService {
             damaged_entries: report.damaged_entries,
             lost_entries: report.lost_entries,
             diverged_groups: report.diverged_groups,
+            fault: self
+                .local
+                .gateway
+                .health()
+                .fault_of(record.node)
+                .map(Fault::code)
+                .unwrap_or_default()
+                .to_owned(),
             machine_version: report.machine_version,
             zone: system.zone(record.node).to_owned(),
             leaving: system.is_leaving(record.node),

@@ -81,7 +81,7 @@ pub(crate) async fn close_and_delete_namespace(
     if namespace.as_str() == NamespaceName::DEFAULT {
         return Err(OpError::DefaultNamespace.into());
     }
-    close_shards(gateway, &view, deadline).await.map_err(|refusal| {
+    close_shards(gateway, &view, ShardOp::CloseShard { revision }, deadline).await.map_err(|refusal| {
         Refusal::new(refusal.reason, format!("cannot delete namespace {namespace}: {}", refusal.message))
     })?;
     let op = Op::System(SystemOp::DeleteNamespace { namespace, id, revision });
@@ -92,14 +92,15 @@ pub(crate) async fn close_and_delete_namespace(
 /// Closes the shards of a namespace, so that it can be deleted or replaced by a restore.
 ///
 /// # Errors
-/// `NAMESPACE_NOT_EMPTY` if a shard has topics or subscriptions. The shards that were already closed are then reopened.
+/// `NAMESPACE_NOT_EMPTY` if a shard refuses `close`. The shards that were already closed are then reopened.
 pub(crate) async fn close_shards(
     gateway: &Gateway,
     view: &NamespaceView,
+    close: ShardOp,
     deadline: Instant,
 ) -> Result<(), Refusal> {
     for (already_closed, group) in view.groups.iter().enumerate() {
-        let closed = gateway.call(*group, ShardOp::CloseShard { revision: view.revision }, deadline).await;
+        let closed = gateway.call(*group, close.clone(), deadline).await;
         let Err(refusal) = closed else { continue };
         if already_closed > 0 && refusal.reason == Reason::NamespaceNotEmpty {
             reopen_shards(gateway, view).await;

@@ -8,7 +8,7 @@ use crate::data::amqp_properties;
 use crate::net::Admission;
 use bytes::Bytes;
 use quorate_machine::{BlockSlice, Death, Provenance};
-use quorate_types::{Refusal, SubscriptionName, TopicId};
+use quorate_types::{Reason, Refusal, SubscriptionName, TopicId, simulation};
 use quorate_wire::v1;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -106,7 +106,8 @@ impl MessageReader {
     /// first message.
     ///
     /// # Errors
-    /// The replica's refusal if a block cannot be read.
+    /// The replica's refusal if a block cannot be read. `UNAVAILABLE` if a retained message is missing, as it can be while the
+    /// replica installs a snapshot.
     pub(crate) async fn read(
         &mut self,
         topic: TopicId,
@@ -119,10 +120,19 @@ impl MessageReader {
         let (mut remaining_bytes, mut last_missing) = (bytes_max, None);
         while let Some(slice) = slices.pop_front() {
             let Some(mut message_run) = self.read_run(&name, &slice).await? else {
-                // The block may have been rewritten into another entry since it was located. Locate it again, once.
-                if last_missing.replace((slice.index, slice.offset)) != Some((slice.index, slice.offset)) {
-                    (_, slices) = self.locate(topic, slice.offset, result.end).unwrap_or_default();
+                if simulation::bug_enabled("a damaged entry is skipped") {
+                    continue;
                 }
+
+                // The block may have been rewritten into another entry since it was located. Locate it again, once.
+                if last_missing.replace((slice.index, slice.offset)) == Some((slice.index, slice.offset)) {
+                    let text = format!(
+                        "this node does not have message {} of topic {name} now: try again, or use another node",
+                        slice.offset
+                    );
+                    return Err(Refusal::new(Reason::Unavailable, text));
+                }
+                (_, slices) = self.locate(topic, slice.offset, result.end).unwrap_or_default();
                 continue;
             };
             let fitting_count =

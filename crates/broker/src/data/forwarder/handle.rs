@@ -9,6 +9,7 @@ use super::link::Routes;
 use super::task::Task;
 use crate::cluster::identity::BootCounter;
 use crate::observe::metrics::DataMetrics;
+use parking_lot::Mutex;
 use quorate_consensus::spawn_supervised;
 use quorate_machine::{Op, RenderedReply};
 use quorate_types::{GroupId, NodeId, Reason, Refusal, Rope, SessionId};
@@ -134,7 +135,14 @@ pub(crate) struct Forwarder {
     budget: Budget,
     session: watch::Receiver<Option<SessionId>>,
     renew: watch::Sender<Option<SessionId>>,
-    pending_operations: Arc<AtomicUsize>,
+    backlog: Arc<Backlog>,
+}
+
+/// The unfinished work of the task, as its handles see it.
+#[derive(Default)]
+pub(super) struct Backlog {
+    pub(super) operations: AtomicUsize,
+    pub(super) unanswered_since: Mutex<Option<Instant>>,
 }
 
 /// The dependencies of a [`Forwarder`].
@@ -161,25 +169,27 @@ impl Forwarder {
         let (tx, rx) = mpsc::channel(parts.options.ops_max);
         let (session_tx, session) = watch::channel(None);
         let renew = watch::Sender::new(None);
-        let pending_operations = Arc::new(AtomicUsize::new(0));
+        let backlog = Arc::<Backlog>::default();
         let handle = Self {
             group: parts.group,
             tx,
             budget: Budget::new(&parts.options, Arc::clone(&parts.node_budget)),
             session,
             renew: renew.clone(),
-            pending_operations: Arc::clone(&pending_operations),
+            backlog: Arc::clone(&backlog),
         };
-        spawn_supervised(
-            "forwarder",
-            Task::new(parts, rx, session_tx, renew.subscribe(), pending_operations).run(stop),
-        );
+        spawn_supervised("forwarder", Task::new(parts, rx, session_tx, renew.subscribe(), backlog).run(stop));
         handle
     }
 
     /// The ID of the group.
     pub(crate) fn group(&self) -> GroupId {
         self.group
+    }
+
+    /// How long a leader on another node has answered none of the operations in flight.
+    pub(crate) fn time_without_answer(&self) -> Duration {
+        self.backlog.unanswered_since.lock().map(|since| since.elapsed()).unwrap_or_default()
     }
 
     /// Appends an operation to the queue. Calls from one task keep their order.
@@ -236,7 +246,7 @@ impl Forwarder {
     ) -> oneshot::Receiver<Completion> {
         let (caller, answer) = oneshot::channel();
         slot.send(Command { operation, on_caller_gone, caller, permits });
-        self.pending_operations.fetch_add(1, Ordering::Relaxed);
+        self.backlog.operations.fetch_add(1, Ordering::Relaxed);
         answer
     }
 
@@ -261,7 +271,7 @@ impl Forwarder {
 
     /// Returns the number of queued and in-flight operations.
     pub(crate) fn pending_operations(&self) -> usize {
-        self.pending_operations.load(Ordering::Relaxed)
+        self.backlog.operations.load(Ordering::Relaxed)
     }
 }
 

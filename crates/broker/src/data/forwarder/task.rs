@@ -3,7 +3,7 @@
 //! Before it can send, the task opens a [`Link`] to the leader, and the *gateway's session*: this node's own session
 //! with the group, which makes resending safe.
 
-use super::handle::{Command, ForwarderParts, stopped};
+use super::handle::{Backlog, Command, ForwarderParts, stopped};
 use super::link::{Link, LinkEvents, Request, Route, link_lost};
 use super::queue::{NextStep, Queue};
 use crate::data::batcher::{LinkResponse, Outcome};
@@ -11,7 +11,7 @@ use quorate_machine::{Answer, Envelope, Op, Origin, SessionOp};
 use quorate_types::{Reason, Refusal, Rope, SessionId};
 use quorate_wire::slow_transfer_time;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
@@ -32,7 +32,7 @@ pub(super) struct Task {
     commands: mpsc::Receiver<Command>,
     session: watch::Sender<Option<SessionId>>,
     renew: watch::Receiver<Option<SessionId>>,
-    pending_operations: Arc<AtomicUsize>,
+    backlog: Arc<Backlog>,
     queue: Queue,
     link: Option<(Route, Link)>,
     /// The ID of the current link. Events from earlier links are ignored.
@@ -57,7 +57,7 @@ impl Task {
         commands: mpsc::Receiver<Command>,
         session: watch::Sender<Option<SessionId>>,
         renew: watch::Receiver<Option<SessionId>>,
-        pending_operations: Arc<AtomicUsize>,
+        backlog: Arc<Backlog>,
     ) -> Self {
         let (answers_tx, answers) = mpsc::unbounded_channel();
         let (broken_tx, broken) = mpsc::unbounded_channel();
@@ -66,7 +66,7 @@ impl Task {
             commands,
             session,
             renew,
-            pending_operations,
+            backlog,
             queue: Queue::default(),
             link: None,
             link_number: 0,
@@ -85,6 +85,7 @@ impl Task {
         let mut leadership = self.parts.routes.changed();
         loop {
             self.send_pending();
+            *self.backlog.unanswered_since.lock() = self.awaits_answer().then_some(self.last_progress);
             let answer_deadline = self.answer_deadline();
             let discard_at = self.quiet_since + DISCARD_INTERVAL;
             tokio::select! {
@@ -130,7 +131,7 @@ impl Task {
             self.queue.push(command);
         }
         self.queue.abandon(&stopped(self.parts.group));
-        self.pending_operations.store(0, Ordering::Relaxed);
+        self.backlog.operations.store(0, Ordering::Relaxed);
     }
 
     fn on_command(&mut self, command: Command) {
@@ -299,7 +300,7 @@ impl Task {
 
     fn update_pending_operations(&self) {
         let pending_count = self.queue.len() + self.commands.len();
-        self.pending_operations.store(pending_count, Ordering::Relaxed);
+        self.backlog.operations.store(pending_count, Ordering::Relaxed);
     }
 }
 

@@ -4,16 +4,19 @@
 //! [`LocalGroup`]), and draining, during which the node serves no clients.
 
 use super::{LocalGroup, RequestLimits};
+use crate::cluster::health::Health;
 use crate::cluster::identity::BootCounter;
 use crate::cluster::leader_clock::LeaderClock;
 use crate::cluster::liveness::Liveness;
 use crate::cluster::peer_pool::PeerPool;
+use crate::cluster::relays::Relays;
 use crate::data::delivery::{BlockCache, EffectRouter};
 use crate::data::pressure::Pressure;
 use crate::data::quotas::Quotas;
 use crate::observe::metrics::DataMetrics;
 use crate::observe::traces::Traces;
 use parking_lot::Mutex;
+use quorate_amqp::CLOSE_PAUSE;
 use quorate_consensus::Group;
 use quorate_types::{ClusterId, GroupId, Reason, Refusal, Voter};
 use quorate_wire::peer::peers_client::PeersClient;
@@ -81,6 +84,10 @@ struct Inner {
     /// True once the node is shutting down, after which it never resumes.
     shutting_down: AtomicBool,
     quotas: Quotas,
+    health: Health,
+    relays: Relays,
+    /// Each connection that a drain waits for holds a clone.
+    connections: Arc<()>,
 }
 
 impl Gateway {
@@ -94,6 +101,9 @@ impl Gateway {
             draining: Mutex::new(CancellationToken::new()),
             shutting_down: AtomicBool::new(false),
             quotas: Quotas::default(),
+            health: Health::new(parts.me.node),
+            relays: Relays::default(),
+            connections: Arc::default(),
             parts,
         };
         Self { inner: Arc::new(inner) }
@@ -218,6 +228,11 @@ impl Gateway {
         let refusal = self.unavailable("attach to another node");
         local_groups.iter().for_each(|r| r.delivery.close_all(&refusal));
         wait_idle(&local_groups, deadline).await;
+
+        let deadline = deadline.min(Instant::now() + 2 * CLOSE_PAUSE);
+        while Arc::strong_count(&self.inner.connections) > 1 && Instant::now() < deadline {
+            sleep(DRAIN_PERIOD).await;
+        }
     }
 
     /// Serves clients again, unless the node is shutting down.
@@ -312,6 +327,19 @@ impl Gateway {
 
     pub(crate) fn liveness(&self) -> &Liveness {
         &self.inner.parts.liveness
+    }
+
+    pub(crate) fn health(&self) -> &Health {
+        &self.inner.health
+    }
+
+    pub(crate) fn relays(&self) -> &Relays {
+        &self.inner.relays
+    }
+
+    /// Makes a drain give a connection the time to close in order, until the result is dropped.
+    pub(crate) fn count_connection(&self) -> Arc<()> {
+        Arc::clone(&self.inner.connections)
     }
 
     /// Returns the deadline for a client operation that arrives now.

@@ -7,6 +7,7 @@ mod limits;
 mod local_group;
 mod names;
 mod namespace_rules;
+mod node_sessions;
 mod read_index;
 mod remote;
 mod sessions;

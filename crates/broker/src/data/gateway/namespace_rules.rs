@@ -22,6 +22,8 @@ pub(super) struct NamespaceRules {
     connections: Holders<SocketAddr>,
     /// The queues whose creation is not answered yet.
     new_queues: Holders<SubscriptionName>,
+    /// The numbers of the open connections that can own exclusive queues.
+    owners: Holders<u64>,
 }
 
 /// The number of [`Reservation`]s for each key.
@@ -62,6 +64,15 @@ impl LocalGroup {
             *settings = Arc::new(updated);
         }
         Arc::clone(&settings)
+    }
+
+    /// Lists a connection as open, until the result is dropped.
+    pub(crate) fn register_owner(&self, connection: u64) -> Reservation<u64> {
+        Reservation::new(&self.rules.owners, connection, |_| ()).0
+    }
+
+    pub(crate) fn has_owner(&self, connection: u64) -> bool {
+        self.rules.owners.lock().contains_key(&connection)
     }
 
     /// Counts a client's connection against `max-connections`. Like a quota, this limit applies to each node separately.
@@ -113,7 +124,7 @@ impl Gateway {
             }
             // The default exchange stores the protection.
             Op::Shard(ShardOp::DeleteTopic { topic, .. }) => topic.as_str() == DEFAULT_EXCHANGE,
-            Op::Shard(ShardOp::CloseShard { .. }) => true,
+            Op::Shard(ShardOp::CloseShard { .. } | ShardOp::CloseForRestore { .. }) => true,
             _ => false,
         };
 

@@ -43,7 +43,7 @@ impl Gateway {
     }
 
     /// Requests a read index from the current leader, and retries until one answers.
-    async fn read_index(&self, replica: &Group) -> u64 {
+    pub(crate) async fn read_index(&self, replica: &Group) -> u64 {
         let mut leadership = replica.leadership();
         let (mut wait, wait_max) = RETRY_BACKOFF;
         loop {
@@ -54,7 +54,11 @@ impl Gateway {
             let index = match (current.is_leader, current.leader, current.leader_address) {
                 (true, _, _) => replica.read_index().await.ok(),
                 (false, Some(leader), Some(address)) => {
-                    self.remote_read_index(replica.id(), leader, &address).await
+                    tokio::select! {
+                        biased;
+                        index = self.remote_read_index(replica.id(), leader, &address) => index,
+                        Ok(()) = leadership.changed() => continue,
+                    }
                 }
                 _ => None,
             };

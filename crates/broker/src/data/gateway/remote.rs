@@ -90,7 +90,10 @@ impl Gateway {
         let op = &envelope.op;
         if group == GroupId::SYSTEM
             || op.fragment_bytes() > 0
-            || matches!(op, Op::Tick | Op::Session(SessionOp::ExpireNode { .. }))
+            || matches!(
+                op,
+                Op::Tick | Op::Session(SessionOp::ExpireNode { .. } | SessionOp::SetNodeFailure { .. })
+            )
         {
             let text = format!("node {} does not accept this operation from another node", self.me().node);
             return Err(Refusal::invalid(text));

@@ -1,4 +1,4 @@
-//! Resource shortages of nodes: low disk space, high memory use, and a disk that is slow to sync.
+//! Resource shortages of nodes: low disk space and high memory use.
 //!
 //! Each node measures its own resources in the background and reports them in its heartbeats. If a group's leader is
 //! short of disk or memory, or no majority of voters has enough, the leader says so in its heartbeat responses, and
@@ -10,43 +10,38 @@ mod watermark;
 
 use parking_lot::Mutex;
 use quorate_consensus::{Group, Registry};
-use quorate_storage::{Storage, StorageStats};
+use quorate_storage::Storage;
 use quorate_types::{GroupId, Memory, MemoryUse, NodeId, Reason, Refusal, simulation};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use watermark::Watermark;
 
 /// How often disk and memory are measured. The default free space limit is larger than what can be written in this
 /// time.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
-/// A disk is slow if the log's syncs take this long on average, or the current sync has taken this long. Publishers
-/// notice a tenth of this, but disks that are merely busy stay well below it.
-const SLOW_SYNC: Duration = Duration::from_millis(500);
-/// A disk counts as slow for this long after its last slow sync. Otherwise leadership would move back and forth with
-/// every short stall.
-const SLOW_HOLD_TIME: Duration = Duration::from_secs(30);
 /// Freed memory is returned to the OS once per this many measurements, because memory that the allocator keeps counts
 /// as used. Returning it takes a few milliseconds, during which allocations may block.
 const MEASUREMENTS_PER_TRIM: u32 = 30;
+/// The budget for the log is divided once per this many measurements, which limits the snapshots that it causes.
+const MEASUREMENTS_PER_LOG_BUDGET: u32 = 5;
 
 /// The resources that a node or a group is short of.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Shortage {
     pub(crate) disk: bool,
     pub(crate) memory: bool,
-    /// The disk is slow. This causes no refusals, but another node would be a better leader.
-    pub(crate) slow: bool,
+
     /// Half of the disk space or memory that was left at the threshold is used up too.
     pub(crate) critical: bool,
 }
 
 impl Shortage {
     pub(crate) fn is_any(self) -> bool {
-        self.disk || self.memory || self.slow
+        self.disk || self.memory
     }
 }
 
@@ -87,9 +82,7 @@ struct State {
     is_critical: bool,
     free_bytes: u64,
     memory_use: MemoryUse,
-    /// The number of log syncs and their total time in microseconds, at the last measurement.
-    syncs: (u64, u64),
-    slow_until: Option<Instant>,
+
     /// The nodes that last reported a shortage, including this node.
     nodes: BTreeMap<NodeId, Shortage>,
     /// The groups whose leader refuses publishes, with the reason.
@@ -102,22 +95,7 @@ impl State {
     }
 
     fn own(&self) -> Shortage {
-        let slow = self.slow_until.is_some_and(|until| Instant::now() < until);
-        Shortage {
-            disk: self.disk.is_tripped(),
-            memory: self.ram.is_tripped(),
-            slow,
-            critical: self.is_critical,
-        }
-    }
-
-    /// Marks the disk as slow if the log's syncs since the last measurement took too long.
-    fn record_syncs(&mut self, stats: &StorageStats) {
-        let (syncs, sync_us) = std::mem::replace(&mut self.syncs, (stats.syncs, stats.sync_us));
-        let mean_us = stats.sync_us.saturating_sub(sync_us).checked_div(stats.syncs.saturating_sub(syncs));
-        if Duration::from_micros(mean_us.unwrap_or(0).max(stats.syncing_us)) >= SLOW_SYNC {
-            self.slow_until = Some(Instant::now() + SLOW_HOLD_TIME);
-        }
+        Shortage { disk: self.disk.is_tripped(), memory: self.ram.is_tripped(), critical: self.is_critical }
     }
 }
 
@@ -178,6 +156,12 @@ impl Pressure {
         let mut measurements = 0;
         while !stop.is_cancelled() {
             self.measure(me, &storage, &registry).await;
+            let is_disk_low = self.own().disk;
+            storage.log().set_scarce_free_bytes(is_disk_low.then(|| self.free_bytes()));
+            if measurements % MEASUREMENTS_PER_LOG_BUDGET == 0 {
+                registry.divide_log_budget(is_disk_low);
+            }
+
             measurements = (measurements + 1) % MEASUREMENTS_PER_TRIM;
             if measurements == 0 {
                 self.memory.release_unused();
@@ -195,7 +179,7 @@ impl Pressure {
     pub(crate) async fn measure(&self, me: NodeId, storage: &Storage, registry: &Registry) {
         // On a timeout the free space is unknown. The sync statistics show that the disk is slow.
         let free = timeout(MEASURE_INTERVAL, storage.free_bytes()).await.ok().and_then(Result::ok);
-        self.state.lock().record_syncs(&storage.stats());
+
         self.record_measurement(me, free, self.memory.read());
         for group in registry.groups() {
             if group.leadership().borrow().is_leader {
@@ -217,12 +201,7 @@ impl Pressure {
             let short_count = voters.iter().filter(|node| resource(state.of_node(**node))).count();
             (voters.contains(&me) && resource(state.of_node(me))) || voters.len() <= 2 * short_count
         };
-        Shortage {
-            disk: lacks(|s| s.disk),
-            memory: lacks(|s| s.memory),
-            slow: false,
-            critical: lacks(|s| s.critical),
-        }
+        Shortage { disk: lacks(|s| s.disk), memory: lacks(|s| s.memory), critical: lacks(|s| s.critical) }
     }
 
     /// Checks that this node may accept publishes to a group. Consuming and settling are never refused for a shortage,
@@ -300,7 +279,6 @@ impl Pressure {
                 tracing::warn!(
                     disk_low = own.disk,
                     memory_high = own.memory,
-                    disk_slow = own.slow,
                     "this node's resource shortages changed"
                 );
             }

@@ -2,7 +2,7 @@
 
 use super::*;
 
-const NOTHING: Shortage = Shortage { disk: false, memory: false, slow: false, critical: false };
+const NOTHING: Shortage = Shortage { disk: false, memory: false, critical: false };
 const DISK: Shortage = Shortage { disk: true, ..NOTHING };
 const MEMORY: Shortage = Shortage { memory: true, ..NOTHING };
 
@@ -74,28 +74,6 @@ fn node_refuses_publishes_until_shortage_clears_with_margin() {
     assert_eq!(measure(1_700, 1_550), Some(Reason::MemoryHigh));
     assert_eq!(measure(1_700, 1_500), None);
     assert_eq!((pressure.free_bytes(), pressure.memory().used_bytes), (1_700, 1_500));
-}
-
-#[tokio::test(start_paused = true)]
-async fn disk_stays_slow_for_a_while_after_long_syncs() {
-    let pressure = pressure(0, 0);
-    let measure = |syncs: u64, sync_us: u64, syncing_us: u64| {
-        pressure.state.lock().record_syncs(&StorageStats {
-            syncs,
-            sync_us,
-            syncing_us,
-            ..StorageStats::default()
-        });
-        pressure.record_measurement(node(1), None, MemoryUse::default());
-        (pressure.own().slow, pressure.has_shortage(node(1)), reason(&pressure, 1))
-    };
-    let (quick, slow) = ((false, false, None), (true, true, None));
-    assert_eq!(measure(100, 1_000_000, 0), quick);
-    assert_eq!(measure(102, 1_900_000, 499_999), quick);
-    assert_eq!(measure(103, 2_400_000, 0), slow, "one write took half a second");
-    tokio::time::advance(SLOW_HOLD_TIME).await;
-    assert_eq!(measure(103, 2_400_000, 0), quick, "an idle disk is not slow");
-    assert_eq!(measure(103, 2_400_000, 500_000), slow, "the current sync is stuck");
 }
 
 #[test]

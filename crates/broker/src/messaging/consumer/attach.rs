@@ -4,12 +4,12 @@ use super::Consumer;
 use super::registration::Registration;
 use crate::data::active_consumers::{ActiveConsumer, ConsumerKey};
 use crate::data::forwarder::{Operation, Submitted, wait_for_answer};
-use crate::messaging::ShardClient;
+use crate::messaging::{Holders, ShardClient};
 use crate::net::ConsumerDetails;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, LeaseRange, Op, ShardOp};
-use quorate_types::{ConsumerId, Refusal, SessionId, SubscriptionName};
+use quorate_types::{ConsumerId, Reason, Refusal, SessionId, SubscriptionName};
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -53,7 +53,13 @@ impl ShardClient {
                 shard.wait_until_deliverable().await?;
             }
 
-            shard.submit_attach(request).await
+            let attached = Arc::clone(&shard).submit_attach(request.clone()).await;
+            if attached.as_ref().is_err_and(|refusal| refusal.reason == Reason::SubscriptionExclusive)
+                && shard.wait_for_failed_holders(&request.subscription, Holders::Consumers).await
+            {
+                return shard.submit_attach(request).await;
+            }
+            attached
         })
     }
 

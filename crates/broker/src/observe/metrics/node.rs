@@ -16,6 +16,12 @@ pub(super) fn write(page: &mut Page<'_>, stats: &NodeStats) -> fmt::Result {
     page.gauges("quorate_node_info", "The cluster and node IDs, as labels; always 1", [(node, 1_u64)])?;
     let help = "1 while this node is ready to serve clients, as /readyz reports";
     page.gauge("quorate_ready", help, u64::from(stats.is_ready))?;
+    let faults = stats.faults.iter().map(|(cause, has_fault)| ([("cause", *cause)], u64::from(*has_fault)));
+    page.gauges(
+        "quorate_node_fault",
+        "1 while this node runs but makes too little progress, by cause",
+        faults,
+    )?;
     let help = "Time at which the node started to serve, in seconds since 1970";
     page.gauge("quorate_start_timestamp_seconds", help, stats.started_at)?;
     page.gauge("quorate_memory_used_bytes", "Resident memory of the process", stats.memory.used_bytes)?;

@@ -73,6 +73,7 @@ fn state_name(node: &v1::Node) -> &'static str {
     match node {
         v1::Node { data_lost: true, .. } => "DATA LOST",
         v1::Node { reachable: false, .. } => "UNREACHABLE",
+        v1::Node { fault, .. } if !fault.is_empty() => "FAULTY",
         v1::Node { draining: true, .. } => "draining",
         v1::Node { leaving: true, .. } => "leaving",
         v1::Node { not_ready_reason, .. } if not_ready_reason == quorate_node::WAITING_TO_DRAIN => {
@@ -148,6 +149,7 @@ fn node_document(node: &v1::Node) -> Value {
         "unready": node.not_ready_reason,
         "silent_ms": node.since_last_contact_ms,
         "data_lost": node.data_lost,
+        "fault": Some(&node.fault).filter(|fault| !fault.is_empty()),
         "certificate_expires_at_ms": node.certificate_expires_at_ms,
         "dashboard_url": Some(&node.dashboard_url).filter(|url| !url.is_empty()),
     })

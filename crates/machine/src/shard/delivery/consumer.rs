@@ -42,6 +42,10 @@ pub(crate) struct Consumer {
     pub(crate) attach_order: u64,
     pub(crate) identity: Option<ConsumerIdentity>,
     pub(crate) mode: ConsumerMode,
+    /// Set while the consumer's node has failed, to [`crate::NodeFailure::last_index`]. The consumer then gets no messages.
+    pub(crate) suspended_after: Option<u64>,
+    /// The consumer has left with its node, and is removed when its leases are requeued.
+    pub(crate) is_closed: bool,
     /// Number of messages that the consumer holds. Rebuilt on load.
     #[serde(skip)]
     pub(crate) outstanding: u64,
@@ -54,7 +58,7 @@ pub(crate) struct Consumer {
 impl Consumer {
     /// Number of additional messages that the consumer may be granted.
     pub(crate) fn available_credit(&self) -> u64 {
-        if self.is_passive() || self.is_isolated() {
+        if self.is_passive() || self.is_isolated() || self.suspended_after.is_some() {
             return 0;
         }
         u64::from(self.credit).saturating_sub(self.outstanding)
@@ -62,6 +66,11 @@ impl Consumer {
 
     pub(crate) fn is_passive(&self) -> bool {
         self.mode == ConsumerMode::Passive
+    }
+
+    /// Whether the consumer cannot attach again to keep its leases.
+    pub(crate) fn ends_with_connection(&self) -> bool {
+        self.identity.is_none_or(|identity| identity.epoch == ConsumerIdentity::LAST_EPOCH)
     }
 
     /// Whether the consumer holds a message that must be delivered alone.

@@ -350,6 +350,7 @@ fn create_lease(
         consumer: consumer.id,
         deadline: subscription.config.lease_deadline(ctx.now),
         granted_before: consumer.granted,
+        granted_in: ctx.id.index,
         label: run.label,
     };
 

@@ -19,16 +19,16 @@ pub(crate) enum LeaseEndReason<'a> {
     /// The consumer detached or released the message, or its session ended. There is no backoff. A message that was
     /// sent and not released still uses up an attempt, because it may have crashed the consumer.
     Detached,
-    /// An earlier message with the same key was requeued. This message did not fail: it is ready immediately, and the
-    /// delivery does not count as an attempt.
-    OutOfOrder,
+    /// An earlier message with the same key was requeued, or the consumer's node had failed before the lease began. This
+    /// message did not fail: it is ready immediately, and the delivery does not count as an attempt.
+    Revoked,
 }
 
 impl LeaseEndReason<'_> {
     fn failure(self) -> Option<FailureText> {
         match self {
             Self::Nacked { failure, .. } => failure.cloned(),
-            Self::TimedOut | Self::Detached | Self::OutOfOrder => None,
+            Self::TimedOut | Self::Detached | Self::Revoked => None,
         }
     }
 }
@@ -48,6 +48,7 @@ impl Shard {
         reason: LeaseEndReason<'_>,
         ctx: &mut Context,
     ) {
+        let reason = if self.is_lost_with_node(lease, reason) { LeaseEndReason::Revoked } else { reason };
         let sent_count = sent_count.min(lease.count);
         let (failed, unsent) = (lease.part(0, sent_count), lease.part(sent_count, lease.count - sent_count));
         let Some(subscription) = self.subscriptions.get_mut(&id).expected() else { return };
@@ -59,7 +60,7 @@ impl Shard {
                 !subscription.config.isolate_last_attempt
                     || self.consumers.get(&lease.consumer).is_some_and(|c| c.holding != Holding::Several)
             }
-            LeaseEndReason::OutOfOrder => false,
+            LeaseEndReason::Revoked => false,
         };
         let attempts = lease.label.attempts_used(lease.attempt);
         let is_last = subscription.config.is_last_attempt(attempts) && caused_failure && !will_be_purged;
@@ -70,7 +71,7 @@ impl Shard {
             subscription.counters.redelivered += sent_count;
             let uncounted = u32::from(simulation::bug_enabled("an attempt is not counted"));
             let mut run = failed.to_ready(lease.attempt.saturating_sub(uncounted));
-            if reason == LeaseEndReason::OutOfOrder {
+            if reason == LeaseEndReason::Revoked {
                 run.label.revocations = run.label.revocations.saturating_add(1);
             }
             let delay = match reason {
@@ -78,7 +79,7 @@ impl Shard {
                     subscription.config.backoff.delay_after(attempts)
                 }
                 LeaseEndReason::Nacked { delay: Some(delay), .. } => delay,
-                LeaseEndReason::Detached | LeaseEndReason::OutOfOrder => Duration::ZERO,
+                LeaseEndReason::Detached | LeaseEndReason::Revoked => Duration::ZERO,
             };
             if delay.is_zero() {
                 subscription.put_ready(position, run, ctx);
@@ -101,6 +102,15 @@ impl Shard {
         }
     }
 
+    /// Whether a lease that the consumer has not answered began after its node had failed. The node may still have sent the
+    /// messages, so their next delivery must have a new number.
+    fn is_lost_with_node(&self, lease: &Lease, reason: LeaseEndReason<'_>) -> bool {
+        let last_received = self.consumers.get(&lease.consumer).and_then(|consumer| consumer.suspended_after);
+
+        matches!(reason, LeaseEndReason::Detached | LeaseEndReason::TimedOut)
+            && last_received.is_some_and(|index| lease.granted_in > index)
+    }
+
     /// For each message that was requeued since the last call, revokes and requeues the leases of later messages with
     /// the same key, to preserve per-key order. Only key-shared subscriptions do this. Their holder finds out when its
     /// settlement is reported as stale.
@@ -111,7 +121,7 @@ impl Shard {
         }
         for position in subscription.keys.take_out_of_order() {
             simulation::reached("out-of-order lease revoked");
-            self.end_lease(id, position, LeaseEndReason::OutOfOrder, ctx);
+            self.end_lease(id, position, LeaseEndReason::Revoked, ctx);
         }
         // Requeuing the revoked leases recorded them too, but all later leases of their keys are already revoked.
         if let Some(subscription) = self.subscriptions.get_mut(&id) {

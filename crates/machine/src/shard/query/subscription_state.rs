@@ -2,7 +2,7 @@
 
 use crate::config::SubscriptionConfig;
 use crate::shard::Shard;
-use quorate_types::{Limits, SubscriptionId};
+use quorate_types::{Limits, SessionId, SubscriptionId};
 
 /// The settings of a subscription, and how much it is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +28,16 @@ impl Shard {
             ready: subscription.ready_after_purge(),
             consumers: u32::try_from(subscription.consumers.len()).unwrap_or(u32::MAX),
         })
+    }
+
+    /// The node sessions of a subscription's consumers that are not passive, without duplicates.
+    pub fn sessions_of_consumers(&self, name: &str) -> Vec<SessionId> {
+        let consumers =
+            self.find_subscription(name).into_iter().flat_map(|subscription| &subscription.consumers);
+        let mut sessions: Vec<SessionId> = consumers.map(|consumer| consumer.session).collect();
+
+        sessions.dedup();
+        sessions
     }
 
     /// The settings of a subscription, even if it was deleted and only its dead letters remain.

@@ -250,6 +250,15 @@ impl Subscription {
         }
     }
 
+    /// Must be called when the available credit of a consumer has changed for a reason other than its leases.
+    pub(crate) fn update_credit_of(&mut self, consumer: &Consumer) {
+        if consumer.available_credit() > 0 {
+            self.with_credit.insert(consumer);
+        } else {
+            self.with_credit.remove(consumer);
+        }
+    }
+
     /// Frees the nodes that empty maps keep, unless a consumer is likely to fill them again. They take over 1 KB.
     pub(super) fn shrink_if_idle(&mut self) {
         if self.consumers.is_empty() && self.leases.is_empty() {

@@ -103,6 +103,8 @@ pub(crate) struct Lease {
     pub(crate) deadline: Option<Millis>,
     /// Number of messages granted to the consumer before the first message of this lease.
     pub(crate) granted_before: u64,
+    /// Index of the log entry that created the lease.
+    pub(crate) granted_in: u64,
     pub(crate) label: Label,
 }
 

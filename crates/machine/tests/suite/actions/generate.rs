@@ -71,6 +71,8 @@ fn session_actions(names: &'static Names) -> Table {
         3 => elapsed_ms.prop_map(|ms| Action::AdvanceTime { ms }),
         3 => (1u64..4).prop_map(|node_id| Action::StartNode { node_id }),
         1 => index().prop_map(|node| Action::ExpireNode { node }),
+        2 => (index(), option::of(0u64..9), proptest::bool::weighted(0.2))
+            .prop_map(|(node, missed_entries, has_exited)| Action::SetNodeFailure { node, missed_entries, has_exited }),
         1 => (1_000u64..30_000).prop_map(|timeout_ms| Action::OpenClient { timeout_ms }),
         1 => (0u64..8).prop_map(|session_id| Action::CloseClient { session_id }),
         4 => (select(names.producers), 0u8..4, 0u64..200_000)
@@ -78,6 +80,7 @@ fn session_actions(names: &'static Names) -> Table {
         1 => select(names.producers).prop_map(|producer| Action::DeleteProducer { producer }),
         2 => (0usize..1_000).prop_map(|operation| Action::Retry { operation }),
         2 => (0u64..6).prop_map(|revision| Action::CloseShard { revision }),
+        1 => (0u64..2).prop_map(|revision| Action::CloseForRestore { revision }),
         1 => (0u64..6).prop_map(|revision| Action::OpenShard { revision }),
     ]
 }

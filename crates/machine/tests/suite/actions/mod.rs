@@ -50,6 +50,12 @@ pub(crate) enum Action {
     ExpireNode {
         node: usize,
     },
+    /// `None` resumes the node. Otherwise it has missed this many entries.
+    SetNodeFailure {
+        node: usize,
+        missed_entries: Option<u64>,
+        has_exited: bool,
+    },
     OpenClient {
         timeout_ms: u64,
     },
@@ -68,6 +74,9 @@ pub(crate) enum Action {
     /// Sends an earlier operation again.
     Retry {
         operation: usize,
+    },
+    CloseForRestore {
+        revision: u64,
     },
     CloseShard {
         revision: u64,

@@ -8,8 +8,8 @@ use crate::common::{self, Driver, Step, sub};
 use bytes::Bytes;
 use quorate_machine::{
     Answer, CommitSettle, ConfigureMode, ConsumerIdentity, ConsumerMode, ConsumerView, DeleteConditions,
-    Envelope, KeyHash, Op, Origin, Owner, Publish, Reply, SeekTo, SessionOp, SessionOwner, Settlement,
-    ShardOp, Start,
+    Envelope, KeyHash, NodeFailure, Op, Origin, Owner, Publish, Reply, SeekTo, SessionOp, SessionOwner,
+    Settlement, ShardOp, Start,
 };
 use quorate_types::{BootId, ConsumerId, Filter, Millis, NodeId, SessionId, ShardPlace};
 use std::collections::BTreeMap;
@@ -47,6 +47,12 @@ impl Translator {
             Action::StartNode { node_id } => Some(self.start_node(node_id)),
             Action::ExpireNode { node } => {
                 Some(unnumbered(SessionOp::ExpireNode { session: node_session(driver, node)? }))
+            }
+            Action::SetNodeFailure { node, missed_entries, has_exited } => {
+                let applied = driver.machine.applied()?.index;
+                let failure = missed_entries
+                    .map(|missed| NodeFailure { last_index: applied.saturating_sub(missed), has_exited });
+                Some(unnumbered(SessionOp::SetNodeFailure { session: node_session(driver, node)?, failure }))
             }
             Action::OpenClient { timeout_ms } => {
                 let timeout = Duration::from_millis(timeout_ms);
@@ -213,6 +219,7 @@ fn topic_op(action: &Action) -> Option<Op> {
         Action::DeleteProducer { producer } => {
             return Some(SessionOp::DeleteProducer { producer: common::producer(producer) }.into());
         }
+        Action::CloseForRestore { revision } => ShardOp::CloseForRestore { revision, dry_run: false },
         Action::CloseShard { revision } => ShardOp::CloseShard { revision },
         Action::OpenShard { revision } => ShardOp::OpenShard { revision, place: ShardPlace::ONLY },
         _ => return None,

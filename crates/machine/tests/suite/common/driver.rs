@@ -13,7 +13,7 @@ use quorate_machine::{
     MessageOptions, Op, Origin, Publish, Reply, SessionOp, SettleResult, Settlement, Shard, ShardOp, Start,
     SubscriptionView, SystemOp, TopicConfig, TopicView, Verdict,
 };
-use quorate_types::{BootId, ConsumerId, GroupId, Limits, LogId, Millis, NodeId, SessionId};
+use quorate_types::{BootId, ConsumerId, GroupId, Limits, LogId, Millis, NodeId, SessionId, SubscriptionId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An operation that is ready to be added to a log entry, with its payloads (its fragment of the entry
@@ -212,7 +212,7 @@ impl Driver {
 
     /// Advances the clock, then applies ticks until no timer task is due.
     pub fn advance(&mut self, ms: u64) -> Vec<Effect> {
-        self.time += ms;
+        self.wait(ms);
         let mut effects = self.run_leader(Op::Tick).1;
         for _ in 0..100_000 {
             if self.machine.next_due().is_none_or(|at| at.get() > self.time) {
@@ -221,6 +221,25 @@ impl Driver {
             effects.extend(self.run_leader(Op::Tick).1);
         }
         panic!("timer tasks are still due after 100,000 ticks");
+    }
+
+    /// Advances the clock without a tick. While a subscription can expire, empty entries show that the time was no outage.
+    pub fn wait(&mut self, ms: u64) {
+        let end = self.time + ms;
+
+        while self.machine.now().get() + 500 < end && self.has_expiring_subscription() {
+            self.time = self.time.max(self.machine.now().get() + 500);
+            self.apply(&[]);
+        }
+        self.time = end;
+    }
+
+    fn has_expiring_subscription(&self) -> bool {
+        let Some(shard) = self.machine.shard() else { return false };
+        let mut configs = shard
+            .subscriptions_after(SubscriptionId::new(0))
+            .filter_map(|(id, _)| shard.subscription_config(id));
+        configs.any(|config| config.lifetime.expires_after.is_some())
     }
 
     pub fn create_topic(&mut self, session: SessionId, name: &str) {

@@ -4,6 +4,7 @@ use crate::common::{self, Driver, SHARD, bind, create_subscription, delete_subsc
 use crate::properties::backup::backup_and_restore;
 use quorate_machine::{
     Answer, ConsumerMode, DeleteConditions, Lifetime, Op, Owner, SessionOp, ShardOp, SubscriptionConfig,
+    Verdict,
 };
 use quorate_types::{ConsumerId, Limits, Reason, SessionId};
 use std::time::Duration;
@@ -247,4 +248,45 @@ fn largest_prefetch_of_separate_leases_is_granted_and_requeued() {
     assert!(driver.subscription("s").counters.leased > 0);
     driver.advance(0);
     assert_eq!(driver.subscription("s").counters.ready, u64::from(PREFETCH));
+}
+
+#[test]
+fn outage_does_not_count_towards_an_expiry() {
+    let (mut driver, session) = shard_with(Limits::default());
+    subscribe(&mut driver, session, "s", EXPIRING);
+    driver.advance(50_000);
+
+    driver.machine = driver.reloaded();
+    driver.time += 3_600_000;
+    driver.run_leader(Op::Tick).0.unwrap();
+
+    // The outage has taken a tenth of the remaining 10 s.
+    driver.advance(8_999);
+    assert_eq!(names(&driver), ["s"]);
+    driver.advance(1);
+    assert!(names(&driver).is_empty());
+}
+
+#[test]
+fn subscription_expires_although_every_tick_is_late() {
+    let (mut driver, session) = shard_with(Limits::default());
+    subscribe(&mut driver, session, "s", EXPIRING);
+
+    for _ in 0..100 {
+        driver.time += 1_000;
+        driver.run_leader(Op::Tick).0.unwrap();
+    }
+    assert!(names(&driver).is_empty());
+}
+
+#[test]
+fn restore_does_not_replace_a_shard_that_works_with_expiring_subscriptions() {
+    let (mut driver, session) = shard_with(Limits::default());
+    subscribe(&mut driver, session, "s", EXPIRING);
+    driver.attach(session, 1, "s", 1);
+    driver.publish(session, "t", &[("s", 1)]);
+    driver.settle(ConsumerId { session, number: 1 }, 0, 0, 1, Verdict::Ack);
+
+    let close = ShardOp::CloseForRestore { revision: 1, dry_run: false };
+    assert_eq!(driver.run(session, close).0.unwrap_err().reason(), Reason::NamespaceNotEmpty);
 }

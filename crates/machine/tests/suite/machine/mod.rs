@@ -6,6 +6,7 @@ mod backlog_memory;
 mod compaction;
 mod dead_letters;
 mod events;
+mod failed_nodes;
 mod forwarding;
 mod key_window;
 mod large_operations;

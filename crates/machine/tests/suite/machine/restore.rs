@@ -11,7 +11,7 @@ use quorate_machine::{
     RestoreError, RestoreStep, RestoreToken, SessionOp, SessionOwner, ShardBackup, ShardOp,
     SubscriptionConfig, SubscriptionKind, SystemOp, TopicConfig, Verdict,
 };
-use quorate_types::{NamespaceId, NamespaceName, ProducerName, Reason, ShardPlace};
+use quorate_types::{ConsumerId, NamespaceId, NamespaceName, ProducerName, Reason, ShardPlace};
 use std::time::Duration;
 
 const TOKEN: RestoreToken = [1; 16];
@@ -354,4 +354,24 @@ fn default_namespace_is_restored_only_when_empty_and_is_recreated_on_abort() {
     run_restore(&mut system, NamespaceRestore::Abort { id: restored.id }).unwrap();
     let recreated = default_namespace(&system);
     assert!(recreated.id != restored.id && !system.machine.system().unwrap().is_restoring(recreated.id));
+}
+
+#[test]
+fn restore_replaces_declarations_but_no_shard_in_which_work_was_done() {
+    let (mut driver, session) = Driver::shard();
+    driver.create_topic(session, "t");
+    driver.subscribe(session, "s", "t", "#");
+    driver.attach(session, 1, "s", 1);
+
+    driver.run_ok(session, ShardOp::CloseForRestore { revision: 1, dry_run: false });
+    let publish = driver.publish_step(session, "t", &[("a", 1)]);
+    assert_eq!(reason(driver.run_step(&publish).0), Reason::NamespaceRestoring);
+
+    driver.run_ok(session, ShardOp::OpenShard { revision: 2, place: Default::default() });
+    driver.publish(session, "t", &[("a", 1)]);
+    let close = ShardOp::CloseForRestore { revision: 2, dry_run: false };
+    assert_eq!(reason(driver.run(session, close.clone()).0), Reason::NamespaceNotEmpty);
+
+    driver.settle(ConsumerId { session, number: 1 }, 0, 0, 1, Verdict::Ack);
+    assert_eq!(reason(driver.run(session, close).0), Reason::NamespaceNotEmpty);
 }

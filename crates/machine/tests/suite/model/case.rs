@@ -160,6 +160,8 @@ impl Case {
             // Retries have a model test of their own.
             Action::Retry { .. } => false,
             Action::ExpireNode { .. }
+            | Action::SetNodeFailure { .. }
+            | Action::CloseForRestore { .. }
             | Action::OpenClient { .. }
             | Action::CloseClient { .. }
             | Action::ConfigureSubscription { .. }

@@ -47,6 +47,27 @@ impl Model {
         Ok(())
     }
 
+    /// Sets the time of the next entry. If the shard has missed a tick, the time since that tick is an outage.
+    pub(crate) fn advance_to(&mut self, now: u64) {
+        let tick_at =
+            self.time_to_next_expiry().map(|remaining| self.now + (remaining / 10).max(250).min(remaining));
+        let outage = now.saturating_sub(tick_at.unwrap_or(now));
+
+        if outage > 500 {
+            self.subscriptions.values_mut().for_each(|queue| queue.last_used += outage);
+        }
+        self.now = now;
+    }
+
+    pub(crate) fn time_to_next_expiry(&self) -> Option<u64> {
+        let unused =
+            self.subscriptions.iter().filter(|(name, _)| self.active_consumers(name).next().is_none());
+        let expiries = unused.filter_map(|(_, queue)| {
+            Some(queue.last_used + u64::try_from(queue.config.lifetime.expires_after?.as_millis()).unwrap())
+        });
+        expiries.min().map(|at| at.saturating_sub(self.now))
+    }
+
     /// Records that a consumer which is not passive has left the subscription.
     pub(crate) fn record_departure(&mut self, name: &str) {
         self.renew(name).unwrap();

@@ -44,6 +44,14 @@ impl Pair {
     /// Applies the action in an entry of its own, unless the model does not support it.
     pub(crate) fn act(&mut self, action: Action) {
         let Some(action) = self.case.adapt(action, &self.model) else { return };
+        // Half of the short waits pass in steps, so that they do not look like an outage.
+        if let Action::AdvanceTime { ms: ms @ 501..10_000 } = action
+            && ms % 2 == 0
+            && self.model.time_to_next_expiry().is_some()
+        {
+            self.act(Action::AdvanceTime { ms: 500 });
+            return self.act(Action::AdvanceTime { ms: ms - 500 });
+        }
         if let Action::Scan { count, .. } = action {
             return self.scan(count);
         }
@@ -77,7 +85,7 @@ impl Pair {
     fn tick(&mut self, step: &Step) {
         let (_, effects) = self.driver.run_step(step);
 
-        self.model.now = self.driver.time;
+        self.model.advance_to(self.driver.time);
         self.model.run_timeouts();
         self.model.finish_entry();
         self.compare(&effects);
@@ -86,7 +94,7 @@ impl Pair {
     fn restart_node(&mut self, step: &Step) {
         let (reply, effects) = self.driver.run_step(step);
 
-        self.model.now = self.driver.time;
+        self.model.advance_to(self.driver.time);
         self.model.end_session(self.session);
         self.model.finish_entry();
 
@@ -106,7 +114,7 @@ impl Pair {
         }
         self.translator.record(step, &reply);
 
-        self.model.now = self.driver.time;
+        self.model.advance_to(self.driver.time);
         let expected = self.model.open_producer(name, instance, timeout_ms, &reply);
         assert_eq!(reply.map_err(|refusal| refusal.reason()), expected);
         self.compare(&effects);
@@ -139,7 +147,7 @@ impl Pair {
         let (reply, effects) = self.driver.run_leader(op);
         assert_eq!(reply, Ok(Answer::Done));
 
-        self.model.now = self.driver.time;
+        self.model.advance_to(self.driver.time);
         self.model.move_dead_letters(count);
         self.model.finish_entry();
         self.compare(&effects);
@@ -202,7 +210,7 @@ impl Pair {
     fn apply_rewrite(&mut self, step: &Step) {
         let (reply, effects) = self.driver.run_step(step);
         assert_eq!(reply, Ok(Answer::Done));
-        self.model.now = self.driver.time;
+        self.model.advance_to(self.driver.time);
         self.model.finish_entry();
         self.compare(&effects);
     }

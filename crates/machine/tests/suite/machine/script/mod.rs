@@ -97,7 +97,7 @@ impl Script {
                 return Vec::new();
             }
             ["wait", ms] => {
-                self.driver.time += number(ms);
+                self.driver.wait(number(ms));
                 return Vec::new();
             }
             ["show"] => return show::state(&self.driver),

@@ -1,0 +1,47 @@
+//! Calls a running node from another process on its machine, with the node's own identity.
+
+use crate::auth::{AsNode, CALLER_HEADER};
+use crate::config::Config;
+use quorate_wire::{AddressError, ChannelOptions, Connect, InProcess, TcpNet, TlsError, TlsNet};
+use thiserror::Error;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::http::Request;
+use tower::{ServiceExt, service_fn};
+
+/// Why the settings of a node do not allow a call to its peer port.
+#[derive(Debug, Error)]
+pub enum PeerPortError {
+    /// The node's certificate or key cannot be loaded.
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    /// The node's peer address is malformed.
+    #[error(transparent)]
+    Address(#[from] AddressError),
+}
+
+/// Returns the administrative services on the peer port of the node with these settings. It connects with the first call.
+///
+/// The calls need no user. The port admits them as it admits another node: by the peer certificate, if it has TLS.
+///
+/// # Errors
+/// [`PeerPortError`].
+pub fn connect_as_node(config: &Config) -> Result<InProcess, PeerPortError> {
+    let address =
+        config.advertise.peer.as_ref().or(config.peers.get(&config.node)).unwrap_or(&config.listen.peer);
+    let channel = match config.peer_tls() {
+        Some(settings) => TlsNet::new(settings.load()?.1).channel(address, &ChannelOptions::client())?,
+        None => TcpNet.channel(address, &ChannelOptions::client())?,
+    };
+
+    Ok(InProcess::new(service_fn(move |mut request: Request<Body>| {
+        request.headers_mut().insert(CALLER_HEADER, AsNode::header());
+        let response = channel.clone().oneshot(request);
+
+        async {
+            Ok(response.await.unwrap_or_else(|error| {
+                Status::unavailable(Status::from_error(error.into()).message()).into_http()
+            }))
+        }
+    })))
+}

@@ -1,0 +1,117 @@
+//! Decides which fault this node has, from its own symptoms and the reports of the other nodes.
+
+use super::Fault;
+use super::disk::DiskSpeed;
+use super::peer::Peer;
+use quorate_storage::StorageStats;
+use quorate_types::{GroupId, NodeId};
+use quorate_wire::peer::HealthReport;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// A fault that load can imitate is reported for this long after it was last seen. The node takes over no group in that time.
+pub(super) const HOLD_TIME: Duration = Duration::from_secs(20);
+/// Only a leader can find that it cannot replicate, and clients wait while it does. So the hold time doubles with each
+/// relapse, at most this often: to 21 minutes.
+const HOLD_DOUBLINGS_MAX: u32 = 6;
+
+/// The result of one check of this node.
+#[derive(Default)]
+pub(crate) struct Symptoms {
+    pub(crate) storage: StorageStats,
+    /// How much later than planned the check ran.
+    pub(crate) task_delay: Duration,
+    /// The groups whose replicas do not keep up with their leaders.
+    pub(crate) stalled: BTreeSet<GroupId>,
+    /// A group that this node leads commits nothing, although its followers are healthy.
+    pub(crate) cannot_replicate: bool,
+    /// Some work has made no progress since the previous check.
+    pub(crate) is_waiting: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Diagnosis {
+    pub(super) symptoms: Symptoms,
+    pub(super) disk: DiskSpeed,
+    /// The fault that the last check has found.
+    pub(super) current: Option<Fault>,
+    held: Option<HeldFault>,
+}
+
+struct HeldFault {
+    fault: Fault,
+    until: Instant,
+    relapses: u32,
+}
+
+impl Diagnosis {
+    pub(super) fn update(&mut self, me: NodeId, symptoms: Symptoms, peers: &BTreeMap<NodeId, Peer>) {
+        let mut others_us: Vec<u64> =
+            peers.values().filter_map(Peer::report).map(|report| report.sync_us).collect();
+        others_us.sort_unstable();
+        self.disk.measure(
+            &symptoms.storage,
+            others_us.get(others_us.len() / 2).copied(),
+            symptoms.task_delay,
+        );
+        self.symptoms = symptoms;
+
+        self.current = Fault::ALL.into_iter().find(|fault| self.has(*fault, me.get(), peers));
+        if let Some(fault @ (Fault::DiskSlow | Fault::LosesLargePackets | Fault::CannotReplicate)) =
+            self.current
+        {
+            self.hold(fault);
+        }
+    }
+
+    /// The fault that the node reports.
+    pub(super) fn fault(&self) -> Option<Fault> {
+        let held = self.held.as_ref().filter(|held| Instant::now() < held.until).map(|held| held.fault);
+        Fault::ALL.into_iter().find(|fault| [self.current, held].contains(&Some(*fault)))
+    }
+
+    fn has(&self, fault: Fault, me: u64, peers: &BTreeMap<NodeId, Peer>) -> bool {
+        match fault {
+            Fault::DiskHangs => self.disk.hangs(),
+            Fault::LosesLargePackets => {
+                holds_for_most(peers, |_, report| report.losing_large_packets.contains(&me))
+            }
+            Fault::Unreachable => holds_for_most(peers, |_, report| report.unreachable.contains(&me)),
+            Fault::CannotConnect => holds_for_most(peers, |peer, _| peer.is_unreachable()),
+            Fault::DiskSlow => self.disk.is_slow(),
+            Fault::CannotReplicate => self.symptoms.cannot_replicate,
+            Fault::CannotApply => !self.symptoms.stalled.is_empty(),
+        }
+    }
+
+    fn hold(&mut self, fault: Fault) {
+        let now = Instant::now();
+        let relapses = match &self.held {
+            Some(held)
+                if fault == Fault::CannotReplicate
+                    && held.fault == fault
+                    && now < held.until + HOLD_TIME * (1 << HOLD_DOUBLINGS_MAX) =>
+            {
+                held.relapses + u32::from(held.until <= now)
+            }
+            _ => 0,
+        };
+
+        self.held = Some(HeldFault {
+            fault,
+            until: now + HOLD_TIME * (1 << relapses.min(HOLD_DOUBLINGS_MAX)),
+            relapses,
+        });
+    }
+}
+
+/// Whether a condition holds for most of the nodes that report, and for at least two. One bad link does not show which of its
+/// ends is at fault.
+fn holds_for_most(peers: &BTreeMap<NodeId, Peer>, condition: impl Fn(&Peer, &HealthReport) -> bool) -> bool {
+    let answers: Vec<bool> =
+        peers.values().filter_map(|peer| Some(condition(peer, peer.report()?))).collect();
+    let count = answers.iter().filter(|holds| **holds).count();
+
+    count >= 2 && 2 * count > answers.len()
+}

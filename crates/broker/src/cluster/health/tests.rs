@@ -1,0 +1,115 @@
+//! Tests of the verdicts about this node and about the exit of another.
+
+use super::diagnosis::HOLD_TIME;
+use super::*;
+use quorate_storage::StorageStats;
+use tokio::time::advance;
+
+const ME: NodeId = NodeId::new(1);
+const SECOND: NodeId = NodeId::new(2);
+const THIRD: NodeId = NodeId::new(3);
+
+/// The fault after ten syncs of 200 ms.
+fn fault_after_slow_syncs(others_us: u64, task_delay: Duration) -> Option<Fault> {
+    let health = Health::new(ME);
+    health.record_answer(SECOND, HealthReport { sync_us: 1_000, ..Default::default() });
+    health.record_answer(THIRD, HealthReport { sync_us: others_us, ..Default::default() });
+
+    for syncs in 1..=10 {
+        let storage = StorageStats { syncs, sync_us: syncs * 200_000, ..Default::default() };
+        health.diagnose(Symptoms { storage, task_delay, ..Default::default() });
+    }
+    health.fault_of(ME)
+}
+
+#[tokio::test(start_paused = true)]
+async fn disk_is_slow_only_if_neither_other_disks_nor_load_explain_it() {
+    assert_eq!(fault_after_slow_syncs(1_000, Duration::ZERO), Some(Fault::DiskSlow));
+    assert_eq!(fault_after_slow_syncs(150_000, Duration::ZERO), None);
+    assert_eq!(fault_after_slow_syncs(1_000, Duration::from_millis(100)), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_bad_link_blames_neither_end() {
+    let health = Health::new(ME);
+
+    for (witness, expected) in [(SECOND, None), (THIRD, Some(Fault::Unreachable))] {
+        health.record_answer(witness, HealthReport { unreachable: vec![ME.get()], ..Default::default() });
+        health.diagnose(Symptoms::default());
+        assert_eq!(health.fault_of(ME), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_that_fails_to_replicate_again_waits_twice_as_long() {
+    let health = Health::new(ME);
+
+    for factor in [1, 2, 4] {
+        health.diagnose(Symptoms { cannot_replicate: true, ..Default::default() });
+        health.diagnose(Symptoms::default());
+
+        advance(HOLD_TIME * factor - Duration::from_secs(1)).await;
+        assert_eq!(health.fault_of(ME), Some(Fault::CannotReplicate));
+        advance(Duration::from_secs(1)).await;
+        assert_eq!(health.fault_of(ME), None);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn exit_needs_a_second_witness_and_no_later_call() {
+    let health = Health::new(ME);
+    let voters = [ME, SECOND, THIRD];
+
+    health.record_exit(THIRD);
+    advance(EXIT_GRACE).await;
+    assert!(!health.is_exit_confirmed(THIRD, &voters));
+
+    health.record_answer(SECOND, HealthReport { exited: vec![THIRD.get()], ..Default::default() });
+    assert!(health.is_exit_confirmed(THIRD, &voters));
+
+    health.record_call(THIRD);
+    assert!(!health.is_exit_confirmed(THIRD, &voters));
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_is_suspected_until_it_has_an_answer_after_the_check_of_its_port() {
+    let health = Health::new(ME);
+    let voters = [ME, SECOND, THIRD];
+
+    for (watcher, is_majority) in [(SECOND, false), (THIRD, true)] {
+        health.record_answer(watcher, HealthReport::default());
+        health.record_closed_watch(watcher);
+        advance(EXIT_GRACE).await;
+        assert_eq!(health.is_suspected_for(EXIT_GRACE, &voters), is_majority);
+    }
+
+    for is_suspected_again in [true, false] {
+        health.record_answer(THIRD, HealthReport::default());
+        assert!(!health.is_suspected_for(EXIT_GRACE, &voters));
+        advance(2 * PORT_CHECK_TIME_MAX).await;
+        assert_eq!(health.is_suspected_for(EXIT_GRACE, &voters), is_suspected_again);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn occasional_fast_sync_does_not_hide_a_slow_disk() {
+    let health = Health::new(ME);
+    health.record_answer(SECOND, HealthReport { sync_us: 1_000, ..Default::default() });
+    let mut storage = StorageStats::default();
+
+    for sync_us in [400_000, 400_000, 1_000].repeat(3) {
+        storage.syncs += 1;
+        storage.sync_us += sync_us;
+        health.diagnose(Symptoms { storage: storage.clone(), ..Default::default() });
+    }
+    assert_eq!(health.fault_of(ME), Some(Fault::DiskSlow));
+}
+
+#[tokio::test(start_paused = true)]
+async fn symptom_does_not_replace_its_cause() {
+    let health = Health::new(ME);
+
+    health.diagnose(Symptoms { cannot_replicate: true, ..Default::default() });
+    health.diagnose(Symptoms { stalled: [GroupId::SYSTEM].into(), ..Default::default() });
+    assert_eq!(health.fault_of(ME), Some(Fault::CannotReplicate));
+}

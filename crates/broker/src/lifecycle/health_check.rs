@@ -1,0 +1,133 @@
+//! Checks regularly whether this node's replicas and its disk make progress.
+
+use crate::cluster::health::Symptoms;
+use crate::cluster::liveness::quorum_age;
+use crate::data::gateway::Gateway;
+use quorate_consensus::{Group, Registry};
+use quorate_storage::Storage;
+use quorate_types::GroupId;
+use quorate_wire::slow_transfer_time;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+use tokio::time::sleep_until;
+
+/// The time between two checks. A fault needs a few checks to be sure, and a handover must follow within 5 s.
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// A replica is stalled if it has work and applies nothing for this long. An election takes less.
+const STALL_TIME: Duration = Duration::from_secs(2);
+/// A follower is also stalled if it lacks entries that its leader had applied this many checks ago. With the session timeout,
+/// that moves its messages within 15 s.
+const LAG_CHECKS_MAX: usize = 6;
+
+/// Collects the [`Symptoms`] of this node.
+pub(super) struct HealthCheck {
+    pub(super) gateway: Gateway,
+    pub(super) registry: Registry,
+    pub(super) storage: Storage,
+}
+
+/// A replica that has entries to apply.
+#[derive(Clone, Copy)]
+struct Wait {
+    applied: u64,
+    term: u64,
+    /// Counted in checks, so that a pause of the whole process does not look like a stall.
+    duration: Duration,
+}
+
+impl HealthCheck {
+    /// Runs until the node stops.
+    pub(super) async fn run(self) {
+        let mut waits = BTreeMap::new();
+        let mut leader_indexes = VecDeque::new();
+
+        while !self.gateway.stopping().is_cancelled() {
+            let due = self.registry.tick_schedule().next(CHECK_INTERVAL);
+            sleep_until(due).await;
+
+            let mut symptoms =
+                Symptoms { task_delay: due.elapsed(), storage: self.storage.stats(), ..Symptoms::default() };
+            waits = self.check_groups(&waits, &mut symptoms);
+            self.check_lag(&mut leader_indexes, &mut symptoms);
+            self.gateway.health().diagnose(symptoms);
+
+            if self.gateway.health().is_reported(|report| report.doubts_disk) {
+                self.storage.log().start_test_write();
+            }
+        }
+    }
+
+    fn check_groups(
+        &self,
+        previous: &BTreeMap<GroupId, Wait>,
+        symptoms: &mut Symptoms,
+    ) -> BTreeMap<GroupId, Wait> {
+        let mut waits = BTreeMap::new();
+
+        for group in self.registry.groups() {
+            let id = group.id();
+            symptoms.is_waiting |= self
+                .gateway
+                .local_group(id)
+                .is_ok_and(|local| local.forwarder.time_without_answer() >= CHECK_INTERVAL);
+
+            let Some(wait) = self.wait_of(&group, previous.get(&id)) else { continue };
+            waits.insert(id, wait);
+            symptoms.is_waiting |= !wait.duration.is_zero();
+
+            if group.leadership().borrow().is_leader {
+                let transfer_time = slow_transfer_time(group.next_append_bytes().unwrap_or_default());
+                symptoms.cannot_replicate |= wait.duration > STALL_TIME.max(transfer_time);
+            } else if wait.duration >= STALL_TIME {
+                symptoms.stalled.insert(id);
+            }
+        }
+        waits
+    }
+
+    /// `leader_indexes` has the applied indexes of the leaders at the last checks, oldest first.
+    fn check_lag(&self, leader_indexes: &mut VecDeque<BTreeMap<GroupId, u64>>, symptoms: &mut Symptoms) {
+        let groups = self.registry.groups();
+        let ids = groups.iter().map(Group::id);
+        leader_indexes.push_back(ids.map(|id| (id, self.gateway.liveness().leader_index(id))).collect());
+
+        if leader_indexes.len() > LAG_CHECKS_MAX
+            && let Some(expected) = leader_indexes.pop_front()
+        {
+            let lagging = groups.iter().filter(|group| {
+                expected.get(&group.id()).is_some_and(|index| *index > *group.applied().borrow())
+            });
+            symptoms.stalled.extend(lagging.map(Group::id));
+        }
+    }
+
+    /// `None` if the replica has nothing to apply, or other nodes are the cause of its wait.
+    fn wait_of(&self, group: &Group, previous: Option<&Wait>) -> Option<Wait> {
+        let applied = *group.applied().borrow();
+        let leadership = group.leadership().borrow().clone();
+
+        let has_work = if leadership.is_leader {
+            group.next_append_bytes().is_some() && self.has_healthy_followers(group)
+        } else {
+            self.gateway.liveness().leader_index(group.id()) > applied
+        };
+
+        // A follower stays stalled during an election, but a new leader starts to wait again.
+        let term = if leadership.is_leader { leadership.term } else { 0 };
+        let unchanged = previous.filter(|wait| wait.applied == applied && wait.term == term);
+        has_work.then(|| Wait {
+            applied,
+            term,
+            duration: unchanged.map_or(Duration::ZERO, |wait| wait.duration + CHECK_INTERVAL),
+        })
+    }
+
+    /// Whether the followers alone are a majority that answers and syncs quickly.
+    fn has_healthy_followers(&self, group: &Group) -> bool {
+        let voters = group.members().voting_nodes();
+        let reports = voters.iter().filter_map(|voter| self.gateway.health().report_of(*voter));
+        let quick = reports.filter(|report| Duration::from_micros(report.sync_us) < CHECK_INTERVAL);
+
+        2 * quick.count() > voters.len() && quorum_age(group).is_some_and(|age| age < STALL_TIME / 2)
+    }
+}

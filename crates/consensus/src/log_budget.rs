@@ -1,0 +1,57 @@
+//! One budget for the log that all groups of a node keep for followers that are behind.
+
+use crate::registry::Registry;
+use quorate_types::{fair_shares, simulation};
+use std::sync::atomic::Ordering;
+
+/// A group may exceed its share by this factor before it writes a snapshot, so that each snapshot frees a whole share.
+const OVERDRAFT_FACTOR: u64 = 2;
+/// Less space than this is not worth the syncs of a snapshot.
+const GAIN_BYTES_MIN: u64 = 32 << 10;
+
+impl Registry {
+    /// Divides [`crate::ConsensusOptions::tail_bytes`] among the groups, and makes those that exceed their share purge their
+    /// logs in the background. Call it every few seconds. While the disk is low on space, the budget is 0.
+    pub fn divide_log_budget(&self, is_disk_low: bool) {
+        let groups = self.groups();
+        let Some(first) = groups.first() else { return };
+        let budget = if is_disk_low { 0 } else { first.replica().options.tail_bytes };
+
+        let demands: Vec<u64> =
+            groups.iter().map(|group| group.replica().storage.purgeable_bytes()).collect();
+        let share = largest_share(&demands, budget);
+
+        for (group, demand) in groups.iter().zip(demands) {
+            group.replica().tail_bytes.store(share, Ordering::Relaxed);
+
+            if demand > OVERDRAFT_FACTOR * share + GAIN_BYTES_MIN {
+                simulation::reached("log shortened to its share of the budget");
+                group.replica().shorten_log(demand - share);
+            }
+        }
+    }
+}
+
+/// The most that one group may keep. It includes the part of the budget that the others do not need.
+fn largest_share(demands: &[u64], budget: u64) -> u64 {
+    let shares = fair_shares(demands.iter().copied().map(to_usize), to_usize(budget));
+    let unused = budget - shares.iter().sum::<usize>() as u64;
+
+    shares.into_iter().max().unwrap_or_default() as u64 + unused
+}
+
+fn to_usize(bytes: u64) -> usize {
+    usize::try_from(bytes).unwrap_or(usize::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn busy_groups_share_what_the_others_leave() {
+        assert_eq!(largest_share(&[0, 5], 100), 100);
+        assert_eq!(largest_share(&[10, 500, 70], 100), 45);
+        assert_eq!(largest_share(&[10, 500], 0), 0);
+    }
+}
