@@ -264,7 +264,7 @@ async fn refused_restore_leaves_the_existing_namespace_usable() -> Result<()> {
     // The restore closes shard 0, which is empty, before it finds the message on shard 1.
     let topic = topic_on(1)?;
     shop.create_topic(&topic, TopicConfig::default()).await?;
-    run_json(&cluster, &["subscription", "create", "s", "--topic", &topic, "--namespace", "shop"]).await?;
+    run_json(&cluster, &["subscription", "create", "s", &topic, "--namespace", "shop"]).await?;
     run_json(&cluster, &["publish", &topic, "kept", "--namespace", "shop"]).await?;
     let (_, reason) = run_failing(&cluster, &["restore", "--file", file]).await?;
     assert_eq!(reason, "NAMESPACE_NOT_EMPTY");

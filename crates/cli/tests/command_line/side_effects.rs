@@ -59,7 +59,7 @@ fn refused_restore_keeps_the_empty_namespaces() {
     for line in ["namespace create empty", "namespace create shop", "topic create t --namespace shop"] {
         dev.run(line);
     }
-    dev.run("subscription create s --topic t --namespace shop");
+    dev.run("subscription create s t --namespace shop");
     dev.run("publish t kept --namespace shop");
     dev.run(&format!("backup --all --file {}", file.display()));
 
