@@ -343,7 +343,7 @@ spec:
                   - /quorate
                   - cluster
                   - drain
-                  - --local
+                  - --as-node=/etc/quorate/quorate.toml
                   - --unless-all-stop
                   - --timeout=600s
                   - --expires-after=1530s

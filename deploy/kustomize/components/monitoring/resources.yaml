@@ -834,6 +834,15 @@ spec:
           annotations:
             summary: Node {{ $labels.instance }} is running but not ready
             description: The node is not serving as a voter in all of its groups. Its /readyz endpoint shows the reason.
+        - alert: QuorateNodeFaulty
+          expr: quorate_node_fault == 1
+          for: 1m
+          labels:
+            severity: warning
+          annotations:
+            summary: Node {{ $labels.instance }} has the fault {{ $labels.cause }}
+            description: The node runs, but its disk or network keeps it from making progress. `quorate cluster status` says
+              what to check.
         - alert: QuorateNodeRestarting
           expr: changes(quorate_start_timestamp_seconds[30m]) > 3
           for: 1m
