@@ -10,8 +10,8 @@ const OVERDRAFT_FACTOR: u64 = 2;
 const GAIN_BYTES_MIN: u64 = 32 << 10;
 
 impl Registry {
-    /// Divides [`crate::ConsensusOptions::tail_bytes`] among the groups, and makes those that exceed their share purge their
-    /// logs in the background. Call it every few seconds. While the disk is low on space, the budget is 0.
+    /// Divides [`crate::ConsensusOptions::tail_bytes`] among the groups. A group that exceeds its share purges its
+    /// log in the background. Call it every few seconds. While the disk is low on space, the budget is 0.
     pub fn divide_log_budget(&self, is_disk_low: bool) {
         let groups = self.groups();
         let Some(first) = groups.first() else { return };
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn busy_groups_share_what_the_others_leave() {
+    fn busy_groups_share_the_unused_budget() {
         assert_eq!(largest_share(&[0, 5], 100), 100);
         assert_eq!(largest_share(&[10, 500, 70], 100), 45);
         assert_eq!(largest_share(&[10, 500], 0), 0);

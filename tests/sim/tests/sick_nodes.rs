@@ -61,7 +61,7 @@ fn silent_node_gets_no_new_messages() {
 }
 
 #[test]
-fn node_whose_links_work_in_one_direction_harms_no_client() {
+fn one_way_links_harm_no_client() {
     assert_survived(Sickness::Loses(PeerLoss::Inbound), Some("PEER_PORT_UNREACHABLE"));
     assert_survived(Sickness::Loses(PeerLoss::Outbound), Some("CANNOT_REACH_PEERS"));
 }

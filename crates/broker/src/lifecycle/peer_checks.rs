@@ -78,7 +78,7 @@ impl PeerChecks {
         nodes
     }
 
-    /// Tests the link while any node waits in vain, and after a failure until it works again.
+    /// Tests the link while any node makes no progress, and after a failure until it works again.
     async fn test_large_packets(&self, peer: &NodeRecord) {
         let health = self.gateway.health();
         let mut has_failed = false;

@@ -1,4 +1,4 @@
-//! Compares the blocks on disk with those that the state machine needs, before a replica starts.
+//! Compares the blocks on disk with the blocks that the state machine needs, before a replica starts.
 
 use crate::codec;
 use quorate_machine::{Effect, Machine, entry};

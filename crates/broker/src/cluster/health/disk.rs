@@ -5,7 +5,7 @@ use std::time::Duration;
 
 /// A sync within this time is never slow.
 const FAST_SYNC_US: u64 = 25_000;
-/// A disk is slow if its syncs take this many times as long as those of the other nodes.
+/// A disk is slow if its syncs take this many times as long as on the other nodes.
 const SLOW_FACTOR: u64 = 4;
 /// Slow measurements must outnumber fast ones by this many. Other disks that slow down at the same time
 /// have reported it by then.
