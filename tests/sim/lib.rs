@@ -17,6 +17,7 @@ mod faults;
 mod memory;
 mod net;
 mod oracle;
+mod own_process;
 mod plan;
 mod pool;
 mod probes;

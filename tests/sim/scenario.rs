@@ -8,7 +8,7 @@ use crate::faults::Sickness;
 use crate::oracle::Violation;
 use crate::plan::{AMQP_PORT, Plan, host};
 use crate::world::{ClientTask, World};
-use crate::{determinism, trace};
+use crate::{determinism, own_process, trace};
 use quorate_amqp::client as amqp;
 use quorate_client::Client;
 use quorate_machine::{Shard, System};
@@ -31,7 +31,7 @@ pub struct Scenario {
 }
 
 impl Scenario {
-    /// Runs `script` on a new thread, once the cluster has formed. `configure` can change the configuration of the
+    /// Runs `script` in a new process, once the cluster has formed. `configure` can change the configuration of the
     /// nodes.
     ///
     /// # Panics
@@ -59,18 +59,19 @@ impl Scenario {
         script: impl FnOnce(&mut Self) + Send + 'static,
     ) {
         let thread = std::thread::Builder::new().name(format!("scenario {seed}")).stack_size(8 << 20);
-        let spawned = thread.spawn(move || {
+        let simulate = move || {
             determinism::enable(seed);
             trace::start(false);
             simulation::start(None);
             let plan = Plan::from_seed(seed, Duration::ZERO).with_faults(&[]).with_config(configure);
             script(&mut Self { world: World::without_clients(plan), tasks_started: 0 });
-        });
-        match spawned.map(std::thread::JoinHandle::join) {
+        };
+
+        own_process::run(|| match thread.spawn(simulate).map(std::thread::JoinHandle::join) {
             Ok(Ok(())) => {}
             Ok(Err(panic)) => std::panic::resume_unwind(panic),
             Err(error) => unreachable!("cannot start a thread: {error}"),
-        }
+        });
     }
 
     /// Starts a client task on a new host. The client knows all nodes, or only the given one.

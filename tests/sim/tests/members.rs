@@ -19,6 +19,12 @@ async fn prepare(client: Client) -> Result<(), CallError> {
     client.create_namespace("n", 3).await.map(drop)
 }
 
+/// A call can time out, because a simulated client waits no longer for a node than that node waits for the lost one.
+fn remove_lost_node(scenario: &mut Scenario, node: u64) {
+    let mut remove = || scenario.run_client(async move |client: Client| client.remove_node(node).await);
+    assert!((0..10).any(|_| remove().is_ok()));
+}
+
 /// Publishes `count` messages, one every 5 ms, and fails unless all are confirmed.
 async fn publish_steadily(client: Client, count: u64) -> Result<(), PublishError> {
     let publisher = client.publisher(PublisherOptions::default());
@@ -99,7 +105,7 @@ fn two_lost_nodes_are_removed_one_after_the_other() {
             scenario.kill(lost);
         }
         for lost in [4, 5] {
-            scenario.run_client(async move |client: Client| client.remove_node(lost).await).unwrap();
+            remove_lost_node(scenario, lost);
         }
         scenario.wait_until(|scenario| !is_member(scenario, 1, 4) && !is_member(scenario, 1, 5));
     };
@@ -115,10 +121,7 @@ fn moves_finish_when_their_lost_destination_is_removed() {
         scenario.wait_until(|scenario| scenario.system(1, |system| !system.moves().is_empty()) == Some(true));
         scenario.retire(4);
         scenario.kill(4);
-        // The call can time out: the client's timeout is no longer than the time for which the nodes wait for the lost
-        // node.
-        let mut remove = || scenario.run_client(async |client: Client| client.remove_node(4).await);
-        assert!((0..10).any(|_| remove().is_ok()));
+        remove_lost_node(scenario, 4);
         scenario.wait_until(|scenario| is_placed_on(scenario, 1, &[1, 2, 3]) && !is_member(scenario, 1, 4));
         let publishing = scenario.spawn(None, |client| publish_steadily(client, 100));
         scenario.finish(&publishing).unwrap();
@@ -135,7 +138,7 @@ fn cluster_survives_another_failure_after_a_lost_node_is_replaced() {
         scenario.kill(2);
         assert_eq!(scenario.join(), 4);
         scenario.wait_until(|scenario| scenario.is_ready(4));
-        scenario.run_client(async |client: Client| client.remove_node(2).await).unwrap();
+        remove_lost_node(scenario, 2);
         scenario.wait_until(|scenario| is_placed_on(scenario, 3, &[1, 3, 4]) && !is_member(scenario, 3, 2));
         scenario.retire(1);
         scenario.kill(1);
@@ -218,7 +221,7 @@ fn lost_nodes_are_replaced_one_at_a_time_after_a_recovery() {
             for lost in [1, 2] {
                 let new = scenario.join();
                 scenario.wait_until(|scenario| scenario.is_ready(new));
-                scenario.run_client(async move |client: Client| client.remove_node(lost).await).unwrap();
+                remove_lost_node(scenario, lost);
                 scenario.wait_until(|scenario| !is_member(scenario, 3, lost));
             }
 

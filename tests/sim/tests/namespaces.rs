@@ -12,7 +12,6 @@ use quorate_sim::{ClientTask, Scenario};
 use quorate_types::{GroupId, Reason};
 use std::cell::Cell;
 use std::rc::Rc;
-use std::sync::mpsc;
 use std::time::Duration;
 
 /// Keeps calls from timing out while traffic is held.
@@ -312,18 +311,17 @@ fn race_delete_and_create(scenario: &mut Scenario) -> [u32; 3] {
 #[test]
 fn racing_deletes_and_creates_lose_no_confirmed_message() {
     let _core = one_core();
-    let (sender, receiver) = mpsc::channel();
-    let mut counts: Vec<[u32; 3]> = Vec::new();
-    // Not every seed has a refusal, so further seeds run until each outcome has occurred.
-    let required = first_seeds(4).count();
-    for seed in 1..=12 {
-        let sender = sender.clone();
-        Scenario::run(seed, |_| {}, move |scenario| sender.send(race_delete_and_create(scenario)).unwrap());
-        counts.extend(receiver.try_iter());
-        let occurred = |outcome: usize| counts.iter().any(|counts| counts[outcome] > 0);
-        if counts.len() >= required && (0..3).all(occurred) {
-            return;
+    let script = |scenario: &mut Scenario| {
+        let mut counts = Vec::new();
+
+        // Not every race has a refusal, so they are repeated until each outcome has occurred.
+        for _ in 0..12 {
+            counts.push(race_delete_and_create(scenario));
+            if (0..3).all(|outcome| counts.iter().any(|counts| counts[outcome] > 0)) {
+                return;
+            }
         }
-    }
-    panic!("an outcome never occurred; confirmed, refused, deleted: {counts:?}");
+        panic!("an outcome never occurred; confirmed, refused, deleted: {counts:?}");
+    };
+    first_seeds(4).for_each(|seed| Scenario::run(seed, |_| {}, script));
 }
