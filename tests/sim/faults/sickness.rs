@@ -54,12 +54,13 @@ impl Sickness {
         }
     }
 
-    /// The time within which the node's unacked messages must reach another consumer. `None` if it can still serve its own.
-    pub(crate) fn move_time_max(self) -> Option<Duration> {
-        match self {
-            Self::Killed => Some(Duration::from_secs(1)),
-            Self::SlowDisk | Self::Loses(PeerLoss::SentEntries) => None,
-            _ => Some(Duration::from_secs(15)),
-        }
+    /// The time within which the node's unacked messages must reach another consumer.
+    pub(crate) fn move_time_max(self) -> Duration {
+        Duration::from_secs(if self == Self::Killed { 1 } else { 15 })
+    }
+
+    /// Whether the node can still serve its clients as a follower.
+    pub(crate) fn may_keep_clients(self) -> bool {
+        matches!(self, Self::SlowDisk | Self::Loses(PeerLoss::SentEntries))
     }
 }

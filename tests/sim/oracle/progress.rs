@@ -1,7 +1,8 @@
 //! Invariant: while one node is sick, the clients of the other nodes make progress within fixed times.
 //!
 //! An AMQP client on the sick node holds a message and an exclusive queue. Clients of a healthy node must get confirms again, must
-//! not lose new messages to it, and must inherit both the message and the queue.
+//! not lose new messages to it, and must inherit both the message and the queue. A node that is only slow may keep both, if it still
+//! serves its own clients.
 
 use crate::faults::Sickness;
 use crate::net::{self, TracedStream};
@@ -27,6 +28,7 @@ const PROMPT_TIME: Duration = Duration::from_millis(800);
 const CHANNEL: u16 = 1;
 const HELD: &str = "progress-held";
 const SHARED: &str = "progress-shared";
+const LOCAL: &str = "progress-local";
 const EXCLUSIVE: &str = "progress-exclusive";
 
 type Connection = Client<TracedStream>;
@@ -84,15 +86,22 @@ impl ProgressCheck {
     }
 
     async fn inherit_message(&self, failed_at: Instant) -> Result<(), String> {
-        let Some(time_max) = self.sickness.move_time_max() else { return Ok(()) };
-        self.require("the unacked message moves", failed_at + time_max, async |client| {
-            receive(client, HELD, 1).await
-        })
-        .await
+        let deadline = failed_at + self.sickness.move_time_max();
+        let moved = self
+            .require("the unacked message moves", deadline, async |client| receive(client, HELD, 1).await);
+
+        tokio::select! {
+            biased;
+            result = moved => result,
+            Ok(_) = reconnecting(&self.sick_host, work_alone), if self.sickness.may_keep_clients() => Ok(()),
+        }
     }
 
     async fn inherit_queue(&self, failed_at: Instant, is_holder_closed: &Cell<bool>) -> Result<(), String> {
-        let Some(time_max) = self.sickness.move_time_max() else { return Ok(()) };
+        if self.sickness.may_keep_clients() {
+            return Ok(());
+        }
+        let time_max = self.sickness.move_time_max();
 
         // A node that still answers has a right to its queue until it closes its client.
         if matches!(self.sickness, Sickness::Loses(_) | Sickness::HangingDisk) {
@@ -150,13 +159,22 @@ async fn reconnecting(
 }
 
 async fn prepare(client: &mut Connection) -> Result<(), ClientError> {
-    for queue in [HELD, SHARED, EXCLUSIVE] {
+    for queue in [HELD, SHARED, LOCAL, EXCLUSIVE] {
         declare(client, queue).await?;
     }
 
     client.consume(CHANNEL, SHARED).await?;
     publish(client, HELD, 1).await?;
     receive(client, HELD, 1).await
+}
+
+/// Shows that a node still serves its clients. The message is small, so that the node can forward it.
+async fn work_alone(client: &mut Connection) -> Result<(), ClientError> {
+    let method = BasicPublish { routing_key: LOCAL.as_bytes(), ..Default::default() };
+    sleep(CONFIRM_TIME_MAX).await;
+
+    client.publish(CHANNEL, method, &[0, 0], &Bytes::new());
+    receive(client, LOCAL, 1).await
 }
 
 async fn receive_own_messages(client: &mut Connection) -> Result<(), ClientError> {
