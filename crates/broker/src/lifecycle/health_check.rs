@@ -39,7 +39,7 @@ impl HealthCheck {
     /// Runs until the node stops.
     pub(super) async fn run(self) {
         let mut waits = BTreeMap::new();
-        let mut leader_indexes = VecDeque::new();
+        let mut leader_indexes = LeaderIndexes::default();
 
         while !self.gateway.stopping().is_cancelled() {
             let due = self.registry.tick_schedule().next(CHECK_INTERVAL);
@@ -85,20 +85,14 @@ impl HealthCheck {
         waits
     }
 
-    /// `leader_indexes` has the applied indexes of the leaders at the last checks, oldest first.
-    fn check_lag(&self, leader_indexes: &mut VecDeque<BTreeMap<GroupId, u64>>, symptoms: &mut Symptoms) {
+    fn check_lag(&self, leader_indexes: &mut LeaderIndexes, symptoms: &mut Symptoms) {
         let groups = self.registry.groups();
         let ids = groups.iter().map(Group::id);
-        leader_indexes.push_back(ids.map(|id| (id, self.gateway.liveness().leader_index(id))).collect());
+        leader_indexes.record(ids.map(|id| (id, self.gateway.liveness().leader_index(id))).collect());
 
-        if leader_indexes.len() > LAG_CHECKS_MAX
-            && let Some(expected) = leader_indexes.pop_front()
-        {
-            let lagging = groups.iter().filter(|group| {
-                expected.get(&group.id()).is_some_and(|index| *index > *group.applied().borrow())
-            });
-            symptoms.stalled.extend(lagging.map(Group::id));
-        }
+        let lagging =
+            groups.iter().filter(|group| leader_indexes.is_lagging(group.id(), *group.applied().borrow()));
+        symptoms.stalled.extend(lagging.map(Group::id));
     }
 
     /// `None` if the replica has nothing to apply, or other nodes are the cause of its wait.
@@ -129,5 +123,44 @@ impl HealthCheck {
         let quick = reports.filter(|report| Duration::from_micros(report.sync_us) < CHECK_INTERVAL);
 
         2 * quick.count() > voters.len() && quorum_age(group).is_some_and(|age| age < STALL_TIME / 2)
+    }
+}
+
+/// The applied indexes of the leaders at the last checks, newest first.
+#[derive(Default)]
+struct LeaderIndexes(VecDeque<BTreeMap<GroupId, u64>>);
+
+impl LeaderIndexes {
+    fn record(&mut self, indexes: BTreeMap<GroupId, u64>) {
+        self.0.truncate(LAG_CHECKS_MAX);
+        self.0.push_front(indexes);
+    }
+
+    fn is_lagging(&self, group: GroupId, applied: u64) -> bool {
+        self.0
+            .get(LAG_CHECKS_MAX)
+            .and_then(|indexes| indexes.get(&group))
+            .is_some_and(|index| *index > applied)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The first check at which a follower lags, while its leader applies 100 entries between two checks.
+    fn first_lag(applied_at: fn(u64) -> u64) -> Option<u64> {
+        let mut indexes = LeaderIndexes::default();
+
+        (0..100).find(|check| {
+            indexes.record([(GroupId::SYSTEM, 100 * check)].into());
+            indexes.is_lagging(GroupId::SYSTEM, applied_at(*check))
+        })
+    }
+
+    #[test]
+    fn follower_lags_once_it_is_three_seconds_behind_although_it_makes_progress() {
+        assert_eq!(first_lag(|check| 100 * check.saturating_sub(6)), None);
+        assert_eq!(first_lag(|check| 50 * check), Some(13));
     }
 }
