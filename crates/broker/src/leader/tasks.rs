@@ -1,8 +1,8 @@
 //! Starts the background tasks of a Raft group when this node becomes its leader, and stops them when the term ends.
 //!
-//! The main loop fires the state machine's timers and maintains the group's members
-//! and leadership. To *hand over* is to transfer the leadership to another voter. The tasks that read stored messages
-//! (backfill, dead letters and rewriting) run next to that loop, and so do the tasks that watch for failing nodes.
+//! The main loop fires the state machine's timers, and maintains the group's members and leadership. To *hand over* is to
+//! transfer the leadership to another voter. The tasks that read stored messages (backfill, dead letters and rewriting) run
+//! next to that loop, and so do the tasks that watch for failing nodes.
 
 use super::block_work::LeaderTerm;
 use super::cooldown::Cooldown;

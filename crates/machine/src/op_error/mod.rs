@@ -314,7 +314,7 @@ pub enum OpError {
     )]
     PasswordNotAllowed(UserName),
     #[error(
-        "it holds messages, or its consumers have processed some: delete its subscriptions and topics, or restore under another name"
+        "it holds messages, or its consumers have processed some. Find them with `quorate subscription list`, and delete those subscriptions and their topics. Or restore under another name"
     )]
     RestoreTargetInUse,
 }
