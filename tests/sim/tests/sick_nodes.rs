@@ -3,7 +3,7 @@
 
 use crate::{first_seeds, one_core};
 use quorate_amqp::client::ClientError;
-use quorate_amqp::codec::method::{BasicConsume, QueueDeclare};
+use quorate_amqp::codec::method::{BasicConsume, ExchangeDeclare, QueueBind, QueueDeclare};
 use quorate_client::{Client, Message, PublisherOptions};
 use quorate_node::{Config, ConsensusOptions};
 use quorate_sim::{ClientTask, PeerLoss, Scenario, Sickness};
@@ -170,6 +170,70 @@ fn client_that_leaves_a_silent_leader_is_not_harmed_by_its_former_connection() {
     }
 }
 
+/// Starts an application that binds a queue to an auto-delete exchange, and consumes for `duration`.
+fn subscribe(
+    scenario: &mut Scenario,
+    node: u64,
+    queue: QueueDeclare<'static>,
+    duration: Duration,
+) -> ClientTask<Result<(), ClientError>> {
+    scenario.spawn_amqp(node, async move |client| {
+        let exchange = b"events";
+        client
+            .call(1, ExchangeDeclare { exchange, kind: b"fanout", auto_delete: true, ..Default::default() })
+            .await?;
+        client.call(1, queue).await?;
+        client.call(1, QueueBind { queue: queue.queue, exchange, ..Default::default() }).await?;
+        client.call(1, BasicConsume { queue: queue.queue, ..Default::default() }).await?;
+
+        sleep(duration).await;
+        Ok(())
+    })
+}
+
+#[test]
+fn exchange_that_is_declared_again_is_not_deleted_with_a_former_queue() {
+    let _core = one_core();
+    let failures: [fn(&mut Scenario, u64); 2] =
+        [Scenario::kill, |scenario, node| scenario.set_isolated(node, true)];
+
+    for (fail, exclusive) in failures.into_iter().flat_map(|fail| [(fail, false), (fail, true)]) {
+        Scenario::run(1, production_timeouts, move |scenario| {
+            let queue =
+                QueueDeclare { queue: b"mine", exclusive, auto_delete: !exclusive, ..Default::default() };
+            let leader = scenario.leader(SHARD).unwrap();
+            let follower = leader % 3 + 1;
+            subscribe(scenario, follower, queue, Duration::from_secs(60));
+            scenario.advance(Duration::from_secs(2));
+
+            fail(scenario, follower);
+            let again = subscribe(scenario, leader, queue, Duration::ZERO);
+            scenario.finish(&again).unwrap();
+        });
+    }
+}
+
+#[test]
+fn exchange_with_a_healthy_subscriber_is_declared_without_a_wait() {
+    let _core = one_core();
+
+    Scenario::run(1, production_timeouts, |scenario| {
+        let queue = |name| QueueDeclare { queue: name, exclusive: true, ..Default::default() };
+        let leader = scenario.leader(SHARD).unwrap();
+        let silent = leader % 3 + 1;
+        subscribe(scenario, silent, queue(b"first"), Duration::from_secs(60));
+        scenario.advance(Duration::from_secs(1));
+        subscribe(scenario, silent % 3 + 1, queue(b"second"), Duration::from_secs(60));
+        scenario.advance(Duration::from_secs(1));
+
+        scenario.set_isolated(silent, true);
+        let third = subscribe(scenario, leader, queue(b"third"), Duration::ZERO);
+        scenario.advance(Duration::from_secs(1));
+        assert!(third.is_done());
+        scenario.finish(&third).unwrap();
+    });
+}
+
 #[test]
 fn relayed_connection_ends_although_its_close_was_lost() {
     let _core = one_core();
@@ -227,6 +291,29 @@ fn node_that_is_killed_after_a_silence_is_replaced_at_once() {
 
         let successor = consume(scenario, leader, queue, Duration::ZERO);
         scenario.advance(Duration::from_secs(1));
+        assert!(successor.is_done());
+        scenario.finish(&successor).unwrap();
+    });
+}
+
+#[test]
+fn exit_is_noticed_although_a_new_process_has_opened_the_port() {
+    let _core = one_core();
+
+    Scenario::run(1, production_timeouts, |scenario| {
+        let queue = QueueDeclare { queue: b"replies", exclusive: true, ..Default::default() };
+        let leader = scenario.leader(SHARD).unwrap();
+        let restarted = leader % 3 + 1;
+        consume(scenario, restarted, queue, Duration::from_secs(60));
+        scenario.advance(Duration::from_secs(2));
+
+        scenario.kill(restarted);
+        let successor = consume(scenario, leader, queue, Duration::ZERO);
+        scenario.advance(Duration::from_millis(100));
+        scenario.set_disk_latency(restarted, Duration::from_secs(1));
+        scenario.start(restarted);
+
+        scenario.advance(Duration::from_millis(900));
         assert!(successor.is_done());
         scenario.finish(&successor).unwrap();
     });

@@ -7,6 +7,7 @@ use quorate_amqp::topology::{
     DEFAULT_EXCHANGE, ExchangeDeclaration, ExchangeKind, PublishRules, is_reserved, is_stream_topic,
 };
 use quorate_amqp::{Exception, PublishTarget, ReplyCode};
+use quorate_broker::Holders;
 use quorate_machine::{Annotations, Answer, Shard, ShardOp};
 use quorate_types::{Reason, TopicName};
 
@@ -25,8 +26,12 @@ impl VirtualHost {
 
         // Another connection can create or delete the exchange between the two steps.
         loop {
-            if may_exist && self.read_current(|shard| self.compare_exchange(shard, declaration)).await? {
-                return Ok(());
+            if may_exist {
+                self.shard.wait_for_failed_holders(Holders::OfTopic(&declaration.name)).await;
+
+                if self.read_current(|shard| self.compare_exchange(shard, declaration)).await? {
+                    return Ok(());
+                }
             }
             if !may_create {
                 return Err(resource.reserved());

@@ -53,7 +53,7 @@ impl VirtualHost {
         // Another connection can create or delete the queue between the two steps.
         loop {
             if may_exist {
-                self.shard.wait_for_failed_holders(name, Holders::OfLifetime).await;
+                self.shard.wait_for_failed_holders(Holders::OfQueue(name)).await;
 
                 let existing = self.read_current(|shard| self.compare_queue(shard, declaration)).await?;
                 if let Some(existing) = existing
@@ -72,7 +72,7 @@ impl VirtualHost {
 
     pub(crate) async fn inspect_queue(&self, name: &SubscriptionName) -> Result<QueueStatus, Exception> {
         self.check_permission("describe_subscription", Access::Inspect, self.queue(name))?;
-        self.shard.wait_for_failed_holders(name, Holders::Owner).await;
+        self.shard.wait_for_failed_holders(Holders::Owner(name)).await;
 
         let existing = self.read_current(|shard| match self.kind_of(shard, name)? {
             QueueKind::Queue => self.find_queue(shard, name).map(ExistingQueue::from),
@@ -145,7 +145,7 @@ impl VirtualHost {
 
     /// Checks that a queue or stream exists, and is not exclusive to another connection.
     pub(super) async fn check_usable(&self, name: &SubscriptionName) -> Result<QueueKind, Exception> {
-        self.shard.wait_for_failed_holders(name, Holders::Owner).await;
+        self.shard.wait_for_failed_holders(Holders::Owner(name)).await;
         let is_own = self.created_queues.lock().is_newest(name);
 
         let checked = self.look_up(|shard| match self.kind_of(shard, name) {

@@ -6,8 +6,9 @@
 use super::ShardClient;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
-use quorate_machine::NodeSession;
-use quorate_types::SubscriptionName;
+use quorate_machine::{NodeSession, Shard};
+use quorate_types::{SessionId, SubscriptionName, TopicName};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -15,29 +16,39 @@ use tokio::time::{Instant, sleep};
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A leader suspends a failed node within this time, even after several elections.
 const UNDOUBTED_TIME_MAX: Duration = Duration::from_secs(15);
+/// The most bindings of a topic that are searched for a healthy holder. Each subscriber declares the topic, so a full search
+/// would take quadratic time.
+const BINDINGS_MAX: usize = 256;
 
-/// The clients of a queue that can be in the way of another client.
+/// The clients that can be in the way of another client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Holders {
-    /// The connection to which the queue is exclusive.
-    Owner,
-    /// The clients whose end deletes the queue: its owner, or the consumers of a queue that is deleted when unused.
-    OfLifetime,
-    /// The queue's consumers.
-    Consumers,
+pub enum Holders<'a> {
+    /// The connection to which a queue is exclusive.
+    Owner(&'a SubscriptionName),
+    /// The consumers of a queue.
+    Consumers(&'a SubscriptionName),
+    /// The clients whose end deletes a queue: its owner, or the consumers of a queue that is deleted when unused.
+    OfQueue(&'a SubscriptionName),
+    /// The clients whose end deletes a topic, because it deletes all queues that the topic is bound to.
+    OfTopic(&'a TopicName),
+}
+
+/// The node sessions of some holders. An owner's session has the number of its connection.
+type HolderSessions = BTreeMap<SessionId, Option<u64>>;
+
+/// The holders on one node.
+struct Holder {
+    session: NodeSession,
+    connection: Option<u64>,
 }
 
 impl ShardClient {
-    /// Waits while a queue has such holders, and all of them are on nodes that seem to have failed. A healthy node costs one round
+    /// Waits while such holders exist, and all of them are on nodes that seem to have failed. A healthy node costs one round
     /// trip. Returns whether the local replica shows no holder now.
-    pub fn wait_for_failed_holders<'a>(
-        &'a self,
-        name: &'a SubscriptionName,
-        holders: Holders,
-    ) -> BoxFuture<'a, bool> {
+    pub fn wait_for_failed_holders<'a>(&'a self, holders: Holders<'a>) -> BoxFuture<'a, bool> {
         Box::pin(async move {
             let released = async {
-                while !self.sessions_of(name, holders).is_empty() {
+                while !self.find_holders(holders).is_empty() {
                     sleep(CHECK_INTERVAL).await;
                 }
             };
@@ -46,31 +57,28 @@ impl ShardClient {
                 biased;
                 () = released => true,
                 () = self.draining() => false,
-                () = self.find_healthy_holder(name, holders) => false,
+                () = self.find_healthy_holder(holders) => false,
             }
         })
     }
 
     /// A holder also counts as healthy if only this node cannot reach it.
-    async fn find_healthy_holder(&self, name: &SubscriptionName, holders: Holders) {
+    async fn find_healthy_holder(&self, holders: Holders<'_>) {
         let group = self.location.group;
         let mut doubted_at = Instant::now();
 
         while doubted_at.elapsed() < UNDOUBTED_TIME_MAX {
-            let sessions = self.sessions_of(name, holders);
-            if sessions.iter().all(|session| session.failure.is_some())
+            let found = self.find_holders(holders);
+            if found.iter().all(|holder| holder.session.failure.is_some())
                 && self.gateway.liveness().may_deliver(group)
             {
                 doubted_at = Instant::now();
             }
 
-            let connection = self.owning_connection(name);
-            let mut checks = FuturesUnordered::from_iter(
-                sessions
-                    .into_iter()
-                    .map(|session| self.gateway.is_session_served(group, session, connection)),
-            );
-
+            let mut checks: FuturesUnordered<_> = found
+                .iter()
+                .map(|holder| self.gateway.is_session_served(group, holder.session, holder.connection))
+                .collect();
             while let Some(is_served) = checks.next().await {
                 if is_served {
                     return;
@@ -80,28 +88,50 @@ impl ShardClient {
         }
     }
 
-    fn owning_connection(&self, name: &SubscriptionName) -> Option<u64> {
-        self.local_group.group.read(|machine| {
-            Some(machine.shard()?.subscription_state(name.as_str())?.config.lifetime.owner?.connection)
-        })
-    }
+    fn find_holders(&self, holders: Holders<'_>) -> Vec<Holder> {
+        let found = self.local_group.group.read(|machine| {
+            let sessions = self.sessions_of(machine.shard()?, holders)?;
+            let open = machine.node_sessions().into_iter();
 
-    fn sessions_of(&self, name: &SubscriptionName, holders: Holders) -> Vec<NodeSession> {
-        let sessions = self.local_group.group.read(|machine| {
-            let shard = machine.shard()?;
-            let lifetime = shard.subscription_state(name.as_str())?.config.lifetime;
-
-            let ids = match (holders, lifetime.owner) {
-                (Holders::Consumers, _) => shard.sessions_of_consumers(name.as_str()),
-                (_, Some(owner)) if Some(owner) != self.owner() => vec![owner.session],
-                (Holders::OfLifetime, None) if lifetime.delete_when_unused => {
-                    shard.sessions_of_consumers(name.as_str())
-                }
-                _ => return None,
-            };
-            Some(machine.node_sessions().into_iter().filter(|open| ids.contains(&open.session)).collect())
+            Some(
+                open.filter_map(|session| {
+                    Some(Holder { session, connection: *sessions.get(&session.session)? })
+                })
+                .collect(),
+            )
         });
 
-        sessions.unwrap_or_default()
+        found.unwrap_or_default()
+    }
+
+    /// `None` if no other client is in the way.
+    fn sessions_of(&self, shard: &Shard, holders: Holders<'_>) -> Option<HolderSessions> {
+        let mut sessions = HolderSessions::new();
+
+        match holders {
+            Holders::Owner(queue) => {
+                let owner = shard.subscription_state(queue.as_str())?.config.lifetime.owner?;
+                if Some(owner) != self.owner() {
+                    sessions.insert(owner.session, Some(owner.connection));
+                }
+            }
+            Holders::Consumers(queue) => {
+                sessions.extend(shard.sessions_of_consumers(queue.as_str()).into_iter().map(|id| (id, None)));
+            }
+            Holders::OfQueue(queue) => {
+                let lifetime = shard.subscription_state(queue.as_str())?.config.lifetime;
+                let ends_with_consumers = lifetime.delete_when_unused && lifetime.owner.is_none();
+                let holders =
+                    if ends_with_consumers { Holders::Consumers(queue) } else { Holders::Owner(queue) };
+                sessions = self.sessions_of(shard, holders)?;
+            }
+            Holders::OfTopic(topic) => {
+                for queue in shard.subscriptions_that_keep(topic.as_str(), BINDINGS_MAX) {
+                    sessions.extend(self.sessions_of(shard, Holders::OfQueue(queue))?);
+                }
+            }
+        }
+
+        (!sessions.is_empty()).then_some(sessions)
     }
 }

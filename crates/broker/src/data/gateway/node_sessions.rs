@@ -33,6 +33,7 @@ impl Gateway {
             *local.forwarder.session().borrow() == Some(session)
                 && connection.is_none_or(|number| local.has_owner(number))
         }) && liveness.may_deliver(group)
+            && !self.is_draining()
             && !self.health().is_stalled(group)
             && self
                 .relays()

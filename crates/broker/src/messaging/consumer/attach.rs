@@ -55,7 +55,7 @@ impl ShardClient {
 
             let attached = Arc::clone(&shard).submit_attach(request.clone()).await;
             if attached.as_ref().is_err_and(|refusal| refusal.reason == Reason::SubscriptionExclusive)
-                && shard.wait_for_failed_holders(&request.subscription, Holders::Consumers).await
+                && shard.wait_for_failed_holders(Holders::Consumers(&request.subscription)).await
             {
                 return shard.submit_attach(request).await;
             }

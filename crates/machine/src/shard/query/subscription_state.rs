@@ -2,7 +2,7 @@
 
 use crate::config::SubscriptionConfig;
 use crate::shard::Shard;
-use quorate_types::{Limits, SessionId, SubscriptionId};
+use quorate_types::{Limits, SessionId, SubscriptionId, SubscriptionName};
 
 /// The settings of a subscription, and how much it is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +38,30 @@ impl Shard {
 
         sessions.dedup();
         sessions
+    }
+
+    /// The subscriptions whose deletion would leave a topic unused, and so delete it. Empty if the topic would stay.
+    ///
+    /// The search stops after `bindings_max` bindings, so the result can be a sample.
+    pub fn subscriptions_that_keep(&self, topic: &str, bindings_max: usize) -> Vec<&SubscriptionName> {
+        let mut topics = Vec::from_iter(self.find_topic(topic));
+        let mut names = Vec::new();
+        let mut remaining = bindings_max;
+
+        while let Some(topic) = topics.pop() {
+            if !topic.config.delete_when_unused {
+                return Vec::new();
+            }
+
+            let bound = topic.bindings.keys().take(remaining);
+            remaining -= bound.len();
+            names.extend(bound.filter_map(|id| Some(&self.subscriptions.get(id)?.name)));
+
+            let targets = topic.topic_bindings.keys().take(remaining);
+            remaining -= targets.len();
+            topics.extend(targets.filter_map(|id| self.topics.get(id)));
+        }
+        names
     }
 
     /// The settings of a subscription, even if it was deleted and only its dead letters remain.
