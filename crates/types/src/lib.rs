@@ -12,6 +12,7 @@ mod fuzz;
 mod id;
 mod limits;
 mod memory;
+pub mod message;
 mod name;
 mod name_pattern;
 mod parts;

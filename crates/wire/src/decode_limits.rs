@@ -4,10 +4,10 @@
 //! bound the memory that decoding uses. `build.rs` generates the list of repeated fields from `proto/`, so a new field
 //! is counted automatically. Requests between nodes are not counted, because nodes trust each other.
 
-use crate::fields::{Field, Fields, Malformed};
 use crate::limits::ELEMENTS_MAX;
 use crate::v1;
 use quorate_types::Refusal;
+use quorate_types::message::protobuf::{Field, Fields, Malformed};
 use std::any::TypeId;
 
 /// Describes which fields of a request, or of a message nested in a request, have elements to count.

@@ -3,10 +3,10 @@
 //! In protobuf, fields appended to an encoded message become part of it, and repeated fields accumulate. Headers can
 //! therefore be added by appending their encoding.
 
-use crate::fields::Fields;
 use crate::v1;
 use bytes::Bytes;
 use prost::Message as _;
+use quorate_types::message::protobuf::Fields;
 
 /// Returns a copy of the encoded message with `headers` appended to its existing headers.
 pub fn add_headers(message: &[u8], headers: Vec<v1::Header>) -> Bytes {

@@ -17,7 +17,6 @@ mod closed_port;
 mod codec;
 mod decode_limits;
 mod enum_names;
-mod fields;
 #[cfg(test)]
 mod fuzz;
 mod headers;

@@ -1,7 +1,7 @@
 //! Validates an encoded message and borrows its fields without allocating. Nodes use this instead of decoding a user's
 //! message.
 
-use crate::fields::{Field, Fields, Malformed};
+use quorate_types::message::protobuf::{Field, Fields, Malformed};
 use thiserror::Error;
 
 /// Why bytes are not a valid message.

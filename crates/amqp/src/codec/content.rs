@@ -1,9 +1,9 @@
 //! The frames that carry a message: one content header, then the body in any number of frames (§4.2.6).
 
-use super::field::{Malformed, Reader};
 use super::frame::{self, Frame, FrameKind};
 use bytes::{BufMut, Bytes};
 use quorate_types::Parts;
+use quorate_types::message::field::{Malformed, Reader};
 
 /// The payload of a content header frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

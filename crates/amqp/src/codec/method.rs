@@ -2,10 +2,10 @@
 //!
 //! The arguments have the names of the specification. An argument named `reserved…` is sent as zero or empty.
 
-use super::field::{LongString, Malformed, Reader, Writer};
+use super::Table;
 use super::frame::{self, FrameKind};
-use super::table::Table;
 use bytes::BytesMut;
+use quorate_types::message::field::{LongString, Malformed, Reader, Writer};
 use thiserror::Error;
 
 /// The numbers that identify a method. The default, 0/0, stands for no method.

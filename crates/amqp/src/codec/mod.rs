@@ -4,17 +4,13 @@
 //! bytes that need not be UTF-8, and is represented as `&[u8]`.
 
 mod content;
-mod field;
 mod frame;
 #[cfg(test)]
 pub(crate) mod fuzz;
 pub mod method;
-mod properties;
-mod table;
 
 pub use content::{ContentHeader, encode_content};
-pub use field::{LongString, Malformed};
 pub use frame::{Frame, FrameError, FrameKind, PROTOCOL_HEADER};
 pub use method::{Method, MethodError, MethodId};
-pub use properties::Properties;
-pub use table::{Array, ArrayBuilder, Entry, Table, TableBuilder, Value};
+pub use quorate_types::message::field::{LongString, Malformed};
+pub use quorate_types::message::{Array, ArrayBuilder, Entry, Properties, Table, TableBuilder, Value};

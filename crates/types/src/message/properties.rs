@@ -1,4 +1,4 @@
-//! The properties of a message: a word of flags, then the value of each property whose flag is set (§4.2.6.1).
+//! The properties of a message: a word of flags, then the value of each property whose flag is set (AMQP 0-9-1 §4.2.6.1).
 
 use super::field::{Malformed, Reader, Writer};
 use super::table::Table;

@@ -1,4 +1,4 @@
-//! Field tables, which hold arguments and message headers (§4.2.5.5).
+//! Field tables, which hold arguments and message headers (AMQP 0-9-1 §4.2.5.5).
 //!
 //! The type tags are RabbitMQ's. The specification has other tags
 //! (<https://www.rabbitmq.com/amqp-0-9-1-errata>).
