@@ -8,6 +8,7 @@
 use super::{DecodeError, Input, decode, encode};
 use crate::type_config::{Entry, EntryData, Payload, SnapshotMeta, StoredMembership, Vote, raft_log_id};
 use bytes::Bytes;
+use quorate_machine::entry;
 use quorate_storage::Record;
 
 /// The format version of votes and of snapshot metadata.
@@ -57,7 +58,10 @@ pub(crate) fn decode_payload(bytes: Bytes, has_block: bool) -> Result<Payload, D
 /// # Errors
 /// If the record's bytes are malformed.
 pub(crate) fn decode_entry(record: Record) -> Result<Entry, DecodeError> {
-    Ok(Entry { log_id: raft_log_id(record.id), payload: decode_payload(record.bytes, record.has_block)? })
+    // This replica may have dropped the block. A follower that receives the entry needs it until it has caught up.
+    let has_block = record.has_block || entry::block_of(&record.bytes).is_some_and(|block| !block.is_empty());
+
+    Ok(Entry { log_id: raft_log_id(record.id), payload: decode_payload(record.bytes, has_block)? })
 }
 
 /// Returns the batch in an entry's bytes without copying, or `None` for a blank, membership or malformed entry.

@@ -176,3 +176,15 @@ fn count_beyond_the_input_is_refused_before_allocating() {
     bytes[len - 4..].fill(0xFF);
     assert_eq!(decode_append(bytes.into()).unwrap_err(), DecodeError::Truncated("append request"));
 }
+
+#[test]
+fn entry_is_replicated_with_its_block_although_the_leader_has_dropped_it() {
+    for block in ["", "messages"] {
+        let bytes =
+            quorate_machine::entry::encode_parts(Default::default(), &[], &[Bytes::from(block).into()]);
+        let record = quorate_storage::Record { id: Default::default(), has_block: false, bytes };
+
+        let (_, has_block) = encode_payload(&decode_entry(record).unwrap().payload);
+        assert_eq!(has_block, !block.is_empty());
+    }
+}
