@@ -126,16 +126,6 @@ impl LeaderClock {
         let skew = inner.offset(wall, node).map(|offset| Duration::from_millis(offset.abs_diff(median)));
         skew.is_some_and(|off| off > SKEW_MAX)
     }
-
-    /// The voter whose clock is nearest to the median, if it is nearer than ours.
-    pub(crate) fn voter_with_better_clock(&self, voters: &[NodeId], me: NodeId) -> Option<NodeId> {
-        let wall = self.clock.now();
-        let inner = self.inner.lock();
-        let median = inner.median_offset(wall, voters, me);
-        let peers = voters.iter().filter(|v| **v != me);
-        let skews = peers.filter_map(|v| Some((inner.offset(wall, *v)?.abs_diff(median), *v)));
-        skews.min().filter(|(skew, _)| *skew < median.unsigned_abs()).map(|(_, voter)| voter)
-    }
 }
 
 impl Inner {
@@ -238,15 +228,11 @@ mod tests {
         };
         // Our clock is the latest, the earliest, then the median. Only the first two cases have a better clock: the
         // median.
-        assert_eq!(
-            clock([-7_000, -16_000_000]).voter_with_better_clock(&nodes(), nodes()[0]),
-            Some(nodes()[1])
-        );
-        assert_eq!(
-            clock([16_000_000, 15_993_000]).voter_with_better_clock(&nodes(), nodes()[0]),
-            Some(nodes()[2])
-        );
-        assert_eq!(clock([7_000, -16_000_000]).voter_with_better_clock(&nodes(), nodes()[0]), None);
+        let fit =
+            |offsets| [1, 2].map(|other| !clock(offsets).is_skewed(&nodes(), nodes()[0], nodes()[other]));
+        assert_eq!(fit([-7_000, -16_000_000]), [true, false]);
+        assert_eq!(fit([16_000_000, 15_993_000]), [false, true]);
+        assert_eq!(fit([7_000, -16_000_000]), [false, false]);
     }
 
     #[tokio::test(start_paused = true)]
@@ -266,7 +252,6 @@ mod tests {
         clock.record_peer_time(nodes()[1], Instant::now(), Millis::new(1_000_000));
         clock.record_peer_time(nodes()[2], Instant::now(), Millis::new(1_000_010));
         assert!(clock.skew(&nodes(), nodes()[0]) > SKEW_MAX);
-        assert_eq!(clock.voter_with_better_clock(&nodes(), nodes()[0]), Some(nodes()[2]));
         assert_eq!(clock.timestamp(GROUP, 1, &nodes(), nodes()[0]).get(), 1_000_010);
     }
 }

@@ -137,16 +137,16 @@ impl LeaderTasks {
         Some(if is_applied { Duration::ZERO } else { TIMER_CHECK_INTERVAL })
     }
 
-    /// Hands over to the voter with the best clock if this node's clock is far from the median of the voters' clocks.
+    /// Hands over if this node's clock is far from the median of the voters' clocks, and another voter is fit to lead.
     async fn hand_over_if_skewed(&self, group: &Group) {
-        let (me, voters) = (self.handover.me, group.members().voting_nodes());
-        let clock = self.gateway.leader_clock();
-        if clock.skew(&voters, me) > SKEW_MAX
-            && let Some(better) = clock.voter_with_better_clock(&voters, me)
-        {
+        let me = self.handover.me;
+        let voters = group.members().voting_nodes();
+        let is_better = |node| node != me && self.can_lead(group, node);
+
+        if self.gateway.leader_clock().skew(&voters, me) > SKEW_MAX && voters.into_iter().any(is_better) {
             simulation::reached("leadership transferred because of clock skew");
-            tracing::warn!(group = %group.id(), %better, "this node's clock differs from the others': handing over leadership");
-            self.handover.to_matching(group, |voter| voter.node == better).await;
+            tracing::warn!(group = %group.id(), "this node's clock differs from the others': handing over leadership");
+            self.handover.to_matching(group, |voter| is_better(voter.node)).await;
         }
     }
 

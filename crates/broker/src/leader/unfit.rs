@@ -48,15 +48,27 @@ impl LeaderTasks {
         let health = self.gateway.health();
         let status = group.status();
 
-        let mut others = Vec::from_iter(&status.members.voters);
-        others
-            .retain(|voter| health.report_of(voter.node).is_some_and(|report| report.fault != fault.code()));
+        // A node that has recently been sick is still better than one that is sick now.
+        let is_urgent = !health.own_report().is_recovering;
+        let mut others = Vec::new();
+        for voter in &status.members.voters {
+            if let Some(report) = health.report_of(voter.node) {
+                others.push((
+                    *voter,
+                    Fault::from_code(&report.fault).filter(|_| !(is_urgent && report.is_recovering)),
+                ));
+            }
+        }
+
+        others.retain(|(_, theirs)| *theirs != Some(fault));
         if 2 * others.len() <= status.members.voters.len() {
             return None;
         }
 
-        others.retain(|voter| health.fault_of(voter.node).is_none_or(|fault| fault == Fault::CannotApply));
-        others.into_iter().max_by_key(|voter| status.matched.get(voter).copied().flatten()).copied()
+        others.retain(|(_, theirs)| theirs.is_none_or(|fault| fault == Fault::CannotApply));
+        others.into_iter().map(|(voter, _)| voter).max_by_key(|voter| {
+            (status.matched.get(voter).copied().flatten(), health.fault_of(voter.node).is_none())
+        })
     }
 
     async fn hand_over_on_shortage(&self, group: &Group) -> bool {

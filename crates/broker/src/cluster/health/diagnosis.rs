@@ -71,6 +71,12 @@ impl Diagnosis {
         Fault::ALL.into_iter().find(|fault| [self.current, held].contains(&Some(*fault)))
     }
 
+    /// Whether the reported fault has ended. A node that has handed over cannot know whether it could replicate again.
+    pub(super) fn is_recovering(&self) -> bool {
+        self.current.is_none_or(|fault| fault == Fault::CannotApply)
+            && matches!(self.fault(), Some(Fault::DiskSlow | Fault::LosesLargePackets))
+    }
+
     fn has(&self, fault: Fault, me: u64, peers: &BTreeMap<NodeId, Peer>) -> bool {
         match fault {
             Fault::DiskHangs => self.disk.hangs(),

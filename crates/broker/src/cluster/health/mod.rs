@@ -198,6 +198,7 @@ impl State {
             sync_us: self.diagnosis.disk.sync_us(),
             is_waiting: self.diagnosis.symptoms.is_waiting,
             doubts_disk: self.diagnosis.disk.is_in_doubt(),
+            is_recovering: self.diagnosis.is_recovering(),
         }
     }
 
