@@ -2,7 +2,7 @@
 
 use crate::harness::{Cluster, Node, consume, group, numbered_payloads, publish, run, wait_until};
 use anyhow::{Context, Result, ensure};
-use quorate_client::Client;
+use quorate_client::{Client, Headers, Start};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -107,6 +107,32 @@ async fn unrepairable_node_stops_and_is_recovered_without_the_damaged_message() 
     ensure!(status.code() == CANNOT_START, "the node exited with {status}:\n{log}");
     ensure!(log.contains("quorate cluster recover"), "the error does not say what to do:\n{log}");
     recover_without_one_message(cluster, payloads).await
+}
+
+/// Without the headers, the replay would put later messages at other positions, and later acks would remove the wrong ones.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn recovery_cuts_the_log_at_lost_headers_that_decided_a_route() -> Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    cluster.create_subscribed_topic("orders").await?;
+    let client = cluster.client(0)?;
+    client.bind_headers("orders", "orders", ("#", &Headers::all([("k", "v")])), Start::Latest).await?;
+    for payload in ["early", "damaged message", "late"] {
+        publish(&client, "orders", vec![payload.to_owned()], &Arc::default()).await?;
+    }
+
+    cluster.nodes[0].kill().await?;
+    damage(&cluster.nodes[0], "damaged message", |bytes| {
+        bytes.iter_mut().rev().take(8).for_each(|byte| *byte = 0)
+    })?;
+    let directory = cluster.nodes[0].directory.display().to_string();
+    let recovered = run(&["cluster", "recover", "--data-dir", &directory, "--yes"]).await?;
+    ensure!(recovered.code == Some(0), "{recovered:?}");
+
+    cluster.nodes[0].start()?;
+    cluster.wait_ready().await?;
+    let topic = cluster.client(0)?.describe_topic("orders").await?.topic.unwrap_or_default();
+    ensure!(topic.next_offset == 1, "{topic:?}");
+    cluster.finish().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -46,7 +46,7 @@ pub const BUGS: &[&str] = &[
     "a duplicate message ID is not detected",
     // Nodes and clients.
     "a backfill misses a message",
-    "a header scan misses a message",
+    "a header binding misses a message",
     "compaction copies the wrong message",
     "compaction drops the newest value of a key",
     "a dead letter is replaced by its neighbour",

@@ -243,6 +243,11 @@ impl Scenario {
         self.wait_until(|scenario| scenario.is_ready(node));
     }
 
+    /// Moves a node's wall clock.
+    pub fn jump_clock(&self, node: u64, ms: i64) {
+        self.world.cluster.nodes[node_index(node)].clock.jump(ms);
+    }
+
     /// Sets the memory usage that a node reads.
     pub fn set_memory_used(&self, node: u64, bytes: u64) {
         self.world.cluster.nodes[node_index(node)].memory.set_used(bytes);
@@ -360,15 +365,6 @@ impl Scenario {
         let groups = self.world.cluster.nodes[node_index(node)].groups();
         let group = groups.iter().find(|group| group.id() == shard);
         group.is_some_and(|group| group.read(|m| m.shard().is_some_and(Shard::is_restoring)))
-    }
-
-    /// Whether a shard has blocks that its leader still has to scan, as seen by `node`. Returns `None` if the shard is
-    /// not running there.
-    #[must_use]
-    pub fn has_scan(&self, node: u64, shard: GroupId) -> Option<bool> {
-        let groups = self.world.cluster.nodes[node_index(node)].groups();
-        let group = groups.iter().find(|group| group.id() == shard)?;
-        Some(group.read(|m| m.shard().is_some_and(Shard::has_scan)))
     }
 
     /// The node that leads a group.

@@ -32,7 +32,7 @@ impl Headers {
         Self(v1::HeaderMatch {
             rule: rule.into(),
             headers: pairs.into_iter().map(header).collect(),
-            names: Vec::new(),
+            ..v1::HeaderMatch::default()
         })
     }
 }

@@ -36,13 +36,20 @@ pub struct GroupRecovery {
     replacements: Vec<(DamagedEntry, Bytes)>,
 }
 
+struct Replay {
+    machine: Machine,
+    /// The entry at which the replay has ended, because it needs lost headers.
+    first_unroutable: Option<u64>,
+}
+
 impl GroupRecovery {
     /// Plans the recovery by reading the group's whole log. `cut_entries` is the number of entries that the salvage has
     /// already removed. Returns `None` if no entry can be kept.
     ///
     /// A damaged entry keeps its operations, and loses only the content of its messages. If the operations are
     /// unreadable too and the checkpoint does not include them, the log is cut before that entry. Otherwise later
-    /// operations would run on a different state, and could settle the wrong messages.
+    /// operations would run on a different state, and could settle the wrong messages. The log is also cut if the lost
+    /// content has decided where the messages went.
     ///
     /// # Errors
     /// When the disk fails.
@@ -79,7 +86,15 @@ impl GroupRecovery {
                 replacements.push((damaged, bytes));
             }
             let (storage, cut_entries) = (storage.clone(), cut_entries + last.index - last_index);
-            Ok(Some(Self { last_index, lost_blocks, cut_entries, storage, group, replacements }))
+            let mut plan = Self { last_index, lost_blocks, cut_entries, storage, group, replacements };
+
+            // A state that cannot be read is reported when it is needed.
+            if !plan.lost_blocks.is_empty()
+                && let Ok(Replay { first_unroutable: Some(index), .. }) = plan.replay().await
+            {
+                plan.cut_before(index);
+            }
+            Ok(Some(plan))
         })
     }
 
@@ -88,26 +103,38 @@ impl GroupRecovery {
     /// # Errors
     /// When rows or entries cannot be read.
     pub fn newest_state(&self) -> BoxFuture<'_, Result<Machine, StartError>> {
-        Box::pin(async move {
-            let id = self.group.id();
-            let unreadable = |source| StartError::Storage { group: id, source };
-            let recovered = self.group.recovered().await.map_err(unreadable)?;
-            let mut machine = checkpointed_machine(id, recovered.applied, recovered.rows)?;
-            for index in self.group.first()..=self.last_index {
-                let record = self.group.readable_entry(index).await.map_err(unreadable)?;
-                let replaced = self.replacements.iter().find(|(damaged, _)| damaged.id.index == index);
-                let replaced = replaced.map(|(damaged, bytes)| (damaged.id, bytes.clone()));
-                let Some((log_id, bytes)) = record.map(|record| (record.id, record.bytes)).or(replaced)
-                else {
-                    break;
-                };
-                match codec::extract_batch(bytes).and_then(|bytes| entry::decode(bytes).ok()) {
-                    Some(batch) => drop(machine.apply(log_id, &batch)),
-                    None => machine.skip(log_id),
-                }
+        Box::pin(async move { Ok(self.replay().await?.machine) })
+    }
+
+    fn cut_before(&mut self, index: u64) {
+        self.cut_entries += self.last_index + 1 - index;
+        self.last_index = index - 1;
+        self.lost_blocks.retain(|lost| *lost < index);
+        self.replacements.retain(|(damaged, _)| damaged.id.index < index);
+    }
+
+    async fn replay(&self) -> Result<Replay, StartError> {
+        let id = self.group.id();
+        let unreadable = |source| StartError::Storage { group: id, source };
+        let recovered = self.group.recovered().await.map_err(unreadable)?;
+        let mut machine = checkpointed_machine(id, recovered.applied, recovered.rows)?;
+        for index in self.group.first()..=self.last_index {
+            let record = self.group.readable_entry(index).await.map_err(unreadable)?;
+            let replaced = self.replacements.iter().find(|(damaged, _)| damaged.id.index == index);
+            let replaced = replaced.map(|(damaged, bytes)| (damaged.id, bytes.clone()));
+            let Some((log_id, bytes)) = record.map(|record| (record.id, record.bytes)).or(replaced) else {
+                break;
+            };
+            let Some(batch) = codec::extract_batch(bytes).and_then(|bytes| entry::decode(bytes).ok()) else {
+                machine.skip(log_id);
+                continue;
+            };
+
+            if machine.apply(log_id, &batch).depends_on_block && self.lost_blocks.contains(&index) {
+                return Ok(Replay { machine, first_unroutable: Some(index) });
             }
-            Ok(machine)
-        })
+        }
+        Ok(Replay { machine, first_unroutable: None })
     }
 
     /// Queues the blocks of the entries at `indexes` as received blocks of `target`.

@@ -123,6 +123,15 @@ pub fn bodies(block: &Bytes, fragment: u32, slot: u32, count: u32) -> Result<Vec
     Ok(bodies)
 }
 
+/// Iterates over the bodies of all fragments. Stops at malformed bytes.
+pub(crate) fn all_bodies(block: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let fragments =
+        std::iter::successors(FragmentView::at(block, 0).ok(), |last| FragmentView::at(block, last.end).ok());
+    let bodies = fragments.flat_map(|view| (0..view.count).map(move |index| view.body(index)));
+
+    bodies.map_while(|body| body.and_then(|(from, to)| block.get(from..to)))
+}
+
 /// The byte range of the complete fragments that hold the first `slot + count` bodies, starting with the fragment at
 /// byte position `fragment`.
 ///

@@ -9,6 +9,7 @@ use crate::message::finished::FinishedRun;
 use crate::op::applied::{Deliver, Effect, LeaseRun};
 use crate::rows::RowKey;
 use crate::rows::dirty::DirtyRows;
+use bytes::Bytes;
 use quorate_types::{ConsumerId, Limits, LogId, Millis, NodeId, SubscriptionId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,8 +55,10 @@ pub(crate) struct Context {
     pub(crate) block_changes: BTreeMap<u64, BlockChange>,
     /// The messages of the current grant, if their subscription counts the bytes of its leases.
     pub(crate) unmeasured_leases: Vec<UnmeasuredLease>,
-    /// Size of all payloads in this entry.
-    pub(crate) block_bytes: u32,
+    /// The payloads of this entry.
+    pub(crate) block: Bytes,
+    /// See [`crate::Applied::depends_on_block`].
+    pub(crate) has_read_block: bool,
     /// Transitions that this entry may still make.
     budget: Budget,
     /// Evictions from full backlogs that this entry may still make, each of messages in one block. It allows as much

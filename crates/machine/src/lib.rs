@@ -46,7 +46,9 @@ pub use config::backlog::{BacklogLimit, WhenFull};
 pub use config::backoff::Backoff;
 pub use config::lifetime::{Lifetime, Owner};
 pub use config::settings::{ConfigureMode, Deletion, SubscriptionSetting, TopicSetting};
-pub use config::{DeadLetterLimits, Routing, SubscriptionConfig, SubscriptionKind, TopicConfig};
+pub use config::{
+    DeadLetterLimits, HashInput, InvalidHashInput, Routing, SubscriptionConfig, SubscriptionKind, TopicConfig,
+};
 pub use machine::Machine;
 pub use message::counters::MessageCounters;
 pub use message::finished::{FinishedRun, Outcome};

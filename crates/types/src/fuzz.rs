@@ -82,11 +82,11 @@ fn fuzz_selector() {
         let Ok(filter) = filter else { return };
         stats.count_valid();
         assert!(filter.matches(&subject) || !filter.matches_all());
-        let pairs =
-            (0..source.below(20)).map(|_| (source.text(), source.bytes(3).into())).collect::<Vec<_>>();
+        let pairs = (0..source.below(20)).map(|_| (source.text(), source.bytes(3))).collect::<Vec<_>>();
+        let pairs = pairs.iter().map(|(name, value)| crate::message::Header::string(name, value));
         let headers = HeaderMatch::new(source.any().unwrap(), pairs.clone()).ok();
         let selector = Selector { filter, headers };
-        let _ = selector.matches(&subject, pairs.iter().map(|(name, value)| (name.as_str(), &value[..])));
+        let _ = selector.matches(&subject, &pairs.collect());
     });
 }
 

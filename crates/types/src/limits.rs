@@ -27,9 +27,6 @@ pub struct Limits {
     pub marks_max: u32,
     /// Maximum size of the annotations of all topics and subscriptions in a shard. Default 64 MiB.
     pub annotation_bytes_max: u32,
-    /// Maximum topics to which a message can be forwarded, directly or indirectly. Default 2,000, because the message is
-    /// stored in each of them.
-    pub topics_reached_max: u32,
     /// Maximum message ids that a topic remembers in its deduplication window. Default 1,000,000. Each takes about 110
     /// bytes of memory.
     pub message_ids_max: u32,
@@ -98,7 +95,6 @@ impl Default for Limits {
             bindings_max: 10_000,
             marks_max: 100,
             annotation_bytes_max: 64 << 20,
-            topics_reached_max: 2_000,
             message_ids_max: 1_000_000,
             keys_max: 1_000_000,
             consumers_max: 10_000,

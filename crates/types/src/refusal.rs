@@ -104,8 +104,6 @@ reasons! {
     WrongOwner = "WRONG_OWNER", Refused;
     /// The node session that would own the new subscription has ended.
     OwnerNotFound = "OWNER_NOT_FOUND", Refused;
-    /// The binding would forward messages in a cycle.
-    BindingLoop = "BINDING_LOOP", Refused;
     /// A mandatory publish contains a message that matches no subscription, or a commit that must store its messages
     /// would discard one.
     Unroutable = "UNROUTABLE", Refused;

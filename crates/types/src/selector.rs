@@ -1,8 +1,8 @@
 //! Selectors decide which messages a binding routes: by subject, and optionally by headers, like RabbitMQ's headers
 //! exchange.
 
+use crate::message::{Header, Headers};
 use crate::{Filter, subjects};
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -24,11 +24,7 @@ impl Selector {
     }
 
     /// Returns whether a message with this [subject list](crate::SUBJECT_SEPARATOR) and these headers matches.
-    pub fn matches<'a>(
-        &self,
-        subject_list: &str,
-        headers: impl Iterator<Item = (&'a str, &'a [u8])>,
-    ) -> bool {
+    pub fn matches(&self, subject_list: &str, headers: &Headers<'_>) -> bool {
         subjects(subject_list).any(|subject| self.filter.matches(subject))
             && self.headers.as_ref().is_none_or(|condition| condition.matches(headers))
     }
@@ -47,37 +43,33 @@ impl fmt::Display for Selector {
     }
 }
 
-/// A condition on headers: a message must have all, or any, of a set of name-value pairs and names.
+/// A condition on headers: a message must have all, or any, of a set of headers.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "SerializedHeaderMatch")]
 pub struct HeaderMatch {
     rule: MatchRule,
-    pairs: BTreeSet<(String, Bytes)>,
-    /// Headers that match with any value.
-    names: BTreeSet<String>,
+    headers: BTreeSet<Header<'static>>,
 }
 
-/// How many pairs of a [`HeaderMatch`] a message must have.
+/// How many headers of a [`HeaderMatch`] a message must have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum MatchRule {
-    /// Every pair.
+    /// Every header.
     #[default]
     All,
-    /// At least one pair.
+    /// At least one header.
     Any,
 }
 
 /// Why a header condition is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum HeaderMatchError {
-    /// There are no pairs, or too many.
-    #[error(
-        "the selector has {count} headers: give 1 to {max}, or omit the header condition to select by subject only"
-    )]
+    /// There are too many headers.
+    #[error("the selector has {count} headers: give at most {max}")]
     Count {
-        /// Number of distinct pairs given.
+        /// Number of distinct headers given.
         count: usize,
-        /// Maximum number of pairs.
+        /// Maximum number of headers.
         max: usize,
     },
     /// A name is empty, or a name or value is too long.
@@ -93,90 +85,49 @@ pub enum HeaderMatchError {
 }
 
 impl HeaderMatch {
-    /// Maximum distinct pairs in one condition. Small, because every candidate message is compared with all of them.
-    pub const PAIRS_MAX: usize = 16;
-    /// Maximum length of a name or value, the same as for a filter. Small, because the pairs are replicated state.
+    /// Maximum distinct headers in one condition. Each is a level of a topic's index.
+    pub const HEADERS_MAX: usize = 16;
+    /// Maximum length of a name or value, the same as for a filter. Small, because the headers are replicated state.
     pub const BYTES_MAX: usize = 255;
 
-    /// Creates a condition from name-value pairs.
+    /// Creates a condition. Without headers, [`MatchRule::All`] matches every message, and [`MatchRule::Any`] matches none.
     ///
     /// # Errors
-    /// [`HeaderMatchError`] if there are no pairs or too many, or if a name or value has an invalid length.
-    pub fn new(
+    /// [`HeaderMatchError`] if there are too many headers, or if a name or value has an invalid length.
+    pub fn new<'a>(
         rule: MatchRule,
-        pairs: impl IntoIterator<Item = (String, Bytes)>,
+        headers: impl IntoIterator<Item = Header<'a>>,
     ) -> Result<Self, HeaderMatchError> {
-        let condition = Self::with_names(rule, pairs, [])?;
-        if condition.pairs.is_empty() {
-            return Err(HeaderMatchError::Count { count: 0, max: Self::PAIRS_MAX });
-        }
-
-        Ok(condition)
-    }
-
-    /// Creates a condition from name-value pairs, and from the names of headers that may have any value. Without both,
-    /// [`MatchRule::All`] matches every message, and [`MatchRule::Any`] matches none.
-    ///
-    /// # Errors
-    /// [`HeaderMatchError`] if there are too many pairs and names, or if a name or value has an invalid length.
-    pub fn with_names(
-        rule: MatchRule,
-        pairs: impl IntoIterator<Item = (String, Bytes)>,
-        names: impl IntoIterator<Item = String>,
-    ) -> Result<Self, HeaderMatchError> {
-        let pairs: BTreeSet<(String, Bytes)> = pairs.into_iter().collect();
-        let names: BTreeSet<String> = names.into_iter().collect();
-
-        let count = pairs.len() + names.len();
-        if count > Self::PAIRS_MAX {
-            return Err(HeaderMatchError::Count { count, max: Self::PAIRS_MAX });
+        let headers: BTreeSet<_> = headers.into_iter().map(Header::into_owned).collect();
+        if headers.len() > Self::HEADERS_MAX {
+            return Err(HeaderMatchError::Count { count: headers.len(), max: Self::HEADERS_MAX });
         }
 
         let max = Self::BYTES_MAX;
-        let sizes = pairs.iter().map(|(name, value)| (name, value.len()));
-        for (name, value_bytes) in sizes.chain(names.iter().map(|name| (name, 0))) {
+        for Header { name, value } in &headers {
+            let value_bytes = value.text().len();
             if !(1..=max).contains(&name.len()) || value_bytes > max {
-                return Err(HeaderMatchError::Length { name: name.clone(), value_bytes, max });
+                return Err(HeaderMatchError::Length { name: name.to_string(), value_bytes, max });
             }
         }
 
-        Ok(Self { rule, pairs, names })
+        Ok(Self { rule, headers })
     }
 
-    /// Returns the names of the headers that match with any value, in sorted order.
-    pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.names.iter().map(String::as_str)
-    }
-
-    /// Returns whether a message must have all pairs or any of them.
+    /// Returns whether a message must have all headers or any of them.
     pub fn rule(&self) -> MatchRule {
         self.rule
     }
 
-    /// Returns the name-value pairs in sorted order.
-    pub fn pairs(&self) -> impl Iterator<Item = (&str, &Bytes)> {
-        self.pairs.iter().map(|(name, value)| (name.as_str(), value))
+    /// Returns the headers in sorted order.
+    pub fn headers(&self) -> impl Iterator<Item = &Header<'static>> {
+        self.headers.iter()
     }
 
-    /// Returns whether the headers satisfy the condition. If a name occurs several times, any of its values can match.
-    fn matches<'a>(&self, headers: impl Iterator<Item = (&'a str, &'a [u8])>) -> bool {
-        // A bit for each pair and each name that was found.
-        let all_bits = (1u32 << (self.pairs.len() + self.names.len())) - 1;
-        let mut matched_bits = 0u32;
-
-        for (name, value) in headers {
-            let by_pair =
-                self.pairs.iter().map(|(pair_name, pair_value)| pair_name == name && pair_value == value);
-            let by_name = self.names.iter().map(|wanted| wanted == name);
-
-            for (bit, is_match) in by_pair.chain(by_name).enumerate() {
-                matched_bits |= u32::from(is_match) << bit;
-            }
-        }
-
+    fn matches(&self, headers: &Headers<'_>) -> bool {
         match self.rule {
-            MatchRule::All => matched_bits == all_bits,
-            MatchRule::Any => matched_bits != 0,
+            MatchRule::All => self.headers().all(|header| headers.contains(header)),
+            MatchRule::Any => self.headers().any(|header| headers.contains(header)),
         }
     }
 }
@@ -188,8 +139,7 @@ impl fmt::Display for HeaderMatch {
             MatchRule::Any => "any",
         };
         write!(f, "{rule} of")?;
-        self.pairs.iter().try_for_each(|(name, value)| write!(f, " {name}={}", value.escape_ascii()))?;
-        self.names.iter().try_for_each(|name| write!(f, " {name}"))
+        self.headers().try_for_each(|header| write!(f, " {header}"))
     }
 }
 
@@ -197,30 +147,33 @@ impl fmt::Display for HeaderMatch {
 #[derive(Deserialize)]
 struct SerializedHeaderMatch {
     rule: MatchRule,
-    pairs: Vec<(String, Bytes)>,
-    names: Vec<String>,
+    headers: Vec<Header<'static>>,
 }
 
 impl TryFrom<SerializedHeaderMatch> for HeaderMatch {
     type Error = HeaderMatchError;
 
     fn try_from(decoded: SerializedHeaderMatch) -> Result<Self, HeaderMatchError> {
-        Self::with_names(decoded.rule, decoded.pairs, decoded.names)
+        Self::new(decoded.rule, decoded.headers)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::message::Value;
 
     fn selector(filter: &str, rule: MatchRule, pairs: &[(&str, &str)]) -> Selector {
-        let pairs = pairs.iter().map(|(n, v)| ((*n).to_owned(), Bytes::copy_from_slice(v.as_bytes())));
+        let pairs = pairs.iter().map(|(n, v)| Header::string(n, v.as_bytes()));
         let headers = Some(HeaderMatch::new(rule, pairs).unwrap());
         Selector { filter: Filter::parse(filter).unwrap(), headers }
     }
 
     fn matches(selector: &Selector, subject: &str, headers: &[(&str, &str)]) -> bool {
-        selector.matches(subject, headers.iter().map(|(name, value)| (*name, value.as_bytes())))
+        selector.matches(
+            subject,
+            &headers.iter().map(|(name, value)| Header::string(name, value.as_bytes())).collect(),
+        )
     }
 
     #[test]
@@ -253,16 +206,14 @@ mod tests {
 
     #[test]
     fn number_and_length_of_pairs_are_limited() {
-        let pairs = |count: usize| (0..count).map(|n| (n.to_string(), Bytes::new()));
-        let sixteen = HeaderMatch::new(MatchRule::All, pairs(16)).unwrap();
-        assert!(
-            sixteen.matches(pairs(16).map(|(n, _)| n).collect::<Vec<_>>().iter().map(|n| (&**n, &b""[..])))
-        );
+        let values: Vec<[u8; 1]> = (0..17).map(|n| [n]).collect();
+        let pairs = |count: usize| values[..count].iter().map(|value| Header::string("k", value));
+        assert!(HeaderMatch::new(MatchRule::All, pairs(16)).unwrap().matches(&pairs(16).collect()));
         assert!(matches!(HeaderMatch::new(MatchRule::All, pairs(17)), Err(HeaderMatchError::Count { .. })));
-        assert!(matches!(HeaderMatch::new(MatchRule::All, pairs(0)), Err(HeaderMatchError::Count { .. })));
+
         let long = "x".repeat(256);
         for (name, value) in [("", ""), (long.as_str(), ""), ("k", long.as_str())] {
-            let pair = (name.to_owned(), Bytes::copy_from_slice(value.as_bytes()));
+            let pair = Header::string(name, value.as_bytes());
             let refused = HeaderMatch::new(MatchRule::Any, [pair]);
             assert!(matches!(refused, Err(HeaderMatchError::Length { .. })));
         }
@@ -275,19 +226,23 @@ mod tests {
     }
 
     #[test]
-    fn name_matches_a_header_with_any_value() {
-        let pair = ("a".to_owned(), Bytes::from_static(b"1"));
-        let condition = HeaderMatch::with_names(MatchRule::All, [pair], ["b".to_owned()]).unwrap();
+    fn void_matches_any_value_and_a_number_matches_no_string() {
+        let number = Header::from_amqp(b"a", Value::Integer(1));
+        let condition =
+            HeaderMatch::new(MatchRule::All, [number.clone(), Header::from_amqp(b"b", Value::Void)]).unwrap();
 
-        assert!(condition.matches([("a", &b"1"[..]), ("b", b"other")].into_iter()));
-        assert!(!condition.matches([("a", &b"1"[..]), ("c", b"")].into_iter()));
+        assert!(condition.matches(&Headers::from_iter([number.clone(), Header::string("b", b"other")])));
+        assert!(!condition.matches(&Headers::from_iter([number, Header::string("c", b"")])));
+        assert!(
+            !condition.matches(&Headers::from_iter([Header::string("a", b"1"), Header::string("b", b"")]))
+        );
     }
 
     #[test]
     fn selector_matches_any_subject_of_a_list() {
         let selector = Selector::from(Filter::pattern("a.*").unwrap());
 
-        assert!(selector.matches("b\na.x", std::iter::empty()));
-        assert!(!selector.matches("a\nb.x", std::iter::empty()));
+        assert!(selector.matches("b\na.x", &Headers::default()));
+        assert!(!selector.matches("a\nb.x", &Headers::default()));
     }
 }

@@ -1,4 +1,4 @@
-//! Reads and adds the headers of an encoded message without decoding the message.
+//! Adds headers to an encoded message without decoding the message.
 //!
 //! In protobuf, fields appended to an encoded message become part of it, and repeated fields accumulate. Headers can
 //! therefore be added by appending their encoding.
@@ -6,7 +6,6 @@
 use crate::v1;
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_types::message::protobuf::Fields;
 
 /// Returns a copy of the encoded message with `headers` appended to its existing headers.
 pub fn add_headers(message: &[u8], headers: Vec<v1::Header>) -> Bytes {
@@ -23,38 +22,12 @@ pub fn replace_subject(message: &[u8], subject: &str) -> Bytes {
     replaced.into()
 }
 
-/// Iterates over the names and values of an encoded message's headers, in order. Stops at malformed bytes or at a
-/// header name that is not UTF-8.
-pub fn headers(message: &[u8]) -> impl Iterator<Item = (&str, &[u8])> {
-    let fields = Fields::new(message).map_while(Result::ok);
-    let headers = fields.filter(|field| field.number == 3).map_while(|field| field.bytes);
-    headers.map_while(|header| {
-        let (mut name, mut value) = ("", &[][..]);
-        for field in Fields::new(header) {
-            let field = field.ok()?;
-            match (field.number, field.bytes) {
-                (1, Some(bytes)) => name = std::str::from_utf8(bytes).ok()?,
-                (2, Some(bytes)) => value = bytes,
-                _ => {}
-            }
-        }
-        Some((name, value))
-    })
-}
-
-/// Returns the field `amqp_properties` of an encoded message, or `None` if it is empty. This is faster than
-/// [`crate::MessageView::parse`], because it validates nothing.
-pub fn amqp_properties(message: &[u8]) -> Option<&[u8]> {
-    let fields = Fields::new(message).map_while(Result::ok);
-    // As in every protobuf decoder, the last occurrence of a field wins.
-    let field = fields.filter(|field| field.number == 10).last()?;
-    field.bytes.filter(|bytes| !bytes.is_empty())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::headers;
     use proptest::prelude::*;
+    use quorate_types::message::amqp_properties;
 
     proptest! {
         #[test]
@@ -81,7 +54,8 @@ mod tests {
         };
 
         assert_eq!(amqp_properties(&with(b"")), None);
-        assert_eq!(amqp_properties(&[with(b"first"), with(b"last")].concat()), Some(&b"last"[..]));
+        let twice = [with(b"\x08\0\x01"), with(b"\x08\0\x02")].concat();
+        assert_eq!(amqp_properties(&twice).unwrap().priority, Some(2));
     }
 
     #[test]

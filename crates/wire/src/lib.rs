@@ -39,7 +39,7 @@ mod view;
 pub use change::{ChangeError, ChangeRequest, change_shards};
 pub use client_name::{CLIENT_NAME_BYTES_MAX, CLIENT_NAME_KEY, is_control, sanitize_client_name};
 pub use closed_port::closes_its_port;
-pub use headers::{add_headers, amqp_properties, headers, replace_subject};
+pub use headers::{add_headers, replace_subject};
 pub use in_process::InProcess;
 pub use known_addresses::KnownAddresses;
 pub use limits::{
@@ -57,6 +57,7 @@ pub use parse::{
 };
 pub use peer_convert::{forward_error, member, refusal_of_forward, voter};
 pub use ping::ping;
+pub use quorate_types::message::own_headers as headers;
 pub use scope::Scope;
 pub use status::{
     REASON_KEY, RETRY_AFTER_KEY, code_of, error_of, refusal_of, refusal_of_error, status_of, with_retry_after,

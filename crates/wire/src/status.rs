@@ -54,7 +54,6 @@ pub const fn code_of(reason: Reason) -> Code {
         | Reason::TopicInUse
         | Reason::TopicHasBindings
         | Reason::RoleInUse
-        | Reason::BindingLoop
         | Reason::Unroutable
         | Reason::WrongShard
         | Reason::CrossShard

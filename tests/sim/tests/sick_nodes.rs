@@ -116,6 +116,38 @@ fn equally_slow_disks_keep_their_leader() {
 }
 
 #[test]
+fn nodes_with_wrong_clocks_do_not_hand_over_to_a_silent_one() {
+    let _core = one_core();
+
+    Scenario::run(1, production_timeouts, |scenario| {
+        scenario.jump_clock(1, -20_000);
+        scenario.jump_clock(3, 20_000);
+        scenario.wait_until(|scenario| scenario.leads(2, SHARD));
+
+        let violation = scenario.check_progress(2, Sickness::Silent);
+        assert!(violation.is_none(), "{violation:?}");
+    });
+}
+
+#[test]
+fn slow_leader_hands_over_although_another_disk_was_slow_recently() {
+    let _core = one_core();
+
+    Scenario::run(1, production_timeouts, |scenario| {
+        let first = scenario.leader(SHARD).unwrap();
+        scenario.set_disk_latency(first, Duration::from_millis(400));
+        scenario
+            .run_client(async |client: Client| client.create_topic("t", Default::default()).await)
+            .unwrap();
+        scenario.wait_until(|scenario| scenario.leader(SHARD).is_some_and(|leader| leader != first));
+        scenario.set_disk_latency(first, Duration::ZERO);
+
+        let violation = scenario.check_progress(scenario.leader(SHARD).unwrap(), Sickness::SlowDisk);
+        assert!(violation.is_none(), "{violation:?}");
+    });
+}
+
+#[test]
 fn each_missing_remedy_is_detected() {
     let _core = one_core();
     let cases = [

@@ -1,5 +1,5 @@
-//! A client that replaces a subscription's header filter while it publishes. It checks that every confirmed message is
-//! routed, although its binding is removed right after the confirm.
+//! A client that replays messages through a header filter, and removes the filter at once. It checks that the replay still routes
+//! every confirmed message.
 
 use super::Shared;
 use super::rounds::{RoundResult, Rounds};
@@ -17,7 +17,8 @@ pub(super) async fn run(shared: Rc<Shared>) {
 }
 
 async fn replace_filters(client: &Client, name: &str, rng: &mut Rng) -> RoundResult {
-    client.create_topic(name, v1::TopicConfig::default()).await.ok()?;
+    let config = v1::TopicConfig { retention_bytes: Some(1 << 20), ..v1::TopicConfig::default() };
+    client.create_topic(name, config).await.ok()?;
     client.create_subscription(name, v1::SubscriptionConfig::default(), &[]).await.ok()?;
 
     let publisher = client.publisher(PublisherOptions::default());
@@ -25,13 +26,13 @@ async fn replace_filters(client: &Client, name: &str, rng: &mut Rng) -> RoundRes
     for version in 0..rng.between(1, 4) {
         let version = version.to_string();
         let filter = Headers::all([(HEADER, version.clone())]);
-        client.bind_headers(name, name, ("#", &filter), Start::Latest).await.ok()?;
 
         let count = rng.between(1, 20);
         let batch = (0..count).map(|_| Message::new("x").header(HEADER, version.clone()));
         publisher.publish_batch(name, batch).await.ok()?;
         confirmed += count;
 
+        client.bind_headers(name, name, ("#", &filter), Start::Earliest).await.ok()?;
         client.unbind_headers(name, name, ("#", &filter)).await.ok()?;
     }
 

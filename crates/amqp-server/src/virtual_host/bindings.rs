@@ -33,7 +33,7 @@ impl VirtualHost {
             Route::ToSubscription(subscription, selector) => {
                 ShardOp::Unbind { topic: source, subscription, selector }
             }
-            Route::ToTopic(to, filter) => ShardOp::UnbindTopic { from: source, to, filter },
+            Route::ToTopic(to, selector) => ShardOp::UnbindTopic { from: source, to, selector },
         };
 
         let Err(refusal) = self.call(op).await? else { return Ok(()) };
@@ -65,7 +65,7 @@ impl VirtualHost {
             }
         };
 
-        Route::to_topic(topic, binding.selector(kind)?)
+        Ok(Route::ToTopic(topic, binding.selector(kind)?))
     }
 
     fn binding_exception(&self, binding: &Binding, refusal: &Refusal) -> Exception {

@@ -4,7 +4,7 @@ use super::permissions::Access;
 use super::{VirtualHost, refused};
 use futures::future::try_join_all;
 use quorate_amqp::topology::{
-    DEFAULT_EXCHANGE, ExchangeDeclaration, ExchangeKind, PublishRules, is_reserved, is_stream_topic,
+    DEFAULT_EXCHANGE, ExchangeDeclaration, PublishRules, is_reserved, is_stream_topic,
 };
 use quorate_amqp::{Exception, PublishTarget, ReplyCode};
 use quorate_broker::Holders;
@@ -84,12 +84,6 @@ impl VirtualHost {
                 return Err(
                     ReplyCode::AccessRefused.because(format_args!("cannot publish to internal {resource}"))
                 );
-            }
-
-            if shard.topic_annotations(topic.as_str()).map(ExchangeKind::of) == Some(ExchangeKind::Headers)
-                || shard.routes_shortly_after_storing(topic.as_str())
-            {
-                self.shard.confirm_after_header_routing();
             }
 
             Ok(PublishTarget {

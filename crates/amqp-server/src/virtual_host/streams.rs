@@ -42,7 +42,11 @@ impl VirtualHost {
         }
 
         let filter = Filter::exact(name.as_str()).map_err(|error| ReplyCode::InternalError.because(error))?;
-        let bind = ShardOp::BindTopic { from: default_exchange()?, to: topic.clone(), filters: vec![filter] };
+        let bind = ShardOp::BindTopic {
+            from: default_exchange()?,
+            to: topic.clone(),
+            selectors: vec![filter.into()],
+        };
         self.call(bind).await?.map_err(|refusal| refused(&refusal))?;
 
         // Another connection may have created the stream first.

@@ -77,16 +77,6 @@ impl<'a> ArgumentReader<'a> {
         }
     }
 
-    /// Fails if one of these arguments is present.
-    pub(super) fn refuse_unsupported(self, names: &[&str]) -> Result<(), Exception> {
-        match names.iter().find(|name| self.table.get(name).is_some()) {
-            Some(name) => {
-                Err(Exception::unsupported(format_args!("the argument '{name}' of {}", self.resource)))
-            }
-            None => Ok(()),
-        }
-    }
-
     pub(super) fn invalid(self, name: &str, problem: impl Display) -> Exception {
         self.resource.invalid_argument(name, problem)
     }

@@ -3,7 +3,7 @@
 use super::{Arguments, ExchangeKind};
 use crate::codec::{Entry, Table, Value};
 use crate::exception::{Exception, ReplyCode};
-use bytes::Bytes;
+use quorate_types::message::{Header, HeaderValue};
 use quorate_types::{Filter, HeaderMatch, MatchRule, Selector, SubscriptionName, TopicName};
 
 const MATCH: &str = "x-match";
@@ -51,12 +51,11 @@ impl Binding {
         Ok(Selector { filter, headers })
     }
 
-    /// The arguments from which [`Self::selector`] derives this condition on headers. All values become text.
+    /// The arguments from which [`Self::selector`] derives this condition on headers.
     pub fn arguments_of(headers: &HeaderMatch) -> Arguments {
-        let pairs =
-            headers.pairs().map(|(name, value)| (name.to_owned(), String::from_utf8_lossy(value).into()));
-        let names = headers.names().map(|name| (name.to_owned(), serde_json::Value::Null));
-        let mut arguments = Arguments(pairs.chain(names).collect());
+        let mut arguments = Arguments(
+            headers.headers().map(|header| (header.name.to_string(), to_json(&header.value))).collect(),
+        );
 
         let rule = if headers.rule() == MatchRule::All { "all" } else { "any" };
         let suffix = if arguments.0.keys().any(|name| name.starts_with("x-")) { "-with-x" } else { "" };
@@ -74,6 +73,14 @@ impl Binding {
 
         Err(ReplyCode::PreconditionFailed
             .because(format_args!("The binding key must be {problem}: <<\"{}\">>", self.key)))
+    }
+}
+
+fn to_json(value: &HeaderValue<'_>) -> serde_json::Value {
+    match value {
+        HeaderValue::Any => serde_json::Value::Null,
+        HeaderValue::String(text) => String::from_utf8_lossy(text).into(),
+        HeaderValue::Json(text) => serde_json::from_slice(text).unwrap_or_default(),
     }
 }
 
@@ -100,19 +107,10 @@ fn parse_header_match(arguments: Table<'_>) -> Result<HeaderMatch, Exception> {
         }
     };
 
-    let mut pairs = Vec::new();
-    let mut names = Vec::new();
-    for Entry { name, value, .. } in arguments.entries() {
-        if name == MATCH.as_bytes() || (name.starts_with(b"x-") && !mode.ends_with(b"-with-x")) {
-            continue;
-        }
+    let compared = arguments.entries().filter(|Entry { name, .. }| {
+        *name != MATCH.as_bytes() && (!name.starts_with(b"x-") || mode.ends_with(b"-with-x"))
+    });
 
-        let name = String::from_utf8_lossy(name).into_owned();
-        match value.to_text() {
-            Some(text) => pairs.push((name, Bytes::from(text.into_owned()))),
-            None => names.push(name),
-        }
-    }
-
-    HeaderMatch::with_names(rule, pairs, names).map_err(|error| ReplyCode::PreconditionFailed.because(error))
+    HeaderMatch::new(rule, compared.map(|entry| Header::from_amqp(entry.name, entry.value)))
+        .map_err(|error| ReplyCode::PreconditionFailed.because(error))
 }

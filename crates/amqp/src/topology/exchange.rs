@@ -6,7 +6,7 @@ use super::arguments::{Arguments, DURABLE_KEY, flag_annotation, is_durable, stor
 use super::names::{DEFAULT_EXCHANGE, parse_exchange_name};
 use crate::codec::method::ExchangeDeclare;
 use crate::exception::{Exception, ReplyCode};
-use quorate_machine::{Annotations, Routing, TopicConfig};
+use quorate_machine::{Annotations, HashInput, Routing, TopicConfig};
 use quorate_types::{FilterKind, TopicName};
 use std::time::Duration;
 
@@ -43,7 +43,8 @@ const STANDARD_EXCHANGES: [(&str, ExchangeKind); 6] = [
 ];
 
 /// Arguments with which RabbitMQ's consistent-hash exchange hashes something other than the routing key.
-const UNSUPPORTED_HASH_SOURCES: [&str; 2] = ["hash-header", "hash-property"];
+const HASH_HEADER: &str = "hash-header";
+const HASH_PROPERTY: &str = "hash-property";
 
 /// The way in which an exchange routes. For the standard types, this is the type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +57,7 @@ pub enum ExchangeKind {
     Topic,
     /// The arguments of a binding are a condition on headers.
     Headers,
-    /// A hash of the routing key selects one binding, whose key is its weight.
+    /// A hash of the routing key, a header or a property selects one binding, whose key is its weight.
     ConsistentHash,
     /// Like `ConsistentHash`, but all bindings have the same weight.
     ModulusHash,
@@ -114,6 +115,7 @@ pub struct ExchangeDeclaration {
     pub alternate_exchange: Option<TopicName>,
     type_name: &'static str,
     kind: ExchangeKind,
+    hash_input: HashInput,
     deduplication_window: Option<Duration>,
     durable: bool,
     auto_delete: bool,
@@ -130,6 +132,7 @@ impl ExchangeDeclaration {
                 alternate_exchange: None,
                 type_name: kind.name(),
                 kind,
+                hash_input: HashInput::Subject,
                 deduplication_window: None,
                 durable: true,
                 auto_delete: false,
@@ -164,9 +167,11 @@ impl ExchangeDeclaration {
             DELAYED_TYPE => (DELAYED_TYPE, parse_delayed_kind(arguments)?),
             other => parse_kind(other).map(|kind| (kind.name(), kind))?,
         };
-        if kind == ExchangeKind::ConsistentHash {
-            arguments.refuse_unsupported(&UNSUPPORTED_HASH_SOURCES)?;
-        }
+        let hash_input = if kind == ExchangeKind::ConsistentHash {
+            parse_hash_input(arguments)?
+        } else {
+            HashInput::Subject
+        };
 
         let TopicConfig { alternate_topic, message_id_window, .. } = parse_arguments(arguments, type_name)?;
 
@@ -175,6 +180,7 @@ impl ExchangeDeclaration {
             name,
             type_name,
             kind,
+            hash_input,
             deduplication_window: message_id_window,
             durable: method.durable,
             auto_delete: method.auto_delete,
@@ -191,6 +197,7 @@ impl ExchangeDeclaration {
                 ExchangeKind::ConsistentHash | ExchangeKind::ModulusHash => Routing::Hash,
                 _ => Routing::Filters,
             },
+            hash_input: self.hash_input.clone(),
             alternate_topic: self.alternate_exchange.clone(),
             delete_when_unused: self.auto_delete,
             message_id_window: self.deduplication_window,
@@ -252,6 +259,26 @@ pub(super) fn parse_arguments(
         message_id_window,
         ..TopicConfig::default()
     })
+}
+
+fn parse_hash_input(arguments: ArgumentReader<'_>) -> Result<HashInput, Exception> {
+    let text = |name| Ok::<_, Exception>(arguments.string(name)?.map(String::from_utf8_lossy));
+
+    match (text(HASH_HEADER)?, text(HASH_PROPERTY)?) {
+        (None, None) => Ok(HashInput::Subject),
+        (Some(name), None) => {
+            format!("header:{name}").parse().map_err(|error| arguments.invalid(HASH_HEADER, error))
+        }
+        (None, Some(name)) => match name.parse() {
+            Ok(HashInput::Subject | HashInput::Header(_)) | Err(_) => {
+                Err(ReplyCode::PreconditionFailed.because(format_args!("Unsupported property: {name}")))
+            }
+            Ok(property) => Ok(property),
+        },
+        (Some(_), Some(_)) => {
+            Err(ReplyCode::PreconditionFailed.because("hash-header and hash-property are mutually exclusive"))
+        }
+    }
 }
 
 fn parse_kind(name: &str) -> Result<ExchangeKind, Exception> {

@@ -78,6 +78,7 @@ impl HideNames for v1::DescribeTopicResponse {
         for binding in &mut self.topic_bindings {
             if hide(&mut binding.from, visible) || hide(&mut binding.to, visible) {
                 HIDDEN_NAME.clone_into(&mut binding.filter);
+                binding.headers = None;
             }
         }
     }

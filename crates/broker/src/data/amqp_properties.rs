@@ -1,19 +1,19 @@
 //! The AMQP properties of a message, as gRPC clients send and see them.
 //!
 //! A message stores its properties in their AMQP encoding, so that AMQP consumers receive them byte for byte. gRPC
-//! clients and header bindings cannot read that encoding, so the AMQP headers are added to the message's own headers
+//! clients cannot read that encoding, so the AMQP headers are added to the message's own headers
 //! when it is read.
 
 use bytes::Bytes;
 use quorate_amqp::append_further_routing_keys;
 use quorate_amqp::codec::Properties;
+use quorate_types::message::amqp_properties;
 use quorate_types::{Reason, Refusal, Subject};
 use quorate_wire::{self as wire, MessageView, v1};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-/// Maximum number of headers of a message. Matching a message takes time for each header and each binding with header
-/// conditions, and 1 MiB could otherwise hold half a million headers.
+/// Maximum number of headers of a message. 1 MiB could otherwise hold half a million headers.
 pub const HEADERS_MAX: usize = 1_000;
 
 /// AMQP sends the properties in one frame of at most 128 KiB. The frame and the content header take 20 bytes of that.
@@ -45,7 +45,7 @@ pub fn validate(encoded: &[u8]) -> Result<(), Refusal> {
 
 /// The property `user_id` of an encoded message. AMQP consumers rely on it to name the publisher.
 pub(crate) fn user_id(message: &[u8]) -> Option<&[u8]> {
-    properties_of(message)?.user_id
+    amqp_properties(message)?.user_id
 }
 
 /// Appends the AMQP headers of an encoded message to its own headers, up to [`HEADERS_MAX`] in total.
@@ -53,7 +53,7 @@ pub(crate) fn user_id(message: &[u8]) -> Option<&[u8]> {
 /// A name that the message's own headers already have is skipped. A message that a gRPC client consumes and publishes
 /// again therefore does not collect copies of its headers.
 pub(crate) fn append_headers(message: &mut Bytes) {
-    let Some(table) = properties_of(message).and_then(|properties| properties.headers) else { return };
+    let Some(table) = amqp_properties(message).and_then(|properties| properties.headers) else { return };
 
     let own_names: BTreeSet<&str> = wire::headers(message).map(|(name, _)| name).collect();
     let room = HEADERS_MAX.saturating_sub(wire::headers(message).count());
@@ -86,10 +86,6 @@ pub(crate) fn subject_list<'a>(view: &MessageView<'a>) -> Cow<'a, str> {
     }
 
     if further_subjects.is_empty() { subject.into() } else { format!("{subject}{further_subjects}").into() }
-}
-
-fn properties_of(message: &[u8]) -> Option<Properties<'_>> {
-    Properties::decode(wire::amqp_properties(message)?).ok()
 }
 
 #[cfg(test)]
@@ -131,7 +127,7 @@ mod tests {
             ("table", br#"{"count":2}"#),
         ];
         assert_eq!(wire::headers(&message).collect::<Vec<_>>(), expected);
-        assert_eq!(wire::amqp_properties(&message), wire::amqp_properties(&stored));
+        assert_eq!(amqp_properties(&message), amqp_properties(&stored));
     }
 
     #[test]

@@ -6,7 +6,6 @@ pub(crate) mod batcher;
 pub(crate) mod delivery;
 pub(crate) mod forwarder;
 pub(crate) mod gateway;
-pub(crate) mod header_match;
 pub mod host_settings;
 pub(crate) mod inboxes;
 pub(crate) mod message_options;

@@ -1,24 +1,20 @@
 //! Backfill: the leader finds the stored messages that match a subscription's bindings.
 //!
-//! The state machine never reads message bodies. So if a subscription filters by headers, or starts in the
-//! past and depends on the subjects or options of the stored messages, the leader reads the topic's messages
-//! and proposes which of them the subscription gets. Each scan covers a bounded range of one topic for one
-//! subscription. If the subscription has changed since, the state machine refuses the result and the leader
-//! scans again.
+//! The state machine never reads stored messages. So if a subscription starts in the past and depends on their subjects, headers
+//! or options, the leader reads them and proposes which of them the subscription gets. Each scan covers a bounded range of one
+//! topic for one subscription. If the subscription has changed since, the state machine refuses the result and the leader scans again.
 //!
-//! With a header filter, every published message waits for a scan before that subscription receives it. Scanning
-//! therefore starts as soon as a scan is pending. One *step* runs the scans of several subscriptions and proposes their
-//! results together, so that they share one log entry.
+//! One *step* runs the scans of several subscriptions and proposes their results together, so that they share one log entry.
 //!
 //! The state machine limits each replay, but not their sum. So while the group is short of memory, the leader advances
 //! only the replays whose consumers have nothing to do.
 
 use super::block_work::{LeaderTerm, Proposal, StepResult};
 use crate::data::amqp_properties::subject_list;
-use crate::data::delivery::{MessageReader, MessageSource};
+use crate::data::delivery::{MessageReader, MessageSource, dead_letter_content};
 use crate::data::message_options::routing_options;
-use quorate_amqp::first_and_last_death;
 use quorate_machine::{Match, Op, Provenance, Scan, ShardOp};
+use quorate_types::message::Headers;
 use quorate_types::{Reason, Refusal, Rope, SubscriptionId, TopicId, simulation};
 use quorate_wire as wire;
 use std::sync::Arc;
@@ -40,7 +36,7 @@ type LastScan = Option<(TopicId, SubscriptionId)>;
 /// Scans for a group's subscriptions until the term ends.
 pub(super) async fn run(term: &LeaderTerm) {
     let mut scan_pending = term.group.scan_pending();
-    let (mut reader, mut last_scan) = (MessageReader::new(Arc::clone(&term.messages)), None);
+    let (mut reader, mut last_scan) = (MessageReader::new(Arc::clone(&term.messages)).in_stored_form(), None);
     while scan_pending.wait_for(|is_pending| *is_pending).await.is_ok() && !term.has_ended() {
         let has_proposed = term.run_step(step(term, &mut reader, &mut last_scan)).await;
         reader.release();
@@ -85,10 +81,13 @@ async fn run_scan(
     let Scan { topic, subscription, version, from, to, selectors } = scan;
     let count = (to - from).min(SCAN_MESSAGES_MAX);
     let range = reader.read(topic, from, count, READ_BYTES_MAX).await?;
+    let needs_headers = selectors.iter().any(|selector| selector.headers.is_some());
+
     let mut matches: Vec<Match> = Vec::new();
     for run in &range.runs {
         let replaced_subject = run.provenance.as_deref().and_then(Provenance::replaced_subject);
-        let death_headers = first_and_last_death(run.deaths());
+        let history =
+            run.provenance.as_deref().filter(|provenance| needs_headers && provenance.death().is_some());
 
         for (offset, message) in (run.first..).zip(&run.run.messages) {
             let view = wire::message_view(message)?;
@@ -99,8 +98,14 @@ async fn run_scan(
 
             let subjects =
                 replaced_subject.map_or_else(|| subject_list(&view), |subject| subject.as_str().into());
-            let headers = || wire::headers(message).chain(death_headers.iter().copied());
-            if !selectors.iter().any(|selector| selector.matches(&subjects, headers())) {
+            let dead_letter = history
+                .map(|history| dead_letter_content(message, history, history.offset + (offset - run.first)));
+            let headers = if needs_headers {
+                Headers::of(dead_letter.as_ref().unwrap_or(message))
+            } else {
+                Headers::default()
+            };
+            if !selectors.iter().any(|selector| selector.matches(&subjects, &headers)) {
                 continue;
             }
 
@@ -126,12 +131,7 @@ async fn run_scan(
         return Err(Refusal::new(Reason::NotReady, text));
     }
     simulation::reached("backfill scan completed");
-    if scanned_count > 0 && selectors.iter().any(|selector| selector.headers.is_some()) {
-        simulation::reached("messages selected by their headers");
-        if simulation::bug_enabled("a header scan misses a message") {
-            matches.pop();
-        }
-    }
+
     if simulation::bug_enabled("a backfill misses a message") {
         matches.pop();
     }
@@ -147,6 +147,7 @@ mod tests {
     use futures::future::BoxFuture;
     use quorate_machine::MessageOptions;
     use quorate_machine::{BlockSlice, Death, DeathReason, Provenance, block};
+    use quorate_types::message::Header;
     use quorate_types::{
         Filter, HeaderMatch, MatchRule, Millis, Selector, SubscriptionId, SubscriptionName, TopicId,
         TopicName,
@@ -198,7 +199,9 @@ mod tests {
         let selectors = filters.iter().map(|filter| Filter::parse(filter).unwrap().into()).collect();
         let (topic, subscription) = (TopicId::new(1), SubscriptionId::new(2));
         let scan = Scan { topic, subscription, version: 3, from, to, selectors };
-        run_scan(&*replica, &mut MessageReader::new(replica.clone()), scan).await.map(|(op, _)| op)
+        run_scan(&*replica, &mut MessageReader::new(replica.clone()).in_stored_form(), scan)
+            .await
+            .map(|(op, _)| op)
     }
 
     fn backfill_op(from: u64, to: u64, matches: &[(u64, u64)]) -> Op {
@@ -257,14 +260,15 @@ mod tests {
         ];
         let scan_with = |rule, names: &'static [(&str, &str)], dead_letter: Option<Provenance>| {
             let replica = Arc::new(Fake { block: Some(block::fragment(&bodies)), dead_letter });
-            let pairs =
-                names.iter().map(|(name, value)| ((*name).to_owned(), Bytes::from_static(value.as_bytes())));
+            let pairs = names.iter().map(|(name, value)| Header::string(name, value.as_bytes()));
             let headers = HeaderMatch::new(rule, pairs).ok();
             let selectors = vec![Selector { filter: Filter::parse("#").unwrap(), headers }];
             let (topic, subscription) = (TopicId::new(1), SubscriptionId::new(2));
             let scan = Scan { topic, subscription, version: 3, from: 10, to: 15, selectors };
             async move {
-                run_scan(&*replica, &mut MessageReader::new(replica.clone()), scan).await.map(|(op, _)| op)
+                run_scan(&*replica, &mut MessageReader::new(replica.clone()).in_stored_form(), scan)
+                    .await
+                    .map(|(op, _)| op)
             }
         };
         let both = &[("k", "v"), ("j", "w")];

@@ -1,6 +1,6 @@
 //! The parts shared by all background tasks in which a leader works on stored messages.
 //!
-//! The state machine never reads message bodies, so the leader reads them: to find the messages that match a new
+//! The state machine never reads stored messages, so the leader reads them: to find the messages that match a new
 //! subscription, to copy the messages that compaction retains, and to merge small log entries. The leader proposes the
 //! result. The state machine accepts it only if the data that the leader read has not changed since.
 //!

@@ -1,18 +1,15 @@
 //! Moves dead letters to their dead-letter topic.
 //!
-//! A dead letter keeps its subject, key and priority. The state machine does not know them, so it marks the
+//! A dead letter keeps its subject, headers, key and priority. The state machine does not know them, so it marks the
 //! dead letter as pending, and the leader reads the message and proposes the move. One *step* reads the dead
 //! letters of several subscriptions, so that their moves share one log entry.
 
 use super::block_work::{LeaderTerm, Proposal, StepResult};
 use crate::data::amqp_properties::subject_list;
-use crate::data::delivery::MessageReader;
-use crate::data::header_match;
+use crate::data::delivery::{MessageReader, MessageRun, dead_letter_content};
 use crate::data::message_options::routing_options;
-use bytes::Bytes;
-use quorate_consensus::Group;
-use quorate_machine::{DeadLetterRun, Op, PendingRun, ShardOp};
-use quorate_types::{Reason, Refusal, Rope, Subject, SubscriptionId, TopicName};
+use quorate_machine::{DeadLetterRun, Death, Op, PendingRun, Provenance, ShardOp};
+use quorate_types::{Millis, Reason, Refusal, Rope, SubscriptionId};
 use quorate_wire as wire;
 use std::sync::Arc;
 
@@ -65,11 +62,10 @@ impl Mover {
             first_subscription.get_or_insert(pending.subscription);
             self.last_subscription = Some(pending.subscription);
 
-            let destination = Destination::needing_headers(&term.group, pending.subscription);
             let mut runs = Vec::new();
             for run in pending.runs {
                 if self.bytes_left > 0 {
-                    self.read(run, destination.as_ref(), &mut runs).await?;
+                    self.read(run, &mut runs).await?;
                 }
             }
 
@@ -84,12 +80,7 @@ impl Mover {
     ///
     /// # Errors
     /// A block cannot be read, or the messages were discarded in the meantime.
-    async fn read(
-        &mut self,
-        pending: PendingRun,
-        destination: Option<&Destination<'_>>,
-        runs: &mut Vec<DeadLetterRun>,
-    ) -> Result<(), Refusal> {
+    async fn read(&mut self, pending: PendingRun, runs: &mut Vec<DeadLetterRun>) -> Result<(), Refusal> {
         let range = self.reader.read(pending.topic, pending.offset, pending.count, self.bytes_left).await?;
         if range.runs.first().is_none_or(|run| run.first != pending.offset) {
             let text = format!("dead letter {} of topic {} could not be read", pending.offset, pending.topic);
@@ -100,18 +91,24 @@ impl Mover {
             self.messages_left = self.messages_left.saturating_sub(run.run.messages.len() as u64);
             self.bytes_left = self.bytes_left.saturating_sub(run.bytes);
 
-            for (number, message) in (pending.number + (run.first - pending.offset)..).zip(&run.run.messages)
-            {
+            let provenance = pending.death.as_deref().map(|death| provenance_after(death, run));
+            for (index, message) in (0..).zip(&run.run.messages) {
+                let number = pending.number + (run.first - pending.offset) + index;
                 let view = wire::message_view(message)?;
                 let subject = subject_list(&view);
-                let mut options = routing_options(&view).of_dead_letter();
-                options.is_unmatched = destination.is_some_and(|to| to.is_unmatched(&subject, message));
+                let options = routing_options(&view).of_dead_letter();
+                let content = provenance
+                    .as_ref()
+                    .map(|provenance| dead_letter_content(message, provenance, provenance.offset + index));
+                self.bytes_left =
+                    self.bytes_left.saturating_sub(content.as_ref().map_or(0, |content| content.len()));
 
                 match runs.last_mut() {
                     Some(last)
                         if last.first + last.count == number
                             && last.subject == subject
-                            && last.options == options =>
+                            && last.options == options
+                            && last.content == content =>
                     {
                         last.count += 1;
                     }
@@ -120,6 +117,7 @@ impl Mover {
                         count: 1,
                         subject: subject.into_owned(),
                         options,
+                        content,
                     }),
                 }
             }
@@ -129,36 +127,15 @@ impl Mover {
     }
 }
 
-/// The dead-letter topic and subject of a subscription.
-struct Destination<'a> {
-    group: &'a Group,
-    topic: TopicName,
-    subject: Option<Subject>,
-}
+/// The provenance that messages will have after their move.
+fn provenance_after(death: &Death, read: &MessageRun) -> Provenance {
+    let mut provenance = read.provenance.as_deref().cloned().unwrap_or_else(|| Provenance {
+        topic: death.topic.clone(),
+        offset: read.first,
+        stored: Millis::new(read.run.timestamp_ms),
+        deaths: Vec::new(),
+    });
 
-impl<'a> Destination<'a> {
-    /// Returns `None` unless the headers of a dead letter may decide if it goes to an alternate topic.
-    fn needing_headers(group: &'a Group, subscription: SubscriptionId) -> Option<Self> {
-        group.read(|machine| {
-            let shard = machine.shard()?;
-            let config = shard.subscription_config(subscription)?;
-            let topic = config.dead_letter_topic.clone()?;
-
-            shard.alternate_may_depend_on_headers(topic.as_str()).then(|| Self {
-                group,
-                topic,
-                subject: config.dead_letter_subject.clone(),
-            })
-        })
-    }
-
-    fn is_unmatched(&self, own_subjects: &str, message: &Bytes) -> bool {
-        let subjects = self.subject.as_ref().map_or(own_subjects, Subject::as_str);
-
-        self.group.read(|machine| {
-            machine.shard().is_some_and(|shard| {
-                header_match::is_unmatched(shard, self.topic.as_str(), subjects, message.clone())
-            })
-        })
-    }
+    provenance.add_death(death.clone());
+    provenance
 }

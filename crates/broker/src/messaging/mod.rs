@@ -6,7 +6,6 @@
 
 mod changes;
 mod consumer;
-mod header_routing;
 mod holders;
 mod namespace;
 mod options;

@@ -1,7 +1,6 @@
 //! Waits for the outcome of a publish or commit, and records it.
 
 use super::ShardClient;
-use super::header_routing::HeaderRouting;
 use crate::auth::hide_in_refusal;
 use crate::data::forwarder::{Completion, wait_for_answer};
 use crate::data::gateway::unexpected_answer;
@@ -33,7 +32,6 @@ pub(super) struct Submission {
     pub(super) sizes: Vec<u32>,
     /// Number of messages that a commit settles.
     pub(super) settled_messages: u64,
-    pub(super) header_routing: Option<Box<HeaderRouting>>,
     pub(super) refused: LocalRefusals,
 }
 
@@ -89,10 +87,7 @@ impl PendingPublish {
 
 impl Submission {
     async fn finish(self, shard: &ShardClient) -> Result<Published, Refusal> {
-        let mut reply = wait_for_answer(self.answer, self.deadline, shard.location.group).await.reply;
-        if let Some((routing, answer)) = self.header_routing.zip(reply.as_mut().ok()) {
-            Box::pin(routing.complete(answer)).await;
-        }
+        let reply = wait_for_answer(self.answer, self.deadline, shard.location.group).await.reply;
 
         let metrics = shard.gateway.metrics();
         let result = Published::from_reply(reply, self.refused);

@@ -183,7 +183,6 @@ impl ShardClient {
 
         let numbering = self.numbering_of(sequence).await?;
         let settled_messages = self.begin_commit_settles(settles, spans);
-        let header_routing = self.header_routing(publishes, &request.payloads);
         let sizes = publishes.iter().map(|publish| publish.fragment_bytes).collect();
 
         let transfer_time = slow_transfer_time(request.payloads.len());
@@ -191,15 +190,7 @@ impl ShardClient {
             self.submit(Operation { numbering, op: request.op.into(), fragment: request.payloads }).await?;
         let deadline = self.gateway.deadline() + transfer_time;
 
-        Ok(Submission {
-            answer,
-            started_at,
-            deadline,
-            sizes,
-            settled_messages,
-            header_routing,
-            refused: Ok(request.refused),
-        })
+        Ok(Submission { answer, started_at, deadline, sizes, settled_messages, refused: Ok(request.refused) })
     }
 
     /// Submits an operation without effect in place of a refused request. A producer keeps its number.

@@ -15,7 +15,6 @@ use quorate_types::{Millis, NamespaceName, Reason, Refusal, SessionId};
 use quorate_wire::slow_transfer_time;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -36,8 +35,6 @@ pub struct ShardClient {
     pub(super) publisher: Mutex<Option<OpenStream>>,
     /// The client session that was last found to be valid.
     pub(super) checked_session: Mutex<SessionId>,
-    /// See [`Self::confirm_after_header_routing`].
-    pub(super) waits_for_header_routing: AtomicBool,
     /// The node's session to which all operations belong. `None` if the client retries.
     node_session: Option<SessionId>,
     connection: Mutex<Option<Reservation<SocketAddr>>>,
@@ -73,7 +70,6 @@ impl ShardClient {
             options,
             publisher: Mutex::default(),
             checked_session: Mutex::new(SessionId::NONE),
-            waits_for_header_routing: AtomicBool::new(false),
             node_session: None,
             connection: Mutex::default(),
             ownership: Mutex::default(),

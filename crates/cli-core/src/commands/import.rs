@@ -4,7 +4,7 @@
 //! assigns the same numbers, so the cluster recognizes the lines that it has already stored. A refused line keeps its
 //! number, so a repeated import continues with that line.
 
-use super::publish::{not_stored, storing_depends_on_headers};
+use super::publish::not_stored;
 use crate::connect::clients::ClientArgs;
 use crate::output::Output;
 use crate::output::failure::Failure;
@@ -188,8 +188,7 @@ impl<'a> Importer<'a> {
             let client =
                 if self.shards.is_sharded() { self.client.on_shard(shard) } else { self.client.clone() };
             let (timeout, expiry) = (self.args.client.timeout, self.args.expiry);
-            let mandatory = storing_depends_on_headers(&client, &self.args.topic).await;
-            let options = ProducerOptions { timeout, expiry, mandatory, ..ProducerOptions::default() };
+            let options = ProducerOptions { timeout, expiry, ..ProducerOptions::default() };
             self.producers.insert(shard, (client.producer(&self.args.producer, options).await?, 1));
         }
         let is_new = self.producers.get(&shard).is_some_and(|(p, next)| *next > p.last_sequence());

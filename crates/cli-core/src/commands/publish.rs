@@ -156,7 +156,7 @@ impl PublishArgs {
 
     async fn publisher(&self, client: &Client) -> Result<Sender, Failure> {
         let timeout = self.client.timeout;
-        let mandatory = self.mandatory || storing_depends_on_headers(client, &self.topic).await;
+        let mandatory = self.mandatory;
 
         let Some(name) = &self.producer else {
             let options = PublisherOptions { timeout, mandatory, ..PublisherOptions::default() };
@@ -250,18 +250,6 @@ async fn publish_one(
         return Err(not_stored("the message was", topic));
     }
     Ok(())
-}
-
-/// Whether the headers of a message decide if the topic keeps it. A receipt does not show that, so the message must be
-/// published as mandatory. A topic that cannot be described counts as having no header filter.
-pub(super) async fn storing_depends_on_headers(client: &Client, topic: &str) -> bool {
-    let Ok(description) = client.describe_topic(topic).await else { return false };
-    let config = description.topic.and_then(|topic| topic.config).unwrap_or_default();
-
-    let retains = config.retention_ms.is_some() || config.retention_bytes.is_some() || config.compacted;
-    let forwards = !config.alternate_topic.is_empty()
-        || description.topic_bindings.iter().any(|binding| binding.from == topic);
-    !retains && !forwards && description.bindings.iter().any(|binding| binding.headers.is_some())
 }
 
 /// The error for messages that their topic has discarded. `subject` names them, with a verb.

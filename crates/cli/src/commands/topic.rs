@@ -5,7 +5,9 @@ use super::choices::{Choices, one_of, word_for};
 use super::configure::{Confirmation, nothing_to_change, suggest_yes};
 use super::inspect::{self, TraceArgs};
 use super::setting_args::SettingArgs;
-use super::subscription::binding::{FilterArgs, bindings_document, filter_kind_word};
+use super::subscription::binding::{
+    FilterArgs, HeaderArgs, bindings_document, filter_kind_word, with_headers,
+};
 use clap::{Args, Subcommand};
 use quorate_cli_core::connect::clients::ClientArgs;
 use quorate_cli_core::output::failure::Failure;
@@ -55,6 +57,11 @@ pub(crate) enum TopicCommand {
         /// Where the topic sends a message; cannot be changed later.
         #[arg(long, default_value = "filters", value_parser = one_of(ROUTINGS))]
         routing: v1::Routing,
+        /// The part of a message that --routing hash uses.
+        ///
+        /// One of subject (the default), header:NAME, message_id, correlation_id and timestamp.
+        #[arg(long, value_name = "PART")]
+        hash_input: Option<String>,
     },
     /// List the topics of the namespace.
     List {
@@ -130,27 +137,36 @@ pub(crate) struct TopicBinding {
     to: String,
     #[command(flatten)]
     filter: FilterArgs,
+    #[command(flatten)]
+    headers: HeaderArgs,
 }
 
 impl TopicBinding {
     async fn into_proto(self, client: &Client) -> v1::TopicBinding {
         let filter_kind = self.filter.kind(client, &self.from).await.into();
-        v1::TopicBinding { from: self.from, to: self.to, filter_kind, filter: self.filter.filter }
+        v1::TopicBinding {
+            from: self.from,
+            to: self.to,
+            filter_kind,
+            filter: self.filter.filter,
+            headers: self.headers.to_proto(),
+        }
     }
 }
 
 fn forwarding_document(binding: &v1::TopicBinding) -> Value {
-    json!({
+    let document = json!({
         "from": binding.from,
         "to": binding.to,
         "filter": binding.filter,
         "filter_kind": filter_kind_word(binding.filter_kind()),
-    })
+    });
+    with_headers(document, binding.headers.as_ref())
 }
 
 /// Formats the filter and the destination of a binding between topics.
 fn format_forwarding(binding: &v1::TopicBinding) -> String {
-    format!("{} -> topic {}", syntax::format_filter(&binding.filter, binding.filter_kind()), binding.to)
+    format!("{} -> topic {}", syntax::format_topic_binding(binding), binding.to)
 }
 
 /// Prints a binding between topics. `verb` says what happened to it.
@@ -166,10 +182,11 @@ pub(crate) async fn run(command: TopicCommand, args: ClientArgs, output: Output)
     }
     let client = args.connect().await?;
     match command {
-        TopicCommand::Create { topic, settings, spread, routing } => {
+        TopicCommand::Create { topic, settings, spread, routing, hash_input } => {
             let config = v1::TopicConfig {
                 spread_by_key: spread,
                 routing: routing.into(),
+                hash_input: hash_input.unwrap_or_default(),
                 ..TopicSettings::from(settings).into()
             };
             client.create_topic(&topic, config).await?;
@@ -270,7 +287,8 @@ async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Fai
         text += "\nrouting      to the subscription whose name equals the subject";
     }
     if config.routing() == v1::Routing::Hash {
-        text += "\nrouting      to one binding, which a hash of the subject selects";
+        let input = if config.hash_input.is_empty() { "the subject" } else { &config.hash_input };
+        text += &format!("\nrouting      to one binding, which a hash of {input} selects");
     }
     if config.delete_when_unused {
         text += "\nlifetime     until its last binding is removed";
@@ -349,6 +367,7 @@ fn document(topic: &v1::Topic) -> Value {
         "alternate_topic": alternate(topic),
         "spread_by_key": config.spread_by_key,
         "routing": word_for(ROUTINGS, config.routing()),
+        "hash_input": Some(&config.hash_input).filter(|input| !input.is_empty()),
         "delete_when_unused": config.delete_when_unused,
         "bound_subscriptions": topic.bound_subscriptions,
         "bound_topics": topic.bound_topics,

@@ -34,7 +34,7 @@ fn refused_commands_change_nothing() {
 
     for (line, error) in [
         ("subscription bind s new --start offset:5", "OFFSET_OUT_OF_RANGE"),
-        ("subscription bind s new --header a=b", "INVALID_ARGUMENT"),
+        ("subscription bind s new --json-header a=b", "INVALID_ARGUMENT"),
         ("subscription create other new --start offset:5", "OFFSET_OUT_OF_RANGE"),
         ("subscription create s new --start offset:5 --backlog-messages-max 5", "OFFSET_OUT_OF_RANGE"),
         ("subscription configure s --max-attempts 3 --topic new --filter a", "TOPIC_NOT_FOUND"),

@@ -18,6 +18,6 @@ pub use position::{parse_seek_target, parse_start};
 pub use quorate_types::units::{
     format_duration, format_duration_ms, format_rounded_ms, format_rounded_size, format_size,
 };
-pub use routing::{format_binding, format_filter};
+pub use routing::{format_binding, format_filter, format_topic_binding};
 pub use size::{format_when_full, parse_size, parse_size_or_zero};
 pub use time::{parse_duration, parse_time};

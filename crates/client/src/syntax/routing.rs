@@ -16,12 +16,25 @@ pub fn format_filter(filter: &str, kind: v1::FilterKind) -> String {
 
 /// Formats the subject filter and the required headers of a binding, such as `*.paid with all of tier=gold`.
 pub fn format_binding(binding: &v1::Binding) -> String {
-    let filter = format_filter(&binding.filter, binding.filter_kind());
-    let Some(required) = &binding.headers else { return filter };
+    with_headers(format_filter(&binding.filter, binding.filter_kind()), binding.headers.as_ref())
+}
+
+/// Like [`format_binding`], for a binding between topics.
+pub fn format_topic_binding(binding: &v1::TopicBinding) -> String {
+    with_headers(format_filter(&binding.filter, binding.filter_kind()), binding.headers.as_ref())
+}
+
+fn with_headers(filter: String, required: Option<&v1::HeaderMatch>) -> String {
+    let Some(required) = required else { return filter };
 
     let rule = if required.rule() == v1::MatchRule::Any { "any" } else { "all" };
-    let header = |header: &v1::Header| format!("{}={}", header.name, header.value.escape_ascii());
-    let headers: Vec<String> =
-        required.headers.iter().map(header).chain(required.names.iter().cloned()).collect();
+    let strings =
+        required.headers.iter().map(|header| format!("{}={}", header.name, header.value.escape_ascii()));
+    let others = required
+        .json_headers
+        .iter()
+        .map(|header| format!("{}:={}", header.name, header.value.escape_ascii()));
+
+    let headers: Vec<String> = strings.chain(others).chain(required.names.iter().cloned()).collect();
     format!("{filter} with {rule} of {}", headers.join(" "))
 }

@@ -43,7 +43,7 @@ impl Replica {
             Payload::Blank | Payload::Membership(_) => None,
         };
         let mut state = self.lock_unpoisoned().map_err(io::Error::other)?;
-        let Applied { replies, mut effects, finished } = match (raft_entry.payload, batch) {
+        let Applied { replies, mut effects, finished, .. } = match (raft_entry.payload, batch) {
             (_, Some(batch)) => {
                 if simulation::bug_enabled("apply an entry twice")
                     && self.me.node.get() == 2

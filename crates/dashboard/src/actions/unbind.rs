@@ -7,7 +7,7 @@ use crate::view::{Command, preview, shorten};
 use crate::visit::{Failure, Visit};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use quorate_client::syntax::{format_binding, format_filter};
+use quorate_client::syntax::{format_binding, format_topic_binding};
 use quorate_client::{Reason, Refusal, v1};
 use quorate_types::HIDDEN_NAME;
 use quorate_types::Permission::Configure;
@@ -127,7 +127,7 @@ impl Binding {
         match self {
             Self::ToSubscription(binding) => format!("subscription {target}: {}", format_binding(binding)),
             Self::ToTopic(binding) => {
-                format!("topic {target}: {}", format_filter(&binding.filter, binding.filter_kind()))
+                format!("topic {target}: {}", format_topic_binding(binding))
             }
         }
     }
@@ -145,7 +145,10 @@ impl Binding {
             }
             Self::ToTopic(binding) => {
                 let command = visit.command("topic unbind", &binding.from).argument(&binding.to);
-                Some(with_filter(command, &binding.filter, binding.filter_kind()))
+                with_headers(
+                    with_filter(command, &binding.filter, binding.filter_kind()),
+                    binding.headers.as_ref(),
+                )
             }
         }
     }
@@ -164,12 +167,14 @@ fn with_filter(command: Command, filter: &str, kind: v1::FilterKind) -> Command 
 fn with_headers(mut command: Command, required: Option<&v1::HeaderMatch>) -> Option<Command> {
     let Some(required) = required else { return Some(command) };
 
-    for v1::Header { name, value } in &required.headers {
+    let strings = required.headers.iter().map(|header| ("header", header));
+    let others = required.json_headers.iter().map(|header| ("json-header", header));
+    for (option, v1::Header { name, value }) in strings.chain(others) {
         let header = format!("{name}={}", std::str::from_utf8(value).ok()?);
         if name.contains('=') || header.contains('\0') {
             return None;
         }
-        command = command.option("header", header);
+        command = command.option(option, header);
     }
 
     let rule = (required.rule() == v1::MatchRule::Any).then_some("any");

@@ -10,7 +10,7 @@ use crate::view::{
 use crate::visit::{Failure, Visit};
 use askama::Template;
 use quorate_client::stats::{Counter, Key};
-use quorate_client::syntax::{format_binding, format_filter};
+use quorate_client::syntax::{format_binding, format_topic_binding};
 use quorate_client::v1;
 use quorate_types::Permission::{Configure, Publish};
 
@@ -146,9 +146,10 @@ fn arrows(visit: &Visit, details: &v1::DescribeTopicResponse, config: &v1::Topic
         let kind = format!("subscription{}", visit.pause_mark(&visit.namespace, &binding.subscription));
         arrow(format_binding(binding), &binding.subscription, &kind, "/subscription")
     });
-    let topics = details.topic_bindings.iter().map(|binding| {
-        arrow(format_filter(&binding.filter, binding.filter_kind()), &binding.to, "topic", "/topic")
-    });
+    let topics = details
+        .topic_bindings
+        .iter()
+        .map(|binding| arrow(format_topic_binding(binding), &binding.to, "topic", "/topic"));
     let alternate = Some(&config.alternate_topic).filter(|name| !name.is_empty());
     let alternate = alternate.map(|name| arrow("all others".to_owned(), name, "alternate topic", "/topic"));
     subscriptions.chain(topics).chain(alternate).collect()

@@ -1,8 +1,8 @@
 //! Advances the backfill of a subscription with the matches that the leader has found by reading a topic's stored
 //! messages.
 //!
-//! A backfill routes messages after the topic has stored them: old messages after a bind or a seek, and all messages if
-//! the subscription selects by headers, in which case it never ends. Its cursor is the next offset to route.
+//! A backfill routes messages after the topic has stored them: old messages after a bind or a seek.
+//! Its cursor is the next offset to route.
 
 use crate::context::Context;
 use crate::op::Match;

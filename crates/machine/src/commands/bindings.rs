@@ -1,8 +1,7 @@
 //! Adds and removes the bindings from a topic to subscriptions and to other topics.
 //!
 //! Each [`Selector`] (a subject filter with optional header conditions) becomes one binding of a subscription. If its
-//! start is in the past, a *backfill* routes the messages that the topic has already stored. With a header condition,
-//! the backfill also routes all future messages, because the state machine never reads headers.
+//! start is in the past, a *backfill* routes the messages that the topic has already stored.
 
 use crate::config::TopicConfig;
 use crate::context::Context;
@@ -12,7 +11,7 @@ use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Entity, Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
 use crate::shard::{Binding, RemovedBinding, STEPS_PER_BINDING, Shard, Subscription, Topic};
-use quorate_types::{Filter, Selector, SubscriptionId, SubscriptionName, TopicId, TopicName, simulation};
+use quorate_types::{Selector, SubscriptionId, SubscriptionName, TopicId, TopicName, simulation};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Shard {
@@ -40,7 +39,6 @@ impl Shard {
         };
         refuse_if!(topic.routes_by_name(), Invalid::BindingWithNameRouting(topic.name.clone()));
 
-        check_header_conditions(state, selectors)?;
         if topic.routes_by_hash() && (compares_headers(selectors) || start != Start::Latest) {
             return Err(Invalid::ReplayWithHashRouting(topic.name.clone()).into());
         }
@@ -81,7 +79,6 @@ impl Shard {
     ) -> Result<(), OpError> {
         let Some(subscription) = self.subscriptions.get(&id).expected() else { return Ok(()) };
 
-        check_header_conditions(subscription, selectors)?;
         check_binding_limit(subscription, selectors.iter().collect::<BTreeSet<_>>().len(), ctx)?;
 
         match start {
@@ -159,7 +156,7 @@ impl Shard {
         &mut self,
         from: &TopicName,
         to: &TopicName,
-        filters: &[Filter],
+        selectors: &[Selector],
         ctx: &mut Context,
     ) -> Reply {
         let id = self.topic_id(from.as_str())?;
@@ -167,18 +164,19 @@ impl Shard {
         let source = self.named_topic(from.as_str())?;
         self.check_target_on_same_shards((&source.name, &source.config), target)?;
         let bound = source.topic_bindings.get(&target);
-        let is_new = |filter: &&Filter| bound.is_none_or(|bound| !bound.contains_key(*filter));
-        let new_filters: BTreeSet<&Filter> = filters.iter().filter(is_new).collect();
-        if new_filters.is_empty() {
+        let is_new = |selector: &&Selector| bound.is_none_or(|bound| !bound.contains_key(*selector));
+        let new_selectors: BTreeSet<&Selector> = selectors.iter().filter(is_new).collect();
+        if new_selectors.is_empty() {
             return Ok(Answer::Done);
         }
 
-        if bound.is_none() {
-            self.check_forwarding(from, to, ctx)?;
-        }
+        refuse_if!(
+            source.routes_by_hash() && compares_headers(selectors),
+            Invalid::ReplayWithHashRouting(from.clone())
+        );
 
         let max = ctx.limits.bindings_max;
-        let exceeds_limit = |count: usize| count + new_filters.len() > max as usize;
+        let exceeds_limit = |count: usize| count + new_selectors.len() > max as usize;
         let outgoing: usize = source.topic_bindings.values().map(BTreeMap::len).sum();
         let incoming = self.count_bindings_to(target);
         ctx.count_steps((outgoing + incoming) as u64);
@@ -186,9 +184,9 @@ impl Shard {
         refuse_if!(exceeds_limit(incoming), Limit::BindingsToTopic { topic: to.clone(), max });
 
         let Some(source) = self.topics.get_mut(&id).expected() else { return Ok(Answer::Done) };
-        for filter in new_filters {
+        for selector in new_selectors {
             self.last_binding += 1;
-            source.bind_topic(target, filter.clone(), self.last_binding);
+            source.bind_topic(target, selector.clone(), self.last_binding);
             ctx.touch(RowKey::TopicBinding(id, target, self.last_binding));
         }
 
@@ -199,8 +197,8 @@ impl Shard {
     /// Counts the bindings from other topics to this one.
     fn count_bindings_to(&self, target: TopicId) -> usize {
         let sources = self.topics.get(&target).into_iter().flat_map(|topic| &topic.sources);
-        let filters = sources.filter_map(|source| self.topics.get(source)?.topic_bindings.get(&target));
-        filters.map(BTreeMap::len).sum()
+        let selectors = sources.filter_map(|source| self.topics.get(source)?.topic_bindings.get(&target));
+        selectors.map(BTreeMap::len).sum()
     }
 
     /// Removes a binding between two topics. Messages that were already forwarded stay in the target.
@@ -208,15 +206,15 @@ impl Shard {
         &mut self,
         from: &TopicName,
         to: &TopicName,
-        filter: &Filter,
+        selector: &Selector,
         ctx: &mut Context,
     ) -> Reply {
         let (id, target) = (self.topic_id(from.as_str())?, self.topic_id(to.as_str())?);
-        let number = self.topics.get_mut(&id).and_then(|topic| topic.unbind_topic(target, filter));
+        let number = self.topics.get_mut(&id).and_then(|topic| topic.unbind_topic(target, selector));
         let number = number.ok_or_else(|| OpError::TopicBindingNotFound {
             from: from.clone(),
             to: to.clone(),
-            filter: Box::new(filter.clone()),
+            selector: Box::new(selector.clone()),
         })?;
         ctx.touch(RowKey::TopicBinding(id, target, number));
 
@@ -253,15 +251,6 @@ impl Shard {
 
 fn compares_headers(selectors: &[Selector]) -> bool {
     selectors.iter().any(|selector| selector.headers.is_some())
-}
-
-/// Headers are compared after a publish is confirmed, when a full subscription can no longer refuse it.
-fn check_header_conditions(subscription: &Subscription, selectors: &[Selector]) -> Result<(), OpError> {
-    refuse_if!(
-        subscription.config.backlog.rejects_publishes() && compares_headers(selectors),
-        Invalid::HeadersWithRejectPublish(subscription.name.clone())
-    );
-    Ok(())
 }
 
 /// Checks that a subscription has room for `count` more bindings, and returns that number.

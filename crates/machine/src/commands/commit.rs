@@ -55,7 +55,7 @@ impl Shard {
             Err(_) if simulation::bug_enabled("a commit with a stale lease still publishes") => Vec::new(),
             pending => pending?,
         };
-        let admitted = self.admit_publishes(commit, ctx)?;
+        let admitted = self.admit_publishes(commit, fragment, ctx)?;
         self.check_commit_backlogs(&pending, &commit.publishes, &admitted)?;
         self.report_acks(&pending, ctx);
         for PendingSettlement { consumer, subscription, settlement, .. } in pending {
@@ -198,7 +198,12 @@ impl Shard {
     }
 
     /// Checks that all publishes of the commit can be stored, and routes them.
-    fn admit_publishes(&self, commit: &Commit, ctx: &mut Context) -> Result<Vec<AdmittedPublish>, OpError> {
+    fn admit_publishes(
+        &self,
+        commit: &Commit,
+        mut fragment: u32,
+        ctx: &mut Context,
+    ) -> Result<Vec<AdmittedPublish>, OpError> {
         let (publishes, max) = (&commit.publishes, ctx.limits.publish_messages_max);
         refuse_if!(publishes.size() > u64::from(max), Limit::CommitMessages { max });
         let (mut new_topics, mut new_keys) = (BTreeSet::new(), ClaimedKeys::new());
@@ -230,7 +235,8 @@ impl Shard {
                     TargetTopic::New(name)
                 }
             };
-            let routing = self.routing_of(&publish, ctx)?;
+            let routing = self.routing_of(&publish, fragment, ctx)?;
+            fragment = fragment.saturating_add(publish.fragment_bytes);
             self.check_key_limits(publish.runs, routing.as_ref(), &mut new_keys, &ctx.limits)?;
             if publish.mandatory && !is_duplicate {
                 Self::check_routable(&publish, routing.as_ref())?;

@@ -1,4 +1,4 @@
-//! Moves pending dead letters to their subscription's dead-letter topic, by the subjects that the leader has read.
+//! Moves pending dead letters to their subscription's dead-letter topic, by the subjects and headers that the leader has read.
 //!
 //! The topic gets blocks that refer to the original payloads. Payloads are not copied.
 
@@ -9,7 +9,7 @@ use crate::message::provenance::Death;
 use crate::op::DeadLetterRun;
 use crate::op::applied::{Answer, Reply};
 use crate::op::publishes::{RunView, Runs};
-use crate::shard::{Block, DeadRun, Shard};
+use crate::shard::{Block, Content, DeadRun, Shard};
 use quorate_types::{SubscriptionId, TopicId, simulation};
 
 /// Pending dead letters that are in one block, and have the same subject and options.
@@ -19,8 +19,13 @@ struct Part {
     dead_run: DeadRun,
 }
 
-/// Routing needs more steps than the operation has left.
-struct OutOfSteps;
+/// Why dead letters cannot be routed now.
+enum Obstacle {
+    /// Routing needs more steps than the operation has left.
+    OutOfSteps,
+    /// A binding needs their headers. It is newer than the leader's proposal.
+    MissingContent,
+}
 
 impl Shard {
     /// Moves dead letters in the order of their numbers, within the entry's budget. Skips dead letters that are no longer
@@ -42,11 +47,11 @@ impl Shard {
                 match self.move_part(&part, run, ctx) {
                     Ok(()) => has_all_steps = false,
                     // No later operation would have more steps.
-                    Err(OutOfSteps) if has_all_steps => {
+                    Err(Obstacle::OutOfSteps) if has_all_steps => {
                         self.keep_part(&part, ctx);
                         break 'runs;
                     }
-                    Err(OutOfSteps) => break 'runs,
+                    Err(Obstacle::OutOfSteps | Obstacle::MissingContent) => break 'runs,
                 }
             }
         }
@@ -75,7 +80,7 @@ impl Shard {
     }
 
     /// Moves, keeps or drops dead letters, so that they are no longer pending.
-    fn move_part(&mut self, part: &Part, read: &DeadLetterRun, ctx: &mut Context) -> Result<(), OutOfSteps> {
+    fn move_part(&mut self, part: &Part, read: &DeadLetterRun, ctx: &mut Context) -> Result<(), Obstacle> {
         let reason = part.dead_run.reason;
         let subscription = self.subscriptions.get(&part.subscription);
         let can_keep = subscription.is_some_and(|s| s.retains_dead_letters() && !s.deleting);
@@ -94,8 +99,15 @@ impl Shard {
         let runs = [RunView { subject, count: block.count, options: read.options.of_dead_letter() }];
         let runs = Runs::Listed(&runs);
 
-        let routing = ctx.with_steps_left(|left| self.route_within(topic, runs, left)).ok_or(OutOfSteps)?;
-        if can_keep && self.certainly_retained(&routing, runs, Some(&block)).is_empty() {
+        let content = read.content.as_deref().map_or(Content::UNKNOWN, Content::Shared);
+        let routing = ctx
+            .with_steps_left(|left| self.route_within(topic, runs, content, left))
+            .ok_or(Obstacle::OutOfSteps)?;
+        if routing.depends_on_content && read.content.is_none() {
+            return Err(Obstacle::MissingContent);
+        }
+
+        if can_keep && self.retained_messages(&routing, runs, Some(&block)).is_empty() {
             simulation::reached("dead-letter topic stores nothing");
             self.keep_part(part, ctx);
             return Ok(());
@@ -113,23 +125,17 @@ impl Shard {
 
     /// The dead-letter topic, and the block to append to it. `None` if there is no such topic.
     fn dead_letter_block(&self, part: &Part, ctx: &Context) -> Option<(TopicId, Block)> {
-        let DeadRun { run, reason, .. } = part.dead_run;
+        let run = part.dead_run.run;
         let subscription = self.subscriptions.get(&part.subscription).expected()?;
         let source = self.topics.get(&run.topic).expected()?;
-        let target = self.topics.get(&self.dead_letter_topic(subscription.id)?)?;
-
-        let mut death =
-            Death::new(subscription.name.clone(), reason, source.name.clone(), target.name.clone());
-        death.attempts = run.attempts;
-        death.at = ctx.now;
-        death.failure = part.dead_run.failure.clone();
-        death.next_address.subject = subscription.config.dead_letter_subject.clone();
+        let target = self.dead_letter_topic(subscription.id)?;
+        let death = Death { at: ctx.now, ..self.death_of(subscription, &part.dead_run)? };
 
         let mut block =
             source.split_by_block(run.offset, run.count).next()?.reference(&source.name, ctx.now)?;
         block.add_death(death, run.label);
 
-        Some((target.id, block))
+        Some((target, block))
     }
 
     fn keep_part(&mut self, part: &Part, ctx: &mut Context) {

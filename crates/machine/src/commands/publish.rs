@@ -11,7 +11,9 @@ use crate::message::options::KeyHash;
 use crate::op::applied::{Answer, Appended, Reply};
 use crate::op::publishes::{PublishView, Publishes, RunView};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
-use crate::shard::{BacklogProjection, Block, ClaimedKeys, MessageIdRecord, RoutingPlan, Shard, Topic};
+use crate::shard::{
+    BacklogProjection, Block, ClaimedKeys, Content, MessageIdRecord, RoutingPlan, Shard, Topic,
+};
 use quorate_types::{TopicId, simulation};
 use std::time::Duration;
 
@@ -54,7 +56,7 @@ impl Shard {
         }
         self.check_message_id_limit(publish.topic, checked, 0, ctx)?;
 
-        let routing = self.routing_of(publish, ctx)?;
+        let routing = self.routing_of(publish, fragment, ctx)?;
         if publish.mandatory && (publish.create_topic || routing.is_some()) {
             Self::check_routable(publish, routing.as_ref())?;
         }
@@ -73,10 +75,15 @@ impl Shard {
     pub(super) fn routing_of(
         &self,
         publish: &PublishView<'_>,
+        fragment: u32,
         ctx: &mut Context,
     ) -> Result<Option<RoutingPlan>, OpError> {
         let Some(id) = self.topic_names.get(publish.topic) else { return Ok(None) };
-        let routing = ctx.with_steps_left(|steps_left| self.route_publish(id, publish, steps_left));
+        let block = std::mem::take(&mut ctx.block);
+        let content = Content::Fragments(&block).skip(fragment);
+        let routing = ctx.with_steps_left(|steps_left| self.route_publish(id, publish, content, steps_left));
+        ctx.block = block;
+        ctx.has_read_block |= routing.as_ref().is_none_or(|routing| routing.depends_on_content);
 
         routing.map(Some).ok_or_else(|| {
             simulation::reached("publish refused for its work");

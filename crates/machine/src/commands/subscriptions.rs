@@ -184,7 +184,6 @@ impl Shard {
 
         let subscription = self.named_subscription(name)?;
         ctx.count_steps(u64::from(subscription.binding_count));
-        self.check_bindings(subscription, &config)?;
 
         let annotations =
             self.annotations.changed(Annotated::Subscription(id), annotation_changes, &ctx.limits)?;
@@ -203,23 +202,6 @@ impl Shard {
             self.replace_config(id, config, ctx);
         }
         Ok(answer)
-    }
-
-    /// Refuses settings that are incompatible with one of the subscription's bindings.
-    fn check_bindings(
-        &self,
-        subscription: &Subscription,
-        config: &SubscriptionConfig,
-    ) -> Result<(), OpError> {
-        let name = &subscription.name;
-        for topic in self.bound_topics(subscription) {
-            let mut selectors =
-                topic.bindings.get(&subscription.id).into_iter().flat_map(|bound| bound.keys());
-            if config.backlog.rejects_publishes() && selectors.any(|selector| selector.headers.is_some()) {
-                return Err(Invalid::HeadersWithRejectPublish(name.clone()).into());
-            }
-        }
-        Ok(())
     }
 
     /// Counts the oldest messages that a new backlog limit would remove from the queue.

@@ -56,7 +56,7 @@ impl Shard {
     ) -> Result<TopicId, OpError> {
         self.check_can_add_topic(name, 0, &ctx.limits)?;
         self.check_home(name, config)?;
-        self.check_alternate(name, config, ctx)?;
+        self.check_alternate(name, config)?;
         Ok(self.insert_topic(name, config, ctx))
     }
 
@@ -105,7 +105,7 @@ impl Shard {
         let (id, config) = (topic.id, topic.config.with(settings));
         validate(name, &config)?;
         if config.alternate_topic != topic.config.alternate_topic {
-            self.check_alternate(name, &config, ctx)?;
+            self.check_alternate(name, &config)?;
         }
 
         let annotations = self.annotations.changed(Annotated::Topic(id), annotation_changes, &ctx.limits)?;
@@ -212,7 +212,12 @@ impl Shard {
             return Err(OpError::UsedAsDeadLetterTopic { topic: name.clone(), subscription });
         }
 
-        match self.alternate_users.of(name).find_map(|user| self.topic_name(user)) {
+        match self
+            .alternate_users
+            .of(name)
+            .filter(|user| self.topic_name(*user) != Some(name))
+            .find_map(|user| self.topic_name(user))
+        {
             Some(user) => Err(OpError::UsedAsAlternateTopic { topic: name.clone(), of: user.clone() }),
             None => Ok(()),
         }

@@ -3,12 +3,14 @@
 pub(crate) mod annotations;
 pub(crate) mod backlog;
 pub(crate) mod backoff;
+mod hash_input;
 pub(crate) mod lifetime;
 pub(crate) mod settings;
 
 use crate::op_error::{InvalidSetting, refuse_if};
 use backlog::BacklogLimit;
 use backoff::Backoff;
+pub use hash_input::{HashInput, InvalidHashInput};
 use lifetime::Lifetime;
 use quorate_types::{Millis, Subject, TopicName};
 use serde::{Deserialize, Serialize};
@@ -46,6 +48,8 @@ pub struct TopicConfig {
     pub spread_by_key: bool,
     /// How the topic selects the subscriptions for a message. Cannot be changed after creation.
     pub routing: Routing,
+    /// The part of a message that [`Routing::Hash`] uses. It cannot be changed later.
+    pub hash_input: HashInput,
     /// Whether the topic is deleted when its last binding to a subscription or a topic is removed. A binding is also
     /// removed when its destination is deleted. A topic that never had a binding stays.
     pub delete_when_unused: bool,
@@ -62,7 +66,7 @@ pub enum Routing {
     /// Subscriptions cannot be bound to the topic, because a backfill would miss or repeat the messages that are routed
     /// by name. The topic still forwards messages to other topics.
     Name,
-    /// A hash of the subject selects one of the bindings, so equal subjects reach the same destination. A binding whose
+    /// A hash of the [`HashInput`] selects one of the bindings, so equal inputs reach the same destination. A binding whose
     /// exact filter is a number has that weight, and any other binding has the weight 1.
     ///
     /// A new binding takes its share of the subjects from the others, and no further subjects move. The choice depends on the

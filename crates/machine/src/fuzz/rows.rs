@@ -38,7 +38,7 @@ macro_rules! with_row_type {
             RowKey::FencedProducers => {
                 $function::<std::collections::BTreeMap<quorate_types::SessionId, crate::sessions::producers::FencedSession>>($($argument),*)
             }
-            RowKey::TopicBinding(..) => $function::<quorate_types::Filter>($($argument),*),
+            RowKey::TopicBinding(..) => $function::<quorate_types::Selector>($($argument),*),
             RowKey::MessageIds(..) => $function::<rows::topic::IdPage>($($argument),*),
             RowKey::KeyIndex(..) => $function::<rows::topic::KeyPage>($($argument),*),
             RowKey::BlockPage(..) | RowKey::ReadyPage(..) | RowKey::DelayedPage(..) | RowKey::EntryPage(_) => {

@@ -155,8 +155,8 @@ pub(super) fn shard() -> Driver {
         let selectors = vec![selector.clone()];
         driver.op(ShardOp::Bind { topic, subscription, selectors, start, create_topic: false });
     }
-    let filters = vec![Filter::parse("#").unwrap()];
-    driver.op(ShardOp::BindTopic { from: topic("keys"), to: topic("ids"), filters });
+    let selectors = vec![Filter::parse("#").unwrap().into()];
+    driver.op(ShardOp::BindTopic { from: topic("keys"), to: topic("ids"), selectors });
     let producer = ProducerName::parse("ann").unwrap();
     let timeout = Duration::from_secs(600);
     driver

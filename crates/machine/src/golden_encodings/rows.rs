@@ -27,7 +27,7 @@ use crate::shard::{
 use crate::system::{NamespaceView, Placement};
 use bytes::Bytes;
 use quorate_types::{
-    BootId, Filter, GroupId, Incarnation, Limits, LogId, MarkName, Millis, NamespaceId, NodeId, ProducerName,
+    BootId, GroupId, Incarnation, Limits, LogId, MarkName, Millis, NamespaceId, NodeId, ProducerName,
     SessionId, ShardPlace, Shards, SubscriptionId, TopicId, UserName, Voter,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -184,14 +184,13 @@ fn topic_rows() -> Vec<Example> {
     all.extend(Example::row((key, ""), since, encode_row(&since), rows::topic::decode_superseding_offset));
     let binding = rows::topic::BindingRow { selector: selector(), from: 1 << 40, until: Some(1 << 41) };
     all.extend(Example::plain_row((RowKey::Binding(TOPIC, SUBSCRIPTION, 7), ""), binding));
-    let filter = Filter::parse("orders.*.packed").unwrap();
     let key = RowKey::TopicBinding(TOPIC, TopicId::new(5), 7);
-    all.extend(Example::plain_row((key, ""), filter));
+    all.extend(Example::plain_row((key, ""), selector()));
     let copies = Copies {
         received: [(1 << 41, (1 << 41) + 3)].into(),
         shared: [((1 << 42, TopicId::new(5)), SharedCopy { count: 2, other_offset: 300 })].into(),
     };
-    let catch_up = Backfill { cursor: 1 << 40, version: 7, ready_runs_max: Some(300), copies };
+    let catch_up = Backfill { cursor: 1 << 40, version: 7, ready_runs_max: 300, copies };
     all.extend(Example::plain_row((RowKey::Backfill(TOPIC, SUBSCRIPTION), ""), catch_up));
     let mut ids = MessageIds::with_numbers((70_000, 70_000));
     ids.push(MessageIdRecord {

@@ -26,6 +26,7 @@ use crate::sessions::owner::SessionOwner;
 use crate::sessions::producers::Producer;
 use crate::shard::{Abandonment, Holding};
 use bytes::Bytes;
+use quorate_types::message::{Header, Value};
 use quorate_types::{
     BootId, ConsumerId, Filter, FilterKind, GroupId, HeaderMatch, Incarnation, Kind, LogId, MarkName,
     MatchRule, Millis, NamespaceId, NamespaceName, NodeId, ProducerName, Reason, Refusal, Selector,
@@ -80,6 +81,7 @@ pub(super) fn topic_config() -> TopicConfig {
         message_id_window: Some(Duration::from_secs(3_600)),
         spread_by_key: true,
         routing: Routing::Name,
+        hash_input: crate::HashInput::Header("customer".into()),
         delete_when_unused: true,
     }
 }
@@ -131,11 +133,14 @@ fn annotation_changes() -> Vec<AnnotationChange> {
 }
 
 pub(super) fn selector() -> Selector {
-    let pairs =
-        [("kind".to_owned(), Bytes::from_static(&[0, 255])), ("land".to_owned(), Bytes::from_static(b"at"))];
+    let headers = [
+        Header::string("kind", &[0, 255]),
+        Header::from_amqp(b"size", Value::Integer(3)),
+        Header::from_amqp(b"tier", Value::Void),
+    ];
     Selector {
         filter: Filter::parse("orders.*.packed").unwrap(),
-        headers: Some(HeaderMatch::with_names(MatchRule::Any, pairs, ["tier".to_owned()]).unwrap()),
+        headers: Some(HeaderMatch::new(MatchRule::Any, headers).unwrap()),
     }
 }
 
@@ -144,7 +149,6 @@ fn options() -> MessageOptions {
         key: KeyHash::of(b"customer 7"),
         message_id: KeyHash::of(b"order 1"),
         tombstone: true,
-        is_unmatched: true,
         priority: 9,
         ttl_ms: 60_000,
         deliver_at: Millis::new(1 << 41),
@@ -233,8 +237,8 @@ fn metadata_ops() -> Vec<ShardOp> {
             create_topic: true,
         },
         ShardOp::Unbind { topic: topic("orders"), subscription: subscription(), selector: selector() },
-        ShardOp::BindTopic { from: topic("orders"), to: topic("archive"), filters: vec![filter.clone()] },
-        ShardOp::UnbindTopic { from: topic("orders"), to: topic("archive"), filter },
+        ShardOp::BindTopic { from: topic("orders"), to: topic("archive"), selectors: vec![filter.into()] },
+        ShardOp::UnbindTopic { from: topic("orders"), to: topic("archive"), selector: selector() },
         ShardOp::Purge { subscription: subscription(), before: Some(70_000) },
         ShardOp::Cancel { topic: topic("orders"), offset: 70_000 },
         ShardOp::Seek { subscription: subscription(), to: SeekTo::Start(Start::Offset(7)) },
@@ -299,6 +303,7 @@ fn message_ops() -> Vec<ShardOp> {
         ShardOp::MoveDeadLetters {
             subscription: SubscriptionId::new(5),
             runs: vec![crate::DeadLetterRun {
+                content: Some(Bytes::from_static(b"message")),
                 first: 300,
                 count: 2,
                 subject: "a.b".to_owned(),

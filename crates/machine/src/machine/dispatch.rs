@@ -107,11 +107,11 @@ impl Machine {
             ShardOp::Unbind { topic, subscription, selector } => {
                 self.require_shard()?.unbind(topic, subscription, selector, ctx)
             }
-            ShardOp::BindTopic { from, to, filters } => {
-                self.require_shard()?.bind_topic(from, to, filters, ctx)
+            ShardOp::BindTopic { from, to, selectors } => {
+                self.require_shard()?.bind_topic(from, to, selectors, ctx)
             }
-            ShardOp::UnbindTopic { from, to, filter } => {
-                self.require_shard()?.unbind_topic(from, to, filter, ctx)
+            ShardOp::UnbindTopic { from, to, selector } => {
+                self.require_shard()?.unbind_topic(from, to, selector, ctx)
             }
 
             ShardOp::Publish(publishes) => self.require_shard()?.publish(publishes, payloads(fragment)?, ctx),

@@ -76,6 +76,7 @@ mod tests {
     fn hash_covers_the_block_followed_by_the_encoded_entry() {
         let batch = Batch { timestamp: Millis::new(9), ops: vec![], block: Bytes::from_static(b"payload") };
         let applied = Applied {
+            depends_on_block: false,
             replies: vec![Ok(Answer::Purged { messages: 7 }), Err(OpError::EntryBudgetExhausted)],
             effects: vec![Effect::DropBlock { index: 3 }],
             finished: vec![],

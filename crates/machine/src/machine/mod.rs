@@ -94,7 +94,7 @@ impl Machine {
         let previous_time = self.now;
         self.now = self.now.max(batch.timestamp);
         let mut ctx = Context::new(id, self.now, self.limits.clone(), std::mem::take(&mut self.dirty));
-        ctx.block_bytes = u32::try_from(batch.block.len()).unwrap_or(u32::MAX);
+        ctx.block = batch.block.clone();
         if let Some(shard) = self.shard_mut() {
             shard.discount_outage(previous_time, &mut ctx);
         }
@@ -114,7 +114,8 @@ impl Machine {
         }
         self.dirty = std::mem::take(&mut ctx.dirty);
         let (finished, encoded) = (std::mem::take(&mut ctx.finished), std::mem::take(&mut ctx.replies));
-        let applied = Applied { replies, effects: ctx.into_effects(), finished };
+        let applied =
+            Applied { replies, depends_on_block: ctx.has_read_block, effects: ctx.into_effects(), finished };
         self.advance(id, Some(AppliedBatch { batch, applied: &applied, replies: &encoded }));
         applied
     }

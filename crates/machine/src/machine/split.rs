@@ -1,6 +1,6 @@
 //! Splits the fragment of a publish where the size of its messages changes.
 //!
-//! `apply` does not read payloads, so each message counts as an equal share of its fragment. Without the split, one large
+//! The state has no size for each message, so each message counts as an equal share of its fragment. Without the split, one large
 //! message would make a backlog limit in bytes evict or refuse the small messages that were published with it.
 
 use super::Machine;

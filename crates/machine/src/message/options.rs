@@ -20,9 +20,7 @@ pub struct MessageOptions {
     pub message_id: KeyHash,
     /// Whether the message has a key and an empty payload. In a compacted topic such a message deletes its key.
     pub tombstone: bool,
-    /// Whether the message's headers match none of the bindings that its subject matches, so that it goes to the alternate
-    /// topic. `apply` does not read messages, so the leader sets this ([`crate::Shard::unmatched_messages`]).
-    pub is_unmatched: bool,
+
     /// The priority, from 0 to [`Self::PRIORITY_MAX`]. See [`crate::SubscriptionConfig::priority_max`].
     pub priority: u8,
     /// The time to live in milliseconds, counted from the earliest delivery time. 0 means no limit.
@@ -164,7 +162,6 @@ const DELIVER_AT: u8 = 8;
 const DELAY: u8 = 16;
 const MESSAGE_ID: u8 = 32;
 const TOMBSTONE: u8 = 64;
-const UNMATCHED: u8 = 128;
 
 impl MessageOptions {
     /// The highest priority.
@@ -185,7 +182,7 @@ impl MessageOptions {
     /// The options with which a dead letter is routed. It keeps its key and its priority, but not its times.
     #[must_use]
     pub fn of_dead_letter(&self) -> Self {
-        Self { key: self.key, priority: self.priority, is_unmatched: self.is_unmatched, ..Self::default() }
+        Self { key: self.key, priority: self.priority, ..Self::default() }
     }
 
     /// The earliest delivery time of a message that was stored at log time `stored_at`.
@@ -226,7 +223,6 @@ impl MessageOptions {
             (self.key.is_some(), KEY),
             (self.message_id.is_some(), MESSAGE_ID),
             (self.tombstone, TOMBSTONE),
-            (self.is_unmatched, UNMATCHED),
             (self.priority > 0, PRIORITY),
             (self.ttl_ms > 0, TTL),
             (self.deliver_at > Millis::default(), DELIVER_AT),
@@ -260,9 +256,8 @@ impl MessageOptions {
         let mut number = |flag| if flag_bits & flag > 0 { bytes.try_get_u64_le().ok() } else { Some(0) };
         let (ttl_ms, deliver_at, delay_ms) = (number(TTL)?, Millis::new(number(DELIVER_AT)?), number(DELAY)?);
         let tombstone = flag_bits & TOMBSTONE > 0;
-        let is_unmatched = flag_bits & UNMATCHED > 0;
 
-        Some(Self { key, message_id, tombstone, is_unmatched, priority, ttl_ms, deliver_at, delay_ms })
+        Some(Self { key, message_id, tombstone, priority, ttl_ms, deliver_at, delay_ms })
     }
 }
 
@@ -282,7 +277,6 @@ mod tests {
                     key,
                     message_id,
                     tombstone: priority > 10,
-                    is_unmatched: priority % 2 == 1,
                     priority,
                     ttl_ms,
                     deliver_at,

@@ -104,7 +104,7 @@ impl Provenance {
     }
 
     /// Adds a death, which is newer than all others. Takes its addresses, except a new subject, from the messages' history.
-    pub(crate) fn add_death(&mut self, mut death: Death) {
+    pub fn add_death(&mut self, mut death: Death) {
         death.is_first = self.deaths.is_empty();
         death.address = self.address();
         death.first_address = self.address();

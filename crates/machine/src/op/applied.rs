@@ -20,6 +20,8 @@ pub struct Applied {
     /// The messages that left their subscriptions permanently, in order. Informational only, and not part of the hash
     /// chain.
     pub finished: Vec<FinishedRun>,
+    /// Whether routing has read the entry's messages. Without them, the entry could have another result.
+    pub depends_on_block: bool,
 }
 
 /// The answer to an operation, or the reason why it was refused.

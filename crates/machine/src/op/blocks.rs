@@ -1,5 +1,5 @@
 //! Arguments of the operations that report what the leader has read from blocks: rewriting and backfill.
-//! `apply` never reads blocks itself.
+//! `apply` never reads older blocks itself.
 //!
 //! The [entry block](crate::block) meant here is that of the entry that carries the operation.
 

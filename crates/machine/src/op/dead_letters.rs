@@ -1,6 +1,7 @@
 //! The arguments of [`crate::ShardOp::ResolveDeadLetters`] and [`crate::ShardOp::MoveDeadLetters`].
 
 use crate::message::options::MessageOptions;
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// Where dead letters are in a subscription.
@@ -50,4 +51,7 @@ pub struct DeadLetterRun {
     pub subject: String,
     /// Only the key and the priority apply.
     pub options: MessageOptions,
+    /// The encoded message without its payload, and with the headers of its death. If routing needs it and it is missing, the
+    /// dead letters stay pending.
+    pub content: Option<Bytes>,
 }

@@ -44,8 +44,7 @@ pub struct Commit {
     /// The publishes, in the publisher's order. May be empty.
     pub publishes: Publishes,
     /// Whether to refuse the commit unless all of its messages are stored. A message is not stored if its topic
-    /// recognizes the message id (`ALREADY_PUBLISHED`), or if it would be discarded (`UNROUTABLE`). Bindings with
-    /// header conditions do not count as storing it.
+    /// recognizes the message id (`ALREADY_PUBLISHED`), or if it would be discarded (`UNROUTABLE`).
     pub must_store: bool,
 }
 
@@ -76,7 +75,6 @@ impl Publish {
             message_bytes_max: self.message_bytes_max,
             create_topic: self.create_topic,
             mandatory: self.mandatory,
-            unmatched: None,
             split_fragments: &[],
         });
     }

@@ -122,7 +122,6 @@ impl PublishBatch {
             block::append_fragment(&mut fragments, &bodies);
 
             builder.push(&PublishView {
-                unmatched: None,
                 split_fragments: &[],
                 topic: publish.topic.as_str(),
                 runs: Runs::Listed(&runs),

@@ -7,7 +7,7 @@
 //!
 //! ```text
 //! publish = [topic length u8][flags u8][fragment length u32][largest message u32][length of runs u32][topic][runs]
-//!           [unmatched u32, only with flag 4][number of fragments u32 and their headers, only with flag 8]
+//!           [number of fragments u32 and their headers, only with flag 4]
 //! run     = [subject length u16][count u32][subject][options]
 //! ```
 //! Lengths are in bytes, and all numbers are little-endian. [`MessageOptions`] defines the encoding of the options.
@@ -30,8 +30,7 @@ const RUN_HEADER_BYTES: usize = 6;
 const PUBLISH_BYTES_TYPICAL: usize = 128;
 const CREATE_TOPIC: u8 = 1;
 const MANDATORY: u8 = 2;
-const HAS_UNMATCHED: u8 = 4;
-const IS_SPLIT: u8 = 8;
+const IS_SPLIT: u8 = 4;
 
 /// An ordered list of encoded publishes.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,7 +41,6 @@ pub struct Publishes {
     count: u64,
     messages: u64,
     fragment_bytes: u64,
-    has_mandatory: bool,
 }
 
 /// Builds [`Publishes`] by encoding one publish at a time.
@@ -76,9 +74,6 @@ pub struct PublishView<'a> {
     /// Whether to refuse the entire publish (`UNROUTABLE`) if one of its messages reaches no subscription, either
     /// directly or through forwarding.
     pub mandatory: bool,
-    /// In a mandatory publish, the number of the first message whose headers match none of the bindings that its subject
-    /// matches. `apply` does not read messages, so the leader sets this ([`crate::Shard::unmatched_messages`]).
-    pub unmatched: Option<u32>,
     /// The fragments into which the leader has split the messages ([`crate::Machine::split_by_size`]), or none.
     /// `fragment_bytes` is their total length.
     pub split_fragments: &'a [FragmentHeader],
@@ -134,11 +129,6 @@ impl Publishes {
         self.fragment_bytes
     }
 
-    /// Whether one of the publishes is mandatory.
-    pub fn has_mandatory(&self) -> bool {
-        self.has_mandatory
-    }
-
     /// The size that is checked against the limit: the number of messages or of publishes, whichever is greater. A
     /// publish without messages also causes work.
     pub(crate) fn size(&self) -> u64 {
@@ -154,7 +144,6 @@ impl Publishes {
         self.count += 1;
         self.messages = self.messages.saturating_add(publish.count());
         self.fragment_bytes += u64::from(publish.fragment_bytes);
-        self.has_mandatory |= publish.mandatory;
     }
 }
 
@@ -167,13 +156,12 @@ impl PublishesBuilder {
 
         let create = if publish.create_topic { CREATE_TOPIC } else { 0 };
         let mandatory = if publish.mandatory { MANDATORY } else { 0 };
-        let has_unmatched = if publish.unmatched.is_some() { HAS_UNMATCHED } else { 0 };
         let is_split = if publish.split_fragments.is_empty() { 0 } else { IS_SPLIT };
 
         let bytes = &mut self.bytes;
         bytes.reserve(PUBLISH_BYTES_TYPICAL);
         bytes.put_u8(u8::try_from(publish.topic.len()).unwrap_or(u8::MAX));
-        bytes.put_u8(create | mandatory | has_unmatched | is_split);
+        bytes.put_u8(create | mandatory | is_split);
         bytes.put_u32_le(publish.fragment_bytes);
         bytes.put_u32_le(publish.message_bytes_max);
         let length_position = bytes.len();
@@ -189,9 +177,6 @@ impl PublishesBuilder {
         let length = u32::try_from(bytes.len() - begin).unwrap_or(u32::MAX);
         bytes[length_position..][..size_of::<u32>()].copy_from_slice(&length.to_le_bytes());
 
-        if let Some(number) = publish.unmatched {
-            bytes.put_u32_le(number);
-        }
         if !publish.split_fragments.is_empty() {
             bytes.put_u32_le(u32::try_from(publish.split_fragments.len()).unwrap_or(u32::MAX));
             bytes.put_slice(publish.split_fragments.as_flattened());
@@ -213,7 +198,6 @@ fn next_publish<'a>(rest: &mut &'a [u8]) -> Option<PublishView<'a>> {
     let [f0, f1, f2, f3, m0, m1, m2, m3, runs @ ..] = numbers;
     let (topic, tail) = tail.split_at_checked(usize::from(*topic))?;
     let (runs, mut tail) = tail.split_at_checked(u32::from_le_bytes(*runs) as usize)?;
-    let unmatched = if flags & HAS_UNMATCHED == 0 { None } else { Some(tail.try_get_u32_le().ok()?) };
 
     let fragment_count = if flags & IS_SPLIT == 0 { 0 } else { tail.try_get_u32_le().ok()? };
     let split_fragments: &[FragmentHeader] = tail.as_chunks().0.get(..fragment_count as usize)?;
@@ -226,7 +210,6 @@ fn next_publish<'a>(rest: &mut &'a [u8]) -> Option<PublishView<'a>> {
         message_bytes_max: u32::from_le_bytes([*m0, *m1, *m2, *m3]),
         create_topic: flags & CREATE_TOPIC != 0,
         mandatory: flags & MANDATORY != 0,
-        unmatched,
         split_fragments,
     })
 }

@@ -13,7 +13,7 @@ use crate::config::settings::{ConfigureMode, SubscriptionSetting, TopicSetting};
 use crate::config::{SubscriptionConfig, TopicConfig};
 use crate::op::restore::Restore;
 use quorate_types::{
-    ConsumerId, Filter, MarkName, Selector, ShardPlace, SubscriptionId, SubscriptionName, TopicId, TopicName,
+    ConsumerId, MarkName, Selector, ShardPlace, SubscriptionId, SubscriptionName, TopicId, TopicName,
     UserName,
 };
 use serde::{Deserialize, Serialize};
@@ -119,19 +119,18 @@ pub enum ShardOp {
         /// The selector of the binding.
         selector: Selector,
     },
-    /// Forwards new messages of a topic to another topic if their subject matches one of the filters.
+    /// Forwards new messages of a topic to another topic if they match one of the selectors.
     ///
     /// A forwarded message is appended to the target by reference, in the log entry that stores the original, and is
-    /// routed there by its subject. It is appended only once, even if several paths lead to the target. Refused
-    /// (`BINDING_LOOP`) if the binding would create a cycle.
+    /// routed there. It is appended only once, even if several paths or a cycle lead to the target.
     BindTopic {
         /// The source topic.
         from: TopicName,
         /// The target topic.
         to: TopicName,
-        /// A message is forwarded if its subject matches any of these filters. A filter that is already bound is
+        /// A message is forwarded if it matches any of these selectors. A selector that is already bound is
         /// ignored.
-        filters: Vec<Filter>,
+        selectors: Vec<Selector>,
     },
     /// Removes a binding between two topics. Messages that were already forwarded stay in the target.
     UnbindTopic {
@@ -139,8 +138,8 @@ pub enum ShardOp {
         from: TopicName,
         /// The target topic.
         to: TopicName,
-        /// The filter of the binding.
-        filter: Filter,
+        /// The selector of the binding.
+        selector: Selector,
     },
 
     // Publishing.

@@ -59,10 +59,7 @@ pub enum Invalid {
         "no subscription can be bound to topic {0}, because it routes by name: publish with the name of the subscription as the subject, or forward the messages to another topic"
     )]
     BindingWithNameRouting(TopicName),
-    #[error(
-        "subscription {0} cannot both select by headers and reject publishes when its backlog is full: bind by subject only, or let a full backlog drop its oldest messages"
-    )]
-    HeadersWithRejectPublish(SubscriptionName),
+
     #[error(
         "the scan of offsets {from} to {to} is empty, goes beyond offset {end}, or has matches that are out of order or out of range"
     )]

@@ -58,16 +58,7 @@ pub enum Limit {
     BindingsFromTopic { topic: TopicName, max: u32 },
     #[error("topic {topic} would have more than {max} bindings from other topics: remove unused bindings")]
     BindingsToTopic { topic: TopicName, max: u32 },
-    #[error(
-        "messages of topic {topic} would be forwarded to more than {max} topics: bind subscriptions instead of topics"
-    )]
-    TopicsReached { topic: TopicName, max: usize },
-    #[error("a message would be forwarded more than {max} times in a row: use a shorter chain of topics")]
-    ForwardingChain { max: usize },
-    #[error(
-        "topic {0} cannot forward messages, because checking all topics that lead to it is too much work for one request: bind subscriptions instead of topics"
-    )]
-    ForwardingWork(TopicName),
+
     #[error(
         "topic {topic} has reached its limit of {max} message ids: publish more slowly, or choose a shorter message id window"
     )]

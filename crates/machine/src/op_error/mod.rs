@@ -15,8 +15,8 @@ pub use limit::Limit;
 pub use version::UnsupportedVersion;
 
 use quorate_types::{
-    BootId, ConsumerId, Filter, GroupId, MarkName, NamespaceName, NodeId, ProducerName, Reason, Refusal,
-    RoleName, Selector, SessionId, SubscriptionId, SubscriptionName, TopicId, TopicName, UserName,
+    BootId, ConsumerId, GroupId, MarkName, NamespaceName, NodeId, ProducerName, Reason, Refusal, RoleName,
+    Selector, SessionId, SubscriptionId, SubscriptionName, TopicId, TopicName, UserName,
 };
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -155,16 +155,13 @@ pub enum OpError {
     MarkNotFound { subscription: SubscriptionName, mark: MarkName },
     #[error("subscription {subscription} is not bound to topic {topic} with the filter \"{selector}\"")]
     BindingNotFound { subscription: SubscriptionName, topic: TopicName, selector: Box<Selector> },
-    #[error("topic {to} is not bound to topic {from} with the filter \"{filter}\"")]
-    TopicBindingNotFound { from: TopicName, to: TopicName, filter: Box<Filter> },
+    #[error("topic {to} is not bound to topic {from} with the filter \"{selector}\"")]
+    TopicBindingNotFound { from: TopicName, to: TopicName, selector: Box<Selector> },
     #[error(
         "subscription {subscription} is already bound to topic {topic}, and only the first binding may start in the past: bind without a start, or create another subscription"
     )]
     AlreadyBound { subscription: SubscriptionName, topic: TopicName },
-    #[error(
-        "topic {from} cannot forward messages to topic {to}, because they would return to topic {from} in a loop"
-    )]
-    BindingLoop { from: String, to: String },
+
     #[error("offset {offset} is beyond the end of topic {topic}: the offset of its next message is {next}")]
     OffsetBeyondEnd { topic: TopicName, offset: u64, next: u64 },
     #[error("subscription {subscription} is not backfilling topic {topic}")]
@@ -386,7 +383,6 @@ impl OpError {
                 Reason::BindingNotFound
             }
             Self::AlreadyBound { .. } => Reason::BindingExists,
-            Self::BindingLoop { .. } => Reason::BindingLoop,
             Self::OffsetBeyondEnd { .. } | Self::StaleBackfill { .. } => Reason::OffsetOutOfRange,
             Self::MessageTooLarge { .. } => Reason::MessageTooLarge,
             Self::Unroutable { .. } | Self::WouldDiscard { .. } => Reason::Unroutable,

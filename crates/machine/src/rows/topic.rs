@@ -112,7 +112,7 @@ pub(crate) fn decode_superseding_offset(bytes: &[u8]) -> Result<u64, DecodeError
 mod tests {
     use super::*;
     use crate::message::options::KeyHash;
-    use bytes::Bytes;
+    use quorate_types::message::Header;
     use quorate_types::{Filter, FilterKind, HeaderMatch, LogId, MatchRule, Millis};
 
     #[test]
@@ -134,7 +134,7 @@ mod tests {
     #[test]
     fn binding_round_trip() {
         let filter = Filter::parse("orders.*.packed").unwrap();
-        let pairs = [("kind".to_owned(), Bytes::from_static(&[0, 255])), ("kind".to_owned(), Bytes::new())];
+        let pairs = [Header::string("kind", &[0, 255]), Header::string("kind", &[])];
         let headers = HeaderMatch::new(MatchRule::Any, pairs).unwrap();
         for headers in [None, Some(headers)] {
             let selector = Selector { filter: filter.clone(), headers };

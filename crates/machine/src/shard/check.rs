@@ -90,12 +90,7 @@ impl Shard {
             self.check_topic(topic, &mut report);
         }
         let misplaced = "is on the wrong shard, or forwards to a topic that is not on every shard";
-        for (topic, problem) in [
-            (self.find_misplaced_topic(), misplaced),
-            (self.find_invalid_forwarding(), "forwards messages in a loop or along too long a chain"),
-        ] {
-            violations.extend(topic.map(|topic| Violation::in_topic(topic, problem)));
-        }
+        violations.extend(self.find_misplaced_topic().map(|topic| Violation::in_topic(topic, misplaced)));
         self.check_derived_state(&mut |problem| violations.push(Violation(problem.to_owned())));
         violations
     }
@@ -212,9 +207,7 @@ impl Shard {
         if topic.is_deleted && (topic.has_bindings() || !topic.sources.is_empty()) {
             report("it was deleted, but has bindings");
         }
-        if let Some(id) = topic.missing_cursor() {
-            report(&format!("the backfill cursor of subscription {id} is missing"));
-        }
+
         for (id, backfill) in &topic.backfills {
             let is_linked = self.subscriptions.get(id).is_some_and(|s| s.topics.contains(&topic.id));
             if !is_linked || backfill.cursor > topic.next_offset {

@@ -106,7 +106,10 @@ impl Shard {
             };
 
             let is_needed = if index == ctx.id.index && self.entries.get(index).is_none() {
-                let mut entry = RetainedEntry { bytes: ctx.block_bytes, ..RetainedEntry::default() };
+                let mut entry = RetainedEntry {
+                    bytes: u32::try_from(ctx.block.len()).unwrap_or(u32::MAX),
+                    ..RetainedEntry::default()
+                };
                 let is_needed = apply(&mut entry);
                 if is_needed {
                     self.entries.insert(index, entry, ctx);

@@ -21,7 +21,7 @@ impl Shard {
             RowKey::Binding(t, s, number) => topic(t)?.binding_row(s, number).as_ref().map(encode_row),
             RowKey::TopicBinding(from, to, number) => {
                 let entry = topic(from)?.topic_bindings.get(&to)?.iter().find(|(_, n)| **n == number);
-                entry.map(|(filter, _)| encode_row(filter))
+                entry.map(|(selector, _)| encode_row(selector))
             }
             RowKey::Superseded(id, first) => topic(id)?.superseded.since(first).as_ref().map(encode_row),
             RowKey::Cancelled(id, offset) => topic(id)?.cancelled.contains(&offset).then(|| encode_row(&())),
@@ -107,10 +107,10 @@ impl Shard {
                 refuse_if!(!topic.load_binding(subscription, number, row), LoadError::contradiction(key));
             }
             RowKey::TopicBinding(from, to, number) => {
-                let filter = rows::decode(key, bytes)?;
+                let selector = rows::decode(key, bytes)?;
                 let exists = |id| self.topics.get(&id).is_some_and(|topic| !topic.is_deleted);
                 refuse_if!(!exists(from) || !exists(to), dangling());
-                self.topics.get_mut(&from).ok_or_else(dangling)?.bind_topic(to, filter, number);
+                self.topics.get_mut(&from).ok_or_else(dangling)?.bind_topic(to, selector, number);
                 self.topics.get_mut(&to).ok_or_else(dangling)?.sources.insert(from);
             }
 
@@ -223,9 +223,7 @@ impl Shard {
             return Err(LoadError::contradiction(RowKey::Topic(topic.id)));
         }
         self.link_bindings()?;
-        if let Some(topic) = self.find_invalid_forwarding() {
-            return Err(LoadError::contradiction(RowKey::Topic(topic)));
-        }
+
         for subscription in self.subscriptions.values_mut() {
             if !subscription.deleting {
                 self.config_counts.add(subscription.id, &subscription.config);
@@ -270,9 +268,6 @@ impl Shard {
     /// Records in each subscription which topics route messages to it, and by how many bindings.
     fn link_bindings(&mut self) -> Result<(), LoadError> {
         for topic in self.topics.values() {
-            if let Some(id) = topic.missing_cursor() {
-                return Err(LoadError::dangling(RowKey::Backfill(topic.id, id)));
-            }
             for (id, filters) in &topic.bindings {
                 let dangling = || LoadError::dangling(RowKey::Topic(topic.id));
                 let subscription = self.subscriptions.get_mut(id).ok_or_else(dangling)?;

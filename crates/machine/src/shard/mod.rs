@@ -63,6 +63,8 @@ pub(crate) use routing::backfill::Backfill;
 pub use routing::backfill::Scan;
 #[cfg(test)]
 pub(crate) use routing::copies::{Copies, SharedCopy};
+pub(crate) use routing::estimate::STEPS_PER_CONTENT;
+pub(crate) use routing::messages::Content;
 pub(crate) use routing::range_set::{MessageRange, NumberedRuns, are_ordered_within, union};
 pub(crate) use routing::{Route, RoutingPlan, STEPS_PER_BINDING, STEPS_PER_ROUTE, TopicRouting};
 use subscription::ConfigCounts;

@@ -97,8 +97,7 @@ impl Shard {
             }
             TimerTask::Backfill(topic, subscription) => {
                 let (needs_tick, needs_scan) = self.pending_backfill_work((topic, subscription));
-                let is_replay =
-                    self.backfill((topic, subscription)).is_some_and(|b| b.ready_runs_max.is_some());
+                let is_replay = self.backfill((topic, subscription)).is_some();
 
                 set_member(&mut self.pending_scans, (topic, subscription), needs_scan);
                 set_member(&mut self.replays, (subscription, topic), is_replay);

@@ -1,9 +1,13 @@
 //! The encodings within a stored message, which is a `quorate.v1.Message` that may contain AMQP properties.
+//!
+//! Every replica routes by the [`Headers`] of a message. So a change to their decoding needs a new version of the state machine.
 
 pub mod field;
+mod headers;
 mod properties;
 pub mod protobuf;
 mod table;
 
+pub use headers::{Header, HeaderValue, Headers, amqp_properties, message_id, own_headers};
 pub use properties::Properties;
 pub use table::{Array, ArrayBuilder, Entry, Table, TableBuilder, Value};

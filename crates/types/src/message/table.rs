@@ -105,6 +105,14 @@ impl<'a> Array<'a> {
 }
 
 impl<'a> Value<'a> {
+    /// The encoded size of the contents of an array or a table. 0 for other values.
+    pub(super) fn nested_bytes(self) -> usize {
+        match self {
+            Self::Array(Array(contents)) | Self::Table(Table(contents)) => contents.len(),
+            _ => 0,
+        }
+    }
+
     /// A string keeps its bytes, and other values are written as JSON, so the number 7 equals the string "7". `None` for a
     /// void value.
     pub fn to_text(self) -> Option<Cow<'a, [u8]>> {
@@ -123,7 +131,8 @@ impl<'a> Value<'a> {
             Self::Bool(value) => value.into(),
             Self::Integer(value) => value.into(),
             Self::Float(value) => value.into(),
-            Self::Decimal { scale, digits } => (f64::from(digits) / 10_f64.powi(scale.into())).into(),
+            // Unlike a power of ten, parsing gives the same result on every machine.
+            Self::Decimal { scale, digits } => format!("{digits}e-{scale}").parse::<f64>().ok().into(),
             Self::Timestamp(seconds) => seconds.into(),
             Self::String(bytes) => String::from_utf8_lossy(bytes).into(),
             Self::Array(array) => array.values().map(Value::to_json).collect(),

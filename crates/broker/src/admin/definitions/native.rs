@@ -2,15 +2,17 @@
 
 use super::fields::Fields;
 use crate::admin::topology::annotations::{AnnotationMap, RESERVED_PREFIX};
-use crate::admin::topology::convert::{binding_to_proto, filter_kind_to_proto};
+use crate::admin::topology::convert::{binding_to_proto, topic_binding_to_proto};
 use crate::admin::topology::listing::catalog::{SubscriptionEntry, TopicEntry};
-use crate::admin::topology::parse::parse_selector;
+use crate::admin::topology::parse::{parse_selector, parse_topic_selector};
 use crate::admin::topology::settings::{
     parse_subscription_config, parse_topic_config, subscription_config_to_proto, topic_config_to_proto,
 };
 use crate::data::host_settings::NewObject;
 use quorate_amqp::topology::Route;
-use quorate_machine::{Annotations, BindingView, Quota, QuotaTarget, SubscriptionConfig, TopicConfig};
+use quorate_machine::{
+    Annotations, BindingView, Quota, QuotaTarget, SubscriptionConfig, TopicBindingView, TopicConfig,
+};
 use quorate_types::{Refusal, TopicName};
 use quorate_wire::{self as wire, v1};
 use serde_json::{Value as Json, json};
@@ -47,13 +49,8 @@ pub(super) fn binding_json(source: &TopicName, route: &Route) -> (&'static str, 
             let binding = binding_to_proto(&BindingView { topic: source.clone(), subscription, selector });
             ("subscription_bindings", json!(binding))
         }
-        Route::ToTopic(to, filter) => {
-            let binding = v1::TopicBinding {
-                from: source.to_string(),
-                to: to.to_string(),
-                filter: filter.as_str().to_owned(),
-                filter_kind: filter_kind_to_proto(&filter).into(),
-            };
+        Route::ToTopic(to, selector) => {
+            let binding = topic_binding_to_proto(&TopicBindingView { from: source.clone(), to, selector });
             ("topic_bindings", json!(binding))
         }
     }
@@ -96,8 +93,7 @@ pub(super) fn parse_subscription_binding(fields: Fields<'_>) -> Result<(TopicNam
 
 pub(super) fn parse_topic_binding(fields: Fields<'_>) -> Result<(TopicName, Route), Refusal> {
     let binding: v1::TopicBinding = fields.deserialize()?;
-    let route =
-        Route::ToTopic(wire::topic(&binding.to)?, wire::filter(&binding.filter, binding.filter_kind)?);
+    let route = Route::ToTopic(wire::topic(&binding.to)?, parse_topic_selector(&binding)?);
 
     Ok((wire::topic(&binding.from)?, route))
 }

@@ -92,18 +92,15 @@ pub fn binding_json(virtual_host: &str, source: &str, route: &Route) -> Json {
             stream_name(topic.as_str()).map_or(("exchange", topic.as_str()), |stream| ("queue", stream))
         }
     };
-    let (filter, headers) = match route {
-        Route::ToSubscription(_, selector) => (&selector.filter, selector.headers.as_ref()),
-        Route::ToTopic(_, filter) => (filter, None),
-    };
+    let (Route::ToSubscription(_, selector) | Route::ToTopic(_, selector)) = route;
 
     json!({
         "vhost": virtual_host,
         "source": exchange_name(source),
         "destination": destination,
         "destination_type": destination_type,
-        "routing_key": filter.as_str(),
-        "arguments": headers.map(Binding::arguments_of).unwrap_or_default(),
+        "routing_key": selector.filter.as_str(),
+        "arguments": selector.headers.as_ref().map(Binding::arguments_of).unwrap_or_default(),
     })
 }
 

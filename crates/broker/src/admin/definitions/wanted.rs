@@ -143,14 +143,14 @@ impl<'a> Wanted<'a> {
 
         let route = match binding.destination {
             Destination::Queue(queue) => match self.find_stream(&queue) {
-                Some(topic) => Route::to_topic(topic, selector),
+                Some(topic) => Ok(Route::ToTopic(topic, selector)),
                 None => Ok(Route::ToSubscription(queue, selector)),
             },
             Destination::Exchange(exchange) => {
                 let (config, annotations) = self.find_topic(&exchange)?;
                 PublishRules::of(config, annotations)
                     .check_can_be_bound()
-                    .and_then(|()| Route::to_topic(exchange, selector))
+                    .map(|()| Route::ToTopic(exchange, selector))
             }
         };
 
@@ -216,7 +216,7 @@ impl<'a> Wanted<'a> {
 
         let by_name = Route::ToTopic(
             stream.topic.clone(),
-            Filter::exact(stream.name.as_str()).map_err(Refusal::invalid)?,
+            Filter::exact(stream.name.as_str()).map_err(Refusal::invalid)?.into(),
         );
         self.routes.insert((wire::topic(DEFAULT_EXCHANGE)?, by_name), None);
 

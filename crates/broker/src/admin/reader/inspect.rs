@@ -12,6 +12,7 @@ use quorate_machine::{
     FinishedRun, Machine, OpError, Outcome, PeekPage, PeekStates, PeekedRun, PeekedState, Shard, TopicView,
     TraceRoute,
 };
+use quorate_types::message::Headers;
 use quorate_types::{Millis, Refusal, TopicId};
 use quorate_wire::{self as wire, MessageView, v1};
 use std::sync::Arc;
@@ -82,12 +83,12 @@ pub(crate) async fn trace(
     let run = read.runs.into_iter().next().map(|message_run| message_run.run);
     let message = run.as_ref().and_then(|run| run.messages.first());
     let subject = message.and_then(|m| MessageView::parse(m).ok()).map_or("", |view| view.subject);
-    let headers: Vec<(&str, &[u8])> = message.into_iter().flat_map(|m| wire::headers(m)).collect();
+    let headers = message.map(|message| Headers::of(message)).unwrap_or_default();
     let (routes, index, since) = local_group.group.read_with_history(|machine, history| {
         let Some(shard) = machine.shard() else { return (Vec::new(), None, history.since()) };
         let slice = shard.locate(topic.id, offset, 1).into_iter().next();
         let finished = history.outcomes_of(topic.id, offset);
-        let routes = shard.trace(topic.id, offset, (subject, &headers), &finished);
+        let routes = shard.trace(topic.id, offset, subject, &headers, &finished);
         let routes: Vec<_> = routes.iter().map(|route| route_to_proto(route, shard)).collect();
         (routes, slice.map(|slice| slice.index), history.since())
     });

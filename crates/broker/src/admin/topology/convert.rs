@@ -9,6 +9,7 @@ use quorate_machine::{
     BackfillView, BindingView, ConsumerView, MarkView, NodeSession, Owner, Pause, ProducerView,
     SubscriptionView, TopicBindingView, TopicView,
 };
+use quorate_types::message::{Header, HeaderValue};
 use quorate_types::{ClusterId, Filter, FilterKind, GroupId, HeaderMatch, MatchRule, Millis, NamespaceId};
 use quorate_wire::v1;
 
@@ -45,11 +46,28 @@ fn header_match_to_proto(header_match: &HeaderMatch) -> v1::HeaderMatch {
         MatchRule::All => v1::MatchRule::All,
         MatchRule::Any => v1::MatchRule::Any,
     };
-    let header = |(name, value): (&str, &Bytes)| v1::Header { name: name.to_owned(), value: value.clone() };
-    v1::HeaderMatch {
-        rule: rule.into(),
-        headers: header_match.pairs().map(header).collect(),
-        names: header_match.names().map(str::to_owned).collect(),
+
+    let mut proto = v1::HeaderMatch { rule: rule.into(), ..v1::HeaderMatch::default() };
+    for Header { name, value } in header_match.headers() {
+        let header = v1::Header { name: name.to_string(), value: Bytes::copy_from_slice(value.text()) };
+        match value {
+            HeaderValue::Any => proto.names.push(header.name),
+            HeaderValue::String(_) => proto.headers.push(header),
+            HeaderValue::Json(_) => proto.json_headers.push(header),
+        }
+    }
+    proto
+}
+
+pub(crate) fn topic_binding_to_proto(
+    TopicBindingView { from, to, selector }: &TopicBindingView,
+) -> v1::TopicBinding {
+    v1::TopicBinding {
+        from: from.to_string(),
+        to: to.to_string(),
+        filter: selector.filter.as_str().to_owned(),
+        filter_kind: filter_kind_to_proto(&selector.filter).into(),
+        headers: selector.headers.as_ref().map(header_match_to_proto),
     }
 }
 
@@ -91,12 +109,6 @@ pub(crate) fn binding_to_proto(binding: &BindingView) -> v1::Binding {
 
 /// Describes a topic and its bindings on one shard.
 pub(crate) fn topic_details(group: GroupId, topic: &TopicView) -> v1::DescribeTopicResponse {
-    let topic_binding_to_proto = |b: &TopicBindingView| v1::TopicBinding {
-        from: b.from.to_string(),
-        to: b.to.to_string(),
-        filter: b.filter.as_str().to_owned(),
-        filter_kind: filter_kind_to_proto(&b.filter).into(),
-    };
     v1::DescribeTopicResponse {
         topic: Some(topic_to_proto(group, topic)),
         bindings: topic.bindings.iter().map(binding_to_proto).collect(),

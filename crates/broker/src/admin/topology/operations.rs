@@ -1,6 +1,6 @@
 //! Translates change requests into operations of the state machine.
 
-use super::parse::{parse_seek, parse_selector, parse_start};
+use super::parse::{parse_seek, parse_selector, parse_start, parse_topic_selector};
 use super::settings::{parse_subscription_config, parse_topic_config};
 use super::{annotations, update_mask};
 use crate::data::gateway::unexpected_answer;
@@ -9,7 +9,7 @@ use quorate_machine::{
     Op, SessionOp, ShardOp,
 };
 use quorate_types::{Refusal, UserName};
-use quorate_wire::{self as wire, ChangeRequest, filter, mark, producer, subscription, topic, v1};
+use quorate_wire::{self as wire, ChangeRequest, mark, producer, subscription, topic, v1};
 use std::collections::BTreeMap;
 
 /// The inputs of a change that are not part of its request.
@@ -134,11 +134,11 @@ single_operations! {
     };
     BindTopicRequest: |r| {
         let binding = r.binding.clone().unwrap_or_default();
-        ShardOp::BindTopic { from: topic(&binding.from)?, to: topic(&binding.to)?, filters: vec![filter(&binding.filter, binding.filter_kind)?] }
+        ShardOp::BindTopic { from: topic(&binding.from)?, to: topic(&binding.to)?, selectors: vec![parse_topic_selector(&binding)?] }
     };
     UnbindTopicRequest: |r| {
         let binding = r.binding.clone().unwrap_or_default();
-        ShardOp::UnbindTopic { from: topic(&binding.from)?, to: topic(&binding.to)?, filter: filter(&binding.filter, binding.filter_kind)? }
+        ShardOp::UnbindTopic { from: topic(&binding.from)?, to: topic(&binding.to)?, selector: parse_topic_selector(&binding)? }
     };
 }
 

@@ -2,9 +2,11 @@
 //! are checked here. The module `settings` converts the settings of topics and subscriptions.
 
 use quorate_machine::{SeekTo, Start};
+use quorate_types::message::{Header, HeaderValue};
 use quorate_types::{HeaderMatch, MatchRule, Millis, Refusal, Selector};
 use quorate_wire as wire;
 use quorate_wire::v1;
+use serde_json::Value as Json;
 
 /// Parses the subject filter and header conditions of a binding.
 ///
@@ -15,8 +17,14 @@ pub(crate) fn parse_selector(binding: &v1::Binding) -> Result<Selector, Refusal>
     Ok(Selector { filter, headers: binding.headers.as_ref().map(parse_header_match).transpose()? })
 }
 
+/// Like [`parse_selector`], for a binding between topics.
+pub(crate) fn parse_topic_selector(binding: &v1::TopicBinding) -> Result<Selector, Refusal> {
+    let filter = wire::filter(&binding.filter, binding.filter_kind)?;
+    Ok(Selector { filter, headers: binding.headers.as_ref().map(parse_header_match).transpose()? })
+}
+
 fn parse_header_match(
-    v1::HeaderMatch { rule, headers, names }: &v1::HeaderMatch,
+    v1::HeaderMatch { rule, headers, names, json_headers }: &v1::HeaderMatch,
 ) -> Result<HeaderMatch, Refusal> {
     let rule = match v1::MatchRule::try_from(*rule) {
         Ok(v1::MatchRule::Unspecified | v1::MatchRule::All) => MatchRule::All,
@@ -25,14 +33,27 @@ fn parse_header_match(
             return Err(Refusal::invalid(format!("unknown header match rule {rule}: choose all or any")));
         }
     };
-    let pairs = headers.iter().map(|header| (header.name.clone(), header.value.clone()));
-    let condition = if names.is_empty() {
-        HeaderMatch::new(rule, pairs)
-    } else {
-        HeaderMatch::with_names(rule, pairs, names.clone())
-    };
 
-    condition.map_err(Refusal::invalid)
+    let strings = headers.iter().map(|header| Header::string(&header.name, &header.value));
+    let names = names.iter().map(|name| Header { name: name.into(), value: HeaderValue::Any });
+    let others = json_headers.iter().map(parse_json_header).collect::<Result<Vec<_>, _>>()?;
+
+    HeaderMatch::new(rule, strings.chain(names).chain(others)).map_err(Refusal::invalid)
+}
+
+fn parse_json_header(v1::Header { name, value }: &v1::Header) -> Result<Header<'_>, Refusal> {
+    let max = HeaderMatch::BYTES_MAX;
+    let json = (value.len() <= max).then(|| serde_json::from_slice(value).ok()).flatten();
+
+    let value = match json {
+        None => {
+            return Err(Refusal::invalid(format!("the header {name:?} needs JSON of at most {max} bytes")));
+        }
+        Some(Json::Null) => HeaderValue::Any,
+        Some(Json::String(text)) => HeaderValue::String(text.into_bytes().into()),
+        Some(other) => HeaderValue::Json(other.to_string().into_bytes().into()),
+    };
+    Ok(Header { name: name.into(), value })
 }
 
 pub(crate) fn parse_start(start: Option<v1::Start>) -> Start {
@@ -61,14 +82,18 @@ pub(crate) fn parse_seek(to: Option<&v1::seek_subscription_request::To>) -> Resu
 mod tests {
     use super::super::convert::binding_to_proto;
     use super::*;
-    use bytes::Bytes;
     use quorate_machine::BindingView;
     use quorate_types::Filter;
+    use quorate_types::message::Value;
 
     #[test]
     fn binding_selector_round_trips() {
         let filters = [Filter::pattern(""), Filter::exact("a*"), Filter::all("k")].map(Result::unwrap);
-        let pairs = [("k".to_owned(), Bytes::from_static(&[0, 255])), ("j".to_owned(), Bytes::new())];
+        let pairs = [
+            Header::string("k", &[0, 255]),
+            Header::from_amqp(b"k", Value::Integer(1)),
+            Header::from_amqp(b"j", Value::Void),
+        ];
         let header_match =
             [MatchRule::All, MatchRule::Any].map(|rule| HeaderMatch::new(rule, pairs.clone()).ok());
         for (filter, headers) in filters.into_iter().zip([None].into_iter().chain(header_match)) {
@@ -80,8 +105,16 @@ mod tests {
             };
             assert_eq!(parse_selector(&binding_to_proto(&view)), Ok(selector));
         }
-        let rule = |rule| v1::HeaderMatch { rule, headers: vec![v1::Header::default()], names: Vec::new() };
-        for headers in [rule(9), rule(0), v1::HeaderMatch::default()] {
+        let rule =
+            |rule| v1::HeaderMatch { rule, headers: vec![v1::Header::default()], ..Default::default() };
+        for headers in [
+            rule(9),
+            rule(0),
+            v1::HeaderMatch {
+                json_headers: vec![v1::Header { name: "k".into(), value: "{".into() }],
+                ..Default::default()
+            },
+        ] {
             let wrong = v1::Binding { headers: Some(headers), ..Default::default() };
             assert!(parse_selector(&wrong).is_err());
         }

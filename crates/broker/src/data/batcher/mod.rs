@@ -7,7 +7,6 @@
 //! entry with only settlements (such as acks) that is not full waits until the earlier entries are applied.
 
 mod entry_builder;
-mod header_check;
 mod outcome;
 mod proposer;
 mod task;

@@ -36,9 +36,6 @@ pub(crate) trait Proposer: Send + Sync + 'static {
         operations: &mut dyn Iterator<Item = (&'a mut Publishes, &'a mut Rope)>,
     ) -> bool;
 
-    /// Marks the messages whose headers match no binding. Each item has the publishes of an operation, and their messages.
-    fn check_headers<'a>(&self, operations: &mut dyn Iterator<Item = (&'a mut Publishes, &'a mut Rope)>);
-
     /// Returns the leader's timestamp for the next entry.
     fn timestamp(&self) -> Millis;
 
@@ -93,18 +90,6 @@ impl Proposer for GroupProposer {
             }
             has_changed
         })
-    }
-
-    fn check_headers<'a>(&self, operations: &mut dyn Iterator<Item = (&'a mut Publishes, &'a mut Rope)>) {
-        self.group.read(|machine| {
-            let Some(shard) = machine.shard() else { return };
-
-            for (publishes, fragments) in operations {
-                if publishes.has_mandatory() || shard.has_alternate_topics() {
-                    super::header_check::mark_unmatched(shard, publishes, fragments);
-                }
-            }
-        });
     }
 
     fn timestamp(&self) -> Millis {

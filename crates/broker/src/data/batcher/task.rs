@@ -266,8 +266,6 @@ impl Task {
             count = self.operations_within_entry(count);
         }
 
-        self.proposer.check_headers(&mut self.builder.publishes(count));
-
         let EntryContents { ops, fragments, waiters } = self.builder.take(count, self.options.entry_max());
         let bytes = entry::encode_parts(self.proposer.timestamp(), &ops, &fragments);
         let has_block = !fragments.is_empty();

@@ -6,6 +6,7 @@ use futures::FutureExt;
 use parking_lot::Mutex;
 use quorate_machine::{Answer, MessageOptions, Op, Origin, Publish, PublishRun, ShardOp, Start};
 use quorate_storage::BODY_BYTES_MAX;
+use quorate_types::message::Header;
 use quorate_types::{
     ConsumerId, Filter, HeaderMatch, MatchRule, Millis, Selector, SessionId, Subject, SubscriptionName,
     TopicName,
@@ -56,12 +57,6 @@ impl Proposer for FakeProposer {
         _: &mut dyn Iterator<Item = (&'a mut quorate_machine::Publishes, &'a mut Rope)>,
     ) -> bool {
         false
-    }
-
-    fn check_headers<'a>(
-        &self,
-        _: &mut dyn Iterator<Item = (&'a mut quorate_machine::Publishes, &'a mut Rope)>,
-    ) {
     }
 
     fn timestamp(&self) -> Millis {
@@ -307,8 +302,8 @@ async fn operations_keep_their_order_when_an_entry_is_limited_by_work_and_by_mes
 
 /// Returns the largest possible bind operation.
 fn large_bind() -> Op {
-    let pairs = (0..HeaderMatch::PAIRS_MAX)
-        .map(|n| (format!("{n:0255}"), Bytes::from_static(&[b'v'; HeaderMatch::BYTES_MAX])));
+    let names: Vec<String> = (0..HeaderMatch::HEADERS_MAX).map(|n| format!("{n:0255}")).collect();
+    let pairs = names.iter().map(|name| Header::string(name, &[b'v'; HeaderMatch::BYTES_MAX]));
     let headers = Some(HeaderMatch::new(MatchRule::All, pairs).unwrap());
     let selector = Selector { filter: Filter::parse(Filter::ALL).unwrap(), headers };
     Op::Shard(ShardOp::Bind {

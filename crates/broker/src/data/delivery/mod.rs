@@ -24,6 +24,7 @@ pub(crate) use consumer_channel::ConsumerChannel;
 pub(crate) use effects::EffectRouter;
 pub(crate) use message_reader::MessageReader;
 pub use message_reader::{MessageForm, MessageRun};
+pub(crate) use origin_headers::dead_letter_content;
 #[cfg(test)]
 pub(crate) use replica::MessageLocations;
 pub(crate) use replica::{GroupReplica, MessageSource, Replica};

@@ -1,6 +1,8 @@
 //! Adds headers that describe the origin of dead letters and forwarded messages, when they are delivered or read.
 
 use bytes::Bytes;
+use prost::Message as _;
+use quorate_amqp::first_and_last_death;
 use quorate_machine::{BlockSlice, Provenance};
 use quorate_wire::{add_headers, replace_subject, v1};
 
@@ -15,6 +17,22 @@ pub(super) fn append(messages: &mut [Bytes], slice: &BlockSlice) {
             *message = replace_subject(message, subject.as_str());
         }
     }
+}
+
+/// The content by which bindings select a dead letter: the message without its payload, and with the headers of its deaths in both
+/// protocols. `offset` is the one in the original topic.
+pub(crate) fn dead_letter_content(message: &Bytes, provenance: &Provenance, offset: u64) -> Bytes {
+    let mut added = headers(provenance, offset, provenance.death().map_or(0, |death| death.at.get()));
+    for (name, value) in first_and_last_death(&provenance.deaths) {
+        added.push(v1::Header { name: name.to_owned(), value: Bytes::copy_from_slice(value) });
+    }
+
+    let v1::Message { mut headers, message_id, amqp_properties, .. } =
+        v1::Message::decode(message.clone()).unwrap_or_default();
+    headers.retain(|own| added.iter().all(|header| header.name != own.name));
+    headers.extend(added);
+
+    v1::Message { headers, message_id, amqp_properties, ..v1::Message::default() }.encode_to_vec().into()
 }
 
 fn headers(provenance: &Provenance, offset: u64, timestamp_ms: u64) -> Vec<v1::Header> {
@@ -44,7 +62,6 @@ fn headers(provenance: &Provenance, offset: u64, timestamp_ms: u64) -> Vec<v1::H
 #[cfg(test)]
 mod tests {
     use super::*;
-    use prost::Message as _;
     use quorate_machine::{Death, DeathReason};
     use quorate_types::{Millis, SubscriptionName, TopicName};
 

@@ -49,12 +49,6 @@ impl Proposer for SlowLeader {
         false
     }
 
-    fn check_headers<'a>(
-        &self,
-        _: &mut dyn Iterator<Item = (&'a mut quorate_machine::Publishes, &'a mut quorate_types::Rope)>,
-    ) {
-    }
-
     fn timestamp(&self) -> Millis {
         Millis::new(1)
     }

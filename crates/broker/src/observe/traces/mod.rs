@@ -24,11 +24,11 @@ use bytes::Bytes;
 pub(crate) use deliveries::TracedMessages;
 use exporter::Exporter;
 use opentelemetry_proto::tonic::trace::v1 as otlp;
-use quorate_amqp::codec::Properties;
 use quorate_consensus::spawn_supervised;
 use quorate_machine::{PublishView, block};
+use quorate_types::message::amqp_properties;
 use quorate_types::{Clock, ClusterId, Entropy, NodeId, Rope, TraceParent};
-use quorate_wire::{ChannelOptions, amqp_properties, headers};
+use quorate_wire::{ChannelOptions, headers};
 pub(crate) use span::{Kind, Span, Spans};
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -166,7 +166,7 @@ fn trace_parent(message: &[u8]) -> Option<TraceParent> {
         return TraceParent::parse(value).ok();
     }
 
-    let table = Properties::decode(amqp_properties(message)?).ok()?.headers?;
+    let table = amqp_properties(message)?.headers?;
     let header = table.entries().find(|entry| entry.name == TraceParent::HEADER.as_bytes())?;
     TraceParent::parse(&header.value.to_text()?).ok()
 }

@@ -2,7 +2,7 @@
 //! to a subscription that match a subject filter and, optionally, headers.
 
 use crate::commands::choices::{Choices, one_of, word_for};
-use clap::Args;
+use clap::{ArgGroup, Args};
 use quorate_amqp::topology::ExchangeKind;
 use quorate_cli_core::output::Output;
 use quorate_cli_core::output::failure::Failure;
@@ -69,14 +69,42 @@ pub(crate) struct Binding {
     topic: String,
     #[command(flatten)]
     filter: FilterArgs,
+    #[command(flatten)]
+    headers: HeaderArgs,
+}
+
+// The header filter of a binding to a subscription or to a topic.
+#[derive(Args, Debug)]
+#[command(group(ArgGroup::new("any_header").multiple(true)))]
+pub(in crate::commands) struct HeaderArgs {
     /// Also require this header; may be repeated up to 16 times.
-    ///
-    /// Header filters add latency, because the leader has to read each message.
-    #[arg(long = "header", value_name = "NAME=VALUE", value_parser = parse_header)]
+    #[arg(long = "header", value_name = "NAME=VALUE", value_parser = parse_header, group = "any_header")]
     headers: Vec<(String, String)>,
+    /// Also require this AMQP header, such as a number.
+    #[arg(long = "json-header", value_name = "NAME=JSON", value_parser = parse_header, group = "any_header")]
+    json_headers: Vec<(String, String)>,
     /// Whether all headers must match, or any of them.
-    #[arg(long = "match", default_value = "all", value_parser = one_of(RULES), requires = "headers")]
+    #[arg(long = "match", default_value = "all", value_parser = one_of(RULES), requires = "any_header")]
     rule: v1::MatchRule,
+}
+
+impl HeaderArgs {
+    pub(in crate::commands) fn to_proto(&self) -> Option<v1::HeaderMatch> {
+        let is_empty = self.headers.is_empty() && self.json_headers.is_empty();
+
+        (!is_empty).then(|| v1::HeaderMatch {
+            rule: self.rule.into(),
+            headers: sorted(&self.headers),
+            json_headers: sorted(&self.json_headers),
+            names: Vec::new(),
+        })
+    }
+}
+
+/// The cluster lists headers in this order too.
+fn sorted(headers: &[(String, String)]) -> Vec<v1::Header> {
+    let headers = BTreeSet::from_iter(headers).into_iter();
+    headers.map(|(name, value)| v1::Header { name: name.clone(), value: value.clone().into() }).collect()
 }
 
 const RULES: Choices<v1::MatchRule> = &[
@@ -108,23 +136,12 @@ impl Binding {
     }
 
     async fn to_proto(&self, client: &Client) -> v1::Binding {
-        // The cluster lists headers in this order too.
-        let sorted: BTreeSet<_> = self.headers.iter().collect();
-        let headers: Vec<v1::Header> = sorted
-            .into_iter()
-            .map(|(name, value)| v1::Header { name: name.clone(), value: value.clone().into() })
-            .collect();
-
         v1::Binding {
             topic: self.topic.clone(),
             subscription: self.subscription.clone(),
             filter: self.filter.filter.clone(),
             filter_kind: self.filter.kind(client, &self.topic).await.into(),
-            headers: (!headers.is_empty()).then(|| v1::HeaderMatch {
-                rule: self.rule.into(),
-                headers,
-                names: Vec::new(),
-            }),
+            headers: self.headers.to_proto(),
         }
     }
 }
@@ -142,20 +159,33 @@ pub(in crate::commands) fn bindings_document(bindings: &[v1::Binding]) -> Value 
 }
 
 fn document(binding: &v1::Binding) -> Value {
-    let mut document = json!({
+    let document = json!({
         "topic": binding.topic,
         "subscription": binding.subscription,
         "filter": binding.filter,
         "filter_kind": filter_kind_word(binding.filter_kind()),
     });
 
-    if let Some(required) = &binding.headers {
-        let headers: Value = required
-            .headers
-            .iter()
-            .map(|header| json!({ "name": header.name, "value": String::from_utf8_lossy(&header.value) }))
-            .collect();
-        document["headers"] = json!({ "match": word_for(RULES, required.rule()), "headers": headers });
-    }
+    with_headers(document, binding.headers.as_ref())
+}
+
+/// Adds a header filter to the JSON form of its binding.
+pub(in crate::commands) fn with_headers(mut document: Value, required: Option<&v1::HeaderMatch>) -> Value {
+    let Some(required) = required else { return document };
+
+    let strings =
+        required.headers.iter().map(|header| (&header.name, String::from_utf8_lossy(&header.value).into()));
+    let others = required
+        .json_headers
+        .iter()
+        .map(|header| (&header.name, serde_json::from_slice(&header.value).unwrap_or_default()));
+    let names = required.names.iter().map(|name| (name, Value::Null));
+    let headers: Value = strings
+        .chain(others)
+        .chain(names)
+        .map(|(name, value)| json!({ "name": name, "value": value }))
+        .collect();
+
+    document["headers"] = json!({ "match": word_for(RULES, required.rule()), "headers": headers });
     document
 }

@@ -66,7 +66,6 @@ impl Encoder<'_> {
             message_bytes_max,
             create_topic,
             mandatory,
-            unmatched: None,
             split_fragments: &[],
         })
     }

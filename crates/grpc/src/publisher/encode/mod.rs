@@ -84,7 +84,6 @@ const EMPTY_PUBLISH: PublishView<'static> = PublishView {
     message_bytes_max: 0,
     create_topic: false,
     mandatory: false,
-    unmatched: None,
     split_fragments: &[],
 };
 

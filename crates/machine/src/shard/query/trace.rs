@@ -4,6 +4,7 @@
 use super::peek::PeekedRun;
 use crate::message::finished::FinishedRun;
 use crate::shard::{Block, Shard, Subscription};
+use quorate_types::message::Headers;
 use quorate_types::{Selector, SubscriptionName, TopicId};
 
 /// The most runs (ranges of messages in one state) that one trace visits across all subscriptions, to bound its cost.
@@ -36,7 +37,8 @@ impl Shard {
         &self,
         topic: TopicId,
         offset: u64,
-        (subject, headers): (&str, &[(&str, &[u8])]),
+        subject: &str,
+        headers: &Headers<'_>,
         outcomes: &[FinishedRun],
     ) -> Vec<TraceRoute> {
         let Some(topic_state) = self.topics.get(&topic) else { return Vec::new() };
@@ -63,7 +65,7 @@ impl Shard {
                 return None;
             }
 
-            let selects = |s: &Selector| block.is_some() && s.matches(subject, headers.iter().copied());
+            let selects = |s: &Selector| block.is_some() && s.matches(subject, headers);
             let selections = topic_state.selections(subscription.id);
             let selectors =
                 selections.filter(|(selector, offsets)| offsets.contains(&offset) && selects(selector));

@@ -8,8 +8,7 @@ use crate::op::applied::LeaseRun;
 use crate::shard::topic::BlockPart;
 use crate::shard::{Consumer, DeadLettersView, Mark, MarkedOffset, Pause, Shard, Subscription, Topic};
 use quorate_types::{
-    ConsumerId, Filter, MarkName, Millis, NodeId, Selector, SubscriptionId, SubscriptionName, TopicId,
-    TopicName,
+    ConsumerId, MarkName, Millis, NodeId, Selector, SubscriptionId, SubscriptionName, TopicId, TopicName,
 };
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
@@ -33,7 +32,7 @@ pub struct TopicBindingView {
     /// The destination topic.
     pub to: TopicName,
     /// Selects the messages to forward.
-    pub filter: Filter,
+    pub selector: Selector,
 }
 
 /// A point-in-time view of a topic.
@@ -360,10 +359,10 @@ impl Shard {
 
     fn view_topic(&self, topic: &Topic) -> TopicView {
         let subscriptions = topic.bindings.keys().filter_map(|id| self.subscriptions.get(id));
-        let filters = topic.topic_bindings.iter().flat_map(|(id, all)| all.keys().map(move |f| (id, f)));
-        let topic_binding = |(id, filter): (&TopicId, &Filter)| {
+        let selectors = topic.topic_bindings.iter().flat_map(|(id, all)| all.keys().map(move |f| (id, f)));
+        let topic_binding = |(id, selector): (&TopicId, &Selector)| {
             let to = self.topics.get(id)?.name.clone();
-            Some(TopicBindingView { from: topic.name.clone(), to, filter: filter.clone() })
+            Some(TopicBindingView { from: topic.name.clone(), to, selector: selector.clone() })
         };
         TopicView {
             id: topic.id,
@@ -378,7 +377,7 @@ impl Shard {
             newest_bytes: topic.newest_bytes(),
             message_ids: topic.message_ids.count(),
             bindings: subscriptions.flat_map(|subscription| view_bindings(topic, subscription)).collect(),
-            topic_bindings: filters.filter_map(topic_binding).collect(),
+            topic_bindings: selectors.filter_map(topic_binding).collect(),
         }
     }
 

@@ -13,6 +13,16 @@ use quorate_types::{Millis, TopicId, simulation};
 use std::borrow::Cow;
 use std::time::Duration;
 
+/// A route whose messages a topic has stored, but which their subscription has not received yet.
+pub(super) struct StoredRoute {
+    pub(super) route: Route,
+    topic: TopicId,
+    /// The offset of the route's first message.
+    offset: u64,
+    /// The time to live of the topic.
+    ttl: Option<Duration>,
+}
+
 /// Consecutive messages that a subscription can store as one run.
 struct LabelledRange {
     messages: MessageRange,
@@ -22,11 +32,11 @@ struct LabelledRange {
 }
 
 impl Shard {
-    /// Appends a block to one topic and routes its messages to subscriptions.
+    /// Appends a block to one topic. The caller must pass the returned routes to [`Self::enqueue_routes`].
     ///
     /// `routes` says which messages go to which subscription. `forwarded` lists the messages that the caller stores in
     /// other topics.
-    pub(super) fn append_and_route(
+    pub(super) fn append_block(
         &mut self,
         id: TopicId,
         runs: Runs<'_>,
@@ -34,9 +44,9 @@ impl Shard {
         routes: &[Route],
         forwarded: &[MessageRange],
         ctx: &mut Context,
-    ) -> Appended {
+    ) -> (Appended, Vec<StoredRoute>) {
         let matched = self.without_cycles(routes, &block);
-        let Some(topic) = self.topics.get_mut(&id).expected() else { return Appended::default() };
+        let Some(topic) = self.topics.get_mut(&id).expected() else { return Default::default() };
         let routes = topic.without_backfills(&matched);
 
         let may_count_bytes = |route: &Route| {
@@ -70,13 +80,25 @@ impl Shard {
         }
 
         let ttl = topic.config.ttl;
-        if !topic.backfills.is_empty() {
-            self.wake_backfills(id, first_offset);
+        let mut stored: Vec<_> = routes
+            .iter()
+            .map(|&route| StoredRoute { route, topic: id, offset: first_offset + route.messages.start, ttl })
+            .collect();
+        if first_offset % 50 == 49 && simulation::bug_enabled("one publish in fifty is not routed") {
+            stored.clear();
         }
-        self.route_to_subscriptions(id, first_offset, &routes, runs, ttl, ctx);
 
         let routed = u32::try_from(Route::by_subscription(&routes).count()).unwrap_or(u32::MAX);
-        Appended { first_offset, count, routed, duplicate_of: None, discarded: discarded_ranges(&discarded) }
+        (
+            Appended {
+                first_offset,
+                count,
+                routed,
+                duplicate_of: None,
+                discarded: discarded_ranges(&discarded),
+            },
+            stored,
+        )
     }
 
     /// Leaves out the routes that would send dead letters round in a cycle.
@@ -87,62 +109,43 @@ impl Shard {
         routes.iter().filter(|route| !self.is_cycle(Some(block), route.subscription)).copied().collect()
     }
 
-    /// Adds newly stored messages, which start at `first_offset`, to the subscriptions that they are routed to. `ttl` is
-    /// the time to live of the topic.
-    fn route_to_subscriptions(
-        &mut self,
-        topic: TopicId,
-        first_offset: u64,
-        routes: &[Route],
-        runs: Runs<'_>,
-        ttl: Option<Duration>,
-        ctx: &mut Context,
-    ) {
-        if routes.is_empty()
-            || (first_offset % 50 == 49 && simulation::bug_enabled("one publish in fifty is not routed"))
-        {
-            return;
-        }
-
+    /// Adds newly stored messages to their subscriptions, in the order of `routes`.
+    pub(super) fn enqueue_routes(&mut self, routes: &[StoredRoute], runs: Runs<'_>, ctx: &mut Context) {
         let has_timing = runs.into_iter().any(|run| run.options.has_timing());
-
-        let ready_run = |messages: MessageRange, label| ReadyRun {
-            topic,
-            offset: first_offset + messages.start,
-            count: messages.count,
-            attempts: 0,
-            label,
-        };
 
         // Most publishes need neither of these, so they are computed on first use.
         let mut has_options = None;
         let mut numbered_runs = None;
 
-        for (id, routes) in Route::by_subscription(routes) {
-            let Some(subscription) = self.subscriptions.get_mut(&id).expected() else { continue };
+        for &StoredRoute { route, topic, offset, ttl } in routes {
+            let Some(subscription) = self.subscriptions.get_mut(&route.subscription).expected() else {
+                continue;
+            };
             let ttl = subscription.config.ttl_with(ttl);
-            let default_label = MessageOptions::default().label(ctx.now, ttl);
+            let ready_run = |part: MessageRange, label| ReadyRun {
+                topic,
+                offset: offset + (part.start - route.messages.start),
+                count: part.count,
+                attempts: 0,
+                label,
+            };
+
+            if subscription.tracks_bytes() {
+                subscription.add_backlog_bytes(self.topics.get(&topic), (offset, route.messages.count));
+            }
+
             let labels_differ = has_timing
                 || (subscription.config.routes_by_options()
                     && *has_options
                         .get_or_insert_with(|| runs.into_iter().any(|run| !run.options.is_default())));
-
-            for &Route { messages, .. } in routes {
-                if subscription.tracks_bytes() {
-                    subscription.add_backlog_bytes(
-                        self.topics.get(&topic),
-                        (first_offset + messages.start, messages.count),
-                    );
+            if labels_differ {
+                let runs = numbered_runs.get_or_insert_with(|| NumberedRuns::new(runs));
+                for part in split_by_label(runs, route.messages, subscription, ttl, ctx.now) {
+                    subscription.enqueue(ready_run(part.messages, part.label), part.due, ctx);
                 }
-
-                if labels_differ {
-                    let runs = numbered_runs.get_or_insert_with(|| NumberedRuns::new(runs));
-                    for part in split_by_label(runs, messages, subscription, ttl, ctx.now) {
-                        subscription.enqueue(ready_run(part.messages, part.label), part.due, ctx);
-                    }
-                } else {
-                    subscription.enqueue(ready_run(messages, default_label), ctx.now, ctx);
-                }
+            } else {
+                let label = MessageOptions::default().label(ctx.now, ttl);
+                subscription.enqueue(ready_run(route.messages, label), ctx.now, ctx);
             }
         }
     }

@@ -6,17 +6,12 @@
 //! all blocks from the cursor on.
 //!
 //! If a filter matches every message, the state machine advances the cursor by itself, within the budget of each entry.
-//! Other filters need the subjects. Priorities, key order, and messages with their own delay or TTL need the message
+//! Other filters need the subjects or headers. Priorities, key order, and messages with their own delay or TTL need the message
 //! options. Only the payloads have those, so the leader *scans* them and proposes the matches
 //! ([`crate::ShardOp::Backfill`]).
 //!
-//! A *selector* is the condition of a binding. One that compares headers needs the payloads even of new messages.
-//! Unless another selector matches every message, the backfill then never ends: the cursor waits at the end of the
-//! topic, and the leader is notified of each new publish. The subscription's other selectors use the same cursor, to
-//! preserve order.
-//!
-//! A backfill that starts in the past is a *replay* until it reaches the end of the topic. The state machine keeps every
-//! routed message in memory, so a replay pauses while the subscription has enough ready messages.
+//! The state machine keeps every routed message in memory, so a backfill pauses while the subscription has enough ready
+//! messages.
 
 use super::copies::{Copies, LeadingPart};
 use crate::context::Context;
@@ -42,20 +37,20 @@ pub(crate) struct Backfill {
     pub(crate) cursor: u64,
     /// Changes whenever the selectors (the conditions of the bindings) change, which invalidates scans in flight.
     pub(crate) version: u64,
-    /// Set during a replay, which pauses while the subscription has this many ready runs.
-    pub(crate) ready_runs_max: Option<u32>,
+    /// The backfill pauses while the subscription has this many ready runs.
+    pub(crate) ready_runs_max: u32,
     /// Messages after the cursor that the subscription receives, or may receive, through another topic.
     pub(crate) copies: Copies,
 }
 
 impl Backfill {
-    fn at(cursor: u64) -> Self {
-        Self { cursor, version: 0, ready_runs_max: None, copies: Copies::default() }
+    fn at(cursor: u64, ready_runs_max: u32) -> Self {
+        Self { cursor, version: 0, ready_runs_max, copies: Copies::default() }
     }
 
-    /// Whether this is a replay that waits for the subscription's consumers.
+    /// Whether the backfill waits for the subscription's consumers.
     pub(crate) fn is_paused(&self, subscription: &Subscription) -> bool {
-        self.ready_runs_max.is_some_and(|max| subscription.ready.len() >= max as usize)
+        subscription.ready.len() >= self.ready_runs_max as usize
     }
 }
 
@@ -93,22 +88,6 @@ impl Topic {
     pub(crate) fn lowest_backfill_cursor(&self) -> Option<u64> {
         self.backfills.values().map(|c| c.cursor).min()
     }
-
-    /// Whether a subscription selects by headers, so that its backfill never ends. Headers are irrelevant if another of
-    /// its selectors matches every message.
-    fn selects_by_headers(&self, subscription: SubscriptionId) -> bool {
-        self.bindings.get(&subscription).is_some_and(|selectors| {
-            selectors.keys().any(|s| s.headers.is_some()) && !selectors.keys().any(Selector::matches_all)
-        })
-    }
-
-    /// Finds a subscription that selects by headers but has no cursor. It would never receive a message.
-    pub(crate) fn missing_cursor(&self) -> Option<SubscriptionId> {
-        self.bindings
-            .keys()
-            .find(|id| self.selects_by_headers(**id) && !self.backfills.contains_key(id))
-            .copied()
-    }
 }
 
 impl Shard {
@@ -116,7 +95,7 @@ impl Shard {
         self.topics.get(&topic)?.backfills.get(&subscription)
     }
 
-    /// The next step of a backfill, or `None` if it does not exist, is paused or waits for new messages.
+    /// The next step of a backfill, or `None` if it does not exist or is paused.
     fn next_backfill_step(&self, pair: BackfillId) -> Option<BackfillStep> {
         let backfill = self.backfill(pair)?;
         let cursor = backfill.cursor;
@@ -124,13 +103,11 @@ impl Shard {
         let subscription = self.subscriptions.get(&pair.1)?;
 
         let Some((first, block)) = topic.blocks.ending_after(cursor).next() else {
-            let is_parked = cursor == topic.next_offset && topic.selects_by_headers(subscription.id);
-            return (!is_parked).then_some(BackfillStep::End);
+            return Some(BackfillStep::End);
         };
 
         // The purge of a seek creates dead letters, which the replay must find.
-        let waits_for_purge = backfill.ready_runs_max.is_some() && subscription.leases_revoked;
-        if waits_for_purge || backfill.is_paused(subscription) {
+        if subscription.leases_revoked || backfill.is_paused(subscription) {
             return None;
         }
 
@@ -166,11 +143,9 @@ impl Shard {
 
     /// Whether a scan belongs to a replay that no consumer is waiting for. Such a scan only adds to the state.
     pub fn can_postpone(&self, scan: &Scan) -> bool {
-        let backfill = self.backfill((scan.topic, scan.subscription));
-        let is_replay = backfill.is_some_and(|backfill| backfill.ready_runs_max.is_some());
         let is_starved = |s: &Subscription| s.counters.ready == 0 && !s.consumers.is_empty();
 
-        is_replay && !self.subscriptions.get(&scan.subscription).is_some_and(is_starved)
+        !self.subscriptions.get(&scan.subscription).is_some_and(is_starved)
     }
 
     /// Whether any scan is pending.
@@ -191,22 +166,24 @@ impl Shard {
     }
 
     /// Starts a backfill for selectors that were bound from offset `from`. If one is already running, invalidates its
-    /// scans in flight. Starts none if `from` is at the end of the topic, unless the subscription selects by headers.
+    /// scans in flight. Starts none if `from` is at the end of the topic.
     pub(crate) fn start_backfill(&mut self, pair: BackfillId, from: u64, ctx: &mut Context) {
         let (topic, subscription) = pair;
         let Some(state) = self.topics.get_mut(&topic).expected() else { return };
 
         let end = state.next_offset;
         let previous_cursor = state.backfills.get(&subscription).map(|backfill| backfill.cursor);
-        if previous_cursor.is_none() && from >= end && !state.selects_by_headers(subscription) {
+        if previous_cursor.is_none() && from >= end {
             return;
         }
 
-        let backfill = state.backfills.entry(subscription).or_insert_with(|| Backfill::at(end));
+        let backfill = state
+            .backfills
+            .entry(subscription)
+            .or_insert_with(|| Backfill::at(end, ctx.limits.replay_runs_max));
         backfill.version = self.last_binding;
         if from < backfill.cursor {
             let passed = std::mem::replace(&mut backfill.cursor, from);
-            backfill.ready_runs_max = Some(ctx.limits.replay_runs_max);
 
             // Removed bindings must not route again what they have routed already.
             for (number, binding) in state.removed_bindings_mut(subscription) {
@@ -245,9 +222,7 @@ impl Shard {
 
     /// Updates the backfill after selectors were unbound.
     pub(crate) fn update_backfill(&mut self, pair: BackfillId, ctx: &mut Context) {
-        let needs_backfill =
-            |topic: &Topic| topic.backfills.contains_key(&pair.1) || topic.selects_by_headers(pair.1);
-        if self.topics.get(&pair.0).is_some_and(needs_backfill) {
+        if self.backfill(pair).is_some() {
             self.last_binding += 1;
             self.start_backfill(pair, u64::MAX, ctx);
         } else {
@@ -267,7 +242,7 @@ impl Shard {
         while let Some(step) = self.next_backfill_step(pair) {
             match step {
                 BackfillStep::NeedsPayloadScan(_) => return,
-                BackfillStep::End => return self.end_or_park_backfill(pair, ctx),
+                BackfillStep::End => return self.end_backfill(pair, ctx),
                 _ if ctx.budget() == 0 => return,
                 BackfillStep::Gap(end) => {
                     ctx.spend();
@@ -297,9 +272,7 @@ impl Shard {
 
         backfill.cursor = to;
         backfill.copies.forget_before(to);
-        if to == state.next_offset {
-            backfill.ready_runs_max = None;
-        }
+
         self.forget_removed_bindings(pair, to, ctx);
 
         ctx.touch(RowKey::Backfill(topic, subscription));
@@ -324,22 +297,6 @@ impl Shard {
 
         if !is_bound && let Some(subscription) = self.subscriptions.get_mut(&id) {
             subscription.topics.remove(&topic);
-        }
-    }
-
-    /// Reschedules the backfills that were waiting for the messages just stored from `offset` on.
-    pub(crate) fn wake_backfills(&mut self, topic: TopicId, offset: u64) {
-        let Some(state) = self.topics.get(&topic).expected() else { return };
-        let waiting = state.backfills.iter().filter(|(_, backfill)| backfill.cursor >= offset);
-        let waiting: Vec<TimerTask> = waiting.map(|(id, _)| TimerTask::Backfill(topic, *id)).collect();
-        waiting.into_iter().for_each(|task| self.schedule(task));
-    }
-
-    /// Ends the backfill. If the subscription selects by headers, the cursor waits at the end of the topic instead.
-    fn end_or_park_backfill(&mut self, pair: BackfillId, ctx: &mut Context) {
-        match self.topics.get(&pair.0).filter(|topic| topic.selects_by_headers(pair.1)) {
-            Some(topic) => self.move_backfill_cursor(pair, topic.next_offset, ctx),
-            None => self.end_backfill(pair, ctx),
         }
     }
 

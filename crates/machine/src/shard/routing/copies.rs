@@ -3,8 +3,8 @@
 //! A publish routes most messages *directly*, in its own log entry. The first topic that routes a message directly
 //! provides the copy, and the other topics leave the message out.
 //!
-//! A subscription that has a backfill in a topic receives that topic's messages later, and perhaps never: the headers
-//! may not match, or the binding may be removed first. So a direct route always wins, and the backfill remembers to skip
+//! A subscription that has a backfill in a topic receives that topic's messages later, and perhaps never: a seek
+//! may end the backfill first. So a direct route always wins, and the backfill remembers to skip
 //! the message. Among several backfills, the first that routes the message tells the others to skip it.
 //!
 //! Only a publish records these [`Copies`]. A seek, or a binding that starts in the past, replays each topic separately.

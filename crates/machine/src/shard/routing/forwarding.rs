@@ -1,22 +1,22 @@
 //! Forwarding between topics. A topic forwards a message to each topic whose binding matches it, and sends messages
-//! that match no binding to its *alternate topic*. A binding that also compares headers counts as a match if its
-//! filter matches, unless the leader has marked the message as [unmatched](crate::MessageOptions::is_unmatched).
+//! that match no binding to its *alternate topic*. The alternate topic need not exist.
 //!
 //! Forwarding happens in the same log entry that stores the messages. [`RoutingPlan`] says which topic receives which
 //! messages. A downstream topic gets a [`Block`] that refers to the original payloads, which are not copied.
 
-use super::append::{discarded_ranges, keyed_ranges};
+use super::append::{StoredRoute, discarded_ranges, keyed_ranges};
 use super::range_set::{MessageRange, difference, intersection, starting_within, union};
+use crate::config::TopicConfig;
 use crate::context::Context;
 use crate::expected::Expected;
 use crate::op::applied::{Appended, Discarded};
 use crate::op::publishes::{PublishView, RunView, Runs};
-use crate::op_error::OpError;
+use crate::op_error::{Entity, OpError};
 use crate::shard::Block;
 use crate::shard::topic::BlockPart;
 use crate::shard::{NumberedRuns, Route, RoutingPlan, Shard, Topic, TopicRouting};
 use quorate_types::simulation;
-use quorate_types::{SubscriptionId, TopicName};
+use quorate_types::{SubscriptionId, TopicId, TopicName};
 use std::borrow::Cow;
 
 impl Topic {
@@ -27,6 +27,21 @@ impl Topic {
 }
 
 impl Shard {
+    /// The alternate topic, if one is configured and exists.
+    pub(super) fn alternate_topic_id(&self, config: &TopicConfig) -> Option<TopicId> {
+        config.alternate_topic.as_ref().and_then(|name| self.topic_names.get(name.as_str()))
+    }
+
+    /// Checks that the alternate topic of an existing or new topic is on the same shards.
+    pub(crate) fn check_alternate(&self, name: &TopicName, config: &TopicConfig) -> Result<(), OpError> {
+        if let Some(alternate) = config.alternate_topic.as_ref().filter(|alternate| *alternate != name)
+            && let Some(to) = self.optional_target_topic(alternate, Entity::Topic(name.clone()))?
+        {
+            self.check_target_on_same_shards((name, config), to)?;
+        }
+        Ok(())
+    }
+
     /// Appends a block to a topic and to the topics that it forwards to, and routes its messages in each. Cannot fail.
     /// `runs` describes the block's messages, and `routing` must have been computed for them.
     pub(crate) fn append_and_forward(
@@ -39,18 +54,35 @@ impl Shard {
         let Some((first, others)) = routing.topics.split_first() else { return Appended::default() };
         let Some(state) = self.topics.get(&first.topic).expected() else { return Appended::default() };
         if others.is_empty() {
-            return self.append_and_route(first.topic, runs, block, &first.routes, &first.forwarded, ctx);
+            let (appended, routes) =
+                self.append_block(first.topic, runs, block, &first.routes, &first.forwarded, ctx);
+            self.enqueue_routes(&routes, runs, ctx);
+            return appended;
         }
+
         let (name, begin) = (state.name.clone(), state.next_offset);
         self.record_copies(&routing.topics, ctx);
-        let appended =
-            self.append_and_route(first.topic, runs, block.clone(), &first.routes, &first.forwarded, ctx);
+        let (appended, mut routes) =
+            self.append_block(first.topic, runs, block.clone(), &first.routes, &first.forwarded, ctx);
         let all_messages = MessageRange::all(appended.count.into());
         let mut stored = not_discarded(all_messages, &appended.discarded);
-        let runs = NumberedRuns::new(runs);
+
+        let numbered = NumberedRuns::new(runs);
         for reached in others {
-            self.append_forwarded(reached, (&name, begin), &runs, &block, &mut stored, ctx);
+            routes.extend(self.append_forwarded(
+                reached,
+                (&name, begin),
+                &numbered,
+                &block,
+                &mut stored,
+                ctx,
+            ));
         }
+
+        // A subscription receives the messages in their published order, whichever topics they have passed.
+        routes.sort_unstable_by_key(|stored| stored.route);
+        self.enqueue_routes(&routes, runs, ctx);
+
         // A message counts as discarded only if no topic stored it.
         let discarded = discarded_ranges(&difference(&[all_messages], &union(stored)));
         Appended { discarded, ..appended }
@@ -67,7 +99,8 @@ impl Shard {
         block: &Block,
         retained: &mut Vec<MessageRange>,
         ctx: &mut Context,
-    ) {
+    ) -> Vec<StoredRoute> {
+        let mut all_stored = Vec::new();
         let mut routes: Vec<Route> = routes.clone();
         routes.sort_unstable_by_key(|route| route.messages.start);
 
@@ -85,18 +118,23 @@ impl Shard {
             let forwarded = starting_within(forwarded, |part| part.start, range).iter();
             let forwarded: Vec<MessageRange> = forwarded.map(|part| part.relative_to(range)).collect();
 
-            let appended =
-                self.append_and_route(*topic, Runs::Listed(&runs), reference, &routes, &forwarded, ctx);
+            let (appended, mut stored) =
+                self.append_block(*topic, Runs::Listed(&runs), reference, &routes, &forwarded, ctx);
+            stored.iter_mut().for_each(|stored| stored.route.messages.start += range.start);
+            all_stored.extend(stored);
+
             retained.extend(not_discarded(range, &appended.discarded));
             ctx.spend_many(1);
         }
+
         simulation::reached("message forwarded to another topic");
+        all_stored
     }
 
-    /// The messages of a publish that at least one topic is certain to retain: for retention, as the newest of their
-    /// key, or for a subscription. Bindings with headers do not count, because headers are compared later.
+    /// The messages of a publish that at least one topic retains: for retention, as the newest of their
+    /// key, or for a subscription.
     /// `dead_letters` is the block if the messages are dead letters.
-    pub(crate) fn certainly_retained(
+    pub(crate) fn retained_messages(
         &self,
         routing: &RoutingPlan,
         runs: Runs<'_>,
@@ -110,10 +148,8 @@ impl Shard {
                 retained.extend_from_slice(received);
                 continue;
             }
-            let routes = reached
-                .certain_routes()
-                .iter()
-                .filter(|route| !self.is_cycle(dead_letters, route.subscription));
+            let routes =
+                reached.routes.iter().filter(|route| !self.is_cycle(dead_letters, route.subscription));
             retained.extend(routes.map(|route| route.messages));
             if topic.is_compacted() && dead_letters.is_none() {
                 retained.extend(intersection(received, &union(keyed_ranges(runs))));
@@ -127,14 +163,14 @@ impl Shard {
         dead_letters.is_some_and(|block| self.subscriptions.get(&id).is_some_and(|s| block.is_cycle(&s.name)))
     }
 
-    /// Refuses a publish unless each of its messages is certain to be retained. `routing` is `None` if the topic does
+    /// Refuses a publish unless each of its messages is retained. `routing` is `None` if the topic does
     /// not exist yet.
     pub(crate) fn check_stored(
         &self,
         publish: &PublishView<'_>,
         routing: Option<&RoutingPlan>,
     ) -> Result<(), OpError> {
-        let retained = routing.map(|routing| self.certainly_retained(routing, publish.runs, None));
+        let retained = routing.map(|routing| self.retained_messages(routing, publish.runs, None));
         let Some((index, subject)) = first_message_outside(publish, retained) else { return Ok(()) };
         Err(OpError::WouldDiscard { topic: publish.topic.to_owned(), index, subject })
     }
@@ -145,8 +181,7 @@ impl Shard {
         publish: &PublishView<'_>,
         routing: Option<&RoutingPlan>,
     ) -> Result<(), OpError> {
-        let unmatched = publish.unmatched.map(|number| MessageRange { start: number.into(), count: 1 });
-        let routed = routing.map(|routing| difference(&routing.routed(), unmatched.as_slice()));
+        let routed = routing.map(RoutingPlan::routed);
         let Some((index, subject)) = first_message_outside(publish, routed) else { return Ok(()) };
         simulation::reached("mandatory publish refused");
         Err(OpError::Unroutable { topic: publish.topic.to_owned(), index, subject })

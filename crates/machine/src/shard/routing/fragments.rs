@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::expected::Expected;
 use crate::op::applied::Appended;
 use crate::op::publishes::{PublishView, RunView, Runs};
-use crate::shard::{Block, Shard, Subscription};
+use crate::shard::{Block, Content, Shard, Subscription};
 use quorate_types::{TopicId, simulation};
 
 /// The routing of one fragment of a split publish.
@@ -27,14 +27,16 @@ impl Shard {
     /// topic and alternate topic is assumed to lead to one, because it is not known yet which messages go there.
     pub(crate) fn may_reach_byte_limit(&self, publish: &PublishView<'_>, steps_left: &mut u64) -> bool {
         let topic = self.topic_names.get(publish.topic);
-        let routing = topic.and_then(|topic| self.route_within(topic, publish.runs, steps_left));
+        let routing =
+            topic.and_then(|topic| self.route_within(topic, publish.runs, Content::UNKNOWN, steps_left));
         let Some(routing) = routing else { return false };
 
         let mut topics = routing.topics.iter().filter_map(|reached| self.topics.get(&reached.topic));
         let routes = routing.topics.iter().flat_map(|reached| &reached.routes);
         let mut subscriptions = routes.filter_map(|route| self.subscriptions.get(&route.subscription));
 
-        topics.any(|topic| topic.config.alternate_topic.is_some())
+        routing.depends_on_content
+            || topics.any(|topic| topic.config.alternate_topic.is_some())
             || subscriptions.any(Subscription::may_lead_to_byte_limit)
     }
 
@@ -43,9 +45,10 @@ impl Shard {
         &self,
         source: TopicId,
         publish: &PublishView<'_>,
+        mut content: Content<'_>,
         steps_left: &mut u64,
     ) -> Option<RoutingPlan> {
-        let mut routing = self.route_within(source, publish.runs, steps_left)?;
+        let mut routing = self.route_within(source, publish.runs, content, steps_left)?;
         if publish.split_fragments.is_empty() {
             return Some(routing);
         }
@@ -56,10 +59,11 @@ impl Shard {
         for size in publish.split_fragments.iter().map(FragmentSize::from) {
             let messages = MessageRange { start, count: size.count.into() };
             let runs: Vec<RunView<'_>> = runs.in_range(messages).map(|(_, run)| run).collect();
-            let plan = self.route_within(source, Runs::Listed(&runs), steps_left)?;
+            let plan = self.route_within(source, Runs::Listed(&runs), content, steps_left)?;
 
             routing.fragments.push(FragmentRouting { size, messages, plan });
             start = messages.end();
+            content = content.skip(size.bytes);
         }
 
         Some(routing)

@@ -1,38 +1,88 @@
-//! Routing by hash: selects one of a topic's bindings for each subject.
+//! Routing by hash: selects one of a topic's bindings for each subject, or for each value of another [`HashInput`].
 //!
 //! Each binding owns as many consecutive *buckets* as its weight, in the order in which the bindings were created. Jump
 //! consistent hashing (Lamping and Veach, <https://arxiv.org/abs/1406.2294>) maps a subject to a bucket.
 
+use super::messages::{Message, Messages};
+use super::range_set::MessageRange;
+use super::select::Selection;
 use super::subject_index::Target;
-use crate::config::Routing;
+use super::take_steps;
+use crate::config::{HashInput, Routing};
 use crate::shard::Topic;
+use quorate_types::message::{amqp_properties, message_id};
 use quorate_types::{Filter, FilterKind};
 use xxhash_rust::xxh3::xxh3_64;
 
+/// Each topic searches a message for its input again, so a large message costs more.
+const BYTES_PER_STEP: usize = 256;
+
 /// The buckets of a topic's bindings.
-pub(super) struct Buckets {
+struct Buckets {
     /// Each binding's destination, with the number of buckets that it and all earlier bindings own.
     ends: Vec<(u64, Target)>,
 }
 
 impl Topic {
-    /// Whether a hash of the subject selects the destination of a message.
+    /// Whether a hash selects the destination of a message.
     pub(crate) fn routes_by_hash(&self) -> bool {
         self.config.routing == Routing::Hash
     }
 }
 
+/// Selects one destination for each received message. `None` if `steps_left` does not suffice.
+pub(super) fn select(
+    topic: &Topic,
+    messages: &mut Messages<'_>,
+    received: &[MessageRange],
+    steps_left: &mut u64,
+) -> Option<Selection> {
+    let buckets = Buckets::of(topic);
+    take_steps(steps_left, buckets.len())?;
+
+    let mut selected = Vec::new();
+    for &range in received {
+        if topic.reads_content() {
+            for message in messages.read(range, steps_left)? {
+                let hash = hash_of(message, &topic.config.hash_input, steps_left)?;
+                selected.extend(buckets.select(hash).map(|target| (target, message.range)));
+            }
+        } else {
+            for (subject, part) in messages.by_subject(range) {
+                take_steps(steps_left, 1)?;
+                selected.extend(buckets.select(xxh3_64(subject.as_bytes())).map(|target| (target, part)));
+            }
+        }
+    }
+    Some(selected)
+}
+
+/// As in RabbitMQ, all messages that lack the input have the same hash.
+fn hash_of(message: &Message<'_>, input: &HashInput, steps_left: &mut u64) -> Option<u64> {
+    take_steps(steps_left, message.headers.cost() + (message.encoded.len() / BYTES_PER_STEP) as u64)?;
+    let properties = || amqp_properties(message.encoded).unwrap_or_default();
+
+    let hash = match input {
+        HashInput::Subject => Some(xxh3_64(message.subject_list.as_bytes())),
+        HashInput::Header(name) => message.headers.get(name).map(xxh3_64),
+        HashInput::MessageId => message_id(message.encoded).map(xxh3_64),
+        HashInput::CorrelationId => properties().correlation_id.map(xxh3_64),
+        HashInput::Timestamp => properties().timestamp.map(|seconds| xxh3_64(&seconds.to_le_bytes())),
+    };
+    Some(hash.unwrap_or_default())
+}
+
 impl Buckets {
-    pub(super) fn of(topic: &Topic) -> Self {
+    fn of(topic: &Topic) -> Self {
         let mut bindings = Vec::new();
         for (id, selectors) in &topic.bindings {
             for (selector, binding) in selectors {
                 bindings.push((binding.number, weight(&selector.filter), Target::Subscription(*id)));
             }
         }
-        for (id, filters) in &topic.topic_bindings {
-            for (filter, number) in filters {
-                bindings.push((*number, weight(filter), Target::Topic(*id)));
+        for (id, selectors) in &topic.topic_bindings {
+            for (selector, number) in selectors {
+                bindings.push((*number, weight(&selector.filter), Target::Topic(*id)));
             }
         }
         bindings.sort_unstable();
@@ -45,14 +95,14 @@ impl Buckets {
     }
 
     /// Number of bindings.
-    pub(super) fn len(&self) -> u64 {
+    fn len(&self) -> u64 {
         self.ends.len() as u64
     }
 
-    /// The destination of a subject. `None` if no binding has a bucket.
-    pub(super) fn select(&self, subject: &str) -> Option<Target> {
+    /// The destination of a hash. `None` if no binding has a bucket.
+    fn select(&self, hash: u64) -> Option<Target> {
         let (bucket_count, _) = self.ends.last()?;
-        let bucket = jump(xxh3_64(subject.as_bytes()), *bucket_count);
+        let bucket = jump(hash, *bucket_count);
 
         let index = self.ends.partition_point(|(end, _)| *end <= bucket);
         self.ends.get(index).map(|(_, target)| *target)

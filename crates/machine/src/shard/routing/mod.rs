@@ -1,12 +1,11 @@
 //! Routing: computes which topics and subscriptions receive the messages of a publish. The result is computed once,
 //! before any state changes, and is used both to check and to store the publish.
 //!
-//! Downstream topics are visited in topological order. So a topic receives a message once even if several paths lead to
-//! it, and its unmatched messages are known when it is visited. A subscription also receives a message once: see
-//! [`copies`].
+//! A message follows only the bindings that it matches. A topic receives it once, even if several paths or a cycle lead there.
+//! A subscription also receives it once: see [`copies`].
 //!
 //! The messages of a publish are numbered from 0. They are routed in runs that have the same subject and
-//! options.
+//! options, unless a topic needs their headers.
 //!
 //! The cost of routing is counted in steps, which are limited so that one publish cannot stall the state
 //! machine.
@@ -14,25 +13,29 @@
 pub(super) mod admission;
 mod append;
 pub(super) mod backfill;
+pub(super) mod binding_index;
 pub(super) mod copies;
+pub(super) mod estimate;
 mod forwarding;
 mod fragments;
 mod hash;
-mod header_check;
+pub(super) mod messages;
 pub(super) mod range_set;
+mod select;
 pub(super) mod subject_index;
-mod topic_graph;
 
 use super::{Shard, Topic};
-use crate::config::Routing;
-use crate::op::publishes::{RunView, Runs};
+use crate::config::{HashInput, Routing};
+use crate::expected::Expected;
+use crate::op::publishes::Runs;
 use copies::SharedRoute;
 use fragments::FragmentRouting;
-use hash::Buckets;
-use quorate_types::{SubscriptionId, TopicId, simulation, subjects};
+use messages::{Content, Messages};
+use quorate_types::{SubscriptionId, TopicId, simulation};
 use range_set::{MessageRange, difference, run_starts, union, union_by_target};
+use select::Selection;
 use std::collections::BTreeMap;
-use subject_index::{SearchBuffers, Target};
+use subject_index::Target;
 
 /// Cost in steps of adding messages to a subscription or storing them in a topic. Matching a filter is one step.
 /// Measured: about 500 ns against 50 ns.
@@ -54,11 +57,8 @@ pub(crate) struct TopicRouting {
     pub(crate) topic: TopicId,
     /// The messages that the topic receives.
     pub(crate) received: Vec<MessageRange>,
-    /// The messages for each subscription, ordered by subscription. Includes subscriptions that are being backfilled,
-    /// and those whose binding compares headers, which are checked later.
+    /// The messages for each subscription, ordered by subscription. Includes subscriptions that are being backfilled.
     pub(crate) routes: Vec<Route>,
-    /// The routes from bindings that have no header condition. `None` if these are all of `routes`.
-    certain: Option<Vec<Route>>,
     /// The messages that the topic forwards to other topics, and its `second_copies`. They do not count as unrouted.
     pub(crate) forwarded: Vec<MessageRange>,
     /// The routes that were left out, because the subscription receives those messages through another topic. Ordered
@@ -68,12 +68,22 @@ pub(crate) struct TopicRouting {
     shared: Vec<SharedRoute>,
 }
 
-/// All topics that a publish reaches, in topological order, starting with its own.
+/// All topics that a publish reaches, starting with its own. The others are in the order of their creation.
 #[derive(Clone, Debug)]
 pub(crate) struct RoutingPlan {
     pub(crate) topics: Vec<TopicRouting>,
     /// Empty unless the publish is split.
     fragments: Vec<FragmentRouting>,
+    /// Whether a topic has read the headers or properties of the messages.
+    pub(crate) depends_on_content: bool,
+}
+
+/// The messages that one topic has routed so far.
+#[derive(Default)]
+struct Visit {
+    received: Vec<MessageRange>,
+    selected: Selection,
+    forwarded: Vec<MessageRange>,
 }
 
 impl Route {
@@ -92,30 +102,13 @@ impl TopicRouting {
         forwarded: Vec<MessageRange>,
     ) -> Self {
         let mut routes = Vec::new();
-        let mut candidates = Vec::new();
         for &(target, messages) in selected {
-            match target {
-                Target::Subscription(subscription) => routes.push(Route { subscription, messages }),
-                Target::Candidate(subscription) => candidates.push((subscription, messages)),
-                Target::Topic(_) => {}
+            if let Target::Subscription(subscription) = target {
+                routes.push(Route { subscription, messages });
             }
         }
 
-        let mut certain = None;
-        if !candidates.is_empty() {
-            candidates.extend(routes.iter().map(|route| (route.subscription, route.messages)));
-            let all = union_by_target(candidates)
-                .into_iter()
-                .map(|(subscription, messages)| Route { subscription, messages });
-            certain = Some(std::mem::replace(&mut routes, all.collect()));
-        }
-
-        Self { topic, received, routes, certain, forwarded, second_copies: Vec::new(), shared: Vec::new() }
-    }
-
-    /// The routes that do not depend on the headers of a message.
-    pub(crate) fn certain_routes(&self) -> &[Route] {
-        self.certain.as_ref().unwrap_or(&self.routes)
+        Self { topic, received, routes, forwarded, second_copies: Vec::new(), shared: Vec::new() }
     }
 }
 
@@ -123,10 +116,10 @@ impl RoutingPlan {
     /// The routing of `count` messages to a topic without bindings.
     pub(crate) fn without_bindings(topic: TopicId, count: u64) -> Self {
         let only = TopicRouting::new(topic, vec![MessageRange::all(count)], &[], Vec::new());
-        Self { topics: vec![only], fragments: Vec::new() }
+        Self { topics: vec![only], fragments: Vec::new(), depends_on_content: false }
     }
 
-    /// All messages that go to at least one subscription, or may do so depending on their headers.
+    /// All messages that go to at least one subscription.
     pub(crate) fn routed(&self) -> Vec<MessageRange> {
         union(self.topics.iter().flat_map(|reached| &reached.routes).map(|route| route.messages).collect())
     }
@@ -139,84 +132,89 @@ impl Shard {
         &self,
         source: TopicId,
         runs: Runs<'_>,
+        content: Content<'_>,
         steps_left: &mut u64,
     ) -> Option<RoutingPlan> {
         take_steps(steps_left, 1)?;
         let all_messages = vec![MessageRange::all(runs.counts().map(u64::from).sum())];
-        let mut topics = Vec::with_capacity(1);
-        match self.topics.get(&source) {
-            Some(state) if state.forwards() => {
-                let mut pending = BTreeMap::from([(source, all_messages)]);
-                for topic in self.downstream_topics(source) {
-                    let Some(state) = self.topics.get(&topic) else { continue };
-                    // `downstream_topics` followed every topic binding, whether or not it matches.
-                    take_steps(steps_left, 1 + state.topic_bindings.len() as u64)?;
-                    let Some(received) = pending.remove(&topic) else { continue };
-                    let stores_twice =
-                        simulation::bug_enabled("a message forwarded by two paths is stored twice");
-                    let received = if stores_twice { received } else { union(received) };
-                    if !received.is_empty() {
-                        topics.push(self.route_in_topic(state, received, runs, &mut pending, steps_left)?);
-                    }
-                }
-                self.remove_second_copies(&mut topics, steps_left)?;
+        let mut messages = Messages::new(runs, content);
+
+        let topics = match self.topics.get(&source) {
+            Some(topic) if topic.forwards() => {
+                self.follow_bindings(source, all_messages, &mut messages, steps_left)?
             }
-            Some(state) => {
-                let selected = self.select(state, runs, &all_messages, steps_left)?;
-                topics.push(TopicRouting::new(source, all_messages, &selected, Vec::new()));
+            Some(topic) => {
+                let selected = self.select(topic, &mut messages, &all_messages, steps_left)?;
+                vec![TopicRouting::new(source, all_messages, &selected, Vec::new())]
             }
-            None => {}
-        }
-        self.count_storage_steps(&topics, runs, steps_left)?;
-        Some(RoutingPlan { topics, fragments: Vec::new() })
-    }
-
-    /// The most steps that one more message can add to a publish to this topic. A caller that combines messages into one
-    /// publish stays within [`quorate_types::Limits::steps_max`] by adding up these bounds.
-    ///
-    /// Takes time for each topic to which this one forwards, but not for bindings to subscriptions. Comparing a subject
-    /// of many words with many wildcards can take more steps than are counted here.
-    pub fn publish_steps_per_message_bound(&self, topic: &str) -> u64 {
-        self.topic_names.get(topic).map_or(STEPS_PER_ROUTE, |id| self.routing_steps_bound(id, 1))
-    }
-
-    /// Estimates the steps of a publish with `runs` runs if each matches as many bindings as one subject can. Does not
-    /// compare subjects.
-    pub(crate) fn routing_steps_bound(&self, source: TopicId, runs: u64) -> u64 {
-        let Some(topic) = self.topics.get(&source) else { return 0 };
-
-        let steps = if topic.forwards() {
-            let downstream = self.downstream_topics(source);
-            downstream.iter().filter_map(|id| self.topics.get(id)).map(Topic::steps_per_run_bound).sum()
-        } else {
-            topic.steps_per_run_bound()
+            None => Vec::new(),
         };
-        steps.saturating_mul(runs.max(1))
+
+        self.count_storage_steps(&topics, runs, steps_left)?;
+        Some(RoutingPlan { topics, fragments: Vec::new(), depends_on_content: messages.was_content_read() })
     }
 
-    /// Routes the messages that one topic receives. Adds the messages that it forwards to `pending`.
-    fn route_in_topic(
+    /// Routes messages in `source`, and in each topic that they reach from there.
+    fn follow_bindings(
         &self,
-        state: &Topic,
-        received: Vec<MessageRange>,
-        runs: Runs<'_>,
-        pending: &mut BTreeMap<TopicId, Vec<MessageRange>>,
+        source: TopicId,
+        all_messages: Vec<MessageRange>,
+        messages: &mut Messages<'_>,
         steps_left: &mut u64,
-    ) -> Option<TopicRouting> {
-        let selected = self.select(state, runs, &received, steps_left)?;
-        let mut forwarded = Vec::new();
-        for &(target, range) in &selected {
-            if let Target::Topic(to) = target {
-                forwarded.push(range);
+    ) -> Option<Vec<TopicRouting>> {
+        let mut pending = BTreeMap::from([(source, all_messages)]);
+        let mut visits: BTreeMap<TopicId, Visit> = BTreeMap::new();
+
+        while let Some((id, arrived)) = pending.pop_first() {
+            let Some(topic) = self.topics.get(&id).expected() else { continue };
+            let visit = visits.entry(id).or_default();
+            take_steps(steps_left, 1 + visit.received.len() as u64)?;
+
+            let is_repeated = simulation::bug_enabled("a message forwarded by two paths is stored twice");
+            let new = if is_repeated { arrived } else { difference(&union(arrived), &visit.received) };
+            let selected = self.select(topic, messages, &new, steps_left)?;
+
+            for (to, range) in self.forwarded_by(topic, &new, &selected) {
+                visit.forwarded.push(range);
                 pending.entry(to).or_default().push(range);
             }
+            visit.selected.extend(selected);
+            visit.received.extend(new);
+            if !is_repeated {
+                visit.received = union(std::mem::take(&mut visit.received));
+            }
         }
-        if let Some(alternate) = self.alternate_topic_id(&state.config) {
-            let rest = difference(&received, &header_check::matched_messages(&selected, runs));
-            forwarded.extend_from_slice(&rest);
-            pending.entry(alternate).or_default().extend(rest);
+
+        let mut topics = Vec::with_capacity(visits.len());
+        for (id, Visit { received, selected, forwarded }) in
+            visits.remove_entry(&source).into_iter().chain(visits)
+        {
+            topics.push(TopicRouting::new(id, received, &union_by_target(selected), union(forwarded)));
         }
-        Some(TopicRouting::new(state.id, received, &selected, union(forwarded)))
+
+        self.remove_second_copies(&mut topics, steps_left)?;
+        Some(topics)
+    }
+
+    /// The messages that a topic sends to other topics: by its bindings, or because they match none.
+    fn forwarded_by(
+        &self,
+        topic: &Topic,
+        received: &[MessageRange],
+        selected: &Selection,
+    ) -> Vec<(TopicId, MessageRange)> {
+        let mut forwarded = Vec::new();
+        for &(target, range) in selected {
+            if let Target::Topic(to) = target {
+                forwarded.push((to, range));
+            }
+        }
+
+        if let Some(alternate) = self.alternate_topic_id(&topic.config) {
+            let matched = union(selected.iter().map(|(_, range)| *range).collect());
+            forwarded.extend(difference(received, &matched).into_iter().map(|range| (alternate, range)));
+        }
+        forwarded
     }
 
     /// Counts the steps for storing the messages. A route is counted once, or once for each of its runs if the messages
@@ -246,47 +244,6 @@ impl Shard {
         }
         Some(())
     }
-
-    /// Matches the `received` messages against the filters of a topic, and against the names of the subscriptions if
-    /// the topic routes by name. The result is sorted by target, with adjacent ranges joined.
-    fn select(
-        &self,
-        topic: &Topic,
-        runs: Runs<'_>,
-        received: &[MessageRange],
-        steps_left: &mut u64,
-    ) -> Option<Vec<(Target, MessageRange)>> {
-        if topic.routes_by_hash() {
-            return select_by_hash(topic, runs, received, steps_left);
-        }
-
-        let match_all = topic.index.match_all_targets();
-        // Each publish also wakes the topic's backfills.
-        take_steps(
-            steps_left,
-            topic.backfills.len() as u64 + match_all.len() as u64 * received.len() as u64,
-        )?;
-        let mut selected: Vec<(Target, MessageRange)> =
-            match_all.flat_map(|target| received.iter().map(move |range| (target, *range))).collect();
-        if !topic.index.depends_on_subject() && !topic.routes_by_name() {
-            return Some(selected);
-        }
-        let (mut matches, mut buffers) = (Vec::new(), SearchBuffers::default());
-        for (subject_list, range) in received_by_subject(runs, received) {
-            matches.clear();
-            for subject in subjects(subject_list) {
-                let steps = topic.index.search(subject, *steps_left, &mut buffers, &mut matches);
-                take_steps(steps_left, steps)?;
-
-                if topic.routes_by_name() {
-                    matches.extend(self.subscription_names.get(subject).copied().map(Target::Subscription));
-                }
-            }
-
-            selected.extend(matches.iter().map(|target| (*target, range)));
-        }
-        Some(union_by_target(selected))
-    }
 }
 
 impl Topic {
@@ -295,18 +252,13 @@ impl Topic {
         self.config.routing == Routing::Name
     }
 
-    /// See [`Shard::routing_steps_bound`].
-    fn steps_per_run_bound(&self) -> u64 {
-        let targets = self.index.matches_max() + u64::from(self.routes_by_name());
-        // The topic stores the run too. Each target is matched, compared with its other copies, and routed.
-        let routing = (1 + targets) * (3 + STEPS_PER_ROUTE);
-
-        let buckets = if self.routes_by_hash() { self.bindings.len() as u64 } else { 0 };
-
-        routing
-            + buckets
-            + self.index.pattern_filters()
-            + (self.topic_bindings.len() + self.backfills.len()) as u64
+    /// Whether the topic needs the headers or properties of a message in order to route it.
+    pub(crate) fn reads_content(&self) -> bool {
+        if self.routes_by_hash() {
+            self.config.hash_input != HashInput::Subject
+        } else {
+            self.index.header_count() > 0
+        }
     }
 }
 
@@ -315,56 +267,4 @@ fn take_steps(steps_left: &mut u64, steps: u64) -> Option<()> {
     let is_enough = steps <= *steps_left;
     *steps_left = steps_left.saturating_sub(steps);
     is_enough.then_some(())
-}
-
-/// Like [`Shard::select`], for a topic that routes by hash.
-fn select_by_hash(
-    topic: &Topic,
-    runs: Runs<'_>,
-    received: &[MessageRange],
-    steps_left: &mut u64,
-) -> Option<Vec<(Target, MessageRange)>> {
-    let buckets = Buckets::of(topic);
-    take_steps(steps_left, buckets.len())?;
-
-    let mut selected = Vec::new();
-    for (subject, range) in received_by_subject(runs, received) {
-        take_steps(steps_left, 1)?;
-        selected.extend(buckets.select(subject).map(|target| (target, range)));
-    }
-
-    Some(union_by_target(selected))
-}
-
-/// Like [`by_subject`], but only for the `received` messages. A topic receives either all consecutive messages with one
-/// subject, or none of them.
-fn received_by_subject<'a>(
-    runs: Runs<'a>,
-    mut received: &[MessageRange],
-) -> impl Iterator<Item = (&'a str, MessageRange)> {
-    by_subject(runs).filter(move |(_, range)| {
-        while let [next, rest @ ..] = received
-            && next.end() <= range.start
-        {
-            received = rest;
-        }
-
-        received.first().is_some_and(|next| next.start <= range.start)
-    })
-}
-
-/// Groups consecutive messages that have the same subject, and that the leader has marked alike.
-fn by_subject(runs: Runs<'_>) -> impl Iterator<Item = (&str, MessageRange)> {
-    let (mut runs, mut next_number) = (runs.peekable(), 0);
-    std::iter::from_fn(move || {
-        let RunView { subject, count, options } = runs.next()?;
-        let (start, mut count) = (next_number, u64::from(count));
-        while let Some(next) =
-            runs.next_if(|next| next.subject == subject && next.options.is_unmatched == options.is_unmatched)
-        {
-            count += u64::from(next.count);
-        }
-        next_number += count;
-        Some((subject, MessageRange { start, count }))
-    })
 }

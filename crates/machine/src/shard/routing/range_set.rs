@@ -188,7 +188,7 @@ mod tests {
         let inside = |piece| starting_within(&all, |start| *start, piece).to_vec();
         assert_eq!(inside(range(0, 3)), [0, 2, 2]);
         assert_eq!(inside(range(3, 6)), [5]);
-        assert_eq!(inside(range(10, 5)), []);
+        assert!(inside(range(10, 5)).is_empty());
     }
 
     #[test]

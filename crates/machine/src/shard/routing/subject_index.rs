@@ -12,9 +12,6 @@ use std::collections::BTreeMap;
 pub(crate) enum Target {
     Subscription(SubscriptionId),
     Topic(TopicId),
-    /// A subscription whose binding also compares headers. Headers are compared later, so the message may turn out not
-    /// to match.
-    Candidate(SubscriptionId),
 }
 
 /// An index of a topic's filters. Rebuilt from the topic's bindings on load.

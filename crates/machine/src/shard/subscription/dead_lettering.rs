@@ -7,9 +7,9 @@
 use crate::context::Context;
 use crate::expected::Expected;
 use crate::message::finished::Outcome;
-use crate::message::provenance::{DeathCause, DeathReason};
+use crate::message::provenance::{Death, DeathCause, DeathReason};
 use crate::shard::sets::wrapping_after;
-use crate::shard::{RemovedRun, Shard};
+use crate::shard::{DeadRun, RemovedRun, Shard, Subscription};
 use quorate_types::{SubscriptionId, TopicId};
 
 /// The oldest dead letters that the leader must move out of one subscription.
@@ -22,7 +22,7 @@ pub struct PendingDeadLetters {
 }
 
 /// Pending dead letters with consecutive numbers and offsets.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingRun {
     /// The dead-letter number of the first message.
     pub number: u64,
@@ -32,6 +32,8 @@ pub struct PendingRun {
     pub offset: u64,
     /// Number of messages, at least 1.
     pub count: u64,
+    /// Set if the move needs the [content](crate::DeadLetterRun::content) of the messages, with the headers of this death.
+    pub death: Option<Box<Death>>,
 }
 
 impl Shard {
@@ -48,20 +50,43 @@ impl Shard {
         messages_max: u64,
     ) -> Option<PendingDeadLetters> {
         let subscription = wrapping_after(&self.with_pending_dead_letters, after).next()?;
+        let state = self.subscriptions.get(&subscription)?;
+        let needs_content =
+            self.dead_letter_topic(subscription).is_some_and(|topic| self.may_route_by_content(topic));
 
         let mut runs = Vec::new();
         let mut messages_left = messages_max;
-        for (number, dead_run) in self.subscriptions.get(&subscription)?.dead_letters.pending_runs() {
+        for (number, dead_run) in state.dead_letters.pending_runs() {
             let count = dead_run.run.count.min(messages_left);
             if count == 0 {
                 break;
             }
 
-            runs.push(PendingRun { number, topic: dead_run.run.topic, offset: dead_run.run.offset, count });
+            let death = if needs_content { self.death_of(state, dead_run).map(Box::new) } else { None };
+            runs.push(PendingRun {
+                number,
+                topic: dead_run.run.topic,
+                offset: dead_run.run.offset,
+                count,
+                death,
+            });
             messages_left -= count;
         }
 
         Some(PendingDeadLetters { subscription, runs })
+    }
+
+    /// The death that a move adds to the messages.
+    pub(crate) fn death_of(&self, subscription: &Subscription, dead: &DeadRun) -> Option<Death> {
+        let source = self.topic_name(dead.run.topic)?.clone();
+        let target = subscription.config.dead_letter_topic.clone()?;
+
+        let mut death = Death::new(subscription.name.clone(), dead.reason, source, target);
+        death.attempts = dead.run.attempts;
+        death.at = dead.dead_lettered_at;
+        death.failure = dead.failure.clone();
+        death.next_address.subject = subscription.config.dead_letter_subject.clone();
+        Some(death)
     }
 
     /// Dead-letters or drops messages that were removed from the queue. Expired messages are dropped unless

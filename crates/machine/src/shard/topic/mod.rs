@@ -19,7 +19,7 @@ pub(crate) use block::Block;
 use super::compaction::key_index::KeyIndex;
 use super::compaction::superseded::SupersededBlocks;
 use super::routing::backfill::Backfill;
-use super::routing::subject_index::SubjectIndex;
+use super::routing::binding_index::BindingIndex;
 use crate::config::TopicConfig;
 use crate::context::Context;
 use crate::paged::{Keyed, PagedMap};
@@ -28,7 +28,7 @@ use block::{BY_SETTLED, BYTES, MESSAGES, NEWEST_BYTES};
 use message_ids::MessageIds;
 use std::borrow::Cow;
 
-use quorate_types::{Filter, Millis, Selector, SubscriptionId, TopicId, TopicName};
+use quorate_types::{Millis, Selector, SubscriptionId, TopicId, TopicName};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -88,12 +88,12 @@ pub(crate) struct Topic {
     /// Number of messages that matched no subscription and were neither retained nor forwarded to another topic.
     pub(crate) unrouted: u64,
     /// Index of the filters in `bindings` and `topic_bindings`. Derived.
-    pub(crate) index: SubjectIndex,
+    pub(crate) index: BindingIndex,
     /// Bindings to each subscription. Only the methods in `bindings.rs` may add or remove them.
     pub(crate) bindings: BTreeMap<SubscriptionId, BTreeMap<Selector, Binding>>,
-    /// Forwarding filters for each destination topic, with their row numbers. Only the methods in `bindings.rs` may
+    /// Selectors for each destination topic, with their row numbers. Only the methods in `bindings.rs` may
     /// change them.
-    pub(crate) topic_bindings: BTreeMap<TopicId, BTreeMap<Filter, u64>>,
+    pub(crate) topic_bindings: BTreeMap<TopicId, BTreeMap<Selector, u64>>,
     /// Subscriptions that are being backfilled from this topic.
     pub(crate) backfills: BTreeMap<SubscriptionId, Backfill>,
     pub(crate) config: TopicConfig,
@@ -130,7 +130,7 @@ impl Topic {
             appended_bytes: 0,
             unrouted: 0,
             is_deleted: false,
-            index: SubjectIndex::default(),
+            index: BindingIndex::default(),
             bindings: BTreeMap::new(),
             topic_bindings: BTreeMap::new(),
             backfills: BTreeMap::new(),

@@ -49,7 +49,6 @@ pub(crate) struct Options {
 impl From<Options> for MessageOptions {
     fn from(options: Options) -> Self {
         Self {
-            is_unmatched: false,
             key: hash(options.key),
             tombstone: options.tombstone,
             message_id: hash(options.message_id),

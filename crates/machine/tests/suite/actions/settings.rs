@@ -47,6 +47,7 @@ prop_compose! {
         delete_when_unused in prop::bool::weighted(0.17),
     ) -> TopicConfig {
         TopicConfig {
+            hash_input: Default::default(),
             retention_age,
             retention_bytes,
             ttl,

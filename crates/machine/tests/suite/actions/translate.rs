@@ -11,7 +11,7 @@ use quorate_machine::{
     Envelope, KeyHash, NodeFailure, Op, Origin, Owner, Publish, Reply, SeekTo, SessionOp, SessionOwner,
     Settlement, ShardOp, Start,
 };
-use quorate_types::{BootId, ConsumerId, Filter, Millis, NodeId, SessionId, ShardPlace};
+use quorate_types::{BootId, ConsumerId, Millis, NodeId, SessionId, ShardPlace};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -209,12 +209,12 @@ fn topic_op(action: &Action) -> Option<Op> {
         Action::BindTopic { from, to, ref filters } => ShardOp::BindTopic {
             from: common::topic(from),
             to: common::topic(to),
-            filters: filters.iter().copied().map(subject_filter).collect(),
+            selectors: filters.iter().copied().map(common::selector).collect(),
         },
         Action::UnbindTopic { from, to, filter } => ShardOp::UnbindTopic {
             from: common::topic(from),
             to: common::topic(to),
-            filter: subject_filter(filter),
+            selector: common::selector(filter),
         },
         Action::DeleteProducer { producer } => {
             return Some(SessionOp::DeleteProducer { producer: common::producer(producer) }.into());
@@ -445,11 +445,6 @@ fn seek_target(choice: SeekChoice, now_ms: u64) -> SeekTo {
         SeekChoice::MillisAgo(ms) => SeekTo::Start(Start::Time(Millis::new(now_ms.saturating_sub(ms)))),
         SeekChoice::Mark(mark) => SeekTo::Mark(common::mark(mark)),
     }
-}
-
-/// The filter without its header conditions, which a binding between topics cannot have.
-fn subject_filter(text: Name) -> Filter {
-    common::selector(text).filter
 }
 
 fn node_session(driver: &Driver, index: usize) -> Option<SessionId> {

@@ -18,6 +18,7 @@ use quorate_machine::{
     ShardOp, SparseSearch, Start, SubscriptionConfig, TopicConfig,
 };
 use quorate_machine::{ConsumerMode, DeleteConditions, block};
+use quorate_types::message::{Header, Headers};
 use quorate_types::{
     ConsumerId, Filter, GroupId, HeaderMatch, Incarnation, MarkName, MatchRule, Millis, NodeId, ProducerName,
     Reason, Selector, SessionId, Subject, SubscriptionName, TopicId, TopicName,
@@ -29,6 +30,8 @@ pub const SHARD: GroupId = GroupId::new(1);
 
 /// The default message body.
 pub const BODY: &[u8] = b"0123456789";
+/// A message of the same size with the header `k=v`.
+pub const BODY_WITH_HEADER: &[u8] = b"\x1a\x06\x0a\x01k\x12\x01v\x22\0";
 
 /// A node record whose addresses are derived from the node id.
 pub fn node_record(node: u64, incarnation: u64) -> NodeRecord {
@@ -158,9 +161,20 @@ pub fn selector(text: &str) -> Selector {
         return filter.into();
     };
     let rule = if rule == "any" { MatchRule::Any } else { MatchRule::All };
-    let pair = |(name, value): (&str, &str)| (name.to_owned(), Bytes::copy_from_slice(value.as_bytes()));
+
     let pairs = pairs.split('&').filter_map(|pair| pair.split_once('='));
-    Selector { filter, headers: Some(HeaderMatch::new(rule, pairs.map(pair)).unwrap()) }
+    Selector {
+        filter,
+        headers: Some(
+            HeaderMatch::new(rule, pairs.map(|(name, value)| Header::string(name, value.as_bytes())))
+                .unwrap(),
+        ),
+    }
+}
+
+/// The headers of a message that has at most this one.
+pub fn headers<'a>(header: Option<(&'a str, &'a str)>) -> Headers<'a> {
+    header.iter().map(|(name, value)| Header::string(name, value.as_bytes())).collect()
 }
 
 /// The `Route` operation that the leader proposes after it has scanned up to `count` offsets. `subject` returns the
@@ -178,8 +192,8 @@ pub fn route_by_message<'a>(
     let to = scan.to.min(scan.from.saturating_add(count.max(1)));
     let match_at = |offset| {
         let (subject, header, options) = message(offset);
-        let headers = || header.iter().map(|(name, value)| (*name, value.as_bytes()));
-        let wanted = scan.selectors.iter().any(|selector| selector.matches(subject, headers()));
+        let headers = headers(header);
+        let wanted = scan.selectors.iter().any(|selector| selector.matches(subject, &headers));
         wanted.then_some(Match { offset, count: 1, options })
     };
     let matches = (scan.from..to).filter_map(match_at).collect();
@@ -188,7 +202,7 @@ pub fn route_by_message<'a>(
 }
 
 /// The operation that the leader proposes after it has read up to `count` pending dead letters, or `None` without any.
-/// `message` returns the published subject and options at an offset of a topic.
+/// `message` returns the published subject and options at an offset of a topic. Each has the header `k=v`.
 pub fn move_dead_letters(
     shard: &Shard,
     count: u64,
@@ -209,7 +223,13 @@ pub fn move_dead_letters(
                 {
                     last.count += 1;
                 }
-                _ => runs.push(DeadLetterRun { first, count: 1, subject, options }),
+                _ => runs.push(DeadLetterRun {
+                    first,
+                    count: 1,
+                    subject,
+                    options,
+                    content: run.death.as_ref().map(|_| BODY_WITH_HEADER.into()),
+                }),
             }
         }
     }

@@ -131,8 +131,8 @@ fn check_actions(actions: Vec<Action>, age: Option<u64>, transitions_max: u32) {
         session,
         create_topic("dead", TopicConfig { retention_bytes: Some(200), ..TopicConfig::default() }),
     );
-    let filters = vec![common::selector("#").filter];
-    driver.run_ok(session, ShardOp::BindTopic { from: topic("t"), to: topic("copy"), filters });
+    let selectors = vec![common::selector("#")];
+    driver.run_ok(session, ShardOp::BindTopic { from: topic("t"), to: topic("copy"), selectors });
     let config =
         SubscriptionConfig { dead_letter_topic: Some(topic("dead")), ..SubscriptionConfig::default() };
     driver.run_ok(session, create_subscription("s", config));
@@ -304,8 +304,8 @@ fn key_limit_refuses_new_keys_but_accepts_existing_ones() {
     // The limit also applies to forwarded messages and to commits.
     let Writer { mut driver, session, .. } = writer;
     driver.create_topic(session, "from");
-    let filters = vec![common::selector("#").filter];
-    driver.run_ok(session, ShardOp::BindTopic { from: topic("from"), to: topic("t"), filters });
+    let selectors = vec![common::selector("#")];
+    driver.run_ok(session, ShardOp::BindTopic { from: topic("from"), to: topic("t"), selectors });
     let part = |name: &str, key: u64| {
         let options = MessageOptions { key: KeyHash::of(&key.to_le_bytes()), ..MessageOptions::default() };
         common::publish_with(name, &[("a", 1, options)])

@@ -1,12 +1,12 @@
 //! Tests of the limits on forwarding messages from topic to topic.
 
-use crate::common::{Driver, SHARD, create_topic, reason, topic};
-use quorate_machine::{Op, ShardOp, TopicConfig};
+use crate::common::{self, Driver, SHARD, create_topic, reason, topic};
+use quorate_machine::{Op, ShardOp, SubscriptionConfig, TopicConfig, Verdict};
 use quorate_types::{Filter, Limits, Reason, SessionId};
 
 fn bind_topic(from: &str, to: &str, filters: &[&str]) -> Op {
-    let filters = filters.iter().map(|filter| Filter::parse(filter).unwrap()).collect();
-    Op::Shard(ShardOp::BindTopic { from: topic(from), to: topic(to), filters })
+    let selectors = filters.iter().map(|filter| Filter::parse(filter).unwrap().into()).collect();
+    Op::Shard(ShardOp::BindTopic { from: topic(from), to: topic(to), selectors })
 }
 
 fn retain_all() -> TopicConfig {
@@ -24,55 +24,31 @@ fn topics(driver: &mut Driver, session: SessionId, count: usize) -> Vec<String> 
 }
 
 #[test]
-fn number_of_reachable_topics_is_limited() {
-    let mut driver = Driver::with_limits(SHARD, Limits { topics_reached_max: 8, ..Limits::default() });
+fn work_of_a_publish_does_not_grow_with_bindings_that_it_does_not_match() {
+    let mut driver = Driver::with_limits(SHARD, Limits { steps_max: 100, ..Limits::default() });
     let session = driver.open_node_session(1, 1);
-    let max = 8;
-    let names = topics(&mut driver, session, max + 2);
-    for pair in names[..=max].windows(2) {
-        driver.run_ok(session, bind_topic(&pair[0], &pair[1], &["#"]));
+    for name in topics(&mut driver, session, 300) {
+        driver.run_ok(session, bind_topic("t0", &name, &[&name]));
+        driver.subscribe(session, &name, "t0", &format!("#{{all:k=v&name={name}}}"));
     }
-    let (last, beyond) = (&names[max], &names[max + 1]);
-    let refused = driver.run(session, bind_topic(last, beyond, &["#"])).0;
-    assert_eq!(reason(&refused), Some(Reason::LimitReached));
-    let config = with_alternate(beyond);
-    let refused = driver.run(session, crate::common::configure_topic(topic(last), config)).0;
-    assert_eq!(reason(&refused), Some(Reason::LimitReached));
-    let refused = driver.run(session, bind_topic(beyond, &names[0], &["#"])).0;
-    assert_eq!(reason(&refused), Some(Reason::LimitReached), "the chain cannot grow at its start");
-    let refused = driver.run(session, create_topic("new", with_alternate(&names[0]))).0;
-    assert_eq!(reason(&refused), Some(Reason::LimitReached));
-    // A shortcut to a topic that is already reachable does not increase the number of reachable topics.
-    driver.run_ok(session, bind_topic(&names[0], last, &["#"]));
-    // Joining the chain at its second topic stays within the limit.
-    driver.run_ok(session, bind_topic(beyond, &names[1], &["#"]));
+    driver.subscribe(session, "s", "t7", "#{all:k=v}");
 
-    driver.publish(session, &names[0], &[("a", 2)]);
-    let retained = |name: &String| driver.topic_view(name).messages;
-    assert!(names[..=max].iter().all(|name| retained(name) == 2));
-    assert_eq!(retained(beyond), 0);
-    driver.check();
+    driver.bodies = [common::BODY_WITH_HEADER; 2];
+    driver.publish(session, "t0", &[("t7", 1)]);
+    assert_eq!(driver.subscription("s").counters.ready, 1);
 }
 
 #[test]
-fn chain_is_limited_and_counts_a_missing_alternate_topic() {
-    let (mut driver, session) = Driver::shard();
-    let names = topics(&mut driver, session, 63);
-    for pair in names.windows(2) {
+fn publish_along_too_long_a_chain_is_refused_as_a_whole() {
+    let mut driver = Driver::with_limits(SHARD, Limits { steps_max: 2_000, ..Limits::default() });
+    let session = driver.open_node_session(1, 1);
+    for pair in topics(&mut driver, session, 300).windows(2) {
         driver.run_ok(session, bind_topic(&pair[0], &pair[1], &["#"]));
     }
-    driver.run_ok(session, create_topic("last", with_alternate("missing")));
-    driver.run_ok(session, bind_topic(&names[62], "last", &["#"]));
 
-    for longer in
-        [create_topic("first", with_alternate(&names[0])), create_topic("missing", with_alternate("more"))]
-    {
-        assert_eq!(reason(&driver.run(session, longer).0), Some(Reason::LimitReached));
-    }
-
-    driver.run_ok(session, create_topic("missing", retain_all()));
-    driver.publish(session, &names[0], &[("a", 1)]);
-    assert_eq!(driver.topic_view("missing").messages, 1);
+    assert_eq!(reason(&driver.try_publish(session, "t0", &[("a", 1)]).0), Some(Reason::LimitReached));
+    driver.publish(session, "t200", &[("a", 1)]);
+    assert_eq!(["t0", "t299"].map(|name| driver.topic_view(name).messages), [0, 1]);
     driver.check();
 }
 
@@ -165,4 +141,25 @@ fn binding_limit_applies_to_source_and_target_topics() {
     driver.run_ok(session, ShardOp::DeleteTopic { topic: topic("t3"), if_unused: false });
     driver.run_ok(session, bind_topic("t4", "t1", &["a"]));
     driver.check();
+}
+
+#[test]
+fn dead_letter_stays_pending_if_a_new_binding_needs_its_headers() {
+    let (mut driver, session) = Driver::shard();
+    topics(&mut driver, session, 2);
+    let config = SubscriptionConfig { dead_letter_topic: Some(topic("t1")), ..SubscriptionConfig::default() };
+    driver.run_ok(session, common::create_subscription("s", config));
+    driver.run_ok(session, common::bind("t0", "s", "#"));
+
+    driver.publish(session, "t0", &[("a", 1)]);
+    let (consumer, _) = driver.attach(session, 1, "s", 1);
+    driver.settle_part(consumer, 0, 0, Verdict::Reject);
+    let outdated = common::move_dead_letters(driver.state(), 1, |_, _| Default::default()).unwrap();
+
+    driver.subscribe(session, "failed", "t1", "#{all:k=v}");
+    driver.run_leader(outdated).0.unwrap();
+    assert!(driver.state().has_pending_dead_letters());
+
+    driver.move_dead_letters();
+    assert_eq!(driver.subscription("failed").counters.ready, 1);
 }

@@ -16,6 +16,7 @@ mod message_ids;
 mod move_blocks;
 mod namespaces;
 mod quotas;
+mod random_topologies;
 mod replays;
 mod restore;
 mod rules;

@@ -14,8 +14,10 @@ fn setup(limits: Limits) -> (Driver, SessionId) {
 
     driver.create_topic(session, "t");
     driver.create_topic(session, "u");
-    driver
-        .run_ok(session, ShardOp::BindTopic { from: topic("t"), to: topic("u"), filters: vec![filter("a")] });
+    driver.run_ok(
+        session,
+        ShardOp::BindTopic { from: topic("t"), to: topic("u"), selectors: vec![filter("a").into()] },
+    );
 
     let backlog = BacklogLimit { bytes_max: Some(500), ..BacklogLimit::default() };
     driver.run_ok(

@@ -1,5 +1,6 @@
 //! Backlog limits in the model. The backlog of a subscription is its unsettled messages.
 
+use crate::common::BODY_WITH_HEADER;
 use crate::model::case::TOPICS;
 use crate::model::shard::{Model, static_name};
 use crate::model::subscription::{Message, MessageState, ModelSubscription};
@@ -8,8 +9,8 @@ use quorate_types::Reason;
 use std::collections::BTreeMap;
 
 /// The bodies of the first and of the other messages of a publish. The first is shorter by the size of the fragment
-/// header, so that every message takes the same number of bytes.
-pub(crate) const BODIES: [&[u8]; 2] = [b"0123456789", b"0123456789abcdefgh"];
+/// header, so that every message takes the same number of bytes. Both have the header `k=v`.
+pub(crate) const BODIES: [&[u8]; 2] = [BODY_WITH_HEADER, b"\x1a\x06\x0a\x01k\x12\x01v\x22\x08abcdefgh"];
 /// The size of every message. A message's byte share therefore does not depend on the other messages in its block.
 pub(crate) const MESSAGE_BYTES: u64 = 22;
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 pub(crate) const TOPICS: [&str; 4] = ["t", "u", "v", "w"];
 pub(crate) const SUBSCRIPTIONS: [&str; 2] = ["s", "z"];
 pub(crate) const FILTERS: [&str; 7] =
-    ["#", "a.*", "b", "#{all:k=v}", "b{any:k=v&other=x}", "exact:b", "all:b"];
+    ["#", "a.*", "b", "#{all:k=v}", "b{all:k=v&other=x}", "exact:b", "all:b"];
 pub(crate) const MARKS: [&str; 2] = ["m", "n"];
 pub(crate) const PRODUCERS: [&str; 2] = ["p", "q"];
 

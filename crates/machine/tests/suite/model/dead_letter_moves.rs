@@ -86,7 +86,6 @@ impl Model {
                 .dead_letter_subject
                 .as_ref()
                 .map_or(original.subject.clone(), ToString::to_string),
-            has_header: original.has_header,
             options: original.options.of_dead_letter(),
             at: self.now,
             timed: false,

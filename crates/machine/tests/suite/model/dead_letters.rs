@@ -1,6 +1,5 @@
 //! Dead letters in the model. Each is a single message with a number that is unique in its subscription.
 
-use crate::common;
 use crate::model::backlog::MESSAGE_BYTES;
 use crate::model::case::{SUBSCRIPTIONS, TOPICS};
 use crate::model::shard::{Model, static_name};
@@ -30,8 +29,7 @@ impl ModelSubscription {
 }
 
 impl Model {
-    /// Whether the topic, or a topic that it forwards to, is certain to retain a message. Header filters do not count,
-    /// because they are evaluated later.
+    /// Whether the topic, or a topic that it forwards to, retains a message.
     pub(crate) fn would_store(
         &self,
         target: &str,
@@ -40,14 +38,9 @@ impl Model {
         excluded: &BTreeSet<&'static str>,
     ) -> bool {
         let reached = self.reached(static_name(&TOPICS, target), subject);
-        let selects = |queue: &ModelSubscription, topic: &str| {
-            let mut filters = queue.bindings.keys().filter(|(t, _)| *t == topic).map(|(_, filter)| *filter);
-            self.is_named(queue, topic, subject)
-                || filters
-                    .any(|filter| !filter.contains('{') && common::selector(filter).filter.matches(subject))
-        };
+
         let selected = |topic: &str| {
-            self.subscriptions.values().any(|q| !excluded.contains(q.name) && selects(q, topic))
+            self.subscriptions.values().any(|q| !excluded.contains(q.name) && self.selects(q, topic, subject))
         };
         let compacted = |topic: &str| has_key && self.compacted.contains(topic);
         reached.iter().any(|topic| self.retained.contains(topic) || selected(topic) || compacted(topic))

@@ -125,7 +125,7 @@ impl Pair {
         let Some(scan) = self.driver.state().scans(None, 1).pop() else { return };
         let op = common::route_by_message(&scan, count, |offset| {
             let message = self.model.message(scan.topic, offset);
-            (&message.subject, message.has_header.then_some(("k", "v")), message.options)
+            (&message.subject, Some(("k", "v")), message.options)
         });
         let Op::Shard(ShardOp::Backfill { to, .. }) = op else { panic!("not a backfill: {op:?}") };
 

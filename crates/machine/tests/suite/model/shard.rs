@@ -12,7 +12,7 @@ use crate::model::topics::{DeletedTopic, StoredMessage};
 use quorate_machine::{
     Answer, Appended, Backoff, Commit, DeadLetterAction, DeadLetterSource, Deletion, LeaseRun,
     MessageOptions, Op, OpError, Reply, RunView, SessionOp, Settlement, ShardOp, Start, SubscriptionConfig,
-    SubscriptionKind, TopicConfig, Verdict, WhenFull,
+    SubscriptionKind, TopicConfig, Verdict,
 };
 use quorate_types::{ConsumerId, LogId, Reason, Selector, SessionId, SubscriptionId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -98,11 +98,11 @@ impl Model {
                 self.configure_topic(topic, &TopicConfig::default().with(settings))?;
                 Ok(Answer::Configured(Deletion::default()))
             }
-            ShardOp::BindTopic { from, to, filters } => {
-                self.bind_topic(from.as_str(), to.as_str(), &filters[0])
+            ShardOp::BindTopic { from, to, selectors } => {
+                self.bind_topic(from.as_str(), to.as_str(), &selectors[0].filter)
             }
-            ShardOp::UnbindTopic { from, to, filter } => {
-                self.unbind_topic(from.as_str(), to.as_str(), filter)
+            ShardOp::UnbindTopic { from, to, selector } => {
+                self.unbind_topic(from.as_str(), to.as_str(), &selector.filter)
             }
             ShardOp::DeleteTopic { topic, if_unused } => {
                 self.delete_topic(static_name(&TOPICS, topic.as_str()), *if_unused)
@@ -127,7 +127,7 @@ impl Model {
                 if !self.subscription_mut(subscription.as_str())?.unbind(topic, filter, end) {
                     return Err(Reason::BindingNotFound);
                 }
-                self.update_backfill(static_name(&SUBSCRIPTIONS, subscription.as_str()), topic);
+                self.backfill(static_name(&SUBSCRIPTIONS, subscription.as_str()), topic);
                 self.delete_if_unused(topic);
                 Ok(Answer::Done)
             }
@@ -225,10 +225,7 @@ impl Model {
         if self.routes_by_name.contains(topic) {
             return Err(Reason::InvalidArgument);
         }
-        let limit = self.subscription_mut(name)?.config.backlog;
-        if limit.is_set() && limit.when_full == WhenFull::RejectPublish && filter.contains('{') {
-            return Err(Reason::InvalidArgument);
-        }
+
         let next = self.topics[topic].1.len() as u64;
         let queue = self.subscription_mut(name)?;
         if queue.bindings.contains_key(&(topic, filter)) {
@@ -245,18 +242,8 @@ impl Model {
         if first {
             queue.rewind(topic, from);
         }
-        self.update_backfill(static_name(&SUBSCRIPTIONS, name), topic);
+        self.backfill(static_name(&SUBSCRIPTIONS, name), topic);
         Ok(Answer::Done)
-    }
-
-    /// Updates the backfill after a change of filters. A subscription that selects by headers always has a cursor.
-    fn update_backfill(&mut self, name: &'static str, topic: &'static str) {
-        let end = self.topics[topic].1.len() as u64;
-        let queue = self.subscriptions.get_mut(name).unwrap();
-        if queue.selects_by_headers(topic) {
-            queue.cursors.entry(topic).or_insert(end);
-        }
-        self.backfill(name, topic);
     }
 
     /// Advances a backfill cursor until it reaches the end or a message that the leader must scan.
@@ -267,9 +254,7 @@ impl Model {
         let Some(queue) = self.subscriptions.get_mut(name) else { return };
         while let Some(at) = queue.cursors.get(topic).copied() {
             if at >= stored.len() as u64 {
-                if !queue.selects_by_headers(topic) {
-                    queue.cursors.remove(topic);
-                }
+                queue.cursors.remove(topic);
                 return;
             }
             if self.unretained.contains(&(id, at)) {

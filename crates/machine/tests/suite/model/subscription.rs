@@ -167,9 +167,7 @@ impl ModelSubscription {
         if self.skips(topic, offset, message) {
             return false;
         }
-        let header = message.has_header.then_some(("k", &b"v"[..]));
-        let selects = |filter: &str| common::selector(filter).matches(&message.subject, header.into_iter());
-        self.filters_at(topic, offset).any(selects)
+        self.filters_at(topic, offset).any(|filter| matches(filter, &message.subject))
     }
 
     /// The filters that apply to an offset.
@@ -213,17 +211,10 @@ impl ModelSubscription {
         self.copies.rename_topic(old, new);
     }
 
-    /// Whether a binding selects the subject, ignoring header conditions.
+    /// Whether a binding selects the subject.
     pub(crate) fn selects(&self, topic: &str, subject: &str) -> bool {
         let mut filters = self.bindings.keys().filter(|(t, _)| *t == topic).map(|(_, filter)| *filter);
-        filters.any(|filter| common::selector(filter).filter.matches(subject))
-    }
-
-    /// Whether routing depends on headers: a filter has header conditions, and no filter selects everything.
-    pub(crate) fn selects_by_headers(&self, topic: &str) -> bool {
-        let mut filters = self.bindings.keys().filter(|(t, _)| *t == topic).map(|(_, filter)| *filter);
-        filters.clone().any(|filter| filter.contains('{'))
-            && !filters.any(|filter| common::selector(filter).matches_all())
+        filters.any(|filter| matches(filter, subject))
     }
 
     /// Advances the backfill cursor by one message, and routes that message if it is selected.
@@ -296,4 +287,9 @@ pub(crate) fn check_key(messages: &[Message], at: usize, id: ConsumerId) {
 
 pub(crate) fn is_held(message: &Message, by: ConsumerId, in_attempt: u32) -> bool {
     matches!(message.state, MessageState::Leased { consumer, attempt, .. } if consumer == by && attempt == in_attempt)
+}
+
+/// All messages of the model have the same header.
+fn matches(selector: &str, subject: &str) -> bool {
+    common::selector(selector).matches(subject, &common::headers(Some(("k", "v"))))
 }

@@ -34,7 +34,6 @@ impl Model {
             return if same { Ok(Answer::Created { is_new: false }) } else { Err(Reason::TopicExists) };
         }
         self.check_open()?;
-        self.check_alternate(name, alternate)?;
         self.add_topic(name);
         self.routes_by_name.extend((config.routing == Routing::Name).then_some(name));
         self.delete_when_unused.extend(config.delete_when_unused.then_some(name));
@@ -53,7 +52,6 @@ impl Model {
         let name = static_name(&TOPICS, topic.as_str());
         let alternate = config.alternate_topic.as_ref().map(|to| static_name(&TOPICS, to.as_str()));
         self.topics.get(name).ok_or(Reason::TopicNotFound)?;
-        self.check_alternate(name, alternate)?;
         self.set_retained(name, config);
         self.delete_when_unused.remove(name);
         self.delete_when_unused.extend(config.delete_when_unused.then_some(name));
@@ -140,20 +138,9 @@ impl Model {
         self.compacted.extend(config.compacted.then_some(name));
     }
 
-    fn check_alternate(&self, name: &'static str, alternate: Option<&'static str>) -> Result<(), Reason> {
-        let Some(to) = alternate else { return Ok(()) };
-        if name == to {
-            return Err(Reason::BindingLoop);
-        }
-        if self.reaches(to, name) { Err(Reason::BindingLoop) } else { Ok(()) }
-    }
-
     pub(crate) fn bind_topic(&mut self, from: &str, to: &str, filter: &Filter) -> Result<Answer, Reason> {
         let binding = self.topic_binding(from, to, filter)?;
-        let (from, to, _) = binding;
-        if !self.topic_bindings.contains(&binding) && (from == to || self.reaches(to, from)) {
-            return Err(Reason::BindingLoop);
-        }
+
         self.topic_bindings.insert(binding);
         Ok(Answer::Done)
     }
@@ -183,24 +170,17 @@ impl Model {
         }
     }
 
-    /// Whether a chain of bindings and alternate topics leads from one topic to the other.
-    fn reaches(&self, from: &str, to: &str) -> bool {
-        let bound = self.topic_bindings.iter().filter(|(f, ..)| *f == from).map(|(_, to, _)| *to);
-        let mut next = bound.chain(self.alternates.get(from).copied());
-        next.any(|next| next == to || self.reaches(next, to))
-    }
-
     /// Whether the topic routes by name, and the subject names this subscription.
     pub(crate) fn is_named(&self, queue: &ModelSubscription, topic: &str, subject: &str) -> bool {
         self.routes_by_name.contains(topic) && queue.name == subject
     }
 
-    /// Whether the topic selects the subscription by its name or by a binding, ignoring header conditions.
+    /// Whether the topic selects the subscription by its name or by a binding.
     pub(crate) fn selects(&self, queue: &ModelSubscription, topic: &str, subject: &str) -> bool {
         self.is_named(queue, topic, subject) || queue.selects(topic, subject)
     }
 
-    /// Whether the topic selects any subscription for the subject, ignoring header conditions.
+    /// Whether the topic selects any subscription for the subject.
     fn is_selected(&self, topic: &str, subject: &str) -> bool {
         self.subscriptions.values().any(|queue| self.selects(queue, topic, subject))
     }
@@ -209,7 +189,9 @@ impl Model {
     pub(crate) fn reached(&self, first: &'static str, subject: &str) -> BTreeSet<&'static str> {
         let (mut reached, mut remaining) = (BTreeSet::new(), vec![first]);
         while let Some(topic) = remaining.pop() {
-            reached.insert(topic);
+            if !reached.insert(topic) {
+                continue;
+            }
             let bound = self
                 .topic_bindings
                 .iter()
@@ -239,25 +221,44 @@ impl Model {
         if routable { Ok(()) } else { Err(Reason::Unroutable) }
     }
 
-    /// Appends the topics that follow `topic` and then `topic` itself, unless they are listed already. Reversed, the list
-    /// has each topic after the topics that forward to it, and older branches before newer ones.
-    fn list_downstream(&self, topic: &'static str, list: &mut Vec<&'static str>) {
-        if list.contains(&topic) {
-            return;
+    /// Appends one message to the topics that it reaches. Returns the subscriptions that its own topic routes it to.
+    fn append_everywhere(
+        &mut self,
+        source: Location,
+        message: &StoredMessage,
+        reached: BTreeSet<&'static str>,
+    ) -> Vec<&'static str> {
+        let mut locations: Vec<Location> = reached
+            .into_iter()
+            .map(|topic| Location { topic, offset: self.topics[topic].1.len() as u64 })
+            .collect();
+        locations.sort_by_key(|location| (*location != source, self.topics[location.topic].0));
+        self.choose_copies(&message.subject, &locations);
+
+        for Location { topic, offset } in locations {
+            self.append(topic, std::slice::from_ref(message)).unwrap();
+
+            if topic != source.topic {
+                let origin = ExpectedProvenance {
+                    topic: source.topic.to_owned(),
+                    offset: source.offset,
+                    stored: self.now,
+                    deaths: Vec::new(),
+                    failure: None,
+                };
+                self.provenance.insert((self.topics[topic].0, offset), origin);
+            }
         }
 
-        let bound = self.topic_bindings.iter().filter(|(from, ..)| *from == topic).map(|(_, to, _)| *to);
-        let mut next: Vec<&'static str> = bound.chain(self.alternates.get(topic).copied()).collect();
-        next.retain(|to| self.topics.contains_key(to));
-        next.sort_unstable_by_key(|to| self.topics[to].0);
-
-        for to in next.into_iter().rev() {
-            self.list_downstream(to, list);
-        }
-        list.push(topic);
+        let published = (self.topics[source.topic].0, source.offset);
+        let receivers = self
+            .subscriptions
+            .values()
+            .filter(|queue| queue.messages.last().is_some_and(|last| (last.topic, last.offset) == published));
+        receivers.map(|queue| queue.name).collect()
     }
 
-    /// Appends a publish to every topic that it reaches. Messages at even offsets get the test header.
+    /// Appends a publish to every topic that it reaches.
     pub(crate) fn publish(&mut self, publish: &PublishView<'_>) -> Result<Appended, Reason> {
         let name = static_name(&TOPICS, publish.topic);
         let (_, stored) = self.topics.get(name).ok_or(Reason::TopicNotFound)?;
@@ -272,19 +273,11 @@ impl Model {
         let first = stored.len() as u64;
         let each = publish.runs.flat_map(|run| (0..run.count).map(move |_| run));
         let (timed, at) = (publish.runs.into_iter().any(|run| run.options.has_timing()), self.now);
-        let store = |(offset, run): (u64, RunView<'_>)| {
-            let (subject, has_header, options) = (run.subject.to_owned(), offset % 2 == 0, run.options);
-            StoredMessage {
-                subject,
-                has_header,
-                options,
-                at,
-                timed,
-                is_dead_letter: false,
-                excluded: BTreeSet::new(),
-            }
+        let store = |run: RunView<'_>| {
+            let (subject, options) = (run.subject.to_owned(), run.options);
+            StoredMessage { subject, options, at, timed, is_dead_letter: false, excluded: BTreeSet::new() }
         };
-        let messages: Vec<StoredMessage> = (first..).zip(each).map(store).collect();
+        let messages: Vec<StoredMessage> = each.map(store).collect();
         let reached_topics: Vec<BTreeSet<&'static str>> =
             messages.iter().map(|message| self.reached(name, &message.subject)).collect();
         let stored = |(message, reached_topics): (&StoredMessage, &BTreeSet<&'static str>)| {
@@ -300,48 +293,18 @@ impl Model {
             }
         }
 
-        let mut order = Vec::new();
-        self.list_downstream(name, &mut order);
-        order.reverse();
-
-        for (number, message) in messages.iter().enumerate() {
-            let location = |topic: &'static str| {
-                let earlier =
-                    reached_topics[..number].iter().filter(|reached| reached.contains(topic)).count();
-                Location { topic, offset: (self.topics[topic].1.len() + earlier) as u64 }
-            };
-            let topics = order.iter().copied().filter(|topic| reached_topics[number].contains(topic));
-            let locations: Vec<Location> = topics.map(location).collect();
-            self.choose_copies(&message.subject, &locations);
+        let mut routed = BTreeSet::new();
+        for (offset, (message, reached)) in (first..).zip(messages.iter().zip(reached_topics)) {
+            routed.extend(self.append_everywhere(Location { topic: name, offset }, message, reached));
         }
 
-        let mut appended = None;
-        for next in order {
-            let received = messages
-                .iter()
-                .zip(&reached_topics)
-                .enumerate()
-                .filter(|(_, (_, reached_topics))| reached_topics.contains(next));
-            let (numbers, received): (Vec<usize>, Vec<StoredMessage>) =
-                received.map(|(n, (m, _))| (n, m.clone())).unzip();
-            let stored = self.append(next, &received).unwrap();
-            if next == name {
-                appended = Some(stored);
-                continue;
-            }
-            for (offset, number) in (stored.first_offset..).zip(numbers) {
-                let (topic, at) = (name.to_owned(), first + number as u64);
-                let letter = ExpectedProvenance {
-                    topic,
-                    offset: at,
-                    stored: self.now,
-                    deaths: Vec::new(),
-                    failure: None,
-                };
-                self.provenance.insert((self.topics[next].0, offset), letter);
-            }
-        }
-        let appended = Appended { discarded, ..appended.ok_or(Reason::TopicNotFound)? };
+        let appended = Appended {
+            first_offset: first,
+            count: messages.len().try_into().unwrap(),
+            routed: routed.len().try_into().unwrap(),
+            discarded,
+            duplicate_of: None,
+        };
         self.remember(publish, &appended);
         Ok(appended)
     }
@@ -359,8 +322,6 @@ pub(crate) struct DeletedTopic {
 #[derive(Clone, Debug)]
 pub(crate) struct StoredMessage {
     pub(crate) subject: String,
-    /// Whether the message has the header that some bindings select.
-    pub(crate) has_header: bool,
     pub(crate) options: MessageOptions,
     pub(crate) at: u64,
     /// Whether a message of the same publish has its own TTL, delay or delivery time.

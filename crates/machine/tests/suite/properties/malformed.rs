@@ -35,7 +35,6 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
                     key,
                     message_id,
                     tombstone: priority % 3 == 1,
-                    is_unmatched: priority % 2 == 1,
                     priority,
                     ttl_ms,
                     deliver_at,
@@ -137,7 +136,7 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
             ShardOp::BindTopic {
                 from: topic(TOPICS[from]),
                 to: topic(TOPICS[to]),
-                filters: vec![common::selector("a.*").filter; count],
+                selectors: vec![common::selector("a.*"); count],
             }
         )),
         (0..TOPICS.len(), 0..TOPICS.len()).prop_map(|(t, to)| common::configure_topic(

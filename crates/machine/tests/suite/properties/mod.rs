@@ -54,17 +54,16 @@ fn unowned(driver: &Driver) -> Vec<quorate_machine::SubscriptionView> {
 }
 
 /// The header that every third message has.
-fn header_at(offset: u64) -> Option<(&'static str, &'static [u8])> {
-    offset.is_multiple_of(3).then_some(("k", b"v"))
+fn header_at(offset: u64) -> Option<(&'static str, &'static str)> {
+    offset.is_multiple_of(3).then_some(("k", "v"))
 }
 
 /// Applies a tick and, if a backfill needs it, the leader's scan of up to `count` messages.
 fn advance_backfill(driver: &mut Driver, stored: &[&str], count: u64) {
     drop(driver.run_leader(Op::Tick));
     if let Some(scan) = driver.state().scans(None, 1).pop() {
-        let header = |offset| header_at(offset).map(|_| ("k", "v"));
         let op = common::route_by_message(&scan, count, |offset| {
-            (stored[usize::try_from(offset).unwrap()], header(offset), MessageOptions::default())
+            (stored[usize::try_from(offset).unwrap()], header_at(offset), MessageOptions::default())
         });
         drop(driver.run_leader(op));
     }
@@ -246,6 +245,7 @@ proptest! {
         for (subject, count) in concurrent {
             match subject {
                 Some(subject) => {
+                    driver.bodies = [header_at(stored.len() as u64).map_or(common::BODY, |_| common::BODY_WITH_HEADER); 2];
                     stored.push(SUBJECTS[subject]);
                     driver.publish(session, "t", &[(SUBJECTS[subject], 1)]);
                 }
@@ -260,7 +260,7 @@ proptest! {
         let (consumer, effects) = driver.attach(session, 1, "s", 1_000);
         let got: Vec<u64> = delivered(&effects, consumer).iter().flat_map(|r| r.offset..r.offset + r.count).collect();
         let selector = common::selector(FILTERS[filter]);
-        let wanted = |offset: &u64| selector.matches(stored[usize::try_from(*offset).unwrap()], header_at(*offset).into_iter());
+        let wanted = |offset: &u64| selector.matches(stored[usize::try_from(*offset).unwrap()], &common::headers(header_at(*offset)));
         let wanted: Vec<u64> = (start..stored.len() as u64).filter(wanted).collect();
         prop_assert_eq!(got, wanted);
     }

@@ -137,7 +137,7 @@ impl Catalog {
             let to_subscriptions =
                 view.bindings.into_iter().map(|to| Route::ToSubscription(to.subscription, to.selector));
             let to_topics =
-                view.topic_bindings.into_iter().map(|binding| Route::ToTopic(binding.to, binding.filter));
+                view.topic_bindings.into_iter().map(|binding| Route::ToTopic(binding.to, binding.selector));
 
             let entry = TopicEntry {
                 config: view.config,

@@ -2,7 +2,7 @@
 
 use super::{FixedSetting, Setting, Table, optional_topic, optional_topic_to_proto, unknown};
 use crate::admin::millis;
-use quorate_machine::{Routing, TopicConfig, TopicSetting as Change};
+use quorate_machine::{HashInput, Routing, TopicConfig, TopicSetting as Change};
 use quorate_types::Refusal;
 use quorate_wire::v1;
 use std::time::Duration;
@@ -91,7 +91,28 @@ const FIXED: &[FixedSetting<v1::TopicConfig, TopicConfig>] = &[
         },
         write: |config, proto| proto.routing = routing_to_proto(config.routing).into(),
     },
+    FixedSetting {
+        path: "hash_input",
+        is_set: |proto| !proto.hash_input.is_empty(),
+        parse: |proto, config| {
+            config.hash_input = parse_hash_input(proto)?;
+            Ok(())
+        },
+        write: |config, proto| {
+            if config.hash_input != HashInput::Subject {
+                proto.hash_input = config.hash_input.to_string();
+            }
+        },
+    },
 ];
+
+fn parse_hash_input(proto: &v1::TopicConfig) -> Result<HashInput, Refusal> {
+    match proto.hash_input.as_str() {
+        "" => Ok(HashInput::Subject),
+        text if proto.routing() == v1::Routing::Hash => text.parse().map_err(Refusal::invalid),
+        _ => Err(Refusal::invalid("the topic has a hash input, but does not route by hash")),
+    }
+}
 
 fn parse_routing(routing: i32) -> Result<Routing, Refusal> {
     match v1::Routing::try_from(routing) {
@@ -125,7 +146,8 @@ mod tests {
             message_id_window: Some(Duration::from_millis(6)),
             compacted: true,
             spread_by_key: true,
-            routing: Routing::Name,
+            routing: Routing::Hash,
+            hash_input: HashInput::Header("customer".into()),
             delete_when_unused: true,
         };
         for config in [config, TopicConfig::default()] {

@@ -265,12 +265,19 @@ fn publish(args: &[&str]) -> (Publish, Bytes) {
         [runs @ .., "mandatory"] => (true, runs),
         runs => (false, runs),
     };
+
+    let mut bodies = Vec::new();
+    for word in runs {
+        let body = if word.contains("|k=v") { common::BODY_WITH_HEADER } else { common::BODY };
+        bodies.extend((0..parse_run(word).1).map(|_| body));
+    }
+
     let runs: Vec<(&str, u32, MessageOptions)> = runs.iter().map(|word| parse_run(word)).collect();
-    let (publish, fragment) = common::publish_with(name, &runs);
-    (Publish { create_topic: auto, mandatory, ..publish }, fragment)
+    let (publish, _) = common::publish_with(name, &runs);
+    (Publish { create_topic: auto, mandatory, ..publish }, quorate_machine::block::fragment(&bodies))
 }
 
-/// Parses `SUBJECT[*COUNT][|OPTION]…`.
+/// Parses `SUBJECT[*COUNT][|OPTION]…`. The option `k=v` is a header, which belongs to the body.
 fn parse_run(word: &str) -> (&str, u32, MessageOptions) {
     let mut parts = word.split('|');
     let head = parts.next().unwrap_or_default();
@@ -287,7 +294,7 @@ fn parse_run(word: &str) -> (&str, u32, MessageOptions) {
             Some(("at", ms)) => options.deliver_at = Millis::new(number(ms)),
             Some(("delay", ms)) => options.delay_ms = number(ms),
             None if part == "empty" => options.tombstone = true,
-            None if part == "unmatched" => options.is_unmatched = true,
+            Some(("k", "v")) => {}
             Some(("id", id)) => options.message_id = KeyHash::of(id.as_bytes()),
             _ => panic!("not an option: {part:?}"),
         }
@@ -401,11 +408,13 @@ fn metadata_op(name: &str, args: &[&str]) -> Option<Op> {
         ("bind-topic", [from, to, filters]) => Op::Shard(ShardOp::BindTopic {
             from: topic(from),
             to: topic(to),
-            filters: filters.split(',').map(common::filter).collect(),
+            selectors: filters.split(',').map(common::selector).collect(),
         }),
-        ("unbind-topic", [from, to, f]) => {
-            Op::Shard(ShardOp::UnbindTopic { from: topic(from), to: topic(to), filter: common::filter(f) })
-        }
+        ("unbind-topic", [from, to, f]) => Op::Shard(ShardOp::UnbindTopic {
+            from: topic(from),
+            to: topic(to),
+            selector: common::selector(f),
+        }),
         _ => return None,
     })
 }
@@ -542,6 +551,7 @@ fn mode(options: &[&str]) -> ConfigureMode {
 
 fn topic_config(options: &[&str]) -> TopicConfig {
     TopicConfig {
+        hash_input: text_option(options, "hash").map(|input| input.parse().unwrap()).unwrap_or_default(),
         retention_age: number_option(options, "age").map(Duration::from_millis),
         retention_bytes: number_option(options, "bytes"),
         ttl: number_option(options, "ttl").map(Duration::from_millis),

@@ -171,7 +171,7 @@ fn shard(shard: &Shard, lines: &mut Vec<String>) {
             lines.push(format!("  message ids: {}", topic.message_ids));
         }
         lines.extend(topic.bindings.iter().map(|b| format!("  {} -> {}", b.selector, b.subscription)));
-        lines.extend(topic.topic_bindings.iter().map(|b| format!("  {} -> topic {}", b.filter, b.to)));
+        lines.extend(topic.topic_bindings.iter().map(|b| format!("  {} -> topic {}", b.selector, b.to)));
         lines.extend(topic.config.alternate_topic.iter().map(|to| format!("  alternate topic {to}")));
     }
     for subscription in shard.subscriptions() {
@@ -315,7 +315,11 @@ pub(super) fn trace(driver: &Driver, name: &TopicName, offset: u64, subject: &st
         let part = if route.is_complete { "" } else { " (incomplete)" };
         format!("{} [{filters}]: {outcomes}{unsettled}{ahead}{part}", route.subscription)
     };
-    shard.trace(topic, offset, (subject, &[]), &history.outcomes_of(topic, offset)).iter().map(line).collect()
+    shard
+        .trace(topic, offset, subject, &Default::default(), &history.outcomes_of(topic, offset))
+        .iter()
+        .map(line)
+        .collect()
 }
 
 fn outcome(shard: &Shard, finished: &FinishedRun) -> String {

@@ -1,0 +1,61 @@
+//! Answers questions about the routing of a topic's messages before the messages are known.
+
+use super::STEPS_PER_ROUTE;
+use super::messages::STEPS_PER_HEADER;
+use crate::shard::{Shard, Topic};
+use quorate_types::TopicId;
+use std::collections::BTreeSet;
+
+/// The steps that are reserved for the content of a message. Few messages have more than 64 headers.
+pub(crate) const STEPS_PER_CONTENT: u64 = 64 * STEPS_PER_HEADER;
+
+impl Shard {
+    /// The most steps that one more message can add to a publish to this topic. A caller that combines messages into one
+    /// publish stays within [`quorate_types::Limits::steps_max`] by adding up these bounds.
+    ///
+    /// Takes time for each topic to which this one forwards, but not for bindings to subscriptions. A message can take more steps
+    /// if it has very many headers, or if a subject of many words meets many wildcards.
+    pub fn publish_steps_per_message_bound(&self, topic: &str) -> u64 {
+        self.topic_names.get(topic).map_or(STEPS_PER_ROUTE, |id| self.routing_steps_bound(id, 1))
+    }
+
+    /// Estimates the steps for `count` messages that each match as many bindings as one message can.
+    pub(crate) fn routing_steps_bound(&self, source: TopicId, count: u64) -> u64 {
+        let steps: u64 = self.reachable_topics(source).map(Topic::steps_per_run_bound).sum();
+        steps.saturating_mul(count.max(1))
+    }
+
+    /// Whether the headers or properties of a message in this topic can decide where it goes.
+    pub(crate) fn may_route_by_content(&self, source: TopicId) -> bool {
+        self.reachable_topics(source).any(Topic::reads_content)
+    }
+
+    /// A topic, and all topics to which a chain of bindings and alternate topics leads from there.
+    fn reachable_topics(&self, source: TopicId) -> impl Iterator<Item = &Topic> {
+        let mut found = BTreeSet::from([source]);
+        let mut pending = vec![source];
+
+        std::iter::from_fn(move || {
+            let topic = self.topics.get(&pending.pop()?)?;
+            let next = topic.topic_bindings.keys().copied().chain(self.alternate_topic_id(&topic.config));
+
+            pending.extend(next.filter(|id| found.insert(*id)));
+            Some(topic)
+        })
+    }
+}
+
+impl Topic {
+    /// The most steps in this topic for messages that are all routed alike.
+    pub(crate) fn steps_per_run_bound(&self) -> u64 {
+        let index = self.index.without_headers();
+        let targets = index.matches_max() + self.index.header_count() + u64::from(self.routes_by_name());
+        // The topic stores the run too. Each target is matched, compared with its other copies, and routed.
+        let routing = (1 + targets) * (3 + STEPS_PER_ROUTE);
+
+        let buckets = if self.routes_by_hash() { self.bindings.len() + self.topic_bindings.len() } else { 0 };
+        let content = if self.reads_content() { STEPS_PER_CONTENT + self.index.header_count() } else { 0 };
+
+        routing + buckets as u64 + content + index.pattern_filters()
+    }
+}

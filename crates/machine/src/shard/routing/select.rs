@@ -1,0 +1,102 @@
+//! Selects the destinations of the messages that one topic receives.
+
+use super::hash;
+use super::messages::Messages;
+use super::range_set::{MessageRange, union_by_target};
+use super::subject_index::{SearchBuffers, Target};
+use super::take_steps;
+use crate::shard::{Shard, Topic};
+use quorate_types::{simulation, subjects};
+
+/// Destinations, each with messages that go there.
+pub(super) type Selection = Vec<(Target, MessageRange)>;
+
+impl Shard {
+    /// Matches messages against the bindings of a topic, and against the names of the subscriptions if the topic routes by name.
+    /// The result is sorted by target, with adjacent ranges joined. `None` if `steps_left` does not suffice.
+    pub(super) fn select(
+        &self,
+        topic: &Topic,
+        messages: &mut Messages<'_>,
+        received: &[MessageRange],
+        steps_left: &mut u64,
+    ) -> Option<Selection> {
+        if topic.routes_by_hash() {
+            return hash::select(topic, messages, received, steps_left).map(union_by_target);
+        }
+
+        let index = topic.index.without_headers();
+        let match_all = index.match_all_targets();
+        take_steps(steps_left, match_all.len() as u64 * received.len() as u64)?;
+        let mut selected: Selection =
+            match_all.flat_map(|target| received.iter().map(move |range| (target, *range))).collect();
+        let sorted_count = selected.len();
+
+        for &range in received {
+            if index.depends_on_subject() || topic.routes_by_name() {
+                self.select_by_subject(topic, messages, range, &mut selected, steps_left)?;
+            }
+            if topic.reads_content() {
+                select_by_headers(topic, messages, range, &mut selected, steps_left)?;
+            }
+        }
+
+        Some(if selected.len() == sorted_count { selected } else { union_by_target(selected) })
+    }
+
+    fn select_by_subject(
+        &self,
+        topic: &Topic,
+        messages: &mut Messages<'_>,
+        range: MessageRange,
+        selected: &mut Selection,
+        steps_left: &mut u64,
+    ) -> Option<()> {
+        let mut matches = Vec::new();
+        let mut buffers = SearchBuffers::default();
+
+        for (subject_list, part) in messages.by_subject(range) {
+            for subject in subjects(subject_list) {
+                let steps =
+                    topic.index.without_headers().search(subject, *steps_left, &mut buffers, &mut matches);
+                take_steps(steps_left, steps)?;
+
+                if topic.routes_by_name() {
+                    matches.extend(self.subscription_names.get(subject).copied().map(Target::Subscription));
+                }
+            }
+            selected.extend(matches.drain(..).map(|target| (target, part)));
+        }
+        Some(())
+    }
+}
+
+fn select_by_headers(
+    topic: &Topic,
+    messages: &mut Messages<'_>,
+    range: MessageRange,
+    selected: &mut Selection,
+    steps_left: &mut u64,
+) -> Option<()> {
+    simulation::reached("messages selected by their headers");
+    let mut matches = Vec::new();
+    let mut buffers = SearchBuffers::default();
+
+    for message in messages.read(range, steps_left)? {
+        for index in topic.index.with_headers(&message.headers, steps_left)? {
+            take_steps(steps_left, index.match_all_targets().len() as u64)?;
+            matches.extend(index.match_all_targets());
+
+            for subject in subjects(message.subject_list).take_while(|_| index.depends_on_subject()) {
+                let steps = index.search(subject, *steps_left, &mut buffers, &mut matches);
+                take_steps(steps_left, steps)?;
+            }
+        }
+        selected.extend(matches.drain(..).map(|target| (target, message.range)));
+    }
+
+    if simulation::bug_enabled("a header binding misses a message") {
+        selected.pop();
+    }
+    Some(())
+}
