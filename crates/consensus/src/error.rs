@@ -124,6 +124,16 @@ pub enum Failure {
     /// The disk failed or contains invalid data.
     #[error("storage failed: {0}")]
     Storage(Arc<StorageError>),
+    /// A running group cannot apply a damaged entry, and the other replicas have already purged it.
+    #[error(
+        "entry {index} of group {group} is damaged on this disk. Start the node again, so that it fetches a snapshot from another node"
+    )]
+    NeedsSnapshot {
+        /// The group.
+        group: GroupId,
+        /// The entry's index in the group's log.
+        index: u64,
+    },
     /// An entry without which a group cannot start is damaged, and no other replica can supply it.
     #[error(
         "entry {index} of group {group} is damaged on this disk, and no other node has a copy of it. The data directory was not changed. Run `quorate cluster recover` to discard the damaged data and keep the rest"

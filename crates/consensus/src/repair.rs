@@ -13,7 +13,8 @@
 //! 1. If the checkpoint covers the entry, it purges the log up to the entry. That is enough unless the entry's messages
 //!    are still needed.
 //! 2. If the entry is after the checkpoint and the group cannot start, it installs a snapshot from a member that has
-//!    purged the entry, or truncates the entry if it was never committed.
+//!    purged the entry, or truncates the entry if it was never committed. A running group that is stuck before such a purged
+//!    entry cannot install a snapshot, so the node stops, and does this at its next start.
 //! 3. After [`GIVE_UP_AFTER`], it marks the entry as lost, so that reads of its messages fail. If the group cannot start
 //!    without the entry, the node stops instead.
 //!
@@ -53,6 +54,8 @@ enum RepairOutcome {
     Pending,
     /// All voters have answered, and none of them can help.
     Irreparable,
+    /// The running group has not applied the entry, and a member has purged it.
+    NeedsSnapshot,
 }
 
 /// Repairs damaged entries until the storage stops, the registry is dropped, or an irreparable entry stops the node.
@@ -99,12 +102,12 @@ async fn repair_all(
         match try_fallbacks(registry, entry, &members_by_group[&entry.group], &answers).await? {
             RepairOutcome::Repaired => continue,
             RepairOutcome::Pending => {}
-            RepairOutcome::Irreparable => {
+            outcome @ (RepairOutcome::Irreparable | RepairOutcome::NeedsSnapshot) => {
                 let key = (entry.group, entry.id.index);
                 let since = previous_round.get(&key).copied().unwrap_or_else(Instant::now);
                 irreparable_since.insert(key, since);
                 if since.elapsed() >= GIVE_UP_AFTER {
-                    give_up(registry, entry).await;
+                    give_up(registry, entry, outcome).await;
                 }
             }
         }
@@ -113,9 +116,11 @@ async fn repair_all(
     Ok(remaining)
 }
 
-async fn give_up(registry: &RegistryState, entry: &DamagedEntry) {
+async fn give_up(registry: &RegistryState, entry: &DamagedEntry, outcome: RepairOutcome) {
     let (group, index) = (entry.group, entry.id.index);
-    if is_blocked_by_damage(registry, group).await {
+    if matches!(outcome, RepairOutcome::NeedsSnapshot) {
+        registry.fail(Failure::NeedsSnapshot { group, index });
+    } else if is_blocked_by_damage(registry, group).await {
         registry.fail(Failure::Irreparable { group, index });
     } else if registry.storage.log().mark_lost(entry) {
         tracing::error!(%group, index, "no node has an intact copy of a damaged entry; reads of its messages fail");
@@ -214,6 +219,12 @@ async fn try_fallbacks(
             Err(error) => tracing::debug!(%member, %error, "a member did not send a snapshot"),
         }
     }
+    if !purged_by.is_empty()
+        && registry.get(group).is_some_and(|running| is_after(index, running.replica().applied_state().0))
+    {
+        return Ok(RepairOutcome::NeedsSnapshot);
+    }
+
     // If a member has purged the entry, this replica will not need the entry either once it has caught up.
     let answers: Vec<_> = members.voters.iter().filter_map(|voter| answers.get(voter).cloned()).collect();
     if members.addresses.is_empty() || !purged_by.is_empty() || answers.contains(&None) {

@@ -137,6 +137,47 @@ async fn damaged_entry_purged_by_the_others_is_replaced_by_a_snapshot() {
     assert_all_intact(&cluster, &entries).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn running_replica_that_cannot_apply_a_purged_entry_stops_and_fetches_a_snapshot() {
+    let mut cluster = Cluster::start().await;
+    let mut publisher = Publisher::open(&cluster).await;
+    let sick = cluster.follower().await;
+    let others: Vec<u64> = (1..=3).filter(|node| *node != sick).collect();
+    let node = cluster.nodes.get_mut(&sick).unwrap();
+    node.kill();
+    // No checkpoint covers the next entries.
+    node.options.checkpoint_interval = Duration::from_secs(3_600);
+    node.options.checkpoint_bytes = u64::MAX;
+    node.options.snapshot_entries = 10_000;
+    cluster.boot(sick).await;
+    cluster.converge().await;
+
+    let leader = cluster.group(cluster.leader().await);
+    let (marker, _) = batch::commit(&leader, batch::marker("only-copy"), false).await.unwrap();
+    let entries = publish(&cluster, &mut publisher, 320).await;
+    cluster.converge().await;
+    for node in &others {
+        let purged = || async { cluster.group(*node).status().purged.filter(|id| id.index > marker.index) };
+        until("the entry is purged", purged).await;
+    }
+
+    // Without a leader, the replica does not apply its entries again.
+    cluster.nodes.values_mut().for_each(TestNode::kill);
+    cluster.boot(sick).await;
+    until("the replica runs", || async { cluster.nodes[&sick].try_group() }).await;
+    cluster.nodes[&sick].damage(b"only-copy").await;
+    for node in others {
+        cluster.boot(node).await;
+    }
+
+    let failure =
+        until("the node stops", || async { cluster.nodes[&sick].registry().failed().borrow().clone() }).await;
+    assert!(failure.to_string().contains("fetches a snapshot"), "{failure}");
+    cluster.nodes.get_mut(&sick).unwrap().kill();
+    cluster.boot(sick).await;
+    assert_all_intact(&cluster, &entries).await;
+}
+
 /// Kills all nodes, damages the same message on each, and starts them again.
 async fn damage_every_copy(cluster: &mut Cluster, message: &[u8]) {
     cluster.converge().await;
