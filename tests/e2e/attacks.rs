@@ -4,6 +4,7 @@
 use crate::access::{CLERK_PASSWORD, expect_refusal, no_extra_arguments, start_with_auth};
 use crate::harness::{Authority, Cluster, DEFAULT_GROUP, WAIT_TIMEOUT, get, run, wait_until};
 use anyhow::{Context, Result, ensure};
+use futures::StreamExt;
 use futures::future::try_join_all;
 use quorate_client::v1::admin_client::AdminClient;
 use quorate_client::v1::cluster_client::ClusterClient;
@@ -231,6 +232,41 @@ async fn user_cannot_use_the_session_or_the_producer_of_another_user() -> Result
             .await
             .is_err_and(|status| status.code() == Code::PermissionDenied)
     );
+
+    let delete = as_clerk(v1::DeleteProducerRequest { producer: "billing".to_owned(), ..Default::default() });
+    let deleted = AdminClient::new(channel(&cluster)?).delete_producer(delete).await;
+    ensure!(deleted.is_err_and(|status| status.code() == Code::PermissionDenied));
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn user_cannot_take_over_the_consumer_of_another_user() -> Result<()> {
+    let cluster = start_with_auth(1, no_extra_arguments).await?;
+    cluster.create_subscribed_topic("orders").await?;
+    cluster.create_clerk(&[(&["consume"], "#")]).await?;
+    let mut consumer = v1::consumer_client::ConsumerClient::new(channel(&cluster)?);
+    let attach = |epoch| {
+        let attach = v1::Attach {
+            subscription: "orders".to_owned(),
+            credit: 1,
+            identity: vec![7; 16].into(),
+            epoch,
+            ..Default::default()
+        };
+        let request = v1::ConsumeRequest { request: Some(v1::consume_request::Request::Attach(attach)) };
+        futures::stream::iter([request]).chain(futures::stream::pending())
+    };
+
+    let mut first = consumer.consume(as_admin(attach(1))).await?.into_inner();
+    first.message().await?.context("the first consumer was not attached")?;
+    let mut second = consumer.consume(as_clerk(attach(2))).await?.into_inner();
+    second.message().await?.context("the second consumer was not attached")?;
+
+    ensure!(
+        timeout(Duration::from_millis(500), first.message()).await.is_err(),
+        "the first consumer was closed"
+    );
+    drop((first, second));
     cluster.finish().await
 }
 

@@ -47,6 +47,7 @@ pub const BUGS: &[&str] = &[
     // Nodes and clients.
     "a backfill misses a message",
     "a header binding misses a message",
+    "forwarded messages lose their order",
     "compaction copies the wrong message",
     "compaction drops the newest value of a key",
     "a dead letter is replaced by its neighbour",

@@ -56,7 +56,8 @@ pub(crate) fn fact(fact: &Fact) {
             detail(format_args!("{voter} applies {id} of group {group}"));
         }
         // These facts follow from the applied entries and the network traffic, which are already hashed.
-        Fact::Leased { .. } | Fact::Evicted { .. } | Fact::HeartbeatReceived { .. } => {}
+        Fact::Leased { .. } | Fact::Evicted { .. } | Fact::Stored { .. } | Fact::HeartbeatReceived { .. } => {
+        }
         Fact::NodeExpiring { by, group, node } => {
             line(format_args!("node {by} expires node {node} in group {group}"))
         }

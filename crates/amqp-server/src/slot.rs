@@ -147,7 +147,11 @@ impl Slot {
             let sent = run.granted_end();
             turn.bytes_left = turn.bytes_left.saturating_sub(run.messages.bytes);
 
-            if !turn.protocol.deliver(self.channel, consumer.id(), &deliveries_of(run)) {
+            if !turn.protocol.deliver(
+                self.channel,
+                consumer.id(),
+                &deliveries_of(run, &self.attachment.names),
+            ) {
                 self.mode = Mode::Stopping;
                 break;
             }

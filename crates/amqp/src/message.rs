@@ -21,7 +21,6 @@ const SUBJECT: u32 = 1;
 const KEY: u32 = 2;
 const PAYLOAD: u32 = 4;
 const TTL_MS: u32 = 6;
-const DELAY_MS: u32 = 8;
 const PRIORITY: u32 = 9;
 const AMQP_PROPERTIES: u32 = 10;
 
@@ -61,7 +60,6 @@ pub(crate) fn store_header(
         stored.put_slice(key);
     }
 
-    put_number(DELAY_MS, options.delay_ms, stored);
     put_number(TTL_MS, options.ttl_ms, stored);
     put_number(PRIORITY, options.priority.into(), stored);
     put_length(PAYLOAD, body_bytes, stored);
@@ -79,27 +77,45 @@ fn put_number(field: u32, number: u64, stored: &mut Vec<u8>) {
     }
 }
 
+const DELIVERY_COUNT: &str = "x-delivery-count";
+
+/// A header that the type of the queue adds: the offset in a stream, or the number of earlier deliveries by a quorum queue.
+#[derive(Clone, Copy)]
+struct Counter {
+    name: &'static str,
+    value: u64,
+}
+
 /// A stored message that is about to be sent to a client.
 pub(crate) struct StoredMessage<'a> {
     bytes: &'a Bytes,
     view: MessageView<'a>,
     /// Newest first. Empty unless the message is a dead letter.
     deaths: &'a [Death],
-    stream_offset: Option<u64>,
+    counter: Option<Counter>,
 }
 
 impl<'a> StoredMessage<'a> {
     /// Fails only if the node has a fault, because messages are validated before they are stored.
     pub(crate) fn parse(bytes: &'a Bytes) -> Result<Self, Exception> {
         let view = MessageView::parse(bytes).map_err(|error| ReplyCode::InternalError.because(error))?;
-        Ok(Self { bytes, view, deaths: &[], stream_offset: None })
+        Ok(Self { bytes, view, deaths: &[], counter: None })
     }
 
     /// Parses the message with this index in `deliveries`.
     pub(crate) fn delivered(deliveries: &'a Deliveries, index: usize) -> Result<Self, Exception> {
-        let stream_offset = deliveries.first_stream_offset.map(|first| first + index as u64);
+        let offset = deliveries
+            .first_stream_offset
+            .map(|first| Counter { name: STREAM_OFFSET, value: first + index as u64 });
+        let count =
+            deliveries.delivery_count.map(|count| Counter { name: DELIVERY_COUNT, value: count.into() });
+        let counter = offset.or(count);
 
-        Ok(Self { deaths: &deliveries.deaths, stream_offset, ..Self::parse(&deliveries.messages[index])? })
+        Ok(Self { deaths: &deliveries.deaths, counter, ..Self::parse(&deliveries.messages[index])? })
+    }
+
+    pub(crate) fn priority(&self) -> u8 {
+        u8::try_from(self.view.priority).unwrap_or(u8::MAX)
     }
 
     pub(crate) fn routing_key(&self) -> &'a [u8] {
@@ -120,17 +136,16 @@ impl<'a> StoredMessage<'a> {
 
         // Searching the bytes is faster than decoding the headers of every message.
         let may_have_bcc = published.windows(BCC.len()).any(|bytes| bytes == BCC.as_bytes());
-        if self.deaths.is_empty() && self.stream_offset.is_none() && !may_have_bcc {
+        if self.deaths.is_empty() && self.counter.is_none() && !may_have_bcc {
             return published;
         }
         let Ok(properties) = Properties::decode(published) else { return published };
 
-        // A client would drop its connection after an oversized frame. So leave out the oldest deaths, and then the offset.
-        let additions =
-            (0..=self.deaths.len()).rev().map(|count| (&self.deaths[..count], self.stream_offset));
-        for (deaths, stream_offset) in additions.chain([(&[][..], None)]) {
+        // A client would drop its connection after an oversized frame. So leave out the oldest deaths, and then the counter.
+        let additions = (0..=self.deaths.len()).rev().map(|count| (&self.deaths[..count], self.counter));
+        for (deaths, counter) in additions.chain([(&[][..], None)]) {
             amended.clear();
-            self.amend(properties, deaths, stream_offset, amended);
+            self.amend(properties, deaths, counter, amended);
 
             if amended.len() + HEADER_FRAME_OVERHEAD_BYTES <= frame_max {
                 break;
@@ -145,14 +160,14 @@ impl<'a> StoredMessage<'a> {
         &self,
         published: Properties<'_>,
         deaths: &[Death],
-        stream_offset: Option<u64>,
+        counter: Option<Counter>,
         encoded: &mut BytesMut,
     ) {
         let is_dead_letter = !self.deaths.is_empty();
         let is_removed = |name: &[u8]| {
             name == BCC.as_bytes()
                 || (is_dead_letter && is_death_header(name))
-                || (self.stream_offset.is_some() && name == STREAM_OFFSET.as_bytes())
+                || self.counter.is_some_and(|counter| name == counter.name.as_bytes())
         };
 
         let mut headers = TableBuilder::default();
@@ -160,8 +175,8 @@ impl<'a> StoredMessage<'a> {
         if !deaths.is_empty() {
             push_death_headers(deaths, self.view.subject.as_bytes(), &published, &mut headers);
         }
-        if let Some(offset) = stream_offset {
-            headers.push(STREAM_OFFSET, Value::Integer(offset.cast_signed()));
+        if let Some(Counter { name, value }) = counter {
+            headers.push(name, Value::Integer(value.cast_signed()));
         }
 
         let has_headers = published.headers.is_some() || headers.table() != Table::default();
@@ -236,8 +251,7 @@ mod tests {
 
     #[test]
     fn stored_form_is_a_protobuf_message() {
-        let options =
-            MessageOptions { ttl_ms: 300, delay_ms: 40, priority: 200, ..MessageOptions::default() };
+        let options = MessageOptions { ttl_ms: 300, priority: 200, ..MessageOptions::default() };
         let options = PublishOptions { options, key: b"k".to_vec(), ..PublishOptions::default() };
         let mut stored = Vec::new();
 
@@ -250,7 +264,6 @@ mod tests {
             payload: Bytes::from_static(b"body"),
             key: Bytes::from_static(b"k"),
             ttl_ms: 300,
-            delay_ms: 40,
             priority: 200,
             amqp_properties: Bytes::from_static(b"\x00\x00"),
             ..v1::Message::default()

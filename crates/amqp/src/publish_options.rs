@@ -3,9 +3,10 @@
 use crate::codec::{Entry, Properties, Value};
 use crate::exception::{Exception, ReplyCode};
 use crate::routing_keys::{BCC, CC, append_further_routing_keys};
-use crate::topology::{Deduplication, PublishRules};
+use crate::topology::PublishRules;
 use quorate_machine::{KeyHash, MessageOptions};
 use quorate_types::SUBJECT_LIST_BYTES_MAX;
+use quorate_types::message::{DELAY_HEADER, ID_HEADER, parse_delay_ms};
 use std::borrow::Cow;
 
 /// The longest `expiration` that RabbitMQ accepts: ten years.
@@ -13,8 +14,6 @@ pub(crate) const EXPIRATION_MS_MAX: u64 = 315_360_000_000;
 
 /// The header with the key of a message, in both directions.
 pub(crate) const KEY_HEADER: &str = "x-key";
-const DELAY_HEADER: &str = "x-delay";
-const ID_HEADER: &str = "x-deduplication-header";
 
 /// A message whose content header has arrived.
 pub(crate) struct IncomingMessage<'a> {
@@ -38,9 +37,7 @@ impl IncomingMessage<'_> {
     pub(crate) fn options(&self, rules: PublishRules) -> Result<PublishOptions, Exception> {
         let properties = &self.properties;
         let mut key = rules.has_routing_key_as_key.then_some(Cow::Borrowed(self.routing_key));
-        let uses_message_id = rules.deduplication == Deduplication::ByHeaderOrMessageId;
-        let mut id = properties.message_id.filter(|_| uses_message_id).map(Cow::Borrowed);
-        let mut delay_ms = 0;
+        let mut id = properties.message_id.filter(|_| rules.has_message_id_as_id).map(Cow::Borrowed);
         let mut has_further_keys = false;
 
         for header in properties.headers.unwrap_or_default().entries() {
@@ -51,10 +48,10 @@ impl IncomingMessage<'_> {
                 has_further_keys = true;
             } else if is(KEY_HEADER) {
                 key = header.value.to_text().or(key);
-            } else if is(ID_HEADER) && rules.deduplication != Deduplication::Off {
+            } else if is(ID_HEADER) {
                 id = header.value.to_text().or(id);
             } else if is(DELAY_HEADER) && rules.has_delays {
-                delay_ms = parse_delay(header.value)?;
+                check_delay(header.value)?;
             }
         }
 
@@ -65,7 +62,6 @@ impl IncomingMessage<'_> {
             message_id: KeyHash::of(&id.unwrap_or_default()),
             ttl_ms: properties.expiration.map(parse_expiration).transpose()?.unwrap_or(0),
             priority: properties.priority.unwrap_or(0),
-            delay_ms,
             ..MessageOptions::default()
         };
         let further_subjects = if has_further_keys { self.further_subjects()? } else { String::new() };
@@ -98,17 +94,18 @@ fn check_is_array(header: Entry<'_>) -> Result<(), Exception> {
     )))
 }
 
-/// As in RabbitMQ's plugin, a value that is not a positive number means no delay. Fractions of a millisecond are ignored.
-fn parse_delay(value: Value<'_>) -> Result<u64, Exception> {
-    let bytes = value.to_text().unwrap_or_default();
-    let text = String::from_utf8_lossy(&bytes);
-    let millis: u128 = text.split('.').next().and_then(|whole| whole.parse().ok()).unwrap_or(0);
+/// Refuses a delay that the shard would shorten.
+fn check_delay(value: Value<'_>) -> Result<(), Exception> {
+    let text = value.to_text().unwrap_or_default();
     let millis_max = MessageOptions::DELAY_MAX.as_millis();
 
-    u64::try_from(millis).ok().filter(|_| millis <= millis_max).ok_or_else(|| {
-        ReplyCode::PreconditionFailed
-            .because(format_args!("invalid {DELAY_HEADER} '{text}': the longest delay is {millis_max} ms"))
-    })
+    if u128::from(parse_delay_ms(&text)) > millis_max {
+        return Err(ReplyCode::PreconditionFailed.because(format_args!(
+            "invalid {DELAY_HEADER} '{}': the longest delay is {millis_max} ms",
+            text.escape_ascii()
+        )));
+    }
+    Ok(())
 }
 
 fn parse_expiration(expiration: &[u8]) -> Result<u64, Exception> {
@@ -148,7 +145,7 @@ mod tests {
 
     #[test]
     fn plain_exchange_ignores_delays_and_ids() {
-        for name in [DELAY_HEADER, ID_HEADER] {
+        for name in [DELAY_HEADER, "other"] {
             assert_eq!(
                 options(PublishRules::default(), name, Value::Integer(5)),
                 Ok(PublishOptions::default())
@@ -159,7 +156,9 @@ mod tests {
     #[test]
     fn delay_is_a_positive_number_of_at_most_a_year() {
         let rules = PublishRules { has_delays: true, ..PublishRules::default() };
-        let delay = |value| options(rules, DELAY_HEADER, value).map(|parsed| parsed.options.delay_ms).ok();
+        let delay = |value: Value<'_>| {
+            options(rules, DELAY_HEADER, value).map(|_| parse_delay_ms(&value.to_text().unwrap())).ok()
+        };
 
         assert_eq!(delay(Value::Integer(5_001)), Some(5_001));
         assert_eq!(delay(Value::String(b"250")), Some(250));
@@ -179,14 +178,14 @@ mod tests {
 
     #[test]
     fn only_a_deduplication_window_uses_the_property_message_id() {
-        let id = |deduplication, name| {
-            let rules = PublishRules { deduplication, ..PublishRules::default() };
+        let id = |has_message_id_as_id, name| {
+            let rules = PublishRules { has_message_id_as_id, ..PublishRules::default() };
             options(rules, name, Value::String(b"header")).unwrap().options.message_id
         };
 
-        assert_eq!(id(Deduplication::ByHeaderOrMessageId, ID_HEADER), KeyHash::of(b"header"));
-        assert_eq!(id(Deduplication::ByHeaderOrMessageId, "other"), KeyHash::of(b"property"));
-        assert_eq!(id(Deduplication::ByHeader, "other"), KeyHash::NONE);
+        assert_eq!(id(true, ID_HEADER), KeyHash::of(b"header"));
+        assert_eq!(id(true, "other"), KeyHash::of(b"property"));
+        assert_eq!(id(false, "other"), KeyHash::NONE);
     }
 
     #[test]

@@ -183,12 +183,6 @@ pub struct PublishTarget {
     pub topic: TopicName,
     /// The most steps that routing one message can take (see [`quorate_types::Limits::steps_max`]).
     pub steps_per_message: u64,
-    /// Whether a full queue can refuse a publish. Each message then needs its own publish, or its neighbours would be
-    /// refused with it.
-    pub may_be_refused: bool,
-    /// Whether a queue has a limit in bytes. Only messages of the same size can then share a publish, because the shard
-    /// counts their average.
-    pub needs_exact_sizes: bool,
     /// Whether the property `user_id` may name another user than the publisher.
     pub may_impersonate: bool,
     /// How the exchange's messages get their options.
@@ -217,6 +211,10 @@ pub struct AttachedConsumer {
     pub ack_timeout: Option<Duration>,
     /// The subscription through which the consumer reads a stream. `None` for other queues.
     pub stream_reader: Option<SubscriptionName>,
+    /// Whether redelivered messages get a [count](Deliveries::delivery_count).
+    pub counts_deliveries: bool,
+    /// The highest priority of a classic queue. 0 for all other queues.
+    pub priority_max: u8,
 }
 
 /// The result of [`Call::Get`].
@@ -245,4 +243,6 @@ pub struct Deliveries {
     pub deaths: Vec<Death>,
     /// The offset of the first message, if the messages come from a stream.
     pub first_stream_offset: Option<u64>,
+    /// The header `x-delivery-count`, if the messages are redelivered by a quorum queue.
+    pub delivery_count: Option<u32>,
 }

@@ -4,10 +4,14 @@ use crate::client::Client;
 use crate::error::CallError;
 use bytes::Bytes;
 use quorate_wire::v1;
+use std::sync::Arc;
 use std::time::Duration;
 
-/// The least time for an export or import. Each new namespace waits for an election, and each password is hashed.
+/// The least time for an export, which reads every namespace.
 const TIMEOUT_MIN: Duration = Duration::from_secs(120);
+
+/// An import of 1,000 virtual hosts takes minutes. A second attempt would report only the objects that it has created itself.
+const IMPORT_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 impl Client {
     /// Returns a definitions file, which is JSON of at most 20 MiB.
@@ -36,7 +40,8 @@ impl Client {
         &self,
         request: v1::ImportDefinitionsRequest,
     ) -> Result<v1::ImportDefinitionsResponse, CallError> {
-        let client = self.with_timeout(self.options.call_timeout.max(TIMEOUT_MIN));
+        let mut client = self.clone();
+        Arc::make_mut(&mut client.options).attempt_timeout = IMPORT_ATTEMPT_TIMEOUT;
 
         client.call(request, async |node, r| node.definitions().import_definitions(r).await).await
     }

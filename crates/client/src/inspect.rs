@@ -71,8 +71,8 @@ pub enum PeekedState {
         failure: Option<String>,
         /// When the message was dead-lettered.
         dead_lettered_at: Millis,
-        /// When the dead letter is dropped.
-        until: Millis,
+        /// When the dead letter is dropped. `None` while it waits for its destination.
+        until: Option<Millis>,
     },
     /// A state that this version of the client does not know.
     Unknown,
@@ -187,7 +187,7 @@ fn state_of(status: &v1::MessageStatus) -> PeekedState {
             reason: status.reason.clone(),
             failure: Some(status.failure.clone()).filter(|failure| !failure.is_empty()),
             dead_lettered_at: Millis::new(status.dead_lettered_at_ms),
-            until,
+            until: (status.until_ms > 0).then_some(until),
         },
         v1::PeekState::Unspecified => PeekedState::Unknown,
     }

@@ -264,9 +264,9 @@ impl Group {
         self.inner.replica.scan_pending.subscribe()
     }
 
-    /// Watches whether the state machine needs the leader to move dead letters ([`quorate_machine::PendingDeadLetters`]).
-    pub fn dead_letters_pending(&self) -> watch::Receiver<bool> {
-        self.inner.replica.dead_letters_pending.subscribe()
+    /// Watches whether the state machine needs the leader to read dead letters or unmeasured messages.
+    pub fn reads_pending(&self) -> watch::Receiver<bool> {
+        self.inner.replica.reads_pending.subscribe()
     }
 
     /// Watches the bytes that compaction by key would free ([`quorate_machine::Shard::compactable_bytes`]).

@@ -5,10 +5,9 @@
 //! fragment = [total length u32][count u32][count × end u32, relative to the start of the first body][bodies]
 //! ```
 //! All numbers are little-endian. A *body* is one encoded message, and is opaque here. The fragment of a publish is
-//! encoded once, on the publisher's node. The leader concatenates such fragments, and splits one only for a backlog limit
-//! in bytes ([`crate::Machine::split_by_size`]).
+//! encoded once, on the publisher's node. The leader concatenates such fragments.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use quorate_types::Parts;
 use std::ops::Range;
 use thiserror::Error;
@@ -17,23 +16,6 @@ const HEADER_BYTES: usize = 8;
 const END_BYTES: usize = 4;
 /// The prefix that marks a block as lost. No valid fragment begins with a zeroed header.
 pub(crate) const LOST_PREFIX: &[u8] = &[0; HEADER_BYTES];
-
-/// The first bytes of a fragment: its total length and its number of messages.
-pub type FragmentHeader = [u8; HEADER_BYTES];
-
-/// The content of a [`FragmentHeader`].
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct FragmentSize {
-    pub(crate) bytes: u32,
-    pub(crate) count: u32,
-}
-
-impl From<&FragmentHeader> for FragmentSize {
-    fn from(header: &FragmentHeader) -> Self {
-        let mut fields = &header[..];
-        Self { bytes: fields.get_u32_le(), count: fields.get_u32_le() }
-    }
-}
 
 /// A block is malformed, or does not contain the requested messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]

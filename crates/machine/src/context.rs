@@ -47,14 +47,14 @@ pub(crate) struct Context {
     pub(crate) finished: Vec<FinishedRun>,
     /// Subscriptions that changed. At the end of the entry their ready messages are leased to consumers.
     pub(crate) changed_subscriptions: BTreeSet<SubscriptionId>,
+    /// Subscriptions that only earlier operations of this entry have changed, if the shard has a backlog limit.
+    pub(crate) changed_earlier: BTreeSet<SubscriptionId>,
     /// Topics that changed. At the end of the entry retention is applied to them.
     pub(crate) changed_topics: BTreeSet<TopicId>,
     /// Topic, first offset and log index of blocks whose record in the compaction index may need an update.
     pub(crate) compaction_updates: BTreeSet<(TopicId, u64, u64)>,
     /// The blocks that this entry has added to and removed from each log entry, by its index.
     pub(crate) block_changes: BTreeMap<u64, BlockChange>,
-    /// The messages of the current grant, if their subscription counts the bytes of its leases.
-    pub(crate) unmeasured_leases: Vec<UnmeasuredLease>,
     /// The payloads of this entry.
     pub(crate) block: Bytes,
     /// See [`crate::Applied::depends_on_block`].
@@ -75,13 +75,6 @@ pub(crate) struct Context {
     steps_before: u64,
     /// Runs that this entry has leased (granted) to each consumer, in the order of the grants.
     deliveries: BTreeMap<ConsumerId, (NodeId, Vec<LeaseRun>)>,
-}
-
-/// Newly leased messages whose size is not yet counted.
-pub(crate) struct UnmeasuredLease {
-    pub(crate) topic: TopicId,
-    pub(crate) offset: u64,
-    pub(crate) count: u64,
 }
 
 /// The difference in the number of a log entry's blocks, and in the number of their messages.

@@ -23,6 +23,7 @@ mod fuzz;
 mod golden_encodings;
 mod machine;
 mod message;
+mod names;
 mod op;
 mod op_error;
 mod paged;
@@ -45,6 +46,11 @@ pub use config::annotations::{AnnotationChange, Annotations};
 pub use config::backlog::{BacklogLimit, WhenFull};
 pub use config::backoff::Backoff;
 pub use config::lifetime::{Lifetime, Owner};
+pub use config::namespace::{
+    NamespaceConfig, NamespaceProperties, NamespaceSetting, Policy, PolicyKind, PolicyValue,
+};
+pub use config::policy::{SubscriptionPolicy, TopicPolicy};
+pub use config::queue_type::QueueType;
 pub use config::settings::{ConfigureMode, Deletion, SubscriptionSetting, TopicSetting};
 pub use config::{
     DeadLetterLimits, HashInput, InvalidHashInput, Routing, SubscriptionConfig, SubscriptionKind, TopicConfig,
@@ -55,6 +61,7 @@ pub use message::finished::{FinishedRun, Outcome};
 pub use message::history::History;
 pub use message::options::{KeyHash, MessageOptions};
 pub use message::provenance::{Address, Death, DeathReason, Provenance};
+pub use names::{DEFAULT_EXCHANGE, delay_subscription, delayed_topic, stream_name, stream_topic};
 pub use op::applied::{
     Answer, Appended, Applied, Deliver, Discarded, Effect, LeaseRun, RenderedReply, Reply, SettleResult,
 };
@@ -63,9 +70,9 @@ pub use op::publishes::{MalformedPublishes, PublishView, Publishes, PublishesBui
 pub use op::settlement::{LeaseRange, Settlement, Verdict};
 pub use op::{
     Commit, CommitSettle, CompactedBlock, ConsumerIdentity, ConsumerMode, ConsumerToken, DeadLetterAction,
-    DeadLetterRange, DeadLetterRun, DeadLetterSource, DeleteConditions, Match, MovedBlock, MovedFragments,
-    NodeFailure, NodeRecord, Op, ProducerInstance, Publish, PublishRun, RetainedRun, Rewrite, RunLocation,
-    RunRef, SeekTo, SessionOp, ShardOp, Start, SystemOp,
+    DeadLetterRange, DeadLetterRun, DeadLetterSource, DeleteConditions, Match, MeasuredRun, MovedBlock,
+    MovedFragments, NodeFailure, NodeRecord, Op, ProducerInstance, Publish, PublishRun, RetainedRun, Rewrite,
+    RunLocation, RunRef, SeekTo, SessionOp, ShardOp, Start, SystemOp,
 };
 pub use op_error::{
     Entity, Invalid, InvalidMessage, InvalidSetting, Limit, OpError, RestoreError, UnsupportedVersion,
@@ -79,7 +86,7 @@ pub use shard::{
     BackfillView, BindingView, BlockSlice, CompactableBlock, ConsumerView, DeadLettersView, MarkView, Pause,
     PeekPage, PeekStates, PeekedRun, PeekedState, PendingDeadLetters, PendingRun, Scan, Shard, ShardStats,
     SparseSearch, SubscriptionState, SubscriptionStats, SubscriptionSummary, SubscriptionView,
-    TopicBindingView, TopicStats, TopicView, TraceRoute, Violation, entries_in_row,
+    TopicBindingView, TopicStats, TopicView, TraceRoute, Unmeasured, Violation, entries_in_row,
 };
 pub use system::quota::{Quota, QuotaTarget};
 pub use system::users::{AccessChange, Grant, PasswordHash, RoleRecord, UserChange, UserRecord};

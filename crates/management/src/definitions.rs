@@ -2,6 +2,7 @@
 
 use crate::error::{ApiError, Reply, json_text, no_content, ok};
 use crate::request::ApiRequest;
+use axum::http::StatusCode;
 use quorate_broker::definitions_requirements;
 use quorate_types::Reason;
 use quorate_wire::{CLIENT_BYTES_MAX, v1};
@@ -41,7 +42,19 @@ pub(crate) async fn import(request: &ApiRequest<'_>, host: Option<&str>) -> Repl
     if skipped == 0 && !import.dry_run {
         return no_content();
     }
-    ok(
-        &json!({ "dry_run": import.dry_run, "skipped": skipped, "removed_messages": report.removed_messages, "objects": report.objects }),
-    )
+    let mut json = json!({
+        "dry_run": import.dry_run,
+        "skipped": skipped,
+        "removed_messages": report.removed_messages,
+        "objects": report.objects,
+    });
+    if report.missing_objects == 0 || request.flag("allow_skipped") {
+        return ok(&json);
+    }
+
+    json["error"] = "bad_request".into();
+    json["reason"] = format!("{} virtual host(s), queue(s), exchange(s) or binding(s) cannot be imported; add ?allow_skipped=true to accept that", report.missing_objects).into();
+    let mut response = ok(&json)?;
+    *response.status_mut() = StatusCode::BAD_REQUEST;
+    Ok(response)
 }

@@ -78,6 +78,9 @@ fn describe(request: &ApiRequest<'_>, host: &VirtualHost, name: &str, topic: &To
     let mut json =
         with_fields(exchange_json(&host.name, name, topic), policies::applied_json(&topic.annotations));
     json.hide_names(&host.visible);
+    if topic.config.has_delays {
+        json["messages_delayed"] = topic.delayed.into();
+    }
     json["message_stats"] = counters_json(&["publish_in", "publish_out"], &counters);
 
     json

@@ -5,12 +5,12 @@ use crate::list::{List, with_fields};
 use crate::queues::{QueueStats, visible_queues};
 use crate::request::{ApiRequest, node_name};
 use quorate_broker::VirtualHost;
+use quorate_machine::NamespaceSetting;
 
 use quorate_amqp::topology::namespace_of;
 use quorate_broker::Names;
 use quorate_broker::definitions::fields::Fields;
-use quorate_broker::definitions::objects::{host_json, limit_change, metadata_changes};
-use quorate_broker::host_settings::{HostSettings, IS_PROTECTED, LIMITS};
+use quorate_broker::definitions::objects::{host_json, limit_change, limits_json, metadata_changes};
 use quorate_types::{NamespaceName, Reason, Refusal};
 use serde_json::{Value as Json, json};
 
@@ -63,13 +63,7 @@ pub(crate) async fn delete(request: &ApiRequest<'_>, name: &str) -> Reply {
 pub(crate) async fn protect(request: &ApiRequest<'_>, name: &str, is_protected: bool) -> Reply {
     let host = administered_host(request, name).await?;
 
-    request
-        .admin
-        .configure_virtual_host(
-            &host,
-            vec![HostSettings::set_field(IS_PROTECTED, is_protected.then_some(true.into()))],
-        )
-        .await?;
+    request.admin.configure_virtual_host(&host, vec![NamespaceSetting::Protected(is_protected)]).await?;
     no_content()
 }
 
@@ -77,7 +71,7 @@ pub(crate) async fn list_limits(request: &ApiRequest<'_>, name: Option<&str>) ->
     let mut list = List::new(request)?;
 
     for host in request.hosts(name).await? {
-        let limits = request.admin.host_settings(&host).await?.fields(&LIMITS);
+        let limits = limits_json(&request.admin.host_settings(&host).await?);
         if !limits.is_empty() {
             list.push(json!({ "vhost": host.name, "value": limits })).await;
         }
@@ -115,7 +109,8 @@ async fn describe(request: &ApiRequest<'_>, host: &VirtualHost) -> Result<Json, 
     let mut stats = QueueStats::default();
     visible_queues(host, &catalog).iter().for_each(|queue| stats.add(request, host, queue));
 
-    let mut json = with_fields(host_json(&host.name, &catalog.host_settings()), stats.to_json());
+    let mut json =
+        with_fields(host_json(&host.name, &request.admin.host_settings(host).await?), stats.to_json());
     json["tracing"] = false.into();
     json["cluster_state"][node_name(request.me())] = "running".into();
 

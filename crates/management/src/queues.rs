@@ -7,11 +7,9 @@ use crate::rates::{Counted, Counter, counters_json};
 use crate::request::{ApiRequest, node_name};
 use crate::{channel, policies};
 use quorate_amqp::codec::method::{QueueDelete, QueuePurge};
-use quorate_amqp::topology::{
-    DEFAULT_EXCHANGE, ObjectType, is_reply_address, is_stream_reader, stream_name, stream_topic,
-};
+use quorate_amqp::topology::{stream_name, stream_topic};
 use quorate_broker::definitions::fields::Fields;
-use quorate_broker::definitions::objects::{arguments_of, queue_json, queue_method};
+use quorate_broker::definitions::objects::{arguments_of, queue_json, queue_method, queue_type_name};
 use quorate_broker::{Catalog, HideNames, Names, SubscriptionEntry, TopicEntry, VirtualHost};
 use quorate_machine::{Annotations, MessageCounters};
 use quorate_types::SubscriptionName;
@@ -42,11 +40,20 @@ pub(crate) struct QueueStats {
 
 impl QueueStats {
     pub(crate) fn add(&mut self, request: &ApiRequest<'_>, host: &VirtualHost, queue: &Queue<'_>) {
-        // Like a message in RabbitMQ's delayed exchange, a delayed message is not ready, but it is still in the queue.
+        // A delayed message, or a dead letter on its way, is not ready. But it is still in the queue.
+        let unmoved = queue.subscription.map_or(0, |entry| entry.unmoved);
         let MessageCounters { routed, ready, leased, delayed, acked, redelivered, .. } = queue.counters;
         let delivered = queue.counters.delivered();
-        let totals =
-            [ready + leased + delayed, ready, leased, routed, delivered, delivered, acked, redelivered];
+        let totals = [
+            ready + leased + delayed + unmoved,
+            ready,
+            leased,
+            routed,
+            delivered,
+            delivered,
+            acked,
+            redelivered,
+        ];
 
         let mut counters =
             request.api.rates.observe(Counted::Queue(host.group, queue.name.to_owned()), totals);
@@ -79,18 +86,14 @@ impl QueueStats {
 
 /// The queues and streams of a catalog, sorted by name.
 pub(crate) fn visible_queues<'a>(host: &VirtualHost, catalog: &'a Catalog) -> Vec<Queue<'a>> {
-    let settings = catalog.host_settings();
     let mut queues = Vec::new();
 
-    for (name, entry) in catalog
-        .subscriptions
-        .iter()
-        .filter(|(name, _)| !is_stream_reader(name.as_str()) && !is_reply_address(name))
+    for (name, entry) in
+        catalog.subscriptions.iter().filter(|(_, entry)| !entry.config.queue_type.is_internal())
     {
-        let is_quorum = settings.queue_type(&entry.annotations) == ObjectType::QuorumQueue;
         queues.push(Queue {
             name: name.as_str(),
-            type_name: if is_quorum { "quorum" } else { "classic" },
+            type_name: queue_type_name(entry.config.queue_type),
             annotations: &entry.annotations,
             counters: entry.counters,
             consumers: entry.consumers.into(),
@@ -134,11 +137,13 @@ impl<'a> Queue<'a> {
 
         let mut json = queue_json(&host.name, self.name, lifetime.delete_when_unused, self.annotations);
         json["type"] = self.type_name.into();
-        json["state"] = "running".into();
+        json["state"] =
+            if self.subscription.is_some_and(|entry| entry.is_paused) { "paused" } else { "running" }.into();
+        json["messages_dlx"] = self.subscription.map_or(0, |entry| entry.unmoved).into();
         json["node"] = node_name(request.me()).into();
         json["exclusive"] = lifetime.owner.is_some().into();
         json["consumers"] = self.consumers.into();
-        if let Some(attempts) = config.and_then(|config| config.max_attempts) {
+        if let Some(attempts) = config.and_then(|config| config.effective().max_attempts) {
             json["delivery_limit"] = (attempts - 1).into();
         }
 
@@ -213,7 +218,7 @@ pub(crate) async fn purge(request: &ApiRequest<'_>, host: &str, name: &str) -> R
 
 async fn find(request: &ApiRequest<'_>, host: &VirtualHost, name: &str) -> Result<Option<Json>, ApiError> {
     let stream = SubscriptionName::parse(name).ok().and_then(|name| stream_topic(&name));
-    let topics = Names::of(stream.iter().map(|topic| topic.as_str()).chain([DEFAULT_EXCHANGE]));
+    let topics = Names::of(stream.iter().map(|topic| topic.as_str()));
 
     let catalog = request.catalog(host, topics, Names::of([name])).await?;
     Ok(visible_queues(host, &catalog).first().map(|queue| queue.to_json(request, host)))

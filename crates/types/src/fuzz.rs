@@ -85,7 +85,7 @@ fn fuzz_selector() {
         let pairs = (0..source.below(20)).map(|_| (source.text(), source.bytes(3))).collect::<Vec<_>>();
         let pairs = pairs.iter().map(|(name, value)| crate::message::Header::string(name, value));
         let headers = HeaderMatch::new(source.any().unwrap(), pairs.clone()).ok();
-        let selector = Selector { filter, headers };
+        let selector = Selector { filter, headers, arguments: Box::default() };
         let _ = selector.matches(&subject, &pairs.collect());
     });
 }

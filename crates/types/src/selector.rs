@@ -15,9 +15,15 @@ pub struct Selector {
     pub filter: Filter,
     /// The condition on headers; `None` accepts any headers.
     pub headers: Option<HeaderMatch>,
+    /// Tells apart bindings with the same conditions, and has no effect on routing. It is the arguments of an AMQP binding as a
+    /// JSON object, or empty if the conditions imply them. At most [`Self::ARGUMENTS_BYTES_MAX`] bytes.
+    pub arguments: Box<str>,
 }
 
 impl Selector {
+    /// The longest [`Self::arguments`]. That is enough for the largest condition on headers.
+    pub const ARGUMENTS_BYTES_MAX: usize = 10 << 10;
+
     /// Returns whether the selector matches every message, so that callers can skip matching.
     pub fn matches_all(&self) -> bool {
         self.headers.is_none() && self.filter.matches_all()
@@ -32,7 +38,7 @@ impl Selector {
 
 impl From<Filter> for Selector {
     fn from(filter: Filter) -> Self {
-        Self { filter, headers: None }
+        Self { filter, headers: None, arguments: Box::default() }
     }
 }
 
@@ -166,7 +172,7 @@ mod tests {
     fn selector(filter: &str, rule: MatchRule, pairs: &[(&str, &str)]) -> Selector {
         let pairs = pairs.iter().map(|(n, v)| Header::string(n, v.as_bytes()));
         let headers = Some(HeaderMatch::new(rule, pairs).unwrap());
-        Selector { filter: Filter::parse(filter).unwrap(), headers }
+        Selector { filter: Filter::parse(filter).unwrap(), headers, arguments: Box::default() }
     }
 
     fn matches(selector: &Selector, subject: &str, headers: &[(&str, &str)]) -> bool {

@@ -15,7 +15,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 /// Whether the hooks are active. A constant, so that the compiler removes them from a release.
-const ENABLED: bool = cfg!(feature = "simulation");
+pub const ENABLED: bool = cfg!(feature = "simulation");
 
 /// Records in a small page.
 const SMALL_PAGE_SIZE: u64 = 4;
@@ -31,6 +31,13 @@ thread_local! {
 /// An event on a node, from which the simulator checks invariants while it runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fact {
+    /// A replica has stored a message whose confirm has no offset.
+    Stored {
+        /// The offset in the topic to which the message was published.
+        offset: u64,
+        /// The encoded message.
+        message: bytes::Bytes,
+    },
     /// A replica appended an entry to its log. The entry may not be durable yet.
     Appended {
         /// The replica.

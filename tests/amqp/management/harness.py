@@ -110,7 +110,7 @@ class User:
 
     def import_text(self, text, *options):
         """Imports definitions, and returns the report."""
-        return json.loads(self.command("definitions import - --output=json", *options, stdin=text))
+        return json.loads(self.command("definitions import - --output=json --allow-skipped", *options, stdin=text))
 
     def connect(self, virtual_host):
         host, port = self.node.addresses["amqp"].split(":")

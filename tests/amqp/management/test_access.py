@@ -119,7 +119,7 @@ class Access(ClusterTest):
             "queues": [{"vhost": "vault", "name": "planted"}],
             "users": [{"name": "planted", "password": "word", "tags": ["administrator"]}],
         }
-        self.neighbour.call("POST", "definitions/next-door", definitions)
+        self.neighbour.call("POST", "definitions/next-door?allow_skipped=true", definitions)
 
         self.assertNotIn("planted", json.dumps(self.admin.get("definitions")))
 

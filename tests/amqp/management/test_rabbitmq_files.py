@@ -322,7 +322,7 @@ class OneVirtualHost(RulesForEveryFile, ClusterTest):
         self.assertIn("no virtual host", response.text)
 
     def test_import_over_http_has_the_same_result(self):
-        report = self.admin.call("POST", "definitions/post-2", self.definitions)
+        report = self.admin.call("POST", "definitions/post-2?allow_skipped=true", self.definitions)
 
         self.assertEqual(report["skipped"], 2)
         self.assertEqual(self.admin.get("definitions/post-2"), self.admin.get("definitions/post"))

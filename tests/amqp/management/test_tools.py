@@ -51,14 +51,14 @@ class Tools(ClusterTest):
         flags = {flag["name"]: flag["state"] for flag in self.tool.get("feature-flags")}
         self.assertEqual(flags["stream_queue"], "enabled")
 
-    def test_nservicebus_finds_no_delivery_limit(self):
+    def test_nservicebus_lifts_the_delivery_limit(self):
         self.amqp.queue_declare("Sales", durable=True, arguments={"x-queue-type": "quorum"})
         queue = self.tool.get("queues/tools/Sales")
 
         expected = {"name": "Sales", "type": "quorum", "arguments": {"x-queue-type": "quorum"}, "effective_policy_definition": {}}
         self.assertEqual({field: queue[field] for field in expected}, expected)
         self.assertIsNone(queue["policy"])
-        self.assertNotIn("delivery_limit", queue)
+        self.assertEqual(queue["delivery_limit"], 20)
 
         policy = {"pattern": "^Sales$", "apply-to": "quorum_queues", "priority": 0, "definition": {"delivery-limit": -1}}
         self.tool.put("policies/tools/nsb.Sales.delivery-limit", policy)

@@ -27,9 +27,7 @@ async fn protected_namespace_cannot_be_deleted_over_grpc() -> Result<()> {
     node.import(json!({ "vhosts": [{ "name": "shop", "metadata": { "protected_from_deletion": true } }] }))
         .await?;
 
-    ensure!(
-        node.admin.delete_topic("amq.default").await.into_refusal()?.reason == Reason::NamespaceProtected
-    );
+    ensure!(node.admin.delete_topic("amq.default").await.into_refusal()?.reason == Reason::InvalidArgument);
     ensure!(node.admin.delete_namespace("shop").await.into_refusal()?.reason == Reason::NamespaceProtected);
     node.finish().await
 }

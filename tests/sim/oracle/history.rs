@@ -131,6 +131,8 @@ pub(crate) struct Subscription {
 /// The requests and observations of all clients in a run.
 #[derive(Default)]
 pub(crate) struct History {
+    /// The offset at which the replicas first stored each AMQP message.
+    pub(super) stored_offsets: BTreeMap<MessageUid, u64>,
     pub(crate) messages: BTreeMap<MessageUid, Message>,
     /// Names of topics by number.
     pub(crate) topics: BTreeMap<u64, String>,

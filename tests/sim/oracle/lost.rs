@@ -8,8 +8,12 @@
 //! - The message was evicted from a full subscription.
 //! - The message is among the subscription's dead letters.
 
+use bytes::Bytes;
+
 use super::Violation;
 use super::dead_letters::MessageSet;
+use super::history::MessageUid;
+use super::history::uid_of;
 use super::history::{History, Message, Subscription};
 use std::collections::BTreeSet;
 
@@ -34,7 +38,7 @@ pub(super) fn check_final(history: &History, exempt: &MessageSet) -> Result<(), 
 
             let is_original_missing = subscription.selects_message(sent.topic, &sent.subject, sent.marked)
                 && message.offset.is_none_or(|offset| !delivered.contains(&(sent.topic, offset)))
-                && !is_exempt(history, exempt, subscription, message);
+                && !is_exempt(history, exempt, subscription, *uid, message);
 
             if let Some(via) = missing_copy.or(is_original_missing.then_some(sent.topic)) {
                 let detail = format!(
@@ -49,10 +53,22 @@ pub(super) fn check_final(history: &History, exempt: &MessageSet) -> Result<(), 
 }
 
 /// Whether the message was evicted from the subscription, or is among its dead letters.
-fn is_exempt(history: &History, exempt: &MessageSet, subscription: &Subscription, message: &Message) -> bool {
-    // An AMQP confirm has no offset. If no gRPC client has seen the message either, it cannot be looked up.
-    let Some(offset) = message.offset else { return subscription.evicts || subscription.limits_attempts };
+fn is_exempt(
+    history: &History,
+    exempt: &MessageSet,
+    subscription: &Subscription,
+    uid: MessageUid,
+    message: &Message,
+) -> bool {
+    let Some(offset) = message.offset.or(history.stored_offsets.get(&uid).copied()) else { return false };
 
     let topic = history.topics.get(&message.sent.topic).cloned().unwrap_or_default();
     exempt.contains(&(subscription.name.clone(), topic, offset))
+}
+
+/// Records where an AMQP message is stored. Its confirm does not say that, and an evicted message reaches no client.
+pub(super) fn record_offset(history: &mut History, message: &Bytes, offset: u64) {
+    if let Some(uid) = quorate_wire::message_view(message).ok().and_then(|view| uid_of(view.payload)) {
+        history.stored_offsets.entry(uid).or_insert(offset);
+    }
 }

@@ -23,6 +23,7 @@ mod raft;
 mod replicas;
 mod replies;
 pub(crate) mod restore;
+pub(crate) mod routing;
 
 pub(crate) use dead_letters::failure_text;
 pub(crate) use history::{
@@ -100,6 +101,10 @@ impl Oracle {
                 // Consumer IDs are unique only within a group.
                 let consumer = format!("{group}:{consumer}");
                 leases::record_grants(&mut self.history, &consumer, first, *count, *granted_before)
+            }
+            Fact::Stored { offset, message } => {
+                lost::record_offset(&mut self.history, message, *offset);
+                Ok(())
             }
             Fact::Evicted { subscription, topic, offset, count, .. } => {
                 backlog::record_eviction(&mut self.history, (*subscription, *topic), *offset, *count);

@@ -82,7 +82,7 @@ impl ChannelHistory {
         self.last_tag += 1;
         if tag != self.last_tag {
             let detail = format!("message {} has the delivery tag {tag} instead of {}", uid.0, self.last_tag);
-            return Err(Violation::new("order", detail));
+            return Err(Violation::new("delivery_tags", detail));
         }
 
         if !self.taken.insert(uid) {

@@ -83,6 +83,7 @@ impl RaftChecker {
             }
             Fact::Leased { .. }
             | Fact::Evicted { .. }
+            | Fact::Stored { .. }
             | Fact::HeartbeatReceived { .. }
             | Fact::NodeExpiring { .. } => Ok(()),
             Fact::Voted { voter, group, term, candidate } => self.check_vote(voter, group, term, candidate),

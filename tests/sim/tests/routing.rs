@@ -280,6 +280,7 @@ fn message_of_an_unused_topic_is_delivered_with_its_name_after_the_topic_is_dele
                 filter: "a*".to_owned(),
                 filter_kind: v1::FilterKind::Exact.into(),
                 headers: None,
+                arguments: String::new(),
             };
             client.create_topic(TOPIC, config).await.unwrap();
             client.create_subscription(SUBSCRIPTION, v1::SubscriptionConfig::default(), &[]).await.unwrap();

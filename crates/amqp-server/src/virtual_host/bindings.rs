@@ -1,6 +1,5 @@
 //! Adds and removes bindings.
 
-use super::exchanges::publish_rules;
 use super::permissions::Access;
 use super::queues::QueueKind;
 use super::{VirtualHost, refused};
@@ -12,9 +11,6 @@ use quorate_types::{Reason, Refusal};
 impl VirtualHost {
     pub(crate) async fn bind(&self, binding: &Binding) -> Result<(), Exception> {
         let route = self.check_binding("bind", binding).await?;
-        if let Route::ToTopic(to, _) = &route {
-            self.read(|shard| publish_rules(shard, to).check_can_be_bound())?;
-        }
 
         let op = route.bind(binding.source.clone());
 

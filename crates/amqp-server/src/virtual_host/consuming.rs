@@ -5,7 +5,8 @@ use super::{VirtualHost, unavailable};
 use crate::event::Attachment;
 use quorate_amqp::topology::{QueueDeclaration, is_stream_topic};
 use quorate_amqp::{AttachedConsumer, ConsumeRequest, Deliveries, Exception, Pulled, ReplyCode};
-use quorate_broker::{AttachRequest, Consumer, DeliveryRun, ReadLimits};
+use quorate_broker::{AttachRequest, DeliveryRun, ReadLimits};
+use quorate_machine::QueueType;
 use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, Shard, ShardOp, SubscriptionKind};
 use quorate_types::{Reason, Refusal, SubscriptionName};
 use tokio::time::timeout;
@@ -67,7 +68,7 @@ impl VirtualHost {
 
             match self.call(ShardOp::Pull { consumer: attachment.names.id }).await? {
                 Ok(Answer::Pulled { run: Some(_), remaining }) => {
-                    let message = self.read_pulled(&mut attachment.consumer).await?;
+                    let message = self.read_pulled(attachment).await?;
                     return Ok(Pulled { consumer, message, remaining });
                 }
                 Ok(_) => return Ok(Pulled { consumer, ..Pulled::default() }),
@@ -104,7 +105,8 @@ impl VirtualHost {
 
     /// Waits until the local replica has applied a pull, and reads its message. Returns `None` if the lease has already
     /// ended, for example because the queue was deleted.
-    async fn read_pulled(&self, getter: &mut Consumer) -> Result<Option<Deliveries>, Exception> {
+    async fn read_pulled(&self, attachment: &mut Attachment) -> Result<Option<Deliveries>, Exception> {
+        let getter = &mut attachment.consumer;
         match timeout(self.shard.limits().operation_timeout, getter.ready()).await {
             Ok(Ok(())) => {}
             Ok(Err(refusal)) if self.is_queue_deletion(&refusal) => return Ok(None),
@@ -118,7 +120,7 @@ impl VirtualHost {
         let Some(run) = runs.map_err(|refusal| unavailable(&refusal))?.pop() else { return Ok(None) };
 
         getter.set_sent(run.granted_end());
-        Ok(Some(deliveries_of(run)))
+        Ok(Some(deliveries_of(run, &attachment.names)))
     }
 
     pub(super) async fn attach(
@@ -158,7 +160,9 @@ impl VirtualHost {
                 may_lose_leases: config.lease_timeout.is_some() || config.kind == SubscriptionKind::KeyShared,
                 ack_timeout: shard
                     .subscription_annotations(queue.as_str())
-                    .and_then(QueueDeclaration::ack_timeout),
+                    .and_then(|annotations| QueueDeclaration::ack_timeout(config.queue_type, annotations)),
+                counts_deliveries: config.queue_type == QueueType::Quorum,
+                priority_max: if config.queue_type == QueueType::Classic { config.priority_max } else { 0 },
                 stream_reader: None,
             })
         });
@@ -169,8 +173,11 @@ impl VirtualHost {
 }
 
 /// Converts messages that a consumer has read to the form that the protocol takes.
-pub(crate) fn deliveries_of(run: DeliveryRun) -> Deliveries {
+pub(crate) fn deliveries_of(run: DeliveryRun, consumer: &AttachedConsumer) -> Deliveries {
+    let earlier_attempts = run.attempt.saturating_sub(run.revocations + 1);
+
     Deliveries {
+        delivery_count: (consumer.counts_deliveries && run.attempt > 1).then_some(earlier_attempts),
         first_position: run.first_position,
         attempt: run.attempt,
         topic: run.messages.addressed_topic().to_owned(),

@@ -80,7 +80,11 @@ impl VirtualHost {
 
         let may_impersonate = self.shard.may_impersonate();
         let target = self.look_up(|shard| {
-            if !is_default && ExchangeDeclaration::is_internal(self.find_exchange(shard, &topic)?) {
+            if !is_default {
+                self.find_exchange(shard, &topic)?;
+            }
+            // The shard would refuse the message too, but RabbitMQ closes the channel instead of sending a nack.
+            if shard.topic_config(topic.as_str()).is_some_and(|config| config.is_internal) {
                 return Err(
                     ReplyCode::AccessRefused.because(format_args!("cannot publish to internal {resource}"))
                 );
@@ -89,8 +93,6 @@ impl VirtualHost {
             Ok(PublishTarget {
                 topic: topic.clone(),
                 steps_per_message: shard.publish_steps_per_message_bound(topic.as_str()),
-                may_be_refused: shard.has_rejecting_subscription(),
-                needs_exact_sizes: shard.has_byte_limit(),
                 may_impersonate,
                 rules: publish_rules(shard, &topic),
             })
@@ -152,12 +154,12 @@ impl VirtualHost {
 }
 
 /// The rules of an exchange, or the default rules if it does not exist.
-pub(super) fn publish_rules(shard: &Shard, exchange: &TopicName) -> PublishRules {
+fn publish_rules(shard: &Shard, exchange: &TopicName) -> PublishRules {
     let topic = shard.topic_config(exchange.as_str()).zip(shard.topic_annotations(exchange.as_str()));
 
     topic.map(|(config, annotations)| PublishRules::of(config, annotations)).unwrap_or_default()
 }
 
-pub(super) fn default_exchange() -> Result<TopicName, Exception> {
+fn default_exchange() -> Result<TopicName, Exception> {
     TopicName::parse(DEFAULT_EXCHANGE).map_err(|error| ReplyCode::InternalError.because(error))
 }

@@ -6,8 +6,8 @@ use super::{VirtualHost, refused};
 use quorate_amqp::topology::QueueDeclaration;
 use quorate_amqp::{Exception, QueueStatus, ReplyCode};
 use quorate_broker::Holders;
-use quorate_broker::host_settings::{MAX_QUEUES, queue_limit_reached};
 use quorate_machine::{Answer, DeleteConditions, RenderedReply, Shard, ShardOp, SubscriptionState};
+use quorate_machine::{Limit, OpError};
 use quorate_types::{Reason, Refusal, SubscriptionName, TopicName};
 
 /// The subscription or stream behind the name of a queue.
@@ -200,8 +200,10 @@ impl VirtualHost {
 
     /// Uses RabbitMQ's words for the limit of a virtual host.
     pub(super) fn creation_exception(&self, name: &SubscriptionName, refusal: &Refusal) -> Exception {
-        let limit = self.shard.settings().limit(MAX_QUEUES);
-        let Some(limit) = limit.filter(|limit| *refusal == queue_limit_reached(*limit)) else {
+        let limit = self.shard.settings().properties().queues_max;
+        let Some(limit) =
+            limit.filter(|limit| *refusal == OpError::from(Limit::Queues { max: *limit }).into())
+        else {
             return refused(refusal);
         };
 

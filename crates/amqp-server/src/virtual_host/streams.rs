@@ -1,10 +1,9 @@
 //! Declares, reads and deletes streams. [`quorate_amqp::topology::StreamDeclaration`] describes how a stream is stored.
 
-use super::exchanges::default_exchange;
 use super::permissions::Access;
 use super::{VirtualHost, refused};
 use crate::event::Attachment;
-use quorate_amqp::topology::{StreamDeclaration, StreamStart, is_stream_reader, stream_topic};
+use quorate_amqp::topology::{StreamDeclaration, StreamStart, stream_topic};
 use quorate_amqp::{ConsumeRequest, Exception, QueueStatus, ReplyCode};
 use quorate_machine::{ConsumerMode, DeleteConditions, Shard, ShardOp, Start};
 use quorate_types::{Filter, Millis, Reason, SubscriptionName, TopicName};
@@ -22,8 +21,6 @@ pub(super) fn stream_status(shard: &Shard, topic: &TopicName) -> QueueStatus {
 }
 
 impl VirtualHost {
-    /// Creates the topic, and binds it to the default exchange. Every declaration does both, which completes an earlier one
-    /// that was interrupted.
     pub(crate) async fn declare_stream(
         &self,
         declaration: &StreamDeclaration,
@@ -40,14 +37,6 @@ impl VirtualHost {
         {
             return Err(self.creation_exception(name, &refusal));
         }
-
-        let filter = Filter::exact(name.as_str()).map_err(|error| ReplyCode::InternalError.because(error))?;
-        let bind = ShardOp::BindTopic {
-            from: default_exchange()?,
-            to: topic.clone(),
-            selectors: vec![filter.into()],
-        };
-        self.call(bind).await?.map_err(|refusal| refused(&refusal))?;
 
         // Another connection may have created the stream first.
         self.read_current(|shard| self.compare_stream(shard, declaration)).await
@@ -104,12 +93,6 @@ impl VirtualHost {
                 _ => refused(&refusal),
             }
         })?;
-
-        for binding in view.bindings {
-            if is_stream_reader(binding.subscription.as_str()) {
-                self.delete_reader(binding.subscription).await?;
-            }
-        }
 
         Ok(view.messages)
     }

@@ -1,7 +1,7 @@
 //! Collects published messages, and encodes them for one operation.
 //!
-//! A *publish* is consecutive messages of one channel for one exchange. The shard stores or refuses it as a
-//! whole. Its payloads form one fragment (see [`quorate_machine::block`]).
+//! A *publish* is consecutive messages of one channel for one exchange.
+//! Its payloads form one fragment (see [`quorate_machine::block`]).
 
 use crate::request::PublishTarget;
 use bytes::Bytes;
@@ -102,8 +102,7 @@ impl Batch {
             subject: subject.clone(),
             further_subjects,
             options: *options,
-            may_share_outcome: has_same_sender && !target.may_be_refused,
-            needs_exact_size: target.needs_exact_sizes,
+            may_share_outcome: has_same_sender,
         });
         self.steps = self.steps.saturating_add(message.steps());
 

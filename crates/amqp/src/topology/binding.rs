@@ -16,6 +16,7 @@ pub struct Binding {
     /// The receiver of the matching messages.
     pub destination: Destination,
     key: String,
+    arguments: Arguments,
     /// The arguments as a condition on headers. They may be invalid unless the source is a headers exchange.
     headers: Box<Result<HeaderMatch, Exception>>,
 }
@@ -32,7 +33,13 @@ pub enum Destination {
 impl Binding {
     /// Creates a binding. [`Self::selector`] validates the key and the arguments.
     pub fn new(source: TopicName, destination: Destination, key: String, arguments: Table<'_>) -> Self {
-        Self { source, destination, key, headers: Box::new(parse_header_match(arguments)) }
+        Self {
+            source,
+            destination,
+            key,
+            arguments: Arguments::from_table(arguments),
+            headers: Box::new(parse_header_match(arguments)),
+        }
     }
 
     /// The condition of the binding, if its source is of this kind.
@@ -48,11 +55,25 @@ impl Binding {
             .map_err(|error| ReplyCode::PreconditionFailed.because(error))?;
         let headers = (source_kind == ExchangeKind::Headers).then(|| *self.headers.clone()).transpose()?;
 
-        Ok(Selector { filter, headers })
+        let mut selector = Selector { headers, ..filter.into() };
+        if Self::arguments_of(&selector) != self.arguments {
+            selector.arguments = serde_json::json!(self.arguments).to_string().into();
+        }
+
+        let max = Selector::ARGUMENTS_BYTES_MAX;
+        if selector.arguments.len() > max {
+            return Err(ReplyCode::PreconditionFailed
+                .because(format_args!("the arguments of a binding exceed {max} bytes")));
+        }
+        Ok(selector)
     }
 
-    /// The arguments from which [`Self::selector`] derives this condition on headers.
-    pub fn arguments_of(headers: &HeaderMatch) -> Arguments {
+    /// The arguments from which [`Self::selector`] derives this selector.
+    pub fn arguments_of(selector: &Selector) -> Arguments {
+        let Some(headers) = selector.headers.as_ref().filter(|_| selector.arguments.is_empty()) else {
+            return serde_json::from_str(&selector.arguments).unwrap_or_default();
+        };
+
         let mut arguments = Arguments(
             headers.headers().map(|header| (header.name.to_string(), to_json(&header.value))).collect(),
         );

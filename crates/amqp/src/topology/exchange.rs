@@ -2,7 +2,7 @@
 
 use super::Resource;
 use super::argument_reader::ArgumentReader;
-use super::arguments::{Arguments, DURABLE_KEY, flag_annotation, is_durable, stored_flag};
+use super::arguments::{Arguments, DURABLE_KEY, flag_annotation, is_durable};
 use super::names::{DEFAULT_EXCHANGE, parse_exchange_name};
 use crate::codec::method::ExchangeDeclare;
 use crate::exception::{Exception, ReplyCode};
@@ -11,10 +11,10 @@ use quorate_types::{FilterKind, TopicName};
 use std::time::Duration;
 
 pub(super) const TYPE_KEY: &str = "amqp.type";
-pub(super) const INTERNAL_KEY: &str = "amqp.internal";
 pub(super) const ALTERNATE_EXCHANGE: &str = "alternate-exchange";
 const CACHE_TTL: &str = "x-cache-ttl";
-const DEDUPLICATION_WINDOW: &str = "x-deduplication-window";
+const CACHE_SIZE: &str = "x-cache-size";
+pub(super) const DEDUPLICATION_WINDOW: &str = "x-deduplication-window";
 const DELAYED_KIND: &str = "x-delayed-type";
 pub(super) const KEY_FROM_ROUTING_KEY: &str = "x-key-from-routing-key";
 
@@ -28,9 +28,11 @@ pub(super) const DELAYED_TYPE: &str = "x-delayed-message";
 /// The type of the plugin rabbitmq-message-deduplication, which routes like a fanout exchange.
 pub(super) const DEDUPLICATION_TYPE: &str = "x-message-deduplication";
 
-/// The window of that type without `x-cache-ttl`. The plugin would keep a number of IDs instead, and an hour covers the
-/// retries of a publisher.
+/// The window of that type without `x-cache-ttl` and `x-cache-size`. An hour covers the retries of a publisher.
 const CACHE_TTL_DEFAULT: Duration = Duration::from_secs(60 * 60);
+
+/// The window with only `x-cache-size`. Ten years stand for no limit.
+const CACHE_TTL_UNLIMITED: Duration = Duration::from_secs(3_650 * 24 * 60 * 60);
 
 /// The exchanges that every virtual host has (§3.1.3).
 const STANDARD_EXCHANGES: [(&str, ExchangeKind); 6] = [
@@ -117,6 +119,7 @@ pub struct ExchangeDeclaration {
     kind: ExchangeKind,
     hash_input: HashInput,
     deduplication_window: Option<Duration>,
+    cache_size: Option<u32>,
     durable: bool,
     auto_delete: bool,
     internal: bool,
@@ -134,17 +137,13 @@ impl ExchangeDeclaration {
                 kind,
                 hash_input: HashInput::Subject,
                 deduplication_window: None,
+                cache_size: None,
                 durable: true,
                 auto_delete: false,
                 internal: false,
                 arguments: Arguments::default(),
             })
         })
-    }
-
-    /// Whether the exchange with these annotations receives messages only from other exchanges.
-    pub fn is_internal(annotations: &Annotations) -> bool {
-        stored_flag(annotations, INTERNAL_KEY).unwrap_or(false)
     }
 
     /// The type in the declaration of the exchange with these annotations.
@@ -174,6 +173,7 @@ impl ExchangeDeclaration {
         };
 
         let TopicConfig { alternate_topic, message_id_window, .. } = parse_arguments(arguments, type_name)?;
+        let cache_size = parse_cache_size(arguments)?;
 
         Ok(Self {
             alternate_exchange: alternate_topic,
@@ -182,6 +182,7 @@ impl ExchangeDeclaration {
             kind,
             hash_input,
             deduplication_window: message_id_window,
+            cache_size,
             durable: method.durable,
             auto_delete: method.auto_delete,
             internal: method.internal,
@@ -201,17 +202,17 @@ impl ExchangeDeclaration {
             alternate_topic: self.alternate_exchange.clone(),
             delete_when_unused: self.auto_delete,
             message_id_window: self.deduplication_window,
+            message_ids_max: self.cache_size,
+            is_internal: self.internal,
+            has_delays: self.type_name == DELAYED_TYPE,
             ..TopicConfig::default()
         }
     }
 
     /// The annotations of the exchange's topic.
     pub fn annotations(&self) -> Annotations {
-        let fields = [
-            (TYPE_KEY.to_owned(), self.type_name.to_owned()),
-            flag_annotation(DURABLE_KEY, self.durable),
-            flag_annotation(INTERNAL_KEY, self.internal),
-        ];
+        let fields =
+            [(TYPE_KEY.to_owned(), self.type_name.to_owned()), flag_annotation(DURABLE_KEY, self.durable)];
 
         fields.into_iter().chain(self.arguments.annotation()).collect()
     }
@@ -231,7 +232,7 @@ impl ExchangeDeclaration {
         resource.check_equal("type", self.type_name, type_name(annotations))?;
         resource.check_equal("durable", self.durable, is_durable(annotations))?;
         resource.check_equal("auto_delete", self.auto_delete, config.delete_when_unused)?;
-        resource.check_equal("internal", self.internal, Self::is_internal(annotations))?;
+        resource.check_equal("internal", self.internal, config.is_internal)?;
 
         self.arguments.check_equal(&Arguments::from_annotations(annotations), &COMPARED, resource)
     }
@@ -248,7 +249,9 @@ pub(super) fn parse_arguments(
     type_name: &str,
 ) -> Result<TopicConfig, Exception> {
     let message_id_window = if type_name == DEDUPLICATION_TYPE {
-        arguments.duration(CACHE_TTL)?.or(Some(CACHE_TTL_DEFAULT))
+        let default =
+            if parse_cache_size(arguments)?.is_some() { CACHE_TTL_UNLIMITED } else { CACHE_TTL_DEFAULT };
+        arguments.duration(CACHE_TTL)?.or(Some(default))
     } else {
         arguments.duration(DEDUPLICATION_WINDOW)?
     };
@@ -259,6 +262,16 @@ pub(super) fn parse_arguments(
         message_id_window,
         ..TopicConfig::default()
     })
+}
+
+/// The plugin also accepts the number as a string.
+pub(super) fn parse_cache_size(arguments: ArgumentReader<'_>) -> Result<Option<u32>, Exception> {
+    let Some(value) = arguments.table.get(CACHE_SIZE) else { return Ok(None) };
+
+    match String::from_utf8_lossy(&value.to_text().unwrap_or_default()).parse::<u64>() {
+        Ok(size @ 1..) => Ok(Some(u32::try_from(size).unwrap_or(u32::MAX))),
+        _ => Err(arguments.invalid(CACHE_SIZE, "must be a positive integer")),
+    }
 }
 
 fn parse_hash_input(arguments: ArgumentReader<'_>) -> Result<HashInput, Exception> {

@@ -1,7 +1,7 @@
 //! Describes the annotations of an exchange or a queue for people.
 
 use super::arguments::{ARGUMENTS_KEY, DURABLE_KEY};
-use super::exchange::{INTERNAL_KEY, TYPE_KEY};
+use super::exchange::TYPE_KEY;
 use super::policy_effect::POLICY_KEY;
 use super::{Arguments, EffectivePolicy};
 use quorate_machine::Annotations;
@@ -18,7 +18,6 @@ pub fn label_annotations(annotations: &BTreeMap<String, String>) -> Vec<(&'stati
         match key.as_str() {
             TYPE_KEY => lines.insert(0, ("Type", value.clone())),
             DURABLE_KEY => lines.push(("Durable", value.clone())),
-            INTERNAL_KEY => lines.push(("Internal", value.clone())),
             ARGUMENTS_KEY => {
                 lines.extend(
                     format_pairs(Arguments::from_annotations(&stored).0).map(|pair| ("Argument", pair)),

@@ -31,9 +31,9 @@ pub(crate) use names::{
     DIRECT_REPLY_TO, exchange_of_topic, generate_name, generate_reply_address, parse_exchange_name,
     parse_queue_name,
 };
-pub use policy::{ObjectType, Policy, PolicyKind};
+pub use policy::{ObjectType, check_policy_values, definition_json, problem_with_key};
 pub use policy_effect::{EffectivePolicy, PolicyChange};
-pub use publish_rules::{Deduplication, PublishRules};
+pub use publish_rules::PublishRules;
 pub use queue::QueueDeclaration;
 pub use resource::Resource;
 pub use route::Route;

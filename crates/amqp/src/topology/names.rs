@@ -1,10 +1,8 @@
 //! The names of virtual hosts, exchanges and queues.
 
 use crate::exception::{Exception, ReplyCode};
+pub use quorate_machine::DEFAULT_EXCHANGE;
 use quorate_types::{Entropy, NameError, SubscriptionName, TopicName};
-
-/// The topic of the default exchange, whose name in AMQP is empty.
-pub const DEFAULT_EXCHANGE: &str = "amq.default";
 
 /// The pseudo-queue of direct reply-to (<https://www.rabbitmq.com/docs/direct-reply-to>).
 pub(crate) const DIRECT_REPLY_TO: &str = "amq.rabbitmq.reply-to";

@@ -1,27 +1,26 @@
 //! Policies: arguments for all queues or exchanges whose names match a pattern (<https://www.rabbitmq.com/docs/policies>).
-//!
-//! Each policy is an annotation of the default exchange's topic, so it is replicated and backed up with its virtual host.
 
 use super::argument_reader::ArgumentReader;
 use super::exchange::ALTERNATE_EXCHANGE;
-use super::queue_arguments::{DEAD_LETTER_EXCHANGE, QUEUE_TYPE};
-use super::{Arguments, Resource, exchange, queue_arguments, stream};
+use super::queue_arguments::DEAD_LETTER_EXCHANGE;
+use super::{Resource, exchange, queue_arguments, stream};
 use crate::codec::TableBuilder;
 use crate::exception::{Exception, ReplyCode};
-use quorate_machine::{AnnotationChange, Annotations, Backoff};
+use quorate_machine::Backoff;
+use quorate_machine::{Policy, PolicyKind, PolicyValue};
 use quorate_types::Limits;
-use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
 
 /// The keys of which the lowest value applies. An operator policy can set only these, and `overflow`.
 pub(super) const LIMIT_KEYS: [&str; 5] =
     ["delivery-limit", "expires", "max-length", "max-length-bytes", "message-ttl"];
 
-const OTHER_QUEUE_KEYS: [&str; 10] = [
+const OTHER_QUEUE_KEYS: [&str; 11] = [
     "consumer-timeout",
     "dead-letter-exchange",
     "dead-letter-routing-key",
     "dead-letter-strategy",
+    "deduplication-window",
     "delayed-retry-max",
     "delayed-retry-min",
     "delayed-retry-type",
@@ -46,48 +45,16 @@ const TUNING_KEYS: [&str; 10] = [
     "target-group-size",
 ];
 
-/// The two sets of policies. At most one policy of each set applies to an object.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PolicyKind {
-    /// An ordinary policy.
-    User,
-    /// A policy that sets upper limits, which neither arguments nor ordinary policies can raise.
-    Operator,
-}
+/// Why a policy of this kind cannot have a key. `None` if it can.
+pub fn problem_with_key(kind: PolicyKind, key: &str) -> Option<&'static str> {
+    let is_known = ObjectType::ALL.iter().any(|object| object.has_key(key));
 
-impl PolicyKind {
-    /// The policies of this kind in the annotations of a default exchange, sorted by name.
-    pub fn stored(self, annotations: &Annotations) -> impl Iterator<Item = Policy> {
-        let stored = annotations.iter().filter(move |(key, _)| key.starts_with(self.key_prefix()));
-
-        stored.filter_map(|(_, json)| serde_json::from_str(json).ok())
-    }
-
-    /// The change that stores a policy, or that deletes it with `None`.
-    pub fn store(self, name: &str, policy: Option<&Policy>) -> AnnotationChange {
-        let value = policy.map(|policy| serde_json::json!(policy).to_string());
-
-        AnnotationChange { key: format!("{}{name}", self.key_prefix()), value }
-    }
-
-    /// Why a policy of this kind cannot have a key. `None` if it can.
-    pub fn problem_with_key(self, key: &str) -> Option<&'static str> {
-        let is_known = ObjectType::ALL.iter().any(|object| object.has_key(key));
-
-        match key {
-            _ if TUNING_KEYS.contains(&key) || LIMIT_KEYS.contains(&key) || key == "overflow" => None,
-            _ if is_known => (self == Self::Operator).then_some("an operator policy cannot have this key"),
-            _ if key.starts_with("ha-") => Some("every queue is replicated, so it needs no mirroring"),
-            _ if key.starts_with("federation-") => Some("Quorate has no federation"),
-            _ => Some("Quorate does not know this key"),
-        }
-    }
-
-    fn key_prefix(self) -> &'static str {
-        match self {
-            Self::User => "amqp.policies.",
-            Self::Operator => "amqp.operator-policies.",
-        }
+    match key {
+        _ if TUNING_KEYS.contains(&key) || LIMIT_KEYS.contains(&key) || key == "overflow" => None,
+        _ if is_known => (kind == PolicyKind::Operator).then_some("an operator policy cannot have this key"),
+        _ if key.starts_with("ha-") => Some("every queue is replicated, so it needs no mirroring"),
+        _ if key.starts_with("federation-") => Some("Quorate has no federation"),
+        _ => Some("Quorate does not know this key"),
     }
 }
 
@@ -107,12 +74,16 @@ pub enum ObjectType {
 impl ObjectType {
     const ALL: [Self; 4] = [Self::Exchange, Self::ClassicQueue, Self::QuorumQueue, Self::Stream];
 
-    /// The type of the queue with these annotations. `default_type` is the virtual host's type for queues that name none.
-    pub fn of_queue(annotations: &Annotations, default_type: Option<&str>) -> Self {
-        match Arguments::from_annotations(annotations).get(QUEUE_TYPE).and_then(Json::as_str).or(default_type)
-        {
-            Some("quorum") => Self::QuorumQueue,
-            _ => Self::ClassicQueue,
+    /// Whether [`Policy::apply_to`] includes objects of this type.
+    pub fn is_selected_by(self, policy: &Policy) -> bool {
+        match policy.apply_to.as_str() {
+            "all" => true,
+            "exchanges" => self == Self::Exchange,
+            "queues" => self != Self::Exchange,
+            "classic_queues" => self == Self::ClassicQueue,
+            "quorum_queues" => self == Self::QuorumQueue,
+            "streams" => self == Self::Stream,
+            _ => false,
         }
     }
 
@@ -130,63 +101,48 @@ impl ObjectType {
     }
 }
 
-/// A policy, with RabbitMQ's field names.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct Policy {
-    /// The name, which is unique among the policies of one kind in a virtual host.
-    pub name: String,
-    /// A regular expression that can match anywhere in a name.
-    pub pattern: String,
-    /// `all`, `exchanges`, `queues`, `classic_queues`, `quorum_queues` or `streams`.
-    pub apply_to: String,
-    /// Of the matching policies, only the one with the highest priority applies.
-    pub priority: i64,
-    /// The keys and their values. A key is the name of an argument without `x-`.
-    pub definition: Map<String, Json>,
+/// The keys and values of a policy. A key is the name of an argument without `x-`.
+pub fn definition_json(policy: &Policy) -> Map<String, Json> {
+    let pairs = policy.definition.clone().into_iter().map(|(key, value)| match value {
+        PolicyValue::Flag(is_set) => (key, is_set.into()),
+        PolicyValue::Integer(number) => (key, number.into()),
+        PolicyValue::Text(text) => (key, text.into()),
+    });
+
+    pairs.collect()
 }
 
-impl Policy {
-    /// Whether [`Self::apply_to`] includes objects of this type.
-    pub fn applies_to(&self, object: ObjectType) -> bool {
-        match self.apply_to.as_str() {
-            "all" => true,
-            "exchanges" => object == ObjectType::Exchange,
-            "queues" => object != ObjectType::Exchange,
-            "classic_queues" => object == ObjectType::ClassicQueue,
-            "quorum_queues" => object == ObjectType::QuorumQueue,
-            "streams" => object == ObjectType::Stream,
-            _ => false,
-        }
+/// Checks [`Policy::apply_to`] and the values of the known keys.
+///
+/// # Errors
+/// 406 for the first invalid value.
+pub fn check_policy_values(policy: &Policy, virtual_host: &str) -> Result<(), Exception> {
+    if !ObjectType::ALL.into_iter().any(|object| object.is_selected_by(policy)) {
+        let choices = "all, exchanges, queues, classic_queues, quorum_queues or streams";
+        return Err(ReplyCode::PreconditionFailed.because(format_args!("apply-to must be {choices}")));
     }
 
-    /// Checks [`Self::apply_to`] and the values of the known keys.
-    ///
-    /// # Errors
-    /// 406 for the first invalid value.
-    pub fn check_values(&self, virtual_host: &str) -> Result<(), Exception> {
-        if !ObjectType::ALL.into_iter().any(|object| self.applies_to(object)) {
-            let choices = "all, exchanges, queues, classic_queues, quorum_queues or streams";
-            return Err(ReplyCode::PreconditionFailed.because(format_args!("apply-to must be {choices}")));
+    // The exchange for a dead-letter routing key may come from a queue's own arguments.
+    let mut arguments = Map::from_iter([(DEAD_LETTER_EXCHANGE.to_owned(), "".into())]);
+    arguments.extend(arguments_of(&definition_json(policy)));
+
+    let table = TableBuilder::from_json(&arguments);
+    let reader =
+        ArgumentReader { table: table.table(), resource: Resource::policy(&policy.name, virtual_host) };
+    exchange::parse_arguments(reader, "topic")?;
+    stream::parse_arguments(reader)?;
+
+    match queue_arguments::parse(reader)?.backoff {
+        Backoff::Linear { step, max } if !(step..=Limits::NACK_DELAY_MAX).contains(&max) => {
+            Err(reader.invalid("delayed-retry-max", "must be between delayed-retry-min and 7 days"))
         }
-
-        // The exchange for a dead-letter routing key may come from a queue's own arguments.
-        let mut arguments = Map::from_iter([(DEAD_LETTER_EXCHANGE.to_owned(), "".into())]);
-        arguments.extend(self.definition.iter().map(|(key, value)| (argument_of(key), value.clone())));
-
-        let table = TableBuilder::from_json(&arguments);
-        let reader =
-            ArgumentReader { table: table.table(), resource: Resource::policy(&self.name, virtual_host) };
-        exchange::parse_arguments(reader, "topic")?;
-        stream::parse_arguments(reader)?;
-
-        match queue_arguments::parse(reader)?.backoff {
-            Backoff::Linear { step, max } if !(step..=Limits::NACK_DELAY_MAX).contains(&max) => {
-                Err(reader.invalid("delayed-retry-max", "must be between delayed-retry-min and 7 days"))
-            }
-            _ => Ok(()),
-        }
+        _ => Ok(()),
     }
+}
+
+/// The arguments that have the same meaning as the definition of a policy.
+pub(super) fn arguments_of(definition: &Map<String, Json>) -> Map<String, Json> {
+    definition.iter().map(|(key, value)| (argument_of(key), value.clone())).collect()
 }
 
 /// The argument that has the same meaning as a key of a policy.

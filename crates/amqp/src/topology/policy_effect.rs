@@ -1,18 +1,20 @@
 //! Computes how policies change the settings of one queue or exchange.
 //!
-//! Each object records the arguments that are in effect for it. A change consists only of the settings in which the old and
-//! the new arguments differ, so other settings that an operator has made are kept.
+//! The result is a typed setting, which the shard enforces. An annotation also records the names of the policies, and the
+//! arguments that are in effect.
 
 use super::argument_reader::ArgumentReader;
-use super::exchange::{ALTERNATE_EXCHANGE, type_name};
+use super::exchange::ALTERNATE_EXCHANGE;
 use super::policy::{LIMIT_KEYS, argument_of};
+use super::policy::{arguments_of, definition_json};
 use super::queue_arguments::{DEAD_LETTER_EXCHANGE, DEAD_LETTER_ROUTING_KEY};
-use super::{Arguments, ObjectType, Policy, Resource, exchange, is_stream_topic, queue_arguments, stream};
+use super::{Arguments, ObjectType, Resource, exchange, queue_arguments, stream};
 use crate::codec::TableBuilder;
 use crate::exception::Exception;
 use quorate_machine::{
     AnnotationChange, Annotations, SubscriptionConfig, SubscriptionKind, SubscriptionSetting, TopicSetting,
 };
+use quorate_machine::{Policy, TopicConfig, TopicPolicy};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
 
@@ -54,9 +56,9 @@ impl EffectivePolicy {
         }
 
         let mut definition = Map::new();
-        for (key, value) in operator_policy.into_iter().chain(policy).flat_map(|policy| &policy.definition) {
-            if object.has_key(key) && replaces(key, value, definition.get(key)) {
-                definition.insert(key.clone(), value.clone());
+        for (key, value) in operator_policy.into_iter().chain(policy).flat_map(definition_json) {
+            if object.has_key(&key) && replaces(&key, &value, definition.get(&key)) {
+                definition.insert(key, value);
             }
         }
 
@@ -93,25 +95,29 @@ impl EffectivePolicy {
         if is_wanted && is_possible { SubscriptionKind::KeyShared } else { config.kind }
     }
 
-    /// The change for a queue of this kind. `None` if the queue is up to date.
+    /// The change for a queue with these declared settings. `None` if the queue is up to date.
     pub fn change_queue(
         mut self,
-        kind: SubscriptionKind,
+        config: &SubscriptionConfig,
         annotations: &Annotations,
     ) -> Option<PolicyChange<SubscriptionSetting>> {
-        if kind != SubscriptionKind::KeyShared {
+        if config.kind != SubscriptionKind::KeyShared {
             self.remove(KEY_ORDERED);
         }
 
-        self.change(annotations, |old, new| {
-            Ok(queue_arguments::parse(old)?.changes_to(&queue_arguments::parse(new)?))
-        })
+        self.change(
+            config.policy.as_deref(),
+            annotations,
+            queue_arguments::parse_policy,
+            SubscriptionSetting::Policy,
+        )
     }
 
     /// The change for the topic of an exchange or a stream. `None` if the topic is up to date.
     pub fn change_topic(
         mut self,
         topic: &str,
+        config: &TopicConfig,
         annotations: &Annotations,
     ) -> Option<PolicyChange<TopicSetting>> {
         // A policy for all exchanges also matches the alternate exchange itself.
@@ -119,14 +125,12 @@ impl EffectivePolicy {
             self.remove(ALTERNATE_EXCHANGE);
         }
 
-        let parse = |arguments: ArgumentReader<'_>| {
-            if is_stream_topic(topic) {
-                stream::parse_arguments(arguments)
-            } else {
-                exchange::parse_arguments(arguments, type_name(annotations))
-            }
-        };
-        self.change(annotations, |old, new| Ok(parse(old)?.changes_to(&parse(new)?)))
+        self.change(
+            config.policy.as_deref(),
+            annotations,
+            |own, _| parse_topic_policy(own),
+            TopicSetting::Policy,
+        )
     }
 
     fn remove(&mut self, key: &str) {
@@ -134,29 +138,46 @@ impl EffectivePolicy {
         self.arguments.0.remove(&argument_of(key));
     }
 
-    /// Policies and declarations are validated, so `compare` fails only if an administrator has edited the annotations. Such an
+    /// Policies and declarations are validated, so `parse` fails only if an administrator has edited the annotations. Such an
     /// object is left as it is.
-    fn change<S>(
+    fn change<P, S>(
         &self,
+        current: Option<&P>,
         annotations: &Annotations,
-        compare: impl Fn(ArgumentReader<'_>, ArgumentReader<'_>) -> Result<Vec<S>, Exception>,
+        parse: impl Fn(ArgumentReader<'_>, ArgumentReader<'_>) -> Result<P, Exception>,
+        setting: fn(Option<Box<P>>) -> S,
     ) -> Option<PolicyChange<S>> {
         let value = (*self != Self::default()).then(|| serde_json::json!(self).to_string());
-        if value.as_deref() == annotations.get(POLICY_KEY) {
+        if value.as_deref() == annotations.get(POLICY_KEY) && value.is_some() == current.is_some() {
             return None;
         }
-        let changes = vec![AnnotationChange { key: POLICY_KEY.to_owned(), value }];
 
-        let old = TableBuilder::from_json(&Arguments::in_effect(annotations).0);
-        let new = TableBuilder::from_json(&Arguments::in_effect(&annotations.with(&changes)).0);
+        let own = TableBuilder::from_json(&arguments_of(&self.definition));
+        let combined = TableBuilder::from_json(&self.arguments.0);
         let resource = Resource::policy("", "");
-        let settings = compare(
-            ArgumentReader { table: old.table(), resource },
-            ArgumentReader { table: new.table(), resource },
-        );
+        let policy = parse(
+            ArgumentReader { table: own.table(), resource },
+            ArgumentReader { table: combined.table(), resource },
+        )
+        .ok()?;
 
-        Some(PolicyChange { settings: settings.ok()?, annotations: changes })
+        Some(PolicyChange {
+            settings: vec![setting(value.is_some().then(|| Box::new(policy)))],
+            annotations: vec![AnnotationChange { key: POLICY_KEY.to_owned(), value }],
+        })
     }
+}
+
+fn parse_topic_policy(arguments: ArgumentReader<'_>) -> Result<TopicPolicy, Exception> {
+    let TopicConfig { alternate_topic, message_id_window, .. } =
+        exchange::parse_arguments(arguments, "topic")?;
+
+    Ok(TopicPolicy {
+        retention_age: stream::parse_arguments(arguments)?.retention_age,
+        retention_bytes: arguments.count(queue_arguments::MAX_LENGTH_BYTES)?,
+        alternate_topic,
+        message_id_window,
+    })
 }
 
 /// Whether a policy's value replaces the current one, which has precedence unless it is a higher limit. A negative limit means
@@ -170,25 +191,44 @@ fn replaces(key: &str, value: &Json, current: Option<&Json>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate_machine::{PolicyKind, PolicyValue};
     use serde_json::json;
-    use std::time::Duration;
 
     fn policy(definition: Json) -> Policy {
-        let json =
-            json!({ "name": "p", "pattern": "", "apply-to": "all", "priority": 0, "definition": definition });
-        serde_json::from_value(json).unwrap()
+        let pairs =
+            serde_json::from_value::<Map<_, _>>(definition).unwrap().into_iter().map(|(key, value)| {
+                match value {
+                    Json::Bool(is_set) => (key, PolicyValue::Flag(is_set)),
+                    Json::String(text) => (key, PolicyValue::Text(text)),
+                    number => (key, PolicyValue::Integer(number.as_i64().unwrap())),
+                }
+            });
+
+        Policy {
+            kind: PolicyKind::User,
+            name: "p".into(),
+            pattern: String::new(),
+            apply_to: "all".into(),
+            priority: 0,
+            definition: pairs.collect(),
+        }
     }
 
     fn declared(arguments: &Json) -> Annotations {
         [("amqp.arguments", arguments.to_string())].into_iter().collect()
     }
 
-    fn change(
-        annotations: &Annotations,
-        policy: Option<&Policy>,
-    ) -> Option<PolicyChange<SubscriptionSetting>> {
-        EffectivePolicy::new(ObjectType::ClassicQueue, annotations, policy, None)
-            .change_queue(SubscriptionKind::Shared, annotations)
+    fn parse(arguments: &Map<String, Json>) -> SubscriptionConfig {
+        queue_arguments::parse(ArgumentReader {
+            table: TableBuilder::from_json(arguments).table(),
+            resource: Resource::queue("q", "/"),
+        })
+        .unwrap()
+    }
+
+    fn subset(all: &Json, bits: u32) -> Json {
+        let pairs = all.as_object().unwrap().clone().into_iter().enumerate();
+        pairs.filter(|(index, _)| bits >> index & 1 == 1).map(|(_, pair)| pair).collect()
     }
 
     #[test]
@@ -209,27 +249,37 @@ mod tests {
     }
 
     #[test]
-    fn policy_changes_only_its_own_settings_and_its_removal_restores_them() {
-        let before = declared(&json!({ "x-message-ttl": 90, "x-max-length": 3 }));
-        let shorter = policy(json!({ "message-ttl": 10 }));
+    fn policy_has_the_effect_of_the_combined_arguments_until_it_is_removed() {
+        let arguments = json!({
+            "x-max-length": 3, "x-overflow": "drop-head", "x-dead-letter-exchange": "own",
+            "x-dead-letter-strategy": "at-least-once", "x-delivery-limit": -1,
+        });
+        let keys = json!({
+            "max-length": 2, "overflow": "reject-publish", "dead-letter-exchange": "other",
+            "dead-letter-routing-key": "k", "delivery-limit": 30, "keep-dead-letters": true,
+        });
 
-        let applied = change(&before, Some(&shorter)).unwrap();
-        assert_eq!(applied.settings, [SubscriptionSetting::Ttl(Some(Duration::from_millis(10)))]);
+        for bits in 0..1 << 11 {
+            let annotations = declared(&subset(&arguments, bits));
+            let config = parse(&Arguments::from_annotations(&annotations).0);
+            let effective = EffectivePolicy::new(
+                ObjectType::QuorumQueue,
+                &annotations,
+                Some(&policy(subset(&keys, bits >> 5))),
+                None,
+            );
 
-        let during = before.with(&applied.annotations);
-        assert_eq!(change(&during, Some(&shorter)), None);
+            let applied = effective.clone().change_queue(&config, &annotations).unwrap();
+            let during = config.with(&applied.settings);
+            assert_eq!(during.effective(), parse(&effective.arguments.0).effective(), "{effective:?}");
 
-        let removed = change(&during, None).unwrap();
-        assert_eq!(removed.settings, [SubscriptionSetting::Ttl(Some(Duration::from_millis(90)))]);
-        assert_eq!(during.with(&removed.annotations), before);
-    }
-
-    #[test]
-    fn keys_that_cannot_apply_to_a_queue_change_nothing() {
-        let unfit = policy(
-            json!({ "delivery-limit": 1, "dead-letter-routing-key": "k", "key-ordered": true, "max-age": "1h" }),
-        );
-
-        assert_eq!(change(&declared(&json!({ "x-max-priority": 5 })), Some(&unfit)).unwrap().settings, []);
+            let annotations = annotations.with(&applied.annotations);
+            assert_eq!(effective.change_queue(&during, &annotations), None);
+            assert_eq!(
+                during
+                    .with(&EffectivePolicy::default().change_queue(&during, &annotations).unwrap().settings),
+                config
+            );
+        }
     }
 }

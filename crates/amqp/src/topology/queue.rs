@@ -6,9 +6,13 @@ use super::queue_arguments::{COMPARED, CONSUMER_TIMEOUT, QUEUE_TYPE};
 use super::{Resource, queue_arguments};
 use crate::codec::method::QueueDeclare;
 use crate::exception::Exception;
+use quorate_machine::QueueType;
 use quorate_machine::{Annotations, Owner, SubscriptionConfig};
 use quorate_types::{SubscriptionName, TopicName};
 use std::time::Duration;
+
+/// RabbitMQ's default (<https://www.rabbitmq.com/docs/4.2/consumers#acknowledgement-timeout>).
+const ACK_TIMEOUT_DEFAULT: Duration = Duration::from_secs(30 * 60);
 
 /// A valid declaration of a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,6 +50,27 @@ impl QueueDeclaration {
         })
     }
 
+    /// An exclusive queue that the server creates for one consumer.
+    pub(crate) fn internal(
+        name: SubscriptionName,
+        queue_type: QueueType,
+        virtual_host: &str,
+    ) -> Result<Self, Exception> {
+        let method = QueueDeclare { exclusive: true, auto_delete: true, ..QueueDeclare::default() };
+
+        let mut queue = Self::parse(name, &method, virtual_host)?;
+        queue.config.queue_type = queue_type;
+        Ok(queue)
+    }
+
+    /// Whether a new queue gets the default type of its virtual host. As in RabbitMQ, a temporary queue stays a classic one.
+    pub fn takes_default_type(config: &SubscriptionConfig, annotations: &Annotations) -> bool {
+        let is_temporary =
+            config.lifetime.owner.is_some() || config.lifetime.delete_when_unused || !is_durable(annotations);
+
+        !is_temporary && Arguments::from_annotations(annotations).get(QUEUE_TYPE).is_none()
+    }
+
     /// The settings of the queue's subscription. `connection` becomes the owner of an exclusive queue.
     pub fn config(&self, connection: Option<Owner>) -> SubscriptionConfig {
         let mut config = SubscriptionConfig::clone(&self.config);
@@ -60,8 +85,11 @@ impl QueueDeclaration {
     }
 
     /// How long the consumers of the queue with these annotations may leave a message unacked.
-    pub fn ack_timeout(annotations: &Annotations) -> Option<Duration> {
-        Arguments::in_effect(annotations).get(CONSUMER_TIMEOUT)?.as_u64().map(Duration::from_millis)
+    pub fn ack_timeout(queue_type: QueueType, annotations: &Annotations) -> Option<Duration> {
+        let own = Arguments::in_effect(annotations).get(CONSUMER_TIMEOUT).and_then(|millis| millis.as_u64());
+
+        own.map(Duration::from_millis)
+            .or(matches!(queue_type, QueueType::Classic | QueueType::Quorum).then_some(ACK_TIMEOUT_DEFAULT))
     }
 
     /// The exception for this declaration if a stream has its name.

@@ -1,10 +1,12 @@
 //! Translates the arguments of a queue into the settings of its subscription.
 
 use super::argument_reader::ArgumentReader;
+use super::exchange::{DEDUPLICATION_WINDOW, parse_cache_size};
 use crate::exception::Exception;
 use quorate_machine::{
     BacklogLimit, Backoff, DeadLetterLimits, Lifetime, SubscriptionConfig, SubscriptionKind, WhenFull,
 };
+use quorate_machine::{QueueType, SubscriptionPolicy};
 use quorate_types::Subject;
 use std::time::Duration;
 
@@ -28,7 +30,8 @@ const RETRY_TYPE: &str = "x-delayed-retry-type";
 const SINGLE_ACTIVE_CONSUMER: &str = "x-single-active-consumer";
 
 /// The arguments that must be the same in every declaration of a queue.
-pub(super) const COMPARED: [&str; 16] = [
+pub(super) const COMPARED: [&str; 17] = [
+    DEDUPLICATION_WINDOW,
     DEAD_LETTER_EXCHANGE,
     DEAD_LETTER_ROUTING_KEY,
     DEAD_LETTER_STRATEGY,
@@ -49,7 +52,7 @@ pub(super) const COMPARED: [&str; 16] = [
 
 /// Returns the settings of a queue with these arguments that is neither exclusive nor auto-delete.
 pub(super) fn parse(arguments: ArgumentReader<'_>) -> Result<SubscriptionConfig, Exception> {
-    check_queue_type(arguments)?;
+    let queue_type = parse_queue_type(arguments)?;
     arguments.duration(CONSUMER_TIMEOUT)?;
 
     let priority_max = arguments.integer(MAX_PRIORITY, 0..=u8::MAX.into())?.unwrap_or(0);
@@ -64,8 +67,7 @@ pub(super) fn parse(arguments: ArgumentReader<'_>) -> Result<SubscriptionConfig,
         lifetime: Lifetime { expires_after: arguments.duration(EXPIRES)?, ..Lifetime::default() },
         max_attempts: parse_max_attempts(arguments)?,
         backoff: parse_backoff(arguments)?,
-        // With 1 ms instead of 0, a waiting consumer receives the message, as in RabbitMQ.
-        ttl: arguments.duration_or_zero(MESSAGE_TTL)?.map(|ttl| ttl.max(Duration::from_millis(1))),
+        ttl: parse_ttl(arguments)?,
         backlog: parse_backlog_limit(arguments, has_dead_letters)?,
         dead_letter_subject: parse_dead_letter_subject(arguments)?,
         dead_letter_expired: has_dead_letters,
@@ -75,13 +77,58 @@ pub(super) fn parse(arguments: ArgumentReader<'_>) -> Result<SubscriptionConfig,
         lease_timeout: None,
         // Isolation waits until a consumer holds no message, which a consumer that acks in batches never does.
         isolate_last_attempt: false,
+        queue_type,
+        dead_letter_at_least_once: is_at_least_once(arguments)?,
+        drop_rejected: false,
+        message_id_window: arguments.duration(DEDUPLICATION_WINDOW)?,
+        message_ids_max: parse_cache_size(arguments)?,
+        policy: None,
     })
 }
 
+/// Returns the settings of a policy. `own` has its keys as arguments, and `combined` has the arguments that are in effect.
+pub(super) fn parse_policy(
+    own: ArgumentReader<'_>,
+    combined: ArgumentReader<'_>,
+) -> Result<SubscriptionPolicy, Exception> {
+    let sets = |name| own.table.get(name).is_some();
+
+    Ok(SubscriptionPolicy {
+        max_attempts: parse_max_attempts(own)?,
+        expires_after: own.duration(EXPIRES)?,
+        ttl: parse_ttl(own)?,
+        messages_max: own.count(MAX_LENGTH)?,
+        bytes_max: own.count(MAX_LENGTH_BYTES)?,
+        when_full: parse_overflow(combined)?,
+        dead_letter_topic: own.exchange(DEAD_LETTER_EXCHANGE)?,
+        dead_letter_subject: parse_dead_letter_subject(combined)?.filter(|_| sets(DEAD_LETTER_ROUTING_KEY)),
+        dead_letter_at_least_once: is_at_least_once(combined)?,
+        keeps_dead_letters: parse_dead_letter_limits(combined)?.messages_max > 0,
+        backoff: Some(parse_backoff(combined)?).filter(|_| sets(RETRY_TYPE)),
+        message_id_window: own.duration(DEDUPLICATION_WINDOW)?,
+    })
+}
+
+/// With 1 ms instead of 0, a waiting consumer receives the message, as in RabbitMQ.
+fn parse_ttl(arguments: ArgumentReader<'_>) -> Result<Option<Duration>, Exception> {
+    Ok(arguments.duration_or_zero(MESSAGE_TTL)?.map(|ttl| ttl.max(Duration::from_millis(1))))
+}
+
+/// `None` stands for `drop-head`.
+fn parse_overflow(arguments: ArgumentReader<'_>) -> Result<Option<WhenFull>, Exception> {
+    match arguments.string(OVERFLOW)? {
+        None | Some(b"drop-head") => Ok(None),
+        Some(b"reject-publish") => Ok(Some(WhenFull::RejectPublish)),
+        Some(b"reject-publish-dlx") => Ok(Some(WhenFull::DeadLetterNewest)),
+        Some(_) => Err(arguments.invalid(OVERFLOW, "invalid_overflow")),
+    }
+}
+
 /// Both `classic` and `quorum` select Quorate's replicated queue, which allows every combination of flags.
-fn check_queue_type(arguments: ArgumentReader<'_>) -> Result<(), Exception> {
+fn parse_queue_type(arguments: ArgumentReader<'_>) -> Result<QueueType, Exception> {
     match arguments.string(QUEUE_TYPE)? {
-        None | Some(b"classic" | b"quorum") => Ok(()),
+        None | Some(b"classic") => Ok(QueueType::Classic),
+        Some(b"quorum") => Ok(QueueType::Quorum),
 
         Some(other) => {
             let other = String::from_utf8_lossy(other);
@@ -112,7 +159,9 @@ fn parse_kind(arguments: ArgumentReader<'_>, has_priorities: bool) -> Result<Sub
 fn parse_max_attempts(arguments: ArgumentReader<'_>) -> Result<Option<u32>, Exception> {
     let limit = arguments.integer(DELIVERY_LIMIT, i64::MIN..=i64::MAX)?;
 
-    Ok(limit.and_then(|limit| u32::try_from(limit).ok()?.checked_add(1)))
+    Ok(limit.map(|limit| {
+        u32::try_from(limit).map_or(SubscriptionConfig::UNLIMITED_ATTEMPTS, |limit| limit.saturating_add(1))
+    }))
 }
 
 /// Without these arguments, applications expect a requeued message again at once.
@@ -135,20 +184,15 @@ fn parse_backlog_limit(
     arguments: ArgumentReader<'_>,
     has_dead_letters: bool,
 ) -> Result<BacklogLimit, Exception> {
-    let when_full = match arguments.string(OVERFLOW)? {
-        None | Some(b"drop-head") if has_dead_letters => WhenFull::DeadLetterOldest,
-        None | Some(b"drop-head") => WhenFull::DropOldest,
-        Some(b"reject-publish" | b"reject-publish-dlx") => WhenFull::RejectPublish,
-        Some(_) => return Err(arguments.invalid(OVERFLOW, "invalid_overflow")),
-    };
+    let drop_head = if has_dead_letters { WhenFull::DeadLetterOldest } else { WhenFull::DropOldest };
+    let when_full = parse_overflow(arguments)?.unwrap_or(drop_head);
 
-    let limit = BacklogLimit {
+    Ok(BacklogLimit {
         messages_max: arguments.count(MAX_LENGTH)?,
         bytes_max: arguments.count(MAX_LENGTH_BYTES)?,
         when_full,
         excludes_leased: true,
-    };
-    Ok(if limit.is_set() { limit } else { BacklogLimit::default() })
+    })
 }
 
 fn parse_dead_letter_subject(arguments: ArgumentReader<'_>) -> Result<Option<Subject>, Exception> {
@@ -162,14 +206,17 @@ fn parse_dead_letter_subject(arguments: ArgumentReader<'_>) -> Result<Option<Sub
     Subject::parse(key).map(Some).map_err(|error| arguments.invalid(DEAD_LETTER_ROUTING_KEY, error))
 }
 
+fn is_at_least_once(arguments: ArgumentReader<'_>) -> Result<bool, Exception> {
+    match arguments.string(DEAD_LETTER_STRATEGY)? {
+        None | Some(b"at-most-once") => Ok(false),
+        Some(b"at-least-once") => Ok(arguments.string(DEAD_LETTER_EXCHANGE)?.is_some()),
+        Some(_) => Err(arguments.invalid(DEAD_LETTER_STRATEGY, "invalid_dlx_strategy")),
+    }
+}
+
 /// Without these arguments, applications expect that a dead letter without a destination is deleted.
 fn parse_dead_letter_limits(arguments: ArgumentReader<'_>) -> Result<DeadLetterLimits, Exception> {
-    let is_at_least_once = match arguments.string(DEAD_LETTER_STRATEGY)? {
-        None | Some(b"at-most-once") => false,
-        Some(b"at-least-once") => arguments.string(DEAD_LETTER_EXCHANGE)?.is_some(),
-        Some(_) => return Err(arguments.invalid(DEAD_LETTER_STRATEGY, "invalid_dlx_strategy")),
-    };
-    let keeps_dead_letters = arguments.flag(KEEP_DEAD_LETTERS)? == Some(true) || is_at_least_once;
+    let keeps_dead_letters = arguments.flag(KEEP_DEAD_LETTERS)? == Some(true) || is_at_least_once(arguments)?;
 
     let limits = DeadLetterLimits::default();
     Ok(if keeps_dead_letters { limits } else { DeadLetterLimits { messages_max: 0, ..limits } })
@@ -194,7 +241,8 @@ mod tests {
 
     #[test]
     fn delivery_limit_counts_redeliveries() {
-        let attempts = |limit| parsed(&[(DELIVERY_LIMIT, Value::Integer(limit))]).unwrap().max_attempts;
+        let attempts =
+            |limit| parsed(&[(DELIVERY_LIMIT, Value::Integer(limit))]).unwrap().effective().max_attempts;
 
         assert_eq!([0, 4, -1, i64::MAX].map(attempts), [Some(1), Some(5), None, None]);
     }

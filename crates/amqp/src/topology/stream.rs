@@ -13,7 +13,9 @@ use super::{QueueDeclaration, Resource};
 use crate::codec::Value;
 use crate::codec::method::QueueDeclare;
 use crate::exception::{Exception, ReplyCode};
+use quorate_machine::QueueType;
 use quorate_machine::{Annotations, TopicConfig};
+pub use quorate_machine::{stream_name, stream_topic};
 use quorate_types::{Entropy, Millis, SubscriptionName, TopicName};
 use std::time::Duration;
 
@@ -21,22 +23,11 @@ use std::time::Duration;
 pub(crate) const STREAM_OFFSET: &str = "x-stream-offset";
 const MAX_AGE: &str = "x-max-age";
 
-const TOPIC_PREFIX: &str = "amq.stream.";
 const READER_PREFIX: &str = "amq.stream-reader.";
-
-/// The topic of the stream with this name. `None` if the name is too long for a stream.
-pub fn stream_topic(name: &SubscriptionName) -> Option<TopicName> {
-    TopicName::parse(&format!("{TOPIC_PREFIX}{name}")).ok()
-}
-
-/// The name of the stream with this topic. `None` for other topics.
-pub fn stream_name(topic: &str) -> Option<&str> {
-    topic.strip_prefix(TOPIC_PREFIX)
-}
 
 /// Whether the topic with this name is a stream.
 pub fn is_stream_topic(topic: &str) -> bool {
-    topic.starts_with(TOPIC_PREFIX)
+    stream_name(topic).is_some()
 }
 
 /// Whether the subscription with this name belongs to a consumer of a stream.
@@ -135,9 +126,7 @@ impl StreamDeclaration {
     /// None, unless the server has a fault.
     pub fn reader(entropy: &dyn Entropy, virtual_host: &str) -> Result<QueueDeclaration, Exception> {
         let name = parse_queue_name(generate_name(READER_PREFIX, entropy).as_bytes())?;
-        let method = QueueDeclare { exclusive: true, auto_delete: true, ..QueueDeclare::default() };
-
-        QueueDeclaration::parse(name, &method, virtual_host)
+        QueueDeclaration::internal(name, QueueType::StreamReader, virtual_host)
     }
 }
 

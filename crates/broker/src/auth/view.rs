@@ -5,6 +5,7 @@ use super::caller::Requirement;
 use super::name_matcher::NameMatcher;
 use super::tags::personal_grants;
 use quorate_amqp::topology::{is_stream_reader, stream_name};
+use quorate_machine::delayed_topic;
 use quorate_machine::{Grant, PasswordHash, System};
 use quorate_types::{NAME_BYTES_MAX, NamePattern, Permission, RoleName};
 use std::collections::BTreeMap;
@@ -172,7 +173,7 @@ fn covers(names: &NameMatcher, name: &str) -> bool {
     if is_stream_reader(name) {
         return names.pattern().matches_all();
     }
-    names.matches(stream_name(name).unwrap_or(name))
+    names.matches(stream_name(name).or(delayed_topic(name)).unwrap_or(name))
 }
 
 /// Maps an empty namespace name to `default`.

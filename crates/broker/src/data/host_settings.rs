@@ -1,38 +1,22 @@
-//! The policies, limits and description of a virtual host. They are annotations of its default exchange's topic.
+//! Assigns the policies of a virtual host to its queues, exchanges and streams.
 
-use crate::auth::NameMatcher;
+use std::sync::Arc;
+
 use quorate_amqp::topology::{
-    DEFAULT_EXCHANGE, EffectivePolicy, ObjectType, Policy, PolicyChange, PolicyKind, is_declared,
-    is_reply_address, is_stream_reader, stream_name,
+    DEFAULT_EXCHANGE, EffectivePolicy, ObjectType, PolicyChange, QueueDeclaration, is_declared, stream_name,
 };
 use quorate_machine::{
-    AnnotationChange, Annotations, ConfigureMode, Shard, ShardOp, SubscriptionConfig, SubscriptionKind,
-    TopicConfig,
+    Annotations, ConfigureMode, NamespaceConfig, NamespaceProperties, NamespaceSetting, PolicyKind,
+    QueueType, Shard, ShardOp, SubscriptionConfig, TopicConfig,
 };
-use quorate_types::{NamePattern, Reason, Refusal, SubscriptionName, TopicName};
-use serde_json::{Map, Value as Json};
-use std::cmp::Reverse;
+use quorate_types::{SubscriptionName, TopicName};
 
-const FIELD_PREFIX: &str = "amqp.vhost.";
-
-pub(crate) const DEFAULT_QUEUE_TYPE: &str = "default_queue_type";
-/// The field that is set while a virtual host cannot be deleted.
-pub const IS_PROTECTED: &str = "protected_from_deletion";
-pub(crate) const MAX_CONNECTIONS: &str = "max-connections";
-/// The limit on the queues of a virtual host.
-pub const MAX_QUEUES: &str = "max-queues";
-
-/// The fields that RabbitMQ calls the metadata of a virtual host.
-pub(crate) const METADATA: [&str; 4] = ["description", "tags", DEFAULT_QUEUE_TYPE, IS_PROTECTED];
-/// The fields that RabbitMQ calls the limits of a virtual host.
-pub const LIMITS: [&str; 2] = [MAX_CONNECTIONS, MAX_QUEUES];
-
-static NO_ANNOTATIONS: Annotations = Annotations::new();
+use super::ranked_policies::RankedPolicies;
 
 /// The settings of one virtual host at one moment.
 #[derive(Default)]
 pub struct HostSettings {
-    annotations: Annotations,
+    config: Arc<NamespaceConfig>,
     policies: RankedPolicies,
     operator_policies: RankedPolicies,
 }
@@ -40,79 +24,71 @@ pub struct HostSettings {
 /// The settings and annotations with which a topic or subscription is created.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewObject<C> {
-    /// The settings, with the policies applied.
+    /// The declared settings, which include those of the policies.
     pub config: C,
     /// The declaration, and the names of the applied policies.
     pub annotations: Annotations,
 }
 
 impl HostSettings {
-    pub(crate) fn new(annotations: Annotations) -> Self {
+    pub(crate) fn new(config: Arc<NamespaceConfig>) -> Self {
         Self {
-            policies: RankedPolicies::new(PolicyKind::User, &annotations),
-            operator_policies: RankedPolicies::new(PolicyKind::Operator, &annotations),
-            annotations,
+            policies: RankedPolicies::new(&config, PolicyKind::User),
+            operator_policies: RankedPolicies::new(&config, PolicyKind::Operator),
+            config,
         }
     }
 
-    /// The current settings of a shard, if they differ from these.
+    /// The current settings of a shard, unless they are these.
     pub(crate) fn updated(&self, shard: &Shard) -> Option<Self> {
-        let current = shard.topic_annotations(DEFAULT_EXCHANGE).unwrap_or(&NO_ANNOTATIONS);
+        let current = shard.namespace_config();
 
-        (*current != self.annotations).then(|| Self::new(current.clone()))
+        (!Arc::ptr_eq(current, &self.config)).then(|| Self::new(Arc::clone(current)))
+    }
+
+    /// The settings after these changes.
+    pub(crate) fn with(&self, changes: &[NamespaceSetting]) -> Self {
+        let mut config = NamespaceConfig::clone(&self.config);
+        for change in changes {
+            config.replace(change.clone());
+        }
+
+        Self::new(Arc::new(config))
     }
 
     /// The settings as they are stored.
-    pub fn annotations(&self) -> &Annotations {
-        &self.annotations
+    pub fn config(&self) -> &NamespaceConfig {
+        &self.config
     }
 
-    /// One of [`METADATA`] and [`LIMITS`].
-    pub(crate) fn field(&self, name: &str) -> Option<Json> {
-        serde_json::from_str(self.annotations.get(&format!("{FIELD_PREFIX}{name}"))?).ok()
+    /// The limits and the description.
+    pub fn properties(&self) -> &NamespaceProperties {
+        &self.config.properties
     }
 
-    /// The named fields that are set.
-    pub fn fields(&self, names: &[&str]) -> Map<String, Json> {
-        names.iter().filter_map(|name| Some(((*name).to_owned(), self.field(name)?))).collect()
-    }
-
-    /// One of [`LIMITS`]. A negative number means no limit.
-    pub fn limit(&self, name: &str) -> Option<u64> {
-        self.field(name)?.as_u64()
-    }
-
-    /// # Errors
-    /// `NAMESPACE_PROTECTED` if the virtual host is protected from deletion.
-    pub(crate) fn check_unprotected(&self) -> Result<(), Refusal> {
-        if self.field(IS_PROTECTED).is_some() {
-            let text = "the namespace is protected from deletion: remove the protection through the management API first";
-            return Err(Refusal::new(Reason::NamespaceProtected, text));
-        }
-        Ok(())
-    }
-
-    /// The change that sets a field, or that removes it with `None`.
-    pub fn set_field(name: &str, value: Option<Json>) -> AnnotationChange {
-        AnnotationChange { key: format!("{FIELD_PREFIX}{name}"), value: value.map(|value| value.to_string()) }
-    }
-
-    /// The declared type of a queue with these annotations, or else the virtual host's default type.
-    pub fn queue_type(&self, annotations: &Annotations) -> ObjectType {
-        ObjectType::of_queue(annotations, self.field(DEFAULT_QUEUE_TYPE).as_ref().and_then(Json::as_str))
-    }
-
-    /// Applies the policies to a queue that is about to be created.
+    /// Applies the default type and the policies to an AMQP queue that is about to be created.
     pub fn new_queue(
         &self,
         name: &SubscriptionName,
         mut config: SubscriptionConfig,
         annotations: Annotations,
     ) -> NewObject<SubscriptionConfig> {
-        let policy = self.policy_of_queue(name, &annotations);
-        config.kind = policy.kind_of_new_queue(&config);
+        if QueueDeclaration::takes_default_type(&config, &annotations) {
+            config.queue_type = self.properties().default_queue_type.unwrap_or(config.queue_type);
+        }
+        config.kind = self.policy_of_queue(name, &config, &annotations).kind_of_new_queue(&config);
 
-        match policy.change_queue(config.kind, &annotations) {
+        self.new_subscription(name, config, annotations)
+    }
+
+    /// Applies the policies to a subscription whose type and kind are decided.
+    pub(crate) fn new_subscription(
+        &self,
+        name: &SubscriptionName,
+        config: SubscriptionConfig,
+        annotations: Annotations,
+    ) -> NewObject<SubscriptionConfig> {
+        match self.policy_of_queue(name, &config, &annotations).change_queue(&config, &annotations) {
             Some(change) => NewObject {
                 config: config.with(&change.settings),
                 annotations: annotations.with(&change.annotations),
@@ -128,7 +104,7 @@ impl HostSettings {
         config: TopicConfig,
         annotations: Annotations,
     ) -> NewObject<TopicConfig> {
-        match self.policy_of_topic(name, &annotations).change_topic(name.as_str(), &annotations) {
+        match self.policy_of_topic(name, &annotations).change_topic(name.as_str(), &config, &annotations) {
             Some(change) => NewObject {
                 config: config.with(&change.settings),
                 annotations: annotations.with(&change.annotations),
@@ -137,15 +113,32 @@ impl HostSettings {
         }
     }
 
+    /// Applies the policies to an object that an operation creates without an AMQP declaration.
+    pub(crate) fn add_policies(&self, op: &mut ShardOp) {
+        match op {
+            ShardOp::CreateTopic { topic, config, annotations } if !is_declared(annotations) => {
+                NewObject { config: *config, annotations: *annotations } =
+                    self.new_topic(topic, config.clone(), annotations.clone());
+            }
+            ShardOp::CreateSubscription { subscription, config, annotations, .. }
+                if !is_declared(annotations) =>
+            {
+                NewObject { config: **config, annotations: *annotations } =
+                    self.new_subscription(subscription, *config.clone(), annotations.clone());
+            }
+            _ => {}
+        }
+    }
+
     /// The operation that applies the policies to an existing queue. `None` if the queue is up to date.
     pub(crate) fn configure_queue(
         &self,
         name: &SubscriptionName,
-        kind: SubscriptionKind,
+        declared: &SubscriptionConfig,
         annotations: &Annotations,
     ) -> Option<ShardOp> {
         let PolicyChange { settings, annotations } =
-            self.policy_of_queue(name, annotations).change_queue(kind, annotations)?;
+            self.policy_of_queue(name, declared, annotations).change_queue(declared, annotations)?;
 
         Some(ShardOp::ConfigureSubscription {
             subscription: name.clone(),
@@ -156,9 +149,14 @@ impl HostSettings {
     }
 
     /// The operation that applies the policies to an existing exchange or stream. `None` if it is up to date.
-    pub(crate) fn configure_topic(&self, name: &TopicName, annotations: &Annotations) -> Option<ShardOp> {
+    pub(crate) fn configure_topic(
+        &self,
+        name: &TopicName,
+        declared: &TopicConfig,
+        annotations: &Annotations,
+    ) -> Option<ShardOp> {
         let PolicyChange { settings, annotations } =
-            self.policy_of_topic(name, annotations).change_topic(name.as_str(), annotations)?;
+            self.policy_of_topic(name, annotations).change_topic(name.as_str(), declared, annotations)?;
 
         Some(ShardOp::ConfigureTopic {
             topic: name.clone(),
@@ -168,13 +166,20 @@ impl HostSettings {
         })
     }
 
-    /// The queues that the server creates for streams and direct replies have no policy: a limit would drop their messages.
-    fn policy_of_queue(&self, name: &SubscriptionName, annotations: &Annotations) -> EffectivePolicy {
-        if is_stream_reader(name.as_str()) || is_reply_address(name) {
-            return EffectivePolicy::default();
+    /// A subscription without an AMQP type counts as a classic queue.
+    fn policy_of_queue(
+        &self,
+        name: &SubscriptionName,
+        config: &SubscriptionConfig,
+        annotations: &Annotations,
+    ) -> EffectivePolicy {
+        match config.queue_type {
+            QueueType::Native | QueueType::Classic => {
+                self.policy_of(name.as_str(), ObjectType::ClassicQueue, annotations)
+            }
+            QueueType::Quorum => self.policy_of(name.as_str(), ObjectType::QuorumQueue, annotations),
+            QueueType::Reply | QueueType::StreamReader | QueueType::Delay => EffectivePolicy::default(),
         }
-
-        self.policy_of(name.as_str(), self.queue_type(annotations), annotations)
     }
 
     fn policy_of_topic(&self, name: &TopicName, annotations: &Annotations) -> EffectivePolicy {
@@ -185,12 +190,7 @@ impl HostSettings {
         }
     }
 
-    /// An object that was created over gRPC has no arguments to return to when a policy is deleted, so it has no policy.
     fn policy_of(&self, name: &str, object: ObjectType, annotations: &Annotations) -> EffectivePolicy {
-        if !is_declared(annotations) {
-            return EffectivePolicy::default();
-        }
-
         EffectivePolicy::new(
             object,
             annotations,
@@ -198,39 +198,4 @@ impl HostSettings {
             self.operator_policies.find(name, object),
         )
     }
-}
-
-/// The policies of one kind with their compiled patterns, by descending priority and then by name.
-#[derive(Default)]
-struct RankedPolicies(Vec<(Policy, NameMatcher)>);
-
-impl RankedPolicies {
-    fn new(kind: PolicyKind, annotations: &Annotations) -> Self {
-        let mut policies = Vec::new();
-        for policy in kind.stored(annotations) {
-            // Unlike an empty permission, an empty pattern matches every name.
-            let pattern = if policy.pattern.is_empty() {
-                NamePattern::all()
-            } else {
-                NamePattern::Regex(policy.pattern.clone())
-            };
-            policies.push((policy, NameMatcher::new(pattern)));
-        }
-
-        policies.sort_by_key(|(policy, _)| Reverse(policy.priority));
-        Self(policies)
-    }
-
-    fn find(&self, name: &str, object: ObjectType) -> Option<&Policy> {
-        self.0
-            .iter()
-            .find(|(policy, names)| policy.applies_to(object) && names.matches(name))
-            .map(|(policy, _)| policy)
-    }
-}
-
-/// The refusal of a queue that would exceed [`MAX_QUEUES`].
-pub fn queue_limit_reached(limit: u64) -> Refusal {
-    let text = format!("the queue limit ({limit}) is reached: delete a queue, or raise {MAX_QUEUES}");
-    Refusal::new(Reason::LimitReached, text)
 }

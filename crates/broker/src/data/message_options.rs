@@ -4,6 +4,7 @@
 
 use quorate_machine::{KeyHash, MessageOptions};
 use quorate_types::Millis;
+use quorate_types::message::{ID_HEADER, Properties};
 use quorate_wire::MessageView;
 
 /// Returns the options for publishing a message: the routing options, the message ID, and whether the message
@@ -24,4 +25,14 @@ pub(crate) fn routing_options(view: &MessageView<'_>) -> MessageOptions {
         delay_ms: view.delay_ms,
         ..MessageOptions::default()
     }
+}
+
+/// Returns the options of a message that a topic has delayed. It reaches its queues only now, so they still need its ID.
+pub(crate) fn options_after_delay(view: &MessageView<'_>) -> MessageOptions {
+    let options = publish_options(view);
+    let header = Properties::decode(view.amqp_properties)
+        .ok()
+        .and_then(|properties| properties.headers?.get(ID_HEADER)?.to_text());
+
+    MessageOptions { message_id: header.map_or(options.message_id, |id| KeyHash::of(&id)), ..options }
 }

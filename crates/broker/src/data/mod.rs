@@ -11,4 +11,5 @@ pub(crate) mod inboxes;
 pub(crate) mod message_options;
 pub(crate) mod pressure;
 pub(crate) mod quotas;
+mod ranked_policies;
 pub(crate) mod session;

@@ -98,8 +98,8 @@ async fn run_scan(
 
             let subjects =
                 replaced_subject.map_or_else(|| subject_list(&view), |subject| subject.as_str().into());
-            let dead_letter = history
-                .map(|history| dead_letter_content(message, history, history.offset + (offset - run.first)));
+            let dead_letter =
+                history.map(|history| dead_letter_content(message, Some(history), offset - run.first));
             let headers = if needs_headers {
                 Headers::of(dead_letter.as_ref().unwrap_or(message))
             } else {
@@ -262,7 +262,8 @@ mod tests {
             let replica = Arc::new(Fake { block: Some(block::fragment(&bodies)), dead_letter });
             let pairs = names.iter().map(|(name, value)| Header::string(name, value.as_bytes()));
             let headers = HeaderMatch::new(rule, pairs).ok();
-            let selectors = vec![Selector { filter: Filter::parse("#").unwrap(), headers }];
+            let selectors =
+                vec![Selector { filter: Filter::parse("#").unwrap(), headers, arguments: Box::default() }];
             let (topic, subscription) = (TopicId::new(1), SubscriptionId::new(2));
             let scan = Scan { topic, subscription, version: 3, from: 10, to: 15, selectors };
             async move {

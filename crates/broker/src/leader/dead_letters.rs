@@ -1,4 +1,4 @@
-//! Moves dead letters to their dead-letter topic.
+//! Moves dead letters to their dead-letter topic, and delayed messages back to theirs. Also measures messages for limits in bytes.
 //!
 //! A dead letter keeps its subject, headers, key and priority. The state machine does not know them, so it marks the
 //! dead letter as pending, and the leader reads the message and proposes the move. One *step* reads the dead
@@ -7,8 +7,11 @@
 use super::block_work::{LeaderTerm, Proposal, StepResult};
 use crate::data::amqp_properties::subject_list;
 use crate::data::delivery::{MessageReader, MessageRun, dead_letter_content};
+use crate::data::message_options::options_after_delay;
 use crate::data::message_options::routing_options;
 use quorate_machine::{DeadLetterRun, Death, Op, PendingRun, Provenance, ShardOp};
+use quorate_machine::{MeasuredRun, PendingDeadLetters, Unmeasured};
+use quorate_types::message::payload_bytes;
 use quorate_types::{Millis, Reason, Refusal, Rope, SubscriptionId};
 use quorate_wire as wire;
 use std::sync::Arc;
@@ -24,9 +27,10 @@ const STEP_SUBSCRIPTIONS_MAX: usize = 64;
 
 /// Moves the pending dead letters of a group until the term ends.
 pub(super) async fn run(term: &LeaderTerm) {
-    let mut is_pending = term.group.dead_letters_pending();
+    let mut is_pending = term.group.reads_pending();
     let reader = MessageReader::new(Arc::clone(&term.messages)).in_stored_form();
-    let mut mover = Mover { reader, last_subscription: None, messages_left: 0, bytes_left: 0 };
+    let mut mover =
+        Mover { reader, last_subscription: None, last_measured: None, messages_left: 0, bytes_left: 0 };
 
     while is_pending.wait_for(|is_pending| *is_pending).await.is_ok() && !term.has_ended() {
         term.run_step(mover.step(term)).await;
@@ -38,6 +42,7 @@ struct Mover {
     reader: MessageReader,
     /// The next step continues after this subscription.
     last_subscription: Option<SubscriptionId>,
+    last_measured: Option<SubscriptionId>,
     /// How much the current step may still read.
     messages_left: u64,
     bytes_left: usize,
@@ -49,6 +54,7 @@ impl Mover {
         self.bytes_left = STEP_BYTES_MAX;
 
         let mut proposals = Vec::new();
+        let mut failure = None;
         let mut first_subscription = None;
 
         while proposals.len() < STEP_SUBSCRIPTIONS_MAX && self.messages_left > 0 && self.bytes_left > 0 {
@@ -62,68 +68,111 @@ impl Mover {
             first_subscription.get_or_insert(pending.subscription);
             self.last_subscription = Some(pending.subscription);
 
-            let mut runs = Vec::new();
-            for run in pending.runs {
-                if self.bytes_left > 0 {
-                    self.read(run, &mut runs).await?;
-                }
+            // An unreadable message must not hold up the other subscriptions.
+            match self.read_moves(&pending).await {
+                Ok(op) => proposals.push(op),
+                Err(refusal) => failure = Some(refusal),
             }
-
-            let op = Op::Shard(ShardOp::MoveDeadLetters { subscription: pending.subscription, runs });
-            proposals.push(Proposal { op, fragment: Rope::new() });
         }
 
-        Ok(proposals)
+        if let Some(unmeasured) =
+            term.group.read(|m| m.shard()?.unmeasured(self.last_measured, STEP_MESSAGES_MAX))
+        {
+            match self.measure(unmeasured).await {
+                Ok(op) => proposals.push(op),
+                Err(refusal) => failure = Some(refusal),
+            }
+        }
+
+        match failure {
+            Some(refusal) if proposals.is_empty() => Err(refusal),
+            _ => Ok(proposals
+                .into_iter()
+                .map(|op| Proposal { op: Op::Shard(op), fragment: Rope::new() })
+                .collect()),
+        }
     }
 
-    /// Appends the subjects and options of the first messages of `pending` to `runs`.
+    async fn read_moves(&mut self, pending: &PendingDeadLetters) -> Result<ShardOp, Refusal> {
+        let mut runs = Vec::new();
+
+        for wanted in &pending.runs {
+            for read in self.read(wanted).await? {
+                let provenance = match wanted.death.as_deref() {
+                    Some(death) => Some(provenance_after(death, &read)),
+                    None => read.provenance.as_deref().cloned(),
+                };
+
+                for (index, message) in (0..).zip(&read.run.messages) {
+                    let view = wire::message_view(message)?;
+                    let content = pending
+                        .needs_content
+                        .then(|| dead_letter_content(message, provenance.as_ref(), index));
+                    self.bytes_left =
+                        self.bytes_left.saturating_sub(content.as_ref().map_or(0, |content| content.len()));
+
+                    let options = if pending.were_delayed {
+                        options_after_delay(&view)
+                    } else {
+                        routing_options(&view).of_dead_letter()
+                    };
+                    push_or_extend(
+                        &mut runs,
+                        DeadLetterRun {
+                            first: wanted.number + (read.first - wanted.offset) + index,
+                            count: 1,
+                            subject: subject_list(&view).into_owned(),
+                            options,
+                            content,
+                            payload_bytes: pending.needs_sizes.then(|| payload_bytes(message)),
+                        },
+                    );
+                }
+            }
+        }
+        Ok(ShardOp::MoveDeadLetters { subscription: pending.subscription, runs })
+    }
+
+    async fn measure(&mut self, unmeasured: Unmeasured) -> Result<ShardOp, Refusal> {
+        self.last_measured = Some(unmeasured.subscription);
+        self.bytes_left = STEP_BYTES_MAX;
+        let mut runs = Vec::new();
+
+        for wanted in &unmeasured.runs {
+            for read in self.read(wanted).await? {
+                let sizes: Vec<u32> =
+                    read.run.messages.iter().map(|message| payload_bytes(message)).collect();
+
+                let mut position = wanted.number + (read.first - wanted.offset);
+                for equal in sizes.chunk_by(u32::eq) {
+                    runs.push(MeasuredRun { position, count: equal.len() as u64, payload_bytes: equal[0] });
+                    position += equal.len() as u64;
+                }
+            }
+        }
+        Ok(ShardOp::Measure { subscription: unmeasured.subscription, runs })
+    }
+
+    /// Reads as many of the first messages as the step has room for.
     ///
     /// # Errors
     /// A block cannot be read, or the messages were discarded in the meantime.
-    async fn read(&mut self, pending: PendingRun, runs: &mut Vec<DeadLetterRun>) -> Result<(), Refusal> {
-        let range = self.reader.read(pending.topic, pending.offset, pending.count, self.bytes_left).await?;
-        if range.runs.first().is_none_or(|run| run.first != pending.offset) {
-            let text = format!("dead letter {} of topic {} could not be read", pending.offset, pending.topic);
+    async fn read(&mut self, wanted: &PendingRun) -> Result<Vec<MessageRun>, Refusal> {
+        if self.bytes_left == 0 {
+            return Ok(Vec::new());
+        }
+
+        let range = self.reader.read(wanted.topic, wanted.offset, wanted.count, self.bytes_left).await?;
+        if range.runs.first().is_none_or(|run| run.first != wanted.offset) {
+            let text = format!("message {} of topic {} could not be read", wanted.offset, wanted.topic);
             return Err(Refusal::new(Reason::NotReady, text));
         }
 
         for run in &range.runs {
             self.messages_left = self.messages_left.saturating_sub(run.run.messages.len() as u64);
             self.bytes_left = self.bytes_left.saturating_sub(run.bytes);
-
-            let provenance = pending.death.as_deref().map(|death| provenance_after(death, run));
-            for (index, message) in (0..).zip(&run.run.messages) {
-                let number = pending.number + (run.first - pending.offset) + index;
-                let view = wire::message_view(message)?;
-                let subject = subject_list(&view);
-                let options = routing_options(&view).of_dead_letter();
-                let content = provenance
-                    .as_ref()
-                    .map(|provenance| dead_letter_content(message, provenance, provenance.offset + index));
-                self.bytes_left =
-                    self.bytes_left.saturating_sub(content.as_ref().map_or(0, |content| content.len()));
-
-                match runs.last_mut() {
-                    Some(last)
-                        if last.first + last.count == number
-                            && last.subject == subject
-                            && last.options == options
-                            && last.content == content =>
-                    {
-                        last.count += 1;
-                    }
-                    _ => runs.push(DeadLetterRun {
-                        first: number,
-                        count: 1,
-                        subject: subject.into_owned(),
-                        options,
-                        content,
-                    }),
-                }
-            }
         }
-
-        Ok(())
+        Ok(range.runs)
     }
 }
 
@@ -138,4 +187,19 @@ fn provenance_after(death: &Death, read: &MessageRun) -> Provenance {
 
     provenance.add_death(death.clone());
     provenance
+}
+
+fn push_or_extend(runs: &mut Vec<DeadLetterRun>, next: DeadLetterRun) {
+    match runs.last_mut() {
+        Some(last)
+            if last.first + last.count == next.first
+                && last.subject == next.subject
+                && last.options == next.options
+                && last.content == next.content
+                && last.payload_bytes == next.payload_bytes =>
+        {
+            last.count += next.count
+        }
+        _ => runs.push(next),
+    }
 }

@@ -6,7 +6,8 @@
 use super::block_work::LeaderTerm;
 use crate::data::host_settings::HostSettings;
 use futures::future::join_all;
-use quorate_machine::{Annotations, Shard, ShardOp, SubscriptionKind};
+use quorate_machine::{Annotations, Shard, ShardOp};
+use quorate_machine::{SubscriptionConfig, TopicConfig};
 use quorate_types::{Reason, SubscriptionId, SubscriptionName, TopicId, TopicName};
 use std::time::Duration;
 use tokio::task::yield_now;
@@ -55,8 +56,8 @@ struct Visit {
 
 /// A copy of what the policies of an object depend on. Patterns are not matched while the state machine is locked.
 enum Object {
-    Topic(TopicName, Annotations),
-    Queue(SubscriptionName, SubscriptionKind, Annotations),
+    Topic(TopicName, Box<TopicConfig>, Annotations),
+    Queue(SubscriptionName, Box<SubscriptionConfig>, Annotations),
 }
 
 impl Visit {
@@ -101,18 +102,21 @@ impl Visit {
         for (id, name) in shard.topics_after(self.last_topic).take(STEP_OBJECTS_MAX) {
             self.last_topic = id;
 
-            let annotations = shard.topic_annotations(name.as_str());
-            objects.extend(annotations.map(|annotations| Object::Topic(name.clone(), annotations.clone())));
+            let topic =
+                shard.declared_topic_config(name.as_str()).zip(shard.topic_annotations(name.as_str()));
+            objects.extend(topic.map(|(config, annotations)| {
+                Object::Topic(name.clone(), config.clone().into(), annotations.clone())
+            }));
         }
         for (id, name) in shard.subscriptions_after(self.last_subscription).take(STEP_OBJECTS_MAX) {
             self.last_subscription = id;
 
-            let queue = shard.subscription_config(id).zip(shard.subscription_annotations(name.as_str()));
-            objects.extend(
-                queue.map(|(config, annotations)| {
-                    Object::Queue(name.clone(), config.kind, annotations.clone())
-                }),
-            );
+            let queue = shard
+                .declared_subscription_config(name.as_str())
+                .zip(shard.subscription_annotations(name.as_str()));
+            objects.extend(queue.map(|(config, annotations)| {
+                Object::Queue(name.clone(), config.clone().into(), annotations.clone())
+            }));
         }
 
         objects
@@ -120,8 +124,12 @@ impl Visit {
 
     fn change_of(&self, object: &Object) -> Option<ShardOp> {
         match object {
-            Object::Topic(name, annotations) => self.settings.configure_topic(name, annotations),
-            Object::Queue(name, kind, annotations) => self.settings.configure_queue(name, *kind, annotations),
+            Object::Topic(name, config, annotations) => {
+                self.settings.configure_topic(name, config, annotations)
+            }
+            Object::Queue(name, config, annotations) => {
+                self.settings.configure_queue(name, config, annotations)
+            }
         }
     }
 }

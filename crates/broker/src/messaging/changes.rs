@@ -34,7 +34,6 @@ impl ShardClient {
     }
 
     async fn apply(&self, op: Op) -> Result<Answer, Refusal> {
-        let _reservation = self.gateway.admit_change(&self.local_group, &op, self.gateway.deadline()).await?;
         let answer =
             self.submit(Operation { numbering: self.numbering(), op, fragment: Rope::new() }).await?;
 

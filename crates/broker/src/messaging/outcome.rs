@@ -7,6 +7,7 @@ use crate::data::gateway::unexpected_answer;
 use crate::observe::metrics::DataMetrics;
 use crate::observe::traces::Spans;
 use quorate_machine::{Answer, Appended, RenderedReply};
+use quorate_types::Reason;
 use quorate_types::{LogId, Refusal};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -95,6 +96,13 @@ impl Submission {
             Ok(published) => {
                 published.record(&self.sizes, self.started_at.elapsed(), metrics);
                 metrics.settled_messages.inc_by(self.settled_messages);
+
+                for _ in published.outcomes.iter().flatten().filter(|appended| !appended.refused.is_empty()) {
+                    shard.client.report_refused_publish(&Refusal::new(
+                        Reason::BacklogFull,
+                        "a full queue has refused a message",
+                    ));
+                }
             }
             Err(_) if self.settled_messages > 0 => {
                 metrics.settle_refused.inc();
@@ -136,8 +144,10 @@ impl Published {
             if appended.duplicate_of.is_some() {
                 metrics.publish_duplicates.inc();
             } else {
-                messages += u64::from(appended.count);
-                bytes += u64::from(*size);
+                let confirmed =
+                    u64::from(appended.count - appended.refused.iter().map(|range| range.count).sum::<u32>());
+                messages += confirmed;
+                bytes += u64::from(*size) * confirmed / u64::from(appended.count.max(1));
             }
         }
 

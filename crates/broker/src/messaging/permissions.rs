@@ -5,8 +5,10 @@ use crate::auth::{Caller, Requirement};
 use crate::data::amqp_properties;
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use quorate_machine::ConsumerToken;
 use quorate_machine::{CommitSettle, Publishes};
 use quorate_types::{Permission, Reason, Refusal, SubscriptionName};
+use ring::digest::{SHA256, digest};
 
 impl ShardClient {
     /// Checks a requirement for the action `act` on the topic or subscription `name`.
@@ -70,6 +72,15 @@ impl ShardClient {
 
         self.audit_denial("impersonate", topic, &refusal);
         refusal
+    }
+
+    /// The token by which the shard knows a consumer of this client. It depends on the user, so that another user who learns the
+    /// client's token can neither take the consumer over nor settle its messages.
+    pub(super) fn token_of_user(&self, token: ConsumerToken) -> ConsumerToken {
+        let Some(user) = self.client.caller.user() else { return token };
+
+        let hash = digest(&SHA256, &[&token, user.as_bytes()].concat());
+        std::array::from_fn(|index| hash.as_ref()[index])
     }
 
     /// Checks the topics and subscriptions of a publish or commit.

@@ -83,7 +83,11 @@ impl ShardClient {
     ) -> PendingPublish {
         let mut spans = Spans::default();
         let mut demand = Demand::OF_REFUSED_REQUEST;
-        let permitted = request.and_then(|request| {
+        let permitted = request.and_then(|mut request| {
+            if let ShardOp::Commit(commit) = &mut request.op {
+                commit.settles.iter_mut().for_each(|settle| settle.token = self.token_of_user(settle.token));
+            }
+
             let (publishes, settles) = request.parts()?;
             spans =
                 self.gateway.traces().begin_for_publishes(Kind::Publish, publishes.iter(), &request.payloads);

@@ -157,10 +157,6 @@ pub fn check_forwarded(envelope: &Envelope, fragment: &bytes::Bytes) -> Result<(
     }
     let mut rest = fragment.clone();
     for publish in envelope.op.publishes() {
-        if !publish.split_fragments.is_empty() {
-            return Err(Refusal::invalid("only the leader may split the fragment of a publish"));
-        }
-
         let publish_fragment = rest.split_to(rest.len().min(publish.fragment_bytes as usize));
         if publish_fragment.is_empty() {
             continue;

@@ -7,10 +7,21 @@ use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::output::{Column, Output, counted, table_of};
 use quorate_cli_core::process::input;
 use quorate_cli_core::process::output_file::OutputFile;
+use quorate_client::Client;
 use quorate_client::v1;
+use quorate_types::Refusal;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::timeout;
+
+/// Leaves room for the other fields in the largest request.
+const FILE_BYTES_MAX: usize = 19 << 20;
+
+/// Most imports end before the first note.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 const EXAMPLES: &str = "\
 Definitions are namespaces, topics, subscriptions, bindings, policies, users, roles and quotas. The import reads
@@ -51,6 +62,9 @@ pub(crate) enum DefinitionsCommand {
         /// Import even if a policy or setting removes waiting messages.
         #[arg(long, conflicts_with = "dry_run")]
         yes: bool,
+        /// Succeed even if a virtual host, queue, exchange or binding is skipped.
+        #[arg(long)]
+        allow_skipped: bool,
     },
 }
 
@@ -66,9 +80,16 @@ pub(crate) async fn run(
             write_export(&args.connect().await?.export_definitions(request).await?, &file, overwrite, output)
                 .await
         }
-        DefinitionsCommand::Import { file, vhost, dry_run, yes } => {
+        DefinitionsCommand::Import { file, vhost, dry_run, yes, allow_skipped } => {
             let mut text = Vec::new();
             input::open(&file).await?.read_to_end(&mut text).await.map_err(Failure::cannot_read(&file))?;
+
+            if text.len() > FILE_BYTES_MAX {
+                return Err(Failure::Usage(format!(
+                    "the file is larger than {} MiB: remove its white space with `jq -c`, or split it by virtual host",
+                    FILE_BYTES_MAX >> 20
+                )));
+            }
 
             // The file can contain passwords.
             args.lazy_client()?.check_can_send_password()?;
@@ -80,11 +101,40 @@ pub(crate) async fn run(
                 allow_deletion: yes,
                 is_restore: false,
             };
-            let report = args.connect().await?.import_definitions(request).await.map_err(suggest_yes)?;
+            let report = import(&args.connect().await?, request, output).await?;
 
             let document = json!({ "dry_run": dry_run, "removed_messages": report.removed_messages, "objects": report.objects });
-            output.result(format_report(&report, dry_run), &document)
+            output.result(format_report(&report, dry_run), &document)?;
+
+            if report.missing_objects > 0 && !allow_skipped {
+                let missing = counted(report.missing_objects, "object");
+                return Err(Failure::Refused(Refusal::invalid(format_args!(
+                    "{missing} cannot be imported, so messages could go nowhere: correct the file, or add --allow-skipped"
+                ))));
+            }
+            Ok(())
         }
+    }
+}
+
+/// Imports a file, and shows that a long import is still running.
+async fn import(
+    client: &Client,
+    request: v1::ImportDefinitionsRequest,
+    output: Output,
+) -> Result<v1::ImportDefinitionsResponse, Failure> {
+    let mut running = pin!(client.import_definitions(request));
+    let mut waited = Duration::ZERO;
+
+    loop {
+        if let Ok(result) = timeout(PROGRESS_INTERVAL, &mut running).await {
+            return result.map_err(suggest_yes);
+        }
+        waited += PROGRESS_INTERVAL;
+        output.note(format!(
+            "still importing after {} s; if this fails, run it again to continue",
+            waited.as_secs()
+        ));
     }
 }
 

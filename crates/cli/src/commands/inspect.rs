@@ -289,7 +289,7 @@ fn status_document(position: u64, attempts: u32, state: &PeekedState) -> Value {
             document["reason"] = reason.as_str().into();
             document["failure"] = failure.as_deref().into();
             document["died_ms"] = dead_lettered_at.get().into();
-            ("dead", Some(until.get()))
+            ("dead", until.map(|until| until.get()))
         }
         PeekedState::Unknown => ("unknown", None),
     };
@@ -308,9 +308,13 @@ fn state_text(attempts: u32, state: &PeekedState, names: &ClientNames) -> String
             format!("leased to {}{node}{}", names.describe(consumer), until.unwrap_or_default())
         }
         PeekedState::Dead { reason, failure, dead_lettered_at, until } => {
-            let [at, until] = [dead_lettered_at, until].map(|at| time::format_millis(at.get()));
+            let at = time::format_millis(dead_lettered_at.get());
+            let outlook = match until {
+                Some(until) => format!("retained until {}", time::format_millis(until.get())),
+                None => "waiting for its destination".to_owned(),
+            };
             let failure = failure_suffix(failure.as_deref().unwrap_or_default());
-            format!("{reason} at {at}{failure}, retained until {until}")
+            format!("{reason} at {at}{failure}, {outlook}")
         }
         PeekedState::Unknown => "in a state unknown to this version of quorate".to_owned(),
     };

@@ -150,6 +150,7 @@ impl TopicBinding {
             filter_kind,
             filter: self.filter.filter,
             headers: self.headers.to_proto(),
+            arguments: self.headers.arguments.clone().unwrap_or_default(),
         }
     }
 }
@@ -283,13 +284,7 @@ async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Fai
     for binding in &description.topic_bindings {
         text += &format!("\nbinding      {}", format_forwarding(binding));
     }
-    if config.routing() == v1::Routing::Name {
-        text += "\nrouting      to the subscription whose name equals the subject";
-    }
-    if config.routing() == v1::Routing::Hash {
-        let input = if config.hash_input.is_empty() { "the subject" } else { &config.hash_input };
-        text += &format!("\nrouting      to one binding, which a hash of {input} selects");
-    }
+    text += &format_routing(&topic.name, &config);
     if config.delete_when_unused {
         text += "\nlifetime     until its last binding is removed";
     }
@@ -322,6 +317,26 @@ async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Fai
     document["bindings"] = bindings_document(bindings);
     document["topic_bindings"] = description.topic_bindings.iter().map(forwarding_document).collect();
     output.result(text, &document)
+}
+
+/// The lines about routing that differ from the defaults. Each begins with a line break.
+fn format_routing(name: &str, config: &v1::TopicConfig) -> String {
+    let mut text = String::new();
+
+    if config.routing() == v1::Routing::Name {
+        text += "\nrouting      to the subscription whose name equals the subject";
+    }
+    if config.routing() == v1::Routing::Hash {
+        let input = if config.hash_input.is_empty() { "the subject" } else { &config.hash_input };
+        text += &format!("\nrouting      to one binding, which a hash of {input} selects");
+    }
+    if config.internal {
+        text += "\ninternal     refuses publishes";
+    }
+    if config.delayed {
+        text += &format!("\ndelayed      messages wait in the subscription amq.delayed.{name}");
+    }
+    text
 }
 
 const COLUMNS: &[Column<v1::Topic>] = &[
@@ -360,6 +375,9 @@ fn document(topic: &v1::Topic) -> Value {
         "retention_bytes": config.retention_bytes,
         "ttl_ms": config.ttl_ms,
         "message_id_window_ms": config.message_id_window_ms,
+        "message_ids_max": config.message_ids_max,
+        "internal": config.internal,
+        "delayed": config.delayed,
         "message_ids": topic.message_ids,
         "compacted": config.compacted,
         "keys": topic.keys,

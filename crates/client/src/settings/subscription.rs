@@ -62,6 +62,30 @@ impl SubscriptionSettings {
         self.mark_changed("ttl_ms")
     }
 
+    /// Sets whether a dead letter without a destination is tried again until it arrives.
+    pub fn dead_letter_at_least_once(&mut self, enabled: bool) -> &mut Self {
+        self.config.dead_letter_at_least_once = enabled;
+        self.mark_changed("dead_letter_at_least_once")
+    }
+
+    /// Sets whether rejected messages are dropped instead of becoming dead letters.
+    pub fn drop_rejected(&mut self, enabled: bool) -> &mut Self {
+        self.config.drop_rejected = enabled;
+        self.mark_changed("drop_rejected")
+    }
+
+    /// Sets the most message ids to remember. The oldest is forgotten to make room.
+    pub fn message_ids_max(&mut self, max: Option<u32>) -> &mut Self {
+        self.config.message_ids_max = max;
+        self.mark_changed("message_ids_max")
+    }
+
+    /// Sets how long duplicates are skipped by their message id. `None` switches that off.
+    pub fn message_id_window(&mut self, window: Option<Duration>) -> &mut Self {
+        self.config.message_id_window_ms = window.map(millis);
+        self.mark_changed("message_id_window_ms")
+    }
+
     /// Sets whether expired messages become dead letters.
     pub fn dead_letter_expired(&mut self, enabled: bool) -> &mut Self {
         self.config.dead_letter_expired = enabled;
@@ -233,6 +257,26 @@ const SETTINGS: &[Setting<SubscriptionSettings>] = &[
         parse: |settings, text| Ok(settings.dead_letter_expired(parse_value(text)?)),
     },
     Setting {
+        option: "dead-letter-at-least-once",
+        label: "Dead-letter at least once",
+        summary: "Retry a dead letter until the dead-letter topic routes it",
+        details: "",
+        form: ValueForm::Boolean,
+        initial: "false",
+        format: |config| Some(config.dead_letter_at_least_once.to_string()),
+        parse: |settings, text| Ok(settings.dead_letter_at_least_once(parse_value(text)?)),
+    },
+    Setting {
+        option: "drop-rejected",
+        label: "Drop rejected messages",
+        summary: "Drop rejected messages instead of treating them as dead letters",
+        details: "",
+        form: ValueForm::Boolean,
+        initial: "false",
+        format: |config| Some(config.drop_rejected.to_string()),
+        parse: |settings, text| Ok(settings.drop_rejected(parse_value(text)?)),
+    },
+    Setting {
         option: "dead-letter-age",
         label: "Keep dead letters for",
         summary: "Delete a dead letter after this time",
@@ -299,13 +343,38 @@ const SETTINGS: &[Setting<SubscriptionSettings>] = &[
         label: "At these limits",
         summary: "Action when the backlog reaches its limit",
         details: "Refuse new publishes, drop the oldest messages, or turn them into dead letters.",
-        form: ValueForm::Choice(&["reject-publish", "drop-oldest", "dead-letter-oldest"]),
+        form: ValueForm::Choice(&[
+            "reject-publish",
+            "drop-oldest",
+            "dead-letter-oldest",
+            "dead-letter-newest",
+        ]),
         initial: "reject-publish",
         format: |config| Some(format_when_full(config.backlog.unwrap_or_default().when_full()).to_owned()),
         parse: |settings, text| {
             let name = format!("WHEN_FULL_{}", text.to_uppercase().replace('-', "_"));
             Ok(settings.when_full(v1::WhenFull::from_str_name(&name).ok_or("unknown value")?))
         },
+    },
+    Setting {
+        option: "message-id-window",
+        label: "Message ID window",
+        summary: "Skip duplicates by message id for this long, or none",
+        details: "",
+        form: ValueForm::Text("DURATION"),
+        initial: "none",
+        format: |config| config.message_id_window_ms.map(format_duration_ms),
+        parse: |settings, text| Ok(settings.message_id_window(or_none(text, parse_duration)?)),
+    },
+    Setting {
+        option: "message-ids-max",
+        label: "Most message IDs",
+        summary: "Forget the oldest message id beyond this number, or none",
+        details: "",
+        form: ValueForm::Text("COUNT"),
+        initial: "none",
+        format: |config| config.message_ids_max.map(|max| max.to_string()),
+        parse: |settings, text| Ok(settings.message_ids_max(or_none(text, parse_value)?)),
     },
     Setting {
         option: "delete-when-unused",

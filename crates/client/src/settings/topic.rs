@@ -46,6 +46,12 @@ impl TopicSettings {
         self.mark_changed("compacted")
     }
 
+    /// Sets the most message ids to remember. The oldest is forgotten to make room.
+    pub fn message_ids_max(&mut self, max: Option<u32>) -> &mut Self {
+        self.config.message_ids_max = max;
+        self.mark_changed("message_ids_max")
+    }
+
     /// Sets how long duplicates are detected by their message id. `None` switches the detection off.
     pub fn message_id_window(&mut self, window: Option<Duration>) -> &mut Self {
         self.config.message_id_window_ms = window.map(millis);
@@ -137,6 +143,16 @@ const SETTINGS: &[Setting<TopicSettings>] = &[
         initial: "none",
         format: |config| config.message_id_window_ms.map(format_duration_ms),
         parse: |settings, text| Ok(settings.message_id_window(or_none(text, parse_duration)?)),
+    },
+    Setting {
+        option: "message-ids-max",
+        label: "Most message IDs",
+        summary: "Forget the oldest message id beyond this number, or none",
+        details: "",
+        form: ValueForm::Text("COUNT"),
+        initial: "none",
+        format: |config| config.message_ids_max.map(|max| max.to_string()),
+        parse: |settings, text| Ok(settings.message_ids_max(or_none(text, parse_value)?)),
     },
     Setting {
         option: "compact",

@@ -16,12 +16,22 @@ pub fn format_filter(filter: &str, kind: v1::FilterKind) -> String {
 
 /// Formats the subject filter and the required headers of a binding, such as `*.paid with all of tier=gold`.
 pub fn format_binding(binding: &v1::Binding) -> String {
-    with_headers(format_filter(&binding.filter, binding.filter_kind()), binding.headers.as_ref())
+    let condition =
+        with_headers(format_filter(&binding.filter, binding.filter_kind()), binding.headers.as_ref());
+
+    with_arguments(condition, &binding.arguments)
 }
 
 /// Like [`format_binding`], for a binding between topics.
 pub fn format_topic_binding(binding: &v1::TopicBinding) -> String {
-    with_headers(format_filter(&binding.filter, binding.filter_kind()), binding.headers.as_ref())
+    let condition =
+        with_headers(format_filter(&binding.filter, binding.filter_kind()), binding.headers.as_ref());
+
+    with_arguments(condition, &binding.arguments)
+}
+
+fn with_arguments(condition: String, arguments: &str) -> String {
+    if arguments.is_empty() { condition } else { format!("{condition} (arguments {arguments})") }
 }
 
 fn with_headers(filter: String, required: Option<&v1::HeaderMatch>) -> String {

@@ -30,6 +30,7 @@ pub fn format_when_full(policy: v1::WhenFull) -> &'static str {
         v1::WhenFull::Unspecified | v1::WhenFull::RejectPublish => "reject-publish",
         v1::WhenFull::DropOldest => "drop-oldest",
         v1::WhenFull::DeadLetterOldest => "dead-letter-oldest",
+        v1::WhenFull::DeadLetterNewest => "dead-letter-newest",
     }
 }
 

@@ -8,6 +8,7 @@ use super::{Image, Replica, State, StateHash};
 use crate::codec;
 use crate::effects::GroupEvent;
 use crate::type_config::{Entry, Payload, SnapshotMeta, StoredMembership, log_id};
+use quorate_machine::{Answer, Batch, block};
 use quorate_machine::{Applied, DeathReason, Effect, FinishedRun, History, Outcome, Reply, entry};
 use quorate_types::GroupId;
 use quorate_types::simulation::{self, Fact};
@@ -51,7 +52,9 @@ impl Replica {
                 {
                     state.machine.apply(at, &batch);
                 }
-                state.machine.apply(at, &batch)
+                let applied = state.machine.apply(at, &batch);
+                report_offsets(&batch, &applied.replies);
+                applied
             }
             (payload, None) => {
                 state.machine.skip(at);
@@ -127,6 +130,36 @@ impl Replica {
             self.effects.emit(self.group, GroupEvent::CaughtUp);
         }
         Ok(())
+    }
+}
+
+/// Reports to the simulator where the messages of AMQP publishers are stored.
+fn report_offsets(batch: &Batch, replies: &[Reply]) {
+    if !simulation::ENABLED {
+        return;
+    }
+
+    let mut position = 0;
+    for (envelope, reply) in batch.ops.iter().zip(replies) {
+        let mut fragment = u32::try_from(position).unwrap_or(u32::MAX);
+        position += envelope.op.fragment_bytes();
+        let receipts: Vec<_> = match reply {
+            Ok(Answer::Published { outcomes, .. }) => {
+                outcomes.iter().map(|outcome| outcome.as_ref().ok()).collect()
+            }
+            Ok(Answer::Committed { appended, .. }) => appended.iter().map(Some).collect(),
+            _ => continue,
+        };
+
+        for (publish, receipt) in envelope.op.publishes().zip(receipts) {
+            if let Some(receipt) = receipt.filter(|_| publish.allow_partial) {
+                let messages = block::bodies(&batch.block, fragment, 0, receipt.count).unwrap_or_default();
+                for (offset, message) in (receipt.first_offset..).zip(messages) {
+                    simulation::record(|| Fact::Stored { offset, message });
+                }
+            }
+            fragment = fragment.saturating_add(publish.fragment_bytes);
+        }
     }
 }
 

@@ -55,8 +55,8 @@ pub(crate) struct Replica {
     pub(crate) appended: watch::Sender<u64>,
     /// Whether the state machine needs the leader to scan payloads for a backfill.
     pub(crate) scan_pending: watch::Sender<bool>,
-    /// Whether the state machine needs the leader to move dead letters.
-    pub(crate) dead_letters_pending: watch::Sender<bool>,
+    /// Whether the state machine needs the leader to read dead letters or unmeasured messages.
+    pub(crate) reads_pending: watch::Sender<bool>,
     /// The bytes that compaction by key would free.
     pub(crate) compactable_bytes: watch::Sender<u64>,
     /// Whether the leader should merge small log entries.
@@ -153,7 +153,7 @@ impl Replica {
             applied: watch::Sender::default(),
             appended: watch::Sender::default(),
             scan_pending: watch::Sender::default(),
-            dead_letters_pending: watch::Sender::default(),
+            reads_pending: watch::Sender::default(),
             compactable_bytes: watch::Sender::default(),
             needs_merge: watch::Sender::default(),
             maintenance_wakeup: Notify::new(),
@@ -171,14 +171,15 @@ impl Replica {
     fn publish_progress(&self, state: MutexGuard<'_, State>, applied: u64) {
         let shard = state.machine.shard();
         let scan_pending = shard.is_some_and(Shard::has_scan);
-        let dead_letters_pending = shard.is_some_and(Shard::has_pending_dead_letters);
+        let reads_pending =
+            shard.is_some_and(|shard| shard.has_pending_dead_letters() || shard.has_unmeasured());
         let compactable_bytes = shard.map_or(0, Shard::compactable_bytes);
         let needs_merge =
             shard.is_some_and(|shard| shard.movable_entries() >= self.options.merge_entries_min.max(2));
         drop(state);
         self.applied.send_replace(applied);
         send_if_changed(&self.scan_pending, scan_pending);
-        send_if_changed(&self.dead_letters_pending, dead_letters_pending);
+        send_if_changed(&self.reads_pending, reads_pending);
         send_if_changed(&self.compactable_bytes, compactable_bytes);
         send_if_changed(&self.needs_merge, needs_merge);
     }

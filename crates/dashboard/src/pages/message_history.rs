@@ -281,7 +281,8 @@ impl<'a> MessageHistory<'a> {
                 let quote = text.as_ref().map(|text| format!("“{text}”")).unwrap_or_default();
                 self.push(Some(dead_lettered_at.get()), Level::Warning, failure, quote);
                 self.offer_actions(Selection::new(name, false), position);
-                ("Dead letter in ", format!("kept until {}", now.time(until.get())))
+                let kept = until.map(|until| format!("kept until {}", now.time(until.get())));
+                ("Dead letter in ", kept.unwrap_or_else(|| "waiting for its destination".to_owned()))
             }
             // A retried dead letter keeps its offset in the dead-letter topic, but is back in its origin.
             (PeekedState::Ready | PeekedState::Delayed { .. }, Some(origin)) if origin != name => {

@@ -170,6 +170,10 @@ fn facts(config: &v1::TopicConfig) -> Vec<Fact> {
         Fact::new("Routes by subscription name", yes_or_no(config.routing() == v1::Routing::Name)),
         Fact::new("Deleted when unused", yes_or_no(config.delete_when_unused)),
     ];
+    facts.extend(config.internal.then(|| Fact::new("Internal", "yes")));
+    facts.extend(config.delayed.then(|| Fact::new("Holds delayed messages", "yes")));
+    facts.extend(config.message_ids_max.map(|max| Fact::new("Most message IDs", max.to_string())));
+    facts.extend((!config.hash_input.is_empty()).then(|| Fact::new("Hash input", config.hash_input.clone())));
     facts.extend(Fact::annotations(&config.annotations));
     facts
 }

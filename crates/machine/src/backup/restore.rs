@@ -140,6 +140,9 @@ impl Machine {
             | RowKey::DeadLetters(..)
             | RowKey::TopicAnnotations(_)
             | RowKey::SubscriptionAnnotations(_)
+            | RowKey::SubscriptionMessageIds(..)
+            | RowKey::NamespaceProperties
+            | RowKey::Policy(_)
             | RowKey::Mark(..) => self.restore_row_verbatim(key, &row.value)?,
             _ => return Err(unreadable_row(row.key.clone())),
         };

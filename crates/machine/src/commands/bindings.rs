@@ -43,6 +43,11 @@ impl Shard {
             return Err(Invalid::ReplayWithHashRouting(topic.name.clone()).into());
         }
 
+        refuse_if!(
+            topic.config.has_delays && start != Start::Latest,
+            Invalid::ReplayWithDelays(topic.name.clone())
+        );
+
         let existing = topic.bindings.get(&id);
         let is_new = |selector: &&Selector| existing.is_none_or(|existing| !existing.contains_key(*selector));
         let new_selectors: BTreeSet<&Selector> = selectors.iter().filter(is_new).collect();
@@ -273,6 +278,6 @@ pub(super) fn start_offset(topic: &Topic, start: Start) -> Result<u64, OpError> 
             Err(OpError::OffsetBeyondEnd { topic: topic.name.clone(), offset, next: topic.next_offset })
         }
         Start::Offset(offset) => Ok(offset.max(topic.first_offset())),
-        Start::Time(time) => Ok(topic.offset_at(time)),
+        Start::Time(time) => Ok(topic.offset_at(time).max(topic.retained_from)),
     }
 }

@@ -5,6 +5,8 @@
 
 use super::publish::{self, ValidatedPublish};
 use super::settle;
+use crate::PublishView;
+use crate::QueueType;
 use crate::config::TopicConfig;
 use crate::context::Context;
 use crate::message::options::{KeyHash, ShortKey};
@@ -13,7 +15,9 @@ use crate::op::publishes::Publishes;
 use crate::op::settlement::{Settlement, Verdict};
 use crate::op::{Commit, CommitSettle, ConsumerToken};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
-use crate::shard::{BacklogProjection, ClaimedKeys, RoutingPlan, Shard};
+use crate::shard::NewIds;
+use crate::shard::{ClaimedKeys, Projection, RoutingPlan, Shard};
+use quorate_types::Millis;
 use quorate_types::{ConsumerId, SubscriptionId, SubscriptionName, TopicId, TopicName, simulation};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,16 +60,14 @@ impl Shard {
             pending => pending?,
         };
         let admitted = self.admit_publishes(commit, fragment, ctx)?;
-        self.check_commit_backlogs(&pending, &commit.publishes, &admitted)?;
+        self.check_commit_backlogs(&pending, &commit.publishes, &admitted, ctx.now)?;
         self.report_acks(&pending, ctx);
-        for PendingSettlement { consumer, subscription, settlement, .. } in pending {
-            let result = self.settle_range(consumer, subscription, settlement, ctx);
-            debug_assert_eq!(result.stale, 0, "all leases of the commit were checked beforehand");
-            ctx.touch_subscription(subscription);
-        }
+        let (late, early): (Vec<_>, Vec<_>) = pending.into_iter().partition(|one| self.settles_last(one));
+        self.apply_settlements(&early, ctx);
         let mut appended = Vec::with_capacity(admitted.len());
         for (publish, admitted) in commit.publishes.iter().zip(admitted) {
             let AdmittedPublish { target, checked, routing, .. } = admitted;
+            let publish = PublishView { allow_partial: false, ..publish };
             let topic = match target {
                 TargetTopic::Existing(id) => id,
                 TargetTopic::New(name) => match self.topic_names.get(name.as_str()) {
@@ -81,8 +83,27 @@ impl Shard {
             // `apply` has checked that the fragment lengths add up to the block, so this position is within it.
             fragment = fragment.saturating_add(publish.fragment_bytes);
         }
+        self.apply_settlements(&late, ctx);
+
         simulation::reached("settled and published in one commit");
         Ok(Answer::Committed { appended, log_id: ctx.id })
+    }
+
+    /// Whether a settlement follows the publishes of its commit, as a nack does in RabbitMQ. Only a length limit shows the order,
+    /// and that of an AMQP queue evicts no leased message.
+    fn settles_last(&self, pending: &PendingSettlement<'_>) -> bool {
+        pending.settlement.verdict != Verdict::Ack
+            && self.subscription_config(pending.subscription).is_some_and(|config| {
+                config.queue_type != QueueType::Native && config.backlog.excludes_leased
+            })
+    }
+
+    fn apply_settlements(&mut self, pending: &[PendingSettlement<'_>], ctx: &mut Context) {
+        for &PendingSettlement { consumer, subscription, settlement, .. } in pending {
+            let result = self.settle_range(consumer, subscription, settlement, ctx);
+            debug_assert_eq!(result.stale, 0, "all leases of the commit were checked beforehand");
+            ctx.touch_subscription(subscription);
+        }
     }
 
     /// Emits one [`Effect::RecordAck`] for each consumer that acks a message.
@@ -170,20 +191,22 @@ impl Shard {
         pending: &[PendingSettlement<'_>],
         publishes: &Publishes,
         admitted: &[AdmittedPublish],
+        now: Millis,
     ) -> Result<(), OpError> {
-        let mut projection = BacklogProjection::default();
+        let mut projection = Projection::default();
 
-        if self.config_counts.rejecting > 0 {
+        if self.config_counts.limited > 0 {
             for &PendingSettlement { consumer, settlement, .. } in pending {
                 self.project_settlement(consumer, settlement, &mut projection);
             }
         }
 
-        let to_store: Vec<_> = publishes.iter().zip(admitted).filter(|(_, a)| !a.is_duplicate).collect();
-        let routed =
-            to_store.iter().filter_map(|(publish, admitted)| Some((publish, admitted.routing.as_ref()?)));
-
-        self.check_backlogs(routed, projection)
+        for (publish, admitted) in publishes.iter().zip(admitted) {
+            if let Some(routing) = admitted.routing.as_ref().filter(|_| !admitted.is_duplicate) {
+                self.project_publish(publish.runs, routing, &mut projection, now)?;
+            }
+        }
+        Ok(())
     }
 
     /// The attached consumer with this identity token. A consumer that is being detached is ignored, because it has
@@ -209,10 +232,12 @@ impl Shard {
         let (mut new_topics, mut new_keys) = (BTreeSet::new(), ClaimedKeys::new());
         // The message ids in this commit, for each topic that deduplicates.
         let mut new_ids: BTreeMap<&str, BTreeSet<KeyHash>> = BTreeMap::new();
+        let mut forwarded_ids = NewIds::new();
         let mut admitted = Vec::with_capacity(usize::try_from(publishes.count()).unwrap_or(0));
         for publish in publishes.iter() {
             let checked = publish::validate(&publish, ctx)?;
             self.check_publish_shard(&publish).map_err(OpError::CommitAcrossShards)?;
+            self.check_accepts_publishes(publish.topic)?;
             let mut is_duplicate = self.original_result(publish.topic, checked, ctx)?.is_some();
             if let Some((id, ..)) =
                 self.deduplication_window(publish.topic, checked.message_id).filter(|_| !is_duplicate)
@@ -235,7 +260,12 @@ impl Shard {
                     TargetTopic::New(name)
                 }
             };
-            let routing = self.routing_of(&publish, fragment, ctx)?;
+            let routing = self.routing_of(
+                &publish,
+                fragment,
+                (!commit.must_store && !is_duplicate).then_some(&mut forwarded_ids),
+                ctx,
+            )?;
             fragment = fragment.saturating_add(publish.fragment_bytes);
             self.check_key_limits(publish.runs, routing.as_ref(), &mut new_keys, &ctx.limits)?;
             if publish.mandatory && !is_duplicate {

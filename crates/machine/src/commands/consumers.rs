@@ -5,6 +5,7 @@
 //! inherits the leases that it says it still holds.
 
 use super::kept_leases::KeptLeases;
+use crate::QueueType;
 use crate::config::SubscriptionKind;
 use crate::context::Context;
 use crate::expected::Expected;
@@ -67,6 +68,9 @@ impl Shard {
         };
         state.attach_count += 1;
         let attach_order = former_order.unwrap_or(state.attach_count);
+        let ignores_priority =
+            state.config.queue_type == QueueType::Classic && state.config.kind.has_single_active_consumer();
+        let priority = if ignores_priority { 0 } else { priority };
         let mut consumer = Consumer {
             id,
             node,

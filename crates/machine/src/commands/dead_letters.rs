@@ -8,11 +8,13 @@
 use crate::context::Context;
 use crate::expected::Expected;
 use crate::message::finished::Outcome;
+use crate::message::options::Label;
 use crate::message::provenance::{Death, DeathReason};
 use crate::op::applied::{Answer, Reply};
 use crate::op::{DeadLetterAction, DeadLetterRange, DeadLetterSource};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::shard::{DeadRun, ReadyRun, Shard};
+use crate::shard::{MoveState, Room};
 use quorate_types::{SubscriptionId, SubscriptionName, simulation};
 
 impl Shard {
@@ -60,11 +62,18 @@ impl Shard {
                     let remaining = self.remaining_dead_letters(id, number, *last);
                     return Ok(Answer::DeadLetters { messages, remaining });
                 }
+                from = number + dead_run.run.count;
+                if self.move_again(id, number, &dead_run, ctx) {
+                    messages += dead_run.run.count;
+                    continue;
+                }
+
                 let redrivable = self.redrivable_count(id, &dead_run);
-                let count = self.count_fitting_backlog(id, &dead_run.run, redrivable);
+                let run = self.fitting_part(id, dead_run.run.part(0, redrivable), dead_run.reason, ctx);
+                let count = run.count;
                 if count > 0 {
                     simulation::reached("dead letter redriven");
-                    self.requeue_dead_letters(id, (number, count), ctx);
+                    self.requeue_dead_letters(id, number, run, ctx);
                     messages += count;
                 }
                 if count < redrivable {
@@ -74,7 +83,6 @@ impl Shard {
                     let remaining = self.remaining_dead_letters(id, number + count, *last);
                     return Ok(Answer::DeadLetters { messages, remaining });
                 }
-                from = number + dead_run.run.count;
             }
         }
         Ok(Answer::DeadLetters { messages, remaining: None })
@@ -98,26 +106,38 @@ impl Shard {
         cursor.saturating_sub(dead_run.run.offset).min(dead_run.run.count)
     }
 
-    /// How many of the first `count` messages of the run fit within the backlog limit.
-    fn count_fitting_backlog(&self, id: SubscriptionId, run: &ReadyRun, count: u64) -> u64 {
-        let Some(subscription) = self.subscriptions.get(&id).expected() else { return 0 };
-        let limit = &subscription.config.backlog;
-        let messages_left =
-            limit.messages_max.map_or(u64::MAX, |max| max.saturating_sub(subscription.counted_messages()));
-        let mut count = count.min(messages_left);
-        if let Some((max, topic)) = limit.bytes_max.zip(self.topics.get(&run.topic)) {
-            let bytes_left = max.saturating_sub(subscription.counted_bytes());
-            let fits = |count| topic.bytes_in_range(run.offset, count, u32::MAX) <= bytes_left;
-            if !fits(count) {
-                // Binary search for the largest count that fits.
-                let mut too_many = std::mem::take(&mut count);
-                while too_many - count > 1 {
-                    let middle = count + (too_many - count) / 2;
-                    if fits(middle) { count = middle } else { too_many = middle }
-                }
-            }
+    /// Sends the dead letters of a delay queue to its dead-letter topic again. Returns `false` for any other subscription.
+    fn move_again(&mut self, id: SubscriptionId, number: u64, dead_run: &DeadRun, ctx: &mut Context) -> bool {
+        let Some(queue) =
+            self.subscriptions.get_mut(&id).filter(|queue| queue.is_delay_queue(dead_run.reason))
+        else {
+            return false;
+        };
+
+        if dead_run.state == MoveState::Kept {
+            queue.set_move_state(number, dead_run.run.count, MoveState::Pending, ctx);
         }
-        count
+        queue.dead_letters.start_retry();
+        ctx.touch_subscription(id);
+        true
+    }
+
+    /// The first messages of a run that fit into a subscription, as they are after a redrive. A redrive never evicts a message.
+    fn fitting_part(
+        &self,
+        id: SubscriptionId,
+        run: ReadyRun,
+        reason: DeathReason,
+        ctx: &Context,
+    ) -> ReadyRun {
+        let Some(subscription) = self.subscriptions.get(&id).expected() else { return run.part(0, 0) };
+        let topic = self.topics.get(&run.topic);
+        let run = run.redriven(reason, topic, ctx.now);
+
+        let payload_bytes =
+            run.label.payload_bytes.or_else(|| Some(topic?.block_at(run.offset)?.1.average_bytes()));
+        let label = subscription.relevant_label(Label { payload_bytes, ..run.label });
+        ReadyRun { count: Room::of(subscription).take(run.count, payload_bytes), label, ..run }
     }
 
     /// Redrives or discards dead letters that wait in a subscription of a dead-letter topic. `ranges` are positions in
@@ -150,11 +170,18 @@ impl Shard {
                 }
                 let origin_name = death.subscription.clone();
                 let reason = death.reason;
-                let Ok(origin) = self.subscription_id(&origin_name) else { continue };
-                let count = self.count_fitting_backlog(origin, &run, run.count);
+                let origin = self
+                    .find_subscription(origin_name.as_str())
+                    .filter(|origin| !origin.is_delay_queue(reason));
+                let Some(origin) = origin.map(|origin| origin.id) else { continue };
+
+                let block = self.topics.get(&run.topic).and_then(|topic| topic.block_at(run.offset));
+                let label = block.map_or(run.label, |(_, block)| block.label_before_death(run.label));
+                let redriven = self.fitting_part(origin, ReadyRun { label, ..run }, reason, ctx);
+                let count = redriven.count;
                 if count > 0 {
                     simulation::reached("dead letter returned to the subscription that gave it up");
-                    self.enqueue_in_origin(origin, ReadyRun { count, ..run }, reason, ctx);
+                    self.enqueue_in_origin(origin, redriven, ctx);
                     self.purge_unleased(id, position, ReadyRun { count, ..run }, ctx);
                     messages += count;
                 }
@@ -185,22 +212,13 @@ impl Shard {
 
     /// Appends messages of one block to the queue of their origin. Call this before the other subscription releases
     /// them, so that their block is not dropped.
-    fn enqueue_in_origin(
-        &mut self,
-        origin: SubscriptionId,
-        run: ReadyRun,
-        reason: DeathReason,
-        ctx: &mut Context,
-    ) {
+    fn enqueue_in_origin(&mut self, origin: SubscriptionId, run: ReadyRun, ctx: &mut Context) {
         let Some(target) = self.subscriptions.get_mut(&origin).expected() else { return };
         if let Some(topic) = self.topics.get_mut(&run.topic) {
-            topic.add_unsettled(topic.block_start(run.offset), run.count, target.tracks_bytes(), ctx);
-            target.add_backlog_bytes(Some(topic), (run.offset, run.count));
+            topic.add_unsettled(topic.block_start(run.offset), run.count, ctx);
         }
-        let redriven = run.redriven(reason, self.topics.get(&run.topic), ctx.now);
-        let block = self.topics.get(&run.topic).and_then(|topic| topic.block_at(run.offset));
-        let label = block.map_or(redriven.label, |(_, block)| block.label_before_death(redriven.label));
-        target.enqueue(ReadyRun { label: target.relevant_label(label), ..redriven }, ctx.now, ctx);
+
+        target.enqueue(run, ctx.now, ctx);
         // The messages may now be queued after messages with higher offsets of the same topic.
         target.last_rewind_position = target.next_position;
     }

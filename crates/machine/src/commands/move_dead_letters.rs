@@ -2,6 +2,9 @@
 //!
 //! The topic gets blocks that refer to the original payloads. Payloads are not copied.
 
+use std::collections::BTreeSet;
+
+use crate::QueueType;
 use crate::context::Context;
 use crate::expected::Expected;
 use crate::message::finished::Outcome;
@@ -9,6 +12,7 @@ use crate::message::provenance::Death;
 use crate::op::DeadLetterRun;
 use crate::op::applied::{Answer, Reply};
 use crate::op::publishes::{RunView, Runs};
+use crate::shard::{Admission, Messages, MoveState, Room, RoutingPlan, Subscription, Target, Topic};
 use crate::shard::{Block, Content, DeadRun, Shard};
 use quorate_types::{SubscriptionId, TopicId, simulation};
 
@@ -17,6 +21,27 @@ struct Part {
     subscription: SubscriptionId,
     number: u64,
     dead_run: DeadRun,
+}
+
+impl Part {
+    fn end(&self) -> u64 {
+        self.number + self.dead_run.run.count
+    }
+
+    /// The topics and subscriptions that an earlier attempt has reached.
+    fn received_by(&self) -> &[Target] {
+        match &self.dead_run.state {
+            MoveState::Waiting(targets) => targets,
+            MoveState::Kept | MoveState::Pending => &[],
+        }
+    }
+}
+
+/// The answer of the destinations of a part.
+struct Capacity {
+    /// Number of messages that fit into all destinations except the full ones.
+    count: u64,
+    full: Vec<Target>,
 }
 
 /// Why dead letters cannot be routed now.
@@ -48,7 +73,7 @@ impl Shard {
                     Ok(()) => has_all_steps = false,
                     // No later operation would have more steps.
                     Err(Obstacle::OutOfSteps) if has_all_steps => {
-                        self.keep_part(&part, ctx);
+                        self.hold_part(&part, MoveState::Kept, ctx);
                         break 'runs;
                     }
                     Err(Obstacle::OutOfSteps | Obstacle::MissingContent) => break 'runs,
@@ -72,55 +97,205 @@ impl Shard {
             return None;
         }
 
-        let count = dead_run.run.count.min(numbers.end - number);
+        // Of two messages with one ID, only the first may pass a topic.
+        let count =
+            if run.options.message_id.is_some() { 1 } else { dead_run.run.count.min(numbers.end - number) };
         let in_block =
             self.topics.get(&dead_run.run.topic)?.split_by_block(dead_run.run.offset, count).next()?;
 
         Some(Part { subscription: id, number, dead_run: dead_run.part(0, in_block.count) })
     }
 
-    /// Moves, keeps or drops dead letters, so that they are no longer pending.
+    /// Tries to move the first dead letters of a part, so that they are no longer pending.
     fn move_part(&mut self, part: &Part, read: &DeadLetterRun, ctx: &mut Context) -> Result<(), Obstacle> {
+        let Some(subscription) = self.subscriptions.get(&part.subscription).expected() else { return Ok(()) };
+        let was_delayed = subscription.config.queue_type == QueueType::Delay;
+        let must_arrive = (subscription.retains_dead_letters()
+            || subscription.config.dead_letter_at_least_once)
+            && !subscription.deleting;
+        let unrouted_state = state_without_destination(subscription, part);
         let reason = part.dead_run.reason;
-        let subscription = self.subscriptions.get(&part.subscription);
-        let can_keep = subscription.is_some_and(|s| s.retains_dead_letters() && !s.deleting);
 
         let Some((topic, block)) = self.dead_letter_block(part, ctx) else {
-            if can_keep {
-                self.keep_part(part, ctx);
-            } else {
-                self.finish_part(part, Outcome::dropped(reason), ctx);
+            match unrouted_state {
+                Some(state) => self.hold_part(part, state, ctx),
+                None => self.finish_part(part, Outcome::dropped(reason), ctx),
             }
             return Ok(());
         };
 
         let replaced_subject = block.death().and_then(|death| death.next_address.subject.clone());
         let subject = replaced_subject.as_ref().map_or(read.subject.as_str(), |subject| subject.as_str());
-        let runs = [RunView { subject, count: block.count, options: read.options.of_dead_letter() }];
+        let options = if block.is_dead_letter() { read.options.of_dead_letter() } else { read.options };
+        let runs = [RunView { subject, count: block.count, options }];
         let runs = Runs::Listed(&runs);
 
-        let content = read.content.as_deref().map_or(Content::UNKNOWN, Content::Shared);
-        let routing = ctx
-            .with_steps_left(|left| self.route_within(topic, runs, content, left))
-            .ok_or(Obstacle::OutOfSteps)?;
-        if routing.depends_on_content && read.content.is_none() {
-            return Err(Obstacle::MissingContent);
+        let mut routing = self.route_part(part, topic, runs, read, ctx)?;
+
+        // As in RabbitMQ, a message that could only continue a cycle does not wait for another destination.
+        let cycles = Some(&block).filter(|_| unrouted_state == Some(MoveState::Kept));
+        if let Some(state) =
+            unrouted_state.filter(|_| self.retained_messages(&routing, runs, cycles).is_empty())
+        {
+            simulation::reached("dead-letter topic stores nothing");
+            self.hold_part(part, state, ctx);
+            return Ok(());
         }
 
-        if can_keep && self.retained_messages(&routing, runs, Some(&block)).is_empty() {
-            simulation::reached("dead-letter topic stores nothing");
-            self.keep_part(part, ctx);
-            return Ok(());
+        let received_by = part.received_by();
+        routing.leave_out(&self.with_later_subscriptions(&routing, received_by));
+        let Capacity { count, full } = if must_arrive {
+            self.capacity(part, &routing, &block, read, ctx)
+        } else {
+            Capacity { count: block.count.into(), full: Vec::new() }
+        };
+        if count < block.count.into() {
+            return self.move_part(&Part { dead_run: part.dead_run.part(0, count), ..*part }, read, ctx);
+        }
+        if !full.is_empty() {
+            routing.leave_out(&self.with_passed_topics(&routing, &full, received_by));
         }
 
         let offset = self.topics.get(&topic).map_or(0, |topic| topic.next_offset);
         if !simulation::bug_enabled("a dead letter is lost") {
             simulation::reached("dead letter stored");
-            self.append_and_forward(runs, block, &routing, ctx);
+            self.append_and_forward(runs, block, &routing, Admission::Move, ctx);
         }
 
-        self.finish_part(part, Outcome::DeadLettered { reason, topic, offset }, ctx);
+        if full.is_empty() {
+            let outcome =
+                if was_delayed { Outcome::Acked } else { Outcome::DeadLettered { reason, topic, offset } };
+            self.finish_part(part, outcome, ctx);
+        } else {
+            self.wait_for_room(part, &routing, full, ctx);
+        }
         Ok(())
+    }
+
+    fn route_part(
+        &self,
+        part: &Part,
+        topic: TopicId,
+        runs: Runs<'_>,
+        read: &DeadLetterRun,
+        ctx: &mut Context,
+    ) -> Result<RoutingPlan, Obstacle> {
+        let was_delayed = self
+            .subscription_config(part.subscription)
+            .is_some_and(|config| config.queue_type == QueueType::Delay);
+        let content = Content::Shared {
+            message: read.content.as_deref().unwrap_or_default(),
+            payload_bytes: read.payload_bytes,
+        };
+
+        // A retry must not count as a duplicate of the first attempt.
+        let mut new_ids = (was_delayed && part.dead_run.state == MoveState::Pending).then(BTreeSet::new);
+        let messages =
+            Messages::new(runs, content).after_delay(was_delayed).deduplicated(new_ids.as_mut(), ctx.now);
+
+        let routing = ctx
+            .with_steps_left(|left| self.route_within(topic, messages, left))
+            .ok_or(Obstacle::OutOfSteps)?;
+        if routing.depends_on_content && read.content.is_none() {
+            return Err(Obstacle::MissingContent);
+        }
+        Ok(routing)
+    }
+
+    /// Adds the subscriptions that were bound to a retaining topic after it had stored the messages. It must not store them again.
+    fn with_later_subscriptions(&self, routing: &RoutingPlan, received_by: &[Target]) -> Vec<Target> {
+        let has_one_topic =
+            |id: &SubscriptionId| self.subscriptions.get(id).is_some_and(|queue| queue.topics.len() == 1);
+        let later = routing
+            .topics
+            .iter()
+            .filter(|reached| {
+                self.retains(reached.topic)
+                    && received_by.binary_search(&Target::Topic(reached.topic)).is_ok()
+            })
+            .flat_map(|reached| &reached.routes)
+            .map(|route| route.subscription)
+            .filter(has_one_topic);
+
+        BTreeSet::from_iter(later.map(Target::Subscription).chain(received_by.iter().copied()))
+            .into_iter()
+            .collect()
+    }
+
+    fn retains(&self, topic: TopicId) -> bool {
+        self.topics.get(&topic).is_some_and(Topic::has_retention)
+    }
+
+    fn wait_for_room(&mut self, part: &Part, routing: &RoutingPlan, full: Vec<Target>, ctx: &mut Context) {
+        let received_by = BTreeSet::from_iter(part.received_by().iter().copied().chain(routing.targets()));
+        self.hold_part(part, MoveState::Waiting(received_by.into_iter().collect()), ctx);
+
+        if let Some(subscription) = self.subscriptions.get_mut(&part.subscription) {
+            subscription.dead_letters.record_full(full);
+        }
+    }
+
+    /// Asks the destinations that can refuse messages how many of a block they take.
+    fn capacity(
+        &mut self,
+        part: &Part,
+        routing: &RoutingPlan,
+        block: &Block,
+        read: &DeadLetterRun,
+        ctx: &mut Context,
+    ) -> Capacity {
+        let mut capacity = Capacity { count: block.count.into(), full: Vec::new() };
+
+        for route in routing.topics.iter().flat_map(|reached| &reached.routes) {
+            let id = route.subscription;
+            if self
+                .subscriptions
+                .get(&part.subscription)
+                .is_some_and(|source| source.dead_letters.waits_for(id))
+            {
+                capacity.full.push(Target::Subscription(id));
+                continue;
+            }
+
+            let limit =
+                self.subscriptions.get(&id).map(|destination| destination.config.backlog).unwrap_or_default();
+            if !limit.rejects_publishes() || self.is_cycle(Some(block), id) {
+                continue;
+            }
+
+            self.make_room(id, ctx);
+            match self
+                .subscriptions
+                .get(&id)
+                .map_or(0, |destination| Room::of(destination).take(capacity.count, read.payload_bytes))
+            {
+                0 => capacity.full.push(Target::Subscription(id)),
+                count => capacity.count = count,
+            }
+        }
+        capacity
+    }
+
+    /// The targets that an attempt leaves out: the `full` subscriptions, and the topics that need not store the messages now.
+    fn with_passed_topics(
+        &self,
+        routing: &RoutingPlan,
+        full: &[Target],
+        received_by: &[Target],
+    ) -> Vec<Target> {
+        let mut targets = BTreeSet::from_iter(full.iter().chain(received_by).copied());
+
+        for reached in &routing.topics {
+            let queues = reached.routes.iter().map(|route| Target::Subscription(route.subscription));
+
+            if !self.retains(reached.topic) {
+                targets.insert(Target::Topic(reached.topic));
+            } else if queues.clone().any(|queue| targets.contains(&queue)) {
+                // A replay would deliver each stored copy, so the topic waits until all of its subscriptions have room.
+                targets.extend(queues.chain([Target::Topic(reached.topic)]));
+            }
+        }
+        targets.into_iter().collect()
     }
 
     /// The dead-letter topic, and the block to append to it. `None` if there is no such topic.
@@ -133,20 +308,40 @@ impl Shard {
 
         let mut block =
             source.split_by_block(run.offset, run.count).next()?.reference(&source.name, ctx.now)?;
-        block.add_death(death, run.label);
+        if subscription.config.queue_type != QueueType::Delay {
+            block.add_death(death, run.label);
+        }
 
         Some((target, block))
     }
 
-    fn keep_part(&mut self, part: &Part, ctx: &mut Context) {
+    fn hold_part(&mut self, part: &Part, state: MoveState, ctx: &mut Context) {
         let Some(subscription) = self.subscriptions.get_mut(&part.subscription).expected() else { return };
-        subscription.keep_dead_letters(part.number, part.dead_run.run.count, ctx);
+
+        subscription.dead_letters.record_attempt(part.end(), false, ctx.now);
+        subscription.set_move_state(part.number, part.dead_run.run.count, state, ctx);
     }
 
     fn finish_part(&mut self, part: &Part, outcome: Outcome, ctx: &mut Context) {
         let Some(subscription) = self.subscriptions.get_mut(&part.subscription).expected() else { return };
+        subscription.dead_letters.record_attempt(part.end(), true, ctx.now);
         subscription.take_dead_letters(part.number, part.dead_run.run.count, ctx);
 
         self.release_messages((part.subscription, (&part.dead_run.run).into()), outcome, u32::MAX, ctx);
+    }
+}
+
+/// The next state of dead letters that match no binding. `None` if they are dropped.
+fn state_without_destination(subscription: &Subscription, part: &Part) -> Option<MoveState> {
+    let config = &subscription.config;
+
+    if subscription.deleting || config.queue_type == QueueType::Delay {
+        None
+    } else if config.dead_letter_at_least_once && config.dead_letter_topic.is_some() {
+        Some(MoveState::Waiting(part.received_by().into()))
+    } else {
+        // A message that was waiting is kept even if the policy that promised its arrival has been deleted.
+        let was_waiting = part.dead_run.state != MoveState::Pending;
+        (subscription.retains_dead_letters() || was_waiting).then_some(MoveState::Kept)
     }
 }

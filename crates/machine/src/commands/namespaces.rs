@@ -5,6 +5,7 @@
 //! progress fail.
 
 use crate::context::Context;
+use crate::names::STANDARD_EXCHANGES;
 use crate::op::NodeRecord;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
@@ -123,8 +124,19 @@ impl Shard {
     /// Idempotent. If the shard was opened at a later revision, the request is outdated and the shard stays open.
     pub(crate) fn close(&mut self, revision: u64, ctx: &mut Context) -> Reply {
         self.check_revision(revision)?;
-        let (topics, subscriptions) = (self.topic_names.len(), self.subscription_names.len());
+        refuse_if!(self.namespace.properties.is_protected, OpError::NamespaceProtected);
+
+        let standard: Vec<_> =
+            STANDARD_EXCHANGES.iter().filter_map(|name| self.topic_names.get(name)).collect();
+        let topics = self.topic_names.len() - standard.len();
+        let subscriptions = self.subscription_names.len();
         refuse_if!(topics > 0 || subscriptions > 0, OpError::NamespaceNotEmpty { topics, subscriptions });
+
+        for id in standard {
+            self.delete_with_unused_sources(id, ctx);
+            self.prune(id, ctx);
+        }
+
         // Deleted topics and subscriptions are still being removed. Later ticks finish that, so the refusal is
         // retryable.
         if !self.topics.is_empty() || !self.subscriptions.is_empty() {
@@ -138,6 +150,7 @@ impl Shard {
     /// Closes a shard in which no application has worked yet, before a restore replaces it.
     pub(crate) fn close_for_restore(&mut self, revision: u64, dry_run: bool, ctx: &mut Context) -> Reply {
         self.check_revision(revision)?;
+        refuse_if!(self.namespace.properties.is_protected, OpError::NamespaceProtected);
         refuse_if!(self.holds_messages() || self.has_processed_messages(), OpError::RestoreTargetInUse);
 
         if !dry_run {

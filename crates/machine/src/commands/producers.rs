@@ -81,10 +81,20 @@ impl Machine {
     }
 
     /// Deletes a producer. Later operations in the producer's session are refused.
-    pub(crate) fn delete_producer(&mut self, name: &ProducerName, ctx: &mut Context) -> Reply {
+    pub(crate) fn delete_producer(
+        &mut self,
+        name: &ProducerName,
+        user: Option<SessionOwner>,
+        ctx: &mut Context,
+    ) -> Reply {
         self.require_shard()?;
-        let (session, _) =
+        let (session, producer) =
             self.sessions.producer(name).ok_or_else(|| OpError::ProducerNotFound(name.clone()))?;
+        refuse_if!(
+            user.is_some_and(|user| !producer.owner.admits(user)),
+            OpError::ProducerOfAnotherUser(name.clone())
+        );
+
         self.sessions.end(session, &mut ctx.dirty);
         Ok(Answer::Done)
     }

@@ -1,7 +1,8 @@
 //! The publish operation, which appends messages to topics and routes them to subscriptions.
 //!
 //! A publish is checked first (limits, duplicate message id, routing, backlog limits) and is then stored
-//! completely or not at all. Its payloads are one fragment of the log entry (see [`crate::block`]), to which
+//! completely or not at all, unless it allows each subscription to refuse messages.
+//! Its payloads are one fragment of the log entry (see [`crate::block`]), to which
 //! the topic refers with a [`Block`].
 
 use crate::block;
@@ -12,7 +13,8 @@ use crate::op::applied::{Answer, Appended, Reply};
 use crate::op::publishes::{PublishView, Publishes, RunView};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::shard::{
-    BacklogProjection, Block, ClaimedKeys, Content, MessageIdRecord, RoutingPlan, Shard, Topic,
+    Admission, Block, ClaimedKeys, Content, MessageIdRecord, Messages, NewIds, Projection, RoutingPlan,
+    Shard, Target, Topic,
 };
 use quorate_types::{TopicId, simulation};
 use std::time::Duration;
@@ -50,17 +52,20 @@ impl Shard {
     ) -> Result<Appended, OpError> {
         let checked = validate(publish, ctx)?;
         self.check_publish_shard(publish)?;
+        self.check_accepts_publishes(publish.topic)?;
 
         if let Some(original) = self.original_result(publish.topic, checked, ctx)? {
             return Ok(original);
         }
         self.check_message_id_limit(publish.topic, checked, 0, ctx)?;
 
-        let routing = self.routing_of(publish, fragment, ctx)?;
+        let routing = self.routing_of(publish, fragment, Some(&mut NewIds::new()), ctx)?;
         if publish.mandatory && (publish.create_topic || routing.is_some()) {
             Self::check_routable(publish, routing.as_ref())?;
         }
-        self.check_backlogs(routing.iter().map(|routing| (publish, routing)), BacklogProjection::default())?;
+        if let Some(routing) = routing.as_ref().filter(|_| !publish.allow_partial) {
+            self.project_publish(publish.runs, routing, &mut Projection::default(), ctx.now)?;
+        }
         self.check_key_limits(publish.runs, routing.as_ref(), &mut ClaimedKeys::new(), &ctx.limits)?;
 
         let default = TopicConfig::default();
@@ -68,7 +73,15 @@ impl Shard {
         Ok(self.store(id, routing, publish, checked, fragment, ctx))
     }
 
-    /// Computes where the messages of a publish go. Returns `None` if its topic does not exist.
+    pub(super) fn check_accepts_publishes(&self, topic: &str) -> Result<(), OpError> {
+        match self.find_topic(topic) {
+            Some(topic) if topic.config.is_internal => Err(OpError::InternalTopic(topic.name.clone())),
+            _ => Ok(()),
+        }
+    }
+
+    /// Computes where the messages of a publish go. Returns `None` if its topic does not exist. Without `new_ids`, no message
+    /// counts as a duplicate on its way.
     ///
     /// # Errors
     /// `LIMIT_REACHED` if routing needs more steps than the operation has left.
@@ -76,14 +89,16 @@ impl Shard {
         &self,
         publish: &PublishView<'_>,
         fragment: u32,
+        new_ids: Option<&mut NewIds>,
         ctx: &mut Context,
     ) -> Result<Option<RoutingPlan>, OpError> {
         let Some(id) = self.topic_names.get(publish.topic) else { return Ok(None) };
         let block = std::mem::take(&mut ctx.block);
-        let content = Content::Fragments(&block).skip(fragment);
-        let routing = ctx.with_steps_left(|steps_left| self.route_publish(id, publish, content, steps_left));
+        let content = Content::Fragments(block.get(fragment as usize..).unwrap_or_default());
+        let messages = Messages::new(publish.runs, content).deduplicated(new_ids, ctx.now);
+        let routing = ctx.with_steps_left(|steps_left| self.route_within(id, messages, steps_left));
         ctx.block = block;
-        ctx.has_read_block |= routing.as_ref().is_none_or(|routing| routing.depends_on_content);
+        ctx.has_read_block |= routing.as_ref().is_none_or(RoutingPlan::has_read_messages);
 
         routing.map(Some).ok_or_else(|| {
             simulation::reached("publish refused for its work");
@@ -107,11 +122,18 @@ impl Shard {
             has_timed_messages: checked.has_timing,
             ..Block::new(fragment, checked.count, publish.fragment_bytes, ctx)
         };
-        let appended = self.append_publish(publish.runs, block, &routing, ctx);
+        let admission = if publish.allow_partial { Admission::Partial } else { Admission::Checked };
+        let appended = self.append_and_forward(publish.runs, block, &routing, admission, ctx);
 
-        // The id of a discarded message is not recorded, so that the message can be published again.
-        if let Some(message_id) = checked.message_id.filter(|_| appended.discarded.is_empty()) {
-            self.remember_message_id(id, message_id, &appended, ctx);
+        // The id of a discarded or refused message is not recorded, so that the message can be published again.
+        if let Some(message_id) =
+            checked.message_id.filter(|_| appended.discarded.is_empty() && appended.refused.is_empty())
+        {
+            let record = MessageIdRecord {
+                routed: appended.routed,
+                ..MessageIdRecord::new(message_id, appended.first_offset, ctx)
+            };
+            self.remember_message_id(Target::Topic(id), record, ctx);
         }
         appended
     }
@@ -154,7 +176,10 @@ impl Shard {
 
         let max = ctx.limits.message_ids_max;
         let count = state.message_ids.count_within(window, ctx.now) + pending as u64;
-        refuse_if!(count >= u64::from(max), Limit::MessageIds { topic: topic.to_owned(), max });
+        refuse_if!(
+            count >= u64::from(max) && state.config.message_ids_max.is_none(),
+            Limit::MessageIds { topic: topic.to_owned(), max }
+        );
         Ok(())
     }
 

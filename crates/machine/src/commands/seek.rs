@@ -88,6 +88,10 @@ impl Shard {
             return Err(Invalid::ReplayWithHashRouting(topic.name.clone()).into());
         }
 
+        if let Some(topic) = topics.iter().find(|topic| topic.config.has_delays) {
+            return Err(Invalid::ReplayWithDelays(topic.name.clone()).into());
+        }
+
         match to {
             SeekTo::Start(Start::Offset(_)) if topics.len() != 1 => {
                 Err(Invalid::SeekOffset { subscription: subscription.name.clone(), topics: topics.len() }

@@ -138,13 +138,14 @@ impl Shard {
         };
         let lease = part.lease;
         let location = (subscription_id, part.position);
-        if settlement.verdict != Verdict::Extend {
-            self.subtract_leased_bytes(subscription_id, &lease);
-        }
 
         let failure = settlement.failure.as_ref();
         match settlement.verdict {
             Verdict::Ack => self.finish_messages(subscription_id, &lease, Outcome::Acked, ctx),
+            // The messages stay in their stream, and the consumer reads on.
+            Verdict::Nack if self.is_stream_reader(subscription_id) => {
+                self.finish_messages(subscription_id, &lease, Outcome::Acked, ctx)
+            }
             Verdict::Nack if simulation::bug_enabled("treat a nack as an ack") => {
                 self.subscriptions.entry(subscription_id).and_modify(|s| s.counters.acked += lease.count);
             }

@@ -2,6 +2,7 @@
 //!
 //! The *backlog* is a subscription's unsettled messages. It is measured one topic block at a time.
 
+use crate::QueueType;
 use crate::config::annotations::{AnnotationChange, Annotations};
 use crate::config::backlog::BacklogLimit;
 use crate::config::settings::{ConfigureMode, Deletion, SubscriptionSetting};
@@ -11,7 +12,8 @@ use crate::expected::Expected;
 use crate::op::DeleteConditions;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Entity, Invalid, InvalidSetting, Limit, OpError, refuse_if};
-use crate::shard::{Annotated, BlockPart, ReadyRun, Shard, Subscription};
+use crate::shard::messages_for_bytes;
+use crate::shard::{Annotated, BlockPart, Shard, Subscription};
 use quorate_types::{Shards, SubscriptionId, SubscriptionName, TopicName};
 use std::time::Duration;
 
@@ -42,7 +44,8 @@ impl Shard {
         }
 
         if let Some(existing) = self.find_subscription(name.as_str()) {
-            refuse_if!(existing.config != *config, OpError::SubscriptionExists(name.clone()));
+            let declared = existing.declared().with(&[SubscriptionSetting::Policy(config.policy.clone())]);
+            refuse_if!(declared != *config, OpError::SubscriptionExists(name.clone()));
             self.renew(existing.id, ctx);
             return Ok(Answer::Created { is_new: false });
         }
@@ -50,6 +53,9 @@ impl Shard {
         self.check_open(Entity::Subscription(name.clone()))?;
         let max = ctx.limits.subscriptions_max;
         refuse_if!(self.subscription_names.len() >= max as usize, Limit::Subscriptions { max });
+        if !config.queue_type.is_internal() {
+            self.check_can_add_queue(name.as_str())?;
+        }
         self.annotations.check_room(None, annotations, &ctx.limits)?;
         if let Some(topic) = &config.dead_letter_topic {
             self.ensure_dead_letter_topic(name, topic, create_topic, ctx)?;
@@ -62,10 +68,10 @@ impl Shard {
         subscription.restart_expiry(ctx.now);
 
         self.lifetimes.update(&subscription);
+        self.config_counts.add(id, &subscription.config);
         self.subscriptions.insert(id, subscription);
         self.subscription_names.insert(name.clone(), id);
         self.annotations.set(Annotated::Subscription(id), annotations.clone(), ctx);
-        self.config_counts.add(id, config);
         ctx.touch_subscription(id);
         Ok(Answer::Created { is_new: true })
     }
@@ -128,6 +134,7 @@ impl Shard {
 
         if messages > 0 {
             subscription.purge_below = end;
+            subscription.turn = 0;
             self.start_purge(id, ctx);
         }
         Ok(Answer::Purged { messages })
@@ -152,7 +159,10 @@ impl Shard {
         if conditions.owner.is_some() && conditions.owner != subscription.config.lifetime.owner {
             return Err(OpError::WrongOwner(name.clone()));
         }
-        if conditions.if_empty && messages > 0 {
+        let unmoved =
+            if subscription.must_move_dead_letters() { subscription.dead_letters.unmoved() } else { 0 };
+        if conditions.if_empty && messages + unmoved > 0 {
+            let messages = messages + unmoved;
             return Err(OpError::SubscriptionNotEmpty { subscription: name.clone(), messages });
         }
         if conditions.if_unused && consumers > 0 {
@@ -176,8 +186,10 @@ impl Shard {
         ctx: &mut Context,
     ) -> Reply {
         let subscription = self.named_subscription(name)?;
-        let (id, config) = (subscription.id, subscription.config.with(settings));
-        validate(name, &config, self.place.shards)?;
+        let id = subscription.id;
+        let declared = subscription.declared().with(settings);
+        let config = declared.effective();
+        validate(name, &declared, self.place.shards)?;
         if let Some(topic) = &config.dead_letter_topic {
             self.ensure_dead_letter_topic(name, topic, false, ctx)?;
         }
@@ -196,90 +208,99 @@ impl Shard {
                 deletion.add(dead_run.run.count, dead_run.bytes);
             }
         }
+        // A shorter expiry removes no message at once, but later deletes a subscription that has no consumer.
+        let expiry = |config: &SubscriptionConfig| config.lifetime.expires_after.unwrap_or(Duration::MAX);
+        if subscription.consumers.is_empty() && expiry(&config) < expiry(&subscription.config) {
+            deletion.messages = subscription.backlog() + subscription.counters.dead;
+        }
+
         let answer = deletion.reply(mode, Entity::Subscription(name.clone()))?;
         if mode != ConfigureMode::DryRun {
             self.annotations.set(Annotated::Subscription(id), annotations, ctx);
-            self.replace_config(id, config, ctx);
+            self.replace_config(id, declared, ctx);
         }
         Ok(answer)
     }
 
-    /// Counts the oldest messages that a new backlog limit would remove from the queue.
+    /// Counts the oldest messages that a new backlog limit would remove from the queue. The stored size stands for the payload of
+    /// a message that was not measured.
     ///
-    /// Refuses a limit if measuring the backlog, or removing those messages, is too much work for one entry.
+    /// Refuses a limit if that is too much work for one entry.
     fn beyond_backlog_limit(
         &self,
         subscription: &Subscription,
         limit: &BacklogLimit,
         ctx: &mut Context,
     ) -> Result<Deletion, OpError> {
+        let mut deletion = Deletion::default();
+        if !limit.evicts_oldest() || *limit == subscription.config.backlog {
+            return Ok(deletion);
+        }
+
         let mut count_block = || {
             ctx.count_steps(STEPS_PER_BLOCK);
             if ctx.steps_left() > 0 { Ok(()) } else { Err(Limit::BacklogChange(subscription.name.clone())) }
         };
-        let mut messages = subscription.backlog();
-        let mut bytes = subscription.backlog_bytes;
-        if limit.tracks_bytes() && !subscription.tracks_bytes() {
-            for part in self.blocks_of(subscription.runs()) {
-                count_block()?;
-                bytes += part.bytes();
-            }
-        }
-        if limit.excludes_leased {
-            messages -= subscription.counters.leased;
-        }
-        if limit.tracks_leased_bytes() {
-            for part in self.blocks_of(subscription.leased_runs()) {
-                count_block()?;
-                bytes = bytes.saturating_sub(part.bytes());
-            }
+        let mut messages =
+            subscription.backlog() - if limit.excludes_leased { subscription.counters.leased } else { 0 };
+        let mut bytes = 0;
+        for (part, size) in self.counted_parts(subscription, *limit).take_while(|_| limit.tracks_bytes()) {
+            count_block()?;
+            bytes += part.count * size;
         }
 
-        let counted =
-            subscription.runs_from(0).filter(|(_, queued)| !(limit.excludes_leased && queued.is_leased()));
-        let mut deletion = Deletion::default();
-        for BlockPart { block, skipped, count, .. } in
-            self.blocks_of(counted.map(|(_, queued)| queued.messages()))
-        {
-            let messages_left = messages - deletion.messages;
-            let excess = limit.exceeded_by(messages_left, bytes.saturating_sub(deletion.bytes));
-            let Some((excess_messages, excess_bytes)) = excess.filter(|_| limit.evicts_oldest()) else {
-                break;
-            };
+        for (part, size) in self.counted_parts(subscription, *limit) {
+            let Some((excess_messages, excess_bytes)) = limit.exceeded_by(messages, bytes) else { break };
             count_block()?;
-            let count = count.min(excess_messages.max(block.messages_for_bytes(skipped, excess_bytes)));
-            deletion.add(count, block.byte_share(skipped, count));
+
+            let count = part.count.min(excess_messages.max(messages_for_bytes(size, excess_bytes)));
+            deletion.add(count, part.block.byte_share(part.skipped, count));
+            messages -= count;
+            bytes = bytes.saturating_sub(count * size);
         }
         Ok(deletion)
     }
 
-    /// Splits runs of messages by block.
-    fn blocks_of(&self, runs: impl Iterator<Item = ReadyRun>) -> impl Iterator<Item = BlockPart<'_>> {
-        let runs = runs.filter_map(|run| Some((self.topics.get(&run.topic)?, run)));
-        runs.flat_map(|(topic, run)| topic.split_by_block(run.offset, run.count))
+    /// Splits the messages that count towards a limit by block. Each part comes with the size of one of its messages.
+    fn counted_parts(
+        &self,
+        subscription: &Subscription,
+        limit: BacklogLimit,
+    ) -> impl Iterator<Item = (BlockPart<'_>, u64)> {
+        let counted = subscription
+            .runs_from(0)
+            .filter(move |(_, queued)| !(limit.excludes_leased && queued.is_leased()));
+        let runs = counted
+            .map(|(_, queued)| queued.messages())
+            .filter_map(|run| Some((self.topics.get(&run.topic)?, run)));
+
+        runs.flat_map(|(topic, run)| {
+            topic.split_by_block(run.offset, run.count).map(move |part| {
+                let size = run.label.payload_bytes.unwrap_or(part.block.average_bytes());
+                (part, size.into())
+            })
+        })
     }
 
-    fn replace_config(&mut self, id: SubscriptionId, config: SubscriptionConfig, ctx: &mut Context) {
+    fn replace_config(&mut self, id: SubscriptionId, declared: SubscriptionConfig, ctx: &mut Context) {
         let Some(subscription) = self.subscriptions.get_mut(&id).expected() else { return };
-        if !config.backlog.tracks_bytes() {
-            subscription.backlog_bytes = 0;
-        } else if !subscription.tracks_bytes() {
-            let mut bytes = 0;
-            for run in subscription.runs() {
-                let Some(topic) = self.topics.get_mut(&run.topic).expected() else { continue };
-                topic.mark_byte_accounted((run.offset, run.count), ctx);
-                bytes += topic.bytes_in_range(run.offset, run.count, u32::MAX);
-            }
-            subscription.backlog_bytes = bytes;
-        }
+        let config = declared.effective();
 
-        let leased = subscription.leased_runs().filter(|_| config.backlog.tracks_leased_bytes());
-        subscription.leased_bytes = leased.map(|run| run.bytes_in(&self.topics)).sum();
+        if config.backlog.tracks_bytes() != subscription.tracks_bytes() {
+            subscription.unmeasured_from = config.backlog.tracks_bytes().then_some(0);
+        }
+        subscription.message_ids.reconfigure(
+            subscription.config.message_id_window,
+            config.message_id_window,
+            ctx.now,
+        );
+        subscription.dead_letters.start_retry();
 
         self.config_counts.remove(id, &subscription.config);
         self.config_counts.add(id, &config);
 
         let has_new_expiry = config.lifetime.expires_after != subscription.config.lifetime.expires_after;
+        subscription.declared = (declared != config).then(|| Box::new(declared));
         subscription.config = config;
         ctx.touch_subscription(id);
         if has_new_expiry {
@@ -290,7 +311,9 @@ impl Shard {
 
 /// Checks the settings of a new or reconfigured subscription.
 fn validate(name: &SubscriptionName, config: &SubscriptionConfig, shards: Shards) -> Result<(), Invalid> {
-    check_settings(config, shards).map_err(|problem| Invalid::Setting { subscription: name.clone(), problem })
+    check_settings(config, shards)
+        .and_then(|()| check_settings(&config.effective(), shards))
+        .map_err(|problem| Invalid::Setting { subscription: name.clone(), problem })
 }
 
 fn check_settings(config: &SubscriptionConfig, shards: Shards) -> Result<(), InvalidSetting> {
@@ -304,9 +327,13 @@ fn check_settings(config: &SubscriptionConfig, shards: Shards) -> Result<(), Inv
     config.dead_letters.check()?;
     refuse_if!(config.ttl.is_some_and(|ttl| ttl.as_millis() == 0), InvalidSetting::ZeroTtl);
 
-    let has_dead_letters = config.dead_letters.messages_max > 0 || config.dead_letter_topic.is_some();
+    let has_zero_window = config.message_id_window.is_some_and(|window| window.as_millis() == 0);
+    refuse_if!(has_zero_window || config.message_ids_max == Some(0), InvalidSetting::ZeroMessageIdWindow);
+    let has_dead_letters = config.has_dead_letters();
     refuse_if!(config.dead_letter_expired && !has_dead_letters, InvalidSetting::ExpiredWithoutDeadLetters);
-    config.backlog.check(has_dead_letters)?;
+    if config.queue_type == QueueType::Native || config.backlog.is_set() {
+        config.backlog.check(has_dead_letters)?;
+    }
 
     config.lifetime.check(shards)?;
     config.backoff.check()

@@ -5,8 +5,10 @@ use crate::config::annotations::{AnnotationChange, Annotations};
 use crate::config::settings::{ConfigureMode, Deletion, TopicSetting};
 use crate::context::Context;
 use crate::expected::Expected;
+use crate::names::{STANDARD_EXCHANGES, stream_name};
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Entity, Invalid, Limit, OpError, refuse_if};
+use crate::shard::Target;
 use crate::shard::{Annotated, Block, Shard, Topic};
 use quorate_types::{Limits, Millis, SubscriptionId, TopicId, TopicName};
 use std::time::Duration;
@@ -22,7 +24,10 @@ impl Shard {
     ) -> Reply {
         validate(name, config)?;
         if let Some(existing) = self.find_topic(name.as_str()) {
-            refuse_if!(existing.config != *config, OpError::TopicExists(name.clone()));
+            refuse_if!(
+                existing.declared().with(&[TopicSetting::Policy(config.policy.clone())]) != *config,
+                OpError::TopicExists(name.clone())
+            );
             return Ok(Answer::Created { is_new: false });
         }
 
@@ -56,7 +61,10 @@ impl Shard {
     ) -> Result<TopicId, OpError> {
         self.check_can_add_topic(name, 0, &ctx.limits)?;
         self.check_home(name, config)?;
-        self.check_alternate(name, config)?;
+        self.check_alternate(name, &config.effective())?;
+        if config.has_delays {
+            self.add_delay_subscription(name, ctx)?;
+        }
         Ok(self.insert_topic(name, config, ctx))
     }
 
@@ -70,7 +78,7 @@ impl Shard {
         self.check_open(Entity::Topic(name.clone()))?;
         let max = limits.topics_max;
         refuse_if!(self.topic_names.len() + pending >= max as usize, Limit::Topics { max });
-        Ok(())
+        stream_name(name.as_str()).map_or(Ok(()), |stream| self.check_can_add_queue(stream))
     }
 
     /// Creates a topic without checks. The name must be unused, and [`Self::check_can_add_topic`] must have passed.
@@ -82,9 +90,10 @@ impl Shard {
     ) -> TopicId {
         self.last_topic_id += 1;
         let id = TopicId::new(self.last_topic_id);
-        self.topics.insert(id, Topic::new(id, name.clone(), config.clone()));
+        let topic = Topic::new(id, name.clone(), config.clone());
         self.topic_names.insert(name.clone(), id);
-        self.alternate_users.add(config.alternate_topic.as_ref(), id);
+        self.alternate_users.add(topic.config.alternate_topic.as_ref(), id);
+        self.topics.insert(id, topic);
         ctx.touch_topic(id);
         id
     }
@@ -102,8 +111,10 @@ impl Shard {
         ctx: &mut Context,
     ) -> Reply {
         let topic = self.named_topic(name.as_str())?;
-        let (id, config) = (topic.id, topic.config.with(settings));
-        validate(name, &config)?;
+        let id = topic.id;
+        let declared = topic.declared().with(settings);
+        let config = declared.effective();
+        validate(name, &declared)?;
         if config.alternate_topic != topic.config.alternate_topic {
             self.check_alternate(name, &config)?;
         }
@@ -120,13 +131,14 @@ impl Shard {
         }
         let answer = deletion.reply(mode, Entity::Topic(name.clone()))?;
         if mode != ConfigureMode::DryRun {
-            self.replace_topic_config(id, config, ctx);
+            self.replace_topic_config(id, declared, ctx);
             self.annotations.set(Annotated::Topic(id), annotations, ctx);
         }
         Ok(answer)
     }
 
-    fn replace_topic_config(&mut self, id: TopicId, config: TopicConfig, ctx: &mut Context) {
+    fn replace_topic_config(&mut self, id: TopicId, declared: TopicConfig, ctx: &mut Context) {
+        let config = declared.effective();
         let Some(topic) = self.topics.get_mut(&id).expected() else { return };
 
         self.alternate_users.remove(topic.config.alternate_topic.as_ref(), id);
@@ -138,10 +150,11 @@ impl Shard {
                 topic.mark_block_superseded(first, Some(topic.next_offset), ctx);
             }
         }
+        topic.declared = (declared != config).then(|| Box::new(declared));
         topic.config = config;
         ctx.touch_topic(id);
 
-        self.expire_message_ids(id, ctx);
+        self.expire_message_ids(Target::Topic(id), ctx);
         self.expire_keys(id, ctx);
     }
 
@@ -166,7 +179,7 @@ impl Shard {
     }
 
     /// Deletes a topic, and then each topic that loses its last binding and has [`TopicConfig::delete_when_unused`].
-    fn delete_with_unused_sources(&mut self, first: TopicId, ctx: &mut Context) {
+    pub(super) fn delete_with_unused_sources(&mut self, first: TopicId, ctx: &mut Context) {
         let mut pending = vec![first];
 
         while let Some(id) = pending.pop() {
@@ -175,6 +188,8 @@ impl Shard {
             let targets: Vec<TopicId> = topic.topic_bindings.keys().copied().collect();
             let subscriptions: Vec<SubscriptionId> = topic.bindings.keys().copied().collect();
 
+            let delay_subscription =
+                topic.delay_subscription().and_then(|name| self.subscription_names.get(&name).copied());
             topic.is_deleted = true;
             self.topic_names.remove(&topic.name);
             self.annotations.remove(Annotated::Topic(id), ctx);
@@ -183,6 +198,12 @@ impl Shard {
 
             for subscription in subscriptions {
                 self.unbind_all(id, subscription, ctx);
+                if self.is_stream_reader(subscription) {
+                    self.start_subscription_deletion(subscription, ctx);
+                }
+            }
+            if let Some(subscription) = delay_subscription {
+                self.start_subscription_deletion(subscription, ctx);
             }
             for target in targets {
                 self.unbind_topic_all(id, target, ctx);
@@ -228,7 +249,18 @@ impl Shard {
 fn validate(name: &TopicName, config: &TopicConfig) -> Result<(), OpError> {
     let is_zero = |setting: Option<Duration>| setting.is_some_and(|time| time.as_millis() == 0);
     refuse_if!(is_zero(config.ttl), Invalid::ZeroTtl(name.clone()));
-    refuse_if!(is_zero(config.message_id_window), Invalid::ZeroMessageIdWindow(name.clone()));
+    refuse_if!(
+        is_zero(config.message_id_window) || config.message_ids_max == Some(0),
+        Invalid::ZeroMessageIdWindow(name.clone())
+    );
+    refuse_if!(
+        config.has_delays && (config.has_retention() || config.compacted),
+        Invalid::ReplayWithDelays(name.clone())
+    );
+    refuse_if!(
+        config.delete_when_unused && STANDARD_EXCHANGES.contains(&name.as_str()),
+        Invalid::Internal(Entity::Topic(name.clone()))
+    );
     Ok(())
 }
 

@@ -10,8 +10,7 @@ pub struct BacklogLimit {
     pub messages_max: Option<u64>,
     /// The most bytes, at least 1. `None` means no limit.
     ///
-    /// Counts the size as published: payloads, keys, headers and a few bytes per message. Messages that were stored
-    /// together before the limit applied to them count with their average size.
+    /// Counts only payloads. Messages that are older than the limit count as soon as the leader has measured them.
     pub bytes_max: Option<u64>,
     /// The policy that applies when the limit is reached.
     pub when_full: WhenFull,
@@ -23,14 +22,15 @@ pub struct BacklogLimit {
 /// The policy for a full backlog.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WhenFull {
-    /// A publish that would exceed the limit is refused entirely (`BACKLOG_FULL`). Dead letters and backfilled messages
-    /// are still added.
+    /// A message that would exceed the limit is refused (`BACKLOG_FULL`). Backfilled messages are still added.
     #[default]
     RejectPublish,
     /// The oldest messages are dropped to make room for the newest. That includes leased messages, if they count.
     DropOldest,
     /// Like `DropOldest`, but the oldest messages become dead letters.
     DeadLetterOldest,
+    /// Like `RejectPublish`, but the refused message becomes a dead letter. An all-or-nothing publish is only refused.
+    DeadLetterNewest,
 }
 
 impl BacklogLimit {
@@ -41,12 +41,12 @@ impl BacklogLimit {
 
     /// Whether publishes are refused when the backlog is full.
     pub(crate) fn rejects_publishes(&self) -> bool {
-        self.is_set() && self.when_full == WhenFull::RejectPublish
+        self.is_set() && matches!(self.when_full, WhenFull::RejectPublish | WhenFull::DeadLetterNewest)
     }
 
     /// Whether the oldest messages are removed when the backlog is full.
     pub(crate) fn evicts_oldest(&self) -> bool {
-        self.is_set() && self.when_full != WhenFull::RejectPublish
+        self.is_set() && !self.rejects_publishes()
     }
 
     /// Whether the size of the backlog must be tracked in bytes.
@@ -54,9 +54,8 @@ impl BacklogLimit {
         self.bytes_max.is_some()
     }
 
-    /// Whether the size of the leased messages must be tracked too.
-    pub(crate) fn tracks_leased_bytes(&self) -> bool {
-        self.tracks_bytes() && self.excludes_leased
+    pub(crate) fn is_zero(&self) -> bool {
+        self.messages_max == Some(0) || self.bytes_max == Some(0)
     }
 
     /// The number of messages and bytes by which a backlog of this size exceeds the limit; `None` if it is within the
@@ -69,8 +68,7 @@ impl BacklogLimit {
 
     /// Checks that the settings are consistent.
     pub(crate) fn check(&self, has_dead_letters: bool) -> Result<(), InvalidSetting> {
-        let is_zero = self.messages_max == Some(0) || self.bytes_max == Some(0);
-        refuse_if!(is_zero && !self.excludes_leased, InvalidSetting::ZeroBacklog);
+        refuse_if!(self.is_zero() && !self.excludes_leased, InvalidSetting::ZeroBacklog);
 
         if self.when_full != WhenFull::RejectPublish && !self.is_set() {
             return Err(InvalidSetting::WhenFullWithoutLimit);

@@ -5,9 +5,13 @@ pub(crate) mod backlog;
 pub(crate) mod backoff;
 mod hash_input;
 pub(crate) mod lifetime;
+pub(crate) mod namespace;
+pub(crate) mod policy;
+pub(crate) mod queue_type;
 pub(crate) mod settings;
 
 use crate::op_error::{InvalidSetting, refuse_if};
+use crate::{QueueType, SubscriptionPolicy, TopicPolicy};
 use backlog::BacklogLimit;
 use backoff::Backoff;
 pub use hash_input::{HashInput, InvalidHashInput};
@@ -29,8 +33,7 @@ pub struct TopicConfig {
     pub retention_bytes: Option<u64>,
     /// The time to live of messages, at least 1 ms. A message can set a shorter one. `None` means no limit.
     pub ttl: Option<Duration>,
-    /// The topic that receives the messages that match no binding to a subscription or a topic. A message that fails only a
-    /// header condition is sent there if no subscription receives it. The alternate topic is looked up by name for each
+    /// The topic that receives the messages that match no binding to a subscription or a topic. The alternate topic is looked up by name for each
     /// publish. While it does not exist, those messages are unrouted.
     pub alternate_topic: Option<TopicName>,
     /// Whether the newest message of each key is retained regardless of its age, for readers and later subscriptions.
@@ -53,6 +56,16 @@ pub struct TopicConfig {
     /// Whether the topic is deleted when its last binding to a subscription or a topic is removed. A binding is also
     /// removed when its destination is deleted. A topic that never had a binding stays.
     pub delete_when_unused: bool,
+    /// The most message ids to remember, at least 1. The oldest is forgotten to make room. With `None`, the topic refuses
+    /// publishes at the shard's limit.
+    pub message_ids_max: Option<u32>,
+    /// Whether the topic refuses publishes. It still receives forwarded messages and dead letters. Cannot be changed.
+    pub is_internal: bool,
+    /// Whether the topic holds a message with the header `x-delay` for that many milliseconds, and routes it only then. The
+    /// messages wait in [a subscription](crate::delay_subscription). Excludes retention and compaction, and cannot be changed.
+    pub has_delays: bool,
+    /// The settings from policies. `None` in [effective](Self::effective) settings.
+    pub policy: Option<Box<TopicPolicy>>,
 }
 
 /// How a topic selects the subscriptions for a message.
@@ -61,7 +74,7 @@ pub enum Routing {
     /// A message goes to each subscription that has a matching binding.
     #[default]
     Filters,
-    /// A message goes to the subscription whose name equals its subject, as in AMQP's default exchange.
+    /// A message goes to the subscription or stream whose name equals its subject, as in AMQP's default exchange.
     ///
     /// Subscriptions cannot be bound to the topic, because a backfill would miss or repeat the messages that are routed
     /// by name. The topic still forwards messages to other topics.
@@ -127,6 +140,20 @@ pub struct SubscriptionConfig {
     pub kind: SubscriptionKind,
     /// When the subscription is deleted automatically.
     pub lifetime: Lifetime,
+    /// Whether a dead letter without a destination is tried again until it has one. It does not expire, and counts towards a
+    /// backlog limit that refuses publishes. Has no effect without a dead-letter topic.
+    pub dead_letter_at_least_once: bool,
+    /// Whether a message that a consumer or the backlog limit rejects is dropped, instead of becoming a dead letter.
+    pub drop_rejected: bool,
+    /// The deduplication window, at least 1 ms. For this long after the subscription has received a published message with an id,
+    /// it skips other messages with that id. Dead letters, redrives and replays are never skipped.
+    pub message_id_window: Option<Duration>,
+    /// The most message ids to remember, at least 1. `None` means the shard's limit. The oldest is forgotten to make room.
+    pub message_ids_max: Option<u32>,
+    /// The type with which the subscription was created. Cannot be changed.
+    pub queue_type: QueueType,
+    /// The settings from policies. `None` in [effective](Self::effective) settings.
+    pub policy: Option<Box<SubscriptionPolicy>>,
 }
 
 impl Default for SubscriptionConfig {
@@ -145,6 +172,12 @@ impl Default for SubscriptionConfig {
             priority_max: 0,
             kind: SubscriptionKind::default(),
             lifetime: Lifetime::default(),
+            dead_letter_at_least_once: false,
+            drop_rejected: false,
+            message_id_window: None,
+            message_ids_max: None,
+            queue_type: QueueType::Native,
+            policy: None,
         }
     }
 }
@@ -220,7 +253,17 @@ impl SubscriptionConfig {
 
     /// Whether messages with a higher priority are delivered first.
     pub(crate) fn has_priorities(&self) -> bool {
-        self.priority_max > 0
+        self.priority_max > 0 || self.has_quorum_priorities()
+    }
+
+    /// Whether the subscription has the two priorities of a quorum queue.
+    pub(crate) fn has_quorum_priorities(&self) -> bool {
+        self.queue_type == QueueType::Quorum && self.priority_max == 0 && !self.kind.has_sticky_keys()
+    }
+
+    /// Whether a message can become a dead letter.
+    pub(crate) fn has_dead_letters(&self) -> bool {
+        self.dead_letters.messages_max > 0 || self.dead_letter_topic.is_some()
     }
 
     /// Whether routing needs the priority or the key of a message, and not only its subject. Once a message is stored,

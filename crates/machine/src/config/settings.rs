@@ -7,6 +7,7 @@ use super::backoff::Backoff;
 use crate::config::{SubscriptionConfig, TopicConfig};
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Entity, OpError};
+use crate::{SubscriptionPolicy, TopicPolicy};
 use quorate_types::{Subject, TopicName};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -69,6 +70,10 @@ settings! {
     MessageIdWindow(Option<Duration>) => message_id_window,
     /// Sets [`TopicConfig::delete_when_unused`].
     DeleteWhenUnused(bool) => delete_when_unused,
+    /// Sets [`TopicConfig::message_ids_max`].
+    MessageIdsMax(Option<u32>) => message_ids_max,
+    /// Sets [`TopicConfig::policy`].
+    Policy(Option<Box<TopicPolicy>>) => policy,
 }
 
 settings! {
@@ -109,6 +114,16 @@ settings! {
     Ttl(Option<Duration>) => ttl,
     /// Sets [`crate::BacklogLimit::excludes_leased`].
     BacklogExcludesLeased(bool) => backlog.excludes_leased,
+    /// Sets [`SubscriptionConfig::dead_letter_at_least_once`].
+    DeadLetterAtLeastOnce(bool) => dead_letter_at_least_once,
+    /// Sets [`SubscriptionConfig::drop_rejected`].
+    DropRejected(bool) => drop_rejected,
+    /// Sets [`SubscriptionConfig::message_id_window`].
+    MessageIdWindow(Option<Duration>) => message_id_window,
+    /// Sets [`SubscriptionConfig::message_ids_max`].
+    MessageIdsMax(Option<u32>) => message_ids_max,
+    /// Sets [`SubscriptionConfig::policy`].
+    Policy(Option<Box<SubscriptionPolicy>>) => policy,
 }
 
 /// How a change of settings treats messages that the new settings no longer retain.

@@ -39,7 +39,9 @@ macro_rules! with_row_type {
                 $function::<std::collections::BTreeMap<quorate_types::SessionId, crate::sessions::producers::FencedSession>>($($argument),*)
             }
             RowKey::TopicBinding(..) => $function::<quorate_types::Selector>($($argument),*),
-            RowKey::MessageIds(..) => $function::<rows::topic::IdPage>($($argument),*),
+            RowKey::NamespaceProperties => $function::<crate::NamespaceProperties>($($argument),*),
+            RowKey::Policy(_) => $function::<crate::Policy>($($argument),*),
+            RowKey::MessageIds(..) | RowKey::SubscriptionMessageIds(..) => $function::<rows::topic::IdPage>($($argument),*),
             RowKey::KeyIndex(..) => $function::<rows::topic::KeyPage>($($argument),*),
             RowKey::BlockPage(..) | RowKey::ReadyPage(..) | RowKey::DelayedPage(..) | RowKey::EntryPage(_) => {
                 $function::<Vec<u8>>($($argument),*)
@@ -63,7 +65,7 @@ macro_rules! with_row_type {
 
 /// Generates a key of any kind, with ids that are likely to exist.
 pub(super) fn any_key(source: &mut Source<'_>) -> Option<RowKey> {
-    let kind = source.byte() % 39;
+    let kind = source.byte() % 42;
     (0..4_usize).find_map(|ids| {
         let mut bytes = vec![kind];
         (0..ids).for_each(|_| bytes.extend(source.number().to_be_bytes()));

@@ -145,7 +145,8 @@ pub(super) fn shard() -> Driver {
             annotations: Annotations::from_iter([("owner", name)]),
         });
     }
-    let selector = Selector { filter: Filter::parse("a.*").unwrap(), headers: None };
+    let selector =
+        Selector { filter: Filter::parse("a.*").unwrap(), headers: None, arguments: Box::default() };
     for (from, to, start) in [
         ("orders", "s-1", Start::Latest),
         ("orders", "s-2", Start::Offset(0)),
@@ -213,7 +214,8 @@ pub(super) fn follow_up_ops() -> Vec<(Op, Bytes)> {
         create_topic: false,
         annotations: Annotations::new(),
     });
-    let selectors = vec![Selector { filter: Filter::parse("#").unwrap(), headers: None }];
+    let selectors =
+        vec![Selector { filter: Filter::parse("#").unwrap(), headers: None, arguments: Box::default() }];
     let start = Start::Latest;
     let bind = Op::Shard(ShardOp::Bind {
         topic: topic_9,

@@ -10,6 +10,9 @@ use crate::op::restore::RestoreEntry;
 use crate::op::restore::RestoreProgress;
 use crate::op::restore::RestoreStep;
 use crate::op::restore::ShardHeader;
+use crate::{
+    NamespaceConfig, NamespaceProperties, NamespaceSetting, Policy, PolicyKind, PolicyValue, QueueType,
+};
 
 use crate::op::applied::Answer;
 use crate::op::{ShardOp, SystemOp};
@@ -189,4 +192,38 @@ pub(super) fn examples() -> Vec<Example> {
     all.extend(Permission::ALL.map(|permission| Example::variant("permission", permission)));
     all.extend(rows());
     all
+}
+
+pub(super) fn policy() -> Policy {
+    let values = [PolicyValue::Flag(true), PolicyValue::Integer(-1), PolicyValue::Text("dead".into())];
+
+    Policy {
+        kind: PolicyKind::Operator,
+        name: "cap".into(),
+        pattern: "^a".into(),
+        apply_to: "all".into(),
+        priority: 3,
+        definition: ["a", "b", "c"].map(str::to_owned).into_iter().zip(values).collect(),
+    }
+}
+
+pub(super) fn namespace_settings() -> Vec<NamespaceSetting> {
+    vec![
+        NamespaceSetting::Policy(policy().into()),
+        NamespaceSetting::NoPolicy(PolicyKind::User, "old".into()),
+        NamespaceSetting::QueuesMax(Some(5)),
+        NamespaceSetting::ConnectionsMax(Some(6)),
+        NamespaceSetting::Protected(true),
+        NamespaceSetting::DefaultQueueType(Some(QueueType::Classic)),
+        NamespaceSetting::Description("shop".into()),
+        NamespaceSetting::Tags(vec!["eu".into()]),
+    ]
+}
+
+pub(super) fn namespace_properties() -> NamespaceProperties {
+    let mut config = NamespaceConfig::default();
+    for setting in namespace_settings() {
+        config.replace(setting);
+    }
+    config.properties
 }

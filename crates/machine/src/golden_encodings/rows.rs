@@ -114,7 +114,6 @@ fn block(origin: Option<Origin>) -> Block {
         timestamp: Millis::new(1 << 41),
         unsettled: 3_000,
         has_timed_messages: true,
-        byte_accounted: true,
         origin: origin.map(Box::new),
         newest_count: 2,
     }
@@ -131,6 +130,7 @@ fn origins() -> [(&'static str, Option<Origin>); 3] {
         },
         key: label().key,
         priority: 3,
+        payload_bytes: Some(300),
     };
     let mut death = Death {
         failure: "out of stock".parse().ok(),
@@ -228,7 +228,8 @@ fn subscription_rows() -> Vec<Example> {
     full.keys_indexed_below = 300;
     let plain = Subscription::new(SUBSCRIPTION, subscription(), SubscriptionConfig::default());
     for (name, mut subscription) in [("plain", plain), ("full", full)] {
-        (subscription.attach_count, subscription.backlog_bytes) = (1 << 40, 1 << 50);
+        subscription.attach_count = 1 << 40;
+        subscription.unmeasured_from = Some(1 << 50);
         subscription.counters = MessageCounters {
             routed: 1_000,
             acked: 301,
@@ -271,7 +272,7 @@ fn subscription_rows() -> Vec<Example> {
         failure: "out of stock".parse().ok(),
         reason: DeathReason::MaxAttempts,
         dead_lettered_at: Millis::new(1 << 41),
-        is_pending: true,
+        state: crate::shard::MoveState::Pending,
         bytes: 1 << 40,
     };
     let mut dead_letters = DeadLetters::default();
@@ -321,6 +322,18 @@ fn subscription_rows() -> Vec<Example> {
     let decode = |bytes: &[u8]| decode_row(bytes).map(|(name, stored)| (name, Mark { number: 7, ..stored }));
     all.extend(Example::plain_row((RowKey::TopicAnnotations(TOPIC), ""), annotations()));
     all.extend(Example::plain_row((RowKey::SubscriptionAnnotations(SUBSCRIPTION), ""), annotations()));
+    all.extend(Example::plain_row(
+        (RowKey::NamespaceProperties, ""),
+        super::administration::namespace_properties(),
+    ));
+    all.extend(Example::plain_row(
+        (RowKey::Policy(KeyHash::of(b"cap")), ""),
+        super::administration::policy(),
+    ));
+    all.extend(Example::plain_row(
+        (RowKey::SubscriptionMessageIds(SUBSCRIPTION, 1), ""),
+        rows::topic::IdPage { first: 512, ids: Vec::new() },
+    ));
     all.extend(Example::row((RowKey::Mark(SUBSCRIPTION, 7), ""), (name, mark), bytes, decode));
     all
 }

@@ -68,6 +68,7 @@ pub(super) fn label() -> Label {
         rest_due_after_secs: 7_200,
         revocations: 300,
         redriven: Some(DeathReason::Rejected),
+        payload_bytes: Some(300),
     }
 }
 
@@ -83,6 +84,10 @@ pub(super) fn topic_config() -> TopicConfig {
         routing: Routing::Name,
         hash_input: crate::HashInput::Header("customer".into()),
         delete_when_unused: true,
+        message_ids_max: Some(9),
+        is_internal: true,
+        has_delays: false,
+        policy: Some(Box::default()),
     }
 }
 
@@ -114,6 +119,12 @@ pub(super) fn subscription_config() -> SubscriptionConfig {
             delete_when_unused: true,
             expires_after: Some(Duration::from_secs(300)),
         },
+        dead_letter_at_least_once: true,
+        drop_rejected: false,
+        message_id_window: Some(Duration::from_secs(8)),
+        message_ids_max: Some(9),
+        queue_type: crate::QueueType::Quorum,
+        policy: Some(Box::default()),
     }
 }
 
@@ -141,6 +152,7 @@ pub(super) fn selector() -> Selector {
     Selector {
         filter: Filter::parse("orders.*.packed").unwrap(),
         headers: Some(HeaderMatch::new(MatchRule::Any, headers).unwrap()),
+        arguments: "{}".into(),
     }
 }
 
@@ -190,7 +202,7 @@ fn session_ops() -> Vec<SessionOp> {
             timeout: Duration::from_secs(3_600),
             owner: SessionOwner::User(KeyHash::of(b"anna")),
         },
-        SessionOp::DeleteProducer { producer },
+        SessionOp::DeleteProducer { producer, user: None },
         SessionOp::CloseSession { session: SessionId::new(300) },
         SessionOp::ExpireNode { session: SessionId::new(301) },
         SessionOp::SetNodeFailure {
@@ -300,6 +312,11 @@ fn message_ops() -> Vec<ShardOp> {
             to: 70_000,
             matches: vec![Match { offset: 301, count: 2, options: options() }],
         },
+        ShardOp::ConfigureNamespace(super::administration::namespace_settings()),
+        ShardOp::Measure {
+            subscription: SubscriptionId::new(3),
+            runs: vec![crate::MeasuredRun { position: 1, count: 2, payload_bytes: 300 }],
+        },
         ShardOp::MoveDeadLetters {
             subscription: SubscriptionId::new(5),
             runs: vec![crate::DeadLetterRun {
@@ -308,6 +325,7 @@ fn message_ops() -> Vec<ShardOp> {
                 count: 2,
                 subject: "a.b".to_owned(),
                 options: options(),
+                payload_bytes: Some(300),
             }],
         },
         ShardOp::Rewrite(vec![
@@ -347,7 +365,14 @@ fn discarded() -> Vec<Discarded> {
 
 fn appended() -> Appended {
     let duplicate_of = Some(LogId { term: 2, index: 70_000 });
-    Appended { first_offset: 300, count: 4, routed: 2, duplicate_of, discarded: discarded() }
+    Appended {
+        first_offset: 300,
+        count: 4,
+        routed: 2,
+        duplicate_of,
+        discarded: discarded(),
+        refused: discarded(),
+    }
 }
 
 fn answers() -> Vec<Answer> {
@@ -386,6 +411,7 @@ fn lease_run() -> LeaseRun {
         attempt: 2,
         revocations: 1,
         granted_before: 1 << 40,
+        is_redriven: true,
     }
 }
 
@@ -422,7 +448,12 @@ fn nested_values() -> Vec<Example> {
         Backoff::Linear { step: second, max: 5 * second },
         Backoff::Exponential { first: second, max: 5 * second },
     ];
-    let full = [WhenFull::RejectPublish, WhenFull::DropOldest, WhenFull::DeadLetterOldest];
+    let full = [
+        WhenFull::RejectPublish,
+        WhenFull::DropOldest,
+        WhenFull::DeadLetterOldest,
+        WhenFull::DeadLetterNewest,
+    ];
     let kinds = [
         SubscriptionKind::Shared,
         SubscriptionKind::Exclusive,

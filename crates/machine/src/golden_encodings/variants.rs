@@ -58,6 +58,7 @@ variants! {
         CreateTopic ConfigureTopic DeleteTopic CreateSubscription ConfigureSubscription DeleteSubscription RenewSubscription Bind Unbind
         BindTopic UnbindTopic Publish Commit Cancel Attach Detach SetCredit MakePassive Pull Settle SetPaused Purge Seek PreviewSeek Mark DeleteMark
         ResolveDeadLetters Backfill Rewrite MoveDeadLetters CloseShard CloseForRestore OpenShard Restore
+        ConfigureNamespace Measure
     }
     "system_op" SystemOp {
         FormCluster RegisterNode JoinNode RemoveNode ForgetNode BeginDrain EndDrain MoveGroup GroupMoved
@@ -73,6 +74,7 @@ variants! {
         ExpiredProducers TopicBinding MessageIds KeyIndex BlockPage Restore RestoredNamespace User Role Quota NodeStatus GroupMove RemovedNode Drain
         FencedProducers Superseded DeadLetters TopicAnnotations SubscriptionAnnotations Cancelled
         ReadyPage DelayedPage EntryPage
+        SubscriptionMessageIds NamespaceProperties Policy
     }
     "effect" Effect { Deliver CloseConsumer DropBlock PlacementChanged RecordAck }
     "origin" Origin { Session Unnumbered }
@@ -86,15 +88,16 @@ variants! {
     "abandonment" Abandonment { LastConsumerLeft OwnerEnded }
     "run_place" RunLocation { Queued Dead }
     "configure_mode" ConfigureMode { KeepMessages AllowDeletion DryRun }
-    "topic_setting" TopicSetting { RetentionAge RetentionBytes Ttl AlternateTopic Compacted MessageIdWindow DeleteWhenUnused }
+    "topic_setting" TopicSetting { RetentionAge RetentionBytes Ttl AlternateTopic Compacted MessageIdWindow DeleteWhenUnused MessageIdsMax Policy }
     "routing" Routing { Filters Name Hash }
     "filter_kind" FilterKind { Pattern Exact All }
     "subscription_setting" SubscriptionSetting {
         LeaseTimeout MaxAttempts IsolateLastAttempt Backoff DeadLetterTopic DeadLetterExpired DeadLetterAge DeadLetterMessagesMax DeadLetterBytesMax
         BacklogMessagesMax BacklogBytesMax WhenFull DeleteWhenUnused ExpiresAfter DeadLetterSubject Ttl BacklogExcludesLeased
+        DeadLetterAtLeastOnce DropRejected MessageIdWindow MessageIdsMax Policy
     }
     "backoff" Backoff { None Fixed Linear Exponential }
-    "when_full" WhenFull { RejectPublish DropOldest DeadLetterOldest }
+    "when_full" WhenFull { RejectPublish DropOldest DeadLetterOldest DeadLetterNewest }
     "subscription_kind" SubscriptionKind { Shared Exclusive Failover KeyShared }
     "match_rule" MatchRule { All Any }
     "death" DeathReason { Rejected MaxAttempts Expired BacklogFull }

@@ -31,6 +31,7 @@ impl Machine {
                 self.require_shard()?;
                 check_shard_origin(op, origin, &self.sessions)?;
                 check_not_exited(origin, &self.sessions)?;
+                self.require_shard()?.check_not_internal(op)?;
                 self.execute_shard_op(op, origin, fragment, ctx)
             }
             Op::System(op) => self.execute_system_op(op, origin, ctx),
@@ -49,7 +50,7 @@ impl Machine {
             SessionOp::OpenProducer { producer, instance, timeout, owner } => {
                 self.open_producer(producer, *owner, *instance, *timeout, ctx)
             }
-            SessionOp::DeleteProducer { producer } => self.delete_producer(producer, ctx),
+            SessionOp::DeleteProducer { producer, user } => self.delete_producer(producer, *user, ctx),
             SessionOp::CloseSession { session } => self.close_session(*session, ctx),
             SessionOp::ExpireNode { session } => {
                 require_leader(origin)?;
@@ -178,6 +179,10 @@ impl Machine {
                 self.require_shard()?.close_for_restore(*revision, *dry_run, ctx)
             }
             ShardOp::OpenShard { revision, place } => self.require_shard()?.open(*revision, *place, ctx),
+            ShardOp::ConfigureNamespace(settings) => self.require_shard()?.configure_namespace(settings, ctx),
+            ShardOp::Measure { subscription, runs } => {
+                self.require_shard()?.measure(*subscription, runs, ctx)
+            }
             ShardOp::Restore(restore) => self.restore(restore, fragment, ctx),
         }
     }
@@ -266,6 +271,8 @@ fn check_shard_origin(op: &ShardOp, origin: Option<SessionId>, sessions: &Sessio
         | ShardOp::CloseShard { .. }
         | ShardOp::CloseForRestore { .. }
         | ShardOp::OpenShard { .. }
+        | ShardOp::ConfigureNamespace(_)
+        | ShardOp::Measure { .. }
         | ShardOp::Restore(_) => Ok(()),
     }
 }

@@ -24,7 +24,6 @@ use quorate_types::{GroupId, Limits, LogId, Millis, ProducerName, SessionId, sim
 mod dispatch;
 mod hash_chain;
 mod load;
-mod split;
 mod steps;
 
 /// The part of the state that depends on the kind of group.
@@ -102,6 +101,9 @@ impl Machine {
         let mut fragment = fragments_fill_block(batch).then_some(0u32);
         let mut replies = Vec::with_capacity(batch.ops.len());
         for envelope in &batch.ops {
+            if let Some(shard) = self.shard_mut() {
+                shard.update_limited_subscriptions(&mut ctx);
+            }
             replies.push(self.apply_operation(envelope, fragment, &mut ctx));
             let bytes = u32::try_from(envelope.op.fragment_bytes()).ok();
             fragment = fragment.and_then(|at| at.checked_add(bytes?));

@@ -9,7 +9,9 @@ use crate::context::STEPS_PER_LEASE;
 use crate::op::publishes::PublishView;
 use crate::op::settlement::Settlement;
 use crate::op::{CommitSettle, ConsumerIdentity, ConsumerMode, Op, ShardOp};
-use crate::shard::{Content, STEPS_PER_BINDING, STEPS_PER_CONTENT, STEPS_PER_ROUTE, Shard, Subscription};
+use crate::shard::{
+    Content, Messages, STEPS_PER_BINDING, STEPS_PER_CONTENT, STEPS_PER_ROUTE, Shard, Subscription,
+};
 use quorate_types::{ConsumerId, TopicId};
 
 /// How the steps of routing are estimated.
@@ -174,20 +176,18 @@ impl Shard {
     ) -> u64 {
         // A bound would have to visit all topics downstream, or assume that all headers match.
         let simple_topic =
-            self.topics.get(&topic).filter(|topic| !topic.forwards() && !topic.reads_content());
+            self.topics.get(&topic).filter(|topic| !self.forwards(topic) && !topic.needs_content());
 
         match (estimate, simple_topic) {
             (Estimate::UpperBound, Some(topic)) => {
                 let runs = publish.runs.counts().count();
-                let fragments = publish.split_fragments.len();
 
-                // A split publish is routed again in fragments, each of which can divide a run.
-                let split_runs = if fragments == 0 { 0 } else { runs + fragments };
-                topic.steps_per_run_bound().saturating_mul((runs + split_runs).max(1) as u64)
+                topic.steps_per_run_bound().saturating_mul(runs.max(1) as u64)
             }
             _ => {
                 let mut steps_left = steps_max;
-                let routing = self.route_publish(topic, publish, Content::UNKNOWN, &mut steps_left);
+                let routing =
+                    self.route_within(topic, Messages::new(publish.runs, Content::UNKNOWN), &mut steps_left);
                 let read_count = if routing.is_some_and(|routing| routing.depends_on_content) {
                     publish.count()
                 } else {

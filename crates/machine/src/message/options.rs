@@ -85,9 +85,16 @@ pub(crate) struct Label {
     pub(crate) revocations: u32,
     /// Why the messages were dead letters, if they were redriven.
     pub(crate) redriven: Option<DeathReason>,
+    /// The size of each payload, in subscriptions with a limit in bytes. `None` until the messages are measured.
+    pub(crate) payload_bytes: Option<u32>,
 }
 
 impl Label {
+    /// The bytes with which `count` messages count towards a limit.
+    pub(crate) fn bytes_of(self, count: u64) -> u64 {
+        count.saturating_mul(self.payload_bytes.unwrap_or(0).into())
+    }
+
     /// Number of attempts that the messages have used in `deliveries` deliveries.
     pub(crate) fn attempts_used(self, deliveries: u32) -> u32 {
         deliveries.saturating_sub(self.revocations)

@@ -146,7 +146,7 @@ pub enum DeathReason {
     MaxAttempts,
     /// The message's time to live ended, and it was not leased to a consumer.
     Expired,
-    /// The subscription exceeded its backlog limit, and this was its oldest message.
+    /// The subscription exceeded its backlog limit, and evicted or refused the message.
     BacklogFull,
 }
 

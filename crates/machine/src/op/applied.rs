@@ -130,8 +130,7 @@ pub enum Answer {
     },
 }
 
-/// Consecutive messages of a publish that were stored nowhere: no subscription matched them, and no topic that they
-/// reached retains them.
+/// Consecutive messages of a publish that were not stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Discarded {
     /// The index of the first message within the publish, from 0.
@@ -153,8 +152,10 @@ pub struct Appended {
     /// The log entry that first published this message id, if the publish is a duplicate. The other fields then repeat
     /// the original result.
     pub duplicate_of: Option<LogId>,
-    /// Messages that were stored nowhere, in order.
+    /// Messages that no subscription has matched and no topic retains, in order.
     pub discarded: Vec<Discarded>,
+    /// Messages that at least one subscription has refused, in order. Empty for an all-or-nothing publish.
+    pub refused: Vec<Discarded>,
 }
 
 /// The result of one settlement.
@@ -227,12 +228,15 @@ pub struct LeaseRun {
     pub revocations: u32,
     /// Number of messages that were granted to the consumer before this run, since it attached (see `Detach::written`).
     pub granted_before: u64,
+    /// Whether a redrive has returned the messages to the subscription.
+    pub is_redriven: bool,
 }
 
 impl LeaseRun {
     /// Whether `next` directly follows this run, so that the two can be merged.
     pub fn is_continued_by(&self, next: &Self) -> bool {
         self.topic == next.topic
+            && self.is_redriven == next.is_redriven
             && (self.attempt, self.revocations) == (next.attempt, next.revocations)
             && self.position + self.count == next.position
             && self.offset + self.count == next.offset

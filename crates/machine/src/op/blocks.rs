@@ -114,3 +114,14 @@ pub struct Match {
     /// The options that the messages were published with.
     pub options: MessageOptions,
 }
+
+/// Consecutive messages of a subscription whose payloads have the same size.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MeasuredRun {
+    /// The position of the first message.
+    pub position: u64,
+    /// Number of messages.
+    pub count: u64,
+    /// The size of each payload.
+    pub payload_bytes: u32,
+}

@@ -17,7 +17,8 @@ pub enum DeadLetterSource {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DeadLetterAction {
     /// Moves each message to the end of the queue of the subscription that gave up on it, with an attempt count of 0
-    /// and no time to live. Skips the message if that subscription no longer exists.
+    /// and no time to live. Skips the message if that subscription no longer exists, or is a *delay queue*: it lets
+    /// messages expire into a dead-letter topic, and has no consumer.
     Redrive,
     /// Deletes the messages.
     Discard,
@@ -49,9 +50,11 @@ pub struct DeadLetterRun {
     pub count: u64,
     /// The subject, or a [list of subjects](quorate_types::SUBJECT_SEPARATOR).
     pub subject: String,
-    /// Only the key and the priority apply.
+    /// A dead letter keeps only its key and its priority. A message whose delay has ended keeps all options.
     pub options: MessageOptions,
     /// The encoded message without its payload, and with the headers of its death. If routing needs it and it is missing, the
     /// dead letters stay pending.
     pub content: Option<Bytes>,
+    /// The size of each payload. The leader leaves it out unless a subscription has a limit in bytes.
+    pub payload_bytes: Option<u32>,
 }

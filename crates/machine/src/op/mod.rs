@@ -23,7 +23,7 @@ mod start;
 mod system;
 
 pub use blocks::{
-    CompactedBlock, Match, MovedBlock, MovedFragments, RetainedRun, Rewrite, RunLocation, RunRef,
+    CompactedBlock, Match, MeasuredRun, MovedBlock, MovedFragments, RetainedRun, Rewrite, RunLocation, RunRef,
 };
 pub use consumer_mode::ConsumerMode;
 pub use dead_letters::{DeadLetterAction, DeadLetterRange, DeadLetterRun, DeadLetterSource};
@@ -85,15 +85,6 @@ impl Op {
         publishes.into_iter().flat_map(Publishes::iter)
     }
 
-    /// The publishes of a publish or a commit, so that the leader can replace them before it proposes the operation.
-    pub fn publishes_mut(&mut self) -> Option<&mut Publishes> {
-        match self {
-            Self::Shard(ShardOp::Publish(publishes)) => Some(publishes),
-            Self::Shard(ShardOp::Commit(commit)) => Some(&mut commit.publishes),
-            _ => None,
-        }
-    }
-
     /// Number of bytes of the entry block (see [`crate::block`]) that belong to this operation.
     pub fn fragment_bytes(&self) -> u64 {
         let Self::Shard(op) = self else { return 0 };
@@ -124,9 +115,14 @@ impl Op {
             }
             ShardOp::Restore(restore) => restore.heap_bytes(),
             ShardOp::Backfill { matches, .. } => size_of_val(matches.as_slice()),
-            ShardOp::MoveDeadLetters { runs, .. } => {
-                runs.iter().map(|run| size_of_val(run) + run.subject.len()).sum()
-            }
+            ShardOp::MoveDeadLetters { runs, .. } => runs
+                .iter()
+                .map(|run| {
+                    size_of_val(run)
+                        + run.subject.len()
+                        + run.content.as_ref().map_or(0, |content| content.len())
+                })
+                .sum(),
             ShardOp::Rewrite(rewrites) => rewrites.iter().map(Rewrite::heap_bytes).sum(),
             // The other operations are rare, but some contain long lists or strings, so their encoded length is used.
             _ => codec::encoded_len(self),

@@ -75,7 +75,7 @@ impl Publish {
             message_bytes_max: self.message_bytes_max,
             create_topic: self.create_topic,
             mandatory: self.mandatory,
-            split_fragments: &[],
+            allow_partial: false,
         });
     }
 }

@@ -7,9 +7,6 @@ use bytes::{Bytes, BytesMut};
 use quorate_types::TopicName;
 use std::ops::Range;
 
-/// The sizes of consecutive messages in a publish differ by at most this factor.
-const SIZE_FACTOR_MAX: usize = 2;
-
 /// Messages that are not yet submitted, in order. Consecutive ones share a publish where that changes no result.
 #[derive(Debug, Default)]
 pub struct PublishBatch {
@@ -32,10 +29,8 @@ pub struct NewMessage<'a> {
     pub further_subjects: &'a str,
     /// The options that the state machine needs.
     pub options: MessageOptions,
-    /// Whether the message may share the outcome of the previous one. The shard stores or refuses a publish as a whole.
+    /// Whether the message may share the outcome of the previous one.
     pub may_share_outcome: bool,
-    /// Whether a subscription has a limit in bytes. The shard counts the average size of a publish's messages.
-    pub needs_exact_size: bool,
 }
 
 /// The ranges refer to [`PublishBatch::stored`].
@@ -122,7 +117,7 @@ impl PublishBatch {
             block::append_fragment(&mut fragments, &bodies);
 
             builder.push(&PublishView {
-                split_fragments: &[],
+                allow_partial: true,
                 topic: publish.topic.as_str(),
                 runs: Runs::Listed(&runs),
                 fragment_bytes: to_u32(fragments.len()) - fragment_start,
@@ -138,15 +133,10 @@ impl PublishBatch {
 
 impl BatchedMessage {
     fn can_share_publish(&self, next: &NewMessage<'_>) -> bool {
-        // A queue can get a limit in bytes later, so the average size of a publish must never be far off.
-        let factor_max = if next.needs_exact_size { 1 } else { SIZE_FACTOR_MAX };
-        let smaller = self.stored.len().min(next.stored.len());
-        let larger = self.stored.len().max(next.stored.len());
-
         // The shard recognizes a duplicate only if it is alone in its publish.
         let has_id = self.options.message_id.is_some() || next.options.message_id.is_some();
 
-        next.may_share_outcome && !has_id && larger <= smaller * factor_max
+        next.may_share_outcome && !has_id
     }
 }
 

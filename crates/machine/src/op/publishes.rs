@@ -7,19 +7,17 @@
 //!
 //! ```text
 //! publish = [topic length u8][flags u8][fragment length u32][largest message u32][length of runs u32][topic][runs]
-//!           [number of fragments u32 and their headers, only with flag 4]
 //! run     = [subject length u16][count u32][subject][options]
 //! ```
 //! Lengths are in bytes, and all numbers are little-endian. [`MessageOptions`] defines the encoding of the options.
-//! Flag 1 is `create_topic` and flag 2 is `mandatory`.
+//! Flag 1 is `create_topic`, flag 2 is `mandatory`, and flag 4 is `allow_partial`.
 //!
 //! The messages of a run have the same subject and options. The payloads are not encoded here: the payloads
-//! of each publish form one fragment of the entry block (see [`crate::block`]), unless the leader has split it.
+//! of each publish form one fragment of the entry block (see [`crate::block`]).
 
-use crate::block::{self, FragmentHeader, FragmentSize};
 use crate::message::options::MessageOptions;
 use crate::op::Publish;
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{BufMut, Bytes};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use thiserror::Error;
@@ -30,7 +28,7 @@ const RUN_HEADER_BYTES: usize = 6;
 const PUBLISH_BYTES_TYPICAL: usize = 128;
 const CREATE_TOPIC: u8 = 1;
 const MANDATORY: u8 = 2;
-const IS_SPLIT: u8 = 4;
+const ALLOW_PARTIAL: u8 = 4;
 
 /// An ordered list of encoded publishes.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,9 +72,9 @@ pub struct PublishView<'a> {
     /// Whether to refuse the entire publish (`UNROUTABLE`) if one of its messages reaches no subscription, either
     /// directly or through forwarding.
     pub mandatory: bool,
-    /// The fragments into which the leader has split the messages ([`crate::Machine::split_by_size`]), or none.
-    /// `fragment_bytes` is their total length.
-    pub split_fragments: &'a [FragmentHeader],
+    /// Whether each message is stored wherever it fits ([`crate::Appended::refused`]). Otherwise one full subscription refuses the
+    /// whole publish, as it always does in a commit.
+    pub allow_partial: bool,
 }
 
 /// Consecutive messages with the same subject and options.
@@ -156,12 +154,12 @@ impl PublishesBuilder {
 
         let create = if publish.create_topic { CREATE_TOPIC } else { 0 };
         let mandatory = if publish.mandatory { MANDATORY } else { 0 };
-        let is_split = if publish.split_fragments.is_empty() { 0 } else { IS_SPLIT };
+        let partial = if publish.allow_partial { ALLOW_PARTIAL } else { 0 };
 
         let bytes = &mut self.bytes;
         bytes.reserve(PUBLISH_BYTES_TYPICAL);
         bytes.put_u8(u8::try_from(publish.topic.len()).unwrap_or(u8::MAX));
-        bytes.put_u8(create | mandatory | is_split);
+        bytes.put_u8(create | mandatory | partial);
         bytes.put_u32_le(publish.fragment_bytes);
         bytes.put_u32_le(publish.message_bytes_max);
         let length_position = bytes.len();
@@ -176,11 +174,6 @@ impl PublishesBuilder {
         }
         let length = u32::try_from(bytes.len() - begin).unwrap_or(u32::MAX);
         bytes[length_position..][..size_of::<u32>()].copy_from_slice(&length.to_le_bytes());
-
-        if !publish.split_fragments.is_empty() {
-            bytes.put_u32_le(u32::try_from(publish.split_fragments.len()).unwrap_or(u32::MAX));
-            bytes.put_slice(publish.split_fragments.as_flattened());
-        }
 
         self.totals.add_to_totals(publish);
     }
@@ -197,11 +190,9 @@ fn next_publish<'a>(rest: &mut &'a [u8]) -> Option<PublishView<'a>> {
     let ([topic, flags, numbers @ ..], tail) = rest.split_first_chunk::<PUBLISH_HEADER_BYTES>()?;
     let [f0, f1, f2, f3, m0, m1, m2, m3, runs @ ..] = numbers;
     let (topic, tail) = tail.split_at_checked(usize::from(*topic))?;
-    let (runs, mut tail) = tail.split_at_checked(u32::from_le_bytes(*runs) as usize)?;
+    let (runs, tail) = tail.split_at_checked(u32::from_le_bytes(*runs) as usize)?;
 
-    let fragment_count = if flags & IS_SPLIT == 0 { 0 } else { tail.try_get_u32_le().ok()? };
-    let split_fragments: &[FragmentHeader] = tail.as_chunks().0.get(..fragment_count as usize)?;
-    *rest = &tail[size_of_val(split_fragments)..];
+    *rest = tail;
 
     Some(PublishView {
         topic: std::str::from_utf8(topic).ok()?,
@@ -210,7 +201,7 @@ fn next_publish<'a>(rest: &mut &'a [u8]) -> Option<PublishView<'a>> {
         message_bytes_max: u32::from_le_bytes([*m0, *m1, *m2, *m3]),
         create_topic: flags & CREATE_TOPIC != 0,
         mandatory: flags & MANDATORY != 0,
-        split_fragments,
+        allow_partial: flags & ALLOW_PARTIAL != 0,
     })
 }
 
@@ -234,7 +225,7 @@ impl TryFrom<Bytes> for Publishes {
             let mut runs = publish.runs;
             runs.by_ref().for_each(drop);
             // Iteration stops before the end at a malformed run.
-            if !matches!(runs, Runs::Encoded([])) || !publish.has_valid_split() {
+            if !matches!(runs, Runs::Encoded([])) {
                 return Err(MalformedPublishes);
             }
             totals.add_to_totals(&publish);
@@ -259,22 +250,6 @@ impl PublishView<'_> {
     /// Number of messages in the publish.
     pub fn count(&self) -> u64 {
         self.runs.counts().map(u64::from).sum()
-    }
-
-    /// Whether the split fragments, if there are any, add up to the publish.
-    fn has_valid_split(&self) -> bool {
-        let mut count = 0;
-        let mut bytes = 0;
-
-        for size in self.split_fragments.iter().map(FragmentSize::from) {
-            if size.count == 0 || (size.bytes as usize) < block::fragment_bytes(size.count as usize, 0) {
-                return false;
-            }
-            count += u64::from(size.count);
-            bytes += u64::from(size.bytes);
-        }
-
-        count == 0 || (count == self.count() && bytes == u64::from(self.fragment_bytes))
     }
 }
 
@@ -379,25 +354,6 @@ mod tests {
             assert_eq!(Publishes::try_from(encoded(&runs.concat())), Err(MalformedPublishes));
         }
         assert_eq!(Publishes::try_from(encoded(&not_utf8)), Err(MalformedPublishes));
-    }
-
-    #[test]
-    fn split_fragments_must_add_up_to_their_publish() {
-        let whole = Publishes::new([&publish("a", &[("s", 3)], 50)]);
-        let header = |bytes, count| [bytes, 0, 0, 0, count, 0, 0, 0];
-
-        for (headers, is_valid) in [
-            ([header(20, 1), header(30, 2)], true),
-            ([header(20, 1), header(31, 2)], false),
-            ([header(20, 2), header(30, 2)], false),
-            ([header(20, 0), header(30, 3)], false),
-            ([header(11, 1), header(39, 2)], false),
-        ] {
-            let mut builder = PublishesBuilder::default();
-            builder.push(&PublishView { split_fragments: &headers, ..whole.iter().next().unwrap() });
-
-            assert_eq!(Publishes::try_from(Bytes::from(builder.build())).is_ok(), is_valid, "{headers:?}");
-        }
     }
 
     proptest! {

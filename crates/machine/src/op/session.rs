@@ -43,6 +43,8 @@ pub enum SessionOp {
     DeleteProducer {
         /// The producer to delete.
         producer: ProducerName,
+        /// If set, a producer that this user could not open is not deleted.
+        user: Option<SessionOwner>,
     },
     /// Closes a client session. Refused for the session of a producer or a node.
     CloseSession {

@@ -12,6 +12,7 @@ use crate::config::annotations::{AnnotationChange, Annotations};
 use crate::config::settings::{ConfigureMode, SubscriptionSetting, TopicSetting};
 use crate::config::{SubscriptionConfig, TopicConfig};
 use crate::op::restore::Restore;
+use crate::{MeasuredRun, NamespaceSetting};
 use quorate_types::{
     ConsumerId, MarkName, Selector, ShardPlace, SubscriptionId, SubscriptionName, TopicId, TopicName,
     UserName,
@@ -347,6 +348,15 @@ pub enum ShardOp {
     },
     /// One step of restoring a shard from a backup. Answer: [`crate::Answer::Restored`].
     Restore(Box<Restore>),
+    /// Changes policies, limits or the description of the namespace, all in one step. The leader then assigns the policies.
+    ConfigureNamespace(Vec<NamespaceSetting>),
+    /// Records the sizes of [unmeasured](crate::Unmeasured) messages, which the leader has read.
+    Measure {
+        /// The subscription with a limit in bytes.
+        subscription: SubscriptionId,
+        /// The sizes, in order of position.
+        runs: Vec<MeasuredRun>,
+    },
 }
 
 impl From<ShardOp> for Op {

@@ -8,6 +8,8 @@ use quorate_types::{
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::Entity;
+
 /// An operation with an invalid argument.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
 pub enum Invalid {
@@ -47,7 +49,9 @@ pub enum Invalid {
     TopicName,
     #[error("the time to live of topic {0} is less than 1 ms: choose a longer one, or none")]
     ZeroTtl(TopicName),
-    #[error("the message id window of topic {0} is less than 1 ms: choose a longer one, or none")]
+    #[error(
+        "the message id window of topic {0} is less than 1 ms or holds no id: choose a larger one, or none"
+    )]
     ZeroMessageIdWindow(TopicName),
     #[error("invalid settings for subscription {subscription}: {problem}")]
     Setting { subscription: SubscriptionName, problem: InvalidSetting },
@@ -55,6 +59,16 @@ pub enum Invalid {
         "topic {0} routes by hash, so it cannot be replayed and its bindings cannot compare headers: bind from the latest message, without headers"
     )]
     ReplayWithHashRouting(TopicName),
+    #[error(
+        "topic {0} holds delayed messages, so it cannot be retained, compacted or replayed: bind another topic to it for that"
+    )]
+    ReplayWithDelays(TopicName),
+    #[error("topic {0} cannot hold delayed messages, because its namespace has several shards")]
+    DelaysWithShards(TopicName),
+    #[error("{0} belongs to the broker, so it cannot be changed or used in this way")]
+    Internal(Entity),
+    #[error("{0} cannot be both a queue and a stream: choose another name")]
+    QueueAndStream(String),
     #[error(
         "no subscription can be bound to topic {0}, because it routes by name: publish with the name of the subscription as the subject, or forward the messages to another topic"
     )]
@@ -187,6 +201,8 @@ pub enum InvalidSetting {
     ZeroTtl,
     #[error("the subscription would expire after less than 1 ms; choose a longer time, or none")]
     ZeroExpiry,
+    #[error("the message id window is less than 1 ms or holds no id; choose a larger one, or none")]
+    ZeroMessageIdWindow,
     #[error(
         "a subscription cannot be deleted automatically in a namespace with several shards; use a namespace with one shard"
     )]

@@ -68,6 +68,14 @@ pub enum Limit {
     )]
     Keys { topic: TopicName, max: u32 },
 
+    // Limits of a namespace.
+    #[error("the queue limit ({max}) is reached: delete a queue, or raise max-queues")]
+    Queues { max: i64 },
+    #[error("the policies of the namespace would have more than {max} bytes: delete unused policies")]
+    PolicyBytes { max: usize },
+    #[error("a policy, a description or a list of tags has more than {max} bytes: shorten it")]
+    SettingBytes { max: usize },
+
     // Limits of annotations.
     #[error("the annotations would have {bytes} bytes, and the limit is {max}: shorten them, or remove some")]
     Annotations { bytes: u64, max: u64 },

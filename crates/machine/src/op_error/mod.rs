@@ -290,8 +290,14 @@ pub enum OpError {
         "subscription {subscription} cannot be created, because session {session} of its owner is not an open node session: connect again"
     )]
     OwnerNotFound { subscription: SubscriptionName, session: SessionId },
-    #[error("subscription {0} was not deleted, because it does not belong to this connection")]
+    #[error("subscription {0} does not belong to this connection")]
     WrongOwner(SubscriptionName),
+    #[error("topic {0} is internal: publish to a topic that forwards to it")]
+    InternalTopic(TopicName),
+    #[error(
+        "the namespace is protected from deletion: remove the protection through the management API first"
+    )]
+    NamespaceProtected,
     #[error(
         "subscription {subscription} was not deleted, because it is not empty (messages: {messages}): consume or purge the messages first"
     )]
@@ -404,6 +410,8 @@ impl OpError {
             }
             Self::OwnerNotFound { .. } => Reason::OwnerNotFound,
             Self::WrongOwner(_) => Reason::WrongOwner,
+            Self::InternalTopic(_) => Reason::PermissionDenied,
+            Self::NamespaceProtected => Reason::NamespaceProtected,
             Self::SubscriptionNotEmpty { .. } => Reason::SubscriptionNotEmpty,
             Self::SubscriptionInUse { .. } => Reason::SubscriptionInUse,
             Self::NodeExpired(_) | Self::NodeRestarted(_) => Reason::Unavailable,

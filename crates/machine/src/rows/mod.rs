@@ -11,6 +11,7 @@ pub(crate) mod group;
 pub(crate) mod subscription;
 pub(crate) mod topic;
 
+use crate::KeyHash;
 use crate::codec::{DecodeError, decode_key, decode_row, encode_key};
 use crate::op_error::UnsupportedVersion;
 
@@ -149,6 +150,12 @@ pub(crate) enum RowKey {
     DelayedPage(SubscriptionId, u64),
     /// A page of the log entries whose payloads are needed, by its lowest index.
     EntryPage(u64),
+    /// A page of the message ids in a subscription's deduplication window.
+    SubscriptionMessageIds(SubscriptionId, u64),
+    /// The limits and the description of a shard's namespace. Absent if it has none.
+    NamespaceProperties,
+    /// A policy, by the hash of its kind and name.
+    Policy(KeyHash),
 }
 
 /// Decodes the value of a row that needs no conversion.

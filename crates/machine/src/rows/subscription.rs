@@ -37,8 +37,8 @@ pub(crate) fn decode(id: SubscriptionId, bytes: &[u8]) -> Result<Subscription, D
     let row: Subscription = decode_row(bytes)?;
     let (MessageCounters { routed, redelivered, .. }, next_dead_letter) =
         (row.counters, row.dead_letters.next_number);
-    check_counters(&[row.next_position, row.last_rewind_position, row.backlog_bytes, next_dead_letter])?;
-    check_counters(&[row.attach_count, row.leased_bytes, routed, redelivered])?;
+    check_counters(&[row.next_position, row.last_rewind_position, next_dead_letter])?;
+    check_counters(&[row.attach_count, row.message_ids.numbers().0, routed, redelivered])?;
     Ok(Subscription { id, ready: PagedMap::new(id.get()), delayed: PagedMap::new(id.get()), ..row })
 }
 
@@ -96,7 +96,8 @@ mod tests {
         let name = SubscriptionName::parse("billing").unwrap();
         let config = SubscriptionConfig { kind: SubscriptionKind::Failover, ..SubscriptionConfig::default() };
         let mut subscription = Subscription::new(SubscriptionId::new(4), name, config);
-        (subscription.attach_count, subscription.backlog_bytes) = (1 << 40, 1 << 50);
+        subscription.attach_count = 1 << 40;
+        subscription.unmeasured_from = Some(1 << 50);
         subscription.counters = MessageCounters { routed: 10, acked: 10, ..MessageCounters::default() };
         (subscription.next_position, subscription.deleting, subscription.purge_below) = (10, true, 5);
         (subscription.leases_revoked, subscription.last_rewind_position) = (true, 300);
@@ -188,6 +189,7 @@ mod tests {
             rest_due_after_secs: u32::MAX,
             revocations: u32::MAX,
             redriven: Some(DeathReason::Rejected),
+            payload_bytes: Some(u32::MAX),
         }
     }
 
@@ -227,7 +229,7 @@ mod tests {
             failure: FailureText::sanitize(&"x".repeat(FailureText::BYTES_MAX)),
             reason: DeathReason::MaxAttempts,
             dead_lettered_at: Millis::new(1 << 42),
-            is_pending: true,
+            state: crate::shard::MoveState::Pending,
             bytes: 1 << 40,
         }
     }

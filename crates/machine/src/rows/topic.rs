@@ -55,6 +55,7 @@ pub(crate) struct TopicRow {
     next_offset: u64,
     appended_bytes: u64,
     unrouted: u64,
+    retained_from: u64,
     is_deleted: bool,
     /// The number of the next message id, and the lowest number whose id still detects duplicates.
     message_ids: (u64, u64),
@@ -63,7 +64,8 @@ pub(crate) struct TopicRow {
 pub(crate) fn encode(topic: &Topic) -> Vec<u8> {
     encode_row(&TopicRow {
         name: topic.name.clone(),
-        config: topic.config.clone(),
+        config: topic.declared().clone(),
+        retained_from: topic.retained_from,
         next_offset: topic.next_offset,
         appended_bytes: topic.appended_bytes,
         unrouted: topic.unrouted,
@@ -80,6 +82,7 @@ pub(crate) fn decode(id: TopicId, bytes: &[u8]) -> Result<Topic, DecodeError> {
         next_offset: row.next_offset,
         appended_bytes: row.appended_bytes,
         unrouted: row.unrouted,
+        retained_from: row.retained_from.min(row.next_offset),
         is_deleted: row.is_deleted,
         message_ids: MessageIds::with_numbers(row.message_ids),
         ..Topic::new(id, row.name, row.config)
@@ -137,7 +140,7 @@ mod tests {
         let pairs = [Header::string("kind", &[0, 255]), Header::string("kind", &[])];
         let headers = HeaderMatch::new(MatchRule::Any, pairs).unwrap();
         for headers in [None, Some(headers)] {
-            let selector = Selector { filter: filter.clone(), headers };
+            let selector = Selector { filter: filter.clone(), headers, arguments: Box::default() };
             let row = BindingRow { selector, from: 1 << 40, until: Some(1 << 41) };
             assert_eq!(decode_row(&encode_row(&row)), Ok(row));
         }
@@ -147,12 +150,12 @@ mod tests {
     fn invalid_selector_is_refused() {
         let decode = |bytes: &[u8]| decode_row::<BindingRow>(bytes);
         let none: Option<u8> = None;
-        assert!(decode(&encode_row(&("a\n", FilterKind::Pattern, none, 0u64, none))).is_err());
-        assert!(decode(&encode_row(&("a.*", FilterKind::Pattern, none, 0u64, none))).is_ok());
+        assert!(decode(&encode_row(&("a\n", FilterKind::Pattern, none, "", 0u64, none))).is_err());
+        assert!(decode(&encode_row(&("a.*", FilterKind::Pattern, none, "", 0u64, none))).is_ok());
 
         let with_header = |name: &str| {
             let condition = (MatchRule::All, vec![(name, vec![1u8])], Vec::<String>::new());
-            decode(&encode_row(&(Filter::match_all(), Some(condition), 0u64, none)))
+            decode(&encode_row(&(Filter::match_all(), Some(condition), "", 0u64, none)))
         };
         assert!(with_header("").is_err());
         assert!(with_header("k").is_ok());

@@ -55,7 +55,7 @@ impl Shard {
                 report("more than one consumer is active");
             }
             if subscription.excess().is_some() {
-                let (messages, bytes) = (subscription.backlog(), subscription.backlog_bytes);
+                let (messages, bytes) = (subscription.backlog(), subscription.backlog_bytes());
                 report(&format!("backlog of {messages} messages and {bytes} bytes exceeds its limit"));
             }
         }
@@ -79,7 +79,7 @@ impl Shard {
             self.check_consumers(subscription, &mut report);
             self.check_consumer_modes(subscription, &mut report);
             check_lifetime(subscription, &mut report);
-            self.check_backlog_bytes(subscription, &mut report);
+            check_backlog_bytes(subscription, &mut report);
             let is_blocked = subscription.grants_are_blocked(now) || subscription.has_deferred_grants;
             if self.can_grant(subscription, limits) && !is_blocked {
                 report("messages are ready although a consumer has credit");
@@ -167,22 +167,6 @@ impl Shard {
 
         let is_exclusive = subscription.config.kind == SubscriptionKind::Exclusive;
         has_several_holders || (is_exclusive && subscription.consumers.len() > 1)
-    }
-
-    fn check_backlog_bytes(&self, subscription: &Subscription, report: &mut impl FnMut(&str)) {
-        let counted = subscription.runs().filter(|_| subscription.tracks_bytes());
-        let bytes: u64 = counted.map(|run| self.message_bytes(run.topic, run.offset, run.count)).sum();
-        let recorded = subscription.backlog_bytes;
-        if bytes != recorded {
-            report(&format!("{bytes} bytes are unsettled, but the subscription records {recorded}"));
-        }
-
-        let leased = subscription.leased_runs().filter(|_| subscription.config.backlog.tracks_leased_bytes());
-        let bytes: u64 = leased.map(|run| run.bytes_in(&self.topics)).sum();
-        let recorded = subscription.leased_bytes;
-        if bytes != recorded {
-            report(&format!("{bytes} bytes are leased, but the subscription records {recorded}"));
-        }
     }
 
     fn check_topic(&self, topic: &Topic, report: &mut impl FnMut(&str)) {
@@ -331,6 +315,7 @@ fn check_runs(subscription: &Subscription, report: &mut impl FnMut(&str)) {
     subscription.leases.iter().for_each(|(position, lease)| rebuilt.load_lease(*position, *lease));
     rebuilt.index_loaded_keys();
     rebuilt.dead_letters.next_number = dead_letters.next_number;
+    rebuilt.dead_letters.retry = dead_letters.retry.clone();
     dead_letters.runs().for_each(|(number, dead_run)| rebuilt.dead_letters.insert(number, dead_run.clone()));
 
     let found = MessageCounters {
@@ -348,5 +333,22 @@ fn check_runs(subscription: &Subscription, report: &mut impl FnMut(&str)) {
         subscription.keys == rebuilt.keys && subscription.lease_deadlines == rebuilt.lease_deadlines;
     if !has_same_indexes || *dead_letters != rebuilt.dead_letters {
         report("an index does not match its messages");
+    }
+}
+
+fn check_backlog_bytes(subscription: &Subscription, report: &mut impl FnMut(&str)) {
+    let bytes = subscription.runs().map(|run| run.label.bytes_of(run.count)).fold(0, u64::saturating_add);
+    let recorded = subscription.backlog_bytes();
+    if bytes != recorded {
+        report(&format!("{bytes} bytes are unsettled, but the subscription records {recorded}"));
+    }
+
+    let end = subscription.unmeasured_from.unwrap_or(u64::MAX);
+    let mut passed =
+        subscription.runs_from(0).filter(|(position, queued)| *position < end && !queued.is_leased());
+    if subscription.tracks_bytes()
+        && passed.any(|(_, queued)| queued.messages().label.payload_bytes.is_none())
+    {
+        report("a waiting message will never be measured");
     }
 }

@@ -34,6 +34,9 @@ const TICK_INTERVAL_MS_MIN: u64 = 250;
 /// A running leader proposes a tick within this time after it is due.
 const TICK_DELAY_MAX: Duration = Duration::from_millis(500);
 
+/// The time until an expired subscription with waiting dead letters is examined again. It matches their retries.
+const EXPIRY_POSTPONEMENT: Duration = Duration::from_secs(30);
+
 /// Why a subscription is deleted as soon as possible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Abandonment {
@@ -194,13 +197,22 @@ impl Shard {
         let mut steps = 0;
 
         while let Some(id) = self.lifetimes.deletions.first_due(ctx.now)
-            && let Some(subscription) = self.subscriptions.get(&id)
+            && let Some(subscription) = self.subscriptions.get_mut(&id)
             && steps <= u64::from(ctx.limits.steps_max)
         {
             // Applications use expiring subscriptions as timers, and wait for the dead letters of expired messages. A
             // tick is due for those messages.
             if subscription.abandonment.is_none() && subscription.has_expired_messages(ctx.now) {
                 return;
+            }
+
+            // Dead letters that wait for their destination keep the subscription in use.
+            if subscription.abandonment.is_none() && subscription.must_move_dead_letters() {
+                steps += 1;
+                subscription.expires_at = Some(ctx.now.after(EXPIRY_POSTPONEMENT));
+                self.lifetimes.update(subscription);
+                ctx.touch(RowKey::Subscription(id));
+                continue;
             }
 
             steps += subscription.deletion_steps();
@@ -220,6 +232,10 @@ impl Shard {
         self.config_counts.remove(id, &subscription.config);
         self.lifetimes.update(subscription);
 
+        for page in std::mem::take(&mut subscription.message_ids).pages() {
+            ctx.touch(RowKey::SubscriptionMessageIds(id, page));
+        }
+        subscription.dead_letters.start_retry();
         for mark in std::mem::take(&mut subscription.marks).into_values() {
             ctx.touch(RowKey::Mark(id, mark.number));
         }

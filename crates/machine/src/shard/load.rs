@@ -10,6 +10,7 @@ use crate::rows::subscription::{DeadLetterPage, LeasePage, MarkRow, numbers_per_
 use crate::rows::{self, LoadError, RowKey};
 use quorate_types::{SessionId, SubscriptionId, TopicId};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 impl Shard {
     /// Encodes a row. `None` if the row does not exist or is not of a kind that shards have.
@@ -40,6 +41,11 @@ impl Shard {
             }
             RowKey::TopicAnnotations(id) => self.annotations.row(Annotated::Topic(id)),
             RowKey::SubscriptionAnnotations(id) => self.annotations.row(Annotated::Subscription(id)),
+            RowKey::SubscriptionMessageIds(id, page) => {
+                rows::topic::encode_id_page(&subscription(id)?.message_ids, page)
+            }
+            RowKey::NamespaceProperties => self.properties_row(),
+            RowKey::Policy(key) => self.namespace.policies.get(&key).map(encode_row),
             RowKey::Restore => self.restoring.as_ref().map(encode_row),
             RowKey::ShardStatus if self.closing != Closing::default() => {
                 Some(encode_row(&(self.closing, self.place)))
@@ -73,10 +79,18 @@ impl Shard {
             keys.extend(subscription.ready.row_keys().chain(subscription.delayed.row_keys()));
             keys.extend(subscription.leases.keys().map(|position| subscription.lease_page_key(*position)));
             keys.extend(subscription.marks.values().map(|mark| RowKey::Mark(subscription.id, mark.number)));
+            keys.extend(
+                subscription
+                    .message_ids
+                    .pages()
+                    .map(|page| RowKey::SubscriptionMessageIds(subscription.id, page)),
+            );
             let dead = subscription.dead_letters.runs();
             keys.extend(dead.map(|(number, _)| subscription.dead_letter_page_key(number)));
         }
         keys.extend(self.entries.row_keys());
+        keys.extend(self.properties_row().map(|_| RowKey::NamespaceProperties));
+        keys.extend(self.namespace.policies.keys().copied().map(RowKey::Policy));
         keys.extend(self.annotations.row_keys());
         keys.extend(self.consumers.values().map(Consumer::row_key));
         keys.extend((self.closing != Closing::default()).then_some(RowKey::ShardStatus));
@@ -117,6 +131,10 @@ impl Shard {
             RowKey::Subscription(id) => {
                 let subscription = rows::subscription::decode(id, bytes).map_err(invalid_row)?;
                 if !subscription.deleting {
+                    refuse_if!(
+                        self.subscription_names.contains_key(&subscription.name),
+                        LoadError::contradiction(key)
+                    );
                     self.subscription_names.insert(subscription.name.clone(), id);
                 }
                 self.subscriptions.insert(id, subscription);
@@ -146,14 +164,18 @@ impl Shard {
             }
             RowKey::ShardStatus => (self.closing, self.place) = rows::decode(key, bytes)?,
             RowKey::Restore => self.restoring = Some(rows::decode(key, bytes)?),
-            _ => self.load_topic_detail(key, bytes)?,
+            RowKey::NamespaceProperties => {
+                Arc::make_mut(&mut self.namespace).properties = rows::decode(key, bytes)?
+            }
+            RowKey::Policy(hash) => self.load_policy(hash, bytes)?,
+            _ => self.load_detail(key, bytes)?,
         }
         Ok(())
     }
 
-    /// Loads a row that adds to a topic's blocks or indexes: the offset since which a block has superseded messages,
+    /// Loads a row that adds to blocks or indexes: the offset since which a block has superseded messages,
     /// a cancelled message, or a page of keys or message IDs. Refuses all other rows.
-    fn load_topic_detail(&mut self, key: RowKey, bytes: &[u8]) -> Result<(), LoadError> {
+    fn load_detail(&mut self, key: RowKey, bytes: &[u8]) -> Result<(), LoadError> {
         let invalid_row = |source| LoadError::value(key, source);
         let dangling = || LoadError::dangling(key);
         let is_valid = match key {
@@ -174,6 +196,10 @@ impl Shard {
             RowKey::MessageIds(topic, page) => {
                 let topic = self.topics.get_mut(&topic).ok_or_else(dangling)?;
                 topic.message_ids.load(page, rows::decode(key, bytes)?)
+            }
+            RowKey::SubscriptionMessageIds(id, page) => {
+                let subscription = self.subscriptions.get_mut(&id).ok_or_else(dangling)?;
+                subscription.message_ids.load(page, rows::decode(key, bytes)?)
             }
             _ => return Err(LoadError::Key(key.encode())),
         };
@@ -230,6 +256,7 @@ impl Shard {
             }
             let key = RowKey::Subscription(subscription.id);
             refuse_if!(!subscription.counters.is_conserved(), LoadError::contradiction(key));
+            refuse_if!(!subscription.message_ids.is_complete(), LoadError::contradiction(key));
             let lacks_owner = subscription.owning_session().is_some_and(|session| !is_open(session));
             refuse_if!(lacks_owner, LoadError::dangling(key));
             subscription.index_loaded_keys();

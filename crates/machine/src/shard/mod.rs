@@ -23,11 +23,13 @@ mod pages;
 mod placement;
 mod query;
 mod routing;
+mod rules;
 mod sets;
 mod subscription;
 mod timers;
 mod topic;
 
+use crate::NamespaceConfig;
 use crate::context::Context;
 use crate::op::restore::RestoreProgress;
 use crate::op_error::OpError;
@@ -57,22 +59,24 @@ pub use query::view::{
     BackfillView, BindingView, BlockSlice, ConsumerView, MarkView, SubscriptionView, TopicBindingView,
     TopicView,
 };
-pub(crate) use routing::admission::BacklogProjection;
+pub(crate) use routing::admission::{Admission, Projection, Room};
 #[cfg(test)]
 pub(crate) use routing::backfill::Backfill;
 pub use routing::backfill::Scan;
 #[cfg(test)]
 pub(crate) use routing::copies::{Copies, SharedCopy};
 pub(crate) use routing::estimate::STEPS_PER_CONTENT;
-pub(crate) use routing::messages::Content;
+pub(crate) use routing::messages::{Content, Messages, NewIds};
 pub(crate) use routing::range_set::{MessageRange, NumberedRuns, are_ordered_within, union};
+pub(crate) use routing::subject_index::Target;
 pub(crate) use routing::{Route, RoutingPlan, STEPS_PER_BINDING, STEPS_PER_ROUTE, TopicRouting};
 use subscription::ConfigCounts;
 pub use subscription::Pause;
 pub(crate) use subscription::Subscription;
-pub(crate) use subscription::backlog::byte_share;
+pub use subscription::backlog::Unmeasured;
+pub(crate) use subscription::backlog::messages_for_bytes;
 pub use subscription::dead_letter_store::DeadLettersView;
-pub(crate) use subscription::dead_letter_store::{DeadLetters, DeadRun};
+pub(crate) use subscription::dead_letter_store::{DeadLetters, DeadRun, MoveState};
 pub use subscription::dead_lettering::{PendingDeadLetters, PendingRun};
 pub(crate) use subscription::finish::RemovedRun;
 pub(crate) use subscription::mark::{Mark, MarkedOffset};
@@ -87,6 +91,7 @@ pub(crate) use topic::{Binding, Block, BlockPart, RemovedBinding, Topic};
 use crate::timer_queue::TimerQueue;
 use quorate_types::{ConsumerId, SessionId, ShardPlace, SubscriptionId, SubscriptionName, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use timers::TimerTask;
 use topic::names::TopicNames;
 use topic::users::TopicUsers;
@@ -109,6 +114,7 @@ pub struct Shard {
     pub(crate) first_position: u64,
     pub(crate) consumers: BTreeMap<ConsumerId, Consumer>,
     pub(crate) annotations: AnnotationStore,
+    pub(crate) namespace: Arc<NamespaceConfig>,
     pub(crate) closing: Closing,
     /// This shard's number and the number of shards in its namespace.
     pub(crate) place: ShardPlace,
@@ -128,6 +134,8 @@ pub struct Shard {
     at_dead_letter_limit: BTreeSet<SubscriptionId>,
     /// Subscriptions that had pending dead letters at the end of the last entry. Derived.
     with_pending_dead_letters: BTreeSet<SubscriptionId>,
+    /// Subscriptions that had unmeasured messages at the end of the last entry. Derived.
+    with_unmeasured: BTreeSet<SubscriptionId>,
     /// Sessions whose closed consumers have not all been removed yet, because their leases are still being requeued.
     /// Derived.
     ending_sessions: BTreeSet<SessionId>,
@@ -192,16 +200,43 @@ impl Shard {
         self.topics.values().filter(|topic| !topic.is_deleted)
     }
 
-    /// Bytes of the `count` messages of a topic starting at `offset`.
-    fn message_bytes(&self, topic: TopicId, offset: u64, count: u64) -> u64 {
-        self.topics.get(&topic).map_or(0, |topic| topic.bytes_in_range(offset, count, u32::MAX))
-    }
-
     /// Starts dropping the messages of a purged or deleted subscription. Ticks finish the work that exceeds the entry's
     /// budget.
     pub(crate) fn start_purge(&mut self, id: SubscriptionId, ctx: &mut Context) {
         ctx.touch_subscription(id);
         self.run_task(TimerTask::Purge(id), ctx);
+    }
+
+    /// Runs between two operations, so that a backlog limit acts as if each operation had its own log entry.
+    pub(crate) fn update_limited_subscriptions(&mut self, ctx: &mut Context) {
+        if self.config_counts.limited == 0 {
+            return;
+        }
+
+        for id in std::mem::take(&mut ctx.changed_subscriptions) {
+            if self.subscriptions.get(&id).is_some_and(|subscription| subscription.config.backlog.is_set()) {
+                self.update_subscription(id, ctx);
+            }
+            ctx.changed_subscriptions.remove(&id);
+            ctx.changed_earlier.insert(id);
+        }
+    }
+
+    /// Expires messages, enforces the backlog limit and grants leases.
+    fn update_subscription(&mut self, id: SubscriptionId, ctx: &mut Context) {
+        self.revoke_out_of_order_leases(id, ctx);
+        self.expire_messages(id, ctx);
+
+        // If only waiting messages count towards the limit, the consumers get theirs first.
+        if self
+            .subscriptions
+            .get(&id)
+            .is_some_and(|s| s.config.backlog.excludes_leased && s.excess().is_some())
+        {
+            self.grant(id, ctx);
+        }
+        self.enforce_backlog_limit(id, ctx);
+        self.grant(id, ctx);
     }
 
     /// Runs at the end of every log entry. Deletes the subscriptions whose lifetime has ended. In the subscriptions
@@ -210,21 +245,16 @@ impl Shard {
     pub(crate) fn finish_entry(&mut self, has_block: bool, ctx: &mut Context) {
         self.delete_due_subscriptions(ctx);
 
-        let changed = std::mem::take(&mut ctx.changed_subscriptions);
-        for id in changed {
-            self.revoke_out_of_order_leases(id, ctx);
-            self.expire_messages(id, ctx);
-
-            // If only waiting messages count towards the limit, the consumers get theirs first.
-            if self
-                .subscriptions
-                .get(&id)
-                .is_some_and(|s| s.config.backlog.excludes_leased && s.excess().is_some())
-            {
-                self.grant(id, ctx);
+        if !self.topic_names.streams().is_empty() {
+            for id in ctx.changed_topics.clone() {
+                self.trim_stream(id, ctx);
             }
-            self.enforce_backlog_limit(id, ctx);
-            self.grant(id, ctx);
+        }
+
+        let mut changed = std::mem::take(&mut ctx.changed_subscriptions);
+        changed.append(&mut ctx.changed_earlier);
+        for id in changed {
+            self.update_subscription(id, ctx);
 
             debug_assert!(self.subscriptions.get(&id).is_none_or(|s| s.counters.is_conserved()));
             self.schedule_subscription(id);

@@ -5,6 +5,7 @@
 //! Each entry has a budget of transitions. A transition is a visit to one run, lease or block, so purging ten
 //! million messages in ten thousand blocks costs about ten thousand transitions, not ten million.
 
+use super::Target;
 use super::delivery::requeue::LeaseEndReason;
 use super::sets::set_member;
 use super::{RemovedRun, Shard, Subscription, Topic};
@@ -26,8 +27,8 @@ pub(crate) enum TimerTask {
     Retention(TopicId),
     /// Advances a subscription's backfill from a topic.
     Backfill(TopicId, SubscriptionId),
-    /// Removes a topic's expired message IDs.
-    ExpireMessageIds(TopicId),
+    /// Removes expired message IDs.
+    ExpireMessageIds(Target),
     /// Removes a compacted topic's expired tombstones, or all keys of a topic that is no longer compacted.
     ExpireKeys(TopicId),
     /// Evicts the rest of a backlog that one entry could not bring within its limit.
@@ -62,8 +63,12 @@ impl Shard {
                 self.end_delays(id, ctx);
                 self.expire_messages(id, ctx);
                 self.expire_dead_letters(id, ctx);
+                self.retry_dead_letters(id, ctx);
             }
-            TimerTask::Retention(id) => self.prune(id, ctx),
+            TimerTask::Retention(id) => {
+                self.trim_stream(id, ctx);
+                self.prune(id, ctx);
+            }
             TimerTask::Backfill(topic, subscription) => self.advance_backfill((topic, subscription), ctx),
             TimerTask::ExpireMessageIds(id) => self.expire_message_ids(id, ctx),
             TimerTask::ExpireKeys(id) => self.expire_keys(id, ctx),
@@ -89,12 +94,15 @@ impl Shard {
             }
             TimerTask::Evict(id) => subscription(id).and_then(Subscription::excess).and(IMMEDIATELY),
             TimerTask::Retention(id) => {
-                topic(id).and_then(|t| t.next_prunable(t.lowest_backfill_cursor())).map(|(_, at)| at)
+                let pruning =
+                    topic(id).and_then(|t| t.next_prunable(t.lowest_backfill_cursor())).map(|(_, at)| at);
+                pruning
+                    .into_iter()
+                    .chain(topic(id).and_then(Topic::oldest_retained).map(|oldest| oldest.until))
+                    .min()
             }
             TimerTask::ExpireKeys(id) => topic(id).and_then(Topic::next_expiring_key).map(|(_, at)| at),
-            TimerTask::ExpireMessageIds(id) => {
-                topic(id).and_then(|t| t.message_ids.next_expiry(t.config.message_id_window))
-            }
+            TimerTask::ExpireMessageIds(id) => self.next_message_id_expiry(id),
             TimerTask::Backfill(topic, subscription) => {
                 let (needs_tick, needs_scan) = self.pending_backfill_work((topic, subscription));
                 let is_replay = self.backfill((topic, subscription)).is_some();
@@ -111,6 +119,7 @@ impl Shard {
         self.schedule(TimerTask::Purge(id));
         self.schedule(TimerTask::Timeouts(id));
         self.schedule(TimerTask::Evict(id));
+        self.schedule(TimerTask::ExpireMessageIds(Target::Subscription(id)));
 
         // A replay pauses and resumes with the number of ready runs.
         let replays = self.replays.range((id, TopicId::new(0))..=(id, TopicId::new(u64::MAX)));
@@ -126,11 +135,13 @@ impl Shard {
 
         let has_pending = self.subscriptions.get(&id).is_some_and(|s| s.dead_letters.has_pending());
         set_member(&mut self.with_pending_dead_letters, id, has_pending);
+        let has_unmeasured = self.subscriptions.get(&id).is_some_and(|s| s.unmeasured_from.is_some());
+        set_member(&mut self.with_unmeasured, id, has_unmeasured);
     }
 
     pub(super) fn schedule_topic(&mut self, id: TopicId) {
         self.schedule(TimerTask::Retention(id));
-        self.schedule(TimerTask::ExpireMessageIds(id));
+        self.schedule(TimerTask::ExpireMessageIds(Target::Topic(id)));
         self.schedule(TimerTask::ExpireKeys(id));
         set_member(&mut self.compacted_topics, id, self.topics.get(&id).is_some_and(Topic::is_compacted));
     }
@@ -216,7 +227,7 @@ impl Shard {
     }
 
     /// Applies a topic's retention, and removes a deleted topic once it is empty.
-    pub(super) fn prune(&mut self, id: TopicId, ctx: &mut Context) {
+    pub(crate) fn prune(&mut self, id: TopicId, ctx: &mut Context) {
         let Some(topic) = self.topics.get_mut(&id) else { return };
         topic.prune(ctx);
         if topic.can_be_removed() {

@@ -8,8 +8,15 @@ use std::fmt;
 
 /// The numbers of the fields of `quorate.v1.Message`.
 const HEADERS: u64 = 3;
+const PAYLOAD: u64 = 4;
 const MESSAGE_ID: u64 = 5;
 const AMQP_PROPERTIES: u64 = 10;
+
+/// The header with the time for which a delayed exchange holds a message.
+pub const DELAY_HEADER: &str = "x-delay";
+
+/// The header by which exchanges and queues recognize the duplicates of an AMQP message.
+pub const ID_HEADER: &str = "x-deduplication-header";
 
 /// Converting this many bytes of an array or a table takes about as long as reading one header.
 const NESTED_BYTES_PER_HEADER: usize = 16;
@@ -181,6 +188,19 @@ pub fn amqp_properties(message: &[u8]) -> Option<Properties<'_>> {
 /// The ID that the publisher gave a message, through either protocol.
 pub fn message_id(message: &[u8]) -> Option<&[u8]> {
     last_field(message, MESSAGE_ID).or_else(|| amqp_properties(message)?.message_id)
+}
+
+/// The size of the payload of an encoded message, which AMQP calls the body.
+pub fn payload_bytes(message: &[u8]) -> u32 {
+    last_field(message, PAYLOAD).map_or(0, |payload| u32::try_from(payload.len()).unwrap_or(u32::MAX))
+}
+
+/// The delay in milliseconds that a value of [`DELAY_HEADER`] asks for. As in RabbitMQ's plugin, a value that is not a positive
+/// number means no delay, and a fraction is ignored.
+pub fn parse_delay_ms(text: &[u8]) -> u64 {
+    let whole = std::str::from_utf8(text).ok().and_then(|text| text.split('.').next()?.parse::<u128>().ok());
+
+    whole.map_or(0, |millis| u64::try_from(millis).unwrap_or(u64::MAX))
 }
 
 /// As in every protobuf decoder, the last occurrence of a field wins, and an empty field counts as missing.

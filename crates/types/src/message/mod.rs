@@ -8,6 +8,9 @@ mod properties;
 pub mod protobuf;
 mod table;
 
-pub use headers::{Header, HeaderValue, Headers, amqp_properties, message_id, own_headers};
+pub use headers::{
+    DELAY_HEADER, Header, HeaderValue, Headers, ID_HEADER, amqp_properties, message_id, own_headers,
+    parse_delay_ms, payload_bytes,
+};
 pub use properties::Properties;
 pub use table::{Array, ArrayBuilder, Entry, Table, TableBuilder, Value};

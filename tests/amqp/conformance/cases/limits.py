@@ -2,7 +2,7 @@
 
 import time
 
-from kit import BOTH, Field, allow, bodies, case, history
+from kit import BOTH, Field, bodies, case, history
 
 
 @case(BOTH)
@@ -113,7 +113,6 @@ def max_length_bytes_counts_bodies_only(t):
     return seen | {"after an oversized message": bodies(t.drain(queue))}
 
 
-@allow("dead", [], "In Quorate, reject-publish-dlx acts as reject-publish.")
 @case()
 def reject_publish_dlx(t):
     """The refused message is nacked and also dead-lettered."""
@@ -122,7 +121,6 @@ def reject_publish_dlx(t):
             "dead": [[message.body, message.headers["x-first-death-reason"]] for message in t.drain(dead, 1)]}
 
 
-@allow("other queue", [], "In Quorate, no queue stores a message that one queue refuses.")
 @case()
 def one_of_two_queues_refuses(t):
     """RabbitMQ nacks the publish, but the other queue keeps the message."""

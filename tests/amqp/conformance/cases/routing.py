@@ -1,6 +1,6 @@
 """Bindings and routing: direct, fanout, topic and headers exchanges, exchange bindings, alternates, CC and BCC."""
 
-from kit import BOTH, Field, allow, bodies, case
+from kit import BOTH, Field, bodies, case
 
 
 def route_keys(t, exchange_type, binding_keys, routing_keys):
@@ -54,7 +54,6 @@ def topic_empty_key_stays_in_its_exchange(t):
     return {"first": bodies(t.drain(first)), "second": bodies(t.drain(second))}
 
 
-@allow("bodies", [], "In Quorate, binding arguments count only on headers exchanges.")
 @case()
 def arguments_are_part_of_a_binding(t):
     """Unbinding needs the same arguments, in any order. This is also true for a direct exchange."""
@@ -149,7 +148,6 @@ def exchange_binding_keeps_the_original_exchange(t):
     return {"received": [[message.exchange, message.routing_key] for message in t.drain(queue)]}
 
 
-@allow("bind *", "channel.close * exchange.bind: *", "Quorate refuses cycles of exchange bindings.")
 @case()
 def exchange_cycle(t):
     """RabbitMQ allows cycles and visits each exchange once."""
@@ -178,7 +176,6 @@ def alternate_exchange_receives_unroutable_messages(t):
             "spare": [[message.exchange, message.routing_key] for message in t.drain(spare, 1)]}
 
 
-@allow("declare", "channel.close * exchange.declare: *", "Quorate refuses a loop of alternate exchanges.")
 @case()
 def alternate_exchanges_form_a_cycle(t):
     """An unroutable message visits each exchange once, and is then returned."""
@@ -211,7 +208,6 @@ def cc_and_bcc_add_routing_keys(t):
                     for message in t.drain(queue)] for queue in queues}
 
 
-@allow("copies", 2, "In Quorate, a queue that matches several CC keys gets several copies.")
 @case()
 def cc_keys_that_match_the_same_queue(t):
     """RabbitMQ delivers one copy."""

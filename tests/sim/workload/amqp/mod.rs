@@ -13,6 +13,7 @@ mod consumer;
 mod policies;
 mod publisher;
 mod temporary;
+mod topologies;
 mod worker;
 
 use super::Shared;
@@ -61,6 +62,7 @@ pub(super) async fn run(shared: Rc<Shared>, host: u64) {
         spawn_local(policies::run(Rc::clone(&shared), Rng::new(streams.next(), "policies")));
         consumer::run(shared, RESULTS, streams).await;
     } else {
+        spawn_local(topologies::run(Rc::clone(&shared), Rng::new(streams.next(), "topologies")));
         temporary::run(shared, streams).await;
     }
 }

@@ -123,7 +123,8 @@ impl Publisher<'_> {
             Outcome::ConfirmedWithoutOffset
         } else {
             reached("AMQP publish nacked");
-            Outcome::Failed
+            // The queues that had room have the message. The client with random topologies checks which ones.
+            Outcome::Unknown
         };
 
         for publish in publishes {

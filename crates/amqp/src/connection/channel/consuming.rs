@@ -183,7 +183,15 @@ impl Channel {
         debug_assert!(count > 0, "the node delivers at least one message");
 
         let Deliveries { first_position, attempt, .. } = *deliveries;
-        let run = TagRun { first_tag, count, consumer: id, first_position, attempt, ack_deadline: None };
+        let run = TagRun {
+            first_tag,
+            count,
+            consumer: id,
+            first_position,
+            attempt,
+            priority: 0,
+            ack_deadline: None,
+        };
 
         if no_ack {
             context.operations.settle(self.number, id, run.settlement(Verdict::Ack));
@@ -191,7 +199,17 @@ impl Channel {
             consumer.unsettled += count;
 
             let ack_deadline = consumer.ack_timeout.map(|timeout| deadline_after(context.now, timeout));
-            self.add_unacked(TagRun { ack_deadline, ..run }, context);
+            let run = TagRun { ack_deadline, ..run };
+            let priority_max = consumer.priority_max;
+            if priority_max == 0 {
+                return self.add_unacked(run, context);
+            }
+
+            for (tag, index) in (first_tag..).zip(0..deliveries.messages.len()) {
+                let priority = StoredMessage::delivered(deliveries, index)
+                    .map_or(0, |message| message.priority().min(priority_max));
+                self.add_unacked(TagRun { count: 1, priority, ..run.starting_at(tag) }, context);
+            }
         }
     }
 }

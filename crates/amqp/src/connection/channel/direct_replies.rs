@@ -6,10 +6,10 @@
 use super::consumers::Consumers;
 use super::{Channel, Context};
 use crate::codec::Properties;
-use crate::codec::method::QueueDeclare;
 use crate::exception::{Exception, ReplyCode};
 use crate::topology::{DIRECT_REPLY_TO, QueueDeclaration, generate_reply_address};
 use bytes::BytesMut;
+use quorate_machine::QueueType;
 
 impl Channel {
     /// Returns the queue for a consumer of the pseudo-queue.
@@ -22,8 +22,7 @@ impl Channel {
         }
 
         let address = generate_reply_address(&*context.settings.entropy)?;
-        let method = QueueDeclare { exclusive: true, auto_delete: true, ..QueueDeclare::default() };
-        QueueDeclaration::parse(address, &method, &context.virtual_host)
+        QueueDeclaration::internal(address, QueueType::Reply, &context.virtual_host)
     }
 }
 

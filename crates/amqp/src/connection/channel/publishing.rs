@@ -233,9 +233,14 @@ impl Channel {
         match outcome {
             Ok(appended) => {
                 self.return_unroutable(publish, fragments, &appended, context)?;
-                if let Some(confirms) = &mut self.open.confirms {
-                    confirms.answered += u64::from(publish.count);
+
+                let mut answered = 0;
+                for refused in &appended.refused {
+                    self.count_stored(refused.first - answered);
+                    self.nack(refused.count, context);
+                    answered = refused.first + refused.count;
                 }
+                self.count_stored(publish.count - answered);
                 Ok(())
             }
             Err(refusal) => {
@@ -245,27 +250,40 @@ impl Channel {
         }
     }
 
+    fn count_stored(&mut self, count: u32) {
+        if let Some(confirms) = &mut self.open.confirms {
+            confirms.answered += u64::from(count);
+        }
+    }
+
+    /// Refuses the next messages. As in RabbitMQ, a channel without confirms gets no answer.
+    fn nack(&mut self, count: u32, context: &mut Context) {
+        self.send_confirms(context);
+        let Some(confirms) = &mut self.open.confirms else { return };
+
+        confirms.answered += u64::from(count);
+        confirms.sent = confirms.answered;
+        context.send(
+            self.number,
+            BasicNack { delivery_tag: confirms.sent, multiple: count > 1, requeue: false },
+        );
+    }
+
     fn refuse(
         &mut self,
         publish: &Publish,
         refusal: &Refusal,
         context: &mut Context,
     ) -> Result<(), Exception> {
-        let exception = match (&mut self.open.confirms, refusal.reason) {
+        let exception = match (&self.open.confirms, refusal.reason) {
             (_, Reason::TopicNotFound) => {
                 Resource::exchange(publish.topic.as_str(), &context.virtual_host).not_found()
             }
 
-            (Some(confirms), _) => {
-                confirms.answered += u64::from(publish.count);
-                confirms.sent = confirms.answered;
-                let nack =
-                    BasicNack { delivery_tag: confirms.sent, multiple: publish.count > 1, requeue: false };
-                context.send(self.number, nack);
+            (Some(_), _) => {
+                self.nack(publish.count, context);
                 return Ok(());
             }
-            // Without confirms, RabbitMQ drops a message for a full queue too.
-            (None, Reason::BacklogFull) => return Ok(()),
             (None, _) => ReplyCode::PreconditionFailed.because(&refusal.message),
         };
 

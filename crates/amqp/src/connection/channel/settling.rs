@@ -1,5 +1,8 @@
 //! Acks, nacks, rejects and `basic.recover`.
 
+use std::cmp::Reverse;
+use std::iter;
+
 use super::unacked::TagRun;
 use super::{Channel, Context};
 use crate::exception::{Exception, ReplyCode};
@@ -21,13 +24,24 @@ impl Channel {
 
         let first = if multiple { 0 } else { tag };
         let last = if settles_all { u64::MAX } else { tag };
-        while let Some(run) = self.open.unacked.remove_next(first, last) {
-            match &mut self.open.transaction {
-                Some(transaction) => transaction.settle(run, verdict),
-                None => self.submit_settlement(run, verdict, context),
+        if verdict == Verdict::Reject {
+            // As in RabbitMQ, the more urgent messages become dead letters first.
+            let mut runs: Vec<_> = iter::from_fn(|| self.open.unacked.remove_next(first, last)).collect();
+            runs.sort_by_key(|run| Reverse(run.priority));
+            runs.into_iter().for_each(|run| self.settle_run(run, verdict, context));
+        } else {
+            while let Some(run) = self.open.unacked.remove_next(first, last) {
+                self.settle_run(run, verdict, context);
             }
         }
         Ok(())
+    }
+
+    fn settle_run(&mut self, run: TagRun, verdict: Verdict, context: &mut Context) {
+        match &mut self.open.transaction {
+            Some(transaction) => transaction.settle(run, verdict),
+            None => self.submit_settlement(run, verdict, context),
+        }
     }
 
     /// Requeues all unacked messages. This is never part of a transaction.

@@ -14,6 +14,8 @@ pub(super) struct TagRun {
     pub(super) consumer: ConsumerId,
     pub(super) first_position: u64,
     pub(super) attempt: u32,
+    /// The priority of the messages in their queue.
+    pub(super) priority: u8,
     /// When the channel is closed unless the messages are settled, counted from the start of the connection.
     pub(super) ack_deadline: Option<Duration>,
 }
@@ -30,7 +32,7 @@ impl TagRun {
     }
 
     /// The part of the run from `tag` on. The tag must be in the run.
-    fn starting_at(self, tag: u64) -> Self {
+    pub(super) fn starting_at(self, tag: u64) -> Self {
         let skipped = tag - self.first_tag;
         Self {
             first_tag: tag,
@@ -45,6 +47,7 @@ impl TagRun {
             && self.consumer == next.consumer
             && self.first_position + self.count == next.first_position
             && self.attempt == next.attempt
+            && self.priority == next.priority
             && self.ack_deadline == next.ack_deadline
     }
 }

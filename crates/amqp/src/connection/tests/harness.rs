@@ -196,14 +196,7 @@ pub(crate) fn encode_publish(
 
 pub(crate) fn target(exchange: Option<TopicName>) -> PublishTarget {
     let topic = exchange.unwrap_or_else(|| TopicName::parse("amq.default").unwrap());
-    PublishTarget {
-        topic,
-        steps_per_message: 10,
-        may_be_refused: false,
-        needs_exact_sizes: false,
-        may_impersonate: false,
-        rules: PublishRules::default(),
-    }
+    PublishTarget { topic, steps_per_message: 10, may_impersonate: false, rules: PublishRules::default() }
 }
 
 pub(crate) fn consumer(number: u64) -> AttachedConsumer {
@@ -212,7 +205,9 @@ pub(crate) fn consumer(number: u64) -> AttachedConsumer {
         token: u128::from(number).to_le_bytes(),
         may_lose_leases: false,
         ack_timeout: None,
+        priority_max: 0,
         stream_reader: None,
+        counts_deliveries: false,
     }
 }
 
@@ -227,5 +222,6 @@ pub(crate) fn deliveries(first_position: u64, count: usize) -> Deliveries {
         messages,
         deaths: Vec::new(),
         first_stream_offset: None,
+        delivery_count: None,
     }
 }

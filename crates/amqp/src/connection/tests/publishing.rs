@@ -158,15 +158,6 @@ fn no_ack_covers_a_message_for_a_deleted_exchange() {
 }
 
 #[test]
-fn each_message_has_its_own_publish_if_a_queue_can_refuse() {
-    let mut harness = Harness::open();
-    prepare(&mut harness, PublishTarget { may_be_refused: true, ..target(None) });
-    harness.publish(1, "q", b"m");
-
-    assert_eq!(counts(&harness.operations()), [[1, 1]]);
-}
-
-#[test]
 fn batch_ends_before_the_step_limit() {
     let mut harness = Harness::open();
     prepare(&mut harness, PublishTarget { steps_per_message: 1_500_000, ..target(None) });
@@ -240,17 +231,6 @@ fn incomplete_messages_on_many_channels_are_bounded() {
     }
 
     assert!(harness.output().last().unwrap().starts_with("0 connection.close RESOURCE_ERROR"));
-}
-
-#[test]
-fn messages_of_different_sizes_have_different_publishes_if_a_queue_limits_bytes() {
-    let mut harness = Harness::open();
-    prepare(&mut harness, PublishTarget { needs_exact_sizes: true, ..target(None) });
-
-    harness.publish(1, "q", b"mm");
-    harness.publish(1, "q", b"mm");
-
-    assert_eq!(counts(&harness.operations()), [[1, 2]]);
 }
 
 #[test]

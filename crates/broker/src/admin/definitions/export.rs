@@ -8,6 +8,7 @@ use super::fields::Fields;
 use super::file::{NATIVE, NATIVE_FORMAT};
 use super::host_plan::{HOST_LIMITS, OPERATOR_POLICY};
 use super::native::{self, user_annotations};
+use super::objects::limits_json;
 use super::objects::{RABBITMQ_VERSION, binding_json, exchange_json, host_json, queue_json};
 use super::policies::policy_json;
 use super::steps::Object;
@@ -17,10 +18,9 @@ use crate::admin::access::role_to_proto;
 use crate::admin::read_system;
 use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::data::gateway::Gateway;
-use crate::data::host_settings::{HostSettings, LIMITS};
-use quorate_amqp::topology::{
-    PolicyKind, Route, is_declared, is_reserved, namespace_of, stream_name, virtual_host_of,
-};
+use crate::data::host_settings::HostSettings;
+use quorate_amqp::topology::{Route, is_declared, is_reserved, namespace_of, stream_name, virtual_host_of};
+use quorate_machine::PolicyKind;
 use quorate_machine::{NamespaceView, System};
 use quorate_types::{GroupId, Reason, Refusal};
 use quorate_wire::v1;
@@ -107,10 +107,11 @@ impl Export {
         // No client could use an exclusive or server-named queue after an import.
         catalog.subscriptions.retain(|name, queue| {
             queue.config.lifetime.owner.is_none()
+                && !queue.config.queue_type.is_internal()
                 && !(is_declared(&queue.annotations) && is_reserved(name.as_str()))
         });
 
-        let settings = catalog.host_settings();
+        let settings = Catalog::fetch_settings(gateway, namespace).await?;
         if view.groups.len() > 1 {
             self.push_native("namespaces", json!({ "name": namespace, "shards": view.groups.len() }));
         } else {
@@ -133,8 +134,8 @@ impl Export {
             self.push("vhosts", host);
         }
 
-        for policy in PolicyKind::User.stored(settings.annotations()) {
-            self.push("policies", policy_json(virtual_host, &policy));
+        for policy in settings.config().policies(PolicyKind::User) {
+            self.push("policies", policy_json(virtual_host, policy));
         }
         for parameter in parameters_json(virtual_host, settings) {
             self.push("parameters", parameter);
@@ -241,13 +242,15 @@ fn parameters_json(virtual_host: &str, settings: &HostSettings) -> Vec<Json> {
     let parameter = |component: &str, name: &str, value: Json| json!({ "vhost": virtual_host, "component": component, "name": name, "value": value });
     let mut parameters = Vec::new();
 
-    for policy in PolicyKind::Operator.stored(settings.annotations()) {
-        let mut value = json!(policy);
-        value.as_object_mut().map(|fields| fields.remove("name"));
+    for policy in settings.config().policies(PolicyKind::Operator) {
+        let mut value = policy_json(virtual_host, policy);
+        if let Some(fields) = value.as_object_mut() {
+            fields.retain(|field, _| field != "name" && field != "vhost");
+        }
         parameters.push(parameter(OPERATOR_POLICY, &policy.name, value));
     }
 
-    let limits = settings.fields(&LIMITS);
+    let limits = limits_json(settings);
     parameters.extend((!limits.is_empty()).then(|| parameter(HOST_LIMITS, "limits", limits.into())));
 
     parameters

@@ -9,7 +9,6 @@ use crate::admin::topology::listing::catalog::Catalog;
 use crate::data::host_settings::HostSettings;
 use futures::FutureExt;
 use quorate_fuzz::run;
-use quorate_machine::Annotations;
 use serde_json::Value as Json;
 
 const FILE: &str = r#"{
@@ -31,13 +30,13 @@ fn plan(json: &Json) -> Option<usize> {
     let mut report = Report::default();
 
     for (name, part) in File::new(json, None, &mut report).ok()?.virtual_hosts {
-        let changes = host_plan::plan(name, &part, &Annotations::new(), &mut report);
-        let settings = HostSettings::new(Annotations::new().with(&changes.annotations));
+        let changes = host_plan::plan(name, &part, HostSettings::default().config(), &mut report);
+        let settings = HostSettings::default().with(&changes.settings);
 
         Wanted::new(name, &[], &settings).add_all(&part, &mut report).now_or_never().unwrap();
     }
 
-    Some(report.into_lines().len())
+    Some(report.into_response(0).objects.len())
 }
 
 #[test]

@@ -5,8 +5,9 @@ use super::file::Part;
 use super::objects::{limit_change, metadata_changes};
 use super::policies::parse_policy;
 use super::steps::{Line, Object, Report};
-use quorate_amqp::topology::PolicyKind;
-use quorate_machine::{AnnotationChange, Annotations};
+use quorate_amqp::topology::problem_with_key;
+use quorate_machine::PolicyKind;
+use quorate_machine::{NamespaceConfig, NamespaceSetting};
 use quorate_types::Refusal;
 use std::collections::BTreeMap;
 
@@ -17,15 +18,15 @@ pub(super) const HOST_LIMITS: &str = "vhost-limits";
 /// The changes of a virtual host's settings, and the lines that report them.
 #[derive(Default)]
 pub(super) struct HostChanges {
-    pub(super) annotations: Vec<AnnotationChange>,
+    pub(super) settings: Vec<NamespaceSetting>,
     pub(super) lines: Vec<Line>,
 }
 
-/// Compares the file with the annotations of the default exchange.
+/// Compares the file with the current settings.
 pub(super) fn plan(
     virtual_host: &str,
     part: &Part<'_>,
-    current: &Annotations,
+    current: &NamespaceConfig,
     report: &mut Report,
 ) -> HostChanges {
     let mut planner = Planner { virtual_host, report, wanted: BTreeMap::new() };
@@ -42,11 +43,19 @@ pub(super) fn plan(
     }
 
     let mut changes = HostChanges::default();
-    for (object, change) in planner.wanted.into_values() {
-        let old = current.get(&change.key);
-        if old != change.value.as_deref() {
-            changes.lines.push(if old.is_some() { object.changed("") } else { object.created() });
-            changes.annotations.push(change);
+    let mut changed = current.clone();
+    for (object, settings) in planner.wanted {
+        for setting in settings {
+            let old = changed.replace(setting.clone());
+            if old != setting {
+                let is_new = old == NamespaceConfig::default().replace(setting.clone());
+                changes.lines.push(if is_new {
+                    object.clone().created()
+                } else {
+                    object.clone().changed("")
+                });
+                changes.settings.push(setting);
+            }
         }
     }
 
@@ -56,16 +65,16 @@ pub(super) fn plan(
 struct Planner<'a> {
     virtual_host: &'a str,
     report: &'a mut Report,
-    /// By the key of the annotation, so that the last of two entries with one name applies.
-    wanted: BTreeMap<String, (Object, AnnotationChange)>,
+    /// The last of two entries with one name applies.
+    wanted: BTreeMap<Object, Vec<NamespaceSetting>>,
 }
 
 impl Planner<'_> {
-    fn add(&mut self, kind: &'static str, name: &str, changes: Result<Vec<AnnotationChange>, Refusal>) {
+    fn add(&mut self, kind: &'static str, name: &str, changes: Result<Vec<NamespaceSetting>, Refusal>) {
         let object = Object::new(kind, self.virtual_host, name);
 
-        for change in self.report.unless_skipped(&object, changes).unwrap_or_default() {
-            self.wanted.insert(change.key.clone(), (object.clone(), change));
+        if let Some(changes) = self.report.unless_skipped(&object, changes) {
+            self.wanted.insert(object, changes);
         }
     }
 
@@ -98,11 +107,12 @@ impl Planner<'_> {
     /// A policy is kept even if all of its keys are skipped, because it still hides the policies with a lower priority.
     fn add_policy(&mut self, kind: PolicyKind, entry: Fields<'_>, value: Fields<'_>) {
         let name = entry.label("name");
-        let mut policy = entry.text("name").and_then(|name| parse_policy(self.virtual_host, name, value));
+        let mut policy =
+            entry.text("name").and_then(|name| parse_policy(self.virtual_host, kind, name, value));
 
         if let Ok(policy) = &mut policy {
             policy.definition.retain(|key, _| {
-                let Some(problem) = kind.problem_with_key(key) else { return true };
+                let Some(problem) = problem_with_key(kind, key) else { return true };
                 self.report
                     .skip(Object::new("policy key", self.virtual_host, format!("{key} of {name}")), problem);
                 false
@@ -110,6 +120,6 @@ impl Planner<'_> {
         }
 
         let label = if kind == PolicyKind::User { "policy" } else { "operator policy" };
-        self.add(label, name, policy.map(|policy| vec![kind.store(name, Some(&policy))]));
+        self.add(label, name, policy.map(|policy| vec![NamespaceSetting::Policy(policy.into())]));
     }
 }

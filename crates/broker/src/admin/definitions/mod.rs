@@ -56,7 +56,7 @@ pub(crate) async fn import(
         plans.into_iter().for_each(|plan| plan.report(&mut report));
         access_phases.into_iter().for_each(|steps| report.add_steps(steps));
 
-        return Ok(v1::ImportDefinitionsResponse { objects: report.into_lines(), removed_messages });
+        return Ok(report.into_response(removed_messages));
     }
     if removed_messages > 0 && !request.allow_deletion {
         let text = format!(
@@ -74,5 +74,5 @@ pub(crate) async fn import(
     }
     gateway.caught_up_replica(GroupId::SYSTEM, gateway.deadline()).await?;
 
-    Ok(v1::ImportDefinitionsResponse { objects: report.into_lines(), removed_messages })
+    Ok(report.into_response(removed_messages))
 }

@@ -3,17 +3,17 @@
 use super::file::Part;
 use super::host_plan::{self, HostChanges};
 use super::native::user_annotations;
-use super::policies::{Preview, policy_operations, store_settings};
+use super::policies::{Preview, policy_operations};
 use super::steps::{self, Object, Report, Step, final_outcome};
 use super::wanted::{Wanted, WantedObject};
 use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::admin::topology::namespaces::create_and_open_namespace;
 use crate::data::gateway::Gateway;
 use crate::data::host_settings::{HostSettings, NewObject};
-use quorate_amqp::topology::{DEFAULT_EXCHANGE, is_reserved, namespace_of};
+use quorate_amqp::topology::{is_reserved, namespace_of};
 use quorate_machine::{AnnotationChange, Annotations, ConfigureMode, Op, ShardOp};
+use quorate_machine::{SubscriptionConfig, TopicConfig};
 use quorate_types::{GroupId, NamespaceName, Reason, Refusal, ShardPlace, Shards, TopicName};
-use quorate_wire::peer::query_request::Target;
 use quorate_wire::v1;
 
 /// The steps that import one virtual host.
@@ -32,7 +32,7 @@ struct ShardPlan {
     subscriptions: Vec<Step>,
     routes: Vec<Step>,
     policies: Vec<Step>,
-    /// Changes of existing objects, which override what policies have set.
+    /// Changes of existing objects.
     settings: Vec<Step>,
     policy_preview: Preview,
     removed_by_settings: u64,
@@ -70,19 +70,20 @@ impl NamespacePlan {
             catalogs.push(if groups.is_empty() { Catalog::default() } else { fetch.await? });
         }
 
-        let current = catalogs[0].host_settings();
-        let HostChanges { annotations, lines } =
-            host_plan::plan(virtual_host, part, current.annotations(), report);
-        let settings = HostSettings::new(current.annotations().with(&annotations));
-        if settings.annotations().bytes() > Annotations::BYTES_MAX {
-            return Err(Refusal::invalid(format!(
-                "its policies have more than {} bytes",
-                Annotations::BYTES_MAX
-            )));
+        let current = if groups.is_empty() {
+            HostSettings::default()
+        } else {
+            Catalog::fetch_settings(gateway, namespace.as_str()).await?
+        };
+        let HostChanges { settings: changes, lines } =
+            host_plan::plan(virtual_host, part, current.config(), report);
+        if shards.is_sharded() && !changes.is_empty() {
+            return Err(Refusal::invalid("policies and limits need a namespace with one shard"));
         }
+        let settings = current.with(&changes);
 
         let mut wanted = Wanted::new(virtual_host, &catalogs, &settings);
-        if !shards.is_sharded() && (!annotations.is_empty() || uses_amqp(part)) {
+        if !shards.is_sharded() && (!changes.is_empty() || uses_amqp(part)) {
             wanted.add_standard_exchanges();
         }
         wanted.add_all(part, report).await;
@@ -90,8 +91,8 @@ impl NamespacePlan {
         let mut plans = Vec::new();
         for (shard, catalog) in shards.numbers().zip(&catalogs) {
             let mut plan = ShardPlan::default();
-            plan.add_topics(&wanted, catalog, &settings, ShardPlace { shard, shards });
-            plan.add_subscriptions(&wanted, catalog, &settings);
+            plan.add_topics(&wanted, catalog, ShardPlace { shard, shards });
+            plan.add_subscriptions(&wanted, catalog);
 
             if let Some(group) = groups.get(shard as usize) {
                 plan.preview(gateway, *group, catalog, &settings).await?;
@@ -101,8 +102,8 @@ impl NamespacePlan {
             }
             plans.push(plan);
         }
-        if !annotations.is_empty() {
-            plans[0].policies.push(Step::new(store_settings(annotations)?, lines));
+        if !changes.is_empty() {
+            plans[0].policies.push(Step::new(ShardOp::ConfigureNamespace(changes), lines));
         }
 
         Ok(Self { object: Object::new("virtual host", "", virtual_host), namespace, groups, shards: plans })
@@ -127,7 +128,9 @@ impl NamespacePlan {
         if self.groups.is_empty() {
             let shards = u32::try_from(self.shards.len()).unwrap_or(u32::MAX);
             let request = v1::CreateNamespaceRequest { namespace: self.namespace.to_string(), shards };
-            let created = final_outcome(Box::pin(create_and_open_namespace(gateway, &request)).await)?;
+            let created = final_outcome(
+                steps::with_retries(|| Box::pin(create_and_open_namespace(gateway, &request))).await,
+            )?;
             let Some(created) = report.unless_skipped(&self.object, created) else { return Ok(()) };
 
             report.add([self.object.created()]);
@@ -144,7 +147,7 @@ impl NamespacePlan {
 }
 
 impl ShardPlan {
-    fn add_topics(&mut self, wanted: &Wanted<'_>, catalog: &Catalog, host: &HostSettings, place: ShardPlace) {
+    fn add_topics(&mut self, wanted: &Wanted<'_>, catalog: &Catalog, place: ShardPlace) {
         let is_here = |topic: &TopicName| {
             place.is_home_of(topic.as_str())
                 || wanted.find_topic(topic).is_ok_and(|(config, _)| config.spread_by_key)
@@ -163,8 +166,9 @@ impl ShardPlan {
                 continue;
             };
 
-            let with_policies = host.new_topic(name, existing.config.clone(), existing.annotations.clone());
-            let settings = with_policies.config.changes_to(&new.config);
+            let settings = existing
+                .config
+                .changes_to(&TopicConfig { policy: existing.config.policy.clone(), ..new.config.clone() });
             let annotations = annotation_changes(&existing.annotations, &new.annotations);
 
             if *has_settings && !(settings.is_empty() && annotations.is_empty()) {
@@ -182,13 +186,12 @@ impl ShardPlan {
         for ((source, route), object) in &wanted.routes {
             if is_here(source) && catalog.topics.get(source).is_none_or(|topic| !topic.routes.contains(route))
             {
-                self.routes
-                    .push(Step::new(route.clone().bind(source.clone()), object.clone().map(Object::created)));
+                self.routes.push(Step::new(route.clone().bind(source.clone()), [object.clone().created()]));
             }
         }
     }
 
-    fn add_subscriptions(&mut self, wanted: &Wanted<'_>, catalog: &Catalog, host: &HostSettings) {
+    fn add_subscriptions(&mut self, wanted: &Wanted<'_>, catalog: &Catalog) {
         for (name, WantedObject { object, new, has_settings }) in &wanted.subscriptions {
             let subscription = name.clone();
             let Some(existing) = catalog.subscriptions.get(name) else {
@@ -206,8 +209,10 @@ impl ShardPlan {
                 continue;
             }
 
-            let with_policies = host.new_queue(name, existing.config.clone(), existing.annotations.clone());
-            let settings = with_policies.config.changes_to(&new.config);
+            let settings = existing.config.changes_to(&SubscriptionConfig {
+                policy: existing.config.policy.clone(),
+                ..new.config.clone()
+            });
             let annotations = annotation_changes(&existing.annotations, &new.annotations);
 
             if !(settings.is_empty() && annotations.is_empty()) {
@@ -230,8 +235,7 @@ impl ShardPlan {
         catalog: &Catalog,
         host: &HostSettings,
     ) -> Result<(), Refusal> {
-        self.policy_preview =
-            Preview::new(gateway, group, catalog, policy_operations(catalog, host).await).await?;
+        self.policy_preview = Preview::new(gateway, group, policy_operations(catalog, host).await).await?;
 
         let mut ops = Vec::new();
         for step in &self.settings {
@@ -239,7 +243,7 @@ impl ShardPlan {
                 ops.push(op.clone());
             }
         }
-        self.removed_by_settings = Preview::new(gateway, group, catalog, ops).await?.removed_messages;
+        self.removed_by_settings = Preview::new(gateway, group, ops).await?.removed_messages;
 
         Ok(())
     }
@@ -256,18 +260,13 @@ impl ShardPlan {
 
         // New objects are created with the new policies, which the leader would remove again while they are not stored. But the
         // messages that a policy evicts need their dead-letter queues first.
-        let (default_exchange, topics) = topics.into_iter().partition(creates_default_exchange);
         let phases = if policy_preview.removed_messages == 0 {
-            [default_exchange, policies, topics, subscriptions, routes]
+            [policies, topics, subscriptions, routes]
         } else {
-            [default_exchange, topics, subscriptions, routes, policies]
+            [topics, subscriptions, routes, policies]
         };
 
         for steps in phases {
-            if changes_policies && !steps.is_empty() {
-                // Brings the replica that checks the limits of the namespace up to date.
-                gateway.query(group, Target::Topic(DEFAULT_EXCHANGE.to_owned()), gateway.deadline()).await?;
-            }
             steps::apply(gateway, group, steps, report).await?;
         }
         if changes_policies {
@@ -276,10 +275,6 @@ impl ShardPlan {
 
         steps::apply(gateway, group, settings, report).await
     }
-}
-
-fn creates_default_exchange(step: &Step) -> bool {
-    matches!(&step.op, Op::Shard(ShardOp::CreateTopic { topic, .. }) if topic.as_str() == DEFAULT_EXCHANGE)
 }
 
 /// The number of shards that the namespace has, or is created with.

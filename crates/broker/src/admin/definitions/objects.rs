@@ -2,18 +2,28 @@
 
 use super::fields::Fields;
 use crate::admin::topology::listing::catalog::TopicEntry;
-use crate::data::host_settings::{DEFAULT_QUEUE_TYPE, HostSettings, IS_PROTECTED, LIMITS, METADATA};
+use crate::data::host_settings::HostSettings;
 use quorate_amqp::codec::TableBuilder;
 use quorate_amqp::codec::method::{ExchangeDeclare, QueueDeclare};
 use quorate_amqp::topology::{
     Arguments, Binding, DEFAULT_EXCHANGE, ExchangeDeclaration, Route, is_durable, stream_name,
 };
-use quorate_machine::{AnnotationChange, Annotations};
+use quorate_machine::QueueType;
+use quorate_machine::{Annotations, NamespaceSetting};
 use quorate_types::{NAME_BYTES_MAX, Refusal};
+use serde_json::Map;
 use serde_json::{Value as Json, json};
 
 /// The version of RabbitMQ whose API and file format Quorate implements. Tools choose their requests by it.
 pub const RABBITMQ_VERSION: &str = "4.2.0";
+
+const DEFAULT_QUEUE_TYPE: &str = "default_queue_type";
+const IS_PROTECTED: &str = "protected_from_deletion";
+const MAX_CONNECTIONS: &str = "max-connections";
+const MAX_QUEUES: &str = "max-queues";
+
+/// The fields that RabbitMQ calls the metadata of a virtual host.
+const METADATA: [&str; 4] = ["description", "tags", DEFAULT_QUEUE_TYPE, IS_PROTECTED];
 
 /// The field `arguments` of a queue, an exchange or a binding.
 pub fn arguments_of(fields: Fields<'_>) -> Result<TableBuilder, Refusal> {
@@ -79,7 +89,7 @@ pub fn exchange_json(virtual_host: &str, topic: &str, entry: &TopicEntry) -> Jso
     let mut json =
         queue_json(virtual_host, exchange_name(topic), entry.config.delete_when_unused, &entry.annotations);
     json["type"] = ExchangeDeclaration::type_of(&entry.annotations).into();
-    json["internal"] = ExchangeDeclaration::is_internal(&entry.annotations).into();
+    json["internal"] = entry.config.is_internal.into();
 
     json
 }
@@ -100,15 +110,19 @@ pub fn binding_json(virtual_host: &str, source: &str, route: &Route) -> Json {
         "destination": destination,
         "destination_type": destination_type,
         "routing_key": selector.filter.as_str(),
-        "arguments": selector.headers.as_ref().map(Binding::arguments_of).unwrap_or_default(),
+        "arguments": Binding::arguments_of(selector),
     })
 }
 
 /// RabbitMQ has each field of the metadata twice.
 pub fn host_json(name: &str, settings: &HostSettings) -> Json {
-    let mut json = json!({ "description": "", "tags": [] });
-    for (field, value) in settings.fields(&METADATA) {
-        json[field] = value;
+    let properties = settings.properties();
+    let mut json = json!({ "description": properties.description, "tags": properties.tags });
+    if let Some(queue_type) = properties.default_queue_type {
+        json[DEFAULT_QUEUE_TYPE] = queue_type_name(queue_type).into();
+    }
+    if properties.is_protected {
+        json[IS_PROTECTED] = true.into();
     }
 
     json["metadata"] = json.clone();
@@ -117,7 +131,7 @@ pub fn host_json(name: &str, settings: &HostSettings) -> Json {
 }
 
 /// The changes that store the metadata of a virtual host. A missing field keeps its value, and an empty one is removed.
-pub fn metadata_changes(fields: Fields<'_>) -> Result<Vec<AnnotationChange>, Refusal> {
+pub fn metadata_changes(fields: Fields<'_>) -> Result<Vec<NamespaceSetting>, Refusal> {
     let mut changes = Vec::new();
 
     for name in METADATA {
@@ -127,29 +141,46 @@ pub fn metadata_changes(fields: Fields<'_>) -> Result<Vec<AnnotationChange>, Ref
             continue;
         };
 
-        let value = match name {
-            "tags" => fields.words(name)?.filter(|tags| !tags.is_empty()).map(Json::from),
-            IS_PROTECTED => fields.flag(name)?.filter(|is_set| *is_set).map(Json::from),
-            DEFAULT_QUEUE_TYPE => match fields.text(name)? {
+        changes.push(match name {
+            "tags" => NamespaceSetting::Tags(
+                fields.words(name)?.into_iter().flatten().map(|tag| tag.to_string()).collect(),
+            ),
+            IS_PROTECTED => NamespaceSetting::Protected(fields.flag(name)?.unwrap_or(false)),
+            DEFAULT_QUEUE_TYPE => NamespaceSetting::DefaultQueueType(match fields.text(name)? {
                 "" | "undefined" => None,
-                known @ ("classic" | "quorum") => Some(known.into()),
+                "classic" => Some(QueueType::Classic),
+                "quorum" => Some(QueueType::Quorum),
                 _ => return Err(Refusal::invalid("default_queue_type must be classic or quorum")),
-            },
-            _ => Some(fields.text(name)?).filter(|text| !text.is_empty()).map(Json::from),
-        };
-        changes.push(HostSettings::set_field(name, value));
+            }),
+            _ => NamespaceSetting::Description(fields.text(name)?.to_owned()),
+        });
     }
 
     Ok(changes)
 }
 
 /// The change that sets a limit of a virtual host, or that removes it with `None`.
-pub fn limit_change(name: &str, value: Option<i64>) -> Result<AnnotationChange, Refusal> {
-    if !LIMITS.contains(&name) {
-        return Err(Refusal::invalid(format!("the limits of a virtual host are {}", LIMITS.join(" and "))));
+pub fn limit_change(name: &str, value: Option<i64>) -> Result<NamespaceSetting, Refusal> {
+    match name {
+        MAX_CONNECTIONS => Ok(NamespaceSetting::ConnectionsMax(value)),
+        MAX_QUEUES => Ok(NamespaceSetting::QueuesMax(value)),
+        _ => Err(Refusal::invalid(format!(
+            "the limits of a virtual host are {MAX_CONNECTIONS} and {MAX_QUEUES}"
+        ))),
     }
+}
 
-    Ok(HostSettings::set_field(name, value.map(Json::from)))
+/// The limits that a virtual host has, by RabbitMQ's names.
+pub fn limits_json(settings: &HostSettings) -> Map<String, Json> {
+    let properties = settings.properties();
+    let limits = [(MAX_CONNECTIONS, properties.connections_max), (MAX_QUEUES, properties.queues_max)];
+
+    limits.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?.into()))).collect()
+}
+
+/// RabbitMQ's name for the type of a queue.
+pub fn queue_type_name(queue_type: QueueType) -> &'static str {
+    if queue_type == QueueType::Quorum { "quorum" } else { "classic" }
 }
 
 /// The name in AMQP, which is empty for the default exchange.

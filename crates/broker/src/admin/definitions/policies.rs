@@ -7,10 +7,10 @@ use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::auth::NameMatcher;
 use crate::data::gateway::Gateway;
 use crate::data::host_settings::HostSettings;
-use quorate_amqp::topology::{DEFAULT_EXCHANGE, ExchangeDeclaration, Policy};
-use quorate_machine::{AnnotationChange, Answer, ConfigureMode, Op, ShardOp, SubscriptionSetting};
+use quorate_amqp::topology::{check_policy_values, definition_json};
+use quorate_machine::{Answer, ConfigureMode, Op, ShardOp};
+use quorate_machine::{Policy, PolicyKind, PolicyValue};
 use quorate_types::{GroupId, Reason, Refusal};
-use quorate_wire as wire;
 use serde_json::{Value as Json, json};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -19,8 +19,14 @@ use tokio::time::{Instant, sleep};
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Parses a policy. The caller must check its keys.
-pub fn parse_policy(virtual_host: &str, name: &str, fields: Fields<'_>) -> Result<Policy, Refusal> {
+pub fn parse_policy(
+    virtual_host: &str,
+    kind: PolicyKind,
+    name: &str,
+    fields: Fields<'_>,
+) -> Result<Policy, Refusal> {
     let policy = Policy {
+        kind,
         name: name.to_owned(),
         pattern: fields.text("pattern")?.to_owned(),
         apply_to: fields
@@ -29,44 +35,41 @@ pub fn parse_policy(virtual_host: &str, name: &str, fields: Fields<'_>) -> Resul
             .unwrap_or("all")
             .to_owned(),
         priority: fields.integer("priority")?.unwrap_or(0),
-        definition: fields.map("definition")?,
+        definition: fields
+            .map("definition")?
+            .into_iter()
+            .map(|(key, value)| (key, parse_value(value)))
+            .collect(),
     };
 
     short_string(name)?;
     NameMatcher::of_regex(&policy.pattern)?;
-    policy.check_values(virtual_host).map_err(Refusal::invalid)?;
+    check_policy_values(&policy, virtual_host).map_err(Refusal::invalid)?;
 
     Ok(policy)
 }
 
 /// A policy in RabbitMQ's JSON form.
 pub fn policy_json(virtual_host: &str, policy: &Policy) -> Json {
-    let mut json = json!(policy);
-    json["vhost"] = virtual_host.into();
+    let Policy { name, pattern, apply_to, priority, .. } = policy;
 
-    json
-}
-
-/// The operations that create the standard exchanges. The default exchange holds the policies.
-pub(crate) fn create_standard_exchanges() -> Vec<Op> {
-    ExchangeDeclaration::standard()
-        .map(|new| {
-            ShardOp::CreateTopic { config: new.config(), annotations: new.annotations(), topic: new.name }
-                .into()
-        })
-        .collect()
-}
-
-/// The operation that changes the [`HostSettings`] in one step, so that no mixture of old and new policies ever applies.
-pub(crate) fn store_settings(annotations: Vec<AnnotationChange>) -> Result<ShardOp, Refusal> {
-    let topic = wire::topic(DEFAULT_EXCHANGE)?;
-
-    Ok(ShardOp::ConfigureTopic {
-        topic,
-        settings: Vec::new(),
-        annotations,
-        mode: ConfigureMode::KeepMessages,
+    json!({
+        "name": name,
+        "pattern": pattern,
+        "apply-to": apply_to,
+        "priority": priority,
+        "definition": definition_json(policy),
+        "vhost": virtual_host,
     })
+}
+
+/// Only keys that Quorate skips have values of other types, such as `ha-params`.
+fn parse_value(value: Json) -> PolicyValue {
+    match value {
+        Json::Bool(is_set) => PolicyValue::Flag(is_set),
+        Json::String(text) => PolicyValue::Text(text),
+        other => other.as_i64().map_or(PolicyValue::Flag(false), PolicyValue::Integer),
+    }
 }
 
 /// The operations that the leader proposes for the objects of a catalog if the virtual host has these settings.
@@ -74,11 +77,11 @@ pub(crate) async fn policy_operations(catalog: &Catalog, settings: &HostSettings
     let mut ops = Vec::new();
 
     for (name, topic) in &catalog.topics {
-        ops.extend(settings.configure_topic(name, &topic.annotations));
+        ops.extend(settings.configure_topic(name, &topic.config, &topic.annotations));
         tokio::task::consume_budget().await;
     }
     for (name, queue) in &catalog.subscriptions {
-        ops.extend(settings.configure_queue(name, queue.config.kind, &queue.annotations));
+        ops.extend(settings.configure_queue(name, &queue.config, &queue.annotations));
         tokio::task::consume_budget().await;
     }
 
@@ -97,13 +100,8 @@ pub(crate) struct Preview {
 }
 
 impl Preview {
-    /// Asks a shard what the operations, which configure objects of its catalog, would do.
-    pub(crate) async fn new(
-        gateway: &Gateway,
-        group: GroupId,
-        catalog: &Catalog,
-        ops: Vec<ShardOp>,
-    ) -> Result<Self, Refusal> {
+    /// Asks a shard what the operations, which configure its objects, would do.
+    pub(crate) async fn new(gateway: &Gateway, group: GroupId, ops: Vec<ShardOp>) -> Result<Self, Refusal> {
         let dry_runs: Vec<Op> = ops.iter().cloned().map(dry_run).collect();
         let replies = call_all(gateway, group, &dry_runs).await?;
 
@@ -117,8 +115,7 @@ impl Preview {
 
             match reply {
                 Ok(Answer::Configured(deletion)) => {
-                    preview.removed_messages +=
-                        deletion.messages.max(messages_that_expire_with_queue(op, catalog));
+                    preview.removed_messages += deletion.messages;
                     preview.accepted.push(name);
                 }
                 Err(refusal)
@@ -142,8 +139,7 @@ impl Preview {
             return Ok(());
         }
 
-        let names =
-            || Names::Only(self.accepted.iter().cloned().chain([DEFAULT_EXCHANGE.to_owned()]).collect());
+        let names = || Names::Only(self.accepted.clone());
 
         let mut deadline = gateway.deadline();
         let mut pause = POLL_INTERVAL;
@@ -154,7 +150,8 @@ impl Preview {
 
             let started_at = Instant::now();
             let catalog = Catalog::fetch(gateway, namespace, 0, names(), names()).await?;
-            let left = policy_operations(&catalog, &catalog.host_settings()).await.len();
+            let left =
+                policy_operations(&catalog, &Catalog::fetch_settings(gateway, namespace).await?).await.len();
             if left == 0 {
                 return Ok(());
             }
@@ -177,14 +174,4 @@ fn dry_run(mut op: ShardOp) -> Op {
     }
 
     op.into()
-}
-
-/// A new expiry removes no message at once, but later deletes a queue that has no consumer.
-fn messages_that_expire_with_queue(op: &ShardOp, catalog: &Catalog) -> u64 {
-    let ShardOp::ConfigureSubscription { subscription, settings, .. } = op else { return 0 };
-    let sets_expiry =
-        settings.iter().any(|setting| matches!(setting, SubscriptionSetting::ExpiresAfter(Some(_))));
-
-    let unused = catalog.subscriptions.get(subscription).filter(|queue| sets_expiry && queue.consumers == 0);
-    unused.map_or(0, |queue| queue.counters.ready + queue.counters.delayed)
 }

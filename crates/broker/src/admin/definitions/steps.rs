@@ -7,9 +7,15 @@ use quorate_types::{GroupId, Refusal};
 use quorate_wire::v1;
 use std::collections::BTreeSet;
 use std::fmt::Display;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 /// The most operations that are in flight. They share few log entries, and leave room for the operations of other clients.
 const IN_FLIGHT_MAX: usize = 500;
+
+/// Long enough for several elections.
+const RETRY_FOR: Duration = Duration::from_secs(20);
+const RETRY_AFTER: Duration = Duration::from_millis(200);
 
 /// An object of the file, as the report names it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,11 +68,15 @@ impl Step {
 
 /// The lines of a report, with the skipped objects last. An object on several shards has one line.
 #[derive(Default)]
-pub(super) struct Report(BTreeSet<Line>);
+pub(super) struct Report {
+    lines: BTreeSet<Line>,
+    /// The skipped objects without which messages could go nowhere.
+    missing: BTreeSet<Object>,
+}
 
 impl Report {
     pub(super) fn add(&mut self, lines: impl IntoIterator<Item = Line>) {
-        self.0.extend(lines);
+        self.lines.extend(lines);
     }
 
     pub(super) fn add_steps(&mut self, steps: Vec<Step>) {
@@ -74,7 +84,15 @@ impl Report {
     }
 
     pub(super) fn skip(&mut self, object: Object, reason: impl Display) {
-        self.0.insert(Line { action: Action::Skip, object, detail: reason.to_string() });
+        if ["virtual host", "queue", "subscription", "exchange", "topic", "binding"].contains(&object.kind) {
+            self.missing.insert(object.clone());
+        }
+        self.skip_harmless(object, reason);
+    }
+
+    /// Reports an object whose absence does not make the import fail.
+    pub(super) fn skip_harmless(&mut self, object: Object, reason: impl Display) {
+        self.lines.insert(Line { action: Action::Skip, object, detail: reason.to_string() });
     }
 
     /// Reports the object as skipped if `result` is an error.
@@ -82,8 +100,12 @@ impl Report {
         result.map_err(|refusal| self.skip(object.clone(), refusal.message)).ok()
     }
 
-    pub(super) fn into_lines(self) -> Vec<v1::ImportedObject> {
-        self.0.into_iter().map(line_to_proto).collect()
+    pub(super) fn into_response(self, removed_messages: u64) -> v1::ImportDefinitionsResponse {
+        v1::ImportDefinitionsResponse {
+            objects: self.lines.into_iter().map(line_to_proto).collect(),
+            removed_messages,
+            missing_objects: self.missing.len() as u64,
+        }
     }
 }
 
@@ -111,6 +133,20 @@ pub(super) fn final_outcome<T>(result: Result<T, Refusal>) -> Result<Result<T, R
     }
 }
 
+/// Repeats a step that has met an election or an overload, so that one attempt of the client reports the whole import.
+pub(super) async fn with_retries<T, F: Future<Output = Result<T, Refusal>>>(
+    step: impl Fn() -> F,
+) -> Result<T, Refusal> {
+    let deadline = Instant::now() + RETRY_FOR;
+
+    loop {
+        match step().await {
+            Err(refusal) if refusal.is_retryable() && Instant::now() < deadline => sleep(RETRY_AFTER).await,
+            result => return result,
+        }
+    }
+}
+
 /// Submits operations concurrently, and returns the group's replies in the same order.
 ///
 /// # Errors
@@ -123,8 +159,10 @@ pub(crate) async fn call_all(
     let mut replies = Vec::new();
 
     for ops in ops.chunks(IN_FLIGHT_MAX) {
-        let calls: Vec<_> =
-            ops.iter().map(|op| Box::pin(gateway.call(group, op.clone(), gateway.deadline()))).collect();
+        let calls: Vec<_> = ops
+            .iter()
+            .map(|op| Box::pin(with_retries(move || gateway.call(group, op.clone(), gateway.deadline()))))
+            .collect();
         for reply in join_all(calls).await {
             replies.push(final_outcome(reply)?);
         }

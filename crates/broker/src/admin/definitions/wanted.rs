@@ -8,11 +8,11 @@ use super::steps::{Object, Report};
 use crate::admin::topology::listing::catalog::Catalog;
 use crate::data::host_settings::{HostSettings, NewObject};
 use quorate_amqp::topology::{
-    Binding, DEFAULT_EXCHANGE, Destination, ExchangeDeclaration, ExchangeKind, PublishRules,
-    QueueDeclaration, Route, StreamDeclaration, is_reserved, is_stream_topic, stream_topic,
+    Binding, DEFAULT_EXCHANGE, Destination, ExchangeDeclaration, ExchangeKind, QueueDeclaration, Route,
+    StreamDeclaration, is_reserved, is_stream_topic, stream_topic,
 };
 use quorate_machine::{Annotations, SubscriptionConfig, TopicConfig};
-use quorate_types::{Filter, Refusal, SubscriptionName, TopicName};
+use quorate_types::{Refusal, SubscriptionName, TopicName};
 use quorate_wire as wire;
 use std::collections::BTreeMap;
 
@@ -36,8 +36,8 @@ pub(super) struct Wanted<'a> {
     settings: &'a HostSettings,
     pub(super) topics: BTreeMap<TopicName, WantedObject<TopicConfig>>,
     pub(super) subscriptions: BTreeMap<SubscriptionName, WantedObject<SubscriptionConfig>>,
-    /// By source and route. The report does not mention the route from the default exchange to a stream.
-    pub(super) routes: BTreeMap<(TopicName, Route), Option<Object>>,
+    /// By source and route.
+    pub(super) routes: BTreeMap<(TopicName, Route), Object>,
 }
 
 impl<'a> Wanted<'a> {
@@ -75,7 +75,11 @@ impl<'a> Wanted<'a> {
                 let object = Object::new(kind, self.virtual_host, name_in_report(list, fields));
                 let added = self.add(list, fields, object.clone());
 
-                report.unless_skipped(&object, added);
+                match added {
+                    Err(refusal) if is_server_named(fields) => report.skip_harmless(object, refusal.message),
+                    Err(refusal) => report.skip(object, refusal.message),
+                    Ok(()) => {}
+                }
                 tokio::task::consume_budget().await;
             }
         }
@@ -111,7 +115,7 @@ impl<'a> Wanted<'a> {
             }
         }
 
-        self.routes.insert((source, route), Some(object));
+        self.routes.insert((source, route), object);
         Ok(())
     }
 
@@ -143,18 +147,12 @@ impl<'a> Wanted<'a> {
 
         let route = match binding.destination {
             Destination::Queue(queue) => match self.find_stream(&queue) {
-                Some(topic) => Ok(Route::ToTopic(topic, selector)),
-                None => Ok(Route::ToSubscription(queue, selector)),
+                Some(topic) => Route::ToTopic(topic, selector),
+                None => Route::ToSubscription(queue, selector),
             },
-            Destination::Exchange(exchange) => {
-                let (config, annotations) = self.find_topic(&exchange)?;
-                PublishRules::of(config, annotations)
-                    .check_can_be_bound()
-                    .map(|()| Route::ToTopic(exchange, selector))
-            }
+            Destination::Exchange(exchange) => Route::ToTopic(exchange, selector),
         };
-
-        Ok((binding.source, route.map_err(Refusal::invalid)?))
+        Ok((binding.source, route))
     }
 
     fn add_exchange(&mut self, fields: Fields<'_>, object: Object) -> Result<(), Refusal> {
@@ -213,12 +211,6 @@ impl<'a> Wanted<'a> {
         if let Ok((_, annotations)) = self.find_topic(&stream.topic) {
             stream.check_equivalent(annotations, self.virtual_host).map_err(Refusal::invalid)?;
         }
-
-        let by_name = Route::ToTopic(
-            stream.topic.clone(),
-            Filter::exact(stream.name.as_str()).map_err(Refusal::invalid)?.into(),
-        );
-        self.routes.insert((wire::topic(DEFAULT_EXCHANGE)?, by_name), None);
 
         self.declare_topic(Some(object), stream.topic.clone(), stream.config.clone(), stream.annotations());
         Ok(())
@@ -321,4 +313,12 @@ fn name_in_report(list: &str, fields: Fields<'_>) -> String {
     let [source, destination, key] = names.map(|name| fields.label(name));
 
     format!("{source} to {destination} with {key:?}")
+}
+
+/// Whether an object exists only in the server that has exported it, or is a binding of such an object.
+fn is_server_named(fields: Fields<'_>) -> bool {
+    let is_standard = |name| ExchangeDeclaration::standard().any(|exchange| exchange.name.as_str() == name);
+    let ends = [fields.label("source"), fields.label("destination")];
+
+    is_reserved(fields.label("name")) || ends.into_iter().any(|name| is_reserved(name) && !is_standard(name))
 }

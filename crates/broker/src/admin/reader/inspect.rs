@@ -145,7 +145,7 @@ fn status_to_proto(peeked: &PeekedRun, skip: u64) -> v1::MessageStatus {
             reason: reason.code().to_owned(),
             dead_lettered_at_ms: dead_lettered_at.get(),
             failure: peeked.failure.as_ref().map(ToString::to_string).unwrap_or_default(),
-            ..status(v1::PeekState::Dead, until.get())
+            ..status(v1::PeekState::Dead, until.map_or(0, Millis::get))
         },
     }
 }

@@ -2,12 +2,16 @@
 //!
 //! A change of several shards is not atomic: if one shard fails, the earlier ones keep the change.
 
+use super::listing::catalog::{Catalog, Names};
 use crate::admin::topology::operations::{ChangeContext, ShardChange};
+use crate::auth::Requirement;
 use crate::auth::{Caller, hide_in_refusal};
 use crate::data::gateway::{Gateway, NamespaceShards, ShardLocation};
 use crate::data::session;
 use futures::future::try_join_all;
+use quorate_machine::DeleteConditions;
 use quorate_machine::{Answer, Envelope, Op, OpError, Origin, ShardOp, SubscriptionSetting, TopicSetting};
+use quorate_types::{Permission, SubscriptionName};
 use quorate_types::{Reason, Refusal, TopicName, UserName};
 use quorate_wire::peer::query_request::{StoredMessage, Target};
 use quorate_wire::{Scope, change_shards, v1};
@@ -15,7 +19,7 @@ use quorate_wire::{Scope, change_shards, v1};
 pub(crate) async fn create_subscription(
     gateway: &Gateway,
     request: &v1::CreateSubscriptionRequest,
-    user: Option<UserName>,
+    caller: Caller,
 ) -> Result<v1::CreateSubscriptionResponse, Refusal> {
     let (count, max) = (request.bindings.len(), gateway.limits().machine.bindings_max);
     if count > max as usize {
@@ -23,7 +27,7 @@ pub(crate) async fn create_subscription(
         let text = format!("subscription {name} would have {count} bindings; the limit is {max}");
         return Err(Refusal::new(Reason::LimitReached, text));
     }
-    change(gateway, request, user).await
+    change(gateway, request, caller).await
 }
 
 pub(crate) async fn delete_topic(
@@ -31,24 +35,27 @@ pub(crate) async fn delete_topic(
     request: &v1::DeleteTopicRequest,
     caller: Caller,
 ) -> Result<v1::DeleteTopicResponse, Refusal> {
-    let user = caller.user().and_then(|name| UserName::parse(name).ok());
-
-    change(gateway, request, user).await.map_err(|mut refusal| {
+    change(gateway, request, caller.clone()).await.map_err(|mut refusal| {
         hide_in_refusal(&mut refusal, &caller, &request.namespace);
         refusal
     })
 }
 
 /// Applies a change to the shard that the request names, or to all affected shards if it names none.
-/// `user` is `None` if authentication is off.
 pub(crate) async fn change<Q: ShardChange>(
     gateway: &Gateway,
     request: &Q,
-    user: Option<UserName>,
+    caller: Caller,
 ) -> Result<Q::Response, Refusal> {
-    let context = &ChangeContext { create_topics: gateway.limits().auto_create_topics, user };
+    let context = &ChangeContext {
+        create_topics: gateway.limits().auto_create_topics,
+        user: caller.user().and_then(|name| UserName::parse(name).ok()),
+        is_administrator: is_administrator(&caller, request.namespace()),
+    };
     // Validate the request before contacting any shard.
-    request.operations(context)?;
+    if let Some(name) = request.operations(context)?.first().and_then(changed_subscription) {
+        check_unowned(gateway, &caller, request.namespace(), name.as_str()).await?;
+    }
     let namespace = gateway.shards(request.namespace()).await?;
     let result = change_in(gateway, &namespace, request, context).await;
     if !result.as_ref().is_err_and(|refusal| refusal.reason == Reason::NamespaceNotFound) {
@@ -102,6 +109,7 @@ async fn change_shard<Q: ShardChange>(
         return Err(Refusal::new(Reason::WrongShard, text));
     }
     let mut answer = Answer::Done;
+    let mut created = None;
     for (index, op) in (0..).zip(request.operations(context)?) {
         if let Op::Shard(ShardOp::Cancel { topic, offset }) = &op {
             check_backfills_passed(gateway, location, topic, *offset).await?;
@@ -124,10 +132,77 @@ async fn change_shard<Q: ShardChange>(
                 .await?;
         }
 
-        let envelope = Envelope { origin, op };
-        answer = gateway.call_with_origin(location.group, envelope, gateway.deadline()).await?;
+        let subscription = changed_subscription(&op).cloned();
+        answer =
+            match gateway.call_with_origin(location.group, Envelope { origin, op }, gateway.deadline()).await
+            {
+                Ok(answer) => answer,
+                Err(refusal) => return Err(undo_creation(gateway, location, created, refusal).await),
+            };
+        if answer == (Answer::Created { is_new: true }) {
+            created = subscription;
+        }
     }
     Q::response(&answer)
+}
+
+/// Deletes a new subscription after one of its bindings was refused. Returns the refusal for the client.
+async fn undo_creation(
+    gateway: &Gateway,
+    location: ShardLocation,
+    created: Option<SubscriptionName>,
+    refusal: Refusal,
+) -> Refusal {
+    let Some(subscription) = created.filter(|_| refusal.is_final()) else { return refusal };
+
+    // A message that has arrived in the meantime was confirmed, and must stay.
+    let conditions = DeleteConditions { if_unused: true, if_empty: true, owner: None };
+    let deleted = gateway
+        .call(location.group, ShardOp::DeleteSubscription { subscription, conditions }, gateway.deadline())
+        .await;
+    deleted.err().filter(Refusal::is_retryable).unwrap_or(refusal)
+}
+
+/// Refuses a subscription that is exclusive to an AMQP connection, unless the caller administers the namespace.
+pub(crate) async fn check_unowned(
+    gateway: &Gateway,
+    caller: &Caller,
+    namespace: &str,
+    subscription: &str,
+) -> Result<(), Refusal> {
+    if is_administrator(caller, namespace) {
+        return Ok(());
+    }
+
+    let name = quorate_wire::subscription(subscription)?;
+    let catalog = Catalog::fetch(gateway, namespace, 0, Names::NONE, Names::of([subscription])).await?;
+    match catalog.subscriptions.get(&name) {
+        Some(queue) if queue.config.lifetime.owner.is_some() => Err(OpError::WrongOwner(name).into()),
+        _ => Ok(()),
+    }
+}
+
+fn is_administrator(caller: &Caller, namespace: &str) -> bool {
+    caller.may(Requirement::OnAllNames(Permission::Administer, namespace))
+}
+
+fn changed_subscription(op: &Op) -> Option<&SubscriptionName> {
+    match op {
+        Op::Shard(
+            ShardOp::CreateSubscription { subscription, .. }
+            | ShardOp::ConfigureSubscription { subscription, .. }
+            | ShardOp::DeleteSubscription { subscription, .. }
+            | ShardOp::Bind { subscription, .. }
+            | ShardOp::Unbind { subscription, .. }
+            | ShardOp::SetPaused { subscription, .. }
+            | ShardOp::Purge { subscription, .. }
+            | ShardOp::Seek { subscription, .. }
+            | ShardOp::Mark { subscription, .. }
+            | ShardOp::DeleteMark { subscription, .. }
+            | ShardOp::ResolveDeadLetters { subscription, .. },
+        ) => Some(subscription),
+        _ => None,
+    }
 }
 
 /// Whether a topic is spread over all shards. `None` if the topic does not exist on its home shard. Queries the

@@ -68,6 +68,7 @@ pub(crate) fn topic_binding_to_proto(
         filter: selector.filter.as_str().to_owned(),
         filter_kind: filter_kind_to_proto(&selector.filter).into(),
         headers: selector.headers.as_ref().map(header_match_to_proto),
+        arguments: selector.arguments.to_string(),
     }
 }
 
@@ -104,6 +105,7 @@ pub(crate) fn binding_to_proto(binding: &BindingView) -> v1::Binding {
         filter: binding.selector.filter.as_str().to_owned(),
         filter_kind: filter_kind_to_proto(&binding.selector.filter).into(),
         headers: binding.selector.headers.as_ref().map(header_match_to_proto),
+        arguments: binding.selector.arguments.to_string(),
     }
 }
 

@@ -4,6 +4,7 @@ use super::parse::{parse_seek, parse_selector, parse_start, parse_topic_selector
 use super::settings::{parse_subscription_config, parse_topic_config};
 use super::{annotations, update_mask};
 use crate::data::gateway::unexpected_answer;
+use crate::data::session::owner_of_user;
 use quorate_machine::{
     Answer, ConfigureMode, DeadLetterAction, DeadLetterRange, DeadLetterSource, DeleteConditions, Deletion,
     Op, SessionOp, ShardOp,
@@ -17,8 +18,10 @@ use std::collections::BTreeMap;
 pub(crate) struct ChangeContext {
     /// Whether topics that the request names, but that do not exist, are created.
     pub(super) create_topics: bool,
-    /// The authenticated caller. Set only for changes that record their user.
+    /// The authenticated caller. `None` if authentication is off.
     pub(super) user: Option<UserName>,
+    /// Whether the caller may change what belongs to other users.
+    pub(super) is_administrator: bool,
 }
 
 /// An admin request that can be translated into operations on a shard.
@@ -68,7 +71,6 @@ single_operations! {
         conditions: DeleteConditions { if_unused: r.if_unused, if_empty: r.if_empty, owner: None },
     };
     ResumeSubscriptionRequest: |r| ShardOp::SetPaused { subscription: subscription(&r.subscription)?, paused: false, user: None };
-    DeleteProducerRequest: |r| SessionOp::DeleteProducer { producer: producer(&r.producer)? };
     MarkSubscriptionRequest: |r| ShardOp::Mark { subscription: subscription(&r.subscription)?, mark: mark(&r.mark)? };
     DeleteMarkRequest: |r| ShardOp::DeleteMark { subscription: subscription(&r.subscription)?, mark: mark(&r.mark)? };
 
@@ -178,6 +180,18 @@ impl ShardChange for v1::BindRequest {
         let binding = self.binding.clone().unwrap_or_default();
         let (topic, subscription) = (&binding.topic, &binding.subscription);
         Ok(vec![bind(topic, subscription, &[&binding], self.start, context.create_topics)?])
+    }
+}
+
+impl ShardChange for v1::DeleteProducerRequest {
+    fn operations(&self, context: &ChangeContext) -> Result<Vec<Op>, Refusal> {
+        let user = context
+            .user
+            .as_ref()
+            .filter(|_| !context.is_administrator)
+            .map(|user| owner_of_user(user.as_str()));
+
+        Ok(vec![SessionOp::DeleteProducer { producer: producer(&self.producer)?, user }.into()])
     }
 }
 

@@ -14,13 +14,33 @@ use serde_json::Value as Json;
 /// `INVALID_ARGUMENT` if the filter or the header conditions are invalid.
 pub(crate) fn parse_selector(binding: &v1::Binding) -> Result<Selector, Refusal> {
     let filter = wire::filter(&binding.filter, binding.filter_kind)?;
-    Ok(Selector { filter, headers: binding.headers.as_ref().map(parse_header_match).transpose()? })
+    Ok(Selector {
+        filter,
+        headers: binding.headers.as_ref().map(parse_header_match).transpose()?,
+        arguments: parse_arguments(&binding.arguments)?,
+    })
 }
 
 /// Like [`parse_selector`], for a binding between topics.
 pub(crate) fn parse_topic_selector(binding: &v1::TopicBinding) -> Result<Selector, Refusal> {
     let filter = wire::filter(&binding.filter, binding.filter_kind)?;
-    Ok(Selector { filter, headers: binding.headers.as_ref().map(parse_header_match).transpose()? })
+    Ok(Selector {
+        filter,
+        headers: binding.headers.as_ref().map(parse_header_match).transpose()?,
+        arguments: parse_arguments(&binding.arguments)?,
+    })
+}
+
+fn parse_arguments(text: &str) -> Result<Box<str>, Refusal> {
+    let max = Selector::ARGUMENTS_BYTES_MAX;
+
+    match (text.len() <= max).then(|| serde_json::from_str(text)) {
+        _ if text.is_empty() => Ok(Box::default()),
+        Some(Ok(arguments @ Json::Object(_))) => Ok(arguments.to_string().into()),
+        _ => Err(Refusal::invalid(format!(
+            "the arguments of a binding must be a JSON object of at most {max} bytes"
+        ))),
+    }
 }
 
 fn parse_header_match(
@@ -97,7 +117,7 @@ mod tests {
         let header_match =
             [MatchRule::All, MatchRule::Any].map(|rule| HeaderMatch::new(rule, pairs.clone()).ok());
         for (filter, headers) in filters.into_iter().zip([None].into_iter().chain(header_match)) {
-            let selector = Selector { filter, headers };
+            let selector = Selector { filter, headers, arguments: Box::default() };
             let view = BindingView {
                 topic: wire::topic("t").unwrap(),
                 subscription: wire::subscription("s").unwrap(),

@@ -3,6 +3,7 @@
 use super::stream::while_permitted;
 use super::{Admin, calls};
 use crate::admin::reader::{self, inspect};
+use crate::admin::topology::changes::check_unowned;
 use crate::admin::{Responses, requests};
 use crate::auth::Requirement::{self, MessagingIn, OnName, OnSomeName};
 use crate::messaging::sessions;
@@ -35,7 +36,7 @@ calls! {
     peek(v1::PeekRequest) -> v1::PeekResponse {
         needs: [OnName(Consume, &request.namespace, &request.subscription)],
         audit: None,
-        handler: inspect::peek(admin.gateway(), request, admin.admission()),
+        handler: peek_unless_owned(admin, request),
     }
 
     trace(v1::TraceRequest) -> v1::TraceResponse {
@@ -82,4 +83,10 @@ async fn open_inbox_while_logged_in(
 ) -> Result<Responses<v1::OpenInboxResponse>, Refusal> {
     let replies = requests::open_inbox(admin.gateway(), &admin.services.inboxes, request)?;
     Ok(while_permitted(replies, admin.caller(), |caller| caller.with_cache().check_authenticated()))
+}
+
+async fn peek_unless_owned(admin: &Admin, request: &v1::PeekRequest) -> Result<v1::PeekResponse, Refusal> {
+    check_unowned(admin.gateway(), &admin.client.caller, &request.namespace, &request.subscription).await?;
+
+    inspect::peek(admin.gateway(), request, admin.admission()).await
 }

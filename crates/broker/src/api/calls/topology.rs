@@ -39,13 +39,13 @@ calls! {
     create_topic(v1::CreateTopicRequest) -> v1::CreateTopicResponse {
         needs: topic(&request.namespace, &request.topic, request.config.as_ref(), None),
         audit: audit_name(&request.namespace, &request.topic),
-        handler: changes::change(admin.gateway(), request, admin.user()),
+        handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
     configure_topic(v1::ConfigureTopicRequest) -> v1::ConfigureTopicResponse {
         needs: topic(&request.namespace, &request.topic, request.config.as_ref(), request.update_mask.as_ref()),
         audit: audit_name(&request.namespace, &request.topic),
-        handler: changes::change(admin.gateway(), request, admin.user()),
+        handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
     delete_topic(v1::DeleteTopicRequest) -> v1::DeleteTopicResponse {
@@ -69,19 +69,19 @@ calls! {
     create_subscription(v1::CreateSubscriptionRequest) -> v1::CreateSubscriptionResponse {
         needs: subscription(request),
         audit: audit_name(&request.namespace, &request.subscription),
-        handler: changes::create_subscription(admin.gateway(), request, admin.user()),
+        handler: changes::create_subscription(admin.gateway(), request, admin.caller()),
     }
 
     configure_subscription(v1::ConfigureSubscriptionRequest) -> v1::ConfigureSubscriptionResponse {
         needs: configure_subscription(request),
         audit: audit_name(&request.namespace, &request.subscription),
-        handler: changes::change(admin.gateway(), request, admin.user()),
+        handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
     delete_subscription(v1::DeleteSubscriptionRequest) -> v1::DeleteSubscriptionResponse {
         needs: [OnName(Configure, &request.namespace, &request.subscription)],
         audit: audit_name(&request.namespace, &request.subscription),
-        handler: changes::change(admin.gateway(), request, admin.user()),
+        handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
     describe_subscription(v1::DescribeSubscriptionRequest) -> v1::DescribeSubscriptionResponse {
@@ -99,55 +99,55 @@ calls! {
     purge_subscription(v1::PurgeSubscriptionRequest) -> v1::PurgeSubscriptionResponse {
         needs: [OnName(Configure, &request.namespace, &request.subscription)],
         audit: audit_name(&request.namespace, &request.subscription),
-        handler: changes::change(admin.gateway(), request, admin.user()),
+        handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
     pause_subscription(v1::PauseSubscriptionRequest) -> v1::PauseSubscriptionResponse {
         needs: [OnName(Configure, &request.namespace, &request.subscription)],
         audit: audit_name(&request.namespace, &request.subscription),
-        handler: changes::change(admin.gateway(), request, admin.user()),
+        handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
     resume_subscription(v1::ResumeSubscriptionRequest) -> v1::ResumeSubscriptionResponse {
         needs: [OnName(Configure, &request.namespace, &request.subscription)],
         audit: audit_name(&request.namespace, &request.subscription),
-        handler: changes::change(admin.gateway(), request, admin.user()),
+        handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
     redrive_dead_letters(v1::RedriveDeadLettersRequest) -> v1::RedriveDeadLettersResponse {
         needs: [redrive(request)],
         audit: audit_name(&request.namespace, &request.subscription),
-        handler: changes::change(admin.gateway(), request, admin.user()),
+        handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
     discard_dead_letters(v1::DiscardDeadLettersRequest) -> v1::DiscardDeadLettersResponse {
         needs: [OnName(Configure, &request.namespace, &request.subscription)],
         audit: audit_name(&request.namespace, &request.subscription),
-        handler: changes::change(admin.gateway(), request, admin.user()),
+        handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
     cancel_scheduled(v1::CancelScheduledRequest) -> v1::CancelScheduledResponse {
         needs: [OnName(Configure, &request.namespace, &request.topic)],
         audit: audit_name(&request.namespace, &request.topic),
-        handler: changes::change(admin.gateway(), request, admin.user()),
+        handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
     seek_subscription(v1::SeekSubscriptionRequest) -> v1::SeekSubscriptionResponse {
         needs: [OnName(Configure, &request.namespace, &request.subscription)],
         audit: audit_name(&request.namespace, &request.subscription),
-        handler: changes::change(admin.gateway(), request, admin.user()),
+        handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
     mark_subscription(v1::MarkSubscriptionRequest) -> v1::MarkSubscriptionResponse {
         needs: [OnName(Configure, &request.namespace, &request.subscription)],
         audit: audit_name(&request.namespace, &request.subscription),
-        handler: changes::change(admin.gateway(), request, admin.user()),
+        handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
     delete_mark(v1::DeleteMarkRequest) -> v1::DeleteMarkResponse {
         needs: [OnName(Configure, &request.namespace, &request.subscription)],
         audit: audit_name(&request.namespace, &request.subscription),
-        handler: changes::change(admin.gateway(), request, admin.user()),
+        handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
     list_producers(v1::ListProducersRequest) -> v1::ListProducersResponse {
@@ -165,31 +165,31 @@ calls! {
     delete_producer(v1::DeleteProducerRequest) -> v1::DeleteProducerResponse {
         needs: [OnName(Configure, &request.namespace, &request.producer)],
         audit: audit_name(&request.namespace, &request.producer),
-        handler: changes::change(admin.gateway(), request, admin.user()),
+        handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
     bind(v1::BindRequest) -> v1::BindResponse {
         needs: bind(request),
         audit: audit_name(&request.namespace, binding_names(request.binding.as_ref()).1),
-        handler: changes::change(admin.gateway(), request, admin.user()),
+        handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
     unbind(v1::UnbindRequest) -> v1::UnbindResponse {
         needs: [OnName(Configure, &request.namespace, binding_names(request.binding.as_ref()).1)],
         audit: audit_name(&request.namespace, binding_names(request.binding.as_ref()).1),
-        handler: changes::change(admin.gateway(), request, admin.user()),
+        handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
     bind_topic(v1::BindTopicRequest) -> v1::BindTopicResponse {
         needs: bind_topic(request),
         audit: audit_name(&request.namespace, topic_binding_names(request.binding.as_ref()).0),
-        handler: changes::change(admin.gateway(), request, admin.user()),
+        handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
     unbind_topic(v1::UnbindTopicRequest) -> v1::UnbindTopicResponse {
         needs: [OnName(Configure, &request.namespace, topic_binding_names(request.binding.as_ref()).0)],
         audit: audit_name(&request.namespace, topic_binding_names(request.binding.as_ref()).0),
-        handler: changes::change(admin.gateway(), request, admin.user()),
+        handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 }
 

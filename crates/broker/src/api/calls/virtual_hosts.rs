@@ -3,9 +3,7 @@
 use super::Admin;
 use crate::admin::definitions::call_all;
 use crate::admin::definitions::fields::Fields;
-use crate::admin::definitions::policies::{
-    Preview, create_standard_exchanges, policy_operations, store_settings,
-};
+use crate::admin::definitions::policies::{Preview, policy_operations};
 use crate::admin::definitions::users::add_permissions;
 use crate::admin::read_system;
 use crate::admin::topology::listing::catalog::{Catalog, Names};
@@ -13,10 +11,11 @@ use crate::admin::topology::namespaces::{close_and_delete_namespace, create_and_
 use crate::auth::Requirement::{AnyInNamespace, ChangePolicies, OnAllNames};
 use crate::auth::VisibleNames;
 use crate::data::host_settings::HostSettings;
-use quorate_amqp::topology::{DEFAULT_EXCHANGE, Policy, PolicyKind, virtual_host_of};
+use quorate_amqp::topology::virtual_host_of;
 use quorate_machine::{
-    AccessChange, AnnotationChange, DeleteConditions, NamespaceView, Op, OpError, ShardOp, System, UserChange,
+    AccessChange, DeleteConditions, NamespaceSetting, NamespaceView, Op, OpError, ShardOp, System, UserChange,
 };
+use quorate_machine::{Policy, PolicyKind};
 use quorate_types::Permission::Administer;
 use quorate_types::{GroupId, NamespaceName, Reason, Refusal};
 use quorate_wire::v1;
@@ -74,7 +73,7 @@ impl Admin {
 
     /// Reads the policies, limits and description of a virtual host.
     pub async fn host_settings(&self, host: &VirtualHost) -> Result<HostSettings, Refusal> {
-        Ok(self.catalog(host, Names::of([DEFAULT_EXCHANGE]), Names::NONE).await?.host_settings())
+        Catalog::fetch_settings(self.gateway(), host.namespace.as_str()).await
     }
 
     /// Checks that a majority of the replicas answers, and accepts publishes.
@@ -109,7 +108,9 @@ impl Admin {
         if host.namespace.as_str() == NamespaceName::DEFAULT {
             return Err(OpError::DefaultNamespace.into());
         }
-        self.host_settings(host).await?.check_unprotected()?;
+        if self.host_settings(host).await?.properties().is_protected {
+            return Err(OpError::NamespaceProtected.into());
+        }
 
         // This also closes the connections of the applications, which would declare their queues again.
         self.revoke_all(&host.namespace).await?;
@@ -129,7 +130,7 @@ impl Admin {
     pub async fn configure_virtual_host(
         &self,
         host: &VirtualHost,
-        changes: Vec<AnnotationChange>,
+        changes: Vec<NamespaceSetting>,
     ) -> Result<(), Refusal> {
         self.check([OnAllNames(Administer, host.namespace.as_str())])?;
         self.store_settings(host, changes).await
@@ -156,18 +157,21 @@ impl Admin {
     ) -> Result<(), Refusal> {
         self.check_may_change_policies(host.namespace.as_str(), kind)?;
 
-        let change = kind.store(name, policy);
+        let change = policy.map_or_else(
+            || NamespaceSetting::NoPolicy(kind, name.to_owned()),
+            |policy| NamespaceSetting::Policy(policy.clone().into()),
+        );
         let catalog = self.catalog(host, Names::All, Names::All).await?;
-        let old = catalog.host_settings();
-        let new = HostSettings::new(old.annotations().with(std::slice::from_ref(&change)));
+        let old = self.host_settings(host).await?;
+        let new = old.with(std::slice::from_ref(&change));
 
         // An object that refuses an earlier policy must not block this change.
         let unfinished = policy_operations(&catalog, &old).await;
         let mut ops = policy_operations(&catalog, &new).await;
         ops.retain(|op| !unfinished.contains(op));
 
-        let preview = Preview::new(self.gateway(), host.group, &catalog, ops).await?;
-        if let Some((name, refusal)) = preview.refused.first().filter(|_| change.value.is_some()) {
+        let preview = Preview::new(self.gateway(), host.group, ops).await?;
+        if let Some((name, refusal)) = preview.refused.first().filter(|_| policy.is_some()) {
             return Err(Refusal::invalid(format_args!(
                 "the policy cannot apply to {name}: {}",
                 refusal.message
@@ -181,16 +185,11 @@ impl Admin {
     async fn store_settings(
         &self,
         host: &VirtualHost,
-        changes: Vec<AnnotationChange>,
+        changes: Vec<NamespaceSetting>,
     ) -> Result<(), Refusal> {
         let gateway = self.gateway();
 
-        let catalog = self.catalog(host, Names::of([DEFAULT_EXCHANGE]), Names::NONE).await?;
-        if catalog.topics.is_empty() {
-            call_all(gateway, host.group, &create_standard_exchanges()).await?;
-        }
-
-        gateway.call(host.group, store_settings(changes)?, gateway.deadline()).await.map(drop)
+        gateway.call(host.group, ShardOp::ConfigureNamespace(changes), gateway.deadline()).await.map(drop)
     }
 
     async fn delete_with_contents(&self, host: &VirtualHost) -> Result<(), Refusal> {

@@ -2,7 +2,7 @@
 
 use super::{ReplyTo, Submission};
 use crate::observe::traces::Spans;
-use quorate_machine::{Envelope, Op, Publishes, ShardOp};
+use quorate_machine::{Envelope, Op, ShardOp};
 use quorate_types::Rope;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -97,16 +97,6 @@ impl EntryBuilder {
     /// The operations for the next entry, in order.
     pub(super) fn ops(&self) -> Vec<&Op> {
         self.queued.iter().map(|queued| &queued.submission.envelope.op).collect()
-    }
-
-    /// The publishes of the first `count` operations, each with its messages.
-    pub(super) fn publishes(&mut self, count: usize) -> impl Iterator<Item = (&mut Publishes, &mut Rope)> {
-        self.queued.iter_mut().take(count).filter_map(|queued| {
-            let Submission { envelope, fragment, .. } = &mut queued.submission;
-            let publishes = envelope.op.publishes_mut()?;
-
-            Some((publishes, fragment))
-        })
     }
 
     /// Removes the first `count` of [`Self::ops`] for an entry. The others stay queued.

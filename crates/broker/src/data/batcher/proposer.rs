@@ -4,8 +4,8 @@ use crate::cluster::leader_clock::LeaderClock;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_consensus::{Group, ProposeError};
-use quorate_machine::{Op, Publishes, Reply};
-use quorate_types::{Millis, NodeId, Reason, Refusal, Rope};
+use quorate_machine::{Op, Reply};
+use quorate_types::{Millis, NodeId, Reason, Refusal};
 use tokio::sync::oneshot;
 
 /// An entry that was proposed to Raft.
@@ -28,13 +28,6 @@ pub(crate) trait Proposer: Send + Sync + 'static {
     /// Returns how many operations from the start of `ops` fit into an entry with `steps_max` steps of work
     /// ([`quorate_types::Limits::steps_max`]). May block while an entry is being applied.
     fn operations_within(&self, ops: &[&Op], steps_max: u64) -> usize;
-
-    /// Applies [`quorate_machine::Machine::split_by_size`] to the publishes and the messages of each operation. Returns
-    /// whether it has changed one.
-    fn split_by_size<'a>(
-        &self,
-        operations: &mut dyn Iterator<Item = (&'a mut Publishes, &'a mut Rope)>,
-    ) -> bool;
 
     /// Returns the leader's timestamp for the next entry.
     fn timestamp(&self) -> Millis;
@@ -72,24 +65,6 @@ impl Proposer for GroupProposer {
 
     fn operations_within(&self, ops: &[&Op], steps_max: u64) -> usize {
         self.group.read(|machine| machine.operations_within(ops, steps_max))
-    }
-
-    fn split_by_size<'a>(
-        &self,
-        operations: &mut dyn Iterator<Item = (&'a mut Publishes, &'a mut Rope)>,
-    ) -> bool {
-        self.group.read(|machine| {
-            let mut has_changed = false;
-
-            for (publishes, fragments) in operations {
-                if let Some((split, payloads)) = machine.split_by_size(publishes, fragments) {
-                    *publishes = split;
-                    *fragments = payloads.into();
-                    has_changed = true;
-                }
-            }
-            has_changed
-        })
     }
 
     fn timestamp(&self) -> Millis {

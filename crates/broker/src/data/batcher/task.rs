@@ -248,23 +248,16 @@ impl Task {
         }
     }
 
-    /// How many of the first `count_max` queued operations stay within the steps of one entry. At least one.
-    fn operations_within_entry(&self, count_max: usize) -> usize {
-        let mut ops = self.builder.ops();
-        ops.truncate(count_max);
-
-        match ops.as_slice() {
+    /// How many queued operations stay within the steps of one entry. At least one.
+    fn operations_within_entry(&self) -> usize {
+        match self.builder.ops().as_slice() {
             [_] => 1,
             ops => self.proposer.operations_within(ops, self.options.entry_steps_max).max(1),
         }
     }
 
     async fn propose_entry(&mut self) {
-        let mut count = self.operations_within_entry(usize::MAX);
-        if self.proposer.split_by_size(&mut self.builder.publishes(count)) {
-            // A split publish takes more steps.
-            count = self.operations_within_entry(count);
-        }
+        let count = self.operations_within_entry();
 
         let EntryContents { ops, fragments, waiters } = self.builder.take(count, self.options.entry_max());
         let bytes = entry::encode_parts(self.proposer.timestamp(), &ops, &fragments);

@@ -52,13 +52,6 @@ impl Proposer for FakeProposer {
         ops.len().min(usize::try_from(steps_max / self.steps.load(Ordering::Relaxed)).unwrap())
     }
 
-    fn split_by_size<'a>(
-        &self,
-        _: &mut dyn Iterator<Item = (&'a mut quorate_machine::Publishes, &'a mut Rope)>,
-    ) -> bool {
-        false
-    }
-
     fn timestamp(&self) -> Millis {
         Millis::new(5)
     }
@@ -305,7 +298,8 @@ fn large_bind() -> Op {
     let names: Vec<String> = (0..HeaderMatch::HEADERS_MAX).map(|n| format!("{n:0255}")).collect();
     let pairs = names.iter().map(|name| Header::string(name, &[b'v'; HeaderMatch::BYTES_MAX]));
     let headers = Some(HeaderMatch::new(MatchRule::All, pairs).unwrap());
-    let selector = Selector { filter: Filter::parse(Filter::ALL).unwrap(), headers };
+    let selector =
+        Selector { filter: Filter::parse(Filter::ALL).unwrap(), headers, arguments: Box::default() };
     Op::Shard(ShardOp::Bind {
         topic: TopicName::parse("t").unwrap(),
         subscription: SubscriptionName::parse("s").unwrap(),

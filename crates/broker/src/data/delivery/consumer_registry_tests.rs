@@ -19,6 +19,7 @@ fn run(granted_before: u64, count: u64) -> LeaseRun {
         attempt: 1,
         revocations: 0,
         granted_before,
+        is_redriven: false,
     }
 }
 

@@ -154,6 +154,15 @@ impl MessageReader {
         Ok(result)
     }
 
+    /// Gives redriven messages the topic and subject with which they first reached the consumer's subscription.
+    pub(crate) fn restore_address(&self, run: &mut MessageRun) {
+        let newest = run.provenance.as_mut().and_then(|origin| origin.deaths.first_mut());
+
+        if let Some(death) = newest.filter(|death| Some(&death.subscription) == self.subscription.as_ref()) {
+            death.next_address = death.address.clone();
+        }
+    }
+
     /// Returns the topic's name and the block slices that hold its messages in `offset..end`.
     fn locate(&self, topic: TopicId, offset: u64, end: u64) -> Option<(Arc<str>, VecDeque<BlockSlice>)> {
         let locations = self.reader.messages.locate(topic, offset, end.saturating_sub(offset));

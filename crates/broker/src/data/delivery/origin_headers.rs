@@ -20,11 +20,18 @@ pub(super) fn append(messages: &mut [Bytes], slice: &BlockSlice) {
 }
 
 /// The content by which bindings select a dead letter: the message without its payload, and with the headers of its deaths in both
-/// protocols. `offset` is the one in the original topic.
-pub(crate) fn dead_letter_content(message: &Bytes, provenance: &Provenance, offset: u64) -> Bytes {
-    let mut added = headers(provenance, offset, provenance.death().map_or(0, |death| death.at.get()));
-    for (name, value) in first_and_last_death(&provenance.deaths) {
-        added.push(v1::Header { name: name.to_owned(), value: Bytes::copy_from_slice(value) });
+/// protocols. `index` counts from the first message of `provenance`.
+pub(crate) fn dead_letter_content(message: &Bytes, provenance: Option<&Provenance>, index: u64) -> Bytes {
+    let mut added = Vec::new();
+    if let Some(provenance) = provenance {
+        added = headers(
+            provenance,
+            provenance.offset + index,
+            provenance.death().map_or(0, |death| death.at.get()),
+        );
+        for (name, value) in first_and_last_death(&provenance.deaths) {
+            added.push(v1::Header { name: name.to_owned(), value: Bytes::copy_from_slice(value) });
+        }
     }
 
     let v1::Message { mut headers, message_id, amqp_properties, .. } =

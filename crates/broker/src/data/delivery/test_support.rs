@@ -104,6 +104,7 @@ pub(crate) fn run(granted_before: u64, count: u64) -> LeaseRun {
         attempt: 1,
         revocations: 0,
         granted_before,
+        is_redriven: false,
     }
 }
 

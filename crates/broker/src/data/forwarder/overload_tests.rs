@@ -42,13 +42,6 @@ impl Proposer for SlowLeader {
         self.machine.lock().operations_within(ops, steps_max)
     }
 
-    fn split_by_size<'a>(
-        &self,
-        _: &mut dyn Iterator<Item = (&'a mut quorate_machine::Publishes, &'a mut quorate_types::Rope)>,
-    ) -> bool {
-        false
-    }
-
     fn timestamp(&self) -> Millis {
         Millis::new(1)
     }

@@ -62,7 +62,7 @@ impl Gateway {
     pub(super) fn call_local(
         &self,
         group: GroupId,
-        Envelope { origin, op }: Envelope,
+        Envelope { origin, mut op }: Envelope,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<Answer, Refusal>> {
         Box::pin(async move {
@@ -79,7 +79,9 @@ impl Gateway {
                 Origin::Unnumbered => Numbering::Gateway,
             };
 
-            let _reservation = self.admit_change(&local_group, &op, deadline).await?;
+            if let Op::Shard(op) = &mut op {
+                local_group.settings().add_policies(op);
+            }
 
             local_group
                 .forwarder

@@ -9,6 +9,7 @@ use crate::net::ConsumerDetails;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, LeaseRange, Op, ShardOp};
+use quorate_machine::{OpError, Owner, Shard};
 use quorate_types::{ConsumerId, Reason, Refusal, SessionId, SubscriptionName};
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -53,6 +54,8 @@ impl ShardClient {
                 shard.wait_until_deliverable().await?;
             }
 
+            shard.check_owner(&request.subscription).await?;
+
             let attached = Arc::clone(&shard).submit_attach(request.clone()).await;
             if attached.as_ref().is_err_and(|refusal| refusal.reason == Reason::SubscriptionExclusive)
                 && shard.wait_for_failed_holders(Holders::Consumers(&request.subscription)).await
@@ -63,8 +66,27 @@ impl ShardClient {
         })
     }
 
+    /// Refuses a subscription that is exclusive to another connection.
+    async fn check_owner(&self, name: &SubscriptionName) -> Result<(), Refusal> {
+        let owner_in =
+            |shard: &Shard| shard.subscription_state(name.as_str()).map(|state| state.config.lifetime.owner);
+        let is_open = |owner: Option<Owner>| owner.is_none() || owner == self.owner();
+        if self.read(owner_in)?.is_some_and(is_open) {
+            return Ok(());
+        }
+
+        self.catch_up().await?;
+        if self.read(owner_in)?.is_none_or(is_open) {
+            Ok(())
+        } else {
+            Err(OpError::WrongOwner(name.clone()).into())
+        }
+    }
+
     async fn submit_attach(self: Arc<Self>, request: AttachRequest) -> Result<Consumer, Refusal> {
         let AttachRequest { subscription, permission_name, credit, priority, identity, mode, held } = request;
+        let identity = identity
+            .map(|identity| ConsumerIdentity { token: self.token_of_user(identity.token), ..identity });
         let group = self.local_group.forwarder.group();
         let deadline = self.gateway.deadline();
 

@@ -175,7 +175,11 @@ impl Consumer {
             let count = run.count.min(limits.messages_max - messages);
             let read = reader.read(run.topic, run.offset, count, limits.bytes_max - bytes).await?;
 
-            for message_run in read.runs {
+            for mut message_run in read.runs {
+                if run.is_redriven {
+                    reader.restore_address(&mut message_run);
+                }
+
                 let skipped = message_run.first - run.offset;
                 let delivery = DeliveryRun {
                     first_position: run.position + skipped,

@@ -33,6 +33,7 @@ mod tests {
             attempt: 1,
             revocations: 0,
             granted_before,
+            is_redriven: false,
         };
 
         let extended = settlements(&[run(100, 0), run(200, 10), run(300, 20)], 14, Verdict::Extend);

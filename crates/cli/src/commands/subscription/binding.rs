@@ -86,6 +86,9 @@ pub(in crate::commands) struct HeaderArgs {
     /// Whether all headers must match, or any of them.
     #[arg(long = "match", default_value = "all", value_parser = one_of(RULES), requires = "any_header")]
     rule: v1::MatchRule,
+    /// The arguments of an AMQP binding, as `describe` shows them.
+    #[arg(long, value_name = "JSON")]
+    pub(crate) arguments: Option<String>,
 }
 
 impl HeaderArgs {
@@ -142,6 +145,7 @@ impl Binding {
             filter: self.filter.filter.clone(),
             filter_kind: self.filter.kind(client, &self.topic).await.into(),
             headers: self.headers.to_proto(),
+            arguments: self.headers.arguments.clone().unwrap_or_default(),
         }
     }
 }

@@ -111,6 +111,13 @@ fn description_document(description: &v1::DescribeSubscriptionResponse, clients:
 }
 
 fn priorities_text(config: &v1::SubscriptionConfig) -> String {
+    if config.queue_type() == v1::QueueType::Quorum
+        && config.priority_max == 0
+        && config.kind() != v1::SubscriptionKind::KeyShared
+    {
+        return "normal (0 to 4) and high".to_owned();
+    }
+
     if config.priority_max > 0 { format!("0 to {}", config.priority_max) } else { "no".to_owned() }
 }
 
@@ -223,6 +230,10 @@ pub(super) fn document(subscription: &v1::Subscription) -> Value {
         "isolate_last_attempt": config.isolate_last_attempt,
         "backoff": config.backoff.as_ref().map(|backoff| syntax::format_backoff(Some(backoff))),
         "dead_letter_expired": config.dead_letter_expired,
+        "dead_letter_at_least_once": config.dead_letter_at_least_once,
+        "drop_rejected": config.drop_rejected,
+        "message_id_window_ms": config.message_id_window_ms,
+        "message_ids_max": config.message_ids_max,
         "dead_letter_subject": config.dead_letter_subject,
         "ttl_ms": config.ttl_ms,
         "backlog": backlog_document(config.backlog.as_ref()),

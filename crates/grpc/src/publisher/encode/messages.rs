@@ -66,7 +66,7 @@ impl Encoder<'_> {
             message_bytes_max,
             create_topic,
             mandatory,
-            split_fragments: &[],
+            allow_partial: false,
         })
     }
 

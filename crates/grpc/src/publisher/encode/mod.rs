@@ -84,7 +84,7 @@ const EMPTY_PUBLISH: PublishView<'static> = PublishView {
     message_bytes_max: 0,
     create_topic: false,
     mandatory: false,
-    split_fragments: &[],
+    allow_partial: false,
 };
 
 #[cfg(test)]

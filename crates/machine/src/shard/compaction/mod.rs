@@ -177,7 +177,6 @@ impl Topic {
                 bytes_before: block.bytes_before,
                 timestamp: block.timestamp,
                 has_timed_messages: block.has_timed_messages,
-                byte_accounted: block.byte_accounted,
                 // The copies start a new fragment.
                 origin: block.origin.as_ref().map(|o| Box::new(Origin { slot: 0, ..o.skip(skipped) })),
                 newest_count: u32::try_from(self.key_index.range(offset, end).count()).ok()?,
@@ -250,10 +249,7 @@ impl Shard {
         let block =
             topic_state.blocks.get(first).filter(|block| !topic_state.must_retain_all(first, block, now))?;
         let mut needed = self.unsettled_in((topic, first), &unsettled)?;
-        // The size of the copies is not known yet. Requiring room for twice their share avoids most proposals that would fail.
-        self.backlogs_after_copy((topic, first), &unsettled, |messages| {
-            2 * block.byte_share(messages.start - first, messages.count)
-        })?;
+
         let newest = topic_state.key_index.range(first, first + u64::from(block.count));
         needed.extend(newest.map(|(start, _)| MessageRange { start, count: 1 }));
         let needed = Some(union(needed)).filter(|needed| !needed.is_empty())?;

@@ -231,44 +231,6 @@ impl Shard {
             .then_some(unsettled)
     }
 
-    /// The backlog bytes that subscriptions with a byte limit will have when a block is replaced by copies.
-    /// `copy_bytes` returns the size of the copies of a range of messages.
-    ///
-    /// A message's size is its share of its block, so a copy can count for a different size. `None` if a backlog would
-    /// grow and end up above its limit, which would evict messages or refuse publishes. Also `None` if the size of a lease is
-    /// counted, which must not change until the lease ends.
-    pub(crate) fn backlogs_after_copy(
-        &self,
-        id: BlockId,
-        runs: &[RunRef],
-        copy_bytes: impl Fn(MessageRange) -> u64,
-    ) -> Option<BTreeMap<SubscriptionId, u64>> {
-        let block = self.topics.get(&id.0)?.blocks.get(id.1)?;
-        let mut backlogs = BTreeMap::new();
-        for run in runs.iter().filter(|run| matches!(run.location, RunLocation::Queued(_))) {
-            let subscription = self.subscriptions.get(&run.subscription).filter(|s| s.tracks_bytes());
-            let Some((subscription, messages)) = subscription.zip(self.overlap(id, &block, run)) else {
-                continue;
-            };
-            if let RunLocation::Queued(position) = run.location
-                && subscription.config.backlog.tracks_leased_bytes()
-                && subscription.leases.contains_key(&position)
-            {
-                return None;
-            }
-
-            let bytes = backlogs.entry(subscription.id).or_insert(subscription.backlog_bytes);
-            *bytes = bytes
-                .saturating_sub(block.byte_share(messages.start - id.1, messages.count))
-                .saturating_add(copy_bytes(messages));
-        }
-        let fits = |(id, bytes): (&SubscriptionId, &u64)| {
-            let allowed = |s: &Subscription| s.config.backlog.bytes_max.max(Some(s.backlog_bytes));
-            Some(*bytes) <= self.subscriptions.get(id).and_then(allowed)
-        };
-        backlogs.iter().all(fits).then_some(backlogs)
-    }
-
     /// The messages of a block that lie in a run. `None` if the run no longer exists or lies outside the block.
     fn overlap(&self, (topic, first): BlockId, block: &Block, run_ref: &RunRef) -> Option<MessageRange> {
         let (location, run) =

@@ -8,7 +8,7 @@
 use super::consumer::{Consumer, Holding};
 use super::grant_by_key::grant_by_key;
 use super::requeue::LeaseEndReason;
-use crate::context::{Context, UnmeasuredLease};
+use crate::context::Context;
 use crate::op::applied::LeaseRun;
 use crate::rows::RowKey;
 use crate::shard::{Lease, LeasePart, QueuedRun, Shard, Subscription};
@@ -32,8 +32,6 @@ impl Shard {
             subscription.has_deferred_grants = true;
             ctx.touch(RowKey::Subscription(id));
         }
-
-        self.add_leased_bytes(id, ctx);
     }
 
     /// If an earlier entry deferred grants, marks the subscription as changed, so that this entry grants at its end.
@@ -45,6 +43,21 @@ impl Shard {
             subscription.has_deferred_grants = false;
             ctx.touch_subscription(id);
         }
+    }
+
+    /// Number of new messages that the consumers are certain to take at once, counted up to about `max`.
+    pub(crate) fn free_credit(&self, subscription: &Subscription, max: u64, now: Millis) -> u64 {
+        let kind = subscription.config.kind;
+        if subscription.counters.ready > 0 || kind.has_sticky_keys() || subscription.grants_are_blocked(now) {
+            return 0;
+        }
+
+        let credit_of = |id| self.consumers.get(&id).map_or(0, Consumer::available_credit);
+        if kind.has_single_active_consumer() {
+            let active = grantable_active_consumer(subscription, &self.consumers);
+            return active.filter(|_| subscription.delayed.is_empty()).map_or(0, credit_of);
+        }
+        (0..max).zip(subscription.with_credit.consumers()).map(|(_, id)| credit_of(id)).sum()
     }
 
     pub(crate) fn is_idle(&self, consumer: ConsumerId) -> bool {
@@ -87,7 +100,6 @@ impl Shard {
 
         let subscription = subscription.id;
         ctx.touch_subscription(subscription);
-        self.add_leased_bytes(subscription, ctx);
 
         run
     }
@@ -112,7 +124,6 @@ impl Shard {
         for position in std::mem::take(&mut consumer.lease_starts) {
             let state = self.subscriptions.get_mut(&subscription);
             let Some(part) = state.and_then(|state| state.take_lease(position, ctx)) else { continue };
-            self.subtract_leased_bytes(subscription, &part.lease);
 
             if simulation::bug_enabled("leases of a detached consumer are dropped") {
                 continue;
@@ -131,7 +142,6 @@ impl Shard {
     pub(crate) fn detach_all_consumers(&mut self, ctx: &mut Context) {
         for subscription in self.subscriptions.values_mut() {
             subscription.last_served = None;
-            subscription.leased_bytes = 0;
             while let Some(&position) = subscription.leases.keys().next()
                 && let Some(LeasePart { lease, .. }) = subscription.take_lease(position, ctx)
             {
@@ -156,7 +166,6 @@ impl Shard {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
         let Some(part) = subscription.take_lease(position, ctx) else { return };
 
-        self.subtract_leased_bytes(id, &part.lease);
         self.requeue((id, position), &part.lease, part.lease.count, reason, ctx);
         self.restore_credit(id, &part);
     }
@@ -341,6 +350,7 @@ fn create_lease(
     max: u64,
     ctx: &mut Context,
 ) -> Option<LeaseRun> {
+    let max = subscription.take_turns(position, max, ctx);
     let run = subscription.take_from_run(position, (0, max), ctx)?;
     let lease = Lease {
         topic: run.topic,
@@ -366,14 +376,6 @@ fn create_lease(
         Holding::One
     };
 
-    if subscription.config.backlog.tracks_leased_bytes() {
-        ctx.unmeasured_leases.push(UnmeasuredLease {
-            topic: run.topic,
-            offset: run.offset,
-            count: run.count,
-        });
-    }
-
     let delivered = lease.to_lease_run(position);
     ctx.touch(consumer.row_key());
     ctx.deliver(consumer.node, consumer.id, delivered);
@@ -385,6 +387,15 @@ impl Lease {
     /// The lease in the form that effects and queries report to the node.
     pub(crate) fn to_lease_run(self, position: u64) -> LeaseRun {
         let Self { topic, offset, count, attempt, granted_before, label, .. } = self;
-        LeaseRun { position, topic, offset, count, attempt, revocations: label.revocations, granted_before }
+        LeaseRun {
+            position,
+            topic,
+            offset,
+            count,
+            attempt,
+            revocations: label.revocations,
+            granted_before,
+            is_redriven: label.redriven.is_some(),
+        }
     }
 }

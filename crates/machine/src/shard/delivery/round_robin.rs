@@ -32,6 +32,10 @@ impl Consumer {
 pub(crate) struct RoundRobin(BTreeSet<(Reverse<i32>, ConsumerId)>);
 
 impl RoundRobin {
+    pub(crate) fn consumers(&self) -> impl Iterator<Item = ConsumerId> {
+        self.0.iter().map(|(_, id)| *id)
+    }
+
     pub(crate) fn insert(&mut self, consumer: &Consumer) {
         self.0.insert(consumer.round_robin_key());
     }

@@ -2,6 +2,7 @@
 
 use crate::message::provenance::DeathReason;
 use crate::op_error::{Invalid, OpError};
+use crate::shard::MoveState;
 use crate::shard::subscription::search::{clip, merge};
 use crate::shard::{DeadRun, QueuedRun, ReadyRun, Shard, Subscription};
 use quorate_types::{ConsumerId, FailureText, Millis, NodeId, SubscriptionName, TopicId, TopicName};
@@ -75,8 +76,8 @@ pub enum PeekedState {
         reason: DeathReason,
         /// When the messages were dead-lettered.
         dead_lettered_at: Millis,
-        /// When the dead letters expire.
-        until: Millis,
+        /// When the dead letters expire. `None` while they are on their way to another topic.
+        until: Option<Millis>,
     },
 }
 
@@ -141,8 +142,9 @@ impl Shard {
     /// Describes the first run of dead letters among the numbers `first..=last`.
     pub(super) fn peek_dead(&self, subscription: &Subscription, first: u64, last: u64) -> Option<PeekedRun> {
         let (number, dead_run) = subscription.dead_letters.next_in(first, last)?;
-        let DeadRun { run, reason, failure, dead_lettered_at, .. } = dead_run;
-        let until = dead_lettered_at.after(subscription.config.dead_letters.age);
+        let DeadRun { run, reason, failure, dead_lettered_at, state, .. } = dead_run;
+        let until =
+            (state == MoveState::Kept).then(|| dead_lettered_at.after(subscription.config.dead_letters.age));
 
         let peeked = self.peek_run(number, run, PeekedState::Dead { reason, dead_lettered_at, until })?;
         Some(PeekedRun { failure, ..peeked })

@@ -111,7 +111,7 @@ impl Shard {
             name: subscription.name.clone(),
             consumers: subscription.consumers.len(),
             counters: subscription.counters,
-            backlog_bytes: subscription.tracks_bytes().then_some(subscription.backlog_bytes),
+            backlog_bytes: subscription.tracks_bytes().then_some(subscription.backlog_bytes()),
             oldest_due: self.oldest_due(subscription),
             holds_dead_letters: self.holds_dead_letters(subscription),
             credit: self.total_credit(subscription),

@@ -1,7 +1,9 @@
 //! A cheap look at one subscription, for requests that need only its settings and two counts.
 
+use crate::TopicConfig;
 use crate::config::SubscriptionConfig;
 use crate::shard::Shard;
+use crate::shard::{Subscription, Topic};
 use quorate_types::{Limits, SessionId, SubscriptionId, SubscriptionName};
 
 /// The settings of a subscription, and how much it is used.
@@ -69,9 +71,14 @@ impl Shard {
         self.subscriptions.get(&id).map(|subscription| &subscription.config)
     }
 
-    /// Number of subscriptions.
-    pub fn subscription_count(&self) -> usize {
-        self.subscription_names.len()
+    /// The settings of a subscription before its policies are applied.
+    pub fn declared_subscription_config(&self, name: &str) -> Option<&SubscriptionConfig> {
+        self.find_subscription(name).map(Subscription::declared)
+    }
+
+    /// The settings of a topic before its policies are applied.
+    pub fn declared_topic_config(&self, name: &str) -> Option<&TopicConfig> {
+        self.find_topic(name).map(Topic::declared)
     }
 
     /// Whether a key-shared subscription has ready messages for which its key window has no room.

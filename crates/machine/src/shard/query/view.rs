@@ -404,7 +404,7 @@ impl Shard {
             consumers: u32::try_from(subscription.consumers.len()).unwrap_or(u32::MAX),
             active: self.active_consumer(subscription),
             counters: subscription.counters,
-            backlog_bytes: subscription.tracks_bytes().then_some(subscription.backlog_bytes),
+            backlog_bytes: subscription.tracks_bytes().then_some(subscription.backlog_bytes()),
             oldest_unsettled: subscription.first_run().map(|(position, _)| position),
             oldest_stored: subscription.first_run().and_then(|(_, run)| self.stored_at(&run.messages())),
             oldest_due: self.oldest_due(subscription),

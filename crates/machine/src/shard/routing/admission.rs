@@ -1,120 +1,264 @@
-//! Admission control: refuses a publish if it would exceed the backlog limit of a subscription that rejects publishes
-//! when full, or if it reaches a subscription whose dead letters are at their limit.
+//! Admission: each subscription decides for itself whether it takes a message. [`Room::take`] is the rule for publishes, dead
+//! letters and redrives.
 //!
-//! The check runs before anything is stored and covers every topic to which the publish is forwarded. A *commit* is an
-//! operation that settles and publishes atomically, and its settlements change the backlog first. To *project* is to compute
-//! these changes without making them.
+//! The result is that of one message at a time: a message must fit, and then a consumer may take it or it may expire, before the
+//! next one arrives. An all-or-nothing operation first asks every subscription, in a [`Projection`].
 
-use crate::block::FragmentSize;
-use crate::op::publishes::PublishView;
-use crate::op::settlement::{Settlement, Verdict};
-use crate::op_error::OpError;
-use crate::shard::subscription::backlog::byte_share;
-use crate::shard::{Route, RoutingPlan, Shard, Subscription, TopicRouting};
-use quorate_types::{ConsumerId, SubscriptionId, simulation};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-/// The projected effect of an operation on the subscriptions that can refuse publishes.
+use quorate_types::{ConsumerId, Millis, SubscriptionId, simulation};
+
+use super::RoutingPlan;
+use super::arrivals::Arrivals;
+use crate::context::Context;
+use crate::expected::Expected;
+use crate::op_error::refuse_if;
+use crate::shard::{ReadyRun, Subscription};
+use crate::{BacklogLimit, DeathReason, OpError, Runs, Settlement, Shard, Verdict, WhenFull};
+
+/// The shortest time to live, which stands for AMQP's 0: the message expires unless a consumer takes it at once.
+const TTL_MIN: Duration = Duration::from_millis(1);
+
+/// How messages ask to enter a subscription.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Admission {
+    /// A [`Projection`] has shown that they fit, so none is refused.
+    Checked,
+    /// They are published, and each subscription may refuse some.
+    Partial,
+    /// They come from another subscription. The dead letters of the destination do not count, or a retry loop could block itself.
+    Move,
+}
+
+/// The messages that count towards a backlog limit.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Room {
+    limit: BacklogLimit,
+    messages: u64,
+    bytes: u64,
+}
+
+/// The state that the subscriptions which can refuse publishes would have after the parts of an operation so far.
 #[derive(Debug, Default)]
-pub(crate) struct BacklogProjection(BTreeMap<SubscriptionId, BacklogDelta>);
+pub(crate) struct Projection {
+    rooms: BTreeMap<SubscriptionId, Room>,
+    /// Number of published messages that consumers would have taken.
+    delivered: BTreeMap<SubscriptionId, u64>,
+}
 
-/// Projected changes of one subscription, as pairs of messages and bytes. Backlog bytes are counted only if they are
-/// limited.
-#[derive(Clone, Copy, Debug, Default)]
-struct BacklogDelta {
-    added: (u64, u64),
-    removed: (u64, u64),
-    /// Some of the added messages are published. Requeued messages alone never cause a refusal.
-    is_published: bool,
+impl Room {
+    pub(crate) fn of(subscription: &Subscription) -> Self {
+        Self {
+            limit: subscription.config.backlog,
+            messages: subscription.counted_messages(),
+            bytes: subscription.counted_bytes(),
+        }
+    }
+
+    /// Also counts the dead letters that must still arrive, so that they slow down the publishers.
+    fn for_publishes(subscription: &Subscription) -> Self {
+        let mut room = Self::of(subscription);
+
+        if subscription.must_move_dead_letters() && room.limit.rejects_publishes() {
+            room.messages += subscription.dead_letters.unmoved();
+            room.bytes = room.bytes.saturating_add(subscription.dead_letters.unmoved_bytes());
+        }
+        room
+    }
+
+    /// Adds as many of `count` messages as fit, and returns their number.
+    pub(crate) fn take(&mut self, count: u64, payload_bytes: Option<u32>) -> u64 {
+        let size = u64::from(payload_bytes.unwrap_or(0));
+        let by_count = self.limit.messages_max.map_or(count, |max| max.saturating_sub(self.messages));
+        let free_bytes = self.limit.bytes_max.unwrap_or(u64::MAX).checked_sub(self.bytes);
+        let by_size = free_bytes.map_or(0, |free| free.checked_div(size).unwrap_or(count));
+
+        let fitting = count.min(by_count).min(by_size);
+        self.messages += fitting;
+        self.bytes += fitting * size;
+        fitting
+    }
+
+    /// The error for `count` further messages with `bytes` in total, which do not fit.
+    fn refusal(self, state: &Subscription, count: u64, bytes: u64) -> OpError {
+        let subscription = state.name.clone();
+        let before = Self::for_publishes(state);
+
+        match self.limit.messages_max.filter(|max| self.messages + count > *max) {
+            Some(max) => OpError::BacklogMessagesFull {
+                subscription,
+                before: before.messages,
+                after: self.messages + count,
+                max,
+            },
+            None => OpError::BacklogBytesFull {
+                subscription,
+                before: before.bytes,
+                after: self.bytes.saturating_add(bytes),
+                max: self.limit.bytes_max.unwrap_or(u64::MAX),
+            },
+        }
+    }
 }
 
 impl Shard {
-    /// Whether any subscription refuses publishes when its backlog is full, or has dead letters at their limit. A
-    /// publish is refused as a whole, so independent messages then need a publish each.
-    pub fn has_rejecting_subscription(&self) -> bool {
-        self.config_counts.rejecting > 0 || !self.at_dead_letter_limit.is_empty()
+    /// Offers stored messages to a subscription, and returns how many of the first it has taken. It releases or dead-letters the rest.
+    pub(super) fn admit(
+        &mut self,
+        id: SubscriptionId,
+        run: ReadyRun,
+        due: Millis,
+        admission: Admission,
+        ctx: &mut Context,
+    ) -> u64 {
+        let mut admitted = 0;
+
+        while let Some(subscription) = self.subscriptions.get_mut(&id).expected() {
+            let rest = run.part(admitted, run.count - admitted);
+            let limit = subscription.config.backlog;
+            if admission == Admission::Partial && subscription.dead_letters_are_full() {
+                self.release_unadmitted(rest, ctx);
+                break;
+            }
+
+            let mut room = if admission == Admission::Move {
+                Room::of(subscription)
+            } else {
+                Room::for_publishes(subscription)
+            };
+            let fitting = room.take(rest.count, rest.label.payload_bytes);
+            if fitting > 0 {
+                subscription.enqueue(rest.part(0, fitting), due, ctx);
+                admitted += fitting;
+            } else if !self.make_room(id, ctx) {
+                if limit.rejects_publishes() && admission != Admission::Checked {
+                    self.refuse(id, rest, ctx);
+                    break;
+                }
+                self.overfill(id, rest, due, ctx);
+                admitted = run.count;
+            }
+
+            if admitted == run.count {
+                break;
+            }
+        }
+        admitted
     }
 
-    /// Whether any subscription limits the bytes of its backlog. Each message counts as an equal share of its fragment, so
-    /// the limit is exact only if messages of different sizes have different fragments.
-    pub fn has_byte_limit(&self) -> bool {
-        self.config_counts.tracking_bytes > 0
+    /// Lets the earlier messages leave a queue whose limit counts only waiting messages. Returns whether any has left.
+    pub(crate) fn make_room(&mut self, id: SubscriptionId, ctx: &mut Context) -> bool {
+        let queue = self.subscriptions.get(&id).filter(|queue| queue.config.backlog.excludes_leased);
+        let Some(before) = queue.map(Subscription::counted_messages) else { return false };
+
+        ctx.touch_subscription(id);
+        self.update_subscription(id, ctx);
+        if !ctx.grant_budget.is_exhausted() {
+            self.expire_messages_until(id, ctx.now.after(TTL_MIN), ctx);
+        }
+        self.subscriptions.get(&id).is_some_and(|queue| queue.counted_messages() < before)
     }
 
-    /// Refuses all of the publishes if they would exceed a subscription's backlog limit, or reach a subscription whose
-    /// dead letters are at their limit. `projection` holds the effects of the earlier parts of the same operation.
-    pub(crate) fn check_backlogs<'a>(
+    /// Adds messages beyond the limit, which then evicts others.
+    fn overfill(&mut self, id: SubscriptionId, run: ReadyRun, due: Millis, ctx: &mut Context) {
+        let Some(subscription) = self.subscriptions.get_mut(&id).expected() else { return };
+
+        subscription.enqueue(run, due, ctx);
+        if subscription.config.backlog.excludes_leased {
+            self.update_subscription(id, ctx);
+        }
+    }
+
+    fn refuse(&mut self, id: SubscriptionId, run: ReadyRun, ctx: &mut Context) {
+        let Some(subscription) = self.subscriptions.get_mut(&id).expected() else { return };
+
+        if subscription.config.backlog.when_full == WhenFull::DeadLetterNewest {
+            subscription.counters.routed += run.count;
+            ctx.touch_subscription(id);
+            self.dead_letter_or_drop(id, &run, DeathReason::BacklogFull.into(), ctx);
+        } else {
+            self.release_unadmitted(run, ctx);
+        }
+    }
+
+    /// Releases messages that their topic has stored for a subscription which does not take them.
+    pub(super) fn release_unadmitted(&mut self, run: ReadyRun, ctx: &mut Context) {
+        if let Some(topic) = self.topics.get_mut(&run.topic).expected() {
+            topic.release(run.offset, run.count, u32::MAX, ctx);
+        }
+    }
+
+    /// Adds a publish to a projection.
+    ///
+    /// # Errors
+    /// `BACKLOG_FULL` if a subscription would refuse one of the messages.
+    pub(crate) fn project_publish(
         &self,
-        publishes: impl IntoIterator<Item = (&'a PublishView<'a>, &'a RoutingPlan)>,
-        mut projection: BacklogProjection,
+        runs: Runs<'_>,
+        routing: &RoutingPlan,
+        projection: &mut Projection,
+        now: Millis,
     ) -> Result<(), OpError> {
-        for (publish, routing) in publishes {
-            self.check_dead_letter_limits(routing)?;
+        let mut arrivals = Arrivals::new(runs, routing, now);
 
-            if self.config_counts.rejecting == 0 {
+        for route in routing.topics.iter().flat_map(|reached| &reached.routes) {
+            let Some(queue) = self.subscriptions.get(&route.subscription).expected() else { continue };
+            refuse_if!(queue.dead_letters_are_full(), OpError::DeadLettersFull(queue.name.clone()));
+            let limit = queue.config.backlog;
+            if !limit.rejects_publishes() || simulation::bug_enabled("a full backlog accepts publishes") {
                 continue;
             }
 
-            if routing.fragments.is_empty() {
-                let count = u32::try_from(publish.count()).unwrap_or(u32::MAX);
-                self.project_block(
-                    &mut projection,
-                    routing,
-                    FragmentSize { bytes: publish.fragment_bytes, count },
-                );
-            }
-            for fragment in &routing.fragments {
-                self.project_block(&mut projection, &fragment.plan, fragment.size);
-            }
-        }
+            let room = projection.rooms.entry(queue.id).or_insert_with(|| Room::for_publishes(queue));
+            let delivered = projection.delivered.entry(queue.id).or_default();
+            let credit = self.free_credit(queue, *delivered + route.messages.count, now);
 
-        for (id, BacklogDelta { added, removed, is_published, .. }) in projection.0 {
-            let Some(subscription) = self.subscriptions.get(&id).filter(|_| is_published) else { continue };
-            let messages = subscription.counted_messages().saturating_sub(removed.0).saturating_add(added.0);
-            let bytes = subscription.counted_bytes().saturating_sub(removed.1).saturating_add(added.1);
-            let limit = subscription.config.backlog;
-            let is_full = limit.exceeded_by(messages, bytes).is_some();
-            if is_full && !simulation::bug_enabled("a full backlog accepts publishes") {
-                simulation::reached("publish refused for a full backlog");
-                return Err(backlog_full(subscription, (messages, bytes)));
+            for arrival in arrivals
+                .of(route.messages, queue, None)
+                .iter()
+                .filter(|arrival| !queue.has_seen(arrival.id, now))
+            {
+                let label = arrival.label;
+                let mut staying = arrival.messages.count;
+                if limit.excludes_leased
+                    && arrival.due <= now
+                    && room.clone().take(1, label.payload_bytes) == 1
+                {
+                    let taken = staying.min(credit.saturating_sub(*delivered));
+                    *delivered += taken;
+                    staying = if label.expires == now.after(TTL_MIN) { 0 } else { staying - taken };
+                }
+
+                let refused = staying - room.take(staying, label.payload_bytes);
+                if refused > 0 {
+                    simulation::reached("publish refused for a full backlog");
+                    return Err(room.refusal(queue, refused, label.bytes_of(refused)));
+                }
             }
         }
         Ok(())
     }
 
-    /// Refuses a publish that reaches a subscription whose dead letters are at their limit. Dead letters are retained
-    /// even beyond the limit, so only this keeps them from growing.
-    fn check_dead_letter_limits(&self, routing: &RoutingPlan) -> Result<(), OpError> {
-        let routes = routing.topics.iter().flat_map(|reached| &reached.routes);
-        let full = routes
-            .filter_map(|route| self.subscriptions.get(&route.subscription))
-            .find(|s| s.dead_letters_are_full());
-        let Some(Subscription { name, .. }) = full else { return Ok(()) };
-        Err(OpError::DeadLettersFull(name.clone()))
-    }
-
-    /// Projects how a settlement changes the messages that count towards the limit of its subscription. The consumer must
-    /// hold the leases.
+    /// Adds a settlement to a projection. The consumer must hold the leases.
     pub(crate) fn project_settlement(
         &self,
         consumer: ConsumerId,
         settlement: &Settlement,
-        projection: &mut BacklogProjection,
+        projection: &mut Projection,
     ) {
         let subscription =
             self.consumers.get(&consumer).and_then(|c| self.subscriptions.get(&c.subscription));
         let Some(subscription) = subscription.filter(|s| s.config.backlog.rejects_publishes()) else {
             return;
         };
-        let delta = projection.0.entry(subscription.id).or_default();
+        let room =
+            projection.rooms.entry(subscription.id).or_insert_with(|| Room::for_publishes(subscription));
 
         for position in self.candidate_leases(consumer, settlement.first, settlement.last) {
             let Some(lease) = subscription.leases.get(&position) else { continue };
-            let begin = settlement.first.max(position);
             let end = settlement.last.saturating_add(1).min(position + lease.count);
-            if begin >= end {
-                continue;
-            }
+            let count = end.saturating_sub(settlement.first.max(position));
 
             let is_last_attempt =
                 subscription.config.is_last_attempt(lease.label.attempts_used(lease.attempt));
@@ -124,56 +268,14 @@ impl Shard {
                 Verdict::Nack | Verdict::NackAfter { .. } => !is_last_attempt,
                 Verdict::Release => true,
             };
-            let (messages, bytes) = match (subscription.config.backlog.excludes_leased, is_requeued) {
-                (true, true) => &mut delta.added,
-                (false, false) => &mut delta.removed,
+
+            let change = match (room.limit.excludes_leased, is_requeued) {
+                (true, true) => u64::saturating_add,
+                (false, false) => u64::saturating_sub,
                 _ => continue,
             };
-
-            *messages += end - begin;
-            if subscription.tracks_bytes() {
-                *bytes += self.message_bytes(lease.topic, lease.offset + (begin - position), end - begin);
-            }
+            room.messages = change(room.messages, count);
+            room.bytes = change(room.bytes, lease.label.bytes_of(count));
         }
     }
-
-    /// Projects what storing a block adds to each subscription.
-    fn project_block(&self, projection: &mut BacklogProjection, routing: &RoutingPlan, size: FragmentSize) {
-        let block = (size.bytes, size.count);
-
-        for (index, TopicRouting { received, routes, .. }) in routing.topics.iter().enumerate() {
-            for Route { subscription: id, messages } in routes {
-                let rejecting = self.subscriptions.get(id).filter(|s| s.config.backlog.rejects_publishes());
-                let Some(subscription) = rejecting else { continue };
-                let delta = projection.0.entry(*id).or_default();
-                delta.added.0 += messages.count;
-                delta.is_published = true;
-                if !subscription.tracks_bytes() {
-                    continue;
-                }
-                let piece_count = received.partition_point(|piece| piece.start <= messages.start);
-                let Some(piece) = received[..piece_count].last() else { continue };
-                // In a downstream topic, each forwarded range is a separate block with its share of the bytes.
-                let bytes = byte_share(block, 0, piece.count);
-                let to_u32 = |n: u64| u32::try_from(n).unwrap_or(u32::MAX);
-                let topic_block = if index == 0 { block } else { (to_u32(bytes), to_u32(piece.count)) };
-                delta.added.1 += byte_share(topic_block, messages.start - piece.start, messages.count);
-            }
-        }
-    }
-}
-
-/// The error for a publish after which the backlog would have this many messages and bytes, which exceeds its limit.
-fn backlog_full(state: &Subscription, (messages, bytes): (u64, u64)) -> OpError {
-    let (subscription, limit) = (state.name.clone(), state.config.backlog);
-    if let Some(max) = limit.messages_max.filter(|max| messages > *max) {
-        return OpError::BacklogMessagesFull {
-            subscription,
-            before: state.counted_messages(),
-            after: messages,
-            max,
-        };
-    }
-    let max = limit.bytes_max.unwrap_or(u64::MAX);
-    OpError::BacklogBytesFull { subscription, before: state.counted_bytes(), after: bytes, max }
 }

@@ -1,15 +1,16 @@
 //! Appends a block to one topic, and adds its messages to the subscriptions that the routing has chosen.
 
 use super::Route;
-use super::range_set::{MessageRange, NumberedRuns, difference, union};
+use super::arrivals::{Arrival, Arrivals};
+use super::range_set::{MessageRange, difference, union};
 use crate::context::Context;
 use crate::expected::Expected;
-use crate::message::options::{Label, MessageOptions};
 use crate::op::applied::{Appended, Discarded};
-use crate::op::publishes::{RunView, Runs};
+use crate::op::publishes::Runs;
 use crate::rows::RowKey;
-use crate::shard::{Block, ReadyRun, Shard, Subscription, Topic};
-use quorate_types::{Millis, TopicId, simulation};
+use crate::shard::{Admission, MessageIdRecord, Target};
+use crate::shard::{Block, ReadyRun, Shard, Topic};
+use quorate_types::{TopicId, simulation};
 use std::borrow::Cow;
 use std::time::Duration;
 
@@ -21,14 +22,6 @@ pub(super) struct StoredRoute {
     offset: u64,
     /// The time to live of the topic.
     ttl: Option<Duration>,
-}
-
-/// Consecutive messages that a subscription can store as one run.
-struct LabelledRange {
-    messages: MessageRange,
-    label: Label,
-    /// The earliest delivery time.
-    due: Millis,
 }
 
 impl Shard {
@@ -49,10 +42,6 @@ impl Shard {
         let Some(topic) = self.topics.get_mut(&id).expected() else { return Default::default() };
         let routes = topic.without_backfills(&matched);
 
-        let may_count_bytes = |route: &Route| {
-            self.subscriptions.get(&route.subscription).is_some_and(Subscription::may_lead_to_byte_limit)
-        };
-        block.byte_accounted = self.config_counts.tracking_bytes > 0 && matched.iter().any(may_count_bytes);
         block.unsettled = routes.iter().map(|route| route.messages.count).sum();
 
         let first_offset = topic.next_offset;
@@ -69,8 +58,8 @@ impl Shard {
         }
         topic.index_keys(first_offset, keyed_runs, ctx);
 
-        // Retention needs to run only if the topic has, or had, retained settled messages.
-        if had_settled_blocks || topic.oldest_settled_block().is_some() {
+        // Retention needs to run only if the topic is a stream, or if it has or had retained settled messages.
+        if had_settled_blocks || topic.is_stream() || topic.oldest_settled_block().is_some() {
             ctx.changed_topics.insert(id);
         }
 
@@ -94,8 +83,8 @@ impl Shard {
                 first_offset,
                 count,
                 routed,
-                duplicate_of: None,
                 discarded: discarded_ranges(&discarded),
+                ..Appended::default()
             },
             stored,
         )
@@ -109,45 +98,42 @@ impl Shard {
         routes.iter().filter(|route| !self.is_cycle(Some(block), route.subscription)).copied().collect()
     }
 
-    /// Adds newly stored messages to their subscriptions, in the order of `routes`.
-    pub(super) fn enqueue_routes(&mut self, routes: &[StoredRoute], runs: Runs<'_>, ctx: &mut Context) {
-        let has_timing = runs.into_iter().any(|run| run.options.has_timing());
-
-        // Most publishes need neither of these, so they are computed on first use.
-        let mut has_options = None;
-        let mut numbered_runs = None;
+    /// Offers newly stored messages to their subscriptions, in the order of `routes`. Returns the messages that any has refused.
+    pub(super) fn enqueue_routes(
+        &mut self,
+        routes: &[StoredRoute],
+        mut arrivals: Arrivals<'_>,
+        admission: Admission,
+        ctx: &mut Context,
+    ) -> Vec<Discarded> {
+        let mut refused = Vec::new();
 
         for &StoredRoute { route, topic, offset, ttl } in routes {
-            let Some(subscription) = self.subscriptions.get_mut(&route.subscription).expected() else {
-                continue;
-            };
-            let ttl = subscription.config.ttl_with(ttl);
-            let ready_run = |part: MessageRange, label| ReadyRun {
-                topic,
-                offset: offset + (part.start - route.messages.start),
-                count: part.count,
-                attempts: 0,
-                label,
-            };
+            let queue = route.subscription;
+            let Some(subscription) = self.subscriptions.get(&queue).expected() else { continue };
 
-            if subscription.tracks_bytes() {
-                subscription.add_backlog_bytes(self.topics.get(&topic), (offset, route.messages.count));
-            }
-
-            let labels_differ = has_timing
-                || (subscription.config.routes_by_options()
-                    && *has_options
-                        .get_or_insert_with(|| runs.into_iter().any(|run| !run.options.is_default())));
-            if labels_differ {
-                let runs = numbered_runs.get_or_insert_with(|| NumberedRuns::new(runs));
-                for part in split_by_label(runs, route.messages, subscription, ttl, ctx.now) {
-                    subscription.enqueue(ready_run(part.messages, part.label), part.due, ctx);
+            for &Arrival { messages, label, due, id } in arrivals.of(route.messages, subscription, ttl) {
+                let offset = offset + (messages.start - route.messages.start);
+                let run = ReadyRun { topic, offset, count: messages.count, attempts: 0, label };
+                if id.is_some()
+                    && self.subscriptions.get(&queue).is_some_and(|queue| queue.has_seen(id, ctx.now))
+                {
+                    self.release_unadmitted(run, ctx);
+                    continue;
                 }
-            } else {
-                let label = MessageOptions::default().label(ctx.now, ttl);
-                subscription.enqueue(ready_run(route.messages, label), ctx.now, ctx);
+
+                let admitted = self.admit(queue, run, due, admission, ctx);
+                refused.extend(MessageRange::between(messages.start + admitted, messages.end()));
+                if id.is_some() && admitted > 0 {
+                    self.remember_message_id(
+                        Target::Subscription(queue),
+                        MessageIdRecord::new(id, offset, ctx),
+                        ctx,
+                    );
+                }
             }
         }
+        discarded_ranges(&union(refused))
     }
 }
 
@@ -170,29 +156,6 @@ impl Topic {
         let keyed = if self.is_compacted() { keyed_ranges(runs) } else { Vec::new() };
         uncovered_ranges(routes, &keyed, count)
     }
-}
-
-/// Splits messages into the longest parts that have the same label and delivery time in the subscription.
-fn split_by_label(
-    runs: &NumberedRuns<'_>,
-    messages: MessageRange,
-    subscription: &Subscription,
-    ttl: Option<Duration>,
-    now: Millis,
-) -> Vec<LabelledRange> {
-    let mut parts: Vec<LabelledRange> = Vec::new();
-
-    for (start, RunView { count, options, .. }) in runs.in_range(messages) {
-        let count = u64::from(count);
-        let label = subscription.relevant_label(options.label(now, ttl));
-        let due = options.delivery_time(now);
-
-        match parts.last_mut() {
-            Some(last) if last.label == label && last.due == due => last.messages.count += count,
-            _ => parts.push(LabelledRange { messages: MessageRange { start, count }, label, due }),
-        }
-    }
-    parts
 }
 
 /// The ranges of messages that have a key.

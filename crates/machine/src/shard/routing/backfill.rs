@@ -357,15 +357,11 @@ impl Shard {
                 continue;
             }
 
-            if state.tracks_bytes() {
-                let share = block.byte_share(begin - first, count);
-                state.backlog_bytes = state.backlog_bytes.saturating_add(share);
-            }
             if state.config.backlog.evicts_oldest() {
                 // These messages may have to be evicted one by one at the end of the entry.
                 ctx.spend_many(u32::try_from(count).unwrap_or(u32::MAX));
             }
-            topic.add_unsettled(first, count, state.tracks_bytes(), ctx);
+            topic.add_unsettled(first, count, ctx);
             let run = ReadyRun { topic: topic.id, offset: begin, count, attempts: 0, label };
             state.enqueue(run, options.delivery_time(timestamp), ctx);
             self.remove_rerouted_dead_letters(subscription, (run.topic, begin, offset), ctx);

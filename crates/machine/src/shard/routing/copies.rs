@@ -15,6 +15,7 @@ use crate::context::Context;
 use crate::expected::Expected;
 use crate::rows::RowKey;
 use crate::shard::Shard;
+use crate::shard::{RoutingPlan, Target};
 use quorate_types::{SubscriptionId, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -240,6 +241,30 @@ impl Offsets<'_> {
         let first = self.firsts[index] + (messages.start - self.received[index].start);
 
         first..first + messages.count
+    }
+}
+
+impl RoutingPlan {
+    /// Removes subscriptions from the routing of messages that are all routed alike. Also removes the listed topics, unless they
+    /// still route the messages to a subscription. `targets` must be sorted.
+    pub(crate) fn leave_out(&mut self, targets: &[Target]) {
+        let stays = |id| targets.binary_search(&Target::Subscription(id)).is_err();
+        let mut new_indexes = Vec::new();
+        let mut kept = 0;
+
+        self.topics.retain_mut(|reached| {
+            reached.routes.retain(|route| stays(route.subscription));
+            reached.shared.retain(|route| stays(route.subscription));
+
+            let is_kept =
+                !reached.routes.is_empty() || targets.binary_search(&Target::Topic(reached.topic)).is_err();
+            new_indexes.push(kept);
+            kept += usize::from(is_kept);
+            is_kept
+        });
+        for route in self.topics.iter_mut().flat_map(|reached| &mut reached.shared) {
+            route.other = new_indexes[route.other];
+        }
     }
 }
 

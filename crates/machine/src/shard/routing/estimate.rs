@@ -22,12 +22,25 @@ impl Shard {
     /// Estimates the steps for `count` messages that each match as many bindings as one message can.
     pub(crate) fn routing_steps_bound(&self, source: TopicId, count: u64) -> u64 {
         let steps: u64 = self.reachable_topics(source).map(Topic::steps_per_run_bound).sum();
-        steps.saturating_mul(count.max(1))
+        let in_stream = self.reachable_streams(source).map(Topic::steps_per_run_bound).max().unwrap_or(0);
+
+        (steps + in_stream).saturating_mul(count.max(1))
     }
 
     /// Whether the headers or properties of a message in this topic can decide where it goes.
     pub(crate) fn may_route_by_content(&self, source: TopicId) -> bool {
-        self.reachable_topics(source).any(Topic::reads_content)
+        self.reachable_topics(source).any(Topic::needs_content)
+            || self.reachable_streams(source).any(|stream| stream.needs_content() || self.forwards(stream))
+    }
+
+    /// The streams, if a message in this topic can reach one of them by its name.
+    fn reachable_streams(&self, source: TopicId) -> impl Iterator<Item = &Topic> {
+        let streams = self
+            .reachable_topics(source)
+            .any(Topic::routes_by_name)
+            .then(|| self.topic_names.streams().values());
+
+        streams.into_iter().flatten().filter_map(|id| self.topics.get(id))
     }
 
     /// A topic, and all topics to which a chain of bindings and alternate topics leads from there.
@@ -51,10 +64,11 @@ impl Topic {
         let index = self.index.without_headers();
         let targets = index.matches_max() + self.index.header_count() + u64::from(self.routes_by_name());
         // The topic stores the run too. Each target is matched, compared with its other copies, and routed.
-        let routing = (1 + targets) * (3 + STEPS_PER_ROUTE);
+        let routing =
+            (1 + targets + u64::from(self.config.message_id_window.is_some())) * (3 + STEPS_PER_ROUTE);
 
         let buckets = if self.routes_by_hash() { self.bindings.len() + self.topic_bindings.len() } else { 0 };
-        let content = if self.reads_content() { STEPS_PER_CONTENT + self.index.header_count() } else { 0 };
+        let content = if self.needs_content() { STEPS_PER_CONTENT + self.index.header_count() } else { 0 };
 
         routing + buckets as u64 + content + index.pattern_filters()
     }

@@ -5,6 +5,7 @@
 //! messages. A downstream topic gets a [`Block`] that refers to the original payloads, which are not copied.
 
 use super::append::{StoredRoute, discarded_ranges, keyed_ranges};
+use super::arrivals::Arrivals;
 use super::range_set::{MessageRange, difference, intersection, starting_within, union};
 use crate::config::TopicConfig;
 use crate::context::Context;
@@ -14,19 +15,28 @@ use crate::op::publishes::{PublishView, RunView, Runs};
 use crate::op_error::{Entity, OpError};
 use crate::shard::Block;
 use crate::shard::topic::BlockPart;
+use crate::shard::{Admission, MessageIdRecord, Target};
 use crate::shard::{NumberedRuns, Route, RoutingPlan, Shard, Topic, TopicRouting};
 use quorate_types::simulation;
 use quorate_types::{SubscriptionId, TopicId, TopicName};
 use std::borrow::Cow;
 
-impl Topic {
-    /// Whether the topic can forward messages to other topics.
-    pub(crate) fn forwards(&self) -> bool {
-        !self.topic_bindings.is_empty() || self.config.alternate_topic.is_some()
-    }
+/// The ID of a message in a topic to which it is forwarded.
+struct ForwardedId {
+    topic: TopicId,
+    /// The number of the message in its publish.
+    message: u64,
+    record: MessageIdRecord,
 }
 
 impl Shard {
+    /// Whether a topic can forward messages to other topics.
+    pub(crate) fn forwards(&self, topic: &Topic) -> bool {
+        !topic.topic_bindings.is_empty()
+            || topic.config.alternate_topic.is_some()
+            || (topic.routes_by_name() && !self.topic_names.streams().is_empty())
+    }
+
     /// The alternate topic, if one is configured and exists.
     pub(super) fn alternate_topic_id(&self, config: &TopicConfig) -> Option<TopicId> {
         config.alternate_topic.as_ref().and_then(|name| self.topic_names.get(name.as_str()))
@@ -49,19 +59,22 @@ impl Shard {
         runs: Runs<'_>,
         block: Block,
         routing: &RoutingPlan,
+        admission: Admission,
         ctx: &mut Context,
     ) -> Appended {
         let Some((first, others)) = routing.topics.split_first() else { return Appended::default() };
         let Some(state) = self.topics.get(&first.topic).expected() else { return Appended::default() };
+        let arrivals = Arrivals::new(runs, routing, ctx.now);
+
         if others.is_empty() {
             let (appended, routes) =
                 self.append_block(first.topic, runs, block, &first.routes, &first.forwarded, ctx);
-            self.enqueue_routes(&routes, runs, ctx);
-            return appended;
+            return Appended { refused: self.enqueue_routes(&routes, arrivals, admission, ctx), ..appended };
         }
 
         let (name, begin) = (state.name.clone(), state.next_offset);
         self.record_copies(&routing.topics, ctx);
+        let forwarded_ids = self.forwarded_ids(others, runs, ctx);
         let (appended, mut routes) =
             self.append_block(first.topic, runs, block.clone(), &first.routes, &first.forwarded, ctx);
         let all_messages = MessageRange::all(appended.count.into());
@@ -80,12 +93,50 @@ impl Shard {
         }
 
         // A subscription receives the messages in their published order, whichever topics they have passed.
-        routes.sort_unstable_by_key(|stored| stored.route);
-        self.enqueue_routes(&routes, runs, ctx);
+        if !simulation::bug_enabled("forwarded messages lose their order") {
+            routes.sort_unstable_by_key(|stored| stored.route);
+        }
+        let refused = self.enqueue_routes(&routes, arrivals, admission, ctx);
 
-        // A message counts as discarded only if no topic stored it.
+        // A message counts as discarded only if no topic has stored it or its original.
+        stored.extend(&routing.duplicates);
         let discarded = discarded_ranges(&difference(&[all_messages], &union(stored)));
-        Appended { discarded, ..appended }
+
+        // The ID of a message that was not stored everywhere is not recorded, so that the message can be published again.
+        for ForwardedId { topic, message, record } in forwarded_ids {
+            if !contains(&discarded, message) && !contains(&refused, message) {
+                self.remember_message_id(Target::Topic(topic), record, ctx);
+            }
+        }
+        Appended { discarded, refused, ..appended }
+    }
+
+    /// The IDs that reach topics which deduplicate. Call this before the topics store the messages.
+    fn forwarded_ids(&self, topics: &[TopicRouting], runs: Runs<'_>, ctx: &Context) -> Vec<ForwardedId> {
+        let mut ids = Vec::new();
+        let mut numbered = None;
+
+        for reached in topics {
+            let Some(topic) =
+                self.topics.get(&reached.topic).filter(|topic| topic.config.message_id_window.is_some())
+            else {
+                continue;
+            };
+            let runs = numbered.get_or_insert_with(|| NumberedRuns::new(runs));
+
+            let mut offset = topic.next_offset;
+            for (message, run) in reached.received.iter().flat_map(|range| runs.in_range(*range)) {
+                if run.options.message_id.is_some() {
+                    ids.push(ForwardedId {
+                        topic: topic.id,
+                        message,
+                        record: MessageIdRecord::new(run.options.message_id, offset, ctx),
+                    });
+                }
+                offset += u64::from(run.count);
+            }
+        }
+        ids
     }
 
     /// Stores forwarded messages in a downstream topic: for each range, a block that refers to the original payloads.
@@ -205,4 +256,10 @@ fn first_message_outside(
         difference(&[MessageRange::all(publish.count())], &ranges.unwrap_or_default()).first()?.start;
     let run = NumberedRuns::new(publish.runs).in_range(MessageRange { start: number, count: 1 }).next();
     Some((number, run.map_or("", |(_, run)| run.subject).to_owned()))
+}
+
+fn contains(ranges: &[Discarded], message: u64) -> bool {
+    let earlier = &ranges[..ranges.partition_point(|range| u64::from(range.first) <= message)];
+
+    earlier.last().is_some_and(|range| message < u64::from(range.first + range.count))
 }

@@ -3,6 +3,8 @@
 //! Each binding owns as many consecutive *buckets* as its weight, in the order in which the bindings were created. Jump
 //! consistent hashing (Lamping and Veach, <https://arxiv.org/abs/1406.2294>) maps a subject to a bucket.
 
+use std::sync::OnceLock;
+
 use super::messages::{Message, Messages};
 use super::range_set::MessageRange;
 use super::select::Selection;
@@ -17,7 +19,18 @@ use xxhash_rust::xxh3::xxh3_64;
 /// Each topic searches a message for its input again, so a large message costs more.
 const BYTES_PER_STEP: usize = 256;
 
+/// The buckets since the last change of the bindings. Empty until a message needs them, which is no difference in state.
+#[derive(Clone, Debug, Default, Eq)]
+pub(super) struct BucketCache(OnceLock<Buckets>);
+
+impl PartialEq for BucketCache {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
 /// The buckets of a topic's bindings.
+#[derive(Clone, Debug, PartialEq, Eq)]
 struct Buckets {
     /// Each binding's destination, with the number of buckets that it and all earlier bindings own.
     ends: Vec<(u64, Target)>,
@@ -37,8 +50,7 @@ pub(super) fn select(
     received: &[MessageRange],
     steps_left: &mut u64,
 ) -> Option<Selection> {
-    let buckets = Buckets::of(topic);
-    take_steps(steps_left, buckets.len())?;
+    let buckets = topic.index.buckets.0.get_or_init(|| Buckets::of(topic));
 
     let mut selected = Vec::new();
     for &range in received {
@@ -92,11 +104,6 @@ impl Buckets {
             Some((*end, target))
         });
         Self { ends: ends.collect() }
-    }
-
-    /// Number of bindings.
-    fn len(&self) -> u64 {
-        self.ends.len() as u64
     }
 
     /// The destination of a hash. `None` if no binding has a bucket.

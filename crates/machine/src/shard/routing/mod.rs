@@ -12,29 +12,31 @@
 
 pub(super) mod admission;
 mod append;
+mod arrivals;
 pub(super) mod backfill;
 pub(super) mod binding_index;
 pub(super) mod copies;
 pub(super) mod estimate;
 mod forwarding;
-mod fragments;
 mod hash;
 pub(super) mod messages;
 pub(super) mod range_set;
 mod select;
 pub(super) mod subject_index;
 
+use super::Subscription;
 use super::{Shard, Topic};
 use crate::config::{HashInput, Routing};
 use crate::expected::Expected;
 use crate::op::publishes::Runs;
+use arrivals::UsedOptions;
 use copies::SharedRoute;
-use fragments::FragmentRouting;
-use messages::{Content, Messages};
+use messages::Messages;
 use quorate_types::{SubscriptionId, TopicId, simulation};
 use range_set::{MessageRange, difference, run_starts, union, union_by_target};
 use select::Selection;
 use std::collections::BTreeMap;
+use std::time::Duration;
 use subject_index::Target;
 
 /// Cost in steps of adding messages to a subscription or storing them in a topic. Matching a filter is one step.
@@ -69,11 +71,18 @@ pub(crate) struct TopicRouting {
 }
 
 /// All topics that a publish reaches, starting with its own. The others are in the order of their creation.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct RoutingPlan {
     pub(crate) topics: Vec<TopicRouting>,
-    /// Empty unless the publish is split.
-    fragments: Vec<FragmentRouting>,
+    options: UsedOptions,
+    /// The size of each payload. Empty unless a subscription needs them.
+    sizes: Vec<u32>,
+    /// The delay of each message. Empty unless a topic has delays.
+    delays: Vec<Duration>,
+    /// The messages that a topic has skipped, because it knows their IDs.
+    duplicates: Vec<MessageRange>,
+    /// Whether subscriptions take the messages even if they know their IDs.
+    ignores_ids: bool,
     /// Whether a topic has read the headers or properties of the messages.
     pub(crate) depends_on_content: bool,
 }
@@ -116,12 +125,38 @@ impl RoutingPlan {
     /// The routing of `count` messages to a topic without bindings.
     pub(crate) fn without_bindings(topic: TopicId, count: u64) -> Self {
         let only = TopicRouting::new(topic, vec![MessageRange::all(count)], &[], Vec::new());
-        Self { topics: vec![only], fragments: Vec::new(), depends_on_content: false }
+        Self { topics: vec![only], ..Self::default() }
     }
 
-    /// All messages that go to at least one subscription.
+    /// All messages that go to at least one subscription, or whose originals did.
     pub(crate) fn routed(&self) -> Vec<MessageRange> {
-        union(self.topics.iter().flat_map(|reached| &reached.routes).map(|route| route.messages).collect())
+        let routed = self.topics.iter().flat_map(|reached| &reached.routes).map(|route| route.messages);
+
+        union(routed.chain(self.duplicates.iter().copied()).collect())
+    }
+
+    /// The topics and subscriptions that receive a message.
+    pub(crate) fn targets(&self) -> impl Iterator<Item = Target> {
+        self.topics.iter().flat_map(|reached| {
+            reached
+                .routes
+                .iter()
+                .map(|route| Target::Subscription(route.subscription))
+                .chain([Target::Topic(reached.topic)])
+        })
+    }
+
+    /// Whether the result needs the bytes of the messages.
+    pub(crate) fn has_read_messages(&self) -> bool {
+        self.depends_on_content || !self.sizes.is_empty()
+    }
+
+    fn payload_bytes(&self, message: u64) -> Option<u32> {
+        self.sizes.get(usize::try_from(message).ok()?).copied()
+    }
+
+    fn delay(&self, message: u64) -> Duration {
+        usize::try_from(message).ok().and_then(|index| self.delays.get(index)).copied().unwrap_or_default()
     }
 }
 
@@ -131,16 +166,15 @@ impl Shard {
     pub(crate) fn route_within(
         &self,
         source: TopicId,
-        runs: Runs<'_>,
-        content: Content<'_>,
+        mut messages: Messages<'_>,
         steps_left: &mut u64,
     ) -> Option<RoutingPlan> {
         take_steps(steps_left, 1)?;
+        let runs = messages.runs;
         let all_messages = vec![MessageRange::all(runs.counts().map(u64::from).sum())];
-        let mut messages = Messages::new(runs, content);
 
         let topics = match self.topics.get(&source) {
-            Some(topic) if topic.forwards() => {
+            Some(topic) if self.forwards(topic) => {
                 self.follow_bindings(source, all_messages, &mut messages, steps_left)?
             }
             Some(topic) => {
@@ -150,8 +184,23 @@ impl Shard {
             None => Vec::new(),
         };
 
-        self.count_storage_steps(&topics, runs, steps_left)?;
-        Some(RoutingPlan { topics, fragments: Vec::new(), depends_on_content: messages.was_content_read() })
+        let mut routes = topics.iter().flat_map(|reached| &reached.routes);
+        let needs_sizes = self.config_counts.tracking_bytes > 0
+            && routes.any(|route| {
+                self.subscriptions.get(&route.subscription).is_some_and(Subscription::tracks_bytes)
+            });
+        let routing = RoutingPlan {
+            topics,
+            options: UsedOptions::of(runs),
+            sizes: if needs_sizes { messages.payload_sizes() } else { Vec::new() },
+            depends_on_content: messages.was_content_read(),
+            ignores_ids: messages.ignores_ids(),
+            delays: messages.delays,
+            duplicates: messages.duplicates,
+        };
+
+        self.count_storage_steps(&routing, runs, steps_left)?;
+        Some(routing)
     }
 
     /// Routes messages in `source`, and in each topic that they reach from there.
@@ -172,6 +221,7 @@ impl Shard {
 
             let is_repeated = simulation::bug_enabled("a message forwarded by two paths is stored twice");
             let new = if is_repeated { arrived } else { difference(&union(arrived), &visit.received) };
+            let new = if id == source { new } else { messages.without_duplicates(topic, new, steps_left)? };
             let selected = self.select(topic, messages, &new, steps_left)?;
 
             for (to, range) in self.forwarded_by(topic, &new, &selected) {
@@ -217,27 +267,21 @@ impl Shard {
         forwarded
     }
 
-    /// Counts the steps for storing the messages. A route is counted once, or once for each of its runs if the messages
-    /// have options that matter to the subscription.
-    fn count_storage_steps(
-        &self,
-        topics: &[TopicRouting],
-        runs: Runs<'_>,
-        steps_left: &mut u64,
-    ) -> Option<()> {
-        let needs_options = |id| self.subscriptions.get(id).is_some_and(|s| s.config.routes_by_options());
-        let is_plain = runs.into_iter().all(|run| run.options.is_default());
-        let has_timing = !is_plain && runs.into_iter().any(|run| run.options.has_timing());
+    /// Counts the steps for storing the messages: for each route, the most runs that it can become.
+    fn count_storage_steps(&self, routing: &RoutingPlan, runs: Runs<'_>, steps_left: &mut u64) -> Option<()> {
         let mut starts: Option<Vec<u64>> = None;
-        for TopicRouting { received, routes, .. } in topics {
+
+        for TopicRouting { received, routes, .. } in &routing.topics {
             let mut pieces = received.len() as u64;
             for Route { subscription, messages } in routes {
-                pieces += if !is_plain && (has_timing || needs_options(subscription)) {
-                    let starts = starts.get_or_insert_with(|| run_starts(runs));
-                    let runs_up_to = |number: u64| starts.partition_point(|start| *start <= number);
-                    (runs_up_to(messages.end() - 1) - runs_up_to(messages.start) + 1) as u64
-                } else {
-                    1
+                pieces += match self.subscriptions.get(subscription) {
+                    Some(subscription) if subscription.inspects_each_message() => messages.count,
+                    Some(subscription) if routing.options.matter_to(subscription) => {
+                        let starts = starts.get_or_insert_with(|| run_starts(runs));
+                        let runs_up_to = |number: u64| starts.partition_point(|start| *start <= number);
+                        (runs_up_to(messages.end() - 1) - runs_up_to(messages.start) + 1) as u64
+                    }
+                    _ => 1,
                 };
             }
             take_steps(steps_left, pieces * STEPS_PER_ROUTE)?;
@@ -253,7 +297,12 @@ impl Topic {
     }
 
     /// Whether the topic needs the headers or properties of a message in order to route it.
-    pub(crate) fn reads_content(&self) -> bool {
+    pub(crate) fn needs_content(&self) -> bool {
+        self.reads_content() || self.config.has_delays
+    }
+
+    /// Whether the bindings need the headers or properties of a message.
+    fn reads_content(&self) -> bool {
         if self.routes_by_hash() {
             self.config.hash_input != HashInput::Subject
         } else {

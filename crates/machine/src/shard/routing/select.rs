@@ -2,9 +2,11 @@
 
 use super::hash;
 use super::messages::Messages;
+use super::range_set::difference;
 use super::range_set::{MessageRange, union_by_target};
 use super::subject_index::{SearchBuffers, Target};
 use super::take_steps;
+use crate::QueueType;
 use crate::shard::{Shard, Topic};
 use quorate_types::{simulation, subjects};
 
@@ -15,6 +17,24 @@ impl Shard {
     /// Matches messages against the bindings of a topic, and against the names of the subscriptions if the topic routes by name.
     /// The result is sorted by target, with adjacent ranges joined. `None` if `steps_left` does not suffice.
     pub(super) fn select(
+        &self,
+        topic: &Topic,
+        messages: &mut Messages<'_>,
+        received: &[MessageRange],
+        steps_left: &mut u64,
+    ) -> Option<Selection> {
+        let holder = topic.delay_subscription().and_then(|name| self.subscription_names.get(&name));
+        let Some(&holder) = holder.filter(|_| !messages.is_after_delay) else {
+            return self.select_now(topic, messages, received, steps_left);
+        };
+
+        let delayed = messages.delayed(received, steps_left)?;
+        let mut selected = self.select_now(topic, messages, &difference(received, &delayed), steps_left)?;
+        selected.extend(delayed.into_iter().map(|range| (Target::Subscription(holder), range)));
+        Some(union_by_target(selected))
+    }
+
+    fn select_now(
         &self,
         topic: &Topic,
         messages: &mut Messages<'_>,
@@ -44,6 +64,16 @@ impl Shard {
         Some(if selected.len() == sorted_count { selected } else { union_by_target(selected) })
     }
 
+    /// The queue or stream that a subject names.
+    fn target_named(&self, name: &str) -> Option<Target> {
+        let Some(queue) = self.find_subscription(name) else {
+            return self.topic_names.streams().get(name).copied().map(Target::Topic);
+        };
+
+        let has_own_topic = matches!(queue.config.queue_type, QueueType::Delay | QueueType::StreamReader);
+        (!has_own_topic).then_some(Target::Subscription(queue.id))
+    }
+
     fn select_by_subject(
         &self,
         topic: &Topic,
@@ -62,7 +92,7 @@ impl Shard {
                 take_steps(steps_left, steps)?;
 
                 if topic.routes_by_name() {
-                    matches.extend(self.subscription_names.get(subject).copied().map(Target::Subscription));
+                    matches.extend(self.target_named(subject));
                 }
             }
             selected.extend(matches.drain(..).map(|target| (target, part)));

@@ -5,10 +5,11 @@
 //! a search depends on the filters that match a prefix of the subject, not on the number of bindings.
 
 use quorate_types::{Filter, SubscriptionId, TopicId, words};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Where a filter sends messages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Target {
     Subscription(SubscriptionId),
     Topic(TopicId),

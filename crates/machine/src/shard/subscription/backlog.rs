@@ -1,20 +1,32 @@
 //! Backlog limits: evicts the oldest messages from subscriptions that have too many unsettled messages or bytes. A
 //! subscription that rejects publishes instead is handled in `routing/admission.rs`.
 //!
-//! Eviction runs at the end of each log entry, in order of position. So the newest messages remain, however the operations
+//! Eviction runs after each operation, so its result does not depend on how the operations
 //! were batched into entries. One large publish can displace millions of small blocks from many subscriptions, so eviction has
 //! a budget of its own, and ticks continue where it ran out.
 //!
 //! The messages that *count* towards the limit are all unsettled ones, or only the waiting ones.
 
+use super::packed_runs::BYTES;
+use super::search::clip;
 use crate::config::backlog::WhenFull;
 use crate::context::Context;
 use crate::message::finished::Outcome;
+use crate::message::options::Label;
 use crate::message::provenance::DeathReason;
-use crate::rows::RowKey;
-use crate::shard::topic::Block;
-use crate::shard::{Lease, QueuedRun, ReadyRun, RemovedRun, Shard, Subscription, Topic};
+use crate::shard::sets::wrapping_after;
+use crate::shard::{QueuedRun, ReadyRun, RemovedRun, Shard, Subscription};
+use crate::{PendingRun, QueueType};
 use quorate_types::{SubscriptionId, simulation};
+
+/// Messages whose sizes the leader must read and propose in [`crate::ShardOp::Measure`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unmeasured {
+    /// The subscription, which has a limit in bytes.
+    pub subscription: SubscriptionId,
+    /// The messages. Their numbers are their positions. Even an empty list needs a proposal.
+    pub runs: Vec<PendingRun>,
+}
 
 impl Subscription {
     /// Number of unsettled messages.
@@ -30,16 +42,25 @@ impl Subscription {
 
     /// Size of the messages that count towards the limit, if it limits bytes.
     pub(crate) fn counted_bytes(&self) -> u64 {
-        self.backlog_bytes.saturating_sub(self.leased_bytes)
+        let excluded = if self.config.backlog.excludes_leased { self.leased_bytes } else { 0 };
+        self.backlog_bytes().saturating_sub(excluded)
     }
 
-    /// The oldest run that counts towards the limit, with its position.
-    fn oldest_counted_run(&self) -> Option<(u64, QueuedRun)> {
-        if self.config.backlog.excludes_leased {
-            self.unleased_ending_after(0).next()
-        } else {
-            self.first_run()
+    /// Size of the payloads of the unsettled messages that were measured.
+    pub(crate) fn backlog_bytes(&self) -> u64 {
+        self.ready.total(BYTES).saturating_add(self.delayed.total(BYTES)).saturating_add(self.leased_bytes)
+    }
+
+    /// The run that is evicted next, with its position. RabbitMQ evicts the message that it would deliver next.
+    fn next_to_evict(&self) -> Option<(u64, QueuedRun)> {
+        if !self.config.backlog.excludes_leased {
+            return self.first_run();
         }
+
+        let front = self
+            .front()
+            .filter(|_| self.config.has_priorities() && self.config.queue_type != QueueType::Native);
+        self.unleased_ending_after(front.unwrap_or(0)).next()
     }
 
     /// Whether the subscription counts backlog bytes.
@@ -47,21 +68,21 @@ impl Subscription {
         self.config.backlog.tracks_bytes()
     }
 
-    /// Whether the size of its messages may count against a limit, here or after they have become dead letters.
-    pub(crate) fn may_lead_to_byte_limit(&self) -> bool {
-        self.tracks_bytes() || self.config.dead_letter_topic.is_some()
-    }
-
-    /// Adds the bytes of new messages to the backlog, if the subscription counts bytes.
-    pub(crate) fn add_backlog_bytes(&mut self, topic: Option<&Topic>, (offset, count): (u64, u64)) {
-        let Some(topic) = topic.filter(|_| self.tracks_bytes()) else { return };
-        self.backlog_bytes = self.backlog_bytes.saturating_add(topic.bytes_in_range(offset, count, u32::MAX));
+    /// Has the leader measure the waiting messages at `position`, if the limit needs their size.
+    pub(super) fn request_measurement(&mut self, position: u64, label: Label, ctx: &mut Context) {
+        if self.tracks_bytes()
+            && label.payload_bytes.is_none()
+            && self.unmeasured_from.is_none_or(|from| position < from)
+        {
+            self.unmeasured_from = Some(position);
+            ctx.touch_subscription(self.id);
+        }
     }
 
     /// The number of messages and bytes that must be evicted. `None` if the backlog is within its limit, if the
     /// subscription rejects publishes instead, or if it is deleted and drops all messages anyway.
     pub(crate) fn excess(&self) -> Option<(u64, u64)> {
-        if self.deleting || self.config.backlog.when_full == WhenFull::RejectPublish {
+        if self.deleting || !self.config.backlog.evicts_oldest() {
             return None;
         }
 
@@ -91,31 +112,37 @@ impl Shard {
         let last = position.saturating_add(count - 1);
         let part = subscription.take_lease_part(position, (position, last), ctx)?;
         self.restore_credit(id, &part);
-        self.subtract_leased_bytes(id, &part.lease);
 
         Some(RemovedRun::from(&part.lease))
     }
 
-    /// Counts the bytes of the leases that a subscription has just granted.
-    pub(crate) fn add_leased_bytes(&mut self, id: SubscriptionId, ctx: &mut Context) {
-        for lease in ctx.unmeasured_leases.drain(..) {
-            let bytes = self.message_bytes(lease.topic, lease.offset, lease.count);
-            let Some(subscription) = self.subscriptions.get_mut(&id) else { continue };
-
-            subscription.leased_bytes = subscription.leased_bytes.saturating_add(bytes);
-            ctx.dirty.insert(RowKey::Subscription(id));
-        }
+    /// Whether the leader has messages to measure.
+    pub fn has_unmeasured(&self) -> bool {
+        !self.with_unmeasured.is_empty()
     }
 
-    /// Must be called when a lease ends, before its messages are finished.
-    pub(crate) fn subtract_leased_bytes(&mut self, id: SubscriptionId, lease: &Lease) {
-        let subscription = self.subscriptions.get_mut(&id);
-        let Some(subscription) = subscription.filter(|s| s.config.backlog.tracks_leased_bytes()) else {
-            return;
-        };
+    /// The unmeasured messages among the next `messages_max` of one subscription. Starts with the first subscription after `after`
+    /// and wraps around, so that none starves.
+    pub fn unmeasured(&self, after: Option<SubscriptionId>, messages_max: u64) -> Option<Unmeasured> {
+        let subscription = wrapping_after(&self.with_unmeasured, after).next()?;
+        let state = self.subscriptions.get(&subscription)?;
+        let from = state.unmeasured_from?;
 
-        let bytes = lease.to_ready(lease.attempt).bytes_in(&self.topics);
-        subscription.leased_bytes = subscription.leased_bytes.saturating_sub(bytes);
+        let mut runs = Vec::new();
+        let mut messages_left = messages_max;
+        for (number, queued) in state.unleased_ending_after(from).map(|run| clip(run, from)) {
+            let ReadyRun { topic, offset, count, label, .. } = queued.messages();
+            let count = count.min(messages_left);
+            if count == 0 {
+                break;
+            }
+
+            if label.payload_bytes.is_none() {
+                runs.push(PendingRun { number, topic, offset, count, death: None });
+            }
+            messages_left -= count;
+        }
+        Some(Unmeasured { subscription, runs })
     }
 
     /// Evicts the oldest messages until the backlog is within its limit, or the entry's eviction budget is exhausted.
@@ -126,13 +153,13 @@ impl Shard {
                 return;
             }
 
-            let Some((position, oldest)) = subscription.oldest_counted_run() else { return };
-            let ReadyRun { topic, offset, count, .. } = oldest.messages();
+            let Some((position, oldest)) = subscription.next_to_evict() else { return };
+            let ReadyRun { topic, offset, count, label, .. } = oldest.messages();
             let block = self.topics.get(&topic).and_then(|topic| topic.block_at(offset));
             let Some((first, block)) = block else { return };
 
             let skipped = offset - first;
-            let excess_count = excess_messages.max(block.messages_for_bytes(skipped, excess_bytes));
+            let excess_count = excess_messages.max(messages_for_bytes(label.bytes_of(1), excess_bytes));
             let mut count = count.min(u64::from(block.count) - skipped).min(excess_count);
 
             // Messages that a purge covers count as purged, so stop at the end of the purge.
@@ -141,6 +168,7 @@ impl Shard {
                 count = count.min(purged_count);
             }
 
+            let count = subscription.take_turns(position, count, ctx);
             let should_dead_letter = subscription.config.backlog.when_full == WhenFull::DeadLetterOldest;
             let Some(removed) = self.take_first((id, position), count, ctx) else { return };
             if oldest.is_leased() {
@@ -160,28 +188,7 @@ impl Shard {
     }
 }
 
-impl Block {
-    /// The share of the block's bytes for the `count` messages that follow the first `skipped`. The shares of all parts
-    /// add up to the block's size.
-    pub(crate) fn byte_share(&self, skipped: u64, count: u64) -> u64 {
-        byte_share((self.bytes, self.count), skipped, count)
-    }
-
-    /// How many messages after the first `skipped` are needed to reach `bytes`; all of them if they have fewer bytes.
-    pub(crate) fn messages_for_bytes(&self, skipped: u64, bytes: u64) -> u64 {
-        let (block_bytes, count) = (u64::from(self.bytes), u64::from(self.count));
-        let remaining = count.saturating_sub(skipped);
-        match self.byte_share(0, skipped).saturating_add(bytes) {
-            _ if bytes == 0 => 0,
-            upto if upto > block_bytes => remaining,
-            upto => (upto * count).div_ceil(block_bytes).saturating_sub(skipped).min(remaining),
-        }
-    }
-}
-
-/// The share of the bytes for the `count` messages that follow the first `skipped`, in a block of `total` messages.
-pub(crate) fn byte_share((bytes, total): (u32, u32), skipped: u64, count: u64) -> u64 {
-    let total = u64::from(total.max(1));
-    let bytes_before = |messages: u64| u64::from(bytes) * messages.min(total) / total;
-    bytes_before(skipped.saturating_add(count)) - bytes_before(skipped)
+/// How many messages with `size` bytes each are needed to reach `bytes`.
+pub(crate) fn messages_for_bytes(size: u64, bytes: u64) -> u64 {
+    if size == 0 { bytes.saturating_mul(u64::MAX) } else { bytes.div_ceil(size) }
 }

@@ -5,11 +5,13 @@
 //! of the oldest message.
 //!
 //! A dead letter is *pending* until the leader has tried to move it to the subscription's dead-letter topic. Pending dead
-//! letters do not expire, and do not count towards the limits.
+//! letters do not expire, and do not count towards the limits. A dead letter that must arrive and could not be moved
+//! is *waiting*. It does not expire either, and is tried again: see [`super::dead_letter_retry`].
 //!
 //! They are stored in runs. Dropping them uses the log entry's limited budget of work, and later entries
 //! continue where it ran out.
 
+use super::dead_letter_retry::Retry;
 use crate::config::DeadLetterLimits;
 use crate::context::Context;
 use crate::expected::Expected;
@@ -18,6 +20,7 @@ use crate::message::options::Label;
 use crate::message::provenance::{DeathCause, DeathReason};
 use crate::rows::RowKey;
 use crate::rows::subscription::numbers_per_page;
+use crate::shard::Target;
 use crate::shard::{ReadyRun, RemovedRun, Shard, Subscription};
 use quorate_types::{FailureText, Millis, SubscriptionId, SubscriptionName, TopicId};
 use serde::{Deserialize, Serialize};
@@ -34,8 +37,18 @@ pub(crate) struct DeadRun {
     pub(crate) dead_lettered_at: Millis,
     /// The messages' share of their blocks' bytes when they were dead-lettered.
     pub(crate) bytes: u64,
-    /// The leader has yet to move the messages to the dead-letter topic.
-    pub(crate) is_pending: bool,
+    pub(crate) state: MoveState,
+}
+
+/// How far dead letters are on their way to the dead-letter topic.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum MoveState {
+    /// They stay in the subscription.
+    Kept,
+    /// The leader has not tried to move them yet.
+    Pending,
+    /// The leader will try again. These topics and subscriptions, in ascending order, have already received them.
+    Waiting(Box<[Target]>),
 }
 
 impl DeadRun {
@@ -46,7 +59,7 @@ impl DeadRun {
 
     fn is_continued_by(&self, next: &Self) -> bool {
         self.run.is_continued_by(&next.run)
-            && self.is_pending == next.is_pending
+            && self.state == next.state
             && self.failure == next.failure
             && (self.reason, self.dead_lettered_at) == (next.reason, next.dead_lettered_at)
     }
@@ -62,7 +75,7 @@ impl DeadRun {
     }
 }
 
-/// The dead letters of one subscription. The subscription's row stores only `next_number`.
+/// The dead letters of one subscription. The subscription's row stores only `next_number` and `retry`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DeadLetters {
     /// Runs by the number of their first message.
@@ -81,15 +94,21 @@ pub(crate) struct DeadLetters {
     bytes: u64,
     /// Rebuilt on load.
     #[serde(skip)]
-    pending: PendingRuns,
+    pending: RunIndex,
+    /// Rebuilt on load.
+    #[serde(skip)]
+    pub(super) waiting: RunIndex,
+    pub(crate) retry: Retry,
 }
 
-/// An index of the pending runs.
+/// An index of the runs in one state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct PendingRuns {
-    first_numbers: BTreeSet<u64>,
-    messages: u64,
-    bytes: u64,
+pub(super) struct RunIndex {
+    pub(super) first_numbers: BTreeSet<u64>,
+    pub(super) messages: u64,
+    pub(super) bytes: u64,
+    /// Size of the measured payloads.
+    payload_bytes: u64,
 }
 
 impl DeadLetters {
@@ -149,15 +168,17 @@ impl DeadLetters {
         }
     }
 
-    /// When the oldest dead letter expires. `None` while it is pending.
+    /// When the oldest dead letter expires. `None` while it is pending or waiting.
     pub(crate) fn next_expiry(&self, limits: &DeadLetterLimits) -> Option<Millis> {
         let (_, oldest) = self.runs.first_key_value()?;
-        (!oldest.is_pending).then(|| oldest.dead_lettered_at.after(limits.age))
+        (oldest.state == MoveState::Kept).then(|| oldest.dead_lettered_at.after(limits.age))
     }
 
-    /// The pending runs, oldest first.
+    /// The runs that the leader must try to move now, oldest first.
     pub(crate) fn pending_runs(&self) -> impl Iterator<Item = (u64, &DeadRun)> {
-        self.pending.first_numbers.iter().filter_map(|number| Some((*number, self.runs.get(number)?)))
+        self.numbers_to_retry()
+            .chain(&self.pending.first_numbers)
+            .filter_map(|number| Some((*number, self.runs.get(number)?)))
     }
 
     pub(crate) fn pending_run_count(&self) -> usize {
@@ -165,7 +186,25 @@ impl DeadLetters {
     }
 
     pub(crate) fn has_pending(&self) -> bool {
-        !self.pending.first_numbers.is_empty()
+        self.pending_runs().next().is_some()
+    }
+
+    /// Number of pending and waiting dead letters.
+    pub(crate) fn unmoved(&self) -> u64 {
+        self.pending.messages + self.waiting.messages
+    }
+
+    /// Size of the measured payloads of the pending and waiting dead letters.
+    pub(crate) fn unmoved_bytes(&self) -> u64 {
+        self.pending.payload_bytes.saturating_add(self.waiting.payload_bytes)
+    }
+
+    fn index_of(&mut self, state: &MoveState) -> Option<&mut RunIndex> {
+        match state {
+            MoveState::Kept => None,
+            MoveState::Pending => Some(&mut self.pending),
+            MoveState::Waiting(_) => Some(&mut self.waiting),
+        }
     }
 
     /// Inserts a run and updates the indexes and the totals.
@@ -173,10 +212,12 @@ impl DeadLetters {
         self.by_offset.insert(dead_run.index_key(number));
         self.bytes = self.bytes.saturating_add(dead_run.bytes);
 
-        if dead_run.is_pending {
-            self.pending.first_numbers.insert(number);
-            self.pending.messages = self.pending.messages.saturating_add(dead_run.run.count);
-            self.pending.bytes = self.pending.bytes.saturating_add(dead_run.bytes);
+        if let Some(index) = self.index_of(&dead_run.state) {
+            index.first_numbers.insert(number);
+            index.messages = index.messages.saturating_add(dead_run.run.count);
+            index.bytes = index.bytes.saturating_add(dead_run.bytes);
+            index.payload_bytes =
+                index.payload_bytes.saturating_add(dead_run.run.label.bytes_of(dead_run.run.count));
         }
 
         self.runs.insert(number, dead_run);
@@ -187,9 +228,12 @@ impl DeadLetters {
         self.by_offset.remove(&dead_run.index_key(number));
         self.bytes = self.bytes.saturating_sub(dead_run.bytes);
 
-        if self.pending.first_numbers.remove(&number) {
-            self.pending.messages = self.pending.messages.saturating_sub(dead_run.run.count);
-            self.pending.bytes = self.pending.bytes.saturating_sub(dead_run.bytes);
+        if let Some(index) = self.index_of(&dead_run.state) {
+            index.first_numbers.remove(&number);
+            index.messages = index.messages.saturating_sub(dead_run.run.count);
+            index.bytes = index.bytes.saturating_sub(dead_run.bytes);
+            index.payload_bytes =
+                index.payload_bytes.saturating_sub(dead_run.run.label.bytes_of(dead_run.run.count));
         }
 
         Some(dead_run)
@@ -205,6 +249,8 @@ pub struct DeadLettersView {
     pub next_expiry: Option<Millis>,
     /// The dead letters are at their limit, so the subscription refuses publishes.
     pub is_full: bool,
+    /// Number of dead letters that are still on their way to the dead-letter topic.
+    pub unmoved: u64,
 }
 
 impl Subscription {
@@ -213,6 +259,7 @@ impl Subscription {
             bytes: self.dead_letters.bytes,
             next_expiry: self.dead_letters.next_expiry(&self.config.dead_letters),
             is_full: self.dead_letters_are_full(),
+            unmoved: self.dead_letters.unmoved(),
         }
     }
 
@@ -268,11 +315,11 @@ impl Subscription {
         Some(dead_run.part(skipped, count))
     }
 
-    /// Keeps `count` pending dead letters, starting at number `first`, in the subscription. They must all belong to one run.
-    pub(crate) fn keep_dead_letters(&mut self, first: u64, count: u64, ctx: &mut Context) {
+    /// Changes the state of `count` dead letters, starting at number `first`. They must all belong to one run.
+    pub(crate) fn set_move_state(&mut self, first: u64, count: u64, state: MoveState, ctx: &mut Context) {
         let Some(dead_run) = self.take_dead_letters(first, count, ctx).expected() else { return };
 
-        self.dead_letters.insert(first, DeadRun { is_pending: false, ..dead_run });
+        self.dead_letters.insert(first, DeadRun { state, ..dead_run });
         self.counters.dead += count;
         ctx.touch(self.dead_letter_page_key(first));
     }
@@ -289,32 +336,22 @@ impl Shard {
         full.map(|subscription| &subscription.name).take(max).collect()
     }
 
-    /// Retains messages that were removed from the queue as dead letters, regardless of the limits. With `is_pending`, the
-    /// leader moves them to the dead-letter topic.
+    /// Retains messages that were removed from the queue as dead letters, regardless of the limits.
     pub(crate) fn retain_dead_letters(
         &mut self,
         id: SubscriptionId,
         removed: &RemovedRun,
         cause: DeathCause,
-        is_pending: bool,
+        state: MoveState,
         ctx: &mut Context,
     ) {
         let Some(subscription) = self.subscriptions.get_mut(&id).expected() else { return };
         let Some(topic) = self.topics.get(&removed.topic).expected() else { return };
-        let bytes = topic.bytes_in_range(removed.offset, removed.count, u32::MAX);
-        if subscription.tracks_bytes() {
-            subscription.backlog_bytes = subscription.backlog_bytes.saturating_sub(bytes);
-        }
+        let bytes = topic.bytes_in_range(removed.offset, removed.count);
 
         let DeathCause { reason, failure } = cause;
-        let dead_run = DeadRun {
-            run: removed.to_ready(),
-            reason,
-            failure,
-            dead_lettered_at: ctx.now,
-            bytes,
-            is_pending,
-        };
+        let dead_run =
+            DeadRun { run: removed.to_ready(), reason, failure, dead_lettered_at: ctx.now, bytes, state };
         subscription.push_dead_letters(dead_run, ctx);
     }
 
@@ -373,23 +410,17 @@ impl Shard {
         }
     }
 
-    /// Moves dead letters to the end of their subscription's queue, with no attempts and no TTL. They must all belong
+    /// Moves dead letters to the end of their subscription's queue, where they become `run`. They must all belong
     /// to one run.
     pub(crate) fn requeue_dead_letters(
         &mut self,
         id: SubscriptionId,
-        (number, count): (u64, u64),
+        number: u64,
+        run: ReadyRun,
         ctx: &mut Context,
     ) {
         let Some(subscription) = self.subscriptions.get_mut(&id).expected() else { return };
-        let Some(dead_run) = subscription.take_dead_letters(number, count, ctx) else { return };
-        let run = dead_run.run.redriven(dead_run.reason, self.topics.get(&dead_run.run.topic), ctx.now);
-        if subscription.tracks_bytes()
-            && let Some(topic) = self.topics.get_mut(&run.topic)
-        {
-            topic.mark_byte_accounted((run.offset, run.count), ctx);
-            subscription.add_backlog_bytes(Some(topic), (run.offset, run.count));
-        }
+        let Some(dead_run) = subscription.take_dead_letters(number, run.count, ctx) else { return };
         let position = subscription.next_position;
         subscription.next_position += run.count;
         // These messages now follow messages with later offsets.
@@ -425,7 +456,7 @@ mod tests {
             failure: None,
             dead_lettered_at: Millis::new(5),
             bytes,
-            is_pending: false,
+            state: MoveState::Kept,
         }
     }
 

@@ -4,10 +4,12 @@
 //! subjects, so the leader reads them and proposes [`crate::ShardOp::MoveDeadLetters`]. A message is in
 //! exactly one place at all times.
 
+use crate::QueueType;
 use crate::context::Context;
 use crate::expected::Expected;
 use crate::message::finished::Outcome;
 use crate::message::provenance::{Death, DeathCause, DeathReason};
+use crate::shard::MoveState;
 use crate::shard::sets::wrapping_after;
 use crate::shard::{DeadRun, RemovedRun, Shard, Subscription};
 use quorate_types::{SubscriptionId, TopicId};
@@ -19,6 +21,12 @@ pub struct PendingDeadLetters {
     pub subscription: SubscriptionId,
     /// The messages, in the order in which they must be moved.
     pub runs: Vec<PendingRun>,
+    /// Whether the move needs the [content](crate::DeadLetterRun::content) of the messages.
+    pub needs_content: bool,
+    /// Whether the move needs their [sizes](crate::DeadLetterRun::payload_bytes).
+    pub needs_sizes: bool,
+    /// Whether the messages have only been [delayed](crate::TopicConfig::has_delays), and so keep their options.
+    pub were_delayed: bool,
 }
 
 /// Pending dead letters with consecutive numbers and offsets.
@@ -32,7 +40,7 @@ pub struct PendingRun {
     pub offset: u64,
     /// Number of messages, at least 1.
     pub count: u64,
-    /// Set if the move needs the [content](crate::DeadLetterRun::content) of the messages, with the headers of this death.
+    /// The death whose headers belong to the content, if the move needs that.
     pub death: Option<Box<Death>>,
 }
 
@@ -54,6 +62,7 @@ impl Shard {
         let needs_content =
             self.dead_letter_topic(subscription).is_some_and(|topic| self.may_route_by_content(topic));
 
+        let were_delayed = state.config.queue_type == QueueType::Delay;
         let mut runs = Vec::new();
         let mut messages_left = messages_max;
         for (number, dead_run) in state.dead_letters.pending_runs() {
@@ -62,7 +71,11 @@ impl Shard {
                 break;
             }
 
-            let death = if needs_content { self.death_of(state, dead_run).map(Box::new) } else { None };
+            let death = if needs_content && !were_delayed {
+                self.death_of(state, dead_run).map(Box::new)
+            } else {
+                None
+            };
             runs.push(PendingRun {
                 number,
                 topic: dead_run.run.topic,
@@ -73,7 +86,13 @@ impl Shard {
             messages_left -= count;
         }
 
-        Some(PendingDeadLetters { subscription, runs })
+        Some(PendingDeadLetters {
+            subscription,
+            runs,
+            needs_content,
+            needs_sizes: self.config_counts.tracking_bytes > 0,
+            were_delayed,
+        })
     }
 
     /// The death that a move adds to the messages.
@@ -104,11 +123,17 @@ impl Shard {
         let removed = removed.into();
         let Some(subscription) = self.subscriptions.get(&id).expected() else { return };
 
-        let has_topic = subscription.config.dead_letter_topic.is_some();
-        let is_wanted = cause.reason != DeathReason::Expired || subscription.config.dead_letter_expired;
+        let config = &subscription.config;
+        let is_wanted = match cause.reason {
+            DeathReason::Expired => config.dead_letter_expired,
+            DeathReason::Rejected => !config.drop_rejected,
+            DeathReason::BacklogFull => !config.drop_rejected || config.backlog.evicts_oldest(),
+            DeathReason::MaxAttempts => true,
+        };
 
-        if is_wanted && (has_topic || subscription.retains_dead_letters()) {
-            self.retain_dead_letters(id, &removed, cause, has_topic, ctx);
+        if is_wanted && config.has_dead_letters() {
+            let state = if config.dead_letter_topic.is_some() { MoveState::Pending } else { MoveState::Kept };
+            self.retain_dead_letters(id, &removed, cause, state, ctx);
         } else {
             self.finish_messages(id, removed, Outcome::dropped(cause.reason), ctx);
         }

@@ -8,14 +8,19 @@ use crate::message::finished::Outcome;
 use crate::message::provenance::DeathReason;
 
 use crate::shard::Shard;
+use quorate_types::Millis;
 use quorate_types::{SubscriptionId, simulation};
 
 impl Shard {
     /// Removes expired messages within the entry's budget. Ticks remove the rest.
     pub(crate) fn expire_messages(&mut self, id: SubscriptionId, ctx: &mut Context) {
+        self.expire_messages_until(id, ctx.now, ctx);
+    }
+
+    /// Like [`Self::expire_messages`], for the messages that expire up to `time`.
+    pub(crate) fn expire_messages_until(&mut self, id: SubscriptionId, time: Millis, ctx: &mut Context) {
         while let Some(subscription) = self.subscriptions.get_mut(&id) {
-            let Some(position) =
-                subscription.next_removable_expiry().and_then(|expiry| expiry.if_due(ctx.now))
+            let Some(position) = subscription.next_removable_expiry().and_then(|expiry| expiry.if_due(time))
             else {
                 return;
             };

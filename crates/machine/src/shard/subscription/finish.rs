@@ -8,6 +8,7 @@ use crate::context::Context;
 use crate::expected::Expected;
 use crate::message::finished::{FinishedRun, Outcome};
 use crate::message::options::Label;
+use crate::shard::MoveState;
 
 use crate::shard::{Lease, ReadyRun, Shard, Subscription};
 use quorate_types::{ConsumerId, SubscriptionId, TopicId};
@@ -76,34 +77,14 @@ impl Shard {
             && outcome == Outcome::Purged
             && self.subscriptions.get(&id).is_some_and(is_seeking)
         {
-            self.retain_dead_letters(id, &removed, reason.into(), false, ctx);
+            self.retain_dead_letters(id, &removed, reason.into(), MoveState::Kept, ctx);
             return (removed.count, 1);
         }
 
-        self.remove_from_backlog((id, removed), outcome, blocks_max, ctx)
-    }
-
-    /// Subtracts the messages from the backlog bytes and releases them. Returns the number of messages finished and of
-    /// blocks visited.
-    fn remove_from_backlog(
-        &mut self,
-        (id, removed): (SubscriptionId, RemovedRun),
-        outcome: Outcome,
-        blocks_max: u32,
-        ctx: &mut Context,
-    ) -> (u64, u32) {
-        // Count the bytes first: releasing the messages may remove their blocks.
-        if let Some(subscription) = self.subscriptions.get_mut(&id).filter(|s| s.tracks_bytes())
-            && let Some(topic) = self.topics.get(&removed.topic)
-        {
-            let bytes = topic.bytes_in_range(removed.offset, removed.count, blocks_max);
-            subscription.backlog_bytes = subscription.backlog_bytes.saturating_sub(bytes);
-        }
         self.release_messages((id, removed), outcome, blocks_max, ctx)
     }
 
-    /// Like [`Self::finish_messages_within`], but leaves the backlog bytes unchanged. Called directly for dead letters,
-    /// which are not part of the backlog.
+    /// Like [`Self::finish_messages_within`], but never makes the messages dead letters again.
     pub(crate) fn release_messages(
         &mut self,
         (id, removed): (SubscriptionId, RemovedRun),

@@ -7,6 +7,7 @@
 //! A run's [`Label`] holds its key, priority, due time and expiry time.
 
 pub(super) mod backlog;
+mod dead_letter_retry;
 pub(super) mod dead_letter_store;
 mod dead_letter_topics;
 pub(super) mod dead_lettering;
@@ -15,6 +16,7 @@ pub(super) mod finish;
 pub(super) mod mark;
 pub(super) mod packed_runs;
 pub(super) mod queue;
+mod quorum_priorities;
 pub(super) mod run;
 pub(super) mod search;
 
@@ -23,7 +25,9 @@ use super::delivery::key_affinity::KeyAffinity;
 use super::delivery::round_robin::{Rank, RoundRobin};
 use super::lifetime::Abandonment;
 use super::topic::users::TopicUsers;
+use crate::QueueType;
 use crate::config::SubscriptionConfig;
+use crate::config::queue_type::QUORUM_HIGH_PRIORITY;
 use crate::context::Context;
 use crate::message::counters::MessageCounters;
 use crate::message::options::{Label, ShortKey};
@@ -31,6 +35,7 @@ use crate::op::ConsumerToken;
 use crate::paged::PagedMap;
 use crate::rows::RowKey;
 use crate::rows::subscription::{positions_per_page, stored_counters};
+use crate::shard::MessageIds;
 use dead_letter_store::DeadLetters;
 use mark::Mark;
 
@@ -50,13 +55,21 @@ pub(crate) struct Subscription {
     #[serde(skip)]
     pub(crate) id: SubscriptionId,
     pub(crate) name: SubscriptionName,
+    /// The effective settings.
     pub(crate) config: SubscriptionConfig,
+    /// The declared settings, if they differ from the effective ones.
+    pub(crate) declared: Option<Box<SubscriptionConfig>>,
     #[serde(with = "stored_counters")]
     pub(crate) counters: MessageCounters,
-    /// Bytes of all unsettled messages if the backlog has a byte limit, otherwise 0.
-    pub(crate) backlog_bytes: u64,
-    /// The part of `backlog_bytes` that is leased, if the limit excludes leased messages. Otherwise 0.
+    /// Waiting messages from this position on may lack the size that the limit in bytes needs.
+    pub(crate) unmeasured_from: Option<u64>,
+    /// Size of the measured payloads that are leased. Derived.
+    #[serde(skip)]
     pub(crate) leased_bytes: u64,
+    /// IDs of recently published messages, for deduplication.
+    pub(crate) message_ids: MessageIds,
+    /// The place of the next delivery in the cycle of a quorum queue's priorities.
+    pub(crate) turn: u64,
     pub(crate) next_position: u64,
     /// The subscription was deleted, but still has messages to drop.
     pub(crate) deleting: bool,
@@ -140,13 +153,18 @@ pub struct Pause {
 }
 
 impl Subscription {
-    pub(crate) fn new(id: SubscriptionId, name: SubscriptionName, config: SubscriptionConfig) -> Self {
+    pub(crate) fn new(id: SubscriptionId, name: SubscriptionName, declared: SubscriptionConfig) -> Self {
+        let config = declared.effective();
+
         Self {
             id,
             name,
+            declared: (declared != config).then(|| Box::new(declared)),
             config,
             counters: MessageCounters::default(),
-            backlog_bytes: 0,
+            unmeasured_from: None,
+            message_ids: MessageIds::default(),
+            turn: 0,
             leased_bytes: 0,
             next_position: 0,
             deleting: false,
@@ -179,6 +197,10 @@ impl Subscription {
         }
     }
 
+    pub(crate) fn declared(&self) -> &SubscriptionConfig {
+        self.declared.as_deref().unwrap_or(&self.config)
+    }
+
     /// Whether grants must wait because the subscription is paused, is being deleted or purged, or has expired
     /// messages to remove.
     pub(super) fn grants_are_blocked(&self, now: Millis) -> bool {
@@ -201,7 +223,11 @@ impl Subscription {
 
         let queue = [self.next_lease_end(), self.next_delay_end(), self.next_removable_expiry()]
             .map(|next| Some(next?.at));
-        queue.into_iter().chain([self.dead_letters.next_expiry(&self.config.dead_letters)]).flatten().min()
+        queue
+            .into_iter()
+            .chain([self.dead_letters.next_expiry(&self.config.dead_letters), self.dead_letters.next_retry()])
+            .flatten()
+            .min()
     }
 
     /// Whether a purge or the deletion has work to do. A deleted subscription waits for its pending dead letters.
@@ -303,7 +329,7 @@ impl Subscription {
         let position = self.next_position;
         self.next_position += run.count;
         self.counters.routed += run.count;
-        if due > ctx.now {
+        if due > ctx.now && self.config.queue_type != QueueType::StreamReader {
             simulation::reached("message scheduled");
             self.put(position, QueuedRun::Delayed(DelayedRun { run, due }), ctx);
         } else {
@@ -314,11 +340,19 @@ impl Subscription {
 
     /// Clears the parts of a label that this subscription ignores, so that they do not split runs.
     pub(crate) fn relevant_label(&self, label: Label) -> Label {
-        let Label { key, priority, .. } = label;
-        let has_sticky_keys = self.config.kind.has_sticky_keys();
+        if self.config.queue_type == QueueType::StreamReader {
+            return Label::default();
+        }
+
+        let priority = if self.config.has_quorum_priorities() && label.priority >= QUORUM_HIGH_PRIORITY {
+            QUORUM_HIGH_PRIORITY
+        } else {
+            label.priority.min(self.config.priority_max)
+        };
         Label {
-            key: if has_sticky_keys { key } else { ShortKey::NONE },
-            priority: priority.min(self.config.priority_max),
+            key: if self.config.kind.has_sticky_keys() { label.key } else { ShortKey::NONE },
+            priority,
+            payload_bytes: label.payload_bytes.filter(|_| self.tracks_bytes()),
             ..label
         }
     }
@@ -328,8 +362,10 @@ impl Subscription {
 /// subscriptions. Deleted subscriptions do not count.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ConfigCounts {
-    /// Subscriptions that refuse publishes when their backlog is full.
-    pub(crate) rejecting: u32,
+    /// Subscriptions with a backlog limit.
+    pub(crate) limited: u32,
+    /// Subscriptions that the broker has created for itself.
+    pub(crate) internal: u32,
     /// Subscriptions that count backlog bytes.
     pub(crate) tracking_bytes: u32,
     /// The subscriptions that use each dead-letter topic.
@@ -339,7 +375,9 @@ pub(crate) struct ConfigCounts {
 impl ConfigCounts {
     pub(crate) fn add(&mut self, id: SubscriptionId, config: &SubscriptionConfig) {
         self.change(config, 1);
-        self.dead_letter_users.add(config.dead_letter_topic.as_ref(), id);
+        if !config.queue_type.is_internal() {
+            self.dead_letter_users.add(config.dead_letter_topic.as_ref(), id);
+        }
     }
 
     pub(crate) fn remove(&mut self, id: SubscriptionId, config: &SubscriptionConfig) {
@@ -348,8 +386,11 @@ impl ConfigCounts {
     }
 
     fn change(&mut self, config: &SubscriptionConfig, delta: i32) {
-        if config.backlog.rejects_publishes() {
-            self.rejecting = self.rejecting.saturating_add_signed(delta);
+        if config.backlog.is_set() {
+            self.limited = self.limited.saturating_add_signed(delta);
+        }
+        if config.queue_type.is_internal() {
+            self.internal = self.internal.saturating_add_signed(delta);
         }
         if config.backlog.tracks_bytes() {
             self.tracking_bytes = self.tracking_bytes.saturating_add_signed(delta);

@@ -10,6 +10,8 @@ use std::ops::Range;
 
 /// The total that counts the messages of all runs.
 pub(crate) const MESSAGES: usize = 0;
+/// The total that counts the measured payloads of all runs.
+pub(crate) const BYTES: usize = 1;
 
 /// The order of the runs that have a time to live, by the time at which they expire.
 pub(crate) const BY_EXPIRY: usize = 0;
@@ -28,6 +30,9 @@ const REDRIVE_REASONS: [Option<DeathReason>; 5] = [
     Some(DeathReason::Expired),
     Some(DeathReason::BacklogFull),
 ];
+
+/// The size of the payloads shares a field with the reason.
+const REASON_COUNT: u64 = REDRIVE_REASONS.len() as u64;
 
 // The fields that a delayed run encodes differently. The time that changes most must be among the first seven fields.
 const TIME: usize = 4;
@@ -56,7 +61,7 @@ impl Record for ReadyRun {
     }
 
     fn totals(&self) -> Totals {
-        [self.count, 0, 0]
+        [self.count, self.label.bytes_of(self.count), 0]
     }
 
     fn ranks(&self) -> Ranks {
@@ -85,7 +90,8 @@ impl Record for ReadyRun {
             u64::from(label.rest_due_after_secs).wrapping_sub(label.due_after_secs.into()),
             self.attempts.into(),
             label.revocations.into(),
-            redriven.unwrap_or_default() as u64,
+            label.payload_bytes.map_or(0, |bytes| 1 + u64::from(bytes)) * REASON_COUNT
+                + redriven.unwrap_or_default() as u64,
             0,
             0,
         ]
@@ -93,7 +99,7 @@ impl Record for ReadyRun {
 
     fn from_fields(fields: &Fields, _: &[&[u8]]) -> Option<Self> {
         let [_, count, offset, key, expires, priority, due_after, topic, rest_due_after, rest @ ..] = *fields;
-        let [attempts, revocations, redriven, ..] = rest;
+        let [attempts, revocations, size_and_reason, ..] = rest;
         offset.checked_add(count)?;
 
         let label = Label {
@@ -103,7 +109,12 @@ impl Record for ReadyRun {
             due_after_secs: due_after.try_into().ok()?,
             rest_due_after_secs: rest_due_after.wrapping_add(due_after).try_into().ok()?,
             revocations: revocations.try_into().ok()?,
-            redriven: *REDRIVE_REASONS.get(usize::try_from(redriven).ok()?)?,
+            redriven: *REDRIVE_REASONS.get(usize::try_from(size_and_reason % REASON_COUNT).ok()?)?,
+            payload_bytes: (size_and_reason / REASON_COUNT)
+                .checked_sub(1)
+                .map(u32::try_from)
+                .transpose()
+                .ok()?,
         };
         Some(Self { topic: TopicId::new(topic), offset, count, attempts: attempts.try_into().ok()?, label })
     }

@@ -33,6 +33,9 @@ impl Subscription {
         }
 
         self.account_for(position, queued, true);
+        if !queued.is_leased() {
+            self.request_measurement(position, queued.messages().label, ctx);
+        }
     }
 
     /// Adds ready messages at their positions, and merges them with adjacent runs where possible.
@@ -146,6 +149,12 @@ impl Subscription {
                 &mut self.counters.ready
             }
             QueuedRun::Leased(lease) => {
+                let bytes = label.bytes_of(count);
+                self.leased_bytes = if is_added {
+                    self.leased_bytes.wrapping_add(bytes)
+                } else {
+                    self.leased_bytes.wrapping_sub(bytes)
+                };
                 if let Some(deadline) = lease.deadline {
                     set_member(&mut self.lease_deadlines, (deadline, position), is_added);
                 }

@@ -5,7 +5,6 @@ use crate::message::provenance::DeathReason;
 use crate::shard::Topic;
 use quorate_types::{ConsumerId, Millis, TopicId};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
 /// A run of a subscription's queue, in one of its three states.
 #[derive(Clone, Copy, Debug)]
@@ -63,11 +62,6 @@ impl ReadyRun {
         let stored_at = topic.and_then(|topic| topic.stored_at(self.offset)).unwrap_or(now);
         let label = self.label.without_expiry().with_due_time(stored_at, now);
         Self { attempts: 0, label: Label { revocations: 0, redriven: Some(reason), ..label }, ..*self }
-    }
-
-    /// The messages' share of their blocks' bytes.
-    pub(crate) fn bytes_in(&self, topics: &BTreeMap<TopicId, Topic>) -> u64 {
-        topics.get(&self.topic).map_or(0, |topic| topic.bytes_in_range(self.offset, self.count, u32::MAX))
     }
 
     /// Whether the run has the message at this offset of a topic.

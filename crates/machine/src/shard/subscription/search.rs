@@ -40,8 +40,8 @@ impl Subscription {
     /// priority, and all messages of a lower priority.
     pub(crate) fn front(&self) -> Option<u64> {
         let front = match self.ready.first_by(BY_PRIORITY) {
-            Some(front) => front,
-            None => Ranked { rank: priority_rank(0), key: self.ready.first_key()? },
+            Some(front) if !self.is_turn_of_oldest(front.key) => front,
+            _ => Ranked { rank: priority_rank(0), key: self.ready.first_key()? },
         };
         let backing_off =
             self.delayed.first_by(BY_BACKOFF).filter(|_| self.config.kind.has_single_active_consumer());
@@ -151,11 +151,6 @@ impl Subscription {
     /// All unsettled messages, in order of position.
     pub(crate) fn runs(&self) -> impl Iterator<Item = ReadyRun> {
         self.runs_from(0).map(|(_, queued)| queued.messages())
-    }
-
-    /// All leased messages, in order of position.
-    pub(crate) fn leased_runs(&self) -> impl Iterator<Item = ReadyRun> {
-        self.leases.values().map(|lease| lease.to_ready(lease.attempt))
     }
 
     /// The ready run that contains `position`, if there is one, and all later ready runs.

@@ -34,9 +34,6 @@ pub(crate) struct Block {
     pub(crate) unsettled: u64,
     /// Some messages have their own delay or TTL, so a backfill has to read them before routing them.
     pub(crate) has_timed_messages: bool,
-    /// A subscription counts bytes of this block, or may do so later. The block must not be extended, because that would
-    /// change each message's share of the bytes.
-    pub(crate) byte_accounted: bool,
     /// Set if the messages were dead-lettered or forwarded from another topic.
     pub(crate) origin: Option<Box<Origin>>,
     /// Number of messages that are the newest of their key.
@@ -52,6 +49,20 @@ impl Block {
     /// Index of the block's first message, counted from the start of its first fragment.
     pub(crate) fn slot(&self) -> u32 {
         self.origin.as_ref().map_or(0, |origin| origin.slot)
+    }
+
+    /// The share of the block's bytes for the `count` messages that follow the first `skipped`. The shares of all parts
+    /// add up to the block's size.
+    pub(crate) fn byte_share(&self, skipped: u64, count: u64) -> u64 {
+        let total = u64::from(self.count.max(1));
+        let bytes_before = |messages: u64| u64::from(self.bytes) * messages.min(total) / total;
+
+        bytes_before(skipped.saturating_add(count)) - bytes_before(skipped)
+    }
+
+    /// The average stored size of the messages, which estimates the size of a payload that was not measured.
+    pub(crate) fn average_bytes(&self) -> u32 {
+        self.bytes / self.count.max(1)
     }
 
     /// Whether the counts are possible. Only a forged row has others.
@@ -73,8 +84,6 @@ impl Block {
         is_adjacent
             && self.index == next.index
             && self.has_timed_messages == next.has_timed_messages
-            && !self.byte_accounted
-            && !next.byte_accounted
             && self.count.checked_add(next.count).is_some()
     }
 
@@ -83,10 +92,6 @@ impl Block {
         backfill_from.is_some_and(|from| first + u64::from(self.count) > from)
     }
 }
-
-// The bits of the field that holds a block's flags.
-const HAS_TIMED_MESSAGES: u64 = 1;
-const BYTE_ACCOUNTED: u64 = 2;
 
 impl Record for Block {
     fn row_key(topic: u64, bound: u64) -> RowKey {
@@ -113,8 +118,7 @@ impl Record for Block {
 
     fn to_fields(&self, table: &mut Table) -> Fields {
         let count = u64::from(self.count);
-        let flags = u64::from(self.has_timed_messages) * HAS_TIMED_MESSAGES
-            + u64::from(self.byte_accounted) * BYTE_ACCOUNTED;
+
         let [history, slot, origin_offset, origin_age] =
             self.origin.as_ref().map_or([0; 4], |origin| origin.to_fields(self.timestamp, table));
 
@@ -128,7 +132,7 @@ impl Record for Block {
             self.bytes_before,
             // With one subscription this is 0, whatever the count.
             self.unsettled.wrapping_sub(count),
-            flags,
+            self.has_timed_messages.into(),
             self.newest_count.into(),
             history,
             slot,
@@ -147,7 +151,7 @@ impl Record for Block {
             fragment,
             bytes_before,
             unsettled,
-            flags,
+            is_timed,
             newest,
             origin @ ..,
         ] = *fields;
@@ -166,8 +170,7 @@ impl Record for Block {
             bytes_before,
             timestamp,
             unsettled: unsettled.wrapping_add(count),
-            has_timed_messages: flags & HAS_TIMED_MESSAGES != 0,
-            byte_accounted: flags & BYTE_ACCOUNTED != 0,
+            has_timed_messages: is_timed != 0,
             origin,
             newest_count: newest.try_into().ok()?,
         };

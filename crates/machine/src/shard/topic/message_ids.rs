@@ -1,18 +1,19 @@
-//! Deduplication by message ID: a topic remembers recently published IDs and detects duplicates from any publisher.
+//! Deduplication by message ID: a topic or subscription remembers recently published IDs and detects duplicates from any publisher.
 //!
 //! IDs are numbered in the order in which they were stored, so their timestamps never decrease. An ID stops
 //! matching as soon as it is older than the topic's deduplication *window*. A timer task removes it from
 //! memory later. The IDs are stored in pages: rows of up to [`ids_per_page`] records.
 
 use crate::context::Context;
-use crate::expected::Expected;
 use crate::message::options::KeyHash;
 use crate::op::applied::Appended;
 use crate::rows::RowKey;
 use crate::rows::topic::{IdPage, ids_per_page};
 use crate::shard::{Shard, timers::TimerTask};
-use quorate_types::{LogId, Millis, TopicId, simulation};
+use crate::shard::{Subscription, Target, Topic};
+use quorate_types::{LogId, Millis, simulation};
 use serde::{Deserialize, Serialize};
+use serde::{Deserializer, Serializer};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -28,15 +29,20 @@ pub(crate) struct MessageIdRecord {
 }
 
 impl MessageIdRecord {
+    /// The record of a message that the current entry stores at `offset`.
+    pub(crate) fn new(id: KeyHash, offset: u64, ctx: &Context) -> Self {
+        Self { id, stored_at: ctx.now, offset, routed: 0, log_id: ctx.id }
+    }
+
     /// The reply to a later publish with the same ID.
     pub(crate) fn duplicate_reply(&self) -> Appended {
         simulation::reached("duplicate detected by message ID");
         let Self { offset: first_offset, routed, log_id, .. } = *self;
-        Appended { first_offset, count: 1, routed, duplicate_of: Some(log_id), discarded: Vec::new() }
+        Appended { first_offset, count: 1, routed, duplicate_of: Some(log_id), ..Appended::default() }
     }
 }
 
-/// The message IDs that one topic remembers.
+/// The message IDs that one topic or subscription remembers. Only their [numbers](Self::numbers) are serialized.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MessageIds {
     /// Oldest first, with consecutive numbers.
@@ -191,46 +197,97 @@ impl MessageIds {
     }
 }
 
+impl Serialize for MessageIds {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.numbers().serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for MessageIds {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Deserialize::deserialize(deserializer).map(Self::with_numbers)
+    }
+}
+
+/// The IDs of a topic or subscription, with its settings.
+struct Window<'a> {
+    owner: Target,
+    ids: &'a mut MessageIds,
+    duration: Option<Duration>,
+    ids_max: Option<u32>,
+}
+
+impl Window<'_> {
+    fn has_expired_id(&self, now: Millis) -> bool {
+        self.ids.next_expiry(self.duration).is_some_and(|at| at <= now)
+    }
+
+    fn forget_oldest(&mut self, ctx: &mut Context) {
+        if let Some(page) = self.ids.pop() {
+            self.touch(page, ctx);
+        }
+    }
+
+    fn touch(&self, page: u64, ctx: &mut Context) {
+        ctx.dirty.extend(match self.owner {
+            Target::Topic(id) => [RowKey::Topic(id), RowKey::MessageIds(id, page)],
+            Target::Subscription(id) => [RowKey::Subscription(id), RowKey::SubscriptionMessageIds(id, page)],
+        });
+    }
+}
+
 impl Shard {
-    /// Records the ID of a stored message, if the topic has a deduplication window.
-    pub(crate) fn remember_message_id(
-        &mut self,
-        topic: TopicId,
-        id: KeyHash,
-        appended: &Appended,
-        ctx: &mut Context,
-    ) {
-        let Some(state) = self.topics.get_mut(&topic).expected() else { return };
-        let Some(window) = state.config.message_id_window else { return };
+    /// Records the ID of a stored message, if the topic or subscription has a deduplication window.
+    pub(crate) fn remember_message_id(&mut self, owner: Target, record: MessageIdRecord, ctx: &mut Context) {
+        let Some(mut window) = self.window_of(owner).filter(|window| window.duration.is_some()) else {
+            return;
+        };
+        let max = window.ids_max.unwrap_or(u32::MAX).min(ctx.limits.message_ids_max);
+
+        let page = window.ids.push(record);
+        window.ids.valid_from = window.ids.valid_from.max(window.ids.next_number.saturating_sub(max.into()));
+        window.touch(page, ctx);
+
         // Remove up to two expired IDs for each new one, so that memory does not grow while ticks are late.
         for _ in 0..2 {
-            if state.message_ids.next_expiry(Some(window)).is_some_and(|at| at <= ctx.now)
-                && let Some(page) = state.message_ids.pop()
-            {
-                ctx.touch(RowKey::MessageIds(topic, page));
+            if window.has_expired_id(ctx.now) {
+                window.forget_oldest(ctx);
             }
         }
-        let (offset, routed) = (appended.first_offset, appended.routed);
-        let record = MessageIdRecord { id, stored_at: ctx.now, offset, routed, log_id: ctx.id };
-        let page = state.message_ids.push(record);
-        ctx.touch(RowKey::MessageIds(topic, page));
-        ctx.touch(RowKey::Topic(topic));
-        self.schedule(TimerTask::ExpireMessageIds(topic));
+        self.schedule(TimerTask::ExpireMessageIds(owner));
     }
 
     /// Removes expired message IDs, within the entry's budget.
-    pub(crate) fn expire_message_ids(&mut self, id: TopicId, ctx: &mut Context) {
-        let Some(topic) = self.topics.get_mut(&id) else { return };
-        let window = topic.config.message_id_window;
-        while topic.message_ids.next_expiry(window).is_some_and(|at| at <= ctx.now) && ctx.spend() {
-            if let Some(page) = topic.message_ids.pop() {
-                ctx.touch(RowKey::MessageIds(id, page));
-            }
+    pub(crate) fn expire_message_ids(&mut self, owner: Target, ctx: &mut Context) {
+        let Some(mut window) = self.window_of(owner) else { return };
+        while window.has_expired_id(ctx.now) && ctx.spend() {
+            window.forget_oldest(ctx);
         }
-        if topic.is_deleted {
-            // A deleted topic is removed only when it has no IDs left, so check it again at the end of the entry.
+
+        // A deleted topic is removed only when it has no IDs left, so check it again at the end of the entry.
+        if let Target::Topic(id) = owner
+            && self.topics.get(&id).is_some_and(|topic| topic.is_deleted)
+        {
             ctx.changed_topics.insert(id);
         }
+    }
+
+    /// When the oldest message ID can be removed.
+    pub(crate) fn next_message_id_expiry(&mut self, owner: Target) -> Option<Millis> {
+        self.window_of(owner).and_then(|window| window.ids.next_expiry(window.duration))
+    }
+
+    fn window_of(&mut self, owner: Target) -> Option<Window<'_>> {
+        Some(match owner {
+            Target::Topic(id) => {
+                let Topic { message_ids: ids, config, .. } = self.topics.get_mut(&id)?;
+                Window { owner, ids, duration: config.message_id_window, ids_max: config.message_ids_max }
+            }
+            Target::Subscription(id) => {
+                let Subscription { message_ids: ids, config, .. } = self.subscriptions.get_mut(&id)?;
+                Window { owner, ids, duration: config.message_id_window, ids_max: config.message_ids_max }
+            }
+        })
     }
 }
 

@@ -8,9 +8,11 @@
 
 mod bindings;
 mod block;
+mod delays;
 pub(super) mod message_ids;
 pub(super) mod names;
 pub(super) mod origin;
+mod stream;
 
 pub(super) mod users;
 
@@ -96,6 +98,7 @@ pub(crate) struct Topic {
     pub(crate) topic_bindings: BTreeMap<TopicId, BTreeMap<Selector, u64>>,
     /// Subscriptions that are being backfilled from this topic.
     pub(crate) backfills: BTreeMap<SubscriptionId, Backfill>,
+    /// The effective settings.
     pub(crate) config: TopicConfig,
     /// The topic was deleted. It has no bindings and the default settings, and cannot be found by its name. It remains
     /// until the subscriptions have received and settled its messages.
@@ -116,16 +119,24 @@ pub(crate) struct Topic {
     pub(crate) sources: BTreeSet<TopicId>,
     /// By subscription and binding number.
     pub(crate) removed_bindings: BTreeMap<(SubscriptionId, u64), RemovedBinding>,
+    /// The declared settings, if they differ from the effective ones.
+    pub(crate) declared: Option<Box<TopicConfig>>,
+    /// In a stream, the first offset within the retention. An older message is stored only until its consumer has settled it.
+    pub(crate) retained_from: u64,
     pub(crate) id: TopicId,
     pub(crate) name: TopicName,
 }
 
 impl Topic {
-    pub(crate) fn new(id: TopicId, name: TopicName, config: TopicConfig) -> Self {
+    pub(crate) fn new(id: TopicId, name: TopicName, declared: TopicConfig) -> Self {
+        let config = declared.effective();
+
         Self {
             id,
             name,
+            declared: (declared != config).then(|| Box::new(declared)),
             config,
+            retained_from: 0,
             next_offset: 0,
             appended_bytes: 0,
             unrouted: 0,
@@ -142,6 +153,10 @@ impl Topic {
             superseded: SupersededBlocks::default(),
             cancelled: BTreeSet::new(),
         }
+    }
+
+    pub(crate) fn declared(&self) -> &TopicConfig {
+        self.declared.as_deref().unwrap_or(&self.config)
     }
 
     pub(crate) fn has_retention(&self) -> bool {
@@ -260,9 +275,9 @@ impl Topic {
         (count, visited)
     }
 
-    /// Bytes of the `count` messages starting at `offset`, counting at most `blocks_max` blocks.
-    pub(crate) fn bytes_in_range(&self, offset: u64, count: u64, blocks_max: u32) -> u64 {
-        self.split_by_block(offset, count).take(blocks_max as usize).map(|part| part.bytes()).sum()
+    /// Bytes of the `count` messages starting at `offset`.
+    pub(crate) fn bytes_in_range(&self, offset: u64, count: u64) -> u64 {
+        self.split_by_block(offset, count).map(|part| part.bytes()).sum()
     }
 
     /// Splits the retained messages among the `count` starting at `offset` by block.
@@ -281,26 +296,15 @@ impl Topic {
         })
     }
 
-    /// Records that `count` stored messages of a block were routed to a subscription. `byte_accounted` is set if that
-    /// subscription counts backlog bytes.
-    pub(crate) fn add_unsettled(&mut self, first: u64, count: u64, byte_accounted: bool, ctx: &mut Context) {
+    /// Records that `count` stored messages of a block were routed to a subscription.
+    pub(crate) fn add_unsettled(&mut self, first: u64, count: u64, ctx: &mut Context) {
         let keyed_entry = self.blocks.update(first, ctx, |block| {
             block.unsettled += count;
-            block.byte_accounted |= byte_accounted;
             (block.newest_count > 0).then_some(block.index)
         });
 
         if let Some(index) = keyed_entry.flatten() {
             ctx.compaction_updates.insert((self.id, first, index));
-        }
-    }
-
-    /// Records that a subscription counts the bytes of these messages, so that their blocks are no longer extended.
-    pub(crate) fn mark_byte_accounted(&mut self, (offset, count): (u64, u64), ctx: &mut Context) {
-        let unmarked = self.split_by_block(offset, count).filter(|part| !part.block.byte_accounted);
-
-        for first in unmarked.map(|part| part.first).collect::<Vec<_>>() {
-            self.blocks.update(first, ctx, |block| block.byte_accounted = true);
         }
     }
 
@@ -338,7 +342,12 @@ impl Topic {
 
     /// When retention stops keeping a block; 0 if it does not keep it. `None` if only further publishes end its retention.
     fn retention_end(&self, config: &TopicConfig, block: &Block) -> Option<Millis> {
-        let bytes_since = self.appended_bytes.saturating_sub(block.bytes_before);
+        let mut bytes_since = self.appended_bytes.saturating_sub(block.bytes_before);
+        if self.is_stream() {
+            // A block can be larger than the limit, so it stays until the newer blocks alone exceed the limit.
+            bytes_since = bytes_since.saturating_sub(block.bytes.into());
+        }
+
         if config.retention_bytes.is_some_and(|max| bytes_since > max) || !config.has_retention() {
             return Some(Millis::new(0));
         }
@@ -383,7 +392,7 @@ impl Topic {
 
     /// The oldest retained offset, or `next_offset` if no message is retained.
     pub(crate) fn first_offset(&self) -> u64 {
-        self.blocks.first_key().unwrap_or(self.next_offset)
+        self.blocks.first_key().unwrap_or(self.next_offset).max(self.retained_from)
     }
 
     /// Offset of the oldest of the newest `count` retained messages. Searches at most [`BLOCKS_MAX`] blocks.

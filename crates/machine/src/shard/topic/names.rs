@@ -7,6 +7,8 @@ use quorate_types::{TopicId, TopicName};
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::stream_name;
+
 /// Minimum number of hash slots per name. At this load, only about one name in fifty finds both of its slots occupied.
 const SLOTS_PER_NAME: usize = 4;
 
@@ -14,6 +16,7 @@ const SLOTS_PER_NAME: usize = 4;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TopicNames {
     by_name: BTreeMap<TopicName, TopicId>,
+    streams: BTreeMap<String, TopicId>,
     /// A cache of most names, each in one of its two [`candidate_slots`]. A name whose slots were both occupied is
     /// looked up in `by_name`, so even adversarial names cost no more than a tree search. The length is zero or a power
     /// of two.
@@ -31,6 +34,7 @@ impl TopicNames {
     pub(crate) fn insert(&mut self, name: TopicName, id: TopicId) {
         self.remove(&name);
         self.by_name.insert(name.clone(), id);
+        self.streams.extend(stream_name(name.as_str()).map(|stream| (stream.to_owned(), id)));
         if self.by_name.len() * SLOTS_PER_NAME > self.by_hash.len() {
             let slot_count = (self.by_name.len() * SLOTS_PER_NAME).next_power_of_two();
             self.by_hash = vec![None; slot_count];
@@ -42,6 +46,9 @@ impl TopicNames {
 
     pub(crate) fn remove(&mut self, name: &TopicName) {
         self.by_name.remove(name);
+        if let Some(stream) = stream_name(name.as_str()) {
+            self.streams.remove(stream);
+        }
         for slot in candidate_slots(name.as_str(), self.by_hash.len()) {
             if let Some(cached) = self.by_hash.get_mut(slot) {
                 cached.take_if(|(cached_name, _)| cached_name == name);
@@ -51,6 +58,11 @@ impl TopicNames {
 
     pub(crate) fn len(&self) -> usize {
         self.by_name.len()
+    }
+
+    /// The topics of the streams, by the names of the streams.
+    pub(crate) fn streams(&self) -> &BTreeMap<String, TopicId> {
+        &self.streams
     }
 
     /// The topic IDs, ordered by name.

@@ -25,6 +25,8 @@ pub(crate) struct Origin {
     pub(crate) key: ShortKey,
     /// The priority that they had there.
     pub(crate) priority: u8,
+    /// The size with which each of them counted there.
+    pub(crate) payload_bytes: Option<u32>,
 }
 
 impl Origin {
@@ -45,7 +47,7 @@ impl Origin {
             deaths.iter().map(|death| Death { at: before(timestamp, death.at), ..death.clone() }).collect();
 
         let mut history = Vec::new();
-        codec::append(&mut history, &(topic, deaths, self.key, self.priority));
+        codec::append(&mut history, &(topic, deaths, self.key, self.priority, self.payload_bytes));
 
         [1 + table.index_of(history), self.slot.into(), *offset, before(timestamp, *stored).get()]
     }
@@ -55,19 +57,19 @@ impl Origin {
         let [history, slot, offset, age] = fields;
         let mut history = *table.get(usize::try_from(history.checked_sub(1)?).ok()?)?;
 
-        let (topic, mut deaths, key, priority): (TopicName, Vec<Death>, ShortKey, u8) =
+        let (topic, mut deaths, key, priority, payload_bytes): (TopicName, Vec<Death>, _, _, _) =
             codec::take(&mut history)?;
         deaths.iter_mut().for_each(|death| death.at = before(timestamp, death.at));
 
         let provenance = Provenance { topic, offset, stored: before(timestamp, Millis::new(age)), deaths };
-        Some(Self { slot: slot.try_into().ok()?, provenance, key, priority })
+        Some(Self { slot: slot.try_into().ok()?, provenance, key, priority, payload_bytes })
     }
 
     /// Whether `next` describes the messages that directly follow `count` messages of this origin.
     fn is_continued_by(&self, next: &Self, count: u32) -> bool {
         let (provenance, next_provenance) = (&self.provenance, &next.provenance);
         provenance.offset.checked_add(u64::from(count)) == Some(next_provenance.offset)
-            && (self.key, self.priority) == (next.key, next.priority)
+            && (self.key, self.priority, self.payload_bytes) == (next.key, next.priority, next.payload_bytes)
             && (&provenance.topic, provenance.stored, &provenance.deaths)
                 == (&next_provenance.topic, next_provenance.stored, &next_provenance.deaths)
     }
@@ -90,7 +92,7 @@ impl BlockPart<'_> {
             None => {
                 let (topic, offset, stored) = (topic.clone(), self.offset(), block.timestamp);
                 let provenance = Provenance { topic, offset, stored, deaths: Vec::new() };
-                Origin { slot: skipped, provenance, key: ShortKey::NONE, priority: 0 }
+                Origin { slot: skipped, provenance, key: ShortKey::NONE, priority: 0, payload_bytes: None }
             }
         };
 
@@ -117,6 +119,7 @@ impl Block {
         origin.provenance.add_death(death);
         origin.key = label.key;
         origin.priority = label.priority;
+        origin.payload_bytes = label.payload_bytes;
 
         // Dead letters lose their own delay and TTL.
         self.has_timed_messages = false;
@@ -127,6 +130,7 @@ impl Block {
         self.origin.as_ref().map_or(label, |origin| Label {
             key: origin.key,
             priority: origin.priority,
+            payload_bytes: origin.payload_bytes,
             ..label
         })
     }

@@ -6,6 +6,7 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::select;
+use quorate_machine::QueueType;
 use quorate_machine::{
     AnnotationChange, Annotations, BacklogLimit, Backoff, DeadLetterLimits, Lifetime, Routing,
     SubscriptionConfig, SubscriptionKind, SubscriptionSetting, TopicConfig, WhenFull,
@@ -45,6 +46,7 @@ prop_compose! {
         message_id_window in option::weighted(0.6, message_id_window()),
         routing in prop_oneof![10 => Just(Routing::Filters), 1 => Just(Routing::Name), 1 => Just(Routing::Hash)],
         delete_when_unused in prop::bool::weighted(0.17),
+        has_delays in any::<bool>(),
     ) -> TopicConfig {
         TopicConfig {
             hash_input: Default::default(),
@@ -57,6 +59,8 @@ prop_compose! {
             spread_by_key: false,
             routing,
             delete_when_unused,
+            has_delays: has_delays && !compacted && retention_age.is_none() && retention_bytes.is_none(),
+            ..TopicConfig::default()
         }
     }
 }
@@ -119,6 +123,12 @@ prop_compose! {
         priority_max in prop_oneof![7 => Just(0), 1 => Just(4), 1 => Just(6), 1 => Just(u8::MAX)],
         kind in select(KINDS),
         lifetime in lifetime(),
+        (dead_letter_at_least_once, drop_rejected, message_id_window, queue_type) in (
+            prop::bool::weighted(0.3),
+            prop::bool::weighted(0.1),
+            option::weighted(0.2, duration(1..20_000)),
+            select(&[QueueType::Native, QueueType::Classic, QueueType::Quorum]),
+        ),
     ) -> SubscriptionConfig {
         SubscriptionConfig {
             lease_timeout,
@@ -134,6 +144,12 @@ prop_compose! {
             priority_max,
             kind,
             lifetime,
+            dead_letter_at_least_once,
+            drop_rejected,
+            message_id_window,
+            message_ids_max: Some(2),
+            queue_type,
+            policy: None,
         }
     }
 }
@@ -185,7 +201,7 @@ prop_compose! {
     /// Generates limits that a few messages reach.
     fn backlog_limit()(
         messages_max in option::weighted(0.7, 1u64..10),
-        bytes_max in option::weighted(0.55, 25u64..170),
+        bytes_max in option::weighted(0.55, 9u64..70),
         when_full in select(POLICIES),
         excludes_leased in prop::bool::weighted(0.4),
     ) -> BacklogLimit {

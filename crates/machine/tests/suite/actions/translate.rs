@@ -217,7 +217,9 @@ fn topic_op(action: &Action) -> Option<Op> {
             selector: common::selector(filter),
         },
         Action::DeleteProducer { producer } => {
-            return Some(SessionOp::DeleteProducer { producer: common::producer(producer) }.into());
+            return Some(
+                SessionOp::DeleteProducer { producer: common::producer(producer), user: None }.into(),
+            );
         }
         Action::CloseForRestore { revision } => ShardOp::CloseForRestore { revision, dry_run: false },
         Action::CloseShard { revision } => ShardOp::CloseShard { revision },

@@ -10,6 +10,7 @@ mod driver;
 pub use driver::{Driver, Step};
 
 use bytes::{Bytes, BytesMut};
+use quorate_machine::MeasuredRun;
 use quorate_machine::{
     Annotations, Answer, Appended, Backoff, BlockSlice, Commit, CommitSettle, CompactableBlock,
     CompactedBlock, ConfigureMode, ConsumerIdentity, DeadLetterAction, DeadLetterRange, DeadLetterRun,
@@ -29,7 +30,10 @@ use std::time::Duration;
 pub const SHARD: GroupId = GroupId::new(1);
 
 /// The default message body.
-pub const BODY: &[u8] = b"0123456789";
+pub const BODY: &[u8] = b"\x22\x0801234567";
+
+/// The size of the payload in [`BODY`], and in the messages of the model.
+pub const PAYLOAD_BYTES: u32 = 8;
 /// A message of the same size with the header `k=v`.
 pub const BODY_WITH_HEADER: &[u8] = b"\x1a\x06\x0a\x01k\x12\x01v\x22\0";
 
@@ -169,6 +173,7 @@ pub fn selector(text: &str) -> Selector {
             HeaderMatch::new(rule, pairs.map(|(name, value)| Header::string(name, value.as_bytes())))
                 .unwrap(),
         ),
+        arguments: Box::default(),
     }
 }
 
@@ -228,13 +233,26 @@ pub fn move_dead_letters(
                     count: 1,
                     subject,
                     options,
-                    content: run.death.as_ref().map(|_| BODY_WITH_HEADER.into()),
+                    content: pending.needs_content.then(|| BODY_WITH_HEADER.into()),
+                    payload_bytes: pending.needs_sizes.then_some(PAYLOAD_BYTES),
                 }),
             }
         }
     }
 
     Some(Op::Shard(ShardOp::MoveDeadLetters { subscription: pending.subscription, runs }))
+}
+
+/// The operation that the leader proposes for unmeasured messages, if their payloads all have the usual size.
+pub fn measure(shard: &Shard) -> Option<Op> {
+    let unmeasured = shard.unmeasured(None, u64::MAX)?;
+    let runs = unmeasured.runs.iter().map(|run| MeasuredRun {
+        position: run.number,
+        count: run.count,
+        payload_bytes: PAYLOAD_BYTES,
+    });
+
+    Some(ShardOp::Measure { subscription: unmeasured.subscription, runs: runs.collect() }.into())
 }
 
 /// The leader's compaction proposal, or `None` if there is nothing to compact. Blocks that delay the removal of

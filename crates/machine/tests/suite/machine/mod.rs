@@ -1,10 +1,12 @@
 //! Tests of the state machine's replies and effects, one module per feature.
 
 mod access;
+mod admission;
 mod annotations;
 mod backlog_memory;
 mod compaction;
 mod dead_letters;
+mod destinations;
 mod events;
 mod failed_nodes;
 mod forwarding;
@@ -22,7 +24,6 @@ mod restore;
 mod rules;
 mod scenarios;
 mod script;
-mod split_publishes;
 mod stats;
 mod summaries;
 mod takeover;

@@ -99,7 +99,8 @@ impl Binding {
             )
             .unwrap()
         });
-        let selectors = vec![Selector { filter: common::filter(self.filter), headers }];
+        let selectors =
+            vec![Selector { filter: common::filter(self.filter), headers, arguments: Box::default() }];
 
         if TOPICS.contains(&self.to) {
             ShardOp::BindTopic { from: topic(self.from), to: topic(self.to), selectors }

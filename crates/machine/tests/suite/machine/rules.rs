@@ -378,7 +378,7 @@ fn producers_have_a_limit_of_their_own() {
     }
     let reply = driver.run_leader(common::open_producer("r", 0, 0)).0;
     assert_eq!(reason(&reply), Some(Reason::LimitReached));
-    driver.run_ok(node, SessionOp::DeleteProducer { producer: common::producer("q") });
+    driver.run_ok(node, SessionOp::DeleteProducer { producer: common::producer("q"), user: None });
     opened_producer(&driver.run_leader(common::open_producer("r", 0, 0)).0);
     driver.check();
 }

@@ -424,7 +424,7 @@ fn one_owner_cannot_take_all_producers_of_a_shard() {
     driver.machine = driver.reloaded();
     assert_eq!(open(&mut driver, "anna", "q"), Some(Reason::LimitReached));
     assert_eq!(open(&mut driver, "bert", "q"), None);
-    driver.run_leader(SessionOp::DeleteProducer { producer: common::producer("p") }).0.unwrap();
+    driver.run_leader(SessionOp::DeleteProducer { producer: common::producer("p"), user: None }).0.unwrap();
     assert_eq!(open(&mut driver, "anna", "r"), None);
 }
 

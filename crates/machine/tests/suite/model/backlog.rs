@@ -1,6 +1,6 @@
 //! Backlog limits in the model. The backlog of a subscription is its unsettled messages.
 
-use crate::common::BODY_WITH_HEADER;
+use crate::common::PAYLOAD_BYTES;
 use crate::model::case::TOPICS;
 use crate::model::shard::{Model, static_name};
 use crate::model::subscription::{Message, MessageState, ModelSubscription};
@@ -10,15 +10,14 @@ use std::collections::BTreeMap;
 
 /// The bodies of the first and of the other messages of a publish. The first is shorter by the size of the fragment
 /// header, so that every message takes the same number of bytes. Both have the header `k=v`.
-pub(crate) const BODIES: [&[u8]; 2] = [BODY_WITH_HEADER, b"\x1a\x06\x0a\x01k\x12\x01v\x22\x08abcdefgh"];
+pub(crate) const BODIES: [&[u8]; 2] = [
+    b"\x1a\x06\x0a\x01k\x12\x01v\x22\x08abcdefgh",
+    b"\x1a\x06\x0a\x01k\x12\x01v\x22\x08abcdefgh\x12\x06filler",
+];
 /// The size of every message. A message's byte share therefore does not depend on the other messages in its block.
-pub(crate) const MESSAGE_BYTES: u64 = 22;
+pub(crate) const MESSAGE_BYTES: u64 = 30;
 
 impl ModelSubscription {
-    pub(crate) fn unsettled(&self) -> u64 {
-        self.messages.iter().filter(|m| m.state.is_unsettled()).count() as u64
-    }
-
     /// Number of messages that count towards the limit.
     pub(crate) fn counted(&self) -> u64 {
         self.messages.iter().filter(|message| self.is_counted(message)).count() as u64
@@ -29,11 +28,25 @@ impl ModelSubscription {
         message.state.is_unsettled() && !(is_leased && self.config.backlog.excludes_leased)
     }
 
-    /// Whether a backlog of this many messages exceeds the limit.
-    pub(crate) fn exceeds_limit(&self, messages: u64) -> bool {
+    /// Whether the backlog would exceed the limit with `added` further messages of this size.
+    pub(crate) fn exceeds_limit(&self, added: u64, size: u64) -> bool {
         let limit = self.config.backlog;
-        limit.messages_max.is_some_and(|max| messages > max)
-            || limit.bytes_max.is_some_and(|max| messages * MESSAGE_BYTES > max)
+        let bytes: u64 = self
+            .messages
+            .iter()
+            .filter(|message| self.is_counted(message))
+            .filter_map(|message| message.size)
+            .sum();
+
+        limit.messages_max.is_some_and(|max| self.counted() + added > max)
+            || limit.bytes_max.is_some_and(|max| bytes + added * size > max)
+    }
+
+    /// Whether a redrive must skip a message that has died for this reason, apart from the consumers.
+    pub(crate) fn expires_into_topic(&self, reason: DeathReason) -> bool {
+        self.config.dead_letter_topic.is_some()
+            && (reason == DeathReason::Expired
+                || (reason == DeathReason::BacklogFull && self.config.ttl.is_some()))
     }
 }
 
@@ -68,7 +81,7 @@ impl Model {
         let full = |(queue, added): (&str, u64)| {
             let state = &self.subscriptions[queue];
             let rejects = state.config.backlog.when_full == WhenFull::RejectPublish;
-            rejects && state.exceeds_limit(state.counted() + state.pending_in_commit + added)
+            rejects && state.exceeds_limit(state.pending_in_commit + added, PAYLOAD_BYTES.into())
         };
         if added.into_iter().any(full) { Err(Reason::BacklogFull) } else { Ok(()) }
     }
@@ -86,7 +99,7 @@ impl Model {
     fn evict_oldest(&mut self, name: &'static str) -> bool {
         let queue = &self.subscriptions[name];
         let when_full = queue.config.backlog.when_full;
-        if when_full == WhenFull::RejectPublish || !queue.exceeds_limit(queue.counted()) {
+        if when_full == WhenFull::RejectPublish || !queue.exceeds_limit(0, 0) {
             return false;
         }
         let oldest = queue.messages.iter().position(|message| queue.is_counted(message)).unwrap();

@@ -8,6 +8,7 @@ use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::select;
 use quorate_machine::{Annotations, Routing, SubscriptionConfig, SubscriptionKind, TopicConfig};
+use quorate_machine::{QueueType, WhenFull};
 use std::time::Duration;
 
 /// The first two topics receive dead letters, and the other two forward messages. No topic does both, because the model
@@ -204,10 +205,23 @@ impl Case {
             *topic = common::topic(RETAINING_TOPIC);
         }
 
-        // In other subscriptions, an eviction can allow further grants. The model evicts after all grants.
+        // `machine/destinations.rs` tests these settings, and dead letters that wait for a full subscription.
+        config.queue_type = QueueType::Native;
+        config.dead_letter_at_least_once = false;
+        config.drop_rejected = false;
+        config.message_id_window = None;
+        if self.subscription.dead_letter_topic.is_none() {
+            config.dead_letter_topic = None;
+        } else if config.backlog.is_set() && config.backlog.when_full == WhenFull::RejectPublish {
+            config.backlog.when_full = WhenFull::DropOldest;
+        }
+
+        // Such a limit makes grants in the middle of an operation. `machine/admission.rs` has a model for that.
+        config.backlog.excludes_leased &= config.backlog.when_full == WhenFull::DropOldest;
         if config.backlog.excludes_leased {
             config.kind = SubscriptionKind::Shared;
             config.isolate_last_attempt = false;
+            config.priority_max = 0;
         }
 
         // Compaction changes a message's share of its block, so the model cannot follow byte limits.

@@ -1,7 +1,6 @@
 //! Compares the observable state of the state machine with the model.
 
 use crate::common::sub;
-use crate::model::backlog::MESSAGE_BYTES;
 use crate::model::case::SUBSCRIPTIONS;
 use crate::model::pair::Pair;
 use crate::model::requeue::ExpectedProvenance;
@@ -65,10 +64,11 @@ impl Pair {
         };
         let found: Vec<_> = dead.runs.iter().flat_map(expand).collect();
         let letter = |m: &Message| {
-            let MessageState::Dead { number, attempts, reason, dead_lettered_at, .. } = m.state else {
+            let MessageState::Dead { number, attempts, reason, dead_lettered_at, is_pending } = m.state
+            else {
                 return None;
             };
-            let until = Millis::new(dead_lettered_at + queue.dead_letter_age());
+            let until = (!is_pending).then(|| Millis::new(dead_lettered_at + queue.dead_letter_age()));
             let state = PeekedState::Dead { reason, dead_lettered_at: Millis::new(dead_lettered_at), until };
             Some((number, m.topic, m.offset, attempts, state, m.failure.clone()))
         };
@@ -191,7 +191,14 @@ impl Pair {
                 queue.messages.iter().filter(|m| f(&m.state)).count() as u64
             };
             let view = self.driver.subscription(name);
-            let bytes = queue.config.backlog.bytes_max.map(|_| queue.unsettled() * MESSAGE_BYTES);
+            let bytes = queue.config.backlog.bytes_max.map(|_| {
+                queue
+                    .messages
+                    .iter()
+                    .filter(|message| message.state.is_unsettled())
+                    .filter_map(|message| message.size)
+                    .sum::<u64>()
+            });
             assert_eq!(view.backlog_bytes, bytes, "bytes of {name}");
             let oldest = queue.messages.iter().find(|m| m.state.is_unsettled());
             let stored = oldest.map(|m| self.model.timestamps[&(m.topic, m.offset)]);

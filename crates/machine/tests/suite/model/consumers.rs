@@ -145,6 +145,7 @@ impl Model {
             attempt: attempts + 1,
             revocations: message.revocations,
             granted_before: consumer.granted,
+            is_redriven: message.redriven.is_some(),
         };
 
         self.grant(id, &run, self.now);

@@ -1,5 +1,6 @@
 //! The moves of pending dead letters in the model, one message at a time.
 
+use super::backlog::MESSAGE_BYTES;
 use crate::model::requeue::ExpectedProvenance;
 use crate::model::shard::Model;
 use crate::model::subscription::{Message, MessageState, ModelSubscription};
@@ -98,7 +99,8 @@ impl Model {
 
         let offset = self.append(target, &[stored]).unwrap().first_offset;
         self.provenance.insert((target_id, offset), provenance);
-        self.options_before_death.insert((target_id, offset), queue.ordering_options(message));
+        let size = message.size.filter(|_| queue.config.backlog.bytes_max.is_some()).unwrap_or(MESSAGE_BYTES);
+        self.before_death.insert((target_id, offset), (queue.ordering_options(message), size));
 
         MessageState::DeadLettered
     }

@@ -98,6 +98,11 @@ impl Model {
         }
     }
 
+    fn is_delay_queue(&self, name: &str, reason: DeathReason) -> bool {
+        self.subscriptions[name].expires_into_topic(reason)
+            && self.consumers.values().all(|consumer| consumer.subscription != name)
+    }
+
     pub(crate) fn redrive(&mut self, name: &str, ranges: &[DeadLetterRange]) -> Result<Answer, Reason> {
         let name = static_name(&SUBSCRIPTIONS, name);
         self.subscription_mut(name)?;
@@ -107,11 +112,24 @@ impl Model {
             for (number, position) in self.subscriptions[name].dead_letters(range) {
                 let queue = &self.subscriptions[name];
                 let message = queue.messages[position].clone();
+                if let MessageState::Dead { reason, .. } = message.state
+                    && self.is_delay_queue(name, reason)
+                {
+                    if let MessageState::Dead { is_pending, .. } =
+                        &mut self.subscription_mut(name)?.messages[position].state
+                    {
+                        *is_pending = true;
+                    }
+                    messages += 1;
+                    continue;
+                }
+
+                let size = message.size.unwrap_or(MESSAGE_BYTES);
                 let backfill_cursor = queue.cursors.get(self.backfill_name(message.topic));
                 if backfill_cursor.is_some_and(|cursor| *cursor <= message.offset) {
                     continue;
                 }
-                if queue.exceeds_limit(queue.counted() + 1) {
+                if queue.exceeds_limit(1, size) {
                     let last = range.last.min(queue.next_dead_letter - 1);
                     let left = Some(DeadLetterRange { first: number, last }).filter(|_| messages > 0);
                     return left.map_or(Err(Reason::BacklogFull), |left| {
@@ -128,6 +146,7 @@ impl Model {
                     state: MessageState::Ready { attempts: 0 },
                     expires: 0,
                     revocations: 0,
+                    size: Some(size),
                     redriven: Some(reason),
                     ..message
                 });
@@ -157,8 +176,12 @@ impl Model {
                 let is_other_existing =
                     |queue: &&'static str| *queue != name && self.subscriptions.contains_key(queue);
                 let Some(origin) = origin.filter(|queue| waits && is_other_existing(queue)) else { continue };
+                if self.is_delay_queue(origin, redriven.unwrap()) {
+                    continue;
+                }
+                let (options, size) = self.before_death[&(message.topic, message.offset)];
                 let target = &self.subscriptions[origin];
-                if target.exceeds_limit(target.counted() + 1) {
+                if target.exceeds_limit(1, size) {
                     let left = DeadLetterRange { first: position, last: (*last).min(end - 1) };
                     let done = Answer::DeadLetters { messages, remaining: Some(left) };
                     return if messages > 0 { Ok(done) } else { Err(Reason::BacklogFull) };
@@ -169,8 +192,9 @@ impl Model {
                     state: MessageState::Ready { attempts: 0 },
                     expires: 0,
                     revocations: 0,
+                    size: Some(size),
                     redriven,
-                    options: self.options_before_death[&(message.topic, message.offset)],
+                    options,
                     ..message
                 };
                 self.subscription_mut(origin)?.messages.push(message);

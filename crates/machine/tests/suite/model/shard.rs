@@ -44,8 +44,8 @@ pub(crate) struct Model {
     pub(crate) consumers: BTreeMap<ConsumerId, ModelConsumer>,
     /// Deleted subscriptions that still have pending dead letters.
     pub(crate) deleted_subscriptions: Vec<ModelSubscription>,
-    /// The key and priority that each dead letter in a topic had in the subscription that gave it up.
-    pub(crate) options_before_death: BTreeMap<(TopicId, u64), MessageOptions>,
+    /// The key, priority and size that each dead letter in a topic had in the subscription that gave it up.
+    pub(crate) before_death: BTreeMap<(TopicId, u64), (MessageOptions, u64)>,
     /// The delivery that a pull in this entry must cause.
     pub(crate) pulled: Option<(ConsumerId, Vec<LeaseRun>)>,
     pub(crate) replies: BTreeMap<SessionId, Vec<Reply>>,
@@ -79,7 +79,7 @@ impl Model {
     pub(crate) fn perform(&mut self, op: &Op) -> Result<Answer, Reason> {
         match op {
             Op::Shard(op) => self.perform_shard_op(op),
-            Op::Session(SessionOp::DeleteProducer { producer }) => self.delete_producer(producer),
+            Op::Session(SessionOp::DeleteProducer { producer, .. }) => self.delete_producer(producer),
             other => panic!("not modelled: {other:?}"),
         }
     }

@@ -74,6 +74,8 @@ pub(crate) struct Message {
     pub(crate) redriven: Option<DeathReason>,
     /// For a dead letter, the text of the settlement that dead-lettered it.
     pub(crate) failure: Option<FailureText>,
+    /// The size that counts towards a limit in bytes. The model has no leader that measures replayed messages.
+    pub(crate) size: Option<u64>,
 }
 
 impl Message {
@@ -87,6 +89,7 @@ impl Message {
             revocations: 0,
             redriven: None,
             failure: None,
+            size: Some(common::PAYLOAD_BYTES.into()),
         }
     }
 }
@@ -228,6 +231,7 @@ impl ModelSubscription {
         let offset = self.cursors[topic];
         if self.wants(topic, offset, message) {
             let mut copy = message.to_message((id, offset), self.ttl_with(ttl), now);
+            copy.size = None;
             let death = |m: &Message| match m.state {
                 MessageState::Dead { number, reason, .. } if (m.topic, m.offset) == (id, offset) => {
                     Some((number, reason))

@@ -304,6 +304,7 @@ impl Model {
             routed: routed.len().try_into().unwrap(),
             discarded,
             duplicate_of: None,
+            refused: Vec::new(),
         };
         self.remember(publish, &appended);
         Ok(appended)

@@ -184,7 +184,7 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
             timeout: Duration::from_millis(ms)
         })),
         (number(), 0u8..3).prop_map(|(ms, who)| common::open_producer("p0", who, ms)),
-        Just(Op::Session(SessionOp::DeleteProducer { producer: common::producer("p0") })),
+        Just(Op::Session(SessionOp::DeleteProducer { producer: common::producer("p0"), user: None })),
         (number(), number()).prop_map(|(n, b)| Op::Session(SessionOp::OpenNodeSession {
             node: NodeId::new(n),
             boot: BootId::new(b)

@@ -5,13 +5,17 @@ use super::{Source, list_shards, query, sources};
 use crate::data::gateway::{Gateway, ShardLocation};
 use crate::data::host_settings::HostSettings;
 use futures::future::BoxFuture;
-use quorate_amqp::topology::{DEFAULT_EXCHANGE, Route};
+use quorate_amqp::topology::Route;
 use quorate_machine::{Annotations, MessageCounters, Shard, SubscriptionConfig, TopicConfig};
+use quorate_machine::{
+    NamespaceConfig, NamespaceProperties, NamespaceSetting, Policy, PolicyKind, delay_subscription,
+};
 use quorate_types::{Reason, Refusal, SubscriptionName, TopicName};
 use quorate_wire::peer::ListResponse;
 use quorate_wire::peer::list_query::Kind;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// The most objects of one query. The state machine is locked while they are copied, and with the largest annotations they still
 /// fit into one response.
@@ -24,12 +28,14 @@ pub struct Catalog {
     pub topics: BTreeMap<TopicName, TopicEntry>,
     /// The subscriptions that were read, by name.
     pub subscriptions: BTreeMap<SubscriptionName, SubscriptionEntry>,
+    /// Set only in the answer to a query for the settings of the namespace.
+    namespace: Option<(NamespaceProperties, Vec<Arc<Policy>>)>,
 }
 
 /// A topic in a [`Catalog`].
 #[derive(Default, Serialize, Deserialize)]
 pub struct TopicEntry {
-    /// The effective settings.
+    /// The declared settings.
     pub config: TopicConfig,
     /// The annotations, which include an AMQP declaration.
     pub annotations: Annotations,
@@ -41,12 +47,14 @@ pub struct TopicEntry {
     pub unrouted: u64,
     /// Number of retained messages.
     pub messages: u64,
+    /// Number of messages that the topic holds until they are due.
+    pub delayed: u64,
 }
 
 /// A subscription in a [`Catalog`].
 #[derive(Serialize, Deserialize)]
 pub struct SubscriptionEntry {
-    /// The effective settings.
+    /// The declared settings.
     pub config: SubscriptionConfig,
     /// The annotations, which include an AMQP declaration.
     pub annotations: Annotations,
@@ -54,6 +62,10 @@ pub struct SubscriptionEntry {
     pub counters: MessageCounters,
     /// Number of attached consumers.
     pub consumers: u32,
+    /// Number of dead letters that are on their way to the dead-letter topic.
+    pub unmoved: u64,
+    /// Whether an operator has paused the deliveries.
+    pub is_paused: bool,
 }
 
 /// The topics, or the subscriptions, to read. Names that do not exist are left out.
@@ -117,11 +129,27 @@ impl Catalog {
         })
     }
 
-    /// The settings of the virtual host. The catalog must include the default exchange, if that exists.
-    pub fn host_settings(&self) -> HostSettings {
-        HostSettings::new(
-            self.topics.get(DEFAULT_EXCHANGE).map(|topic| topic.annotations.clone()).unwrap_or_default(),
-        )
+    /// Reads the settings of a virtual host, with the guarantee and the errors of [`Self::fetch`].
+    pub(crate) async fn fetch_settings(gateway: &Gateway, namespace: &str) -> Result<HostSettings, Refusal> {
+        let source = Box::pin(sources(gateway, namespace, Some(0))).await?;
+        let catalog =
+            Self::decode(&Box::pin(ask(gateway, &source, Kind::NamespaceCatalog, &[])).await?.catalog)?;
+        let (properties, policies) = catalog.namespace.unwrap_or_default();
+
+        let mut config = NamespaceConfig::default();
+        config.properties = properties;
+        for policy in policies {
+            config.replace(NamespaceSetting::Policy(policy));
+        }
+        Ok(HostSettings::new(Arc::new(config)))
+    }
+
+    pub(super) fn of_namespace(shard: &Shard) -> Self {
+        let config = shard.namespace_config();
+        let policies =
+            [PolicyKind::User, PolicyKind::Operator].into_iter().flat_map(|kind| config.policies(kind));
+
+        Self { namespace: Some((config.properties.clone(), policies.cloned().collect())), ..Self::default() }
     }
 
     pub(crate) fn decode(json: &[u8]) -> Result<Self, Refusal> {
@@ -139,8 +167,11 @@ impl Catalog {
             let to_topics =
                 view.topic_bindings.into_iter().map(|binding| Route::ToTopic(binding.to, binding.selector));
 
+            let holder = delay_subscription(view.name.as_str())
+                .and_then(|name| shard.subscription_summary(name.as_str()));
             let entry = TopicEntry {
-                config: view.config,
+                config: shard.declared_topic_config(view.name.as_str()).cloned().unwrap_or(view.config),
+                delayed: holder.map_or(0, |holder| holder.unleased + holder.dead),
                 annotations: shard.topic_annotations(view.name.as_str()).cloned().unwrap_or_default(),
                 routes: to_subscriptions.chain(to_topics).collect(),
                 received: view.next_offset,
@@ -158,7 +189,12 @@ impl Catalog {
 
         for view in names.iter().filter_map(|name| shard.subscription(&SubscriptionName::parse(name).ok()?)) {
             let entry = SubscriptionEntry {
-                config: view.config,
+                config: shard
+                    .declared_subscription_config(view.name.as_str())
+                    .cloned()
+                    .unwrap_or(view.config),
+                unmoved: view.dead_letters.unmoved,
+                is_paused: view.pause.is_some(),
                 annotations: shard.subscription_annotations(view.name.as_str()).cloned().unwrap_or_default(),
                 counters: view.counters,
                 consumers: view.consumers,

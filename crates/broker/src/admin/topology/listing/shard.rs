@@ -51,13 +51,14 @@ pub(crate) fn answer(replica: &Group, query: &ListQuery) -> Result<ListResponse,
             let views = read(replica, |shard| shard.topics_named(names()));
             response.topics = views.iter().map(|view| topic_to_proto(replica.id(), view)).collect();
         }
-        Kind::TopicCatalog | Kind::SubscriptionCatalog => {
-            let copy = if query.kind() == Kind::TopicCatalog {
-                Catalog::of_topics
-            } else {
-                Catalog::of_subscriptions
-            };
-            let catalog = replica.read(|machine| machine.shard().map(|shard| copy(shard, &query.names)));
+        Kind::TopicCatalog | Kind::SubscriptionCatalog | Kind::NamespaceCatalog => {
+            let catalog = replica.read(|machine| {
+                machine.shard().map(|shard| match query.kind() {
+                    Kind::TopicCatalog => Catalog::of_topics(shard, &query.names),
+                    Kind::SubscriptionCatalog => Catalog::of_subscriptions(shard, &query.names),
+                    _ => Catalog::of_namespace(shard),
+                })
+            });
             response.catalog =
                 serde_json::to_vec(&catalog.unwrap_or_default()).map_err(Refusal::invalid)?.into();
         }

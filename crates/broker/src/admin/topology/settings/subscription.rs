@@ -2,6 +2,7 @@
 
 use super::{FixedSetting, Setting, Table, optional_topic, optional_topic_to_proto, unknown};
 use crate::admin::millis;
+use quorate_machine::QueueType;
 use quorate_machine::{
     BacklogLimit, Backoff, DeadLetterLimits, SubscriptionConfig, SubscriptionKind,
     SubscriptionSetting as Change, WhenFull,
@@ -177,9 +178,42 @@ const CHANGEABLE: &[Setting<v1::SubscriptionConfig, SubscriptionConfig, Change>]
         parse: |proto| Ok(Change::ExpiresAfter(proto.expires_after_ms.map(Duration::from_millis))),
         write: |config, proto| proto.expires_after_ms = config.lifetime.expires_after.map(millis),
     },
+    Setting {
+        path: "dead_letter_at_least_once",
+        is_set: |proto| proto.dead_letter_at_least_once,
+        parse: |proto| Ok(Change::DeadLetterAtLeastOnce(proto.dead_letter_at_least_once)),
+        write: |config, proto| proto.dead_letter_at_least_once = config.dead_letter_at_least_once,
+    },
+    Setting {
+        path: "drop_rejected",
+        is_set: |proto| proto.drop_rejected,
+        parse: |proto| Ok(Change::DropRejected(proto.drop_rejected)),
+        write: |config, proto| proto.drop_rejected = config.drop_rejected,
+    },
+    Setting {
+        path: "message_id_window_ms",
+        is_set: |proto| proto.message_id_window_ms.is_some(),
+        parse: |proto| Ok(Change::MessageIdWindow(proto.message_id_window_ms.map(Duration::from_millis))),
+        write: |config, proto| proto.message_id_window_ms = config.message_id_window.map(millis),
+    },
+    Setting {
+        path: "message_ids_max",
+        is_set: |proto| proto.message_ids_max.is_some(),
+        parse: |proto| Ok(Change::MessageIdsMax(proto.message_ids_max)),
+        write: |config, proto| proto.message_ids_max = config.message_ids_max,
+    },
 ];
 
 const FIXED: &[FixedSetting<v1::SubscriptionConfig, SubscriptionConfig>] = &[
+    FixedSetting {
+        path: "queue_type",
+        is_set: |proto| proto.queue_type != 0,
+        parse: |proto, config| {
+            config.queue_type = parse_queue_type(proto.queue_type)?;
+            Ok(())
+        },
+        write: |config, proto| proto.queue_type = queue_type_to_proto(config.queue_type).into(),
+    },
     FixedSetting {
         path: "priority_max",
         is_set: |proto| proto.priority_max > 0,
@@ -238,6 +272,7 @@ fn parse_when_full(when_full: i32) -> Result<WhenFull, Refusal> {
         Ok(v1::WhenFull::Unspecified | v1::WhenFull::RejectPublish) => Ok(WhenFull::RejectPublish),
         Ok(v1::WhenFull::DropOldest) => Ok(WhenFull::DropOldest),
         Ok(v1::WhenFull::DeadLetterOldest) => Ok(WhenFull::DeadLetterOldest),
+        Ok(v1::WhenFull::DeadLetterNewest) => Ok(WhenFull::DeadLetterNewest),
         Err(_) => Err(unknown(&format!("policy {when_full} for a full backlog"))),
     }
 }
@@ -247,6 +282,28 @@ fn when_full_to_proto(when_full: WhenFull) -> v1::WhenFull {
         WhenFull::RejectPublish => v1::WhenFull::RejectPublish,
         WhenFull::DropOldest => v1::WhenFull::DropOldest,
         WhenFull::DeadLetterOldest => v1::WhenFull::DeadLetterOldest,
+        WhenFull::DeadLetterNewest => v1::WhenFull::DeadLetterNewest,
+    }
+}
+
+fn parse_queue_type(queue_type: i32) -> Result<QueueType, Refusal> {
+    match v1::QueueType::try_from(queue_type) {
+        Ok(v1::QueueType::Unspecified) => Ok(QueueType::Native),
+        Ok(v1::QueueType::Classic) => Ok(QueueType::Classic),
+        Ok(v1::QueueType::Quorum) => Ok(QueueType::Quorum),
+        Ok(v1::QueueType::Internal) => {
+            Err(Refusal::invalid("only the broker creates internal subscriptions"))
+        }
+        Err(_) => Err(unknown(&format!("queue type {queue_type}"))),
+    }
+}
+
+fn queue_type_to_proto(queue_type: QueueType) -> v1::QueueType {
+    match queue_type {
+        QueueType::Native => v1::QueueType::Unspecified,
+        QueueType::Classic => v1::QueueType::Classic,
+        QueueType::Quorum => v1::QueueType::Quorum,
+        QueueType::Reply | QueueType::StreamReader | QueueType::Delay => v1::QueueType::Internal,
     }
 }
 
@@ -312,6 +369,12 @@ mod tests {
                 isolate_last_attempt: false,
                 kind: SubscriptionKind::Failover,
                 lifetime: Lifetime { owner: None, delete_when_unused: true, expires_after: Some(ms(9)) },
+                dead_letter_at_least_once: true,
+                drop_rejected: true,
+                message_id_window: Some(Duration::from_secs(8)),
+                message_ids_max: Some(9),
+                queue_type: QueueType::Quorum,
+                policy: None,
             };
             assert_eq!(parse_subscription_config(Some(subscription_config_to_proto(&config))), Ok(config));
         }
@@ -332,7 +395,11 @@ mod tests {
         let parsed = SUBSCRIPTION_SETTINGS.parse_changeable(&v1::SubscriptionConfig::default()).unwrap();
 
         for setting in SubscriptionConfig::default().into_settings() {
-            assert!(parsed.contains(&setting), "{setting:?}");
+            // Only the broker sets the policy.
+            assert!(
+                parsed.contains(&setting) || setting == quorate_machine::SubscriptionSetting::Policy(None),
+                "{setting:?}"
+            );
         }
     }
 }

@@ -70,9 +70,33 @@ const CHANGEABLE: &[Setting<v1::TopicConfig, TopicConfig, Change>] = &[
         parse: |proto| Ok(Change::DeleteWhenUnused(proto.delete_when_unused)),
         write: |config, proto| proto.delete_when_unused = config.delete_when_unused,
     },
+    Setting {
+        path: "message_ids_max",
+        is_set: |proto| proto.message_ids_max.is_some(),
+        parse: |proto| Ok(Change::MessageIdsMax(proto.message_ids_max)),
+        write: |config, proto| proto.message_ids_max = config.message_ids_max,
+    },
 ];
 
 const FIXED: &[FixedSetting<v1::TopicConfig, TopicConfig>] = &[
+    FixedSetting {
+        path: "internal",
+        is_set: |proto| proto.internal,
+        parse: |proto, config| {
+            config.is_internal = proto.internal;
+            Ok(())
+        },
+        write: |config, proto| proto.internal = config.is_internal,
+    },
+    FixedSetting {
+        path: "delayed",
+        is_set: |proto| proto.delayed,
+        parse: |proto, config| {
+            config.has_delays = proto.delayed;
+            Ok(())
+        },
+        write: |config, proto| proto.delayed = config.has_delays,
+    },
     FixedSetting {
         path: "spread_by_key",
         is_set: |proto| proto.spread_by_key,
@@ -149,6 +173,10 @@ mod tests {
             routing: Routing::Hash,
             hash_input: HashInput::Header("customer".into()),
             delete_when_unused: true,
+            message_ids_max: Some(9),
+            is_internal: true,
+            has_delays: true,
+            policy: None,
         };
         for config in [config, TopicConfig::default()] {
             assert_eq!(parse_topic_config(Some(topic_config_to_proto(&config))), Ok(config));
@@ -162,7 +190,11 @@ mod tests {
         let parsed = TOPIC_SETTINGS.parse_changeable(&v1::TopicConfig::default()).unwrap();
 
         for setting in TopicConfig::default().into_settings() {
-            assert!(parsed.contains(&setting), "{setting:?}");
+            // Only the broker sets the policy.
+            assert!(
+                parsed.contains(&setting) || setting == quorate_machine::TopicSetting::Policy(None),
+                "{setting:?}"
+            );
         }
     }
 }

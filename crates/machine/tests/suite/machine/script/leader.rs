@@ -41,6 +41,11 @@ impl Leader {
     /// Applies one entry for each subscription with pending dead letters, and returns the output of these entries.
     pub(super) fn move_dead_letters(&self, driver: &mut Driver) -> Vec<String> {
         let mut output = Vec::new();
+        while let Some(op) = driver.machine.shard().and_then(common::measure) {
+            let (_, effects) = driver.run_leader(op);
+            output.push("leader measures messages".to_owned());
+            output.extend(show::applied(&Applied { effects, ..Applied::default() }));
+        }
 
         while !self.is_held
             && let Some(shard) = driver.machine.shard()

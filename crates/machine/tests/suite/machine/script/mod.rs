@@ -316,7 +316,9 @@ fn session_op(name: &str, args: &[&str]) -> Option<Op> {
             let instance = u8::try_from(number_option(options, "as").unwrap_or(0)).unwrap();
             common::open_producer(p, instance, number(ms))
         }
-        ("delete-producer", [p]) => Op::Session(SessionOp::DeleteProducer { producer: common::producer(p) }),
+        ("delete-producer", [p]) => {
+            Op::Session(SessionOp::DeleteProducer { producer: common::producer(p), user: None })
+        }
         ("close-session", [id]) => {
             Op::Session(SessionOp::CloseSession { session: SessionId::new(number(id)) })
         }
@@ -565,6 +567,7 @@ fn topic_config(options: &[&str]) -> TopicConfig {
             _ => Routing::Filters,
         },
         delete_when_unused: options.contains(&"delete-when-unused"),
+        ..TopicConfig::default()
     }
 }
 
@@ -604,6 +607,7 @@ fn subscription_config(options: &[&str]) -> SubscriptionConfig {
         priority_max: number_option(options, "priority-max").map_or(0, |max| u8::try_from(max).unwrap()),
         kind: options.iter().find_map(|o| kind(o)).unwrap_or_default(),
         lifetime: lifetime::parse(options),
+        ..SubscriptionConfig::default()
     }
 }
 

@@ -278,7 +278,9 @@ fn peeked(run: &PeekedRun) -> String {
         }
         PeekedState::Delayed { until } => format!("delayed until {}", until.get()),
         PeekedState::Dead { reason, dead_lettered_at, until } => {
-            format!("dead since {}: {}, kept until {}", dead_lettered_at.get(), reason.code(), until.get())
+            let outlook =
+                until.map_or("on its way".to_owned(), |until| format!("kept until {}", until.get()));
+            format!("dead since {}: {}, {outlook}", dead_lettered_at.get(), reason.code())
         }
     };
     let failure = failure_suffix(run.failure.as_ref());

@@ -1,0 +1,32 @@
+//! [`QueueType`]: what a subscription was created as.
+
+use serde::{Deserialize, Serialize};
+
+/// The priority of the urgent messages in a quorum queue. All lower priorities count as 0.
+pub(crate) const QUORUM_HIGH_PRIORITY: u8 = 5;
+
+/// The type of a subscription. All types are stored and replicated alike.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum QueueType {
+    /// The subscription was created without an AMQP type.
+    #[default]
+    Native,
+    /// RabbitMQ's classic queue. Its single active consumer does not depend on the priorities of the consumers.
+    Classic,
+    /// RabbitMQ's quorum queue. By default, it has two priorities and a limit on attempts
+    /// (<https://www.rabbitmq.com/docs/4.2/quorum-queues>).
+    Quorum,
+    /// Receives the direct replies of one AMQP channel.
+    Reply,
+    /// The position of one consumer in a stream. It delivers each retained message once and in order, and skips the others.
+    StreamReader,
+    /// Holds the messages of a topic that [has delays](crate::TopicConfig::has_delays).
+    Delay,
+}
+
+impl QueueType {
+    /// Whether the broker has created the subscription for itself. It then has no policy, and counts towards no limit of a user.
+    pub fn is_internal(self) -> bool {
+        matches!(self, Self::Reply | Self::StreamReader | Self::Delay)
+    }
+}

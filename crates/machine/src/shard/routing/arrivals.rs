@@ -1,0 +1,135 @@
+//! Splits the messages of a route into the runs in which they arrive at their subscription.
+
+use std::time::Duration;
+
+use quorate_types::Millis;
+
+use super::RoutingPlan;
+use super::range_set::{MessageRange, NumberedRuns};
+use crate::message::options::Label;
+use crate::shard::Subscription;
+use crate::{KeyHash, MessageOptions, QueueType, RunView, Runs};
+
+/// Consecutive messages that a subscription can store as one run.
+#[derive(Clone, Copy)]
+pub(super) struct Arrival {
+    pub(super) messages: MessageRange,
+    pub(super) label: Label,
+    /// The earliest delivery time.
+    pub(super) due: Millis,
+    /// Set if the subscription deduplicates. The run then has one message.
+    pub(super) id: KeyHash,
+}
+
+/// Splits the routes of one publish.
+pub(super) struct Arrivals<'a> {
+    runs: Runs<'a>,
+    routing: &'a RoutingPlan,
+    now: Millis,
+    /// Most publishes do not need this index, so it is built on first use.
+    numbered: Option<NumberedRuns<'a>>,
+    parts: Vec<Arrival>,
+}
+
+impl Subscription {
+    /// Whether each message can arrive as a run of its own, even if all have the same options.
+    pub(super) fn inspects_each_message(&self) -> bool {
+        self.tracks_bytes()
+            || self.config.message_id_window.is_some()
+            || self.config.queue_type == QueueType::Delay
+    }
+
+    /// Whether a message with this ID is a duplicate.
+    pub(super) fn has_seen(&self, id: KeyHash, now: Millis) -> bool {
+        self.config.message_id_window.is_some_and(|window| self.message_ids.find(id, window, now).is_some())
+    }
+}
+
+impl<'a> Arrivals<'a> {
+    pub(super) fn new(runs: Runs<'a>, routing: &'a RoutingPlan, now: Millis) -> Self {
+        Self { runs, routing, now, numbered: None, parts: Vec::new() }
+    }
+
+    /// The longest runs into which `subscription` can combine the messages.
+    pub(super) fn of(
+        &mut self,
+        messages: MessageRange,
+        subscription: &Subscription,
+        topic_ttl: Option<Duration>,
+    ) -> &[Arrival] {
+        let Self { routing, now, .. } = *self;
+        let ttl = subscription.config.ttl_with(topic_ttl);
+        let arrival = |messages: MessageRange, options: MessageOptions| {
+            if subscription.config.queue_type == QueueType::Delay {
+                let due = now.after(routing.delay(messages.start));
+                return Arrival {
+                    messages,
+                    label: Label { expires: due, ..Label::default() }.with_due_time(now, due),
+                    due,
+                    id: KeyHash::NONE,
+                };
+            }
+
+            let label =
+                Label { payload_bytes: routing.payload_bytes(messages.start), ..options.label(now, ttl) };
+            let deduplicates = subscription.config.message_id_window.is_some() && !routing.ignores_ids;
+            let id = if deduplicates { options.message_id } else { KeyHash::NONE };
+            Arrival {
+                messages,
+                label: subscription.relevant_label(label),
+                due: options.delivery_time(now),
+                id,
+            }
+        };
+
+        self.parts.clear();
+        if !subscription.inspects_each_message() && !routing.options.matter_to(subscription) {
+            self.parts.push(arrival(messages, MessageOptions::default()));
+            return &self.parts;
+        }
+
+        let runs = self.numbered.get_or_insert_with(|| NumberedRuns::new(self.runs));
+        for (first, RunView { count, options, .. }) in runs.in_range(messages) {
+            let step = if subscription.inspects_each_message() { 1 } else { count };
+
+            for start in (first..first + u64::from(count)).step_by(step as usize) {
+                push_or_extend(&mut self.parts, arrival(MessageRange { start, count: step.into() }, options));
+            }
+        }
+        &self.parts
+    }
+}
+
+fn push_or_extend(parts: &mut Vec<Arrival>, next: Arrival) {
+    match parts.last_mut() {
+        Some(last)
+            if last.label == next.label
+                && last.due == next.due
+                && !last.id.is_some()
+                && !next.id.is_some() =>
+        {
+            last.messages.count += next.messages.count;
+        }
+        _ => parts.push(next),
+    }
+}
+
+/// The options that occur in a publish.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct UsedOptions {
+    has_any: bool,
+    has_timing: bool,
+}
+
+impl UsedOptions {
+    pub(super) fn of(runs: Runs<'_>) -> Self {
+        let has_any = runs.into_iter().any(|run| !run.options.is_default());
+
+        Self { has_any, has_timing: has_any && runs.into_iter().any(|run| run.options.has_timing()) }
+    }
+
+    /// Whether the runs of the publish can have different labels in a subscription.
+    pub(super) fn matter_to(self, subscription: &Subscription) -> bool {
+        self.has_timing || (self.has_any && subscription.config.routes_by_options())
+    }
+}

@@ -1,0 +1,113 @@
+//! The rules of a namespace that bind every protocol: its settings, its limit on queues, and its internal objects.
+
+use std::sync::Arc;
+
+use crate::codec::{encode_row, encoded_len};
+use crate::context::Context;
+use crate::names::{DELAY_PREFIX, STANDARD_EXCHANGES};
+use crate::op_error::refuse_if;
+use crate::rows::{self, RowKey};
+use crate::{
+    Answer, DEFAULT_EXCHANGE, Entity, Invalid, KeyHash, Limit, LoadError, NamespaceConfig,
+    NamespaceProperties, NamespaceSetting, OpError, Policy, QueueType, Reply, Shard, ShardOp,
+};
+
+/// Room for 10,000 policies of 300 bytes. All of them still fit into one log entry, and into one response.
+const POLICY_BYTES_MAX: usize = 3 << 20;
+
+/// The least that a policy counts, which limits their number to about 20,000.
+const POLICY_BYTES_MIN: usize = 150;
+
+/// Keeps every row well below 64 KiB.
+const SETTING_BYTES_MAX: usize = 16 << 10;
+
+impl Shard {
+    /// The settings of the namespace. A change replaces the allocation, so [`Arc::ptr_eq`] detects it.
+    pub fn namespace_config(&self) -> &Arc<NamespaceConfig> {
+        &self.namespace
+    }
+
+    pub(crate) fn configure_namespace(&mut self, settings: &[NamespaceSetting], ctx: &mut Context) -> Reply {
+        let mut config = NamespaceConfig::clone(&self.namespace);
+        ctx.count_steps((config.policies.len() + settings.len()) as u64);
+
+        for setting in settings {
+            refuse_if!(
+                encoded_len(setting) > SETTING_BYTES_MAX,
+                Limit::SettingBytes { max: SETTING_BYTES_MAX }
+            );
+            config.replace(setting.clone());
+        }
+        let bytes: usize =
+            config.policies.values().map(|policy| encoded_len(policy).max(POLICY_BYTES_MIN)).sum();
+        refuse_if!(bytes > POLICY_BYTES_MAX, Limit::PolicyBytes { max: POLICY_BYTES_MAX });
+
+        self.namespace = Arc::new(config);
+        for setting in settings {
+            ctx.touch(match setting {
+                NamespaceSetting::Policy(policy) => RowKey::Policy(policy.kind.key(&policy.name)),
+                NamespaceSetting::NoPolicy(kind, name) => RowKey::Policy(kind.key(name)),
+                _ => RowKey::NamespaceProperties,
+            });
+        }
+        Ok(Answer::Done)
+    }
+
+    /// Checks that a new queue or stream has an unused name, and is within the limit of the namespace.
+    pub(crate) fn check_can_add_queue(&self, name: &str) -> Result<(), OpError> {
+        let is_taken =
+            self.subscription_names.contains_key(name) || self.topic_names.streams().contains_key(name);
+        refuse_if!(is_taken, Invalid::QueueAndStream(name.to_owned()));
+
+        let Some(max) = self.namespace.properties.queues_max else { return Ok(()) };
+        let queues = self.subscription_names.len() - self.config_counts.internal as usize
+            + self.topic_names.streams().len();
+        refuse_if!(usize::try_from(max).is_ok_and(|max| queues >= max), Limit::Queues { max });
+        Ok(())
+    }
+
+    /// Refuses an operation that would break an object of the broker. An operator may still purge delayed messages.
+    pub(crate) fn check_not_internal(&self, op: &ShardOp) -> Result<(), Invalid> {
+        let object = match op {
+            ShardOp::DeleteTopic { topic, .. } if STANDARD_EXCHANGES.contains(&topic.as_str()) => {
+                Entity::Topic(topic.clone())
+            }
+            ShardOp::ConfigureTopic { topic, .. } if topic.as_str() == DEFAULT_EXCHANGE => {
+                Entity::Topic(topic.clone())
+            }
+            ShardOp::CreateSubscription { subscription, config, .. }
+                if config.queue_type == QueueType::Delay =>
+            {
+                Entity::Subscription(subscription.clone())
+            }
+            ShardOp::CreateSubscription { subscription, .. }
+            | ShardOp::ConfigureSubscription { subscription, .. }
+            | ShardOp::DeleteSubscription { subscription, .. }
+            | ShardOp::Bind { subscription, .. }
+            | ShardOp::Attach { subscription, .. }
+            | ShardOp::SetPaused { subscription, .. }
+            | ShardOp::Seek { subscription, .. }
+                if subscription.as_str().starts_with(DELAY_PREFIX) =>
+            {
+                Entity::Subscription(subscription.clone())
+            }
+            _ => return Ok(()),
+        };
+
+        Err(Invalid::Internal(object))
+    }
+
+    pub(super) fn properties_row(&self) -> Option<Vec<u8>> {
+        let properties = &self.namespace.properties;
+
+        (*properties != NamespaceProperties::default()).then(|| encode_row(properties))
+    }
+
+    pub(super) fn load_policy(&mut self, key: KeyHash, bytes: &[u8]) -> Result<(), LoadError> {
+        let policy: Policy = rows::decode(RowKey::Policy(key), bytes)?;
+        refuse_if!(policy.kind.key(&policy.name) != key, LoadError::contradiction(RowKey::Policy(key)));
+
+        Arc::make_mut(&mut self.namespace).policies.insert(key, Arc::new(policy));
+        Ok(())
+    }
+}

@@ -1,0 +1,346 @@
+//! Tests of what happens between routing and a queue: waiting dead letters, delays, duplicates, streams and quorum queues.
+
+use std::time::Duration;
+
+use proptest::prelude::*;
+use quorate_machine::{
+    BacklogLimit, DeadLetterRange, KeyHash, MessageOptions, NamespaceSetting, Op, QueueType, Routing,
+    ShardOp, SubscriptionConfig, TopicConfig,
+};
+use quorate_types::{Reason, SessionId};
+
+use crate::common::{self, BODY, Driver, Step, sub, topic};
+
+const DELAYED_BODY: &[u8] = b"\x1a\x0f\x0a\x07x-delay\x12\x045000";
+const HOUR: Duration = Duration::from_secs(3_600);
+
+struct Host {
+    driver: Driver,
+    session: SessionId,
+}
+
+impl Host {
+    /// Has the topic `t` with these settings, and the topic `dead`.
+    fn new(config: TopicConfig) -> Self {
+        let (driver, session) = Driver::shard();
+        let mut host = Self { driver, session };
+
+        host.run(common::create_topic("t", config));
+        host.run(common::create_topic("dead", TopicConfig::default()));
+        host
+    }
+
+    fn run(&mut self, op: impl Into<Op>) {
+        self.driver.run_ok(self.session, op);
+    }
+
+    fn refusal(&mut self, op: impl Into<Op>) -> Option<Reason> {
+        let step = self.driver.step(self.session, op);
+        common::reason(&self.driver.run_step(&step).0)
+    }
+
+    fn queue(&mut self, name: &str, source: &str, config: SubscriptionConfig) {
+        self.run(common::create_subscription(name, config));
+        self.run(common::bind(source, name, "#"));
+    }
+
+    fn publish(&mut self, count: u32, options: MessageOptions, body: &[u8]) {
+        let (publish, fragment) = common::publish_with_bodies("t", &[("s", count, options)], [body; 2]);
+        let step = Step { fragment, ..self.driver.step(self.session, publish) };
+
+        assert_eq!(common::appended(&self.driver.run_step(&step).0).discarded, []);
+    }
+
+    /// Restarts, lets time pass, and does the work of the leader.
+    fn wait(&mut self, millis: u64) {
+        self.driver.machine = self.driver.reloaded();
+        self.driver.time += millis;
+        self.driver.run_leader(Op::Tick).0.unwrap();
+
+        while let Some(op) =
+            common::move_dead_letters(self.driver.state(), 100, |_, _| ("s".into(), with_id(b"a")))
+        {
+            self.driver.run_leader(op).0.unwrap();
+        }
+        self.driver.check();
+    }
+
+    fn routed(&self, name: &str) -> u64 {
+        self.driver.subscription(name).counters.routed
+    }
+}
+
+fn with_id(id: &[u8]) -> MessageOptions {
+    MessageOptions { message_id: KeyHash::of(id), ..MessageOptions::default() }
+}
+
+fn delay_queue() -> SubscriptionConfig {
+    SubscriptionConfig {
+        ttl: Some(Duration::from_millis(10)),
+        dead_letter_topic: Some(topic("dead")),
+        dead_letter_expired: true,
+        dead_letter_at_least_once: true,
+        ..Default::default()
+    }
+}
+
+fn limited(max: u64) -> SubscriptionConfig {
+    SubscriptionConfig {
+        backlog: BacklogLimit { messages_max: Some(max), ..Default::default() },
+        ..Default::default()
+    }
+}
+
+#[test]
+fn dead_letter_waits_for_its_destinations_and_reaches_each_once() {
+    let mut host = Host::new(TopicConfig::default());
+    host.queue("source", "t", delay_queue());
+    host.publish(5, MessageOptions::default(), BODY);
+    host.wait(10);
+    host.wait(30 * 24 * 3_600_000);
+    assert_eq!(host.driver.subscription("source").dead_letters.unmoved, 5);
+
+    host.queue("small", "dead", limited(2));
+    host.queue("large", "dead", limited(100));
+    host.run(common::create_topic(
+        "archive",
+        TopicConfig { retention_age: Some(HOUR), ..Default::default() },
+    ));
+    host.run(ShardOp::BindTopic {
+        from: topic("dead"),
+        to: topic("archive"),
+        selectors: vec![common::selector("#")],
+    });
+
+    for expected in [2, 4, 5] {
+        host.wait(31_000);
+        assert_eq!(
+            [host.routed("small"), host.routed("large"), host.driver.topic_view("archive").messages],
+            [expected, 5, 5]
+        );
+        host.run(ShardOp::Purge { subscription: sub("small"), before: None });
+    }
+    assert_eq!(host.driver.subscription("source").counters.dead, 0);
+}
+
+#[test]
+fn redrive_leaves_no_message_in_a_delay_queue() {
+    let mut host = Host::new(TopicConfig::default());
+    host.queue("delay", "t", delay_queue());
+    host.queue("work", "dead", SubscriptionConfig::default());
+    host.publish(5, MessageOptions::default(), BODY);
+    host.wait(10);
+
+    host.run(common::redrive_to_origin(sub("work"), vec![DeadLetterRange::ALL]));
+    assert_eq!(host.driver.subscription("work").counters.ready, 5);
+}
+
+#[test]
+fn delayed_message_follows_the_bindings_at_its_due_time() {
+    let mut host = Host::new(TopicConfig { has_delays: true, ..Default::default() });
+    host.publish(3, MessageOptions::default(), DELAYED_BODY);
+    host.queue("late", "t", SubscriptionConfig::default());
+
+    host.wait(4_000);
+    assert_eq!(host.driver.subscription("amq.delayed.t").counters.delayed, 3);
+    assert_eq!(host.routed("late"), 0);
+    host.wait(1_000);
+    assert_eq!(host.routed("late"), 3);
+
+    assert_eq!(host.refusal(common::delete_subscription("amq.delayed.t")), Some(Reason::InvalidArgument));
+    host.run(ShardOp::DeleteTopic { topic: topic("t"), if_unused: false });
+    assert!(host.driver.state().subscription_state("amq.delayed.t").is_none());
+}
+
+#[test]
+fn queue_skips_a_duplicate_but_not_a_dead_letter_with_the_same_id() {
+    let mut host = Host::new(TopicConfig::default());
+    host.queue("once", "t", SubscriptionConfig { message_id_window: Some(HOUR), ..Default::default() });
+    host.run(common::bind("dead", "once", "#"));
+    host.queue("delay", "t", delay_queue());
+
+    host.publish(2, with_id(b"a"), BODY);
+    host.wait(0);
+    host.publish(1, with_id(b"a"), BODY);
+    assert_eq!([host.routed("once"), host.routed("delay")], [1, 3]);
+
+    host.wait(10);
+    assert_eq!(host.routed("once"), 4);
+}
+
+#[test]
+fn topic_behind_another_remembers_its_newest_ids() {
+    let mut host = Host::new(TopicConfig { alternate_topic: Some(topic("once")), ..Default::default() });
+    host.run(common::create_topic(
+        "once",
+        TopicConfig { message_id_window: Some(HOUR), message_ids_max: Some(2), ..Default::default() },
+    ));
+    host.queue("q", "once", SubscriptionConfig::default());
+
+    for (id, expected) in [(b"a", 1), (b"b", 2), (b"a", 2), (b"c", 3), (b"a", 4)] {
+        host.publish(2, with_id(id), BODY);
+        assert_eq!(host.routed("q"), expected);
+    }
+}
+
+#[test]
+fn stream_keeps_its_limits_and_its_newest_messages_despite_a_stalled_reader() {
+    let mut host = Host::new(TopicConfig { routing: Routing::Name, ..Default::default() });
+    host.run(common::create_topic(
+        "amq.stream.s",
+        TopicConfig { retention_bytes: Some(100), retention_age: Some(HOUR), ..Default::default() },
+    ));
+    host.queue(
+        "reader",
+        "amq.stream.s",
+        SubscriptionConfig { queue_type: QueueType::StreamReader, ..Default::default() },
+    );
+
+    for _ in 0..3 {
+        host.publish(50, MessageOptions::default(), BODY);
+        assert_eq!(host.driver.topic_view("amq.stream.s").messages, 50);
+    }
+
+    host.wait(3_600_000);
+    assert_eq!(host.driver.topic_view("amq.stream.s").messages, 0);
+}
+
+#[test]
+fn quorum_queue_delivers_two_urgent_messages_for_each_normal_one() {
+    let mut host = Host::new(TopicConfig::default());
+    host.queue("q", "t", SubscriptionConfig { queue_type: QueueType::Quorum, ..Default::default() });
+    host.publish(3, MessageOptions { priority: 4, ..Default::default() }, BODY);
+    host.publish(5, MessageOptions { priority: 5, ..Default::default() }, BODY);
+
+    let (consumer, effects) = host.driver.attach(host.session, 1, "q", 10);
+    assert_eq!(common::positions(&effects, consumer), [3, 4, 0, 5, 6, 1, 7, 2].map(|position| (position, 1)));
+}
+
+#[test]
+fn queue_limit_counts_streams_but_no_internal_queues() {
+    let mut host = Host::new(TopicConfig { has_delays: true, ..Default::default() });
+    host.run(ShardOp::ConfigureNamespace(vec![NamespaceSetting::QueuesMax(Some(1))]));
+    host.run(common::create_topic("amq.stream.s", TopicConfig::default()));
+    host.wait(0);
+
+    host.run(common::create_subscription(
+        "reply",
+        SubscriptionConfig { queue_type: QueueType::Reply, ..Default::default() },
+    ));
+    assert_eq!(
+        host.refusal(common::create_subscription("q", SubscriptionConfig::default())),
+        Some(Reason::LimitReached)
+    );
+}
+
+#[test]
+fn retry_keeps_the_order_and_stores_nothing_for_a_new_reader_of_a_stream() {
+    let mut host = Host::new(TopicConfig::default());
+    host.queue("source", "t", delay_queue());
+    host.queue("small", "dead", limited(1));
+    host.run(common::create_topic(
+        "amq.stream.s",
+        TopicConfig { retention_age: Some(HOUR), ..Default::default() },
+    ));
+    host.run(ShardOp::BindTopic {
+        from: topic("dead"),
+        to: topic("amq.stream.s"),
+        selectors: vec![common::selector("#")],
+    });
+    host.publish(2, MessageOptions::default(), BODY);
+    host.wait(10);
+
+    host.queue(
+        "reader",
+        "amq.stream.s",
+        SubscriptionConfig { queue_type: QueueType::StreamReader, ..Default::default() },
+    );
+    host.run(ShardOp::Purge { subscription: sub("small"), before: None });
+    host.publish(1, MessageOptions::default(), BODY);
+    host.wait(10);
+    assert_eq!(host.routed("small"), 1, "the third message has overtaken the second");
+
+    host.wait(1_000);
+    assert_eq!([host.routed("small"), host.driver.topic_view("amq.stream.s").messages], [2, 3]);
+}
+
+#[test]
+fn delayed_duplicate_does_not_pass_a_topic_that_deduplicates() {
+    let mut host = Host::new(TopicConfig {
+        has_delays: true,
+        alternate_topic: Some(topic("once")),
+        ..Default::default()
+    });
+    host.run(common::create_topic(
+        "once",
+        TopicConfig { message_id_window: Some(HOUR), ..Default::default() },
+    ));
+    host.queue("q", "once", SubscriptionConfig::default());
+
+    host.publish(2, with_id(b"a"), DELAYED_BODY);
+    host.wait(5_000);
+    assert_eq!(host.routed("q"), 1);
+}
+
+/// A queue behind the dead-letter topic: the number of its topic, and its limit. The topics with odd numbers retain messages.
+type Destination = (usize, u64);
+
+fn host_with_destinations(destinations: &[Destination]) -> Host {
+    let mut host = Host::new(TopicConfig::default());
+    host.queue("source", "t", delay_queue());
+
+    for number in 0..4 {
+        let name = format!("t{number}");
+        let retention_age = (number % 2 == 1).then_some(HOUR);
+        host.run(common::create_topic(&name, TopicConfig { retention_age, ..Default::default() }));
+        host.run(ShardOp::BindTopic {
+            from: topic("dead"),
+            to: topic(&name),
+            selectors: vec![common::selector("#")],
+        });
+    }
+    for (number, (source, max)) in destinations.iter().enumerate() {
+        host.queue(&format!("q{number}"), &format!("t{source}"), limited(*max));
+    }
+    host
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn retries_keep_all_limits_and_bring_each_dead_letter_everywhere_once(
+        destinations in prop::collection::vec((0..4usize, 1..5u64), 1..6),
+        steps in prop::collection::vec((1..4u32, 0..8usize, 10..1_500u64), 1..8),
+    ) {
+        let mut host = host_with_destinations(&destinations);
+        let queues: Vec<_> = (0..destinations.len()).map(|number| format!("q{number}")).collect();
+        let purge = |name: &str| ShardOp::Purge { subscription: sub(name), before: None };
+        let mut published = 0;
+
+        for (count, purged, millis) in steps {
+            host.publish(count, MessageOptions::default(), BODY);
+            published += u64::from(count);
+            if let Some(name) = queues.get(purged) {
+                host.run(purge(name));
+            }
+            host.wait(millis);
+
+            for (name, (_, max)) in queues.iter().zip(&destinations) {
+                prop_assert!(host.driver.subscription(name).counters.ready <= *max);
+            }
+        }
+
+        for _ in 0..published {
+            queues.iter().for_each(|name| host.run(purge(name)));
+            host.wait(1_100);
+        }
+        for name in &queues {
+            prop_assert_eq!(host.routed(name), published, "{}", name);
+        }
+        for name in ["t1", "t3"] {
+            prop_assert_eq!(host.driver.topic_view(name).messages, published, "{}", name);
+        }
+        prop_assert_eq!(host.driver.subscription("source").counters.dead, 0);
+    }
+}

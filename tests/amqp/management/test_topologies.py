@@ -1,0 +1,163 @@
+"""The rules and the state of a virtual host bind every protocol, and survive a backup."""
+
+import json
+
+from pika import BasicProperties
+
+from .harness import OwnClusterTest, User, drain, new_cluster, next_message, publish_numbers, wait_for_lengths
+
+ONCE = BasicProperties(headers={"x-deduplication-header": "a"})
+QUORUM = {"x-queue-type": "quorum"}
+STREAM = {"x-queue-type": "stream"}
+
+
+def dead_letters_to(queue):
+    return {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": queue}
+
+
+def reject_next(channel, queue, requeue=False):
+    method, properties, _ = next_message(channel, queue)
+    channel.basic_reject(method.delivery_tag, requeue=requeue)
+    return properties
+
+
+class Topologies(OwnClusterTest):
+    def new_user(self, name):
+        self.admin.put(f"users/{name}", {"password": "long enough", "tags": ""})
+        self.admin.put(f"permissions/%2F/{name}", dict.fromkeys(["configure", "write", "read"], ".*"))
+        return User(self.cluster, name, "long enough")
+
+    def test_commands_obey_owners_and_internal_objects(self):
+        user = self.new_user("stranger")
+        channel = self.channel(self.admin)
+        channel.queue_declare("private", exclusive=True)
+        channel.exchange_declare("inner", "fanout", internal=True)
+
+        for words in ["consume private --count 1", "subscription peek private", "subscription pause private"]:
+            self.assert_command_fails(user.try_command(words), "WRONG_OWNER")
+        self.assert_command_fails(user.try_command("topic delete amq.topic"), "belongs to the broker")
+        self.assert_command_fails(user.try_command("publish inner text"), "is internal")
+
+    def test_operator_policy_binds_a_subscription_until_it_is_deleted(self):
+        self.admin.put("operator-policies/%2F/cap", {"pattern": "^capped", "definition": {"max-length": 2}})
+        channel = self.channel(self.admin)
+        self.admin.command("subscription create capped amq.topic capped")
+        self.admin.command("subscription configure capped --backlog-messages-max 4 --when-full drop-oldest")
+
+        publish_numbers(channel, "", "capped", 5)
+        self.assertEqual(drain(channel, "capped"), ["3", "4"])
+
+        self.admin.call("DELETE", "operator-policies/%2F/cap")
+        publish_numbers(channel, "", "capped", 5)
+        wait_for_lengths(channel, {"capped": 4})
+
+    def test_hash_of_a_property_selects_among_the_current_bindings(self):
+        channel = self.channel(self.admin)
+        for field, convert in [("message_id", str), ("correlation_id", str), ("timestamp", int)]:
+            channel.exchange_declare(field, "x-consistent-hash", arguments={"hash-property": field})
+            queues = []
+            for queue in [f"{field}.a", f"{field}.b"]:
+                channel.queue_declare(queue)
+                channel.queue_bind(queue, field, "1")
+                queues.append(queue)
+                for number in range(40):
+                    value = convert(1 + number // 2)
+                    channel.basic_publish(field, str(number), str(value), BasicProperties(**{field: value}))
+
+                shares = [set(drain(channel, name)) for name in queues]
+                self.assertTrue(all(shares))
+                self.assertEqual(sum(map(len, shares)), 20)
+
+    def test_multiple_nack_dead_letters_the_urgent_messages_first(self):
+        channel = self.channel(self.admin)
+        channel.queue_declare("ranked.dead")
+        channel.queue_declare("ranked", arguments={"x-max-priority": 2} | dead_letters_to("ranked.dead"))
+        for priority in [0, 2, 3]:
+            channel.basic_publish("", "ranked", str(priority), BasicProperties(priority=priority))
+            next_message(channel, "ranked")
+
+        channel.basic_nack(0, multiple=True, requeue=False)
+        wait_for_lengths(channel, {"ranked.dead": 3})
+        self.assertEqual(drain(channel, "ranked.dead"), ["2", "3", "0"])
+
+    def test_late_byte_limit_counts_the_bodies_of_waiting_messages(self):
+        channel = self.channel(self.admin)
+        channel.queue_declare("measured")
+        publish_numbers(channel, "", "measured", 12)
+
+        self.admin.put("policies/%2F/bytes", {"pattern": "^measured", "definition": {"max-length-bytes": 5}})
+        wait_for_lengths(channel, {"measured": 3})
+
+    def test_default_delivery_limit_keeps_its_message(self):
+        channel = self.channel(self.admin)
+        channel.queue_declare("poisoned", durable=True, arguments=QUORUM)
+        publish_numbers(channel, "", "poisoned", 2)
+
+        reject_next(channel, "poisoned")
+        headers = [reject_next(channel, "poisoned", requeue=True).headers for _ in range(21)]
+        self.assertEqual(headers, [None, *({"x-delivery-count": count} for count in range(1, 21))])
+        self.assertEqual(drain(channel, "poisoned"), [])
+
+        self.admin.command("redrive poisoned")
+        self.assertEqual(drain(channel, "poisoned"), ["1"])
+
+    def test_redrive_restores_the_exchange_and_the_key(self):
+        channel = self.channel(self.admin)
+        channel.queue_declare("failed")
+        channel.queue_declare("orders", arguments=dead_letters_to("failed"))
+        channel.queue_bind("orders", "amq.topic", "order.*")
+        channel.basic_publish("amq.topic", "order.paid", "order")
+        reject_next(channel, "orders")
+        wait_for_lengths(channel, {"failed": 1})
+
+        self.admin.command("redrive failed --to-origin")
+        method, _, _ = next_message(channel, "orders")
+        self.assertEqual([method.exchange, method.routing_key], ["amq.topic", "order.paid"])
+
+    def test_incomplete_import_fails_but_creates_the_valid_objects(self):
+        file = {"queues": [{"name": "a", "vhost": "nope"}, {"name": "valid", "vhost": "/"}]}
+
+        self.assert_command_fails(self.admin.try_command("definitions import -", stdin=json.dumps(file)), "--allow-skipped")
+        self.assertIn("valid", self.admin.names("queues"))
+        self.assertEqual(self.admin.request("POST", "definitions", file).status, 400)
+        self.assertEqual(self.admin.request("POST", "definitions?allow_skipped=true", file).status, 200)
+
+    def test_virtual_host_survives_a_restore(self):
+        self.admin.put("vhosts/all")
+        self.admin.put("operator-policies/all/cap", {"pattern": "^small", "definition": {"max-length-bytes": 2}})
+        self.fill(self.channel(self.admin, "all"))
+        wait_for_lengths(self.channel(self.admin, "all"), {"source": 0})
+        self.assertEqual(self.admin.get("queues/all/source")["messages_dlx"], 2)
+        backup = self.cluster.directory / "topologies.backup"
+        self.admin.command("backup --namespace all --file", backup)
+
+        with new_cluster() as copy:
+            admin = User(copy)
+            admin.command("restore --file", backup)
+            self.assertEqual(admin.get("definitions/all"), self.admin.get("definitions/all"))
+            self.assertEqual(admin.get("exchanges/all/later")["messages_delayed"], 1)
+
+            channel = self.channel(admin, "all")
+            channel.queue_declare("target")
+            admin.command("redrive source --namespace all")
+            channel.basic_publish("", "once", "again", ONCE)
+            channel.basic_publish("sorter", "", "x", BasicProperties(headers={"n": 1, "x-delay": 10}))
+            wait_for_lengths(channel, {"target": 2, "once": 1, "events": 3})
+            self.assertEqual(drain(channel, "small"), ["1", "x"])
+
+    def fill(self, channel):
+        channel.exchange_declare("sorter", "headers")
+        channel.exchange_declare("later", "x-delayed-message", internal=True, arguments={"x-delayed-type": "fanout"})
+        channel.exchange_bind("later", "sorter", arguments={"n": 1})
+        channel.exchange_bind("sorter", "later", arguments={"note": True})
+
+        waits = QUORUM | dead_letters_to("target") | {"x-dead-letter-strategy": "at-least-once", "x-message-ttl": 0}
+        for queue, arguments in {"small": {}, "events": STREAM, "source": waits}.items():
+            channel.queue_declare(queue, durable=True, arguments=arguments)
+            publish_numbers(channel, "", queue, 2)
+        channel.queue_bind("small", "later")
+        channel.queue_bind("events", "later")
+
+        channel.queue_declare("once", arguments={"x-deduplication-window": 600_000})
+        channel.basic_publish("", "once", "first", ONCE)
+        channel.basic_publish("sorter", "", "held", BasicProperties(headers={"n": 1, "x-delay": 3_600_000}))
