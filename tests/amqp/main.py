@@ -12,6 +12,7 @@ from failover import COMMANDS, check_failover
 from frameworks.driver import FRAMEWORKS, check_framework
 from frameworks.tutorials import check_tutorials
 from guide import check_guide
+from reference import rabbitmq
 
 HERE = Path(__file__).resolve().parent
 LOG_LINES_SHOWN = 15
@@ -27,6 +28,7 @@ def parse_arguments():
     checks.add_parser("framework").add_argument("name", choices=FRAMEWORKS)
     checks.add_parser("watermill-suite")
     checks.add_parser("tutorials").add_argument("checkout", type=Path)
+    checks.add_parser("differ").add_argument("seeds", nargs="?", default="1..200")
     checks.add_parser("guide")
     checks.add_parser("logins")
     return parser.parse_args()
@@ -39,11 +41,27 @@ def check_conformance(cluster, pattern):
         f"--url={cluster.nodes[0].url}",
         f"--url2={cluster.nodes[1].url}",
         f"--api=http://{cluster.nodes[0].addresses['management']}",
-        f"--known-failures={HERE / 'known-failures.txt'}",
         pattern,
     ]
     if subprocess.run(command).returncode != 0:
         raise Failure("the conformance cases did not pass")
+
+
+def check_differences(cluster, seeds):
+    node = cluster.nodes[0]
+    with rabbitmq(cluster.directory) as reference:
+        command = [
+            sys.executable,
+            "-B",
+            HERE / "conformance/differ.py",
+            f"--url={node.url}",
+            f"--api=http://{node.addresses['management']}",
+            f"--reference={reference.url}",
+            f"--reference-api={reference.api_url}",
+            f"--seeds={seeds}",
+        ]
+        if subprocess.run(command).returncode != 0:
+            raise Failure("some programs behave differently on RabbitMQ")
 
 
 def check_watermill_suite(cluster):
@@ -63,6 +81,8 @@ def check_with_cluster(options, directory):
     with Cluster(options.binary, directory, has_tls=options.check == "logins") as cluster:
         if options.check == "conformance":
             check_conformance(cluster, options.pattern)
+        elif options.check == "differ":
+            check_differences(cluster, options.seeds)
         elif options.check == "framework":
             check_framework(cluster, options.name)
         elif options.check == "watermill-suite":
