@@ -24,7 +24,7 @@ pub struct HostSettings {
 /// The settings and annotations with which a topic or subscription is created.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewObject<C> {
-    /// The declared settings, which include those of the policies.
+    /// The declared settings, with the policies attached.
     pub config: C,
     /// The declaration, and the names of the applied policies.
     pub annotations: Annotations,

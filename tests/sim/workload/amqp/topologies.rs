@@ -1,5 +1,6 @@
-//! An AMQP client that declares random topologies, and checks the invariant `routing`: the queues, their order, the dead letters,
-//! the returns and the confirms are those of [`Topology::outcome`], also across a failover.
+//! An AMQP client that declares random topologies, and checks the invariant `routing`.
+//!
+//! The queues, their order, the dead letters, the returns and the confirms must match [`Topology::outcome`], also across a failover.
 
 use std::rc::Rc;
 

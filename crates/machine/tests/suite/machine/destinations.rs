@@ -234,7 +234,7 @@ fn queue_limit_counts_streams_but_no_internal_queues() {
 }
 
 #[test]
-fn retry_keeps_the_order_and_stores_nothing_for_a_new_reader_of_a_stream() {
+fn retry_keeps_the_order_and_stores_each_message_in_a_stream_once() {
     let mut host = Host::new(TopicConfig::default());
     host.queue("source", "t", delay_queue());
     host.queue("small", "dead", limited(1));
