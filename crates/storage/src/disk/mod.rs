@@ -1,6 +1,7 @@
 //! The interface to the file system. The log, the snapshots and the checksummed files use only these traits, so that
 //! tests can simulate lost writes, torn writes and I/O errors.
 
+mod closer;
 mod commits;
 mod mirror;
 mod os;

@@ -1,5 +1,6 @@
 //! The production implementation of [`Disk`]: a directory in the operating system's file system.
 
+use super::closer::{CloseGuard, Closer};
 use super::commits::Committer;
 use super::thread_pool::ThreadPool;
 use super::{DeferredWrite, Disk, DiskFile, DiskFuture, sync_error};
@@ -54,6 +55,7 @@ struct Inner {
     /// The write buffer and the cached file handles of commits. Only the commit thread uses them.
     committer: Arc<Mutex<Committer>>,
     general_pool: ThreadPool,
+    closer: Closer,
 }
 
 impl OsDisk {
@@ -72,7 +74,9 @@ impl OsDisk {
         let commit_thread = ThreadPool::start("quorate-commit", 1, Arc::clone(&lock)).map_err(io_error)?;
         let general_pool = ThreadPool::start("quorate-disk", GENERAL_THREADS, lock).map_err(io_error)?;
         let committer = Arc::default();
-        Ok(Self { inner: Arc::new(Inner { root, commit_thread, committer, general_pool }) })
+        let closer = Closer::start().map_err(io_error)?;
+
+        Ok(Self { inner: Arc::new(Inner { root, commit_thread, committer, general_pool, closer }) })
     }
 
     /// Runs `call` on the general thread pool, with `path` resolved against the data directory.
@@ -102,8 +106,8 @@ impl Disk for OsDisk {
     fn open(&self, path: &str, create: bool) -> DiskFuture<Arc<dyn DiskFile>> {
         let inner = Arc::clone(&self.inner);
         self.run_on_path(path, move |path| {
-            let file = open_file(&path, create)?;
-            Ok(Arc::new(OsFile { file: Arc::new(file), inner }) as Arc<dyn DiskFile>)
+            let file = Arc::new(open_file(&path, create)?);
+            Ok(Arc::new(OsFile { _close: inner.closer.guard(&file), file, inner }) as Arc<dyn DiskFile>)
         })
     }
 
@@ -141,6 +145,8 @@ impl Disk for OsDisk {
 struct OsFile {
     file: Arc<File>,
     inner: Arc<Inner>,
+    /// Declared after `file`, so that it holds the last reference.
+    _close: CloseGuard,
 }
 
 impl DiskFile for OsFile {
@@ -237,5 +243,17 @@ mod tests {
         finish.send(()).unwrap();
         call.await.unwrap();
         OsDisk::open(directory.path()).unwrap();
+    }
+
+    #[tokio::test]
+    async fn dropped_file_is_passed_to_the_closing_thread() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut disk = OsDisk::open(directory.path()).unwrap();
+        let (sender, closing) = mpsc::channel();
+        Arc::get_mut(&mut disk.inner).unwrap().closer = Closer(sender);
+
+        drop(disk.open("segment", true).await.unwrap());
+
+        assert_eq!(Arc::strong_count(&closing.try_recv().unwrap()), 1);
     }
 }

@@ -1,5 +1,4 @@
-//! A minimal thread pool for blocking file system calls. Apart from the row store's, these are the only threads of this
-//! crate.
+//! A minimal thread pool for blocking file system calls.
 
 use super::DiskFuture;
 use parking_lot::{Condvar, Mutex};
