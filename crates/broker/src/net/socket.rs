@@ -3,6 +3,7 @@
 use bytes::{Buf, Bytes};
 use quorate_types::Parts;
 use quorate_wire::{Connection, ConnectionInfo};
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io::IoSlice;
@@ -21,6 +22,11 @@ const SLICES_MAX: usize = 64;
 
 /// How long a closing socket may take to send its output and to see the client close too.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
+
+thread_local! {
+    /// Shared by all connections of a thread. On the stack, each of its pages would be touched by every poll.
+    static READ_BUFFER: RefCell<Box<[MaybeUninit<u8>]>> = RefCell::new(Box::new_uninit_slice(READ_BYTES_MAX));
+}
 
 /// A client's socket, with the output that it has not accepted yet.
 pub struct Socket {
@@ -74,15 +80,15 @@ impl Socket {
             return Poll::Pending;
         }
 
-        // The buffer is on the stack, so that all connections of a thread share its memory.
-        let mut memory = [MaybeUninit::uninit(); READ_BYTES_MAX];
-        let mut buffer = ReadBuf::uninit(&mut memory[..bytes_max]);
-        let result = ready!(Pin::new(&mut self.io).poll_read(context, &mut buffer));
+        READ_BUFFER.with_borrow_mut(|memory| {
+            let mut buffer = ReadBuf::uninit(&mut memory[..bytes_max]);
+            let result = ready!(Pin::new(&mut self.io).poll_read(context, &mut buffer));
 
-        let input = if result.is_ok() { buffer.filled() } else { &[] };
-        self.has_input_ended = input.is_empty();
-        receive(input);
-        Poll::Ready(())
+            let input = if result.is_ok() { buffer.filled() } else { &[] };
+            self.has_input_ended = input.is_empty();
+            receive(input);
+            Poll::Ready(())
+        })
     }
 
     /// Appends bytes to the output.
