@@ -73,6 +73,7 @@ pub const PROBES: &[&str] = &[
     "out-of-order lease revoked",
     "paused subscription resumed and drained",
     "pre-vote requested",
+    "idle group confirmed by a shared heartbeat",
     "producer fenced",
     "producer reopened by the same instance",
     "publish outcome lost with its session",

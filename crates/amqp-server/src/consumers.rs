@@ -1,6 +1,7 @@
 //! The attached consumers of one AMQP connection, and the reading of their messages.
 
 use crate::event::{Attachment, Events, OpenEvent, wait_for};
+use crate::flow::Congestion;
 use crate::lines::Lines;
 use crate::slot::{Mode, Slot, Turn};
 use crate::virtual_host::{VirtualHost, unavailable};
@@ -10,8 +11,9 @@ use quorate_amqp::topology::QueueDeclaration;
 use quorate_amqp::{AttachedConsumer, Connection, ConsumeRequest, Exception};
 use quorate_machine::ShardOp;
 use quorate_types::{ConsumerId, Refusal, SubscriptionName};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use tokio::time::Instant;
 
 /// The most calls of `basic.get` that a connection runs at a time. Each can read a message of the largest size, whether or not
 /// the client reads its socket.
@@ -24,6 +26,9 @@ pub(crate) struct Consumers {
     /// The consumers that have granted messages, in the order of their turns. Some may have been removed since.
     ready: VecDeque<ConsumerId>,
     lines: Lines,
+    congestion: Congestion,
+    /// The consumers that have released their messages, and wait for room in the socket.
+    stalled: BTreeSet<ConsumerId>,
     running_gets: usize,
 }
 
@@ -34,6 +39,8 @@ impl Consumers {
             slots: BTreeMap::new(),
             ready: VecDeque::new(),
             lines: Lines::default(),
+            congestion: Congestion::default(),
+            stalled: BTreeSet::new(),
             running_gets: 0,
         }
     }
@@ -63,7 +70,7 @@ impl Consumers {
     /// The consumer submits the credit in its next turn.
     pub(crate) fn set_credit(&mut self, id: ConsumerId, credit: u32) {
         if let Some(slot) = self.slots.get_mut(&id) {
-            slot.credit = credit;
+            slot.attachment.consumer.request_credit(credit);
             self.ready.push_back(id);
         }
     }
@@ -129,6 +136,7 @@ impl Consumers {
 
     fn remove_slot(&mut self, id: ConsumerId) -> Option<Slot> {
         let slot = self.slots.remove(&id)?;
+        self.stalled.remove(&id);
         self.lines.leave(slot.channel, id);
 
         Some(slot)
@@ -222,11 +230,26 @@ impl Consumers {
         }
     }
 
-    pub(crate) fn has_ready(&self) -> bool {
-        !self.ready.is_empty()
+    /// Records whether the socket has room for messages. Returns whether [`Self::deliver`] has work now.
+    pub(crate) fn update_flow(&mut self, protocol: &Connection, has_room: bool, now: Instant) -> bool {
+        while has_room && let Some(id) = self.stalled.pop_first() {
+            if let Some(slot) = self.slots.get_mut(&id) {
+                slot.restart(protocol);
+                self.ready.push_back(id);
+            }
+        }
+
+        let has_ready = !self.ready.is_empty();
+        self.congestion.update(has_ready, has_room, now);
+        has_ready && self.release_deadline().is_none_or(|deadline| deadline <= now)
     }
 
-    /// Gives ready consumers their turns, until about `bytes_max` bytes of messages are read.
+    /// When the messages that wait for the socket must be released.
+    pub(crate) fn release_deadline(&self) -> Option<Instant> {
+        self.congestion.deadline()
+    }
+
+    /// Gives ready consumers their turns, until about `bytes_max` bytes of messages are read. With 0, they release their messages.
     ///
     /// # Errors
     /// The node cannot deliver.
@@ -236,9 +259,15 @@ impl Consumers {
         bytes_max: usize,
         events: &mut Events,
     ) -> Result<(), Refusal> {
-        let mut turn = Turn { protocol, lines: &mut self.lines, events, bytes_left: bytes_max };
+        let mut turn = Turn {
+            protocol,
+            lines: &mut self.lines,
+            stalled: &mut self.stalled,
+            events,
+            bytes_left: bytes_max,
+        };
 
-        while turn.bytes_left > 0
+        while (turn.bytes_left > 0 || bytes_max == 0)
             && let Some(id) = self.ready.pop_front()
         {
             if let Some(slot) = self.slots.get_mut(&id)

@@ -56,8 +56,6 @@ pub(crate) enum OpenEvent {
 pub(crate) struct Attachment {
     pub(crate) consumer: Box<Consumer>,
     pub(crate) names: Box<AttachedConsumer>,
-    /// The credit with which the consumer was attached.
-    pub(crate) credit: u32,
 }
 
 /// Adds a future to the events of an open connection.

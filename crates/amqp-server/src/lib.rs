@@ -11,6 +11,7 @@
 
 mod consumers;
 mod event;
+mod flow;
 mod lines;
 mod open_connection;
 

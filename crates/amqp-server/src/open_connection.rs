@@ -13,6 +13,7 @@ use quorate_types::{ConsumerId, simulation};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use tokio::time::Instant;
 
 /// An open connection's use of its virtual host. Dropping it detaches the consumers and deletes the exclusive queues.
 pub(crate) struct OpenConnection {
@@ -24,6 +25,8 @@ pub(crate) struct OpenConnection {
     answers: VecDeque<PendingAnswer>,
     /// Ends when the permissions must be checked again.
     access_change: Wait,
+    /// The value of [`ShardClient::bindings_added`] for which the protocol sizes its batches.
+    known_bindings: u64,
 }
 
 impl OpenConnection {
@@ -40,6 +43,7 @@ impl OpenConnection {
             submitting: None,
             answers: VecDeque::new(),
             access_change,
+            known_bindings: 0,
         }
     }
 
@@ -95,6 +99,16 @@ impl OpenConnection {
         });
 
         protocol.set_blocked(block);
+    }
+
+    /// Makes the protocol size its batches again if routing may have become more expensive.
+    pub(crate) fn check_new_bindings(&mut self, protocol: &mut Connection) {
+        let added = self.shard().bindings_added();
+
+        if added != self.known_bindings {
+            self.known_bindings = added;
+            protocol.forget_publish_targets();
+        }
     }
 
     /// Whether the next request, which may be a call, can start now.
@@ -167,8 +181,13 @@ impl OpenConnection {
         self.consumers.resume_waiting(protocol);
     }
 
-    pub(crate) fn has_ready_consumer(&self) -> bool {
-        self.consumers.has_ready()
+    /// See [`Consumers::update_flow`].
+    pub(crate) fn update_flow(&mut self, protocol: &Connection, has_room: bool, now: Instant) -> bool {
+        self.consumers.update_flow(protocol, has_room, now)
+    }
+
+    pub(crate) fn release_deadline(&self) -> Option<Instant> {
+        self.consumers.release_deadline()
     }
 
     /// Passes up to about `bytes_max` bytes of messages to the protocol. Waits for the disk, but not for new messages.
@@ -240,7 +259,7 @@ impl OpenConnection {
         }
         self.access_change = Wait::new(events, changed.map(|()| OpenEvent::AccessChanged));
 
-        protocol.permissions_changed();
+        protocol.forget_publish_targets();
         self.consumers.check_permissions(protocol);
     }
 }

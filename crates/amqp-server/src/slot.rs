@@ -1,28 +1,25 @@
 //! One attached consumer of an AMQP connection, and what it does in its turn.
 
 use crate::event::{Attachment, Events, OpenEvent, Wait, wait_for};
+use crate::flow::HOLD_TIME;
 use crate::lines::Lines;
 use crate::virtual_host::deliveries_of;
 use futures::FutureExt;
 use quorate_amqp::Connection;
 use quorate_broker::ReadLimits;
 use quorate_types::{ConsumerId, Refusal};
-use std::time::Duration;
+use std::collections::BTreeSet;
+use tokio::time::{Instant, timeout_at};
 
 /// The most messages that one consumer gets before the next consumer of the connection has its turn.
 const TURN_MESSAGES_MAX: u64 = 1_000;
-
-/// How long granted messages wait for room on their channel before they are released to other consumers. Short tasks make room
-/// within this time, and long tasks hardly notice the delay.
-const HOLD_TIME: Duration = Duration::from_millis(100);
 
 /// A consumer of a channel.
 pub(crate) struct Slot {
     pub(crate) channel: u16,
     pub(crate) attachment: Attachment,
     pub(crate) mode: Mode,
-    /// The credit that the client's limits allow.
-    pub(crate) credit: u32,
+
     /// The credit that was last submitted to the shard.
     submitted_credit: u32,
     /// Set until the local replica has applied `submitted_credit`. The consumer has no turn in that time: a release would miss
@@ -41,6 +38,8 @@ pub(crate) enum Mode {
     Held,
     /// They are released, and the credit is 0 until the channel has room.
     Paused,
+    /// They are released, and the credit is 0 until the socket and the node have room.
+    Stalled,
     /// They stay unsent, because the consumer is about to be detached or to become passive.
     Stopping,
     /// They are released. The shard granted them before the consumer became passive.
@@ -52,23 +51,18 @@ pub(crate) struct Turn<'a> {
     pub(crate) protocol: &'a mut Connection,
     pub(crate) lines: &'a mut Lines,
     pub(crate) events: &'a mut Events,
-    /// Number of bytes that may still be read.
+    /// The stalled consumers that have released their messages.
+    pub(crate) stalled: &'a mut BTreeSet<ConsumerId>,
+    /// Number of bytes that may still be read. A turn begins with 0 only if the socket is congested.
     pub(crate) bytes_left: usize,
 }
 
 impl Slot {
     /// Creates a consumer that waits for its first messages.
     pub(crate) fn new(channel: u16, attachment: Attachment, mode: Mode, events: &Events) -> Self {
-        let credit = attachment.credit;
-        let mut slot = Self {
-            channel,
-            attachment,
-            mode,
-            credit,
-            submitted_credit: credit,
-            is_changing_credit: false,
-            wait: None,
-        };
+        let submitted_credit = attachment.consumer.credit();
+        let mut slot =
+            Self { channel, attachment, mode, submitted_credit, is_changing_credit: false, wait: None };
 
         slot.wait_for_messages(events);
         slot
@@ -76,7 +70,7 @@ impl Slot {
 
     /// Whether the client expects further messages.
     pub(crate) fn is_consuming(&self) -> bool {
-        matches!(self.mode, Mode::Active | Mode::Held | Mode::Paused)
+        matches!(self.mode, Mode::Active | Mode::Held | Mode::Paused | Mode::Stalled)
     }
 
     /// Does the consumer's next piece of work. Returns whether it needs another turn at once. Otherwise an event, or room on
@@ -86,7 +80,15 @@ impl Slot {
             return Ok(false);
         }
 
-        let credit = if self.mode == Mode::Paused { 0 } else { self.credit };
+        let consumer = &self.attachment.consumer;
+        let is_congested = turn.bytes_left == 0 && consumer.has_runs();
+        if self.mode == Mode::Active
+            && (is_congested || consumer.release_deadline().is_some_and(|at| at <= Instant::now()))
+        {
+            self.mode = Mode::Stalled;
+        }
+
+        let credit = self.wanted_credit();
         if credit != self.submitted_credit && self.is_consuming() {
             let consumer = self.id();
             let applied = self.attachment.consumer.change_credit(credit).await?;
@@ -99,13 +101,40 @@ impl Slot {
 
         match self.mode {
             Mode::Active => return self.deliver_or_hold(turn).await,
-            Mode::Paused | Mode::Passive => {
+            Mode::Paused | Mode::Stalled | Mode::Passive => {
                 self.attachment.consumer.release_unsent().await?;
                 self.wait_for_messages(turn.events);
+                if self.mode == Mode::Stalled {
+                    self.wait_for_restart(turn);
+                }
             }
             Mode::Held | Mode::Stopping => {}
         }
         Ok(false)
+    }
+
+    fn wait_for_restart(&mut self, turn: &mut Turn<'_>) {
+        let consumer = self.id();
+
+        if self.attachment.consumer.waits_for_room() {
+            let room = self.attachment.consumer.room();
+            self.wait(turn.events, room.map(move |()| OpenEvent::ConsumerReady { consumer, result: Ok(()) }));
+        } else {
+            turn.stalled.insert(consumer);
+        }
+    }
+
+    /// Lets a stalled consumer continue, because its socket has room.
+    pub(crate) fn restart(&mut self, protocol: &Connection) {
+        if self.mode == Mode::Stalled {
+            self.mode = Mode::Active;
+            let held = protocol.unsettled(self.channel, self.id());
+            self.attachment.consumer.restart(held);
+        }
+    }
+
+    fn wanted_credit(&self) -> u32 {
+        if matches!(self.mode, Mode::Paused | Mode::Stalled) { 0 } else { self.attachment.consumer.credit() }
     }
 
     async fn deliver_or_hold(&mut self, turn: &mut Turn<'_>) -> Result<bool, Refusal> {
@@ -133,11 +162,13 @@ impl Slot {
             return Ok(false);
         }
 
-        let has_runs = self.attachment.consumer.has_runs();
-        if !has_runs {
-            self.wait_for_messages(turn.events);
+        if self.attachment.consumer.has_runs() {
+            return Ok(true);
         }
-        Ok(has_runs)
+
+        self.attachment.consumer.record_caught_up(|_| turn.protocol.unsettled(self.channel, consumer));
+        self.wait_for_messages(turn.events);
+        Ok(self.wanted_credit() != self.submitted_credit)
     }
 
     async fn deliver(&mut self, messages_max: u64, turn: &mut Turn<'_>) -> Result<(), Refusal> {
@@ -164,8 +195,14 @@ impl Slot {
     fn wait_for_messages(&mut self, events: &Events) {
         let consumer = self.id();
         let granted = self.attachment.consumer.ready();
+        let event = move |result| OpenEvent::ConsumerReady { consumer, result };
 
-        self.wait(events, granted.map(move |result| OpenEvent::ConsumerReady { consumer, result }));
+        match self.attachment.consumer.next_check().filter(|_| self.mode == Mode::Active) {
+            Some(at) => {
+                self.wait(events, timeout_at(at, granted).map(move |result| event(result.unwrap_or(Ok(())))))
+            }
+            None => self.wait(events, granted.map(event)),
+        }
     }
 
     /// Replaces the consumer's current wait.

@@ -11,7 +11,7 @@ use quorate_amqp::topology::namespace_of;
 use quorate_amqp::{Connection, Credentials, Failure, Request, Secret};
 use quorate_broker::{
     Caller, Charge, Client, Handover, MessageForm, OpenOptions, Opened, Protocol, READ_BYTES_MAX, Relay,
-    Socket,
+    SEND_TIMEOUT, Socket,
 };
 use quorate_types::{Reason, Refusal};
 use quorate_wire::peer::AmqpHandover;
@@ -32,10 +32,6 @@ const DELIVERY_BYTES_MAX: usize = 256 << 10;
 /// When this many bytes wait for the socket, no input is read and no request is started. Deliveries alone never reach it, so
 /// the acks and heartbeats of a slow consumer are still read.
 const OUTPUT_BYTES_MAX: usize = 20 << 20;
-
-/// A connection is dropped if its output stays above [`OUTPUT_BYTES_MAX`] and the client reads nothing for this long, as in
-/// RabbitMQ.
-const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How often a blocked connection checks whether the shortage of disk space or memory has ended.
 const BLOCKED_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -69,8 +65,11 @@ pub(crate) struct ConnectionTask {
     relay: Option<Relay>,
     /// Counts the buffers against the port's memory limit, from the login on.
     memory: Charge,
+    output_memory: Charge,
+    /// Whether the last round has found consumers that must send or release messages.
+    has_delivery_work: bool,
     started_at: Instant,
-    /// When the output was last below [`OUTPUT_BYTES_MAX`], or last became shorter.
+    /// When the output was last empty, or last became shorter.
     output_moved_at: Instant,
     timer: Pin<Box<Sleep>>,
 }
@@ -87,6 +86,8 @@ impl ConnectionTask {
         Self {
             protocol,
             memory: client.admission.charge(0),
+            output_memory: client.admission.charge_output(0),
+            has_delivery_work: false,
             server,
             client,
             socket: Socket::new(io),
@@ -140,9 +141,13 @@ impl ConnectionTask {
             }
 
             let room = self.delivery_room();
-            if let Some(open) = self.open.as_mut().filter(|open| room > 0 && open.has_ready_consumer()) {
+            if let Some(open) = self.open.as_mut().filter(|_| self.has_delivery_work) {
                 // Boxed, because the future is large and an idle connection does not need it.
                 Box::pin(open.deliver(&mut self.protocol, room, &mut self.events)).await;
+
+                // Counted at once, because other connections are deciding whether the node has room for their messages.
+                self.socket.queue(self.protocol.take_output());
+                self.output_memory.set(self.socket.output_bytes());
             }
         }
 
@@ -168,6 +173,7 @@ impl ConnectionTask {
         let mut has_progressed = self.poll_events(context);
         if let Some(open) = &mut self.open {
             has_progressed |= open.poll_answers(&mut self.protocol, context);
+            open.check_new_bindings(&mut self.protocol);
             open.check_pressure(&mut self.protocol);
         }
         has_progressed |= self.poll_input(context);
@@ -179,12 +185,15 @@ impl ConnectionTask {
         self.report_errors();
         has_progressed |= self.poll_output(context, now);
 
-        self.memory.set(self.protocol.buffered_bytes() + self.socket.output_bytes());
+        self.memory.set(self.protocol.buffered_bytes());
+        self.output_memory.set(self.socket.output_bytes());
+
+        let has_room = self.delivery_room() > 0;
+        self.has_delivery_work =
+            self.open.as_mut().is_some_and(|open| open.update_flow(&self.protocol, has_room, now));
         has_progressed |= self.poll_timer(context, now);
 
-        let can_deliver =
-            self.delivery_room() > 0 && self.open.as_ref().is_some_and(OpenConnection::has_ready_consumer);
-        if has_progressed || can_deliver || self.protocol.is_closed() {
+        if has_progressed || self.has_delivery_work || self.protocol.is_closed() {
             Poll::Ready(())
         } else {
             Poll::Pending
@@ -245,11 +254,11 @@ impl ConnectionTask {
     }
 
     fn poll_output(&mut self, context: &mut Context<'_>, now: Instant) -> bool {
-        let was_full = self.is_output_full();
+        let was_empty = self.socket.output_bytes() == 0;
         self.socket.queue(self.protocol.take_output());
 
         let has_written = self.socket.poll_write(context).is_ready();
-        if has_written || !was_full {
+        if has_written || was_empty {
             self.output_moved_at = now;
         }
         has_written
@@ -261,7 +270,8 @@ impl ConnectionTask {
         let deadlines = [
             self.protocol.next_deadline().map(|deadline| self.started_at + deadline),
             self.protocol.is_blocked().then(|| now + BLOCKED_CHECK_INTERVAL),
-            self.is_output_full().then(|| self.output_moved_at + SEND_TIMEOUT),
+            (self.socket.output_bytes() > 0).then(|| self.output_moved_at + SEND_TIMEOUT),
+            self.open.as_ref().and_then(OpenConnection::release_deadline),
         ];
         let Some(deadline) = deadlines.into_iter().flatten().min() else { return false };
 
@@ -447,6 +457,7 @@ impl ConnectionTask {
         }
 
         self.memory = self.client.admission.charge(0);
+        self.output_memory = self.client.admission.charge_output(0);
         if let Some(user) = self.client.caller.user() {
             self.protocol.set_user(user);
         }

@@ -183,6 +183,8 @@ pub struct PublishTarget {
     pub topic: TopicName,
     /// The most steps that routing one message can take (see [`quorate_types::Limits::steps_max`]).
     pub steps_per_message: u64,
+    /// The most further steps for each word of a routing key.
+    pub steps_per_word: u64,
     /// Whether the property `user_id` may name another user than the publisher.
     pub may_impersonate: bool,
     /// How the exchange's messages get their options.

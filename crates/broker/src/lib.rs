@@ -53,7 +53,7 @@ pub use messaging::{
 };
 pub use net::{
     Admission, BoundPort, Charge, Chunk, Client, ConnectionDetails, ConnectionTable, Origin, Port,
-    READ_BYTES_MAX, Server, Socket, spawn_for_client,
+    READ_BYTES_MAX, SEND_TIMEOUT, Server, Socket, spawn_for_client,
 };
 pub use peers::forward::check_forwarded;
 pub use peers::port::Protocols;

@@ -8,6 +8,7 @@
 
 use crate::codec;
 use crate::error::{MembershipError, ProposeError};
+use crate::heartbeats::Idleness;
 use crate::network::{Client, Peers};
 use crate::replica::{FrozenState, Replica, StateHash};
 use crate::status::{GroupStatus, Leadership, Members};
@@ -24,10 +25,11 @@ use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use openraft::{ChangeMembers, Instant as _, ReadPolicy};
 use quorate_machine::{History, Machine, Reply};
 use quorate_storage::StorageError;
-use quorate_types::{GroupId, LogId, Voter, simulation};
+use quorate_types::{GroupId, LogId, NodeId, Voter, simulation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::timeout;
@@ -46,6 +48,7 @@ struct Inner {
     /// The term and the id of the newest leader that sent a request.
     newest_leader: watch::Sender<Option<(u64, Voter)>>,
     leader_liveness: LeaderLiveness,
+    idleness: Idleness,
     append_connection_replaced: Arc<Notify>,
     stop: watch::Sender<bool>,
 }
@@ -74,6 +77,7 @@ impl Group {
         stop: watch::Sender<bool>,
     ) -> Self {
         let inner = Inner {
+            idleness: Idleness::new(replica.options.election_timeout_max),
             raft,
             replica,
             peers,
@@ -116,6 +120,44 @@ impl Group {
         &self.inner.leader_liveness
     }
 
+    pub(crate) fn idleness(&self) -> &Idleness {
+        &self.inner.idleness
+    }
+
+    /// The current term, if this replica is the leader.
+    pub fn leading_term(&self) -> Option<u64> {
+        let leadership = self.inner.leadership.borrow();
+        leadership.is_leader.then_some(leadership.term)
+    }
+
+    /// The node of the leader, as this replica sees it.
+    pub fn leader_node(&self) -> Option<NodeId> {
+        self.inner.leadership.borrow().leader.map(|leader| leader.node)
+    }
+
+    /// Whether this replica is the leader, and the group has had no entry for some seconds.
+    pub fn leads_idle_group(&self) -> bool {
+        self.leading_term().is_some() && self.idleness().is_leading()
+    }
+
+    pub(crate) fn follows(&self, leader: Voter, term: u64) -> bool {
+        let leadership = self.inner.leadership.borrow();
+        leadership.term == term && leadership.leader == Some(leader)
+    }
+
+    /// Ends the idleness of a leader. openraft refuses entries until a majority has renewed its own lease.
+    async fn wake(&self) {
+        self.idleness().record_activity();
+
+        let half_lease = self.inner.replica.options.election_timeout_max / 2;
+        if self.leading_term().is_some_and(|term| self.idleness().holds_lease(term))
+            && self.raft_ack_age().is_none_or(|age| age > half_lease)
+        {
+            // If this fails, the entry is refused with the reason.
+            drop(self.read_index().await);
+        }
+    }
+
     /// Notified when a leader opens an append connection to this replica.
     pub(crate) fn append_connection_replaced(&self) -> &Arc<Notify> {
         &self.inner.append_connection_replaced
@@ -149,6 +191,8 @@ impl Group {
         entry: Bytes,
         has_block: bool,
     ) -> Result<Proposal<impl Future<Output = ProposalOutcome> + use<>>, ProposeError> {
+        self.wake().await;
+
         let group = self.id();
         let (signal, flushed) = oneshot::channel();
         let data = EntryData { bytes: entry, has_block, flushed: Some(signal) };
@@ -279,6 +323,11 @@ impl Group {
         self.inner.replica.needs_merge.subscribe()
     }
 
+    /// [`quorate_machine::Shard::bindings_added`], without locking the state machine.
+    pub fn bindings_added(&self) -> u64 {
+        self.inner.replica.bindings_added.load(Ordering::Relaxed)
+    }
+
     /// Returns the newest membership in this replica's log, which may not be committed yet.
     pub fn members(&self) -> Members {
         let metrics = self.inner.raft.server_metrics();
@@ -294,7 +343,13 @@ impl Group {
     }
 
     /// On the leader, the time since a majority last acknowledged its leadership.
-    pub(crate) fn quorum_ack_age(&self) -> Option<Duration> {
+    pub fn quorum_ack_age(&self) -> Option<Duration> {
+        let shared = self.leading_term().and_then(|term| self.idleness().confirmation_age(term));
+
+        shared.into_iter().chain(self.raft_ack_age()).min()
+    }
+
+    fn raft_ack_age(&self) -> Option<Duration> {
         self.inner.raft.metrics().borrow_watched().last_quorum_acked.map(|at| at.elapsed())
     }
 
@@ -316,7 +371,7 @@ impl Group {
             snapshot: metrics.snapshot.as_ref().map(log_id),
             purged: metrics.purged.as_ref().map(log_id),
             matched: matched.into_iter().map(|(voter, at)| (voter, at.map(|id| id.index))).collect(),
-            quorum_ack_age: metrics.last_quorum_acked.map(|at| at.elapsed()),
+            quorum_ack_age: self.quorum_ack_age(),
             state_hash,
             machine_version,
         }
@@ -331,6 +386,7 @@ impl Group {
         Box::pin(async move {
             let group = self.id();
             let term = self.inner.leadership.borrow().term;
+            self.idleness().record_activity();
             self.inner.raft.trigger().transfer_leader(to).await.map_err(|_| ProposeError::Stopped(group))?;
             let this = self.clone();
             tokio::spawn(async move { this.step_down_if_transfer_times_out(term).await });
@@ -424,6 +480,7 @@ impl Group {
 
     fn change(&self, change: ChangeMembers<Voter, Address>) -> BoxFuture<'_, Result<(), MembershipError>> {
         Box::pin(async move {
+            self.wake().await;
             let changed = self.inner.raft.change_membership(change, false).await;
             changed.map(drop).map_err(|error| MembershipError { group: self.id(), reason: Box::new(error) })
         })

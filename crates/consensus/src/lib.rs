@@ -11,10 +11,12 @@
 //! All tasks run on the caller's tokio runtime and use only tokio's clock, so a simulation controls their timing and
 //! order. The timers are not random: this crate replaces openraft's random election timeouts.
 
+mod blocking;
 mod codec;
 mod effects;
 mod error;
 mod group;
+mod heartbeats;
 mod log_budget;
 mod log_store;
 mod maintenance;
@@ -33,6 +35,7 @@ mod tick_schedule;
 mod timers;
 mod type_config;
 
+pub use blocking::run_blocking;
 pub use codec::DecodeError;
 pub use effects::{EffectSink, GroupEvent};
 pub use error::{Failure, MembershipError, ProposeError, StartError};

@@ -3,6 +3,7 @@
 use crate::effects::EffectSink;
 use crate::error::{Failure, StartError};
 use crate::group::Group;
+use crate::heartbeats;
 use crate::log_store::LogStore;
 use crate::maintenance::maintain;
 use crate::network::{ClientFactory, Peers, RaftService};
@@ -56,6 +57,10 @@ impl RegistryState {
         self.running.lock().get(&id).cloned()
     }
 
+    pub(crate) fn groups(&self) -> Vec<Group> {
+        self.running.lock().values().cloned().collect()
+    }
+
     /// Returns a guard that prevents all groups from starting, or `None` if group `id` runs or the node is stopping.
     pub(crate) async fn prevent_start(&self, id: GroupId) -> Option<tokio::sync::MutexGuard<'_, bool>> {
         let start_lock = self.start_lock.lock().await;
@@ -107,6 +112,10 @@ impl Registry {
             }
         });
         spawn_supervised("log repair", repair::run(Arc::downgrade(&shared)));
+        spawn_supervised(
+            "Raft heartbeats",
+            heartbeats::run(Arc::downgrade(&shared), Arc::clone(&shared.peers)),
+        );
         Self { shared }
     }
 
@@ -151,7 +160,7 @@ impl Registry {
         let replica = Replica::recover(me, id, shared.storage.group(id), effects, options).await?;
         let log = LogStore { replica: Arc::clone(&replica), node_storage: shared.storage.clone() };
         let network = ClientFactory { peers: Arc::clone(&shared.peers), replica: Arc::clone(&replica) };
-        let machine = StateMachine { replica: Arc::clone(&replica) };
+        let machine = StateMachine::new(Arc::clone(&replica));
         let raft = Raft::new(me, config, network, log, machine)
             .await
             .map_err(|fatal| StartError::Raft { group: id, reason: fatal.to_string() })?;
@@ -191,7 +200,7 @@ impl Registry {
 
     /// Returns all groups that run on this node, ordered by id.
     pub fn groups(&self) -> Vec<Group> {
-        self.shared.running.lock().values().cloned().collect()
+        self.shared.groups()
     }
 
     /// Returns a watch that changes whenever a group starts on this node.

@@ -29,7 +29,7 @@ async fn adapters(disk: Arc<dyn Disk>, store: Arc<dyn OpenStore>) -> (Storage, L
         Replica::recover(Voter::from(1), group, storage.group(group), effects, Arc::default()).await.unwrap();
     let log = LogStore { replica: Arc::clone(&replica), node_storage: storage.clone() };
 
-    (storage, log, StateMachine { replica })
+    (storage, log, StateMachine::new(replica))
 }
 
 struct Simulated;

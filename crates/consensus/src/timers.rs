@@ -40,6 +40,9 @@ const LOG_QUERY_TIMEOUT: Duration = Duration::from_millis(40);
 /// that its lease has expired too.
 const LEASE_MARGIN: Duration = Duration::from_millis(20);
 
+/// With 1,000 groups on a node, an unused one waits for about as long as a few elections take.
+const DELAY_PER_GROUP: Duration = Duration::from_micros(200);
+
 /// Evidence of whether the leader is alive: the time of its last request, and the closing of its append stream.
 #[derive(Debug)]
 pub(crate) struct LeaderLiveness {
@@ -131,14 +134,14 @@ impl Timers {
         }
     }
 
-    /// Triggers heartbeats until leadership changes. openraft skips followers that have responded recently.
+    /// Triggers the heartbeats that [`crate::heartbeats`] asks for, until leadership changes.
+    /// openraft skips followers that have responded recently.
     async fn lead(&mut self) -> Result<(), RaftStopped> {
-        let (period, schedule) = (self.peers.options.heartbeat_interval, self.peers.tick_schedule);
         loop {
             tokio::select! {
                 biased;
                 changed = self.leadership.changed() => return Ok(changed?),
-                () = sleep_until(schedule.next(period)) => self.group.raft().trigger().heartbeat().await?,
+                () = self.group.idleness().heartbeat_due.notified() => self.group.raft().trigger().heartbeat().await?,
             }
 
             // A leader reaches itself. Without this, it would seem unreachable for a moment after each handover.
@@ -296,6 +299,7 @@ impl Timers {
 async fn leader_exited(group: &Group, peers: &Peers, address: &str) {
     loop {
         group.leader_liveness().stream_closed.notified().await;
+        give_way_to_busy_groups(group, peers).await;
         if closes_its_port(&*peers.connect, address).await {
             return;
         }
@@ -308,9 +312,23 @@ async fn lease_expired(group: &Group, peers: &Peers, since: Instant) {
     loop {
         let end = group.leader_liveness().last_contact().max(since) + lease;
         if end <= Instant::now() {
-            return;
+            return give_way_to_busy_groups(group, peers).await;
         }
         sleep_until(end).await;
+    }
+}
+
+/// Delays the election of a shard that has no traffic and no consumers. Hundreds of elections at once take a second, and those
+/// for which clients wait should not be among them.
+async fn give_way_to_busy_groups(group: &Group, peers: &Peers) {
+    let delay =
+        DELAY_PER_GROUP * u32::try_from(peers.group_count.load(Ordering::Relaxed)).unwrap_or(u32::MAX);
+    let applied = *group.applied().borrow();
+    let is_unused = group.idleness().was_idle_at(applied)
+        && group.read(|machine| machine.shard().is_some_and(|shard| !shard.has_consumers()));
+
+    if is_unused {
+        tokio::time::sleep(delay).await;
     }
 }
 

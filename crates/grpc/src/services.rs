@@ -3,21 +3,28 @@
 use crate::call::{Responses, RpcResult, admin, admit, respond_with_stream};
 use crate::{consumer, publisher, service};
 use quorate_broker::Broker;
+use quorate_wire::unbuffered_stream;
 use quorate_wire::v1::backup_server::{Backup, BackupServer};
-use quorate_wire::v1::consumer_server::{Consumer, ConsumerServer};
 use quorate_wire::v1::publisher_server::{Publisher, PublisherServer};
 use quorate_wire::v1::reader_server::{Reader, ReaderServer};
 use quorate_wire::v1::requests_server::{Requests, RequestsServer};
 use quorate_wire::{CLIENT_BYTES_MAX, v1};
+use tonic::body::Body;
+use tonic::codegen::http;
+use tonic::server::NamedService;
 use tonic::service::Routes;
 use tonic::{Request, Response, Streaming};
+
+use std::convert::Infallible;
+use std::future::{Ready, ready};
+use std::task::{Context, Poll};
 
 pub(crate) fn add_to(routes: Routes, broker: &Broker) -> Routes {
     let services = Services { broker: broker.clone() };
 
     routes
         .add_service(PublisherServer::new(services.clone()).max_decoding_message_size(CLIENT_BYTES_MAX))
-        .add_service(ConsumerServer::new(services.clone()).max_decoding_message_size(CLIENT_BYTES_MAX))
+        .add_service(ConsumerService(broker.clone()))
         .add_service(ReaderServer::new(services.clone()).max_decoding_message_size(CLIENT_BYTES_MAX))
         .add_service(RequestsServer::new(services.clone()).max_decoding_message_size(CLIENT_BYTES_MAX))
         .add_service(BackupServer::new(services.clone()).max_decoding_message_size(CLIENT_BYTES_MAX))
@@ -51,16 +58,32 @@ service! {
     close_session(CloseSessionRequest) -> CloseSessionResponse;
 }
 
-#[tonic::async_trait]
-impl Consumer for Services {
-    type ConsumeStream = Responses<v1::ConsumeResponse>;
+/// Replaces the generated server, because its streams are many and long-lived: see [`unbuffered_stream`].
+#[derive(Clone)]
+struct ConsumerService(Broker);
 
-    async fn consume(
-        &self,
-        request: Request<Streaming<v1::ConsumeRequest>>,
-    ) -> RpcResult<Self::ConsumeStream> {
-        let client = admit(&self.broker, &request)?;
-        Ok(Response::new(consumer::consume(self.broker.clone(), client, request.into_inner())))
+impl NamedService for ConsumerService {
+    const NAME: &'static str = v1::consumer_server::SERVICE_NAME;
+}
+
+impl tower::Service<http::Request<Body>> for ConsumerService {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = Ready<Result<Self::Response, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        if request.uri().path() != "/quorate.v1.Consumer/Consume" {
+            return ready(Ok(tonic::Status::unimplemented("").into_http()));
+        }
+
+        ready(Ok(unbuffered_stream::serve(request, CLIENT_BYTES_MAX, |request| {
+            let client = admit(&self.0, &request)?;
+            Ok(consumer::consume(self.0.clone(), client, request.into_inner()))
+        })))
     }
 }
 

@@ -55,7 +55,7 @@ pub use config::settings::{ConfigureMode, Deletion, SubscriptionSetting, TopicSe
 pub use config::{
     DeadLetterLimits, HashInput, InvalidHashInput, Routing, SubscriptionConfig, SubscriptionKind, TopicConfig,
 };
-pub use machine::Machine;
+pub use machine::{Footprint, Growth, Machine};
 pub use message::counters::MessageCounters;
 pub use message::finished::{FinishedRun, Outcome};
 pub use message::history::History;

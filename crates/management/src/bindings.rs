@@ -105,7 +105,7 @@ impl<'a> Ends<'a> {
 }
 
 pub(crate) async fn list(request: &ApiRequest<'_>, host: Option<&str>) -> Reply {
-    let mut list = List::new(request)?;
+    let mut list = List::new(request).await?;
 
     for host in request.hosts(host).await? {
         let catalog = request.catalog(&host, Names::All, Names::All).await?;

@@ -46,7 +46,7 @@ pub(crate) async fn close(request: &ApiRequest<'_>, selection: Selection<'_>) ->
 }
 
 pub(crate) async fn list_channels(request: &ApiRequest<'_>, selection: Selection<'_>) -> Reply {
-    let mut list = List::new(request)?;
+    let mut list = List::new(request).await?;
 
     for connection in select(request, selection).await? {
         for channel in &connection.channels {

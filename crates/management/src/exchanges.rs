@@ -18,7 +18,7 @@ pub(crate) fn is_visible_exchange(host: &VirtualHost, topic: &str) -> bool {
 }
 
 pub(crate) async fn list(request: &ApiRequest<'_>, host: Option<&str>) -> Reply {
-    let mut list = List::new(request)?;
+    let mut list = List::new(request).await?;
 
     for host in request.hosts(host).await? {
         let mut topics = Vec::from_iter(request.catalog(&host, Names::All, Names::NONE).await?.topics);

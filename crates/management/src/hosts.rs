@@ -15,7 +15,7 @@ use quorate_types::{NamespaceName, Reason, Refusal};
 use serde_json::{Value as Json, json};
 
 pub(crate) async fn list(request: &ApiRequest<'_>) -> Reply {
-    let mut list = List::new(request)?;
+    let mut list = List::new(request).await?;
     for host in request.hosts(None).await? {
         list.push(describe(request, &host).await?).await;
     }
@@ -68,7 +68,7 @@ pub(crate) async fn protect(request: &ApiRequest<'_>, name: &str, is_protected: 
 }
 
 pub(crate) async fn list_limits(request: &ApiRequest<'_>, name: Option<&str>) -> Reply {
-    let mut list = List::new(request)?;
+    let mut list = List::new(request).await?;
 
     for host in request.hosts(name).await? {
         let limits = limits_json(&request.admin.host_settings(&host).await?);

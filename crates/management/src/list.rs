@@ -5,6 +5,8 @@ use crate::request::ApiRequest;
 use quorate_broker::NameMatcher;
 use serde_json::{Value as Json, json};
 use std::cmp::Ordering;
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// RabbitMQ's default and limit for `page_size`.
 const PAGE_SIZE_DEFAULT: usize = 100;
@@ -13,10 +15,17 @@ const PAGE_SIZE_MAX: usize = 500;
 /// Each column is looked up in each item. RabbitMQ's largest objects have fewer fields than this.
 const COLUMNS_MAX: usize = 200;
 
+/// The time for matching all names of one list. An ordinary expression needs a tenth of it for 100,000 names.
+const SEARCH_TIME_MAX: Duration = Duration::from_millis(500);
+
+/// Other tasks run after each match that takes longer than this.
+const SLOW_MATCH: Duration = Duration::from_micros(100);
+
 /// A list that is being collected. Items are kept as text, which takes a tenth of the memory.
 pub(crate) struct List<'a, 'api> {
     request: &'a ApiRequest<'api>,
     names: Option<NameMatcher>,
+    search_time: Duration,
     items: Vec<Item>,
     /// Number of items before filtering.
     total: usize,
@@ -28,18 +37,23 @@ struct Item {
 }
 
 impl<'a, 'api> List<'a, 'api> {
-    pub(crate) fn new(request: &'a ApiRequest<'api>) -> Result<Self, ApiError> {
+    pub(crate) async fn new(request: &'a ApiRequest<'api>) -> Result<Self, ApiError> {
+        // This limits the threads that compile and match expressions.
+        if request.flag("use_regex") {
+            request.wait_for_large_read().await;
+        }
+
         let pattern = request
             .parameter("name")
             .map(|name| if request.flag("use_regex") { name.into() } else { fancy_regex::escape(name) });
         let names = pattern.map(|pattern| NameMatcher::of_regex(&format!("(?i){pattern}"))).transpose()?;
 
-        Ok(Self { request, names, items: Vec::new(), total: 0 })
+        Ok(Self { request, names, search_time: Duration::ZERO, items: Vec::new(), total: 0 })
     }
 
     /// Answers a request with these items.
     pub(crate) async fn of(request: &'a ApiRequest<'api>, items: Vec<Json>) -> Reply {
-        let mut list = Self::new(request)?;
+        let mut list = Self::new(request).await?;
         for item in items {
             list.push(item).await;
         }
@@ -52,8 +66,7 @@ impl<'a, 'api> List<'a, 'api> {
         tokio::task::consume_budget().await;
 
         self.total += 1;
-        if self.names.as_ref().is_some_and(|names| !names.matches(item["name"].as_str().unwrap_or_default()))
-        {
+        if !self.matches(item["name"].as_str().unwrap_or_default()).await {
             return;
         }
 
@@ -66,7 +79,25 @@ impl<'a, 'api> List<'a, 'api> {
         self.items.push(Item { sort_key, text });
     }
 
+    async fn matches(&mut self, name: &str) -> bool {
+        let Some(names) = &self.names else { return true };
+
+        let started_at = Instant::now();
+        let is_match = self.search_time <= SEARCH_TIME_MAX && names.matches(name);
+        let elapsed = started_at.elapsed();
+
+        self.search_time += elapsed;
+        if elapsed > SLOW_MATCH {
+            tokio::task::yield_now().await;
+        }
+        is_match
+    }
+
     pub(crate) fn finish(mut self) -> Reply {
+        if self.search_time > SEARCH_TIME_MAX {
+            return Err(ApiError::invalid("the search takes too long: use a simpler regular expression"));
+        }
+
         self.items.sort_by(|a, b| compare(&a.sort_key, &b.sort_key));
         if self.request.flag("sort_reverse") {
             self.items.reverse();

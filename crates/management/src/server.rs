@@ -23,6 +23,9 @@ use tokio::sync::Semaphore;
 /// The most requests that hold the whole catalog of a virtual host in memory.
 const LARGE_READS_MAX: usize = 4;
 
+/// A node with small buffers has little memory, and runs one such request for each of this many bytes.
+const BUFFER_BYTES_PER_LARGE_READ: usize = 128 << 20;
+
 /// The management API of a node.
 pub struct ManagementApi {
     pub(crate) amqp: Arc<AmqpServer>,
@@ -41,7 +44,10 @@ pub(crate) struct Listener {
 impl ManagementApi {
     /// Creates an API that answers every request with 503 until the node belongs to a cluster.
     pub fn new(broker: Broker, amqp: Arc<AmqpServer>) -> Arc<Self> {
-        Arc::new(Self { amqp, broker, rates: Rates::default(), large_reads: Semaphore::new(LARGE_READS_MAX) })
+        let large_reads =
+            (broker.config().client_buffer_bytes_max / BUFFER_BYTES_PER_LARGE_READ).clamp(1, LARGE_READS_MAX);
+
+        Arc::new(Self { amqp, broker, rates: Rates::default(), large_reads: Semaphore::new(large_reads) })
     }
 
     /// Returns a router that serves `/api`, and passes all other requests to `pages`.

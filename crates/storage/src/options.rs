@@ -7,7 +7,7 @@ use std::time::Duration;
 pub struct StorageOptions {
     /// Length of a segment (one file of the log). Default 64 MiB. A record that is larger gets a longer segment.
     pub segment_bytes: u64,
-    /// Size of the in-memory cache of the newest entries. Default 128 MiB. Entries that are not durable yet stay cached
+    /// Size of the in-memory cache of the newest entries. Default 32 MiB. Entries that are not durable yet stay cached
     /// even above this size.
     pub cache_bytes: u64,
     /// Maximum size of one write to the log, unless a single record is larger. Default 8 MiB, so that the buffer stays
@@ -26,7 +26,7 @@ impl Default for StorageOptions {
     fn default() -> Self {
         Self {
             segment_bytes: 64 << 20,
-            cache_bytes: 128 << 20,
+            cache_bytes: 32 << 20,
             write_bytes_max: 8 << 20,
             zero_ahead_bytes: 4 << 20,
             spare_segments: 2,

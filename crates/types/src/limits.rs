@@ -35,7 +35,7 @@ pub struct Limits {
     pub keys_max: u32,
     /// Maximum consumers attached to a subscription. Default 10,000.
     pub consumers_max: u32,
-    /// Maximum unsettled messages of one consumer. Default 65,535, the largest prefetch of AMQP.
+    /// Maximum credit with which a consumer attaches. Default 65,535, the largest prefetch of AMQP.
     pub credit_max: u32,
     /// A replay pauses while its subscription has this many ready runs. Default 100,000. A run is one message, or
     /// consecutive messages with the same key and options, and takes up to 16 bytes of memory.

@@ -23,6 +23,9 @@ pub struct TcpNet;
 /// Retrying immediately would spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
+/// All clients of a failed node connect at once. The system lowers this to its own limit, `net.core.somaxconn` on Linux.
+const ACCEPT_QUEUE_MAX: i32 = 65_535;
+
 /// TCP keepalive settings: after five idle seconds, the kernel sends up to three probes, one per second.
 const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(5))
@@ -72,6 +75,7 @@ impl Listen for TcpNet {
     fn bind<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
         Box::pin(async move {
             let listener = TcpListener::bind(address).await?;
+            SockRef::from(&listener).listen(ACCEPT_QUEUE_MAX)?;
             let address = listener.local_addr()?;
             let incoming = futures::stream::unfold(listener, |listener| async move {
                 let connection = accept(&listener).await;
@@ -87,6 +91,7 @@ async fn accept(listener: &TcpListener) -> Connection {
     loop {
         match listener.accept().await {
             Ok((stream, remote)) if stream.set_nodelay(true).is_ok() => {
+                limit_unsent_bytes(&stream);
                 return Connection::new(stream, remote);
             }
             // Setting the option fails only if the socket is already closed.
@@ -96,6 +101,19 @@ async fn accept(listener: &TcpListener) -> Connection {
         }
     }
 }
+
+/// Linux otherwise accepts megabytes for a client that reads nothing, and reports progress only when a third of them is sent. A
+/// slow client would then look stuck.
+#[cfg(target_os = "linux")]
+fn limit_unsent_bytes(stream: &TcpStream) {
+    const UNSENT_BYTES_MAX: u32 = 256 << 10;
+
+    // The connection also works without the option.
+    SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX).ok();
+}
+
+#[cfg(not(target_os = "linux"))]
+fn limit_unsent_bytes(_: &TcpStream) {}
 
 fn is_connection_error(error: &io::Error) -> bool {
     use io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset, Interrupted};

@@ -116,7 +116,12 @@ impl VirtualHost {
             }
         }
 
-        let runs = getter.read(ReadLimits { messages_max: 1, bytes_max: 1 }).await;
+        let one_message = ReadLimits { messages_max: 1, bytes_max: 1 };
+        let mut runs = getter.read(one_message).await;
+        while runs.is_ok() && getter.lacks_room() && getter.ready().await.is_ok() {
+            runs = getter.read(one_message).await;
+        }
+
         let Some(run) = runs.map_err(|refusal| unavailable(&refusal))?.pop() else { return Ok(None) };
 
         getter.set_sent(run.granted_end());
@@ -168,7 +173,7 @@ impl VirtualHost {
         });
         let names = Box::new(names.await?);
 
-        Ok(Attachment { consumer, names, credit })
+        Ok(Attachment { consumer, names })
     }
 }
 

@@ -27,7 +27,13 @@ impl Message {
     /// The most steps that routing the message can take.
     pub(super) fn steps(&self) -> u64 {
         let subject_count = subjects(&self.further_subjects).count() as u64;
-        self.target.steps_per_message.saturating_mul(subject_count)
+        let keys = self.stored[self.subject.clone()].iter().chain(self.further_subjects.as_bytes());
+        let word_count = subject_count + keys.filter(|byte| **byte == b'.').count() as u64;
+
+        self.target
+            .steps_per_message
+            .saturating_mul(subject_count)
+            .saturating_add(self.target.steps_per_word * word_count)
     }
 }
 

@@ -220,6 +220,11 @@ impl Connection {
         self.channels.get(&channel)?.room(consumer)
     }
 
+    /// The number of messages that were sent to a consumer, and that it has not settled.
+    pub fn unsettled(&self, channel: u16, consumer: ConsumerId) -> u64 {
+        self.channels.get(&channel).map_or(0, |channel| channel.unsettled(consumer))
+    }
+
     /// Sends messages to a consumer of a channel. Returns `false` if they were not sent, because the consumer, the channel
     /// or the connection is closing. No later messages of that consumer are accepted either.
     pub fn deliver(&mut self, channel: u16, consumer: ConsumerId, deliveries: &Deliveries) -> bool {
@@ -248,8 +253,8 @@ impl Connection {
         self.with_channel(channel, |_, _| Err(exception));
     }
 
-    /// Makes the connection ask again before its next publish to each exchange.
-    pub fn permissions_changed(&mut self) {
+    /// Makes the next publish to each exchange look it up again. Call it when permissions or bindings have changed.
+    pub fn forget_publish_targets(&mut self) {
         self.context.targets.clear();
     }
 

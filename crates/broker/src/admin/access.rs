@@ -52,7 +52,8 @@ impl AccessService {
         let stored = read_system(&self.gateway, |system| system.user(&wanted.name).cloned()).await?;
         let Some(stored) = stored else { return Ok(false) };
 
-        let with_stored_hash = UserRecord { password: stored.password.clone(), ..wanted };
+        let with_stored_hash =
+            UserRecord { password: stored.password.clone(), password_epoch: stored.password_epoch, ..wanted };
         if stored != with_stored_hash {
             return Ok(false);
         }
@@ -78,8 +79,18 @@ impl AccessService {
         let tags = request.tags.as_ref().map(|new| parse_tags(&new.names)).transpose()?;
         let revoked = parse_namespaces(&request.revoke_namespaces)?;
 
-        let change = UserChange { password, roles, tags, revoked, granted: Vec::new() };
+        let keeps_logins = self.is_current_password(&user, request.password.as_deref()).await?;
+        let change = UserChange { password, roles, tags, revoked, granted: Vec::new(), keeps_logins };
         self.change(AccessChange::ChangeUser { user, change }).await
+    }
+
+    async fn is_current_password(&self, user: &UserName, password: Option<&str>) -> Result<bool, Refusal> {
+        let stored = read_system(&self.gateway, |system| system.user(user)?.password.clone()).await?;
+
+        match password.zip(stored) {
+            Some((password, stored)) => self.passwords.matches(password, &stored).await,
+            None => Ok(false),
+        }
     }
 
     pub(crate) async fn delete_user(

@@ -169,6 +169,7 @@ impl NodeStatus {
                 namespace: namespaces.get(&group.id()).cloned().unwrap_or_default(),
                 time_ahead: self.time_ahead(&group),
                 pending_operations: pending.unwrap_or(0),
+                memory_bytes: pressure.footprint_of(group.id()).bytes(),
                 shard,
                 subscriptions: reports.remove(&group.id()).unwrap_or_default(),
             });
@@ -184,7 +185,7 @@ impl NodeStatus {
             started_at: (self.wall_clock().get() / 1_000).saturating_sub(self.uptime().as_secs()),
             memory: pressure.memory(),
             disk_low: shortage.disk,
-            memory_high: shortage.memory,
+            memory_high: shortage.memory || !pressure.groups_over_share().is_empty(),
             faults: Fault::ALL.map(|known| (known.code(), fault == Some(known))).into(),
             free_bytes: pressure.free_bytes(),
             pending_bytes,
@@ -192,6 +193,16 @@ impl NodeStatus {
             storage: self.storage.stats(),
             groups,
         }
+    }
+
+    pub(crate) fn namespaces_over_share(&self) -> Vec<String> {
+        let namespaces = self.namespaces();
+        let groups = self.gateway.pressure().groups_over_share();
+
+        let mut names: Vec<String> =
+            groups.iter().filter_map(|group| namespaces.get(group).cloned()).collect();
+        names.dedup();
+        names
     }
 
     fn subscription_reports(&self, named_max: usize) -> BTreeMap<GroupId, SubscriptionReport> {

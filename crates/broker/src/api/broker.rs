@@ -7,6 +7,7 @@ use crate::auth::{AccessControl, Caller, Login, LoginCredentials};
 use crate::config::Config;
 use crate::data::gateway::Gateway;
 use crate::data::inboxes::Inboxes;
+use crate::data::pressure::Watermarks;
 use crate::environment::Environment;
 use crate::messaging::Namespace;
 use crate::net::{BoundPort, Client};
@@ -42,7 +43,15 @@ pub(crate) struct Services {
 
 impl Broker {
     /// Creates the handle, so that the servers of the protocols can be created before [`Self::start`].
-    pub fn new(config: Config, environment: &Environment) -> Self {
+    pub fn new(mut config: Config, environment: &Environment) -> Self {
+        let watermarks = Watermarks {
+            disk_free_bytes_min: config.disk_free_bytes_min,
+            memory_bytes_max: config.memory_bytes_max,
+        };
+        if let Some(bytes) = watermarks.memory_max(environment.memory.read()) {
+            config.fit_buffers_into(bytes);
+        }
+
         let Environment { token_keys, clock, entropy, connect, .. } = environment;
         let access = config
             .auth

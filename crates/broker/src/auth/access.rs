@@ -4,34 +4,26 @@
 //! the current view, so a changed password or role takes effect without a new login.
 
 use super::caller::{AuthenticatedUser, Caller, Proof, Requirement, unauthenticated};
-use super::credential_cache::{CredentialCache, Fingerprint, LastLogin};
+use super::credential_cache::{Fingerprints, LastLogin, Recent};
 use super::credentials::{self, Credentials};
 use super::password::Passwords;
-use super::queues::KeyedQueues;
+use super::password_logins::{Attempt, PasswordLogins};
 use super::renewal::RenewableCalls;
 use super::tags;
 use super::token::{KeyFingerprint, TokenKeys};
 use super::view::AccessView;
-use futures::FutureExt;
 use parking_lot::RwLock;
 use quorate_machine::Grant;
 use quorate_types::{Clock, Entropy, Reason, Refusal};
 use quorate_wire::{ConnectionInfo, LogLimit};
 use std::fmt::Display;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::sleep;
 use tonic::codegen::http::header::AUTHORIZATION;
 use tonic::codegen::http::{Extensions, HeaderMap, HeaderValue};
-
-/// How long a login may wait for its password check. The node does not answer pings during the first login of a
-/// connection, and clients give up on a connection after 10 s of silence.
-const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The minimum time between two guesses of one user's password from one address: about as long as a hash takes.
-const GUESS_INTERVAL: Duration = Duration::from_millis(25);
 
 /// An open stream compares its token's expiry with the wall clock at least this often, because that clock can jump.
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -45,24 +37,14 @@ struct Inner {
     view: RwLock<Option<Arc<AccessView>>>,
     /// Incremented whenever the view or the token keys change.
     revision: watch::Sender<u64>,
-    passwords: Passwords,
+    password_logins: PasswordLogins,
     tokens: Option<TokenKeys>,
     renewable_calls: RenewableCalls,
-    credential_cache: CredentialCache,
-    /// One queue per source address and user name, so that guessing one user's password does not delay other users at
-    /// the same address.
-    login_queues: KeyedQueues<(Option<IpAddr>, String)>,
+    fingerprints: Fingerprints,
+    /// The users and claims of verified tokens. Each call still checks the expiry, and that the signing key exists.
+    verified_tokens: Recent<(String, Proof)>,
     failed_logins: LogLimit,
     clock: Arc<dyn Clock>,
-}
-
-/// An attempt to log in with a password or a token.
-struct Login {
-    fingerprint: Fingerprint,
-    /// The client's socket address, for the audit log.
-    remote: Option<SocketAddr>,
-    /// The address by which login attempts are queued and cached.
-    source: Option<IpAddr>,
 }
 
 impl AccessControl {
@@ -71,10 +53,10 @@ impl AccessControl {
         Self(Arc::new(Inner {
             view: RwLock::new(None),
             revision: watch::Sender::new(0),
-            passwords: Passwords::new(Arc::clone(&entropy)),
+            password_logins: PasswordLogins::new(Arc::clone(&entropy)),
             tokens,
-            credential_cache: CredentialCache::new(&*entropy),
-            login_queues: KeyedQueues::default(),
+            fingerprints: Fingerprints::new(&*entropy),
+            verified_tokens: Recent::default(),
             renewable_calls: RenewableCalls::default(),
             failed_logins: LogLimit::default(),
             clock,
@@ -83,7 +65,7 @@ impl AccessControl {
 
     /// The hasher for new passwords. It shares its concurrency limit with the password checks of logins.
     pub(crate) fn passwords(&self) -> Passwords {
-        self.0.passwords.clone()
+        self.0.password_logins.passwords.clone()
     }
 
     /// Replaces the users and roles.
@@ -136,95 +118,86 @@ impl AccessControl {
             let user = names.find(|name| view.users.contains_key(*name));
             return Ok(self.caller(user.ok_or_else(unauthenticated)?.to_owned(), Proof::Certificate, remote));
         };
-        let source = connection.map(ConnectionInfo::source);
-        let fingerprint = self.0.credential_cache.fingerprint(header, source).ok_or_else(unauthenticated)?;
-        let (login, last_login) = (Login { fingerprint, remote, source }, extensions.get::<LastLogin>());
-        if last_login.and_then(LastLogin::get) == Some(fingerprint)
-            && let Some((user, proof)) = self.cached(&view, &login)
-        {
-            return Ok(self.caller(user, proof, remote));
-        }
-
         let Some(credentials) = Credentials::parse(header) else {
             let problem = if header.len() > credentials::BYTES_MAX { "too long" } else { "malformed" };
             return Err(self.refuse(
-                &login,
+                remote,
                 None,
                 &format!("the credentials are {problem} ({} bytes)", header.len()),
             ));
         };
         let (user, proof) = match credentials {
-            Credentials::Password { user, password } => self.check_password(&login, user, password).await?,
-            Credentials::Token(token) => match self.cached(&view, &login) {
-                Some(cached) => cached,
-                None => self.check_token(&login, &token)?,
-            },
+            Credentials::Password { user, password } => {
+                let proof = self.check_password(&view, &user, &password, extensions).await?;
+                (user, proof)
+            }
+            Credentials::Token(token) => self.check_token(&view, &token, remote)?,
         };
-        if let Some(last_login) = last_login {
-            last_login.set(fingerprint);
-        }
         Ok(self.caller(user, proof, remote))
-    }
-
-    fn cached(&self, view: &AccessView, login: &Login) -> Option<(String, Proof)> {
-        let cached = self.0.credential_cache.get(&login.fingerprint);
-        cached.filter(|(user, proof)| self.current_roles(view, user, proof).is_ok())
     }
 
     async fn check_password(
         &self,
-        login: &Login,
-        user: String,
-        password: Vec<u8>,
-    ) -> Result<(String, Proof), Refusal> {
-        // The deadline covers the queues but not the hash, so a hash that has started is not wasted by a timeout.
-        let deadline = Instant::now() + LOGIN_TIMEOUT;
-        let overloaded = |_| {
-            let text = "too many logins are waiting for their password check: try again in a moment";
-            Refusal::new(Reason::Overloaded, text)
-        };
-        let turn = self.0.login_queues.wait_turn((login.source, user.clone()));
-        let turn = timeout_at(deadline, turn).await.map_err(overloaded)?;
-        let view = self.view()?;
-        if let Some(cached) = self.cached(&view, login) {
-            return Ok(cached);
-        }
-        // A caller that gets no immediate answer learns that its guess is not the cached password. Cancelling the call
-        // must not let it guess again sooner, so a timer also holds its turn in the login queue.
-        let turn = Arc::new(turn);
-        let timer_turn = Arc::clone(&turn);
-        tokio::spawn(sleep(GUESS_INTERVAL).map(|()| drop(timer_turn)));
+        view: &AccessView,
+        user: &str,
+        password: &[u8],
+        extensions: &Extensions,
+    ) -> Result<Proof, Refusal> {
+        let connection = extensions.get::<ConnectionInfo>();
+        let last_login = extensions.get::<LastLogin>();
+        let account = view.users.get(user);
+        let hash = account.and_then(|account| account.password.as_ref());
 
-        let hash_permit = self.0.passwords.acquire_permit(login.source);
-        let hash_permit = timeout_at(deadline, hash_permit).await.map_err(overloaded)??;
-        let hash = view.users.get(&user).and_then(|user| user.password.clone());
-        if !hash_permit.verify(password, hash.clone()).await? {
-            return Err(self.refuse(login, Some(&user), &"wrong password or unknown user"));
+        let attempt = Attempt { user, password, hash, source: connection.map(ConnectionInfo::source) };
+        let fingerprint = self.0.password_logins.fingerprint(&attempt);
+        let is_right = last_login.and_then(LastLogin::get) == Some(fingerprint)
+            || self.0.password_logins.check(&attempt).await?;
+
+        let Some(account) = account.filter(|_| is_right) else {
+            let remote = connection.map(|connection| connection.remote);
+            return Err(self.refuse(remote, Some(user), &"wrong password or unknown user"));
+        };
+        if let Some(last_login) = last_login {
+            last_login.set(fingerprint);
         }
-        let proof = Proof::Password(hash.ok_or_else(unauthenticated)?);
-        self.0.credential_cache.put(login.fingerprint, &user, &proof);
-        Ok((user, proof))
+        Ok(Proof::Password(account.password_epoch))
     }
 
-    fn check_token(&self, login: &Login, token: &str) -> Result<(String, Proof), Refusal> {
+    fn check_token(
+        &self,
+        view: &AccessView,
+        token: &str,
+        remote: Option<SocketAddr>,
+    ) -> Result<(String, Proof), Refusal> {
+        let fingerprint = self.0.fingerprints.of(&[token.as_bytes()]);
+        if let Some((user, proof)) = self.0.verified_tokens.get(&fingerprint)
+            && self.current_roles(view, &user, &proof).is_ok()
+        {
+            return Ok((user, proof));
+        }
+
         let Some(keys) = &self.0.tokens else {
-            return Err(self.refuse(login, None, &"no token is accepted, because auth.jwks_file is not set"));
+            return Err(self.refuse(
+                remote,
+                None,
+                &"no token is accepted, because auth.jwks_file is not set",
+            ));
         };
 
         let claims =
-            keys.verify(token, self.now_seconds()).map_err(|error| self.refuse(login, None, &error))?;
+            keys.verify(token, self.now_seconds()).map_err(|error| self.refuse(remote, None, &error))?;
         let proof = Proof::Token {
             until: claims.expires_at,
             roles: claims.roles.map(Into::into),
             signed_by: claims.signed_by,
         };
-        self.0.credential_cache.put(login.fingerprint, &claims.user, &proof);
+        self.0.verified_tokens.insert(fingerprint, (claims.user.clone(), proof.clone()));
         Ok((claims.user, proof))
     }
 
     /// Writes a failed login to the audit log, at a limited rate, and returns the refusal for the client.
-    fn refuse(&self, login: &Login, user: Option<&str>, error: &dyn Display) -> Refusal {
-        self.log_failed_login(login.remote, user, error);
+    fn refuse(&self, remote: Option<SocketAddr>, user: Option<&str>, error: &dyn Display) -> Refusal {
+        self.log_failed_login(remote, user, error);
         unauthenticated()
     }
 
@@ -265,7 +238,7 @@ impl AccessControl {
         let user = view.users.get(user);
         let user_roles = user.map(|user| &user.roles);
         let roles = match proof {
-            Proof::Password(hash) if user.and_then(|user| user.password.as_ref()) != Some(hash) => None,
+            Proof::Password(epoch) if user.is_none_or(|user| user.password_epoch != *epoch) => None,
             Proof::Password(_) | Proof::Certificate => user_roles.cloned(),
             Proof::Token { signed_by, .. } if self.has_expired(proof) || !self.has_key(signed_by) => None,
             Proof::Token { roles, .. } => Some(roles.as_ref().or(user_roles).cloned().unwrap_or_default()),

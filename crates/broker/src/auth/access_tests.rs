@@ -39,7 +39,9 @@ fn node() -> AccessControl {
 
 fn set_password(access: &AccessControl, password: &str) {
     let hashed = hash(password.as_bytes(), [7; 16], &mut Vec::new());
-    access.set_view(AccessView::with_user("admin", hashed.map(PasswordHash), Vec::new()));
+    let mut view = AccessView::with_user("admin", hashed.map(PasswordHash), Vec::new());
+    view.users.get_mut("admin").unwrap().password_epoch = access.revision();
+    access.set_view(view);
 }
 
 fn request(host: u8, user_and_password: String) -> http::Request<()> {
@@ -77,8 +79,10 @@ async fn cache_does_not_speed_up_guessing() {
     let (access, logged_in) = (node(), request(1, "admin:correct horse".into()));
     access.authenticate(logged_in.headers(), logged_in.extensions()).await.unwrap();
     let is_answered_at_once = |host, sent: &str| log_in(&access, host, sent.into()).now_or_never().is_some();
-    assert!(!is_answered_at_once(2, "admin:correct horse"), "from another address");
+    assert!(is_answered_at_once(3, "admin:correct horse"), "from a new address");
     assert!(!is_answered_at_once(1, "admin:wrong"));
+    assert!(!is_answered_at_once(2, "admin:correct horse"), "from a new address, right after a guess");
+    assert!(is_answered_at_once(3, "admin:correct horse"), "from a known address");
     assert!(!is_answered_at_once(1, "admin:correct horse"), "right after a cancelled guess");
     let again = access.authenticate(logged_in.headers(), logged_in.extensions()).now_or_never();
     assert!(again.is_some(), "a connection that has logged in does not wait");
@@ -138,4 +142,19 @@ async fn web_login_moves_to_other_connections_until_the_password_changes() {
     assert_eq!((caller.user(), caller.remote(), login.is_valid()), (Some("admin"), Some(elsewhere), true));
     set_password(&access, "battery staple");
     assert!(!login.is_valid() && login.caller_at(elsewhere).is_err());
+}
+
+#[tokio::test]
+async fn storm_with_an_old_and_a_new_password_overloads_nobody() {
+    let access = node();
+    let sent = ["admin:correct horse", "admin:old horse"];
+
+    let attempts = (0..=u8::MAX)
+        .cycle()
+        .take(2_000)
+        .flat_map(|host| sent.map(|sent| log_in(&access, host, sent.into())));
+    for pair in futures::future::join_all(attempts).await.chunks(2) {
+        assert!(pair[0].is_ok());
+        assert_eq!(pair[1].as_ref().err().unwrap().reason, Reason::Unauthenticated);
+    }
 }

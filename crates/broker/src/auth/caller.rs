@@ -106,8 +106,8 @@ fn quoted(name: &str) -> String {
 /// How a user authenticated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Proof {
-    /// With the password that has this hash.
-    Password(quorate_machine::PasswordHash),
+    /// With the password of this [epoch](quorate_machine::UserRecord::password_epoch).
+    Password(u64),
     /// With a token. `until` is its expiry in seconds since 1970, and `roles` is its `roles` claim.
     Token { until: u64, roles: Option<Arc<[String]>>, signed_by: KeyFingerprint },
     /// With a client certificate.

@@ -17,8 +17,10 @@ mod hidden_refusals;
 mod layer;
 mod name_matcher;
 mod password;
+mod password_logins;
 mod queues;
 mod rabbitmq_hash;
+mod regex_cost;
 mod renewal;
 #[cfg(test)]
 mod renewal_tests;
@@ -38,6 +40,7 @@ pub use login::{Login, LoginCredentials};
 pub use name_matcher::NameMatcher;
 pub(crate) use password::Passwords;
 pub(crate) use rabbitmq_hash::{Digest, RabbitMqHash};
+pub(crate) use regex_cost::RegexCost;
 pub use token::{TokenKeys, TokenKeysError};
 pub(crate) use view::AccessView;
 pub use view::{VisibleNames, namespace_or_default};

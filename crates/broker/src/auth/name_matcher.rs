@@ -1,6 +1,8 @@
 //! Matches the names of topics and subscriptions against the pattern of a grant.
 
+use super::regex_cost::RegexCost;
 use fancy_regex::{Expr, Regex, RegexBuilder};
+use quorate_consensus::run_blocking;
 use quorate_types::{Filter, NamePattern, Refusal};
 use quorate_wire::v1;
 use std::sync::OnceLock;
@@ -9,10 +11,8 @@ use std::sync::OnceLock;
 const REGEX_BYTES_MAX: usize = 4 << 10;
 /// Limits the memory of a compiled expression. A short one with nested counted repetitions could take gigabytes.
 const COMPILED_BYTES_MAX: usize = 4 << 20;
-/// Limits the time of one match to about a millisecond. Only expressions with look-around or backreferences backtrack.
-const BACKTRACKS_MAX: usize = 20_000;
-/// Limits the steps between two backtracks. Nested repetitions of an empty match could run for hours without one.
-const UNROLLED_SIZE_MAX: usize = 8 << 10;
+/// Limits the memory that the engine uses to speed up later matches. Names are short, so it needs little.
+const MATCH_CACHE_BYTES_MAX: usize = 64 << 10;
 
 /// A [`NamePattern`] that can be matched.
 #[derive(Clone, Debug)]
@@ -54,6 +54,11 @@ impl NameMatcher {
         Ok(Self { pattern: NamePattern::Regex(text.to_owned()), regex: OnceLock::from(Some(regex)) })
     }
 
+    /// The cost of a regular expression. An invalid one costs nothing, because it is never compiled.
+    pub(crate) fn cost_of_regex(text: &str) -> RegexCost {
+        cost_of(text).unwrap_or_default()
+    }
+
     /// The pattern as it is stored.
     pub fn pattern(&self) -> &NamePattern {
         &self.pattern
@@ -73,44 +78,33 @@ impl NameMatcher {
     }
 }
 
-fn compile(text: &str) -> Result<Regex, Refusal> {
+fn cost_of(text: &str) -> Result<RegexCost, Refusal> {
     if text.len() > REGEX_BYTES_MAX {
         let text = format!("the regular expression has {} bytes; the limit is {REGEX_BYTES_MAX}", text.len());
         return Err(Refusal::invalid(text));
     }
 
-    let invalid = |error| Refusal::invalid(format!("{text:?} is not a valid regular expression: {error}"));
-    let expression = Expr::parse_tree(text).map_err(invalid)?.expr;
-    if unrolled_size(&expression) > UNROLLED_SIZE_MAX {
-        return Err(Refusal::invalid(format!(
-            "the regular expression {text:?} repeats too often, or calls a subroutine"
-        )));
-    }
-
-    RegexBuilder::new(text)
-        .backtrack_limit(BACKTRACKS_MAX)
-        .delegate_size_limit(COMPILED_BYTES_MAX / count_splits(&expression).max(1))
-        .build()
-        .map_err(invalid)
+    let expression = Expr::parse_tree(text).map_err(|error| invalid(text, &error))?.expr;
+    RegexCost::of(&expression).ok_or_else(|| {
+        Refusal::invalid(format!(
+            "the regular expression {text:?} could take too long: use fewer repetitions and classes, and no subroutine"
+        ))
+    })
 }
 
-/// The number of elements that split an expression into parts. Each part is compiled on its own, with its own memory limit.
-fn count_splits(expression: &Expr) -> usize {
-    let is_split = matches!(expression, Expr::LookAround(..) | Expr::Backref { .. } | Expr::AtomicGroup(_));
+fn compile(text: &str) -> Result<Regex, Refusal> {
+    let cost = cost_of(text)?;
+    let mut builder = RegexBuilder::new(text);
+    builder
+        .backtrack_limit(cost.backtracks)
+        .delegate_size_limit(COMPILED_BYTES_MAX / cost.parts)
+        .delegate_dfa_size_limit(MATCH_CACHE_BYTES_MAX / cost.parts);
 
-    usize::from(is_split) + expression.children_iter().map(count_splits).sum::<usize>()
+    run_blocking(|| builder.build()).map_err(|error| invalid(text, &error))
 }
 
-/// The number of elements that an expression has when its counted repetitions are written out.
-fn unrolled_size(expression: &Expr) -> usize {
-    let copies = match *expression {
-        Expr::SubroutineCall(_) => return usize::MAX,
-        Expr::Repeat { lo, hi: usize::MAX, .. } => lo.max(1),
-        Expr::Repeat { lo, hi, .. } => hi.max(lo).max(1),
-        _ => 1,
-    };
-
-    expression.children_iter().map(unrolled_size).fold(0, usize::saturating_add).max(1).saturating_mul(copies)
+fn invalid(text: &str, error: &fancy_regex::Error) -> Refusal {
+    Refusal::invalid(format!("{text:?} is not a valid regular expression: {error}"))
 }
 
 #[cfg(test)]
@@ -146,6 +140,14 @@ mod tests {
     }
 
     #[test]
+    fn classes_that_are_slow_to_compile_are_refused() {
+        for class in ["[".repeat(20) + r"\S" + &"a]".repeat(20), r"[\S]".repeat(20), r"\p{Any}".repeat(20)] {
+            assert!(NameMatcher::of_regex(&format!("(?i){class}")).is_err(), "{class}");
+        }
+        assert!(matches(r"(?i)^[\w.-]+-[a-f]$", "Orders-F"));
+    }
+
+    #[test]
     fn match_that_backtracks_too_much_denies() {
         // The second alternative matches, but only after the first has failed in exponentially many ways.
         let regex = r"^(?:(a|a)+\1(?=b)|a+)$";
@@ -164,5 +166,23 @@ mod tests {
             assert_eq!(refusal.reason, Reason::InvalidArgument);
         }
         assert!(!matches("(orders", "(orders"));
+    }
+
+    #[test]
+    fn backreference_costs_as_much_as_the_text_that_it_compares() {
+        let many = format!(r"^(.{{60}})(?:(?=.)|(?=..)){{14}}{}(?!\1)", r"(?=\1)".repeat(20));
+
+        assert!(NameMatcher::of_regex(&format!("(?i){many}")).is_err());
+        assert!(matches(r"(?i)^(\w+)-\1$", "orders-ORDERS"));
+    }
+
+    #[test]
+    fn look_around_may_be_repeated_only_if_it_is_short() {
+        assert!(NameMatcher::of_regex(r"(?:(?:(?=.*$)()){2000}.(?:(?=.?)|(?=.*)|(?!!)))*(?=!)").is_err());
+        assert!(NameMatcher::of_regex(r"(?:(?=.*$).)*(?=!)").is_err());
+
+        assert!(matches(r"^(?:(?!tmp)[a-z]+\.)*[a-z]+$", "eu.orders.paid"));
+        assert!(matches(r"^((?!amq\.).)*$", &"a".repeat(255)));
+        assert!(matches(r"^(?!amq\.)(?!.*\.dlq$)(\w+\.)*\w+$", &["orders"; 30].join(".")));
     }
 }

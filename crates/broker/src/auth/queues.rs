@@ -17,6 +17,11 @@ impl<K: Ord> KeyedQueues<K> {
         self.queue(key).lock_owned().await
     }
 
+    /// Whether any caller has the turn of this key, or waits for it.
+    pub(super) fn is_busy(&self, key: &K) -> bool {
+        self.0.lock().get(key).is_some_and(|queue| queue.strong_count() > 0)
+    }
+
     fn queue(&self, key: K) -> Arc<Queue<()>> {
         let mut queues = self.0.lock();
         if let Some(queue) = queues.get(&key).and_then(Weak::upgrade) {

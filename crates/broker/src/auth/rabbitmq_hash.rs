@@ -1,6 +1,6 @@
 //! Password hashes in the form that RabbitMQ's definitions have (<https://www.rabbitmq.com/docs/passwords>).
 //!
-//! An imported hash is kept until the password changes. Replacing it at a login would end the user's other connections.
+//! An imported hash is kept until the password changes.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -75,6 +75,11 @@ impl RabbitMqHash<'_> {
         }
     }
 
+    /// Whether two hashes have the same algorithm and salt, so that they differ only if their passwords do.
+    pub(crate) fn are_comparable(one: &PasswordHash, other: &PasswordHash) -> bool {
+        algorithm_and_salt(&one.0) == algorithm_and_salt(&other.0)
+    }
+
     /// # Errors
     /// `INVALID_ARGUMENT` if the algorithm is unknown, or if no password could match the hash.
     pub(crate) fn to_stored(&self) -> Result<Option<PasswordHash>, Refusal> {
@@ -108,4 +113,13 @@ pub(super) fn matches_imported_hash(password: &[u8], stored: &str) -> Option<boo
 
     let is_equal: bool = digest.of(&[salt, password].concat()).ct_eq(expected).into();
     Some(is_equal && !password.is_empty())
+}
+
+fn algorithm_and_salt(stored: &str) -> Option<Vec<u8>> {
+    let (prefix, output) = stored.rsplit_once('$')?;
+    if Digest::split(stored).is_none() {
+        return Some(prefix.into());
+    }
+
+    Some([prefix.as_bytes(), STANDARD.decode(output).ok()?.get(..SALT_BYTES)?].concat())
 }

@@ -15,6 +15,7 @@ use std::sync::Arc;
 #[derive(Debug, Default)]
 pub(super) struct User {
     pub(super) password: Option<PasswordHash>,
+    pub(super) password_epoch: u64,
     pub(super) roles: Arc<[String]>,
     pub(super) tags: Vec<String>,
     grants: Vec<CompiledGrant>,
@@ -58,7 +59,16 @@ impl AccessView {
             let roles = user.roles.iter().map(ToString::to_string).collect();
             let grants = compile(personal_grants(&user));
 
-            (user.name.to_string(), User { password: user.password, roles, tags: user.tags, grants })
+            (
+                user.name.to_string(),
+                User {
+                    password: user.password,
+                    password_epoch: user.password_epoch,
+                    roles,
+                    tags: user.tags,
+                    grants,
+                },
+            )
         });
         let roles = system.roles().into_iter().map(|role| (role.name.to_string(), compile(role.grants)));
         Self { users: users.collect(), roles: roles.collect() }

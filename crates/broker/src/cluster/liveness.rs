@@ -199,11 +199,10 @@ impl Liveness {
 
 /// How long ago a majority acknowledged this node as the group's leader. `None` if it does not lead, or was never acknowledged.
 pub(crate) fn quorum_age(group: &Group) -> Option<Duration> {
-    if !group.leadership().borrow().is_leader {
-        return None;
-    }
+    group.leading_term()?;
+
     let is_only_voter = group.members().voters.len() == 1;
-    if is_only_voter { Some(Duration::ZERO) } else { group.status().quorum_ack_age }
+    if is_only_voter { Some(Duration::ZERO) } else { group.quorum_ack_age() }
 }
 
 /// Returns whether this node, as the group's leader, may extend other nodes' permission to deliver.

@@ -232,6 +232,17 @@ impl Default for Config {
 }
 
 impl Config {
+    /// Lowers the sizes of buffers and caches, so that they leave most of the memory to the state of the namespaces.
+    pub(crate) fn fit_buffers_into(&mut self, memory_bytes: u64) {
+        /// Room for a few of the largest messages.
+        const CLIENT_BUFFER_BYTES_MIN: usize = 96 << 20;
+
+        let for_clients =
+            usize::try_from(memory_bytes / 4).unwrap_or(usize::MAX).max(CLIENT_BUFFER_BYTES_MIN);
+        self.client_buffer_bytes_max = self.client_buffer_bytes_max.min(for_clients);
+        self.storage.cache_bytes = self.storage.cache_bytes.min(memory_bytes / 16);
+    }
+
     /// Validates the settings without accessing files or the network.
     ///
     /// # Errors

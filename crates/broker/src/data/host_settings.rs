@@ -9,7 +9,7 @@ use quorate_machine::{
     Annotations, ConfigureMode, NamespaceConfig, NamespaceProperties, NamespaceSetting, PolicyKind,
     QueueType, Shard, ShardOp, SubscriptionConfig, TopicConfig,
 };
-use quorate_types::{SubscriptionName, TopicName};
+use quorate_types::{Refusal, SubscriptionName, TopicName};
 
 use super::ranked_policies::RankedPolicies;
 
@@ -54,6 +54,17 @@ impl HostSettings {
         }
 
         Self::new(Arc::new(config))
+    }
+
+    /// Refuses new policies whose patterns would make it slow to find the policy of a name.
+    pub(crate) fn check_cost_of(&self, changes: &[NamespaceSetting]) -> Result<(), Refusal> {
+        if !changes.iter().any(|change| matches!(change, NamespaceSetting::Policy(_))) {
+            return Ok(());
+        }
+
+        let changed = self.with(changes);
+        changed.policies.check_cost()?;
+        changed.operator_policies.check_cost()
     }
 
     /// The settings as they are stored.

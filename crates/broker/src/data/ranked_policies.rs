@@ -4,13 +4,22 @@
 //! without compiling the expression.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_amqp::topology::ObjectType;
+use quorate_consensus::run_blocking;
 use quorate_machine::{NamespaceConfig, Policy, PolicyKind};
-use quorate_types::NamePattern;
+use quorate_types::{NamePattern, Reason, Refusal};
 
-use crate::auth::NameMatcher;
+use crate::auth::{NameMatcher, RegexCost};
+
+/// The most steps for compiling and matching all patterns that one name can meet. Hostile patterns then take some tenths of a
+/// second. It allows about 10,000 ordinary patterns without a fixed beginning, or 40 with look-around.
+const STEPS_PER_NAME_MAX: usize = 250_000_000;
+
+/// The memory for compiled patterns. Further patterns are compiled for each match.
+const COMPILED_BYTES_MAX: usize = 2 << 20;
 
 /// The policies of one kind, by descending priority and then by name.
 #[derive(Default)]
@@ -20,6 +29,7 @@ struct Pattern {
     /// Every matching name begins with this text.
     prefix: String,
     rest: Rest,
+    cost: RegexCost,
 }
 
 enum Rest {
@@ -27,6 +37,8 @@ enum Rest {
     Nothing,
     /// The whole expression decides.
     Regex(Box<NameMatcher>),
+    /// The same, but the compiled expression is not kept.
+    RegexText(String),
 }
 
 impl RankedPolicies {
@@ -34,14 +46,50 @@ impl RankedPolicies {
         let mut policies = config.policies(kind);
         policies.sort_by_key(|policy| Reverse(policy.priority));
 
-        Self(policies.into_iter().map(|policy| (Arc::clone(policy), Pattern::new(&policy.pattern))).collect())
+        let mut ranked = Vec::new();
+        let mut compiled_bytes = 0_usize;
+        for policy in policies {
+            let mut pattern = Pattern::new(&policy.pattern);
+            if pattern.cost.bytes <= COMPILED_BYTES_MAX - compiled_bytes {
+                compiled_bytes += pattern.cost.bytes;
+            } else {
+                pattern.rest = Rest::RegexText(policy.pattern.clone());
+            }
+            ranked.push((Arc::clone(policy), pattern));
+        }
+
+        Self(ranked)
     }
 
     pub(super) fn find(&self, name: &str, object: ObjectType) -> Option<&Policy> {
-        self.0
+        let candidates = self
+            .0
             .iter()
-            .find(|(policy, pattern)| pattern.matches(name) && object.is_selected_by(policy))
-            .map(|(policy, _)| &**policy)
+            .filter(|(policy, pattern)| name.starts_with(&pattern.prefix) && object.is_selected_by(policy));
+        let has_regex = candidates.clone().any(|(_, pattern)| pattern.steps() > 0);
+        let search =
+            || candidates.into_iter().find(|(_, pattern)| pattern.matches(name)).map(|(policy, _)| &**policy);
+
+        if has_regex { run_blocking(search) } else { search() }
+    }
+
+    /// # Errors
+    /// `LIMIT_REACHED` if [`Self::find`] could take too long for some name.
+    pub(super) fn check_cost(&self) -> Result<(), Refusal> {
+        let mut by_prefix: BTreeMap<&str, usize> = BTreeMap::new();
+        for (_, pattern) in &self.0 {
+            *by_prefix.entry(&pattern.prefix).or_default() += pattern.steps();
+        }
+
+        for prefix in by_prefix.keys() {
+            let steps: usize = (0..=prefix.len()).filter_map(|end| by_prefix.get(prefix.get(..end)?)).sum();
+            if steps > STEPS_PER_NAME_MAX {
+                let text = "the patterns of the policies would take too long to match: begin them with ^ and a fixed text, or delete some";
+                return Err(Refusal::new(Reason::LimitReached, text));
+            }
+        }
+
+        Ok(())
     }
 }
 
@@ -65,7 +113,13 @@ impl Pattern {
                 Rest::Regex(Box::new(NameMatcher::new(NamePattern::Regex(text.to_owned()))))
             }
         };
-        Self { prefix, rest }
+        let cost =
+            if let Rest::Regex(_) = rest { NameMatcher::cost_of_regex(text) } else { RegexCost::default() };
+        Self { prefix, rest, cost }
+    }
+
+    fn steps(&self) -> usize {
+        self.cost.steps + self.cost.bytes
     }
 
     fn matches(&self, name: &str) -> bool {
@@ -74,6 +128,7 @@ impl Pattern {
                 Rest::Anything => true,
                 Rest::Nothing => name.len() == self.prefix.len(),
                 Rest::Regex(regex) => regex.matches(name),
+                Rest::RegexText(text) => NameMatcher::new(NamePattern::Regex(text.clone())).matches(name),
             }
     }
 }
@@ -106,5 +161,27 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn only_patterns_that_can_meet_the_same_name_share_the_limit() {
+        let check = |pattern: fn(u32) -> String| {
+            let mut config = NamespaceConfig::default();
+            for number in 0..200 {
+                let policy = Policy {
+                    kind: PolicyKind::User,
+                    name: number.to_string(),
+                    pattern: pattern(number),
+                    apply_to: "all".to_owned(),
+                    priority: 0,
+                    definition: BTreeMap::new(),
+                };
+                config.replace(quorate_machine::NamespaceSetting::Policy(policy.into()));
+            }
+            RankedPolicies::new(&config, PolicyKind::User).check_cost()
+        };
+
+        assert!(check(|number| format!("^app-{number}-(?!tmp).*")).is_ok());
+        assert!(check(|number| format!("^(?!app-{number}).*")).is_err());
     }
 }

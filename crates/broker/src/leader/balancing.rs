@@ -3,7 +3,7 @@
 //! Every shard has a preferred leader among its nodes. The preference depends only on the placement of its namespace
 //! and the size of the cluster, not on the current leaders, so that handovers do not trigger each other. A leader hands over when the
 //! preferred node is up, has caught up and is healthy. Balancing affects only load, so it is not urgent: a new leader
-//! waits first, and a node hands over one shard at a time.
+//! waits first, and a node hands over one busy shard at a time.
 
 use super::LeaderTasks;
 use super::handover::{Handover, is_caught_up};
@@ -16,6 +16,9 @@ use tokio::time::Instant;
 
 /// Minimum time between two balancing handovers by one node. Each costs the shard's publishers one or two round trips.
 const HANDOVER_INTERVAL: Duration = Duration::from_secs(1);
+
+/// This many idle shards count as one, because no publisher waits for them.
+const IDLE_HANDOVERS: u32 = 25;
 
 impl LeaderTasks {
     /// Hands the group over if its preferred leader is another node that is able to lead. `wait_start` is the start of
@@ -33,7 +36,8 @@ impl LeaderTasks {
         // A new leader would start the timeout of a failed node's session again.
         let has_failed_node =
             group.read(Machine::node_sessions).iter().any(|session| session.failure.is_some());
-        if has_failed_node || !self.handover_cooldown.try_start(HANDOVER_INTERVAL) {
+        let count = if group.leads_idle_group() { IDLE_HANDOVERS } else { 1 };
+        if has_failed_node || !self.handover_cooldown.try_start_one_of(count, HANDOVER_INTERVAL) {
             return;
         }
         *wait_start = Instant::now();
@@ -64,11 +68,8 @@ impl LeaderTasks {
 /// Returns a group's preferred leader. Returns `None` for the system group, and if the group's namespace is the only
 /// one that has a single shard, because moving that leader balances nothing.
 pub(crate) fn preferred_leader(system: &System, group: GroupId) -> Option<NodeId> {
-    let namespaces = system.namespaces();
-    let namespace = namespaces.iter().find(|namespace| namespace.groups.contains(&group))?;
-
-    let unsharded_count = namespaces.iter().filter(|namespace| namespace.groups.len() == 1).count();
-    if namespace.groups.len() == 1 && unsharded_count == 1 {
+    let namespace = system.namespace_of(group)?;
+    if namespace.groups.len() == 1 && !system.has_several_unsharded_namespaces() {
         return None;
     }
 

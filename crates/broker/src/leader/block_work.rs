@@ -36,7 +36,7 @@ impl LeaderTerm {
         !self.group.leadership().borrow().is_leader_in(self.number) || self.gateway.stopping().is_cancelled()
     }
 
-    /// Returns whether this node, or the nodes that a majority of the group needs, use too much memory.
+    /// Returns whether the group, this node, or the nodes that a majority of the group needs, use too much memory.
     pub(super) fn is_short_of_memory(&self) -> bool {
         self.gateway.pressure().is_short_of_memory(self.group.id())
     }

@@ -4,19 +4,27 @@ use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The time at which an action last started. Shared by all groups of this node.
+/// The time until which the earlier actions count. Shared by all groups of this node.
 #[derive(Default)]
 pub(crate) struct Cooldown(Mutex<Option<Instant>>);
 
 impl Cooldown {
     /// Returns true and records a start if the last start was at least `interval` ago.
     pub(crate) fn try_start(&self, interval: Duration) -> bool {
-        let mut last = self.0.lock();
-        if last.is_some_and(|last| last.elapsed() < interval) {
-            return false;
+        self.try_start_one_of(1, interval)
+    }
+
+    /// Like [`Self::try_start`], for an action of which `count` may start in each interval.
+    pub(crate) fn try_start_one_of(&self, count: u32, interval: Duration) -> bool {
+        let now = Instant::now();
+        let mut ends_at = self.0.lock();
+
+        let new_end = ends_at.map_or(now, |end| end.max(now)) + interval / count;
+        let may_start = new_end <= now + interval;
+        if may_start {
+            *ends_at = Some(new_end);
         }
-        *last = Some(Instant::now());
-        true
+        may_start
     }
 }
 

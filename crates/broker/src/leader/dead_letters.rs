@@ -15,6 +15,7 @@ use quorate_types::message::payload_bytes;
 use quorate_types::{Millis, Reason, Refusal, Rope, SubscriptionId};
 use quorate_wire as wire;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The most messages of one step. One log entry can move about as many.
 const STEP_MESSAGES_MAX: u64 = 10_000;
@@ -25,6 +26,11 @@ const STEP_BYTES_MAX: usize = 4 << 20;
 /// The most subscriptions of one step.
 const STEP_SUBSCRIPTIONS_MAX: usize = 64;
 
+/// The most messages of one step while memory is short. Each may be copied to many subscriptions.
+const SHORT_STEP_MESSAGES_MAX: u64 = 1_000;
+/// The pause after a step in which all dead letters had to wait for memory.
+const SHORT_STEP_PAUSE: Duration = Duration::from_millis(100);
+
 /// Moves the pending dead letters of a group until the term ends.
 pub(super) async fn run(term: &LeaderTerm) {
     let mut is_pending = term.group.reads_pending();
@@ -33,8 +39,15 @@ pub(super) async fn run(term: &LeaderTerm) {
         Mover { reader, last_subscription: None, last_measured: None, messages_left: 0, bytes_left: 0 };
 
     while is_pending.wait_for(|is_pending| *is_pending).await.is_ok() && !term.has_ended() {
-        term.run_step(mover.step(term)).await;
+        let has_proposed = term.run_step(mover.step(term)).await;
         mover.reader.release();
+
+        if term.is_short_of_memory() {
+            if has_proposed == Some(false) {
+                tokio::time::sleep(SHORT_STEP_PAUSE).await;
+            }
+            term.gateway.pressure().measure_group(term.gateway.me().node, &term.group);
+        }
     }
 }
 
@@ -50,14 +63,20 @@ struct Mover {
 
 impl Mover {
     async fn step(&mut self, term: &LeaderTerm) -> StepResult {
-        self.messages_left = STEP_MESSAGES_MAX;
+        let may_multiply = term.gateway.pressure().may_multiply_messages(term.group.id());
+        self.messages_left =
+            if term.is_short_of_memory() { SHORT_STEP_MESSAGES_MAX } else { STEP_MESSAGES_MAX };
         self.bytes_left = STEP_BYTES_MAX;
 
         let mut proposals = Vec::new();
         let mut failure = None;
         let mut first_subscription = None;
 
-        while proposals.len() < STEP_SUBSCRIPTIONS_MAX && self.messages_left > 0 && self.bytes_left > 0 {
+        for _ in 0..STEP_SUBSCRIPTIONS_MAX {
+            if self.messages_left == 0 || self.bytes_left == 0 {
+                break;
+            }
+
             let pending = term
                 .group
                 .read(|m| m.shard()?.pending_dead_letters(self.last_subscription, self.messages_left));
@@ -67,6 +86,15 @@ impl Mover {
             };
             first_subscription.get_or_insert(pending.subscription);
             self.last_subscription = Some(pending.subscription);
+
+            // In a loop of such moves, one message can fill any memory.
+            if !may_multiply
+                && term.group.read(|m| {
+                    m.shard().is_some_and(|shard| shard.may_multiply_dead_letters(pending.subscription))
+                })
+            {
+                continue;
+            }
 
             // An unreadable message must not hold up the other subscriptions.
             match self.read_moves(&pending).await {

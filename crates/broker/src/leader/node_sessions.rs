@@ -4,11 +4,11 @@
 //! last renewal. If its process has ended, the clients that cannot return are removed at once.
 
 use super::block_work::LeaderTerm;
-use super::tasks::MAINTENANCE_INTERVAL;
+use super::tasks::next_maintenance;
 use quorate_consensus::TickSchedule;
 use quorate_machine::{Machine, NodeFailure, NodeSession, SessionOp};
 use quorate_types::simulation::{self, Fact};
-use quorate_types::{GroupId, NodeId, SessionId};
+use quorate_types::{NodeId, SessionId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -22,6 +22,8 @@ struct SessionWatch<'a> {
     first_seen: BTreeMap<SessionId, Instant>,
     /// The end of the log at the start of the term.
     inherited_index: u64,
+    /// Whether the shard has a consumer or an exclusive queue. Otherwise no client waits for a node to be suspended.
+    has_clients: bool,
 }
 
 /// Runs until it is dropped at the end of the term.
@@ -30,14 +32,19 @@ pub(super) async fn run(term: &LeaderTerm, schedule: TickSchedule) {
     let mut watch = SessionWatch {
         term,
         first_seen: BTreeMap::new(),
+        has_clients: false,
         inherited_index: group.status().last_index.unwrap_or_default(),
     };
     let mut news = gateway.health().news();
+    let mut applied = group.applied();
 
     loop {
         let sessions = group.read(Machine::node_sessions);
+        watch.has_clients = group.read(|machine| {
+            machine.shard().is_some_and(|shard| shard.has_consumers() || shard.has_owned_subscriptions())
+        });
         watch.first_seen.retain(|id, _| sessions.iter().any(|open| open.session == *id));
-        let mut check_at = schedule.next(MAINTENANCE_INTERVAL);
+        let mut check_at = next_maintenance(group, schedule);
 
         for session in sessions {
             let first_seen = *watch.first_seen.entry(session.session).or_insert_with(Instant::now);
@@ -48,7 +55,12 @@ pub(super) async fn run(term: &LeaderTerm, schedule: TickSchedule) {
             check_at = watch.next_check(session, first_seen).map_or(check_at, |at| at.min(check_at));
         }
 
-        drop(timeout_at(check_at, news.changed()).await);
+        // The first client of an idle shard ends the long pause.
+        tokio::select! {
+            biased;
+            _ = timeout_at(check_at, news.changed()) => {}
+            Ok(()) = applied.changed(), if group.leads_idle_group() => tokio::time::sleep(EXIT_CHECK_INTERVAL).await,
+        }
     }
 }
 
@@ -72,8 +84,7 @@ impl SessionWatch<'_> {
         if node == me && open.has_exited() {
             return Some(SessionOp::ExpireNode { session });
         }
-        // The system group has no consumers.
-        if group == GroupId::SYSTEM || open.has_exited() {
+        if (!self.has_clients && open.failure.is_none()) || open.has_exited() {
             return None;
         }
 
@@ -104,6 +115,10 @@ impl SessionWatch<'_> {
     }
 
     fn next_check(&self, open: NodeSession, first_seen: Instant) -> Option<Instant> {
+        if !self.has_clients {
+            return None;
+        }
+
         let now = Instant::now();
         if !open.has_exited() && self.term.gateway.health().exited_at(open.node).is_some() {
             return Some(now + EXIT_CHECK_INTERVAL);

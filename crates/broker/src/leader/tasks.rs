@@ -24,7 +24,16 @@ use tokio::time::{Instant, sleep, sleep_until};
 /// due. There is no pause after a successful tick.
 const TIMER_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Time between two checks of nodes, membership and leadership. These change only through operators and failures.
-pub(super) const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(500);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(500);
+/// The same for an idle shard, of which a node may lead a thousand.
+const IDLE_MAINTENANCE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// When the leader of a group next checks its nodes, membership and leadership.
+pub(super) fn next_maintenance(group: &Group, schedule: TickSchedule) -> Instant {
+    let is_idle = group.id() != GroupId::SYSTEM && group.leads_idle_group();
+
+    schedule.next(if is_idle { IDLE_MAINTENANCE_INTERVAL } else { MAINTENANCE_INTERVAL })
+}
 
 /// Runs the background work of every group that this node leads.
 pub(crate) struct LeaderTasks {
@@ -77,8 +86,8 @@ impl LeaderTasks {
     async fn lead(&self, term: &LeaderTerm) {
         let group = &term.group;
         let term_start = Instant::now();
-        let next_maintenance = || self.tick_schedule.next(MAINTENANCE_INTERVAL);
-        let (mut maintenance_at, mut last_balanced) = (next_maintenance(), term_start);
+        let mut maintenance_at = next_maintenance(group, self.tick_schedule);
+        let mut last_balanced = term_start;
 
         let mut applied = group.applied();
         while !term.has_ended() {
@@ -96,7 +105,7 @@ impl LeaderTasks {
                 self.hand_over_if_skewed(group).await;
                 self.hand_over_if_draining(group).await;
                 self.balance(group, &mut last_balanced).await;
-                maintenance_at = next_maintenance();
+                maintenance_at = next_maintenance(group, self.tick_schedule);
             }
             // Sleep while idle: a timer becomes due only through the passing of time or a new entry.
             if due_in != Some(Duration::ZERO) {

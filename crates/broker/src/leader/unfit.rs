@@ -3,7 +3,7 @@
 //! Balancing never picks such a node, so the group does not return before the node has recovered.
 
 use super::LeaderTasks;
-use super::tasks::MAINTENANCE_INTERVAL;
+use super::tasks::next_maintenance;
 use crate::cluster::health::Fault;
 use quorate_consensus::Group;
 use quorate_types::{NodeId, Voter, simulation};
@@ -15,7 +15,7 @@ impl LeaderTasks {
         let mut news = self.gateway.health().news();
 
         loop {
-            drop(timeout_at(self.tick_schedule.next(MAINTENANCE_INTERVAL), news.changed()).await);
+            drop(timeout_at(next_maintenance(group, self.tick_schedule), news.changed()).await);
 
             if self.hand_over_on_fault(group).await || self.hand_over_on_shortage(group).await {
                 sleep(self.config.consensus.election_timeout_min).await;

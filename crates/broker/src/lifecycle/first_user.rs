@@ -67,13 +67,10 @@ async fn create_admin(gateway: &Gateway, file: &Path, passwords: &Passwords) -> 
     let unreadable = |error| Refusal::invalid(format!("cannot read {}: {error}", file.display()));
     let text = tokio::fs::read_to_string(file).await.map_err(unreadable)?;
     let password = passwords.hash_new_password(text.trim_end_matches(['\r', '\n'])).await?;
-    let user = UserRecord {
-        grants: Vec::new(),
-        tags: Vec::new(),
-        name: UserName::parse(UserName::ADMIN).map_err(Refusal::invalid)?,
-        password: Some(password),
-        roles: vec![RoleName::parse(RoleName::ADMIN).map_err(Refusal::invalid)?],
-    };
+    let name = UserName::parse(UserName::ADMIN).map_err(Refusal::invalid)?;
+    let role = RoleName::parse(RoleName::ADMIN).map_err(Refusal::invalid)?;
+    let user = UserRecord::new(name, Some(password), vec![role]);
+
     let op = Op::System(SystemOp::Access(AccessChange::CreateUser { user, only_if_first: true }));
     gateway.call(GroupId::SYSTEM, op, gateway.deadline()).await.map(drop)
 }

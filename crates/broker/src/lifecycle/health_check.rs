@@ -62,14 +62,12 @@ impl HealthCheck {
         previous: &BTreeMap<GroupId, Wait>,
         symptoms: &mut Symptoms,
     ) -> BTreeMap<GroupId, Wait> {
+        symptoms.is_waiting |= self.gateway.longest_time_without_answer() >= CHECK_INTERVAL;
+
         let mut waits = BTreeMap::new();
 
         for group in self.registry.groups() {
             let id = group.id();
-            symptoms.is_waiting |= self
-                .gateway
-                .local_group(id)
-                .is_ok_and(|local| local.forwarder.time_without_answer() >= CHECK_INTERVAL);
 
             let Some(wait) = self.wait_of(&group, previous.get(&id)) else { continue };
             waits.insert(id, wait);
@@ -98,16 +96,15 @@ impl HealthCheck {
     /// `None` if the replica has nothing to apply, or other nodes are the cause of its wait.
     fn wait_of(&self, group: &Group, previous: Option<&Wait>) -> Option<Wait> {
         let applied = *group.applied().borrow();
-        let leadership = group.leadership().borrow().clone();
-
-        let has_work = if leadership.is_leader {
+        let leading_term = group.leading_term();
+        let has_work = if leading_term.is_some() {
             group.next_append_bytes().is_some() && self.has_healthy_followers(group)
         } else {
             self.gateway.liveness().leader_index(group.id()) > applied
         };
 
         // A follower stays stalled during an election, but a new leader starts to wait again.
-        let term = if leadership.is_leader { leadership.term } else { 0 };
+        let term = leading_term.unwrap_or(0);
         let unchanged = previous.filter(|wait| wait.applied == applied && wait.term == term);
         has_work.then(|| Wait {
             applied,

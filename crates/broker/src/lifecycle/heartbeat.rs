@@ -18,6 +18,7 @@ use quorate_machine::{Machine, NodeRecord};
 use quorate_types::{GroupId, Millis, Reason, SessionId};
 use quorate_wire::peer::{HeartbeatGroup, HeartbeatRequest};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -53,13 +54,13 @@ impl Heartbeats {
         loop {
             let regular = schedule.next(interval);
             let early = schedule.next(interval / UNANSWERED_SPEEDUP);
-            let groups = self.registry.groups();
+            let groups: Arc<[Group]> = self.registry.groups().into();
             groups.iter().for_each(|g| self.update_permission(g));
             let is_suspected = groups.iter().any(|g| self.is_suspected_for(Duration::ZERO, g));
 
             for peer in self.state.read(|system| system.nodes()).unwrap_or_default() {
                 if peer.node != self.gateway.me().node && awaited.insert(peer.node) {
-                    let groups = groups.clone();
+                    let groups = Arc::clone(&groups);
                     in_flight.push(async move {
                         this.send_heartbeat(&peer, &groups).await;
                         peer.node
@@ -106,27 +107,25 @@ impl Heartbeats {
     }
 
     fn is_suspected_for(&self, time: Duration, group: &Group) -> bool {
-        self.gateway.health().is_suspected_for(time, &group.members().voting_nodes())
+        self.gateway.health().is_suspected_for(time, || group.members().voting_nodes())
     }
 
     async fn send_heartbeat(&self, peer: &NodeRecord, groups: &[Group]) {
         let gateway = &self.gateway;
         let (liveness, pressure) = (gateway.liveness(), gateway.pressure());
-        let led_by_peer = groups.iter().filter(|g| {
-            let leadership = g.leadership().borrow().clone();
-            !leadership.is_leader && leadership.leader.is_some_and(|leader| leader.node == peer.node)
-        });
+        let led_by_peer: Vec<GroupId> =
+            groups.iter().filter(|group| group.leader_node() == Some(peer.node)).map(Group::id).collect();
         // Read before the request is sent, so that the response cannot end a session that was opened after the request.
         let session_of = |id| {
             let session = *gateway.local_group(id).ok()?.forwarder.session().borrow();
             Some((id, session?))
         };
         let sessions: BTreeMap<GroupId, SessionId> =
-            groups.iter().map(Group::id).filter_map(session_of).collect();
+            led_by_peer.iter().copied().filter_map(session_of).collect();
         let shortage = pressure.own();
         let health = gateway.health();
         let stalled: BTreeSet<GroupId> =
-            groups.iter().map(Group::id).filter(|id| health.is_stalled(*id)).collect();
+            led_by_peer.iter().copied().filter(|id| health.is_stalled(*id)).collect();
         let request = HeartbeatRequest {
             link: Some(gateway.link(peer.voter())),
             disk_low: shortage.disk,
@@ -136,7 +135,8 @@ impl Heartbeats {
             machine_version: Machine::VERSION,
             peer_address: self.address.clone(),
             groups: led_by_peer
-                .map(|g| HeartbeatGroup { group: g.id().get(), is_stalled: stalled.contains(&g.id()) })
+                .iter()
+                .map(|id| HeartbeatGroup { group: id.get(), is_stalled: stalled.contains(id) })
                 .collect(),
         };
         let Ok(mut client) = gateway.peer(&peer.peer_address) else { return };

@@ -34,8 +34,9 @@ impl ShardClient {
     }
 
     async fn apply(&self, op: Op) -> Result<Answer, Refusal> {
-        let answer =
-            self.submit(Operation { numbering: self.numbering(), op, fragment: Rope::new() }).await?;
+        self.gateway.pressure().admit(&self.local_group.group, &op)?;
+
+        let answer = self.submit(Operation::new(self.numbering(), op, Rope::new())).await?;
 
         wait_for_answer(answer, self.gateway.deadline(), self.location.group).await.reply
     }

@@ -7,12 +7,13 @@ use crate::data::quotas::Exceeded;
 use crate::data::session;
 use crate::observe::traces::{Kind, Spans};
 use quorate_machine::{CommitSettle, Publishes, ShardOp};
-use quorate_types::{Refusal, Rope};
+use quorate_types::{Reason, Refusal, Rope};
 use quorate_wire::slow_transfer_time;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, sleep_until, timeout};
 
 /// How long a publish waits for a rate quota if its client cannot be asked to send it again.
 const QUOTA_WAIT_MAX: Duration = Duration::from_secs(60 * 60);
@@ -190,11 +191,26 @@ impl ShardClient {
         let sizes = publishes.iter().map(|publish| publish.fragment_bytes).collect();
 
         let transfer_time = slow_transfer_time(request.payloads.len());
-        let answer =
-            self.submit(Operation { numbering, op: request.op.into(), fragment: request.payloads }).await?;
+        let reservation = self.reserve_memory(publishes).await?;
+
+        let operation = Operation::new(numbering, request.op.into(), request.payloads);
+        let answer = self.submit(Operation { reservation, ..operation }).await?;
         let deadline = self.gateway.deadline() + transfer_time;
 
         Ok(Submission { answer, started_at, deadline, sizes, settled_messages, refused: Ok(request.refused) })
+    }
+
+    async fn reserve_memory(&self, publishes: &Publishes) -> Result<Option<OwnedSemaphorePermit>, Refusal> {
+        let reserving = self.gateway.pressure().reserve(
+            self.location.group,
+            publishes.messages(),
+            publishes.fragment_bytes(),
+        );
+        let wait_max =
+            if self.options.client_retries { self.limits().operation_timeout } else { QUOTA_WAIT_MAX };
+        let text = "the namespace has no memory for more unconfirmed messages: send again later";
+
+        timeout(wait_max, reserving).await.map_err(|_| Refusal::new(Reason::Overloaded, text))
     }
 
     /// Submits an operation without effect in place of a refused request. A producer keeps its number.

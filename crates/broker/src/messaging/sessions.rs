@@ -31,7 +31,8 @@ pub(crate) async fn open_session(
     let answer = gateway.call(group, op, gateway.deadline()).await?;
     let Answer::SessionOpened { session } = answer else { return Err(unexpected_answer(&answer)) };
     let (session, leader) = register_session(gateway, group, session, owner);
-    Ok(v1::OpenSessionResponse { session, timeout_ms, leader })
+    let batch_messages_max = gateway.pressure().batch_messages_max(group);
+    Ok(v1::OpenSessionResponse { session, timeout_ms, leader, batch_messages_max })
 }
 
 pub(crate) async fn open_producer(

@@ -37,7 +37,7 @@ impl ShardClient {
                 }
 
                 let op = ShardOp::Settle { consumer, settlements }.into();
-                self.submit(Operation { numbering: self.numbering(), op, fragment: Rope::new() }).await
+                self.submit(Operation::new(self.numbering(), op, Rope::new())).await
             }
             Err(refusal) => Err(refusal),
         };

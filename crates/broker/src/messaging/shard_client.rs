@@ -154,6 +154,21 @@ impl ShardClient {
         self.local_group.group.read(Machine::now)
     }
 
+    /// The most messages that a client should combine into one publish, so that routing them is not too much work.
+    pub fn batch_messages_max(&self) -> u32 {
+        self.gateway.pressure().batch_messages_max(self.location.group)
+    }
+
+    /// About the most steps that routing one message can take in any topic of the shard.
+    pub fn routing_steps_max(&self) -> u64 {
+        self.gateway.pressure().footprint_of(self.location.group).routing_steps
+    }
+
+    /// [`Shard::bindings_added`] of the local replica. It takes no lock.
+    pub fn bindings_added(&self) -> u64 {
+        self.local_group.group.bindings_added()
+    }
+
     /// Whether the node has stopped serving clients.
     pub fn is_draining(&self) -> bool {
         self.gateway.is_draining()

@@ -22,6 +22,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 use std::task::Poll;
+use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -32,6 +33,18 @@ const ANONYMOUS_MAX: usize = 2_048;
 /// Bytes that a client may send before it is identified. This bounds every buffer of TLS and of the protocol above it.
 /// It is enough for a handshake and two TLS records of the largest size, 16 KiB, which the longest token can span.
 const ANONYMOUS_BYTES_MAX: usize = 36 << 10;
+
+/// A connection is stuck if its client reads nothing for this long. RabbitMQ has the same timeout.
+pub const SEND_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How often a waiting task looks for room. Sending one large message takes about as long.
+const ROOM_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// In a storm of logins, a connection has at least this long to log in before it makes room for a newer one.
+const LOGIN_GRACE: Duration = Duration::from_secs(3);
+
+/// A source with more anonymous connections than this may be flooding the port, and gets no [`LOGIN_GRACE`].
+const GRACE_CONNECTIONS_MAX: usize = 8;
 
 /// The limits of one port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +73,10 @@ pub struct ConnectionTable {
     pub(super) denial_log: LogLimit,
     /// The sum of [`Slot::bytes`].
     bytes: AtomicUsize,
+    /// The part of `bytes` that waits for clients to read it.
+    output_bytes: AtomicUsize,
+    /// Limits the searches for stuck connections, because each visits all connections.
+    stuck_searches: LogLimit,
 }
 
 #[derive(Default)]
@@ -75,10 +92,20 @@ struct Slot {
     id: u64,
     details: Arc<ConnectionDetails>,
     bytes: AtomicUsize,
+    output: Mutex<Output>,
+    accepted_at: Instant,
     /// Also cancelled when an operator closes the connection.
     evicted: CancellationToken,
     /// Set when the connection is established.
     user_share: OnceLock<Arc<UserShare>>,
+}
+
+/// The bytes that wait for one client to read them.
+#[derive(Default)]
+struct Output {
+    bytes: usize,
+    /// When the client last read some of them, or when the first of them were queued.
+    moved_at: Option<Instant>,
 }
 
 impl ConnectionTable {
@@ -89,6 +116,8 @@ impl ConnectionTable {
             table: Mutex::default(),
             error_log: LogLimit::default(),
             denial_log: LogLimit::default(),
+            output_bytes: AtomicUsize::new(0),
+            stuck_searches: LogLimit::per_second(1),
             bytes: AtomicUsize::new(0),
         })
     }
@@ -96,6 +125,23 @@ impl ConnectionTable {
     /// A table that no metric shows, with limits on its sockets and on the bytes in their buffers.
     pub fn without_metrics(sockets_max: usize, bytes_max: usize) -> Arc<Self> {
         Self::new(PortLimits { bytes_max, ..PortLimits::new(sockets_max) }, Connections::default())
+    }
+
+    /// Waits while [`Self::admit`] would evict a client that has had no time to log in. New clients then stay in the accept queue.
+    pub(super) async fn wait_for_logins(&self) {
+        while self.is_full_of_new_clients() {
+            tokio::time::sleep(ROOM_CHECK_INTERVAL).await;
+        }
+    }
+
+    fn is_full_of_new_clients(&self) -> bool {
+        let anonymous = &self.table.lock().anonymous;
+
+        anonymous.by_id.len() >= self.limits.anonymous_max
+            && anonymous.largest().is_some_and(|slots| {
+                slots.len() <= GRACE_CONNECTIONS_MAX
+                    && slots.values().all(|slot| slot.accepted_at.elapsed() < LOGIN_GRACE)
+            })
     }
 
     /// Registers a new connection as anonymous. At the limit, this evicts the oldest anonymous connection of the source
@@ -113,6 +159,8 @@ impl ConnectionTable {
             id: table.last_id,
             details: Arc::new(ConnectionDetails::new(table.last_id, origin)),
             bytes: AtomicUsize::new(0),
+            output: Mutex::default(),
+            accepted_at: Instant::now(),
             evicted: CancellationToken::new(),
             user_share: OnceLock::new(),
         });
@@ -148,6 +196,17 @@ impl ConnectionTable {
         if let Some(slot) = owners.remove(id) {
             slot.evicted.cancel();
             self.metrics.evicted.inc();
+        }
+    }
+
+    fn evict_stuck(&self) {
+        let established = &mut self.table.lock().established;
+        let stuck = established.by_id.iter().filter(|(_, (_, slot))| {
+            slot.output.lock().moved_at.is_some_and(|at| at.elapsed() > SEND_TIMEOUT)
+        });
+
+        for id in Vec::from_iter(stuck.map(|(id, _)| *id)) {
+            self.evict(established, id);
         }
     }
 
@@ -349,12 +408,50 @@ impl Admission {
     /// Counts memory of this connection against the port's limit, until the returned guard is dropped. A guard that is
     /// created while the connection is anonymous never counts anything.
     pub fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
-        Charge::new(self, bytes, false)
+        Charge::new(self, bytes, Use::Other)
     }
 
     /// Like [`Admission::charge`], for received bytes that are not decoded yet. These also count in [`Admission::unread_bytes`].
     pub fn charge_unread(self: &Arc<Self>, bytes: usize) -> Charge {
-        Charge::new(self, bytes, true)
+        Charge::new(self, bytes, Use::Unread)
+    }
+
+    /// Like [`Admission::charge`], for bytes that wait for the client to read them.
+    pub fn charge_output(self: &Arc<Self>, bytes: usize) -> Charge {
+        Charge::new(self, bytes, Use::Output)
+    }
+
+    /// Whether large messages may be queued for this client. Output may take half of the port's memory, and each owner may
+    /// hold as much of that half as is still free.
+    pub(crate) fn has_output_room(&self) -> bool {
+        let own = self.slot.user_share.get().map_or(0, |share| share.output_bytes.load(Relaxed));
+        let free = (self.port.limits.bytes_max / 2).saturating_sub(self.port.output_bytes.load(Relaxed));
+
+        own <= free
+    }
+
+    /// Waits for [`Self::has_output_room`]. Closes the stuck connections that hold the room.
+    pub(crate) async fn wait_for_output_room(&self) {
+        while !self.has_output_room() {
+            if self.port.stuck_searches.allow().is_some() {
+                self.port.evict_stuck();
+            }
+            tokio::time::sleep(ROOM_CHECK_INTERVAL).await;
+        }
+    }
+
+    fn record_output(&self, previous_bytes: usize, bytes: usize) {
+        let change = bytes.wrapping_sub(previous_bytes);
+        self.port.output_bytes.fetch_add(change, Relaxed);
+        if let Some(share) = self.slot.user_share.get() {
+            share.output_bytes.fetch_add(change, Relaxed);
+        }
+
+        let mut output = self.slot.output.lock();
+        output.bytes = output.bytes.wrapping_add(change);
+        if bytes < previous_bytes || output.moved_at.is_none() {
+            output.moved_at = (output.bytes > 0).then(Instant::now);
+        }
     }
 
     /// Number of received bytes that are not decoded yet.
@@ -399,15 +496,22 @@ pub fn spawn_for_client(admission: Arc<Admission>, work: impl Future<Output = ()
 pub struct Charge {
     admission: Arc<Admission>,
     bytes: usize,
-    is_unread: bool,
+    used_for: Use,
     /// The memory of anonymous connections has limits of its own, and does not count against the port's.
     is_established: bool,
 }
 
+#[derive(Clone, Copy)]
+enum Use {
+    Unread,
+    Output,
+    Other,
+}
+
 impl Charge {
-    fn new(admission: &Arc<Admission>, bytes: usize, is_unread: bool) -> Self {
+    fn new(admission: &Arc<Admission>, bytes: usize, used_for: Use) -> Self {
         let is_established = admission.is_established();
-        let mut charge = Self { admission: Arc::clone(admission), bytes: 0, is_unread, is_established };
+        let mut charge = Self { admission: Arc::clone(admission), bytes: 0, used_for, is_established };
         charge.set(bytes);
         charge
     }
@@ -426,8 +530,10 @@ impl Charge {
         // Atomic addition wraps, so adding the wrapped difference also subtracts.
         let change = bytes.wrapping_sub(previous_bytes);
         let Admission { port, slot, unread_bytes, .. } = &*self.admission;
-        if self.is_unread {
-            unread_bytes.fetch_add(change, Relaxed);
+        match self.used_for {
+            Use::Unread => _ = unread_bytes.fetch_add(change, Relaxed),
+            Use::Output => self.admission.record_output(previous_bytes, bytes),
+            Use::Other => {}
         }
         slot.bytes.fetch_add(change, Relaxed);
         let total = port.bytes.fetch_add(change, Relaxed).wrapping_add(change);

@@ -13,7 +13,7 @@ pub struct Chunk {
 impl Chunk {
     /// Counts `bytes` against the limit of this connection.
     pub fn new(bytes: Bytes, admission: &Arc<Admission>) -> Self {
-        Self { _charge: admission.charge(bytes.len()), bytes }
+        Self { _charge: admission.charge_output(bytes.len()), bytes }
     }
 }
 

@@ -88,6 +88,7 @@ impl Port {
             // `certified` is set if that handshake used mutual TLS.
             let origin =
                 Origin { remote: info.remote, protocol, tls: tls.is_some() || info.certified.is_some() };
+            stop.run_until_cancelled(connection_table.wait_for_logins()).await;
             let admission = connection_table.admit(info.source(), origin);
             tasks.spawn(serve_connection(socket, admission, tls.clone(), handler.clone()));
         }

@@ -5,7 +5,7 @@
 //! turn waits here instead of in Tokio's queue. Without authentication, each source address counts as a user.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -23,6 +23,8 @@ const BLOCK_READS_MAX: usize = 16;
 pub(super) struct UserShare {
     turns: Semaphore,
     pub(super) block_reads: Arc<Semaphore>,
+    /// The bytes that wait for the user's clients to read them.
+    pub(super) output_bytes: AtomicUsize,
     /// The time that the user's tasks have run since one of them last yielded.
     used_nanos: AtomicU64,
 }
@@ -33,6 +35,7 @@ impl UserShare {
         Self {
             turns: Semaphore::new(threads * TURNS_PER_THREAD),
             block_reads: Arc::new(Semaphore::new(BLOCK_READS_MAX)),
+            output_bytes: AtomicUsize::new(0),
             used_nanos: AtomicU64::new(0),
         }
     }

@@ -45,6 +45,8 @@ pub(crate) struct GroupStats {
     pub(crate) time_ahead: Duration,
     /// Number of this node's operations that the group has not answered yet.
     pub(crate) pending_operations: usize,
+    /// The estimated memory of the group's state.
+    pub(crate) memory_bytes: u64,
     /// The stats of the shard's topics and subscriptions. Empty for group 0.
     pub(crate) shard: ShardStats,
     pub(crate) subscriptions: SubscriptionReport,

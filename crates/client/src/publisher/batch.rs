@@ -207,20 +207,46 @@ impl Batch {
     /// order.
     pub(super) fn expire(&mut self, now: Instant, error: &PublishError) -> Permits {
         let expired = self.waiters.iter().take_while(|w| w.deadline <= now).count();
-        let freed = permits_of(&self.waiters[..expired]);
-        self.waiters.drain(..expired).for_each(|mut waiter| waiter.complete(Err(error.clone())));
-        self.messages.drain(..freed.messages.min(self.messages.len()));
-        let mut remaining = freed.messages;
-        while let Some(run) = self.runs.front_mut() {
-            let expired_in_run = remaining.min(run.messages);
-            run.messages -= expired_in_run;
-            remaining -= expired_in_run;
-            if run.messages > 0 {
-                break;
-            }
-            self.runs.pop_front();
+        self.split_off_front(expired).fail_all(error)
+    }
+
+    /// If the batch has more than `messages_max` messages, removes the first publish calls and returns them as a smaller batch.
+    /// The messages of one call stay together.
+    pub(super) fn split_at_most(&mut self, messages_max: usize) -> Option<Self> {
+        if self.messages.len() <= messages_max || self.waiters.len() == 1 {
+            return None;
         }
-        freed
+
+        let mut count = 0;
+        let fitting = self.waiters.iter().take_while(|waiter| {
+            count += waiter.count as usize;
+            count <= messages_max
+        });
+        Some(self.split_off_front(fitting.count().max(1)))
+    }
+
+    /// Removes the first waiters with their messages.
+    fn split_off_front(&mut self, waiter_count: usize) -> Self {
+        let mut front = Self::new(self.mandatory);
+        front.waiters = self.waiters.drain(..waiter_count).collect();
+
+        let mut remaining = permits_of(&front.waiters).messages.min(self.messages.len());
+        front.messages = self.messages.drain(..remaining).collect();
+        front.bytes = front.messages.iter().map(Encoded::len).sum();
+        self.bytes = self.bytes.saturating_sub(front.bytes);
+
+        while remaining > 0
+            && let Some(run) = self.runs.front_mut()
+        {
+            let messages = remaining.min(run.messages);
+            front.runs.push_back(Run { topic: run.topic.clone(), messages, has_id: run.has_id });
+            run.messages -= messages;
+            remaining -= messages;
+            if run.messages == 0 {
+                self.runs.pop_front();
+            }
+        }
+        front
     }
 
     /// Sends each waiter the outcome of its run, and returns the batch's window capacity.

@@ -112,7 +112,10 @@ impl Driver {
     async fn connect_and_run(&mut self) -> Result<(), Refusal> {
         if self.unconfirmed.session().is_none() {
             match self.open_session().await {
-                Ok(opened) => self.begin_session(opened.session, &opened.leader),
+                Ok(opened) => {
+                    self.shared.queue.lock().limit_requests(opened.batch_messages_max);
+                    self.begin_session(opened.session, &opened.leader);
+                }
                 Err(CallError::TimedOut { last, .. }) => return Err(last),
                 Err(CallError::Refused(refusal)) => {
                     self.fail_waiting(&refusal);
@@ -251,6 +254,8 @@ impl Driver {
     }
 
     fn handle_response(&mut self, response: v1::PublishResponse) -> Result<(), Refusal> {
+        self.shared.queue.lock().limit_requests(response.batch_messages_max);
+
         let extra_outcomes = response.extra_outcomes;
         let outcomes = match response.outcome {
             Some(publish_response::Outcome::Error(error)) if extra_outcomes.is_empty() => {

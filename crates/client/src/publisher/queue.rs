@@ -22,6 +22,8 @@ pub(super) struct Queue {
     /// A producer's next sequence number. `None` for a publisher, whose task assigns the numbers.
     next_sequence: Option<u64>,
     mandatory: bool,
+    /// The most messages in one request, as the cluster has last advised.
+    messages_max: Option<usize>,
 }
 
 impl Queue {
@@ -108,8 +110,17 @@ impl Queue {
         self.batches.front().is_some_and(Batch::is_small) && !self.closed && !self.is_first_full()
     }
 
+    /// Limits the requests that are taken from now on. 0 changes nothing.
+    pub(super) fn limit_requests(&mut self, messages_max: u32) {
+        if messages_max > 0 {
+            self.messages_max = Some(messages_max as usize);
+        }
+    }
+
     pub(super) fn take(&mut self) -> Option<Batch> {
-        self.batches.pop_front()
+        let first = self.batches.front_mut()?;
+
+        self.messages_max.and_then(|max| first.split_at_most(max)).or_else(|| self.batches.pop_front())
     }
 
     /// Removes all batches.
@@ -246,6 +257,21 @@ mod tests {
         assert!(sizes(&mut queue).iter().all(|&n| n * 60_000 <= BATCH_BYTES_MAX));
         [10, SEPARATE_REQUEST_BYTES, 10].into_iter().for_each(|bytes| drop(put(&mut queue, "a", bytes, now)));
         assert_eq!(sizes(&mut queue), [1, 1, 1]);
+    }
+
+    #[test]
+    fn queued_batch_is_split_as_the_cluster_advises() {
+        let mut queue = Queue::default();
+        for topic in ["a", "a", "a", "b", "b"] {
+            drop(put(&mut queue, topic, 1, Instant::now()));
+        }
+
+        queue.limit_requests(2);
+
+        let requests = std::iter::from_fn(|| queue.take()).map(|batch| batch.request());
+        let shapes =
+            requests.map(|one| format!("{} {}+{}", one.topic, one.messages.len(), one.extra_topics.len()));
+        assert_eq!(Vec::from_iter(shapes), ["a 2+0", "a 1+1", "b 1+0"]);
     }
 
     #[test]

@@ -205,7 +205,7 @@ impl FakeNode {
             Err(refusal) => topic_outcome::Outcome::Error(error_of(&refusal)),
         });
         let extra_outcomes = more.map(|outcome| v1::TopicOutcome { outcome: Some(outcome) }).collect();
-        Ok(Some(v1::PublishResponse { sequence, outcome, extra_outcomes }))
+        Ok(Some(v1::PublishResponse { sequence, outcome, extra_outcomes, batch_messages_max: 0 }))
     }
 }
 
@@ -219,7 +219,7 @@ impl Publisher for FakeNode {
         state.last_session += 1;
         let session = state.last_session;
         state.sessions.insert(session, Vec::new());
-        Ok(Response::new(v1::OpenSessionResponse { session, timeout_ms: 1_000, leader: String::new() }))
+        Ok(Response::new(v1::OpenSessionResponse { session, timeout_ms: 1_000, ..Default::default() }))
     }
 
     async fn open_producer(

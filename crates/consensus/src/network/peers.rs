@@ -4,16 +4,19 @@
 //! requests for another cluster, node or incarnation. A node gets a new incarnation with each new data
 //! directory.
 
+use super::client::stub;
 use crate::options::ConsensusOptions;
 use crate::tick_schedule::TickSchedule;
 use parking_lot::Mutex;
 use quorate_types::{ClusterId, Reason, Refusal, Voter};
-use quorate_wire::peer::Link;
+use quorate_wire::peer::{IdleGroup, IdleGroups, Link};
 use quorate_wire::{Connect, LogLimit, Traffic, member, status_of, voter};
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Once};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
 use tonic::Status;
 use tonic::transport::Channel;
 
@@ -25,6 +28,8 @@ pub(crate) struct Peers {
     pub(crate) options: Arc<ConsensusOptions>,
     /// The schedule on which all groups of this node send heartbeats.
     pub(crate) tick_schedule: TickSchedule,
+    /// The number of groups on this node, as of the last heartbeats.
+    pub(crate) group_count: AtomicUsize,
     append_connections: Arc<Semaphore>,
     limit_warning: Once,
     /// Limits the warnings about requests that cannot be decoded, because their sender retries at once.
@@ -45,6 +50,7 @@ impl Peers {
             connect,
             append_connections: Arc::new(Semaphore::new(options.append_connections_max)),
             limit_warning: Once::new(),
+            group_count: AtomicUsize::new(0),
             malformed_requests: LogLimit::per_second(1),
             options: Arc::new(options),
             tick_schedule: TickSchedule::start(),
@@ -79,6 +85,19 @@ impl Peers {
         channels.insert(key, channel.clone());
 
         Ok(channel)
+    }
+
+    /// Returns the groups that `target` confirms, or `None` if it does not answer within a lease.
+    pub(crate) async fn shared_heartbeat(
+        &self,
+        target: Voter,
+        address: &str,
+        groups: Vec<IdleGroup>,
+    ) -> Option<Vec<IdleGroup>> {
+        let mut client = stub(self.channel(address, Traffic::Control).ok()?);
+        let call = client.shared_heartbeat(IdleGroups { link: Some(self.link(target)), groups });
+
+        Some(timeout(self.options.election_timeout_max, call).await.ok()?.ok()?.into_inner().groups)
     }
 
     /// Returns the link from this node to `target`.

@@ -8,16 +8,18 @@ use super::repair_requests::find_entry;
 use super::snapshot_receiver::{InstallTarget, receive_snapshot};
 use crate::codec::{self, DecodeError};
 use crate::group::Group;
+use crate::heartbeats;
 use crate::registry::RegistryState;
 use crate::repair::is_blocked_by_damage;
-use crate::type_config::{Raft, log_id};
+use crate::type_config::{Raft, log_id, raft_log_id};
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::BoxStream;
+use openraft::async_runtime::WatchReceiver;
 use quorate_types::{GroupId, LogId};
 use quorate_wire::peer::raft_server::{self, RaftServer};
 use quorate_wire::peer::{
-    FindEntryRequest, FindEntryResponse, Frame, SnapshotFrame, SnapshotReply, snapshot_frame,
+    FindEntryRequest, FindEntryResponse, Frame, IdleGroups, SnapshotFrame, SnapshotReply, snapshot_frame,
 };
 use quorate_wire::{PEER_BYTES_MAX, voter as voter_of};
 use std::sync::Arc;
@@ -125,7 +127,16 @@ impl raft_server::Raft for RaftService {
     async fn pre_vote(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let (group, vote) = self.accept(request, codec::decode_vote_request)?;
         let raft = raft_if_eligible(&group, vote.last_log_id.as_ref().map(log_id))?;
-        let response = raft.pre_vote(vote).await.map_err(stopped)?;
+        let own_vote = raft.server_metrics().borrow_watched().vote;
+
+        // A leader that campaigns has given up its lease.
+        let is_leased = vote.vote.leader_id.voted_for != own_vote.leader_id.voted_for
+            && group.idleness().holds_lease(own_vote.leader_id.term);
+        let response = if is_leased {
+            codec::VoteResponse::new(own_vote, group.replica().storage.last().map(raft_log_id), false)
+        } else {
+            raft.pre_vote(vote).await.map_err(stopped)?
+        };
         Ok(Response::new(response_frame(codec::encode_vote_response(&response))))
     }
 
@@ -135,6 +146,15 @@ impl raft_server::Raft for RaftService {
         let raft = raft_if_eligible(&group, group.replica().storage.last())?;
         let response = raft.handle_transfer_leader(transfer).await.map_err(stopped)?;
         Ok(Response::new(response_frame(codec::encode_transfer_response(&response))))
+    }
+
+    async fn shared_heartbeat(&self, request: Request<IdleGroups>) -> Result<Response<IdleGroups>, Status> {
+        let IdleGroups { link, mut groups } = request.into_inner();
+        self.registry.peers.check_link(link.as_ref())?;
+        let leader = voter_of(&link.and_then(|link| link.source).ok_or_else(missing_link)?);
+
+        groups.retain(|position| heartbeats::receive(&self.registry, leader, *position));
+        Ok(Response::new(IdleGroups { link: None, groups }))
     }
 
     async fn send_snapshot(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {

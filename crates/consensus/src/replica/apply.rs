@@ -122,6 +122,7 @@ impl Replica {
         new_state.snapshot_delay = snapshot_delay(self.me.node);
         new_state.drop_guards = state.drop_guards;
         new_state.is_running = state.is_running;
+        new_state.is_poisoned = state.is_poisoned;
         new_state.stored_snapshot = (!state.is_running).then(|| (meta.clone(), image));
         *state = new_state;
         self.publish_progress(state, last.index);

@@ -21,19 +21,21 @@ pub use hash_history::StateHash;
 pub use image::FrozenState;
 pub(crate) use image::{Image, LogRetentionGuard, live_blocks_of};
 
+use crate::blocking;
 use crate::codec;
 use crate::effects::{EffectSink, GroupEvent};
 use crate::error::StartError;
 use crate::options::ConsensusOptions;
 use crate::type_config::{SnapshotMeta, StoredMembership, raft_log_id};
 use hash_history::HashHistory;
+use parking_lot::{Mutex, MutexGuard};
 use quorate_machine::{History, Machine, Shard};
 use quorate_storage::{GroupStorage, Row, StorageError};
 use quorate_types::simulation::{self, Fact};
 use quorate_types::{GroupId, LogId, Voter};
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::ops::{Deref, DerefMut};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -45,7 +47,6 @@ pub(crate) struct Replica {
     pub(crate) storage: GroupStorage,
     pub(crate) options: Arc<ConsensusOptions>,
     effects: Arc<dyn EffectSink>,
-    /// The standard mutex, because its poisoning keeps a state that a panic left half-changed from reaching the disk.
     state: Mutex<State>,
     /// Serializes checkpoints and snapshot installs, so that they reach the disk in order.
     write_lock: Arc<tokio::sync::Mutex<()>>,
@@ -67,6 +68,8 @@ pub(crate) struct Replica {
     pub(crate) log_released: Arc<Notify>,
     /// This replica's share of [`ConsensusOptions::tail_bytes`].
     pub(crate) tail_bytes: AtomicU64,
+    /// See [`Shard::bindings_added`].
+    pub(crate) bindings_added: AtomicU64,
 }
 
 /// The state that changes as entries are applied. Locked for one entry at a time, and never across an await.
@@ -109,6 +112,31 @@ struct State {
     stored_snapshot: Option<(SnapshotMeta, Arc<Image>)>,
     /// Whether openraft has finished starting.
     is_running: bool,
+    /// A panic may have left the state half-changed, so it must not reach the disk.
+    is_poisoned: bool,
+}
+
+/// The locked [`State`]. A panic poisons it, as with the standard mutex, which cannot wait for a limited time.
+struct StateGuard<'a>(MutexGuard<'a, State>);
+
+impl Deref for StateGuard<'_> {
+    type Target = State;
+
+    fn deref(&self) -> &State {
+        &self.0
+    }
+}
+
+impl DerefMut for StateGuard<'_> {
+    fn deref_mut(&mut self) -> &mut State {
+        &mut self.0
+    }
+}
+
+impl Drop for StateGuard<'_> {
+    fn drop(&mut self) {
+        self.0.is_poisoned |= std::thread::panicking();
+    }
 }
 
 impl Replica {
@@ -147,6 +175,7 @@ impl Replica {
             storage,
             effects,
             tail_bytes: AtomicU64::new(options.tail_bytes),
+            bindings_added: AtomicU64::new(0),
             options,
             state: Mutex::new(state),
             write_lock: Arc::default(),
@@ -168,8 +197,9 @@ impl Replica {
 
     /// Unlocks the state, then publishes the applied index and the values that the leader derives from the state. The
     /// leader's background tasks are woken only if their value changed, which is rare.
-    fn publish_progress(&self, state: MutexGuard<'_, State>, applied: u64) {
+    fn publish_progress(&self, state: StateGuard<'_>, applied: u64) {
         let shard = state.machine.shard();
+        self.bindings_added.store(shard.map_or(0, Shard::bindings_added), Ordering::Relaxed);
         let scan_pending = shard.is_some_and(Shard::has_scan);
         let reads_pending =
             shard.is_some_and(|shard| shard.has_pending_dead_letters() || shard.has_unmeasured());
@@ -191,11 +221,9 @@ impl Replica {
 
     /// Like [`Self::read`], but also passes the history of recently settled messages.
     pub(crate) fn read_with_history<R>(&self, query: impl FnOnce(&Machine, &History) -> R) -> R {
-        let state = self.lock();
         // A reader cannot leave the state half-changed, so its panic must not poison the lock and stop the replica.
-        let result = catch_unwind(AssertUnwindSafe(|| query(&state.machine, &state.history)));
-        drop(state);
-        result.unwrap_or_else(|panic| resume_unwind(panic))
+        let state = blocking::lock(&self.state);
+        query(&state.machine, &state.history)
     }
 
     /// Calls `query` with the state hashes after earlier entries.
@@ -246,14 +274,14 @@ impl Replica {
     }
 
     /// Locks the state, even if a panic has poisoned the lock. A poisoned replica stops at its next entry.
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> StateGuard<'_> {
+        StateGuard(blocking::lock(&self.state))
     }
 
     /// Locks the state to apply an entry or write a checkpoint. Fails if a panic may have left the state half-changed.
     /// The next start then continues from the last checkpoint.
-    fn lock_unpoisoned(&self) -> Result<MutexGuard<'_, State>, StorageError> {
-        self.state.lock().map_err(|_| StorageError::Panicked)
+    fn lock_unpoisoned(&self) -> Result<StateGuard<'_>, StorageError> {
+        Some(self.lock()).filter(|state| !state.is_poisoned).ok_or(StorageError::Panicked)
     }
 }
 
@@ -299,6 +327,7 @@ impl State {
             log_guards: Vec::new(),
             stored_snapshot: None,
             is_running: false,
+            is_poisoned: false,
         }
     }
 

@@ -401,7 +401,7 @@ async fn snapshot_of_a_removed_group_leaves_no_file() {
     let mut fixture = Fixture::new().await;
     fixture.publish(b"x").await;
     fixture.replica.checkpoint().await.unwrap();
-    let mut builder = StateMachine { replica: Arc::clone(&fixture.replica) }.get_snapshot_builder().await;
+    let mut builder = StateMachine::new(Arc::clone(&fixture.replica)).get_snapshot_builder().await;
     fixture.storage.remove_group(GROUP).await.unwrap();
     assert!(builder.build_snapshot().await.is_err());
     assert_eq!(fixture.storage.group(GROUP).snapshot().await.unwrap(), None);

@@ -14,7 +14,7 @@ use quorate_wire::v1::consume_response::Response;
 use quorate_wire::{REASON_KEY, refusal_of, v1};
 use std::collections::VecDeque;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 use tonic::Streaming;
 
 /// Limits of one response, in bytes and messages. Large enough to be efficient, and small enough to keep latency low. A
@@ -28,6 +28,9 @@ const UNANSWERED_MAX: usize = 1_024;
 /// How often to check whether a consumer that has reached its `messages_max` has settled all of its messages.
 const FINISHED_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
+/// Messages are released to other consumers if the client reads no response for this long. A response can have a megabyte.
+const STALL_TIME: Duration = Duration::from_secs(1);
+
 /// The stream of an attached consumer.
 pub(super) struct Connection {
     consumer: Consumer,
@@ -40,6 +43,9 @@ pub(super) struct Connection {
     /// The credit change in flight. No further request is read until it completes.
     pending_credit: Option<BoxFuture<'static, bool>>,
     flow: Flow,
+
+    /// When the messages that wait for the client are released.
+    stall_at: Option<Instant>,
     /// Number of messages that may still be sent to the consumer.
     remaining: u64,
     /// The credit was set to 0, because the consumer has stopped deliveries or has reached its `messages_max`.
@@ -64,6 +70,8 @@ enum Flow {
     Stopped,
     /// The new credit is being committed. No request is read until then, so deliveries wait: the client could not stop them.
     Resuming,
+    /// The client reads nothing, or the node has no room for its messages. The credit is 0 until that changes.
+    Stalled,
 }
 
 impl Connection {
@@ -78,6 +86,7 @@ impl Connection {
             pending_credit: None,
 
             flow: Flow::Sending,
+            stall_at: None,
             remaining: if attach.messages_max == 0 { u64::MAX } else { attach.messages_max },
             is_credit_zeroed: false,
             is_input_closed: false,
@@ -119,10 +128,20 @@ impl Connection {
                 return Ok(if self.outbox.tx.is_closed() { End::Disconnected } else { End::Finished });
             }
 
-            let may_read = self.may_read_request();
             let has_runs = self.consumer.has_runs();
             let may_deliver = self.flow == Flow::Sending && self.remaining > 0;
-            let has_output = !self.answers.is_empty() || (may_deliver && has_runs);
+            let is_caught_up = may_deliver && !has_runs && self.pending_credit.is_none();
+            if is_caught_up {
+                Box::pin(self.adapt_credit()).await?;
+            }
+
+            let may_read = self.may_read_request();
+            let may_restart = self.may_restart();
+            let has_output = !self.answers.is_empty() || (may_deliver && has_runs) || may_restart;
+            let is_blocked = may_deliver && has_runs && self.outbox.tx.capacity() == 0;
+            self.stall_at = is_blocked.then(|| self.stall_at.unwrap_or_else(|| Instant::now() + STALL_TIME));
+            let check_at = self.consumer.next_check().filter(|_| is_caught_up && self.flow == Flow::Sending);
+            let room = (self.flow == Flow::Stalled && !may_restart).then(|| self.consumer.room());
 
             tokio::select! {
                 biased;
@@ -151,7 +170,10 @@ impl Connection {
                         drop(slot.send(outgoing));
                     }
                 }
+                Some(()) = OptionFuture::from(self.stall_at.map(sleep_until)) => Box::pin(self.stall()).await?,
                 ready = self.consumer.ready(), if !has_runs => ready?,
+                Some(()) = OptionFuture::from(check_at.map(|at| Box::pin(sleep_until(at)))) => {}
+                Some(()) = OptionFuture::from(room) => {}
                 // Poll, because the connection is not notified when a commit settles its messages or their leases
                 // expire.
                 () = sleep(FINISHED_CHECK_INTERVAL), if self.remaining == 0 => {}
@@ -167,7 +189,7 @@ impl Connection {
         }
 
         let has_reached_limit = self.remaining == 0 && self.flow != Flow::Stopped;
-        self.is_input_closed || (has_reached_limit && !self.consumer.holds_sent_messages())
+        self.is_input_closed || (has_reached_limit && self.consumer.held() == 0)
     }
 
     fn may_read_request(&self) -> bool {
@@ -175,6 +197,32 @@ impl Connection {
             && self.pending_credit.is_none()
             && !self.settles.is_full()
             && self.settles.len() + self.answers.len() < UNANSWERED_MAX
+    }
+
+    fn may_restart(&self) -> bool {
+        self.flow == Flow::Stalled && !self.consumer.waits_for_room()
+    }
+
+    /// Called when no granted message can be read.
+    async fn adapt_credit(&mut self) -> Result<(), Refusal> {
+        if self.consumer.release_deadline().is_some_and(|at| at <= Instant::now()) {
+            return self.stall().await;
+        }
+
+        let before = self.consumer.credit();
+        self.consumer.record_caught_up(Consumer::outstanding);
+
+        let credit = self.consumer.credit();
+        if credit != before {
+            self.consumer.change_credit(credit).await?.await?;
+        }
+        Ok(())
+    }
+
+    async fn stall(&mut self) -> Result<(), Refusal> {
+        self.flow = Flow::Stalled;
+        self.consumer.change_credit(0).await?.await?;
+        self.consumer.release_unsent().await
     }
 
     fn check_permission(&mut self) -> Result<(), Refusal> {
@@ -191,6 +239,13 @@ impl Connection {
     /// Builds the next response. Answers have priority over deliveries, because the client may be waiting for a settle
     /// result.
     async fn next_response(&mut self) -> Result<Option<Outgoing>, Refusal> {
+        self.stall_at = None;
+        if self.may_restart() {
+            self.flow = Flow::Resuming;
+            self.consumer.restart(self.consumer.held());
+            self.submit_credit()?;
+        }
+
         match self.answers.pop_front() {
             Some(answer) => Ok(Some(answer)),
             None => self.next_deliveries().await,
@@ -269,7 +324,13 @@ impl Connection {
             self.consumer.extend_unsent();
         }
 
-        let credit = if self.is_credit_zeroed { 0 } else { credit };
+        self.consumer.request_credit(credit);
+        self.submit_credit()
+    }
+
+    fn submit_credit(&mut self) -> Result<(), Refusal> {
+        let credit =
+            if self.is_credit_zeroed || self.flow == Flow::Stalled { 0 } else { self.consumer.credit() };
         self.pending_credit = Some(self.consumer.set_credit(credit)?);
         Ok(())
     }

@@ -41,7 +41,7 @@ impl Outbox {
 
     /// Prepares a response for the queue, and counts its memory from now on. See [`Outgoing::written`].
     pub(super) fn outgoing(&self, response: Response, written: u64) -> Outgoing {
-        let charge = self.admission.charge(memory_bytes(&response));
+        let charge = self.admission.charge_output(memory_bytes(&response));
         Outgoing { response: Ok(v1::ConsumeResponse { response: Some(response) }), written, charge }
     }
 

@@ -8,6 +8,7 @@ use h2::{RecvStream, SendStream};
 use http_body::Body as _;
 use quorate_broker::{Admission, Authenticated, Chunk};
 use quorate_wire::InProcess;
+use quorate_wire::unbuffered_stream::Unbuffered;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use tower::ServiceExt;
 pub(super) const CALL_BYTES: usize = 8 << 10;
 
 /// tonic keeps a buffer of the size of a stream's largest response. Only a quarter of it is counted, so that the default limit
-/// has room for more than a thousand idle consumers that once received a full response.
+/// has room for more than a thousand idle readers that once received a full response.
 const ENCODE_BUFFER_DIVISOR: usize = 4;
 
 /// Runs a call until its response is complete or the client cancels it.
@@ -61,14 +62,16 @@ async fn answer(
         reset = poll_fn(|cx| respond.poll_reset(cx)) => return Err(reset?.into()),
     };
     let (head, body) = response.into_parts();
+    let keeps_buffer = head.extensions.get::<Unbuffered>().is_none();
     let is_complete = body.is_end_stream();
     let stream = respond.send_response(Response::from_parts(head, ()), is_complete)?;
-    if is_complete { Ok(()) } else { send_body(body, stream, admission).await }
+    if is_complete { Ok(()) } else { send_body(body, stream, keeps_buffer, admission).await }
 }
 
 async fn send_body(
     mut body: Body,
     mut stream: SendStream<Chunk>,
+    keeps_buffer: bool,
     admission: &Arc<Admission>,
 ) -> Result<(), h2::Error> {
     let mut encode_buffer = admission.charge(0);
@@ -89,7 +92,9 @@ async fn send_body(
         match frame.into_data() {
             Ok(bytes) if bytes.is_empty() => {}
             Ok(bytes) => {
-                encode_buffer.raise_to(bytes.len() / ENCODE_BUFFER_DIVISOR);
+                if keeps_buffer {
+                    encode_buffer.raise_to(bytes.len() / ENCODE_BUFFER_DIVISOR);
+                }
                 let chunk = Chunk::new(bytes, admission);
                 wait_for_window(&mut stream).await?;
                 stream.send_data(chunk, false)?;

@@ -56,7 +56,8 @@ async fn submit(shard: &Arc<ShardClient>, request: v1::PublishRequest) -> Pendin
     // The publish may wait for a quota, and only the encoded messages are needed.
     drop(request);
 
-    Pending { group: shard.location().group, publish: Ok(shard.publish(encoded, sequence).await) }
+    let publish = Ok(shard.publish(encoded, sequence).await);
+    Pending { group: shard.location().group, batch_messages_max: shard.batch_messages_max(), publish }
 }
 
 /// The topics to which the client may not publish, by their index. The other topics of the request are still stored.

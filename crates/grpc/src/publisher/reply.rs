@@ -11,6 +11,8 @@ use std::time::Duration;
 pub(super) struct Pending {
     /// The group that receipts name.
     pub(super) group: GroupId,
+    /// The advice for the next request, or 0 for none.
+    pub(super) batch_messages_max: u32,
     pub(super) publish: Result<PendingPublish, Refusal>,
 }
 
@@ -18,7 +20,7 @@ impl Pending {
     /// A request that has reached no shard.
     pub(super) fn refused(client: &Client, refusal: Refusal) -> Self {
         client.report_refused_publish(&refusal);
-        Self { group: GroupId::SYSTEM, publish: Err(refusal) }
+        Self { group: GroupId::SYSTEM, batch_messages_max: 0, publish: Err(refusal) }
     }
 
     pub(super) fn early_refusal(&self) -> Option<&Refusal> {
@@ -34,7 +36,7 @@ impl Pending {
             Ok(publish) => publish.outcome().await,
             Err(refusal) => Err(refusal),
         };
-        Outcomes::new(self.group, result)
+        Outcomes::new(self.group, self.batch_messages_max, result)
     }
 }
 
@@ -42,19 +44,20 @@ impl Pending {
 pub(super) struct Outcomes {
     pub(super) first: Result<v1::Receipt, Refusal>,
     more: Vec<Result<v1::Receipt, Refusal>>,
+    batch_messages_max: u32,
 }
 
 impl Outcomes {
-    fn new(group: GroupId, result: Result<Published, Refusal>) -> Self {
+    fn new(group: GroupId, batch_messages_max: u32, result: Result<Published, Refusal>) -> Self {
         let Published { outcomes, log_id } = match result {
             Ok(published) => published,
-            Err(refusal) => return Self { first: Err(refusal), more: Vec::new() },
+            Err(refusal) => return Self { first: Err(refusal), more: Vec::new(), batch_messages_max },
         };
 
         let mut receipts = outcomes.into_iter().map(|outcome| Ok(receipt(group, outcome?, log_id)));
         // A commit that only settles gets an empty receipt.
         let first = receipts.next().unwrap_or_else(|| Ok(receipt(group, Appended::default(), log_id)));
-        Self { first, more: receipts.collect() }
+        Self { first, more: receipts.collect(), batch_messages_max }
     }
 
     /// The refusal, if it is the only outcome of the request.
@@ -73,7 +76,12 @@ impl Outcomes {
             Err(refusal) => topic_outcome::Outcome::Error(error_of(&refusal)),
         };
         let more = self.more.into_iter().map(|more| v1::TopicOutcome { outcome: Some(outcome(more)) });
-        v1::PublishResponse { sequence, outcome: Some(first), extra_outcomes: more.collect() }
+        v1::PublishResponse {
+            sequence,
+            outcome: Some(first),
+            extra_outcomes: more.collect(),
+            batch_messages_max: self.batch_messages_max,
+        }
     }
 }
 
@@ -107,7 +115,7 @@ mod tests {
             log_id: LogId { term: 2, index: 9 },
         };
 
-        let Outcomes { first, more } = Outcomes::new(GroupId::new(1), Ok(published));
+        let Outcomes { first, more, .. } = Outcomes::new(GroupId::new(1), 0, Ok(published));
 
         let receipts =
             [first].into_iter().chain(more).flatten().map(|one| (one.duplicate, one.term, one.index));

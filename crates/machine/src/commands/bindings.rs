@@ -26,6 +26,7 @@ impl Shard {
         ctx: &mut Context,
     ) -> Reply {
         let id = self.subscription_id(name)?;
+        self.check_binding_cost(self.unbound_selectors(topic, name, selectors), ctx)?;
         if create_topic && self.find_topic(topic.as_str()).is_none() {
             self.check_binding_to_new_topic(topic, id, selectors, start, ctx)?;
         }
@@ -71,6 +72,19 @@ impl Shard {
         let topic = topic.id;
         self.start_backfill((topic, id), from, ctx);
         Ok(Answer::Done)
+    }
+
+    /// The selectors that do not bind this topic to this subscription yet.
+    pub(crate) fn unbound_selectors<'a>(
+        &self,
+        topic: &TopicName,
+        subscription: &SubscriptionName,
+        selectors: &'a [Selector],
+    ) -> impl Iterator<Item = &'a Selector> {
+        let ends = self.find_topic(topic.as_str()).zip(self.subscription_names.get(subscription));
+        let bound = ends.and_then(|(topic, id)| topic.bindings.get(id));
+
+        selectors.iter().filter(move |selector| bound.is_none_or(|bound| !bound.contains_key(*selector)))
     }
 
     /// Makes the checks of [`Self::bind`] before the topic is created, so that a refused bind leaves no topic behind.
@@ -180,6 +194,7 @@ impl Shard {
             Invalid::ReplayWithHashRouting(from.clone())
         );
 
+        self.check_binding_cost(new_selectors.iter().copied(), ctx)?;
         let max = ctx.limits.bindings_max;
         let exceeds_limit = |count: usize| count + new_selectors.len() > max as usize;
         let outgoing: usize = source.topic_bindings.values().map(BTreeMap::len).sum();

@@ -7,7 +7,7 @@
 use super::kept_leases::KeptLeases;
 use crate::QueueType;
 use crate::config::SubscriptionKind;
-use crate::context::Context;
+use crate::context::{Context, STEPS_PER_LEASE};
 use crate::expected::Expected;
 use crate::op::applied::{Answer, Effect, Reply};
 use crate::op::settlement::LeaseRange;
@@ -165,11 +165,22 @@ impl Shard {
 
     /// Detaches a consumer and requeues its leased messages at their old positions.
     ///
-    /// Succeeds without effect if the consumer is not attached. All of its leases are requeued in this log entry; its
-    /// credit, or the limit of [`Self::pull`], bounds their number. `written` is the number of messages that its node
+    /// Succeeds without effect if the consumer is not attached. Its leases are requeued in this log entry, unless
+    /// they are too many for one operation. `written` is the number of messages that its node
     /// has written to the connection. Messages granted after those do not count as an attempt.
     pub(crate) fn detach_consumer(&mut self, id: ConsumerId, written: u64, ctx: &mut Context) -> Reply {
-        self.detach(id, written, ctx);
+        let leases_max =
+            (u64::from(ctx.limits.steps_max) / STEPS_PER_LEASE).max(ctx.limits.credit_max.into());
+        let is_large = self
+            .consumers
+            .get(&id)
+            .is_some_and(|consumer| consumer.is_closed || consumer.lease_starts.len() as u64 > leases_max);
+
+        if is_large {
+            self.detach_in_steps(id, written, ctx);
+        } else {
+            self.detach(id, written, ctx);
+        }
         Ok(Answer::Done)
     }
 
@@ -193,10 +204,9 @@ impl Shard {
     /// Replaces a consumer's credit: the most unsettled messages that it may hold.
     ///
     /// Lowering the credit below the number of messages that the consumer holds revokes no leases. The consumer
-    /// receives no more messages until it has settled enough.
+    /// receives no more messages until it has settled enough. The credit may exceed [`quorate_types::Limits::credit_max`],
+    /// because a node raises it step by step for a client without a limit.
     pub(crate) fn set_credit(&mut self, id: ConsumerId, credit: u32, ctx: &mut Context) -> Reply {
-        let max = ctx.limits.credit_max;
-        refuse_if!(credit > max, Invalid::Credit { credit, max });
         let consumer = self.consumers.get_mut(&id).ok_or(OpError::ConsumerNotFound(id))?;
         consumer.credit = credit;
         ctx.touch(consumer.row_key());

@@ -15,7 +15,7 @@ use crate::system::{NamespaceView, Placement, System};
 use quorate_types::{GroupId, NamespaceId, NamespaceName, ShardPlace, Shards};
 
 /// The most namespaces in a cluster.
-const NAMESPACES_MAX: usize = 1_000;
+const NAMESPACES_MAX: usize = 2_000;
 /// The revision of a new namespace. It is above 0, the revision of a new shard, so that the first open takes effect.
 const FIRST_REVISION: u64 = 1;
 

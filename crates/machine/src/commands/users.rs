@@ -35,13 +35,17 @@ impl System {
         }
         refuse_if!(self.users.records().len() >= USERS_MAX, Limit::Users { max: USERS_MAX });
 
-        self.put_user(user.clone(), ctx)
+        self.put_user(UserRecord { password_epoch: ctx.id.index, ..user.clone() }, ctx)
     }
 
     pub(crate) fn change_user(&mut self, name: &UserName, change: &UserChange, ctx: &mut Context) -> Reply {
         let user = self.users.get(name).ok_or_else(|| OpError::UserNotFound(name.clone()))?;
 
-        self.put_user(user.with(change), ctx)
+        let mut changed = user.with(change);
+        if changed.password != user.password && !change.keeps_logins {
+            changed.password_epoch = ctx.id.index;
+        }
+        self.put_user(changed, ctx)
     }
 
     fn put_user(&mut self, user: UserRecord, ctx: &mut Context) -> Reply {

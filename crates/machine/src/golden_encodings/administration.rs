@@ -38,6 +38,7 @@ fn user_name() -> UserName {
 
 fn user() -> UserRecord {
     UserRecord {
+        password_epoch: 7,
         name: user_name(),
         password: Some(PasswordHash("$argon2id$v=19$m=19456,t=2,p=1$c2FsdA$aGFzaA".to_owned())),
         roles: vec![role_name()],
@@ -99,6 +100,7 @@ fn access_changes() -> [AccessChange; 5] {
         tags: Some(user().tags),
         revoked: [namespace()].into(),
         granted: role().grants,
+        keeps_logins: true,
     };
     [
         AccessChange::CreateUser { user: user(), only_if_first: true },

@@ -22,9 +22,12 @@ use hash_chain::AppliedBatch;
 use quorate_types::{GroupId, Limits, LogId, Millis, ProducerName, SessionId, simulation};
 
 mod dispatch;
+mod footprint;
 mod hash_chain;
 mod load;
 mod steps;
+
+pub use footprint::{Footprint, Growth};
 
 /// The part of the state that depends on the kind of group.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -111,4 +111,8 @@ pub enum Limit {
         "the consumer cannot pull, because it holds {max} messages, which is the limit: settle some first"
     )]
     PulledMessages { max: u64 },
+    #[error(
+        "the patterns with many wildcards would have more than {max} words in this shard: use fewer wildcards, or remove such bindings"
+    )]
+    ComplexPatterns { max: u64 },
 }

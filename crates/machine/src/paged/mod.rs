@@ -91,6 +91,25 @@ impl<R: Record> PagedMap<R> {
         Some(self.pages.first_key_value()?.1.keys()?.start)
     }
 
+    /// Estimates the memory of the map from its open pages, and a sample of the packed ones.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        const SAMPLE_PAGES: usize = 8;
+
+        let open: usize = self
+            .open
+            .iter()
+            .filter_map(|open| self.pages.get(&open.bound))
+            .map(|page| page.memory_bytes())
+            .sum();
+        let packed =
+            self.pages.iter().filter(|(bound, _)| self.open.iter().all(|open| open.bound != **bound));
+        let packed_count = self.pages.len().saturating_sub(self.open.len());
+
+        let sample = packed.clone().take(SAMPLE_PAGES).chain(packed.rev().take(SAMPLE_PAGES));
+        let sample_bytes: usize = sample.map(|(_, page)| page.memory_bytes()).sum();
+        (open + sample_bytes * packed_count / (2 * packed_count.clamp(1, SAMPLE_PAGES))) as u64
+    }
+
     /// The end of the last record; 0 if the map is empty.
     pub(crate) fn end(&self) -> u64 {
         self.pages.last_key_value().and_then(|(_, page)| page.keys()).map_or(0, |keys| keys.end)

@@ -12,6 +12,11 @@ use std::ops::Range;
 /// The most records in a page. [`quorate_types::Limits::page_records_max`] can be lower.
 pub(super) const RECORDS_MAX: usize = 256;
 
+/// The row store's cache cannot keep its limit with rows above this size, and holds several versions of each. Only dead letters
+/// with long and different histories make such rows.
+const LARGE_ROW_BYTES: usize = 8 << 10;
+const LARGE_ROW_COPIES: usize = 16;
+
 /// Records with their keys, in order.
 pub(super) type OpenRecords<R> = VecDeque<(u64, R)>;
 
@@ -98,6 +103,16 @@ impl<R: Record> Page<R> {
             Form::Packed(packed) => packed.len.into(),
             Form::Open(records) => records.len(),
         }
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        size_of::<Self>()
+            + match &self.form {
+                Form::Packed(packed) => {
+                    packed.row.len() + LARGE_ROW_COPIES * packed.row.len().saturating_sub(LARGE_ROW_BYTES)
+                }
+                Form::Open(records) => records.capacity() * size_of::<(u64, R)>(),
+            }
     }
 
     /// From the key of the first record to the end of the last one. `None` if the page is empty.

@@ -1,20 +1,20 @@
 //! The set of rows (key-value records of the state) that have changed since the last checkpoint.
 
 use crate::rows::RowKey;
-use quorate_types::TopicId;
+use quorate_types::{SubscriptionId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Number of topics in one word of the bitmap.
-const TOPICS_PER_WORD: u64 = u64::BITS as u64;
+/// Number of IDs in one word of the bitmap.
+const IDS_PER_WORD: u64 = u64::BITS as u64;
 
 /// A set of row keys.
 ///
-/// Every publish changes the row of its topic, so topic rows are tracked in a bitmap. With thousands of active topics,
-/// that is much cheaper than a search in a set of keys for each publish.
+/// Every message changes the rows of its topic and its subscriptions, so those rows are tracked in bitmaps. With thousands of
+/// them, that is much cheaper than a search in a set of keys.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DirtyRows {
-    /// Words of the topic bitmap, keyed by topic id divided by [`TOPICS_PER_WORD`].
-    topics: BTreeMap<u64, u64>,
+    topics: Bitmap,
+    subscriptions: Bitmap,
     others: BTreeSet<RowKey>,
     len: usize,
 }
@@ -22,12 +22,8 @@ pub(crate) struct DirtyRows {
 impl DirtyRows {
     pub(crate) fn insert(&mut self, key: RowKey) {
         let is_new = match key {
-            RowKey::Topic(id) => {
-                let word = self.topics.entry(id.get() / TOPICS_PER_WORD).or_default();
-                let old_word = *word;
-                *word |= 1 << (id.get() % TOPICS_PER_WORD);
-                *word != old_word
-            }
+            RowKey::Topic(id) => self.topics.insert(id.get()),
+            RowKey::Subscription(id) => self.subscriptions.insert(id.get()),
             key => self.others.insert(key),
         };
         self.len += usize::from(is_new);
@@ -40,10 +36,8 @@ impl DirtyRows {
     /// Returns all keys in ascending order.
     pub(crate) fn into_keys(self) -> BTreeSet<RowKey> {
         let mut keys = self.others;
-        for (number, word) in self.topics {
-            let bits = (0..TOPICS_PER_WORD).filter(|bit| word >> bit & 1 == 1);
-            keys.extend(bits.map(|bit| RowKey::Topic(TopicId::new(number * TOPICS_PER_WORD + bit))));
-        }
+        keys.extend(self.topics.into_ids().map(|id| RowKey::Topic(TopicId::new(id))));
+        keys.extend(self.subscriptions.into_ids().map(|id| RowKey::Subscription(SubscriptionId::new(id))));
         keys
     }
 }
@@ -51,6 +45,29 @@ impl DirtyRows {
 impl Extend<RowKey> for DirtyRows {
     fn extend<T: IntoIterator<Item = RowKey>>(&mut self, keys: T) {
         keys.into_iter().for_each(|key| self.insert(key));
+    }
+}
+
+/// A set of IDs. The key of a word is its first ID divided by [`IDS_PER_WORD`].
+#[derive(Clone, Debug, Default)]
+struct Bitmap(BTreeMap<u64, u64>);
+
+impl Bitmap {
+    /// Returns whether the ID is new.
+    fn insert(&mut self, id: u64) -> bool {
+        let word = self.0.entry(id / IDS_PER_WORD).or_default();
+        let old_word = *word;
+
+        *word |= 1 << (id % IDS_PER_WORD);
+        *word != old_word
+    }
+
+    fn into_ids(self) -> impl Iterator<Item = u64> {
+        self.0.into_iter().flat_map(|(number, word)| {
+            (0..IDS_PER_WORD)
+                .filter(move |bit| word >> bit & 1 == 1)
+                .map(move |bit| number * IDS_PER_WORD + bit)
+        })
     }
 }
 

@@ -140,6 +140,13 @@ pub(crate) struct Sessions {
 }
 
 impl Sessions {
+    /// Roughly the memory of a session without its replies.
+    pub(crate) const BYTES_EACH: u64 = 1 << 10;
+
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.open.len() as u64 * Self::BYTES_EACH + self.reply_bytes as u64
+    }
+
     pub(crate) fn open(&mut self, kind: SessionKind, now: Millis, dirty: &mut DirtyRows) -> SessionId {
         self.add(Session { kind, last_sequence: 0, last_active: now, replies: ReplyCache::default() }, dirty)
     }

@@ -39,6 +39,10 @@ impl Annotated {
 }
 
 impl AnnotationStore {
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
     pub(crate) fn get(&self, owner: Annotated) -> &Annotations {
         self.by_owner.get(&owner).unwrap_or(&NO_ANNOTATIONS)
     }

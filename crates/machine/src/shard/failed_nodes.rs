@@ -29,7 +29,7 @@ impl Shard {
     pub(crate) fn close_consumers(
         &mut self,
         session: SessionId,
-        has_left: fn(&Consumer) -> bool,
+        has_left: impl Fn(&Consumer) -> bool,
         refusal: &OpError,
         ctx: &mut Context,
     ) {
@@ -59,6 +59,31 @@ impl Shard {
 
         self.requeue_session_leases(session, ctx);
         self.schedule(TimerTask::RequeueSessionLeases(session));
+    }
+
+    /// Like [`Self::detach`], but ticks requeue the messages that the client has received.
+    pub(crate) fn detach_in_steps(&mut self, id: ConsumerId, written: u64, ctx: &mut Context) {
+        let Some(consumer) = self.consumers.get(&id).filter(|consumer| !consumer.is_closed) else { return };
+        let subscription = consumer.subscription;
+
+        for run in self.leases_of(id).into_iter().filter(|run| run.granted_before + run.count > written) {
+            let state = self.subscriptions.get_mut(&subscription);
+            let Some(part) = state.and_then(|state| state.take_lease(run.position, ctx)).expected() else {
+                continue;
+            };
+
+            let sent_count = written.saturating_sub(run.granted_before);
+            self.requeue(
+                (subscription, run.position),
+                &part.lease,
+                sent_count,
+                LeaseEndReason::Detached,
+                ctx,
+            );
+            self.restore_credit(subscription, &part);
+        }
+
+        self.close_consumers(id.session, |consumer| consumer.id == id, &OpError::ConsumerNotFound(id), ctx);
     }
 
     /// Removes a session from `ending_sessions` once it has no closed consumers. A replica that loads a snapshot derives

@@ -174,6 +174,11 @@ impl Shard {
         }
     }
 
+    /// Whether any subscription ends with the connection of its owner.
+    pub fn has_owned_subscriptions(&self) -> bool {
+        !self.lifetimes.owned.is_empty()
+    }
+
     /// Prepares the shard for a backup, which contains no node sessions. Deletes the owned and the abandoned
     /// subscriptions, and stops the expiry of the others until [`Self::renew_all`].
     pub(crate) fn reset_lifetimes(&mut self, ctx: &mut Context) {

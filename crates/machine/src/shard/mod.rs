@@ -63,6 +63,7 @@ pub(crate) use routing::admission::{Admission, Projection, Room};
 #[cfg(test)]
 pub(crate) use routing::backfill::Backfill;
 pub use routing::backfill::Scan;
+pub(crate) use routing::binding_cost::BindingCost;
 #[cfg(test)]
 pub(crate) use routing::copies::{Copies, SharedCopy};
 pub(crate) use routing::estimate::STEPS_PER_CONTENT;

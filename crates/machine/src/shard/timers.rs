@@ -127,15 +127,16 @@ impl Shard {
             self.schedule(TimerTask::Backfill(topic, id));
         }
 
-        let has_delays = self.subscriptions.get(&id).is_some_and(|s| !s.delayed.is_empty());
+        let subscription = self.subscriptions.get(&id);
+        let has_delays = subscription.is_some_and(|s| !s.delayed.is_empty());
         set_member(&mut self.subscriptions_with_delays, id, has_delays);
 
-        let is_full = self.subscriptions.get(&id).is_some_and(|s| !s.deleting && s.dead_letters_are_full());
+        let is_full = subscription.is_some_and(|s| !s.deleting && s.dead_letters_are_full());
         set_member(&mut self.at_dead_letter_limit, id, is_full);
 
-        let has_pending = self.subscriptions.get(&id).is_some_and(|s| s.dead_letters.has_pending());
+        let has_pending = subscription.is_some_and(|s| s.dead_letters.has_pending());
         set_member(&mut self.with_pending_dead_letters, id, has_pending);
-        let has_unmeasured = self.subscriptions.get(&id).is_some_and(|s| s.unmeasured_from.is_some());
+        let has_unmeasured = subscription.is_some_and(|s| s.unmeasured_from.is_some());
         set_member(&mut self.with_unmeasured, id, has_unmeasured);
     }
 

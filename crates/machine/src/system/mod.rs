@@ -132,6 +132,16 @@ impl System {
         self.namespaces().into_iter().filter(|namespace| !self.is_restoring(namespace.id)).collect()
     }
 
+    /// The namespace of which a group is a shard.
+    pub fn namespace_of(&self, group: GroupId) -> Option<&NamespaceView> {
+        self.namespaces.get(&self.placements.get(&group)?.namespace)
+    }
+
+    /// Whether more than one namespace has a single shard.
+    pub fn has_several_unsharded_namespaces(&self) -> bool {
+        self.namespaces.values().filter(|namespace| namespace.groups.len() == 1).nth(1).is_some()
+    }
+
     /// The placements of all groups except the system group, ordered by group.
     pub fn groups(&self) -> Vec<Placement> {
         self.placements.values().cloned().collect()

@@ -29,18 +29,21 @@ pub struct UserRecord {
     pub grants: Vec<Grant>,
     /// Labels that the state machine does not interpret. Nodes derive permissions from the tags of RabbitMQ.
     pub tags: Vec<String>,
+    /// The index of the log entry that created the user, or last set a different password. Logins with a password end when it
+    /// changes. The state machine sets it.
+    pub password_epoch: u64,
 }
 
 impl UserRecord {
     /// Creates a user without grants of its own, and without tags.
     pub fn new(name: UserName, password: Option<PasswordHash>, roles: Vec<RoleName>) -> Self {
-        Self { name, password, roles, grants: Vec::new(), tags: Vec::new() }
+        Self { name, password, roles, grants: Vec::new(), tags: Vec::new(), password_epoch: 0 }
     }
 
     /// A copy to which a change is applied. Its grants are sorted by namespace.
     #[must_use]
     pub fn with(&self, change: &UserChange) -> Self {
-        let UserChange { password, roles, tags, revoked, granted } = change.clone();
+        let UserChange { password, roles, tags, revoked, granted, .. } = change.clone();
 
         let mut grants = self.grants.clone();
         grants.retain(|grant| grant.namespace.as_ref().is_none_or(|namespace| !revoked.contains(namespace)));
@@ -53,6 +56,7 @@ impl UserRecord {
             roles: roles.unwrap_or_else(|| self.roles.clone()),
             grants,
             tags: tags.unwrap_or_else(|| self.tags.clone()),
+            password_epoch: self.password_epoch,
         }
     }
 }
@@ -106,6 +110,8 @@ pub struct UserChange {
     pub revoked: BTreeSet<NamespaceName>,
     /// The user then receives these grants.
     pub granted: Vec<Grant>,
+    /// The new hash may be of the current password, so existing logins continue.
+    pub keeps_logins: bool,
 }
 
 /// A change of users or roles.
@@ -149,6 +155,7 @@ mod tests {
     #[test]
     fn debug_output_hides_the_password_hash() {
         let user = UserRecord {
+            password_epoch: 0,
             grants: Vec::new(),
             tags: Vec::new(),
             name: UserName::parse("ann@example.com").unwrap(),

@@ -29,11 +29,7 @@ impl Channel {
             return Err(ReplyCode::NotAllowed.because(format_args!("attempt to reuse consumer tag '{tag}'")));
         }
         let arguments = ConsumerArguments::parse(method.arguments, resource)?;
-        let credit = if method.no_ack {
-            context.settings.limits.credit_max
-        } else {
-            self.credit(self.open.consumer_prefetch, context)
-        };
+        let credit = if method.no_ack { u32::MAX } else { self.credit(self.open.consumer_prefetch) };
         let tag = match method.consumer_tag {
             b"" => generate_name("amq.ctag-", &*context.settings.entropy).into_bytes().into(),
             tag => tag.into(),

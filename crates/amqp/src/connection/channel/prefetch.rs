@@ -36,11 +36,11 @@ impl Channel {
         Ok(())
     }
 
-    /// The credit of a consumer that acks, and has this limit of its own.
-    pub(super) fn credit(&self, own: Prefetch, context: &Context) -> u32 {
+    /// The highest credit of a consumer that acks, and has this limit of its own. `u32::MAX` if no limit applies.
+    pub(super) fn credit(&self, own: Prefetch) -> u32 {
         let limits = own.into_iter().chain(self.open.channel_prefetch).map(|limit| u32::from(limit.get()));
 
-        limits.fold(context.settings.limits.credit_max, u32::min)
+        limits.fold(u32::MAX, u32::min)
     }
 
     /// How many more messages the channel's limit allows for a consumer. `None` if no such limit applies to it.
@@ -56,6 +56,10 @@ impl Channel {
         Some(u64::from(limit.get()).saturating_sub(unacked))
     }
 
+    pub(in crate::connection) fn unsettled(&self, id: ConsumerId) -> u64 {
+        self.open.consumers.get(id).map_or(0, |consumer| consumer.unsettled)
+    }
+
     fn set_channel_prefetch(&mut self, limit: Prefetch, context: &mut Context) {
         if std::mem::replace(&mut self.open.channel_prefetch, limit) == limit {
             return;
@@ -63,7 +67,7 @@ impl Channel {
 
         for (id, consumer) in self.open.consumers.iter() {
             if let Role::Active { no_ack: false, prefetch, .. } = consumer.role {
-                let credit = self.credit(prefetch, context);
+                let credit = self.credit(prefetch);
                 context.request(Request::SetCredit { consumer: id, credit });
             }
         }

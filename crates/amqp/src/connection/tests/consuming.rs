@@ -159,7 +159,7 @@ fn channel_prefetch_can_change_while_a_consumer_runs() {
     assert_eq!(harness.connection.room(1, consumer), Some(1));
 
     harness.send(1, BasicQos { prefetch_count: 0, global: true, ..Default::default() });
-    assert_eq!(harness.requests(), [Request::SetCredit { consumer, credit: 65_535 }]);
+    assert_eq!(harness.requests(), [Request::SetCredit { consumer, credit: u32::MAX }]);
     assert_eq!(harness.connection.room(1, consumer), None);
 }
 

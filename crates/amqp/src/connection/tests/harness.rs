@@ -196,7 +196,13 @@ pub(crate) fn encode_publish(
 
 pub(crate) fn target(exchange: Option<TopicName>) -> PublishTarget {
     let topic = exchange.unwrap_or_else(|| TopicName::parse("amq.default").unwrap());
-    PublishTarget { topic, steps_per_message: 10, may_impersonate: false, rules: PublishRules::default() }
+    PublishTarget {
+        topic,
+        steps_per_message: 10,
+        steps_per_word: 0,
+        may_impersonate: false,
+        rules: PublishRules::default(),
+    }
 }
 
 pub(crate) fn consumer(number: u64) -> AttachedConsumer {

@@ -205,7 +205,7 @@ fn changed_permissions_are_checked_before_the_next_publish() {
     harness.operations();
     harness.answer_publish(vec![Ok(Appended::default())]);
 
-    harness.connection.permissions_changed();
+    harness.connection.forget_publish_targets();
     harness.publish(1, "q", b"m");
     harness.requests();
     harness.connection.replied(1, Err(ReplyCode::AccessRefused.because("no")));

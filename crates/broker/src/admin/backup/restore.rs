@@ -54,7 +54,7 @@ pub(crate) async fn restore_part(
         gateway.pressure().check(group)?;
     }
     let op = Op::Shard(ShardOp::Restore(Box::new(Restore { token, number: request.part_number, step })));
-    let operation = Operation { numbering: Numbering::Gateway, op, fragment: payload };
+    let operation = Operation::new(Numbering::Gateway, op, payload);
     let answer = gateway.serving_group(group)?.forwarder.call(operation, gateway.deadline()).await?.reply?;
     let Answer::Restored { hash, .. } = answer else { return Err(unexpected_answer(&answer)) };
     Ok(v1::RestorePartResponse { content_hash: hash_to_proto(hash) })

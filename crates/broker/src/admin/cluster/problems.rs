@@ -100,6 +100,11 @@ fn node_problems(node: &Node) -> Vec<Problem> {
         let advice = "publish less, let consumers catch up, or give the node more memory; until then, publishes through this node and to groups that need it are refused";
         problems.push(problem(Severity::Critical, "MEMORY_HIGH", text, advice));
     }
+    for namespace in &node.namespaces_over_share {
+        let text = format!("namespace {namespace} has used up its share of the memory of node {id}");
+        let advice = "consume or purge its messages, delete queues or bindings, or give the node more memory; until then, its publishes through this node are refused";
+        problems.push(problem(Severity::Critical, "MEMORY_HIGH", text, advice));
+    }
     problems
 }
 

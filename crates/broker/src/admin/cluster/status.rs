@@ -79,6 +79,7 @@ impl ClusterService {
             memory_used_bytes: report.memory_used_bytes,
             memory_limit_bytes: report.memory_limit_bytes,
             memory_high: report.memory_high,
+            namespaces_over_share: report.namespaces_over_share.clone(),
             damaged_entries: report.damaged_entries,
             lost_entries: report.lost_entries,
             diverged_groups: report.diverged_groups,

@@ -80,6 +80,7 @@ impl NamespacePlan {
         if shards.is_sharded() && !changes.is_empty() {
             return Err(Refusal::invalid("policies and limits need a namespace with one shard"));
         }
+        current.check_cost_of(&changes)?;
         let settings = current.with(&changes);
 
         let mut wanted = Wanted::new(virtual_host, &catalogs, &settings);

@@ -74,6 +74,7 @@ pub(crate) async fn parse_user(
     default_digest: Digest,
     passwords: &Passwords,
 ) -> Result<UserChange, Refusal> {
+    let mut keeps_logins = false;
     let password = match (fields.optional_text("password")?, fields.optional_text("password_hash")?) {
         (None, None) => None,
         (Some(""), None) => Some(None),
@@ -84,7 +85,12 @@ pub(crate) async fn parse_user(
                 algorithm: algorithm.unwrap_or(default_digest.algorithm()),
                 base64: hash.to_owned(),
             };
-            Some(hash.to_stored()?)
+            let stored = hash.to_stored()?;
+            keeps_logins = stored
+                .as_ref()
+                .zip(current)
+                .is_some_and(|(new, old)| !RabbitMqHash::are_comparable(new, old));
+            Some(stored)
         }
         (Some(password), None | Some("")) => {
             Some(Some(passwords.hash_imported_password(password, current).await?))
@@ -92,5 +98,5 @@ pub(crate) async fn parse_user(
         (Some(_), Some(_)) => return Err(Refusal::invalid("give only one of password and password_hash")),
     };
 
-    Ok(UserChange { password, tags: fields.words("tags")?, ..UserChange::default() })
+    Ok(UserChange { password, keeps_logins, tags: fields.words("tags")?, ..UserChange::default() })
 }

@@ -110,8 +110,13 @@ impl Health {
     }
 
     /// Whether a majority of a group's voters may think that this node has exited, and have answered no heartbeat for `time`.
-    pub(crate) fn is_suspected_for(&self, time: Duration, voters: &[NodeId]) -> bool {
+    pub(crate) fn is_suspected_for(&self, time: Duration, voters: impl FnOnce() -> Vec<NodeId>) -> bool {
         let peers = &self.state.lock().peers;
+        if peers.values().all(|peer| peer.suspects_since().is_none()) {
+            return false;
+        }
+
+        let voters = voters();
         let suspicions = voters.iter().filter_map(|voter| peers.get(voter)?.suspects_since());
 
         2 * suspicions.filter(|since| since.elapsed() >= time).count() > voters.len()

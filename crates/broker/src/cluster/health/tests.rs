@@ -80,14 +80,14 @@ async fn node_is_suspected_until_it_has_an_answer_after_the_check_of_its_port() 
         health.record_answer(watcher, HealthReport::default());
         health.record_closed_watch(watcher);
         advance(EXIT_GRACE).await;
-        assert_eq!(health.is_suspected_for(EXIT_GRACE, &voters), is_majority);
+        assert_eq!(health.is_suspected_for(EXIT_GRACE, || voters.to_vec()), is_majority);
     }
 
     for is_suspected_again in [true, false] {
         health.record_answer(THIRD, HealthReport::default());
-        assert!(!health.is_suspected_for(EXIT_GRACE, &voters));
+        assert!(!health.is_suspected_for(EXIT_GRACE, || voters.to_vec()));
         advance(2 * PORT_CHECK_TIME_MAX).await;
-        assert_eq!(health.is_suspected_for(EXIT_GRACE, &voters), is_suspected_again);
+        assert_eq!(health.is_suspected_for(EXIT_GRACE, || voters.to_vec()), is_suspected_again);
     }
 }
 

@@ -26,6 +26,13 @@ pub(super) struct Permits {
     _group: OwnedSemaphorePermit,
     _node: OwnedSemaphorePermit,
     _waiting: Option<OwnedSemaphorePermit>,
+    _reservation: Option<OwnedSemaphorePermit>,
+}
+
+impl Permits {
+    pub(super) fn with_reservation(self, reservation: Option<OwnedSemaphorePermit>) -> Self {
+        Self { _reservation: reservation, ..self }
+    }
 }
 
 impl Budget {
@@ -49,6 +56,7 @@ impl Budget {
             _group: Arc::clone(&self.group).try_acquire_many_owned(bytes).ok()?,
             _node: Arc::clone(&self.node).try_acquire_many_owned(bytes).ok()?,
             _waiting: None,
+            _reservation: None,
         })
     }
 
@@ -62,7 +70,7 @@ impl Budget {
         let group = Arc::clone(&self.group).acquire_many_owned(permit_count(bytes)).await.ok()?;
         let node = Arc::clone(&self.node).acquire_many_owned(permit_count(bytes)).await.ok()?;
 
-        Some(Permits { _group: group, _node: node, _waiting: Some(waiting) })
+        Some(Permits { _group: group, _node: node, _waiting: Some(waiting), _reservation: None })
     }
 }
 

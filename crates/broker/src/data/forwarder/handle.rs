@@ -16,7 +16,7 @@ use quorate_types::{GroupId, NodeId, Reason, Refusal, Rope, SessionId};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
@@ -78,7 +78,7 @@ impl Numbering {
 }
 
 /// An operation for a group.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct Operation {
     /// How the operation gets its session and sequence number.
     pub(crate) numbering: Numbering,
@@ -88,12 +88,18 @@ pub(crate) struct Operation {
     /// The operation's payloads, which become part of the entry block. Empty if the operation stores no
     /// messages.
     pub(crate) fragment: Rope,
+    /// Memory that is reserved for the messages until the operation is answered.
+    pub(crate) reservation: Option<OwnedSemaphorePermit>,
 }
 
 impl Operation {
+    pub(crate) fn new(numbering: Numbering, op: Op, fragment: Rope) -> Self {
+        Self { numbering, op, fragment, reservation: None }
+    }
+
     /// An operation without payloads, in the gateway's session.
     pub(crate) fn of_gateway(op: Op) -> Self {
-        Self { numbering: Numbering::Gateway, op, fragment: Rope::new() }
+        Self::new(Numbering::Gateway, op, Rope::new())
     }
 }
 

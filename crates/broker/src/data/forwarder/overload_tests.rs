@@ -117,7 +117,7 @@ fn message() -> Operation {
         mandatory: false,
     };
     let fragment = Bytes::from(vec![7; MESSAGE_BYTES]).into();
-    Operation { numbering: Numbering::Gateway, op: publish.into(), fragment }
+    Operation::new(Numbering::Gateway, publish.into(), fragment)
 }
 
 /// Publishes as fast as the forwarder accepts messages, and returns their offsets in publish order.

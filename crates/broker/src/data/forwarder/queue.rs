@@ -62,7 +62,7 @@ impl Queue {
             caller: Some(caller),
             on_caller_gone,
             outcome_unknown: false,
-            permits: Some(permits),
+            permits: Some(permits.with_reservation(operation.reservation)),
         });
     }
 

@@ -22,7 +22,7 @@ fn push_with_policy(
     on_caller_gone: OnCallerGone,
 ) -> oneshot::Receiver<Completion> {
     let (caller, answer) = oneshot::channel();
-    let operation = Operation { numbering, op, fragment: Rope::new() };
+    let operation = Operation::new(numbering, op, Rope::new());
     let budget = Budget::new(&ForwarderOptions::default(), Arc::new(Semaphore::new(1 << 20)));
     let permits = budget.try_acquire(&operation).unwrap();
     queue.push(Command { operation, on_caller_gone, caller, permits });

@@ -145,7 +145,7 @@ async fn without_a_majority_a_call_is_answered_at_its_deadline_and_its_operation
     let mut fixture = Fixture::new(Some(remote(2)));
     let mut link = fixture.link().await;
     link.open(7).await;
-    let operation = Operation { numbering: Numbering::Gateway, op: Op::Tick, fragment: Rope::new() };
+    let operation = Operation::new(Numbering::Gateway, Op::Tick, Rope::new());
     let deadline = Instant::now() + Duration::from_secs(1);
     let answer = fixture.forwarder.call(operation, deadline).await.unwrap();
     assert_eq!(answer.reply.unwrap_err().reason, Reason::NoQuorum);
@@ -184,7 +184,7 @@ async fn link_gets_more_time_for_a_large_message() {
 #[tokio::test(start_paused = true)]
 async fn a_full_queue_refuses_as_overloaded() {
     let fixture = Fixture::new(None);
-    let operation = || Operation { numbering: Numbering::Gateway, op: Op::Tick, fragment: Rope::new() };
+    let operation = || Operation::new(Numbering::Gateway, Op::Tick, Rope::new());
     let mut answers = Vec::new();
     let refusal = loop {
         match fixture.forwarder.submit(operation()) {
@@ -263,7 +263,7 @@ async fn abandoned_client_operations_release_their_budget() {
     let all = fixture.node_budget.available_permits();
     let publish = |sequence| {
         let numbering = Numbering::Client { session: SessionId::new(5), sequence };
-        let operation = Operation { numbering, op: Op::Tick, fragment: Bytes::from(vec![7; 1_000]).into() };
+        let operation = Operation::new(numbering, Op::Tick, Bytes::from(vec![7; 1_000]).into());
         fixture.forwarder.submit(operation).unwrap()
     };
     let (gone, waits) = (publish(1), publish(2));

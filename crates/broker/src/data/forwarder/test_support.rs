@@ -127,7 +127,7 @@ impl Fixture {
     }
 
     pub(crate) fn submit(&self) -> oneshot::Receiver<Completion> {
-        let operation = Operation { numbering: Numbering::Gateway, op: Op::Tick, fragment: Rope::new() };
+        let operation = Operation::new(Numbering::Gateway, Op::Tick, Rope::new());
         self.forwarder.submit(operation).unwrap()
     }
 }

@@ -8,7 +8,7 @@ use super::Gateway;
 use crate::data::batcher::{Outcome, ReplyTo, Submission};
 use crate::data::forwarder::{Numbering, Operation};
 use futures::future::BoxFuture;
-use quorate_machine::{Answer, Envelope, Op, Origin};
+use quorate_machine::{Answer, Envelope, Op, Origin, ShardOp};
 use quorate_types::{GroupId, Reason, Refusal, Rope};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -79,15 +79,15 @@ impl Gateway {
                 Origin::Unnumbered => Numbering::Gateway,
             };
 
+            if let Op::Shard(ShardOp::ConfigureNamespace(changes)) = &op {
+                local_group.settings().check_cost_of(changes)?;
+            }
             if let Op::Shard(op) = &mut op {
                 local_group.settings().add_policies(op);
             }
+            self.pressure().admit(&local_group.group, &op)?;
 
-            local_group
-                .forwarder
-                .call(Operation { numbering, op, fragment: Rope::new() }, deadline)
-                .await?
-                .reply
+            local_group.forwarder.call(Operation::new(numbering, op, Rope::new()), deadline).await?.reply
         })
     }
 
@@ -109,6 +109,8 @@ impl Gateway {
         fragment: Rope,
     ) -> Result<Answer, Refusal> {
         let local_group = self.local_group(group)?;
+        self.pressure().admit(&local_group.group, &op)?;
+
         let (answers, mut responses) = mpsc::unbounded_channel();
         // This channel carries only one answer, so the IDs do not matter.
         let reply = ReplyTo { link: 0, id: 0, answers, window_permit: None };

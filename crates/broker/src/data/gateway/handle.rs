@@ -123,6 +123,12 @@ impl Gateway {
         self.inner.changed.send_modify(|n| *n += 1);
     }
 
+    /// The longest time for which any group's leader has not answered this node's operations.
+    pub(crate) fn longest_time_without_answer(&self) -> Duration {
+        let groups = self.inner.groups.lock();
+        groups.values().map(|local| local.forwarder.time_without_answer()).max().unwrap_or_default()
+    }
+
     /// Returns the data plane of a group that runs on this node.
     ///
     /// # Errors

@@ -8,7 +8,7 @@ use crate::data::batcher::{Batcher, BatcherOptions, GroupProposer};
 use crate::data::delivery::{Delivery, GroupReplica};
 use crate::data::forwarder::{Forwarder, ForwarderOptions, ForwarderParts, GroupRoutes};
 use parking_lot::Mutex;
-use quorate_consensus::Group;
+use quorate_consensus::{Group, spawn_supervised};
 use quorate_machine::SessionOwner;
 use quorate_types::SessionId;
 use std::collections::BTreeMap;
@@ -42,6 +42,11 @@ impl LocalGroup {
         let stop = parts.stop.child_token();
         let options = ForwarderOptions::default();
         let me = parts.me;
+        spawn_supervised(
+            "memory of a group",
+            Arc::clone(&parts.pressure).follow_group(me.node, group.clone(), stop.clone()),
+        );
+
         let proposer =
             Arc::new(GroupProposer { group: group.clone(), clock: parts.leader_clock.clone(), me: me.node });
         let (metrics, traces) = (parts.metrics.clone(), parts.traces.clone());

@@ -52,11 +52,15 @@ impl<K: Ord> Drop for Reservation<K> {
 impl LocalGroup {
     /// The settings of the namespace on the local replica.
     pub(crate) fn settings(&self) -> Arc<HostSettings> {
-        let mut settings = self.rules.settings.lock();
-        if let Some(updated) = self.group.read(|machine| settings.updated(machine.shard()?)) {
-            *settings = Arc::new(updated);
-        }
-        Arc::clone(&settings)
+        // The state machine is locked first, because only the wait for that lock lets other tasks continue.
+        self.group.read(|machine| {
+            let mut settings = self.rules.settings.lock();
+            if let Some(updated) = machine.shard().and_then(|shard| settings.updated(shard)) {
+                *settings = Arc::new(updated);
+            }
+
+            Arc::clone(&settings)
+        })
     }
 
     /// Lists a connection as open, until the result is dropped.

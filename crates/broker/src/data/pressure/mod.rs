@@ -5,18 +5,24 @@
 //! every node refuses publishes to that group. A node that is short of disk or memory also refuses all publishes that
 //! arrive through it. Consuming and settling continue, because they free space. So do commits that settle
 //! messages, until the shortage is *critical*.
+//!
+//! A namespace that has used up its [share](shares) of the memory has a shortage of its own, which affects no other. If the
+//! node passes its limit all the same, small namespaces continue until the shortage is critical.
 
+mod groups;
+mod shares;
 mod watermark;
 
 use parking_lot::Mutex;
 use quorate_consensus::{Group, Registry};
 use quorate_storage::Storage;
 use quorate_types::{GroupId, Memory, MemoryUse, NodeId, Reason, Refusal, simulation};
+use shares::Share;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::time::{sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use watermark::Watermark;
 
@@ -57,7 +63,7 @@ pub(crate) struct Watermarks {
 
 impl Watermarks {
     /// Returns the effective memory threshold, or `None` if none is configured and the memory limit is unknown.
-    fn memory_max(self, memory: MemoryUse) -> Option<u64> {
+    pub(crate) fn memory_max(self, memory: MemoryUse) -> Option<u64> {
         match (self.memory_bytes_max, memory.limit_bytes) {
             (0, 0) => None,
             (0, limit) => Some(limit / 5 * 4),
@@ -87,6 +93,12 @@ struct State {
     nodes: BTreeMap<NodeId, Shortage>,
     /// The groups whose leader refuses publishes, with the reason.
     leaders: BTreeMap<GroupId, Shortage>,
+    shares: BTreeMap<GroupId, Share>,
+    /// The groups that have used up their share.
+    over_share: BTreeMap<GroupId, Shortage>,
+    /// The memory below the limit at the last measurement. `None` if there is no limit.
+    free_memory_bytes: Option<u64>,
+    memory_read_at: Option<Instant>,
 }
 
 impl State {
@@ -186,10 +198,14 @@ impl Pressure {
                 self.record_leader(group.id(), self.shortage_as_leader(me, &group));
             }
         }
+        self.update_shares(registry);
     }
 
     /// Returns the shortages that block publishes to a group that this node, `me`, leads.
     pub(crate) fn shortage_as_leader(&self, me: NodeId, group: &Group) -> Shortage {
+        if self.state.lock().nodes.is_empty() {
+            return Shortage::default();
+        }
         self.blocking_shortage(me, group.members().voters.iter().map(|v| v.node))
     }
 
@@ -213,10 +229,15 @@ impl Pressure {
         if !self.may_block.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let (own, leader) = {
-            let state = self.state.lock();
-            (state.own(), state.leaders.get(&group).copied().unwrap_or_default())
-        };
+
+        let state = self.state.lock();
+        let own = state.own();
+        let leader = state.leaders.get(&group).copied().unwrap_or_default();
+        let is_over_share = state.over_share.contains_key(&group);
+        // Another namespace has caused the shortage, and is already stopped.
+        let is_spared = !is_over_share && !state.over_share.is_empty() && !own.critical && !leader.critical;
+        drop(state);
+
         let affected = |own: bool| if own { "this node" } else { "nodes that a majority needs" };
         if own.disk || leader.disk {
             simulation::reached("publish refused for a full disk");
@@ -226,21 +247,25 @@ impl Pressure {
             );
             return Err(Refusal::new(Reason::DiskLow, text));
         }
-        if own.memory || leader.memory {
+        if (own.memory || leader.memory) && !is_spared {
             let text = format!(
                 "too much memory is used for new messages on {}: publish more slowly, or add memory",
                 affected(own.memory)
             );
             return Err(Refusal::new(Reason::MemoryHigh, text));
         }
+        if is_over_share {
+            let text = "the namespace has used up its share of this node's memory: consume or purge messages, delete queues or bindings, or add memory";
+            return Err(Refusal::new(Reason::MemoryHigh, text));
+        }
         Ok(())
     }
 
-    /// Returns whether this node, or the nodes that a majority of the group needs, use too much memory.
+    /// Returns whether the group, this node, or the nodes that a majority of the group needs, use too much memory.
     pub(crate) fn is_short_of_memory(&self, group: GroupId) -> bool {
         self.may_block.load(Ordering::Relaxed) && {
             let state = self.state.lock();
-            state.own().memory || state.leaders.get(&group).is_some_and(|leader| leader.memory)
+            state.free_memory_for(group) == 0 || state.over_share.contains_key(&group)
         }
     }
 
@@ -252,13 +277,23 @@ impl Pressure {
     pub(crate) fn check_settling_commit(&self, group: GroupId) -> Result<(), Refusal> {
         let is_critical = self.may_block.load(Ordering::Relaxed) && {
             let state = self.state.lock();
-            state.is_critical || state.leaders.get(&group).is_some_and(|leader| leader.critical)
+            let mut shortages = state.leaders.get(&group).into_iter().chain(state.over_share.get(&group));
+            state.is_critical || shortages.any(|shortage| shortage.critical)
         };
         if is_critical { self.check(group) } else { Ok(()) }
     }
 
     /// Records a measurement of this node, `me`, and updates its shortages.
     fn record_measurement(&self, me: NodeId, free_bytes: Option<u64>, memory_use: MemoryUse) {
+        self.record_use(me, free_bytes, memory_use);
+
+        // Freed memory counts as used until it is returned, and would keep publishes refused until the next regular trim.
+        if self.own().memory || !self.state.lock().over_share.is_empty() {
+            self.memory.release_unused();
+        }
+    }
+
+    fn record_use(&self, me: NodeId, free_bytes: Option<u64>, memory_use: MemoryUse) {
         self.update_state(|state| {
             let previous = state.of_node(me);
             if let Some(free) = free_bytes {
@@ -266,11 +301,16 @@ impl Pressure {
                 state.disk.check_min(free, self.watermarks.disk_free_bytes_min);
             }
             state.memory_use = memory_use;
+            state.memory_read_at = Some(Instant::now());
             state.is_critical =
                 state.disk.is_tripped() && state.free_bytes < self.watermarks.disk_free_bytes_min / 2;
             if let Some(max) = self.watermarks.memory_max(memory_use) {
+                // The node should stay within a quarter above its threshold, even if the machine has more.
+                let ceiling = memory_use.limit_bytes.clamp(max, max.saturating_add(max / 4));
+
                 state.ram.check_max(memory_use.used_bytes, max);
-                state.is_critical |= memory_use.used_bytes > max.midpoint(memory_use.limit_bytes.max(max));
+                state.is_critical |= memory_use.used_bytes > max.midpoint(ceiling);
+                state.free_memory_bytes = Some(max.saturating_sub(memory_use.used_bytes));
             }
 
             let own = state.own();
@@ -283,17 +323,15 @@ impl Pressure {
                 );
             }
         });
-
-        // Freed memory counts as used until it is returned, and would keep publishes refused until the next regular trim.
-        if self.own().memory {
-            self.memory.release_unused();
-        }
     }
 
-    fn update_state(&self, change: impl FnOnce(&mut State)) {
+    fn update_state<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.state.lock();
-        change(&mut state);
-        self.may_block.store(state.own().is_any() || !state.leaders.is_empty(), Ordering::Relaxed);
+        let result = change(&mut state);
+
+        let may_block = state.own().is_any() || !state.leaders.is_empty() || !state.over_share.is_empty();
+        self.may_block.store(may_block, Ordering::Relaxed);
+        result
     }
 }
 

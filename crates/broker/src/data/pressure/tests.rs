@@ -1,6 +1,11 @@
 //! Tests of which shortages cause publishes to be refused.
 
+use super::shares::{CONSUMER_RESERVE_BYTES, RESERVE_BYTES};
 use super::*;
+
+use quorate_machine::Footprint;
+
+use futures::FutureExt;
 
 const NOTHING: Shortage = Shortage { disk: false, memory: false, critical: false };
 const DISK: Shortage = Shortage { disk: true, ..NOTHING };
@@ -113,4 +118,74 @@ fn freed_memory_ends_the_shortage_at_the_next_measurement() {
         pressure.record_measurement(node(1), None, pressure.memory.read());
         assert_eq!(reason(&pressure, 1), expected);
     }
+}
+
+#[test]
+fn large_namespace_is_stopped_alone_and_keeps_a_reserve() {
+    let pressure = pressure(0, 100 << 20);
+    let [large, small] = [1, 2].map(GroupId::new);
+    let backlog = |megabytes: u64, messages| Footprint {
+        routing_steps: 0,
+        object_bytes: 0,
+        fan_out: 1,
+        message_bytes: megabytes << 20,
+        messages,
+    };
+
+    pressure.record_measurement(node(1), None, MemoryUse { used_bytes: 70 << 20, limit_bytes: 0 });
+    pressure.record_footprint(large, backlog(31, 1_000_000));
+    pressure.record_footprint(small, backlog(10, 0));
+    assert_eq!((reason(&pressure, 1), reason(&pressure, 2)), (Some(Reason::MemoryHigh), None));
+    assert!(pressure.check_settling_commit(large).is_ok() && pressure.may_multiply_messages(large));
+
+    let admits =
+        |group, megabytes: u64| pressure.admit_objects(group, megabytes << 20, RESERVE_BYTES).is_ok();
+    assert_eq!([1, 1, 1].map(|megabytes| admits(large, megabytes)), [true, true, false]);
+    assert_eq!([20, 5].map(|megabytes| admits(small, megabytes)), [false, true]);
+    assert!(pressure.admit_objects(large, 1 << 20, CONSUMER_RESERVE_BYTES).is_ok());
+
+    pressure.record_footprint(large, backlog(62, 2_000_000));
+    assert!(pressure.check_settling_commit(large).is_err() && !pressure.may_multiply_messages(large));
+
+    pressure.record_footprint(small, backlog(1, 0));
+    for (megabytes, expected) in [(105, None), (120, Some(Reason::MemoryHigh)), (70, None)] {
+        pressure.record_measurement(
+            node(1),
+            None,
+            MemoryUse { used_bytes: megabytes << 20, limit_bytes: 1 << 40 },
+        );
+        assert_eq!(reason(&pressure, 2), expected, "{megabytes}");
+    }
+
+    pressure.record_footprint(large, backlog(20, 0));
+    assert_eq!(reason(&pressure, 1), None);
+}
+
+#[tokio::test]
+async fn publishes_to_many_queues_wait_for_each_other() {
+    let pressure = pressure(0, 100 << 20);
+    let group = GroupId::new(1);
+    pressure.record_measurement(node(1), None, MemoryUse::default());
+    pressure.record_footprint(group, Footprint { fan_out: 100, ..Footprint::default() });
+    let reserve = |messages| pressure.reserve(group, messages, 0).now_or_never();
+
+    let first = reserve(1_500).unwrap();
+    assert!(reserve(1_500).is_none() && reserve(10).is_some());
+
+    drop(first);
+    assert!(reserve(1_000_000).is_some(), "one publish always fits");
+}
+
+#[tokio::test]
+async fn small_namespace_publishes_to_many_queues_while_the_node_is_short() {
+    let pressure = pressure(0, 100 << 20);
+    let [large, small] = [1, 2].map(GroupId::new);
+    let wide = |object_bytes| Footprint { object_bytes, fan_out: 1_000, ..Footprint::default() };
+
+    pressure.record_measurement(node(1), None, MemoryUse { used_bytes: 105 << 20, limit_bytes: 1 << 40 });
+    pressure.record_footprint(large, wide(6 << 20));
+    pressure.record_footprint(small, wide(1 << 20));
+
+    assert!(pressure.reserve(small, 100, 0).now_or_never().is_some());
+    assert!(pressure.reserve(large, 100, 0).now_or_never().is_none());
 }

@@ -2,6 +2,7 @@
 
 use super::Consumer;
 use super::registration::Registration;
+use super::window::Window;
 use crate::data::active_consumers::{ActiveConsumer, ConsumerKey};
 use crate::data::forwarder::{Operation, Submitted, wait_for_answer};
 use crate::messaging::{Holders, ShardClient};
@@ -22,7 +23,7 @@ pub struct AttachRequest {
     /// The name for which the user needs the permission to consume. It differs from `subscription` if the protocol has created that
     /// subscription for this client. `None` if its messages are addressed to this client, as replies are.
     pub permission_name: Option<SubscriptionName>,
-    /// The number of unsettled messages that the consumer may hold.
+    /// The number of unsettled messages that the client wants to hold at most. See [`Consumer::credit`].
     pub credit: u32,
     /// Consumers with a higher priority are served first.
     pub priority: i32,
@@ -83,6 +84,18 @@ impl ShardClient {
         }
     }
 
+    /// Returns the part of an increase of credit for whose leases there is memory. Later messages are limited by their publishes.
+    pub(super) fn reserve_credit(&self, subscription: &SubscriptionName, increase: u64) -> u64 {
+        let waiting = self
+            .local_group
+            .group
+            .read(|machine| machine.shard().map_or(0, |shard| shard.waiting_runs(subscription.as_str())));
+        let needed = increase.min(waiting);
+        let reserved = self.gateway.pressure().reserve_leases(self.location.group, needed);
+
+        if reserved == needed { increase } else { reserved }
+    }
+
     async fn submit_attach(self: Arc<Self>, request: AttachRequest) -> Result<Consumer, Refusal> {
         let AttachRequest { subscription, permission_name, credit, priority, identity, mode, held } = request;
         let identity = identity
@@ -97,12 +110,15 @@ impl ShardClient {
         let number = self.gateway.next_consumer_number();
         let (mut registration, channel) = Registration::new(Arc::clone(&self.local_group.delivery), number);
 
+        let mut window = Window::new(self.limits().machine.credit_max);
+        window.request(credit, |increase| self.reserve_credit(&subscription, increase));
+
         // The forwarder fills in the session.
         let consumer = ConsumerId { session: SessionId::NONE, number };
         let op = Op::Shard(ShardOp::Attach {
             consumer,
             subscription: subscription.clone(),
-            credit,
+            credit: window.credit(),
             priority,
             identity,
             mode,
@@ -143,7 +159,7 @@ impl ShardClient {
             client_name: Arc::clone(&self.client.name),
             last_ack: Arc::clone(&channel.last_ack),
         };
-        let mut consumer = Consumer::new(self, details, registration, channel, active, open_stream);
+        let mut consumer = Consumer::new(self, details, registration, channel, active, open_stream, window);
         if let Ok(Answer::Resumed { kept }) = answer.reply {
             consumer.set_kept(kept);
         }

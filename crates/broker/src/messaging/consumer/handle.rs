@@ -3,12 +3,13 @@
 use super::granted_runs::{GrantedRuns, part_after};
 use super::registration::Registration;
 use super::unsent;
+use super::window::Window;
 use crate::data::active_consumers::ActiveGuard;
 use crate::data::delivery::{ConsumerChannel, MessageReader, MessageRun, Replica};
 use crate::data::forwarder::{Completion, Operation, Submitted, wait_for_answer};
 use crate::data::quotas::OpenStream;
 use crate::messaging::ShardClient;
-use crate::net::{ConsumerDetails, ListedConsumer};
+use crate::net::{Charge, ConsumerDetails, ListedConsumer};
 use crate::observe::metrics::ConsumerGuard;
 use futures::future::BoxFuture;
 use quorate_machine::{Op, Settlement, ShardOp, Verdict};
@@ -19,7 +20,16 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
+
+/// The memory of an idle consumer, on this node and in the shard. Measured with 36,000 AMQP consumers: 5.5 KiB.
+const CONSUMER_BYTES: usize = 6 << 10;
+
+/// A read of this size needs no room among the buffers of the node, so small messages never wait for large ones.
+const SMALL_READ_BYTES: usize = 16 << 10;
+
+/// How long a consumer waits for memory before it releases its messages, or asks for more credit again.
+const MEMORY_WAIT: Duration = Duration::from_secs(1);
 
 /// A consumer that is attached to a subscription. Dropping it detaches it, which requeues its messages.
 ///
@@ -35,6 +45,10 @@ pub struct Consumer {
     active: ActiveGuard,
     /// The newest extension of the leases of unsent messages. Only one is in flight at a time.
     pending_extension: Option<oneshot::Receiver<Completion>>,
+    window: Window,
+    /// Since when reads have stopped at a message for which the node had no room.
+    lacks_room_since: Option<Instant>,
+    _memory: Charge,
     _counted: ConsumerGuard,
     _open_stream: OpenStream,
 }
@@ -83,11 +97,15 @@ impl Consumer {
         channel: Arc<ConsumerChannel>,
         active: ActiveGuard,
         open_stream: OpenStream,
+        window: Window,
     ) -> Self {
         Self {
             listed: shard.client.admission.details().list_consumer(details),
             _counted: shard.gateway.metrics().consumer(),
             _open_stream: open_stream,
+            _memory: shard.client.admission.charge(CONSUMER_BYTES),
+            window,
+            lacks_room_since: None,
             runs: GrantedRuns::default(),
             kept: 0,
             active,
@@ -123,9 +141,74 @@ impl Consumer {
         self.replica().lease_timeout(self.id())
     }
 
-    /// Returns whether granted messages wait to be read.
+    /// Returns whether granted messages can be read now.
     pub fn has_runs(&self) -> bool {
-        !self.runs.is_empty() || self.channel.has_runs()
+        (!self.runs.is_empty() || self.channel.has_runs()) && !self.waits_for_room()
+    }
+
+    /// Whether the last read has left a large message unread, because other clients must first read theirs.
+    pub fn lacks_room(&self) -> bool {
+        self.lacks_room_since.is_some()
+    }
+
+    /// Whether the consumer [lacks room](Self::lacks_room), and the node still has none.
+    pub fn waits_for_room(&self) -> bool {
+        self.lacks_room() && !self.has_room()
+    }
+
+    /// Waits until the node has room for large messages. Cancel safe.
+    pub fn room(&self) -> BoxFuture<'static, ()> {
+        let admission = Arc::clone(&self.shard.client.admission);
+        Box::pin(async move { admission.wait_for_output_room().await })
+    }
+
+    /// When a consumer that waits for room must set its credit to 0, and release its messages to others.
+    pub fn release_deadline(&self) -> Option<Instant> {
+        self.lacks_room_since.filter(|_| !self.has_room()).map(|since| since + MEMORY_WAIT)
+    }
+
+    /// The credit that the consumer should have now. It is below the requested one while the connection is slow, or memory is
+    /// short. The caller submits each change.
+    pub fn credit(&self) -> u32 {
+        self.window.credit()
+    }
+
+    /// Changes the credit that the client asks for.
+    pub fn request_credit(&mut self, credit: u32) {
+        let subscription = &self.active.consumer.subscription;
+        self.window.request(credit, |increase| self.shard.reserve_credit(subscription, increase));
+    }
+
+    /// Lets the credit grow, because the connection has taken all granted messages. `held` returns how many the client has not settled.
+    pub fn record_caught_up(&mut self, held: impl FnOnce(&Self) -> u64) {
+        if !self.window.is_fully_open() && !self.lacks_room() {
+            let held = held(self);
+            let subscription = &self.active.consumer.subscription;
+            self.window.record_caught_up(held, |increase| self.shard.reserve_credit(subscription, increase));
+        }
+    }
+
+    /// Continues with a small credit after unsent messages were released. The client has not settled `held` messages.
+    pub fn restart(&mut self, held: u64) {
+        self.lacks_room_since = None;
+        self.window.restart(held);
+    }
+
+    /// When to check [`Self::release_deadline`] and call [`Self::record_caught_up`] again, even if nothing is granted.
+    pub fn next_check(&self) -> Option<Instant> {
+        (self.lacks_room() || self.window.lacks_memory()).then(|| Instant::now() + MEMORY_WAIT)
+    }
+
+    /// Number of leased messages, according to the local replica.
+    pub fn outstanding(&self) -> u64 {
+        self.shard
+            .local_group
+            .group
+            .read(|machine| machine.shard().map_or(0, |shard| shard.outstanding_of(self.id())))
+    }
+
+    fn has_room(&self) -> bool {
+        self.shard.client.admission.has_output_room()
     }
 
     /// Waits until granted messages can be read. Cancel safe. Of several such futures, only the last polled one is woken.
@@ -136,10 +219,19 @@ impl Consumer {
         let channel = Arc::clone(&self.channel);
         let has_runs = !self.runs.is_empty();
 
-        poll_fn(move |context| match channel.poll_runs(context) {
-            Poll::Pending if has_runs => Poll::Ready(Ok(())),
-            poll => poll,
-        })
+        let room = self.lacks_room().then(|| self.room());
+
+        async move {
+            if let Some(room) = room {
+                room.await;
+            }
+
+            poll_fn(move |context| match channel.poll_runs(context) {
+                Poll::Pending if has_runs => Poll::Ready(Ok(())),
+                poll => poll,
+            })
+            .await
+        }
     }
 
     /// Waits until the shard or this node closes the consumer, and returns the reason. Cancel safe.
@@ -148,7 +240,7 @@ impl Consumer {
     }
 
     /// Reads the next granted messages. Waits for the disk, but not for grants. The result is empty if no granted
-    /// message is still leased and stored.
+    /// message is still leased and stored, or if the consumer [lacks room](Self::lacks_room).
     ///
     /// Not cancel safe: the messages of a cancelled read stay leased, and are not returned again.
     ///
@@ -166,14 +258,26 @@ impl Consumer {
         let mut deliveries = Vec::new();
         let mut messages = 0;
         let mut bytes = 0;
+        let bytes_max =
+            if self.has_room() { limits.bytes_max } else { limits.bytes_max.min(SMALL_READ_BYTES) };
+
+        let lacked_room_since = self.lacks_room_since.take();
         self.runs.refill(&self.channel);
 
         while messages < limits.messages_max
-            && bytes < limits.bytes_max
+            && bytes < bytes_max
             && let Some(run) = self.runs.pop_leased(&*replica, id)
         {
             let count = run.count.min(limits.messages_max - messages);
-            let read = reader.read(run.topic, run.offset, count, limits.bytes_max - bytes).await?;
+            let read = reader.read(run.topic, run.offset, count, bytes_max - bytes).await?;
+
+            // Only the read reveals the size, and other consumers may have taken the room during the read.
+            if !self.has_room() && read.runs.iter().any(|run| run.bytes > SMALL_READ_BYTES) {
+                self.lacks_room_since =
+                    Some(lacked_room_since.filter(|_| messages == 0).unwrap_or_else(Instant::now));
+                self.runs.push_front(run);
+                break;
+            }
 
             for mut message_run in read.runs {
                 if run.is_redriven {
@@ -204,6 +308,7 @@ impl Consumer {
         }
 
         self.runs.shrink();
+        self.window.record_sent(messages);
         self.record_delivered(&deliveries);
         Ok(deliveries)
     }
@@ -230,9 +335,13 @@ impl Consumer {
         self.set_sent(kept);
     }
 
-    /// Returns whether any sent message is still leased to the consumer, according to the local replica.
-    pub fn holds_sent_messages(&self) -> bool {
-        self.replica().leases(self.id()).iter().any(|run| run.granted_before < self.sent())
+    /// Number of sent messages that are still leased to the consumer, according to the local replica. Takes time for each lease.
+    pub fn held(&self) -> u64 {
+        self.replica()
+            .leases(self.id())
+            .iter()
+            .map(|run| self.sent().saturating_sub(run.granted_before).min(run.count))
+            .sum()
     }
 
     /// Submits a new credit without waiting for room. The returned future says whether the shard has applied it.
@@ -290,7 +399,7 @@ impl Consumer {
     /// Keeps the sent messages leased until the client attaches again, or for the session timeout. Then detaches the consumer.
     /// Set the credit to 0 first.
     pub async fn wait_for_reconnect(mut self) {
-        if !self.holds_sent_messages() {
+        if self.held() == 0 {
             return;
         }
 

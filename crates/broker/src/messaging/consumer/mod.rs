@@ -12,6 +12,7 @@ mod granted_runs;
 mod handle;
 mod registration;
 mod unsent;
+mod window;
 
 pub use attach::AttachRequest;
 pub use handle::{Consumer, DeliveryRun, ReadLimits};

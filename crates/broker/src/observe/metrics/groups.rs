@@ -47,6 +47,7 @@ pub(super) fn write(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
     each("quorate_group_machine_version", help, &|g| u64::from(g.status.machine_version))?;
     let help = "Log entries of the group whose messages are still needed";
     each("quorate_group_live_blocks", help, &|g| g.shard.live_blocks as u64)?;
+    each("quorate_group_memory_bytes", "Estimated memory of the group's state", &|g| g.memory_bytes)?;
     let help = "Unsettled messages in all subscriptions of the group";
     each("quorate_group_unsettled_messages", help, &|g| g.shard.unsettled)?;
     let help = "Consumers attached to the group's subscriptions, on any node";

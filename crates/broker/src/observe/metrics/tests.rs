@@ -58,6 +58,7 @@ fn full() -> NodeStats {
         namespace: "shop".to_owned(),
         time_ahead: Duration::ZERO,
         pending_operations: 2,
+        memory_bytes: 4_096,
         shard,
         subscriptions: SubscriptionReport { named: vec![subscription], ..SubscriptionReport::default() },
     };

@@ -280,6 +280,11 @@ impl Shard {
         self.consumers.values().any(|consumer| consumer.node == node)
     }
 
+    /// Whether any consumer is attached.
+    pub fn has_consumers(&self) -> bool {
+        !self.consumers.is_empty()
+    }
+
     /// The consumers that are attached to a node, ordered by ID. Excludes consumers of ended sessions.
     pub fn consumers_on_node(&self, node: NodeId) -> Vec<ConsumerView> {
         let on_node = self.consumers.values().filter(|c| c.node == node);

@@ -3,6 +3,7 @@
 //! The headers that bindings require form a trie. A binding that needs all of its headers is at the end of their path, in sorted
 //! order. A binding that needs any of them has one short path for each. A search follows only the headers that the message has.
 
+use super::binding_cost::BindingCost;
 use super::hash::BucketCache;
 use super::subject_index::{SubjectIndex, Target};
 use super::take_steps;
@@ -15,6 +16,7 @@ pub(crate) struct BindingIndex {
     root: Node,
     /// The number of headers in all bindings.
     header_count: u64,
+    pub(crate) cost: BindingCost,
     pub(super) buckets: BucketCache,
 }
 
@@ -28,6 +30,7 @@ struct Node {
 
 impl BindingIndex {
     pub(crate) fn insert(&mut self, selector: &Selector, target: Target) {
+        self.cost.add(BindingCost::of(selector));
         self.buckets = BucketCache::default();
         for path in paths(selector) {
             self.header_count += path.len() as u64;
@@ -37,6 +40,7 @@ impl BindingIndex {
 
     /// Undoes one [`Self::insert`] with the same arguments.
     pub(crate) fn remove(&mut self, selector: &Selector, target: Target) {
+        self.cost.subtract(BindingCost::of(selector));
         self.buckets = BucketCache::default();
         for path in paths(selector) {
             self.header_count -= path.len() as u64;

@@ -3,7 +3,7 @@
 use super::STEPS_PER_ROUTE;
 use super::messages::STEPS_PER_HEADER;
 use crate::shard::{Shard, Topic};
-use quorate_types::TopicId;
+use quorate_types::{SubscriptionId, TopicId};
 use std::collections::BTreeSet;
 
 /// The steps that are reserved for the content of a message. Few messages have more than 64 headers.
@@ -14,9 +14,16 @@ impl Shard {
     /// publish stays within [`quorate_types::Limits::steps_max`] by adding up these bounds.
     ///
     /// Takes time for each topic to which this one forwards, but not for bindings to subscriptions. A message can take more steps
-    /// if it has very many headers, or if a subject of many words meets many wildcards.
+    /// if it has very many headers. Add [`Self::publish_steps_per_word_bound`] for each word of its subjects.
     pub fn publish_steps_per_message_bound(&self, topic: &str) -> u64 {
         self.topic_names.get(topic).map_or(STEPS_PER_ROUTE, |id| self.routing_steps_bound(id, 1))
+    }
+
+    /// The most steps that each word of a subject can add to a publish to this topic.
+    pub fn publish_steps_per_word_bound(&self, topic: &str) -> u64 {
+        self.topic_names
+            .get(topic)
+            .map_or(0, |id| self.reachable_topics(id).map(Topic::steps_per_word_bound).sum())
     }
 
     /// Estimates the steps for `count` messages that each match as many bindings as one message can.
@@ -25,6 +32,19 @@ impl Shard {
         let in_stream = self.reachable_streams(source).map(Topic::steps_per_run_bound).max().unwrap_or(0);
 
         (steps + in_stream).saturating_mul(count.max(1))
+    }
+
+    /// Whether the dead letters of a subscription may reach more than one subscription.
+    pub fn may_multiply_dead_letters(&self, subscription: SubscriptionId) -> bool {
+        let topics =
+            self.dead_letter_topic(subscription).into_iter().flat_map(|topic| self.reachable_topics(topic));
+        // A message can have several subjects, unless its subscription replaces them.
+        let has_one_subject =
+            self.subscription_config(subscription).is_some_and(|config| config.dead_letter_subject.is_some());
+        let by_name = if has_one_subject { 1 } else { self.subscription_names.len() };
+
+        topics.map(|topic| if topic.routes_by_name() { by_name } else { topic.bindings.len() }).sum::<usize>()
+            > 1
     }
 
     /// Whether the headers or properties of a message in this topic can decide where it goes.
@@ -59,6 +79,12 @@ impl Shard {
 }
 
 impl Topic {
+    /// The most subscriptions that this topic's bindings select for one subject.
+    pub(crate) fn fan_out(&self) -> u64 {
+        (self.index.without_headers().matches_max() + self.index.header_count())
+            .min(self.bindings.len() as u64)
+    }
+
     /// The most steps in this topic for messages that are all routed alike.
     pub(crate) fn steps_per_run_bound(&self) -> u64 {
         let index = self.index.without_headers();
@@ -70,6 +96,12 @@ impl Topic {
         let buckets = if self.routes_by_hash() { self.bindings.len() + self.topic_bindings.len() } else { 0 };
         let content = if self.needs_content() { STEPS_PER_CONTENT + self.index.header_count() } else { 0 };
 
-        routing + buckets as u64 + content + index.pattern_filters()
+        routing + buckets as u64 + content + self.index.cost.fixed_words
+    }
+
+    /// The most steps in this topic for each word of a subject.
+    pub(crate) fn steps_per_word_bound(&self) -> u64 {
+        let cost = self.index.cost;
+        cost.floating_words + u64::from(cost.fixed_words + cost.floating_words > 0)
     }
 }

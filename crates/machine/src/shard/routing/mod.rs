@@ -14,6 +14,7 @@ pub(super) mod admission;
 mod append;
 mod arrivals;
 pub(super) mod backfill;
+pub(super) mod binding_cost;
 pub(super) mod binding_index;
 pub(super) mod copies;
 pub(super) mod estimate;

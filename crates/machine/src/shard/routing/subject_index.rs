@@ -70,7 +70,7 @@ impl SubjectIndex {
             self.change_literal(filter.as_str(), |targets| targets.insert(target));
         } else {
             self.pattern_filters += 1;
-            self.patterns.insert(&mut words(filter.as_str()), target);
+            self.patterns.insert(&mut path(filter).into_iter(), target);
         }
     }
 
@@ -82,7 +82,7 @@ impl SubjectIndex {
             self.change_literal(filter.as_str(), |targets| targets.remove(target));
         } else {
             self.pattern_filters -= 1;
-            self.patterns.remove(&mut words(filter.as_str()), target);
+            self.patterns.remove(&mut path(filter).into_iter(), target);
         }
     }
 
@@ -112,11 +112,6 @@ impl SubjectIndex {
     pub(crate) fn matches_max(&self) -> u64 {
         let literal = self.literal_sizes.last_key_value().map_or(0, |(size, _)| *size);
         (self.all.0.len() + literal) as u64 + self.pattern_filters
-    }
-
-    /// Number of bindings whose filter has wildcards and depends on the subject.
-    pub(crate) fn pattern_filters(&self) -> u64 {
-        self.pattern_filters
     }
 
     /// Targets that receive every message, in order.
@@ -149,6 +144,22 @@ impl SubjectIndex {
         }
         steps + (matches.len() - initial_len) as u64
     }
+}
+
+/// The words of a pattern in the trie. Adjacent wildcards become their `*`, followed by at most one `#`. That matches the same
+/// subjects, and a search need not try every way to divide words among several `#`.
+pub(super) fn path(filter: &Filter) -> Vec<&str> {
+    let mut path = Vec::new();
+
+    for word in words(filter.as_str()) {
+        match (path.last(), word) {
+            (Some(&"#"), "#") => {}
+            (Some(&"#"), "*") => path.insert(path.len() - 1, word),
+            _ => path.push(word),
+        }
+    }
+
+    path
 }
 
 impl Targets {

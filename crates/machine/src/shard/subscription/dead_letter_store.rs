@@ -112,6 +112,10 @@ pub(super) struct RunIndex {
 }
 
 impl DeadLetters {
+    pub(crate) fn run_count(&self) -> usize {
+        self.runs.len()
+    }
+
     pub(crate) fn runs(&self) -> impl Iterator<Item = (u64, &DeadRun)> {
         self.runs.iter().map(|(number, dead_run)| (*number, dead_run))
     }

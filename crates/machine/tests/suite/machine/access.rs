@@ -74,7 +74,30 @@ fn roles_must_exist_and_cannot_be_deleted_while_in_use() {
     assert_eq!(run(delete_role("clerk")), Ok(Answer::Done));
     assert_eq!(reason(run(delete_role("clerk"))), Reason::RoleNotFound);
     let user = driver.machine.system().unwrap().users().remove(0);
-    assert_eq!(user, UserRecord::new(name("ann"), Some(hash("ann")), Vec::new()));
+    assert_eq!((user.password, user.roles), (Some(hash("ann")), Vec::new()));
+}
+
+#[test]
+fn password_epoch_changes_with_the_password_and_with_a_new_user_of_the_same_name() {
+    let mut driver = Driver::new(GroupId::SYSTEM);
+    let mut epoch_after = |ops: Vec<_>| {
+        for op in ops {
+            driver.run_leader(op).0.unwrap();
+        }
+        driver.reloaded().system().unwrap().users()[0].password_epoch
+    };
+    let store = |password, keeps_logins| {
+        let change =
+            UserChange { password: Some(Some(hash(password))), keeps_logins, ..UserChange::default() };
+        change_user("ann", change)
+    };
+
+    let first = epoch_after(vec![create_user("ann", &[], false)]);
+    assert_eq!(epoch_after(vec![store("ann", false), store("salted", true)]), first);
+
+    let second = epoch_after(vec![store("other", false)]);
+    assert!(second > first);
+    assert!(epoch_after(vec![delete_user("ann"), create_user("ann", &[], false)]) > second);
 }
 
 #[test]

@@ -251,6 +251,27 @@ fn largest_prefetch_of_separate_leases_is_granted_and_requeued() {
 }
 
 #[test]
+fn leases_beyond_the_work_of_one_operation_are_requeued_by_ticks() {
+    let (mut driver, session) =
+        shard_with(Limits { credit_max: 2, steps_max: 1_000, transitions_max: 20, ..Limits::default() });
+    subscribe(&mut driver, session, "s", Lifetime::default());
+    let (consumer, _) = driver.attach(session, 1, "s", 2);
+    driver.run_ok(session, ShardOp::SetCredit { consumer, credit: 200 });
+    for _ in 0..200 {
+        driver.publish(session, "t", &[("s", 1)]);
+    }
+
+    driver.run_ok(session, ShardOp::Detach { consumer, written: 190 });
+    assert!(driver.subscription("s").counters.leased > 0);
+    driver.machine = driver.reloaded();
+    driver.advance(0);
+
+    let counters = driver.subscription("s").counters;
+    assert_eq!((counters.ready, counters.redelivered), (200, 190));
+    assert!(driver.consumers().is_empty());
+}
+
+#[test]
 fn outage_does_not_count_towards_an_expiry() {
     let (mut driver, session) = shard_with(Limits::default());
     subscribe(&mut driver, session, "s", EXPIRING);

@@ -5,6 +5,7 @@ mod admission;
 mod annotations;
 mod backlog_memory;
 mod compaction;
+mod costs;
 mod dead_letters;
 mod destinations;
 mod events;

@@ -139,7 +139,6 @@ impl Model {
             ShardOp::MakePassive { consumer } => self.make_passive(*consumer),
             ShardOp::Pull { consumer } => self.pull(*consumer),
             ShardOp::SetCredit { consumer, credit } => {
-                check_credit((*credit).max(1))?;
                 let holder = self.consumers.get_mut(consumer).ok_or(Reason::ConsumerNotFound)?;
                 holder.credit = u64::from(*credit);
                 Ok(Answer::Done)

@@ -1,0 +1,269 @@
+//! Estimates the memory of a shard, and says which operations can add to it.
+//!
+//! The estimates differ between replicas, so `apply` never uses them. A node compares them with its own memory before it submits
+//! an operation.
+
+use crate::sessions::Sessions;
+use crate::shard::{BindingCost, Shard, Subscription, Topic};
+use crate::{
+    AnnotationChange, Machine, NamespaceSetting, Op, QueueType, SessionOp, ShardOp, SystemOp, codec,
+};
+
+use quorate_types::{Selector, TopicName};
+
+// The sizes include the indexes, the allocator's overhead, and the copy that a checkpoint makes.
+const TOPIC_BYTES: u64 = 3 << 10;
+const SUBSCRIPTION_BYTES: u64 = 5 << 10;
+const POLICY_BYTES: u64 = 2 << 10;
+const CONSUMER_BYTES: u64 = 1 << 10;
+const BOUND_PAIR_BYTES: u64 = 1 << 10;
+const RUN_BYTES: u64 = 400;
+const KEY_BYTES: u64 = 130;
+const REPLICA_BYTES: u64 = 256 << 10;
+
+/// Few subjects have more words.
+const SUBJECT_WORDS: u64 = 16;
+
+/// The estimated memory of a group's state, and what one more message can cost.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Footprint {
+    /// Topics, subscriptions, bindings, marks and policies.
+    pub object_bytes: u64,
+    /// The records of messages, and the consumers and sessions that move them. Payloads are on disk.
+    pub message_bytes: u64,
+    /// The number of messages in all subscriptions, including dead letters.
+    pub messages: u64,
+    /// About the most subscriptions that one message can reach.
+    pub fan_out: u64,
+    /// About the most steps that routing one message can take.
+    pub routing_steps: u64,
+}
+
+/// How an operation can add to the [`Footprint`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Growth {
+    /// It adds nothing, or is needed to remove messages or to keep the cluster running.
+    None,
+    /// It adds messages, and its sender waits while memory is short.
+    Messages,
+    /// It adds objects of about this many bytes.
+    Objects(u64),
+    /// The same, for the subscription that the broker creates for one consumer of a stream or of direct replies.
+    ConsumerObjects(u64),
+}
+
+impl Growth {
+    fn of_queue(self, queue_type: QueueType) -> Self {
+        match (self, queue_type) {
+            (Self::Objects(bytes), QueueType::Reply | QueueType::StreamReader) => {
+                Self::ConsumerObjects(bytes)
+            }
+            _ => self,
+        }
+    }
+}
+
+impl Machine {
+    /// Takes time for each topic and subscription.
+    pub fn footprint(&self) -> Footprint {
+        let mut footprint = Footprint { message_bytes: self.sessions.memory_bytes(), ..Footprint::default() };
+        let Some(shard) = self.shard() else { return footprint };
+
+        footprint.object_bytes +=
+            2 * shard.annotations.bytes() + shard.namespace.policies.len() as u64 * POLICY_BYTES;
+        footprint.message_bytes +=
+            shard.entries.memory_bytes() + shard.consumers.len() as u64 * CONSUMER_BYTES;
+
+        footprint.fan_out =
+            shard.most_per_message(|topic| topic.fan_out() + u64::from(!topic.sources.is_empty()));
+        footprint.routing_steps = shard.most_per_message(|topic| {
+            topic.steps_per_run_bound() + SUBJECT_WORDS * topic.steps_per_word_bound()
+        });
+
+        shard.topics.values().for_each(|topic| footprint.add_topic(topic));
+        shard.subscriptions.values().for_each(|subscription| footprint.add_subscription(subscription));
+        footprint
+    }
+
+    /// How an operation would add to the state if it were applied now. Declaring an existing object adds nothing.
+    pub fn growth(&self, op: &Op) -> Growth {
+        match op {
+            Op::Shard(op) => self.shard().map_or(Growth::None, |shard| shard.growth(op)),
+            Op::Session(SessionOp::OpenProducer { .. }) => objects(Sessions::BYTES_EACH),
+            Op::System(SystemOp::CreateNamespace { namespace, shards }) => {
+                let is_new = self.system().is_some_and(|system| !system.names.contains_key(namespace));
+                objects(u64::from(is_new) * u64::from(*shards) * REPLICA_BYTES)
+            }
+
+            // Users, roles, quotas and sessions have fixed limits. An operator needs them to stop a client and to delete its objects.
+            Op::System(
+                SystemOp::Access(_)
+                | SystemOp::PutQuota { .. }
+                | SystemOp::DeleteQuota { .. }
+                | SystemOp::FormCluster { .. }
+                | SystemOp::RegisterNode { .. }
+                | SystemOp::JoinNode { .. }
+                | SystemOp::RemoveNode { .. }
+                | SystemOp::ForgetNode { .. }
+                | SystemOp::BeginDrain { .. }
+                | SystemOp::EndDrain { .. }
+                | SystemOp::MoveGroup { .. }
+                | SystemOp::GroupMoved { .. }
+                | SystemOp::RecoverGroup(_)
+                | SystemOp::CancelNamespaceDeletion { .. }
+                | SystemOp::DeleteNamespace { .. }
+                | SystemOp::RestoreNamespace(_),
+            )
+            | Op::Session(
+                SessionOp::OpenSession { .. }
+                | SessionOp::OpenNodeSession { .. }
+                | SessionOp::DeleteProducer { .. }
+                | SessionOp::CloseSession { .. }
+                | SessionOp::ExpireNode { .. }
+                | SessionOp::SetNodeFailure { .. },
+            )
+            | Op::Tick
+            | Op::RaiseVersion { .. } => Growth::None,
+        }
+    }
+}
+
+impl Shard {
+    /// The number of runs that wait in a subscription. Leasing one takes [`Footprint::LEASE_BYTES`].
+    pub fn waiting_runs(&self, subscription: &str) -> u64 {
+        self.find_subscription(subscription)
+            .map_or(0, |found| (found.ready.len() + found.delayed.len()) as u64)
+    }
+
+    /// The match has no wildcard, so that each new operation needs a decision.
+    fn growth(&self, op: &ShardOp) -> Growth {
+        match op {
+            ShardOp::Publish(_)
+            | ShardOp::Commit(_)
+            | ShardOp::Restore(_)
+            | ShardOp::Backfill { .. }
+            | ShardOp::MoveDeadLetters { .. } => Growth::Messages,
+
+            ShardOp::CreateTopic { topic, annotations, .. } => match self.find_topic(topic.as_str()) {
+                Some(_) => Growth::None,
+                None => objects(TOPIC_BYTES + 2 * annotations.bytes()),
+            },
+            ShardOp::CreateSubscription { subscription, config, annotations, .. } => {
+                match self.find_subscription(subscription.as_str()) {
+                    Some(_) => Growth::None,
+                    None => objects(SUBSCRIPTION_BYTES + 2 * annotations.bytes()).of_queue(config.queue_type),
+                }
+            }
+            ShardOp::ConfigureTopic { annotations, .. }
+            | ShardOp::ConfigureSubscription { annotations, .. } => {
+                objects(annotations.iter().map(annotation_bytes).sum())
+            }
+            ShardOp::Bind { topic, subscription, selectors, .. } => {
+                let queue_type =
+                    self.find_subscription(subscription.as_str()).map(|found| found.config.queue_type);
+                bindings(self.unbound_selectors(topic, subscription, selectors))
+                    .of_queue(queue_type.unwrap_or_default())
+            }
+            ShardOp::BindTopic { from, to, selectors } => {
+                bindings(selectors.iter().filter(|selector| !self.forwards_by(from, to, selector)))
+            }
+            ShardOp::Mark { subscription, .. } => {
+                objects(self.find_subscription(subscription.as_str()).map_or(0, mark_bytes))
+            }
+            ShardOp::ConfigureNamespace(settings) => objects(settings.iter().map(setting_bytes).sum()),
+
+            // A consumer counts against the memory of its connection, and gets less credit instead of a refusal.
+            // A seek adds messages only through its backfill.
+            ShardOp::Attach { .. }
+            | ShardOp::Detach { .. }
+            | ShardOp::SetCredit { .. }
+            | ShardOp::MakePassive { .. }
+            | ShardOp::Pull { .. }
+            | ShardOp::Settle { .. }
+            | ShardOp::Seek { .. }
+            | ShardOp::PreviewSeek { .. }
+            | ShardOp::ResolveDeadLetters { .. }
+            | ShardOp::DeleteTopic { .. }
+            | ShardOp::DeleteSubscription { .. }
+            | ShardOp::RenewSubscription { .. }
+            | ShardOp::Unbind { .. }
+            | ShardOp::UnbindTopic { .. }
+            | ShardOp::Cancel { .. }
+            | ShardOp::SetPaused { .. }
+            | ShardOp::Purge { .. }
+            | ShardOp::DeleteMark { .. }
+            | ShardOp::Rewrite(_)
+            | ShardOp::Measure { .. }
+            | ShardOp::CloseShard { .. }
+            | ShardOp::CloseForRestore { .. }
+            | ShardOp::OpenShard { .. } => Growth::None,
+        }
+    }
+
+    /// The cost of a message that enters the most expensive topic, and is forwarded to all topics that are bound to others.
+    fn most_per_message(&self, cost: impl Fn(&Topic) -> u64) -> u64 {
+        let first = self.topics.values().filter(|topic| topic.sources.is_empty()).map(&cost).max();
+        let forwarded: u64 = self.topics.values().filter(|topic| !topic.sources.is_empty()).map(&cost).sum();
+
+        first.unwrap_or(0) + forwarded
+    }
+
+    fn forwards_by(&self, from: &TopicName, to: &TopicName, selector: &Selector) -> bool {
+        let ends = self.find_topic(from.as_str()).zip(self.topic_names.get(to.as_str()));
+
+        ends.and_then(|(from, to)| from.topic_bindings.get(&to))
+            .is_some_and(|bound| bound.contains_key(selector))
+    }
+}
+
+impl Footprint {
+    /// The memory of a leased run. A waiting run is packed, and takes only a few bytes.
+    pub const LEASE_BYTES: u64 = RUN_BYTES;
+
+    /// All of the memory.
+    pub fn bytes(self) -> u64 {
+        self.object_bytes + self.message_bytes
+    }
+
+    fn add_topic(&mut self, topic: &Topic) {
+        let pairs = topic.bindings.len() + topic.topic_bindings.len() + topic.removed_bindings.len();
+        let keys = topic.key_index.count() + topic.message_ids.count();
+
+        self.object_bytes += TOPIC_BYTES + topic.index.cost.memory_bytes + pairs as u64 * BOUND_PAIR_BYTES;
+        self.message_bytes += topic.blocks.memory_bytes() + keys * KEY_BYTES;
+    }
+
+    fn add_subscription(&mut self, subscription: &Subscription) {
+        let Subscription { ready, delayed, leases, dead_letters, keys, message_ids, marks, counters, .. } =
+            subscription;
+        let unpacked_runs = leases.len() + dead_letters.run_count() + keys.ready_count();
+
+        self.object_bytes += SUBSCRIPTION_BYTES + marks.len() as u64 * mark_bytes(subscription);
+        self.message_bytes += ready.memory_bytes() + delayed.memory_bytes();
+        self.message_bytes += unpacked_runs as u64 * RUN_BYTES + message_ids.count() * KEY_BYTES;
+        self.messages += subscription.backlog() + counters.dead;
+    }
+}
+
+fn objects(bytes: u64) -> Growth {
+    if bytes == 0 { Growth::None } else { Growth::Objects(bytes) }
+}
+
+fn bindings<'a>(new: impl Iterator<Item = &'a Selector>) -> Growth {
+    objects(new.map(|selector| BindingCost::of(selector).memory_bytes).sum())
+}
+
+fn mark_bytes(subscription: &Subscription) -> u64 {
+    (1 + subscription.topics.len() as u64) * KEY_BYTES
+}
+
+fn annotation_bytes(change: &AnnotationChange) -> u64 {
+    change.value.as_ref().map_or(0, |value| 2 * (change.key.len() + value.len()) as u64)
+}
+
+fn setting_bytes(setting: &NamespaceSetting) -> u64 {
+    match setting {
+        NamespaceSetting::Policy(policy) => POLICY_BYTES + codec::encoded_len(policy) as u64,
+        _ => 0,
+    }
+}
