@@ -13,6 +13,7 @@ use crate::message::finished::Outcome;
 use crate::message::provenance::{DeathCause, DeathReason};
 use crate::op::applied::{Answer, Reply, SettleResult};
 use crate::op::settlement::{Settlement, Verdict};
+use crate::op::{ConsumerIdentity, ShardOp};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::shard::{Lease, LeaseEndReason, LeasePart, QueuedRun, Shard, Subscription};
 use quorate_types::{ConsumerId, Millis, SubscriptionId, simulation};
@@ -25,6 +26,17 @@ use std::time::Duration;
 const LEASES_COVERED_MAX: u64 = 20_000;
 
 impl Shard {
+    /// Whether no client waits for an operation, so that it can be delayed briefly. That is true of the acks of a consumer that has
+    /// unused credit, and whose protocol does not answer acks ([`ConsumerIdentity::LAST_EPOCH`]).
+    pub fn can_wait(&self, op: &ShardOp) -> bool {
+        let ShardOp::Settle { consumer, settlements } = op else { return false };
+        let Some(consumer) = self.consumers.get(consumer) else { return false };
+
+        consumer.available_credit() > 0
+            && consumer.identity.is_some_and(|identity| identity.epoch == ConsumerIdentity::LAST_EPOCH)
+            && settlements.iter().all(|settlement| settlement.verdict == Verdict::Ack)
+    }
+
     pub(crate) fn settle(
         &mut self,
         consumer_id: ConsumerId,

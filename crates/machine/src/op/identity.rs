@@ -23,6 +23,6 @@ impl ConsumerIdentity {
     pub const TOKEN_BYTES: usize = 16;
 
     /// The epoch of a consumer that ends with its connection, and needs an identity only for its commits. Its leases are not
-    /// kept for it when its node exits.
+    /// kept for it when its node exits. Its client receives no answer to an ack.
     pub const LAST_EPOCH: u64 = u64::MAX;
 }

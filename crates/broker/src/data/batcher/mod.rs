@@ -4,7 +4,8 @@
 //! It proposes the next entry when the leader's own fsync of the previous entry has finished, or when enough operations
 //! for a full entry are queued. So an idle batcher proposes an operation at once, and under load each entry contains
 //! the operations that arrived during one fsync. Several entries can be waiting for a majority at the same time. An
-//! entry with only settlements (such as acks) that is not full waits until the earlier entries are applied.
+//! entry with only settlements (such as acks) that is not full waits until the earlier entries are applied. Acks for
+//! which no client waits are held for up to 2 ms, so that they can share the entry of the next publish.
 
 mod entry_builder;
 mod outcome;

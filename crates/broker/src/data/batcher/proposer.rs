@@ -4,7 +4,7 @@ use crate::cluster::leader_clock::LeaderClock;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_consensus::{Group, ProposeError};
-use quorate_machine::{Op, Reply};
+use quorate_machine::{Op, Reply, ShardOp};
 use quorate_types::{Millis, NodeId, Reason, Refusal};
 use tokio::sync::oneshot;
 
@@ -28,6 +28,9 @@ pub(crate) trait Proposer: Send + Sync + 'static {
     /// Returns how many operations from the start of `ops` fit into an entry with `steps_max` steps of work
     /// ([`quorate_types::Limits::steps_max`]). May block while an entry is being applied.
     fn operations_within(&self, ops: &[&Op], steps_max: u64) -> usize;
+
+    /// See [`quorate_machine::Shard::can_wait`]. May block while an entry is being applied.
+    fn can_wait(&self, op: &ShardOp) -> bool;
 
     /// Returns the leader's timestamp for the next entry.
     fn timestamp(&self) -> Millis;
@@ -65,6 +68,10 @@ impl Proposer for GroupProposer {
 
     fn operations_within(&self, ops: &[&Op], steps_max: u64) -> usize {
         self.group.read(|machine| machine.operations_within(ops, steps_max))
+    }
+
+    fn can_wait(&self, op: &ShardOp) -> bool {
+        self.group.read(|machine| machine.shard().is_some_and(|shard| shard.can_wait(op)))
     }
 
     fn timestamp(&self) -> Millis {

@@ -8,12 +8,12 @@ use crate::observe::traces::{Kind, Spans, Traces};
 use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::{FuturesOrdered, StreamExt};
 use quorate_consensus::spawn_supervised;
-use quorate_machine::{Envelope, Reply, entry};
+use quorate_machine::{Envelope, Op, Reply, ShardOp, entry};
 use quorate_types::{Reason, Refusal, Rope};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 /// The fixed overhead in bytes that is counted for each operation, so that the byte limit also bounds many small ones.
@@ -23,6 +23,9 @@ pub(super) const OP_OVERHEAD_BYTES: usize = 128;
 const IDLE_YIELDS_MAX: usize = 4;
 /// The longest time that a batch lingers. Only a node that is short of CPU time reaches it.
 const LINGER_MAX: Duration = Duration::from_millis(5);
+/// How long acks for which no client waits are held back. At 500 messages per second or more, they then share the entry of the
+/// next publish, which halves the syncs.
+const ACK_DELAY: Duration = Duration::from_millis(2);
 /// An entry with this many operations shows that several clients are at work, so the next batch lingers.
 const BUSY_OPERATIONS_MIN: usize = 3;
 
@@ -107,6 +110,7 @@ impl Batcher {
             builder: EntryBuilder::default(),
             flushing: None,
             is_busy: false,
+            held_until: None,
             in_flight: FuturesOrdered::new(),
         };
         spawn_supervised("batcher", task.run(stop));
@@ -169,6 +173,8 @@ struct Task {
     builder: EntryBuilder,
     /// The newest entry has at least [`BUSY_OPERATIONS_MIN`] operations.
     is_busy: bool,
+    /// Set while all queued operations can wait for another one.
+    held_until: Option<Instant>,
     /// Resolves when the leader has synced the newest entry to its own disk.
     flushing: Option<oneshot::Receiver<()>>,
     /// Entries that are waiting for a majority. Ordered, so that operations are answered in log order.
@@ -192,6 +198,7 @@ impl Task {
                     Some(queued) => self.enqueue(queued),
                     None => break,
                 },
+                Some(()) = OptionFuture::from(self.held_until.map(sleep_until)) => self.held_until = None,
             }
         }
         self.rx.close();
@@ -204,12 +211,24 @@ impl Task {
     /// Adds an operation, and all others already in the channel, to the next entry, so that one wake-up makes one
     /// entry.
     fn enqueue(&mut self, queued: QueuedOp) {
-        self.builder.push(queued, self.options.entry_max());
+        self.push(queued);
         while !self.is_full()
             && let Ok(queued) = self.rx.try_recv()
         {
-            self.builder.push(queued, self.options.entry_max());
+            self.push(queued);
         }
+    }
+
+    fn push(&mut self, queued: QueuedOp) {
+        if self.builder.is_empty() {
+            self.held_until = Some(Instant::now() + ACK_DELAY);
+        }
+        self.held_until.take_if(|_| match &queued.submission.envelope.op {
+            Op::Shard(op @ ShardOp::Settle { .. }) => !self.proposer.can_wait(op),
+            _ => true,
+        });
+
+        self.builder.push(queued, self.options.entry_max());
     }
 
     fn is_full(&self) -> bool {
@@ -217,10 +236,11 @@ impl Task {
     }
 
     /// A full entry is proposed at once. Any other entry waits for the previous fsync, and an entry of only settlements
-    /// also waits until no entry is in flight. `entries_in_flight_max` applies to all of them.
+    /// also waits until no entry is in flight and it is no longer held. `entries_in_flight_max` applies to all of them.
     fn should_propose(&self) -> bool {
-        let may_propose_early =
-            self.flushing.is_none() && (self.in_flight.is_empty() || !self.builder.can_linger());
+        let may_propose_early = self.flushing.is_none()
+            && self.held_until.is_none()
+            && (self.in_flight.is_empty() || !self.builder.can_linger());
         !self.builder.is_empty()
             && self.in_flight.len() < self.options.entries_in_flight_max
             && (may_propose_early || self.is_full())
@@ -258,6 +278,7 @@ impl Task {
 
     async fn propose_entry(&mut self) {
         let count = self.operations_within_entry();
+        self.held_until = None;
 
         let EntryContents { ops, fragments, waiters } = self.builder.take(count, self.options.entry_max());
         let bytes = entry::encode_parts(self.proposer.timestamp(), &ops, &fragments);

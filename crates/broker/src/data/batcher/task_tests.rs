@@ -17,6 +17,9 @@ use tokio::time::timeout;
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The number of the only consumer whose settlements can wait.
+const PATIENT_CONSUMER: u64 = 1_000;
+
 /// An entry that the batcher proposed. The test decides when it is flushed and committed.
 struct ProposedEntry {
     batch: quorate_machine::Batch,
@@ -50,6 +53,10 @@ impl Proposer for FakeProposer {
     fn operations_within(&self, ops: &[&Op], steps_max: u64) -> usize {
         self.estimates.fetch_add(1, Ordering::Relaxed);
         ops.len().min(usize::try_from(steps_max / self.steps.load(Ordering::Relaxed)).unwrap())
+    }
+
+    fn can_wait(&self, op: &ShardOp) -> bool {
+        matches!(op, ShardOp::Settle { consumer, .. } if consumer.number == PATIENT_CONSUMER)
     }
 
     fn timestamp(&self) -> Millis {
@@ -185,6 +192,24 @@ async fn settlements_wait_for_previous_commit_or_for_a_publish() {
     assert!(fixture.entries.try_recv().is_err());
     second.commit();
     assert_eq!(fixture.next_entry().await.batch.ops.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn ack_that_can_wait_is_held_until_the_next_operation_or_for_a_moment() {
+    let mut fixture = Fixture::new(BatcherOptions::default());
+    fixture.settling(PATIENT_CONSUMER).await;
+    run_until_idle().await;
+    assert!(fixture.entries.try_recv().is_err());
+
+    let urgent_at = Instant::now();
+    fixture.settling(1).await;
+    let entry = fixture.next_entry().await;
+    assert_eq!((entry.batch.ops.len(), urgent_at.elapsed()), (2, Duration::ZERO));
+    entry.commit();
+
+    fixture.settling(PATIENT_CONSUMER).await;
+    fixture.next_entry().await;
+    assert_eq!(urgent_at.elapsed(), ACK_DELAY);
 }
 
 #[tokio::test(start_paused = true)]

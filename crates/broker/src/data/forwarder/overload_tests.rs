@@ -42,6 +42,10 @@ impl Proposer for SlowLeader {
         self.machine.lock().operations_within(ops, steps_max)
     }
 
+    fn can_wait(&self, _: &quorate_machine::ShardOp) -> bool {
+        false
+    }
+
     fn timestamp(&self) -> Millis {
         Millis::new(1)
     }

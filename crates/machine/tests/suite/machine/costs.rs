@@ -1,8 +1,8 @@
 //! Tests of the estimates of memory and of routing, by which nodes keep one client from harming others.
 
-use crate::common::{Driver, bind, bind_from, delete_subscription, reason};
-use quorate_machine::{Growth, Start};
-use quorate_types::Reason;
+use crate::common::{Driver, bind, bind_from, delete_subscription, identity, reason, sub};
+use quorate_machine::{ConsumerIdentity, ConsumerMode, Growth, Settlement, ShardOp, Start, Verdict};
+use quorate_types::{ConsumerId, Reason};
 
 #[test]
 fn footprint_follows_objects_and_declaring_them_again_is_free() {
@@ -61,4 +61,34 @@ fn bound_of_a_publish_covers_all_patterns_that_are_accepted() {
 
     driver.run_step(&step).0.unwrap();
     assert_eq!(driver.subscription("s").counters.ready, 1);
+}
+
+#[test]
+fn only_an_unanswered_ack_of_a_consumer_with_unused_credit_can_wait() {
+    let can_wait = |credit, epoch, verdict| {
+        let (mut driver, session) = Driver::shard();
+        driver.create_topic(session, "t");
+        driver.subscribe(session, "s", "t", "#");
+        driver.publish(session, "t", &[("a", 1)]);
+
+        let consumer = ConsumerId { session, number: 1 };
+        let attach = ShardOp::Attach {
+            consumer,
+            subscription: sub("s"),
+            credit,
+            priority: 0,
+            identity: identity(1, epoch),
+            mode: ConsumerMode::Normal,
+            held: Vec::new(),
+        };
+        driver.run_ok(session, attach);
+
+        let settlements = vec![Settlement { first: 0, last: 0, attempt: 1, verdict, failure: None }];
+        driver.state().can_wait(&ShardOp::Settle { consumer, settlements })
+    };
+
+    assert!(can_wait(2, ConsumerIdentity::LAST_EPOCH, Verdict::Ack));
+    assert!(!can_wait(1, ConsumerIdentity::LAST_EPOCH, Verdict::Ack));
+    assert!(!can_wait(2, ConsumerIdentity::LAST_EPOCH, Verdict::Nack));
+    assert!(!can_wait(2, 1, Verdict::Ack));
 }
