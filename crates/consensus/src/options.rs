@@ -21,7 +21,8 @@ pub struct ConsensusOptions {
     /// Bytes of applied log that trigger a checkpoint. Roughly limits the replay after a restart. Default 16 MiB.
     pub checkpoint_bytes: u64,
     /// Changed rows that trigger a checkpoint. Default 16,384. An active topic with one subscription changes four rows,
-    /// however many messages it receives. A checkpoint is already due at 512 rows, unless the previous one was too recent.
+    /// however many messages it receives. A checkpoint is already due at 512 rows and 256 KiB of log, unless the previous one was
+    /// too recent.
     pub checkpoint_rows: usize,
     /// Bytes of applied log that trigger a snapshot. Default 64 MiB, the size of one log segment file. If four
     /// times the last snapshot is more, that amount applies, and [`Self::snapshot_entries`] grows by the same factor.

@@ -17,6 +17,9 @@ use tokio::time::Instant;
 /// applied while the rows are collected, and writing them competes with the log for the disk, on all nodes at about the
 /// same time.
 const EARLY_CHECKPOINT_ROWS: usize = 512;
+/// An early checkpoint also needs this many bytes of log. A single message to many subscriptions changes thousands of rows, but the
+/// next message changes the same rows again.
+const EARLY_CHECKPOINT_BYTES: u64 = 256 << 10;
 /// An early checkpoint waits until the oldest unwritten change is this many times as old as the previous checkpoint
 /// took, so that checkpoints do not run constantly.
 const EARLY_CHECKPOINT_PAUSE_FACTOR: u32 = 20;
@@ -81,9 +84,11 @@ impl Replica {
         let Some(since) = state.dirty_since else { return false };
         let (age, rows) = (since.elapsed(), state.machine.changed_row_count());
         let has_paused = age >= state.checkpoint_duration * EARLY_CHECKPOINT_PAUSE_FACTOR;
+        let is_worth_it =
+            rows >= EARLY_CHECKPOINT_ROWS && state.bytes_since_checkpoint >= EARLY_CHECKPOINT_BYTES;
 
         age >= options.checkpoint_interval
-            || (rows >= EARLY_CHECKPOINT_ROWS && has_paused)
+            || (is_worth_it && has_paused)
             || state.bytes_since_checkpoint >= options.checkpoint_bytes
             || rows >= options.checkpoint_rows
     }

@@ -316,6 +316,39 @@ async fn state_is_not_checkpointed_after_a_panic() {
     assert_eq!(replica.read(|machine| (machine.applied(), machine.hash())), expected);
 }
 
+#[tokio::test(start_paused = true)]
+async fn one_message_to_many_subscriptions_causes_no_early_checkpoint() {
+    let mut fixture = Fixture::new().await;
+    for number in 0..600 {
+        let subscription = SubscriptionName::parse(&format!("s{number}")).unwrap();
+        let create = ShardOp::CreateSubscription {
+            subscription: subscription.clone(),
+            config: Box::default(),
+            create_topic: false,
+            annotations: Annotations::new(),
+        };
+        let selectors = vec![Filter::parse("#").unwrap().into()];
+        let bind = ShardOp::Bind {
+            topic: topic(),
+            subscription,
+            selectors,
+            start: Start::Latest,
+            create_topic: false,
+        };
+
+        fixture.execute(create).await.unwrap();
+        fixture.execute(bind).await.unwrap();
+    }
+    fixture.replica.checkpoint().await.unwrap();
+
+    let (op, block) = fixture.publish_op(b"x");
+    fixture.apply(op, block).await.unwrap();
+    tokio::time::advance(Duration::from_secs(1)).await;
+
+    assert!(fixture.replica.read(Machine::changed_row_count) > 1_000);
+    assert!(!fixture.replica.is_checkpoint_due(&ConsensusOptions::default()));
+}
+
 /// Checkpoints should be small: confirms wait for them, and the store's memory grows with the number of rows.
 #[tokio::test(start_paused = true)]
 async fn early_checkpoint_is_postponed_after_a_slow_one() {
