@@ -29,7 +29,8 @@ const ROUNDS_MIN: u32 = 5;
 pub(crate) const WORKLOADS: &str =
     "w1,w64,w4096,16k,e2e,fan5,fan50,topics,open1k,open5k,connections,connections1,prefetch300";
 /// The workloads that run over AMQP. They resemble typical AMQP applications.
-pub(crate) const AMQP_WORKLOADS: [&str; 2] = ["connections1", "prefetch300"];
+pub(crate) const AMQP_WORKLOADS: [&str; 5] =
+    ["connections1", "prefetch300", "prefetch1", "fan1000", "fan1000-10"];
 
 /// The results of both binaries under all workloads.
 #[derive(Debug)]

@@ -238,7 +238,7 @@ fn details_page(results: &Results) -> String {
 }
 
 /// The rows of the summary table.
-const SUMMARY_ROWS: [SummaryRow; 14] = [
+const SUMMARY_ROWS: [SummaryRow; 15] = [
     ("Publish, window 1, messages/s", "w1", CONFIRM_RATE, 0, Better::Higher),
     ("Publish, window 64, messages/s", "w64", CONFIRM_RATE, 0, Better::Higher),
     ("Publish, window 1,024, messages/s", "w1024", CONFIRM_RATE, 0, Better::Higher),
@@ -248,6 +248,7 @@ const SUMMARY_ROWS: [SummaryRow; 14] = [
     ("1,000 connections, window 4 each, messages/s", "connections", CONFIRM_RATE, 0, Better::Higher),
     ("Publish, deliver and ack, messages/s", "e2e", DELIVERY_RATE, 0, Better::Higher),
     ("The same with window and prefetch 300, messages/s", "prefetch300", DELIVERY_RATE, 0, Better::Higher),
+    ("Drain a backlog with prefetch 1, messages/s", "prefetch1", DELIVERY_RATE, 0, Better::Higher),
     ("Fan-out to 50 subscriptions, deliveries/s", "fan50", DELIVERY_RATE, 0, Better::Higher),
     ("End-to-end p50 at 1,000 messages/s, ms", "open1k", DELIVERY_P50, 2, Better::Lower),
     ("End-to-end p99 at 1,000 messages/s, ms", "open1k", DELIVERY_P99, 2, Better::Lower),

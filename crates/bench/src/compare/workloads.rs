@@ -66,6 +66,12 @@ pub(crate) fn all(duration: Duration) -> Vec<Workload> {
         ..Workload::new(name, title, fan_out(subscriptions))
     };
     let fan50 = Load { window: 256, credit: 1_000, ..with_consumers(50, 1) };
+    let one_worker = Load {
+        until: StopCondition::Messages(10_000),
+        credit: 1,
+        consume_after_publishing: true,
+        ..with_consumers(1, 1)
+    };
     let connections = |name, title, window| Workload {
         own_connections: true,
         ..Workload::new(name, title, Load { producers: 1_000, window, ..load() })
@@ -90,6 +96,9 @@ pub(crate) fn all(duration: Duration) -> Vec<Workload> {
             "1 to 1, window and prefetch 300",
             Load { window: 300, credit: 300, ..with_consumers(1, 1) },
         ),
+        Workload::new("prefetch1", "drain a backlog with prefetch 1", one_worker),
+        Workload::new("fan1000", "2 messages/s, 1 to 1,000", at_rate(2, with_consumers(1_000, 1))),
+        Workload::new("fan1000-10", "10 messages/s, 1 to 1,000", at_rate(10, with_consumers(1_000, 1))),
         Workload::new("fan50", "fan-out 1 to 50, window 256", fan50),
         Workload::new("compete8", "8 competing consumers", with_consumers(1, 8)),
         placed("leader1", "1 to 1, consumer on the leader", 1, ConsumerPlacement::Leader),
