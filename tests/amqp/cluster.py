@@ -37,9 +37,10 @@ def eventually(check):
 class Cluster:
     """Three nodes with the administrator `admin`. They run inside a `with` block."""
 
-    def __init__(self, binary, directory, has_tls=False):
+    def __init__(self, binary, directory, has_tls=False, options=("--worker-threads=1",)):
         """With `has_tls`, clients need TLS, and can also log in with a certificate or a token."""
         self.has_tls = has_tls
+        self.options = options
         self.binary = binary
         self.directory = directory
         self.password = secrets.token_hex(16)
@@ -147,7 +148,7 @@ class Node:
             f"--tls-peer-ca={directory}/ca.crt",
             f"--tls-peer-cert={directory}/node.crt",
             f"--tls-peer-key={directory}/node.key",
-            "--worker-threads=1",
+            *self.cluster.options,
             "--exit-with-parent",
         ]
         if self.cluster.has_tls:
@@ -162,6 +163,11 @@ class Node:
 
         with open(directory / f"node-{self.number}.log", "a") as log:
             self._process = subprocess.Popen(command, env=ENVIRONMENT, stdin=subprocess.PIPE, stdout=log, stderr=log)
+
+    def memory_bytes(self):
+        """The resident memory. Needs Linux."""
+        with open(f"/proc/{self._process.pid}/statm") as file:
+            return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
     def stop(self):
         """Sends SIGTERM, and waits until the node has exited."""

@@ -16,6 +16,7 @@ from reference import rabbitmq
 
 HERE = Path(__file__).resolve().parent
 LOG_LINES_SHOWN = 15
+NEIGHBOURS_MEMORY_MB = 400
 
 
 def parse_arguments():
@@ -31,6 +32,10 @@ def parse_arguments():
     checks.add_parser("differ").add_argument("seeds", nargs="?", default="1..200")
     checks.add_parser("guide")
     checks.add_parser("logins")
+
+    neighbours = checks.add_parser("neighbours")
+    neighbours.add_argument("--untimed", action="store_true", help="do not judge waiting times, as for a debug build")
+    neighbours.add_argument("abuses", nargs="*")
     return parser.parse_args()
 
 
@@ -97,6 +102,14 @@ def check_with_cluster(options, directory):
             check_failover(cluster, options.languages)
 
 
+def check_with_little_memory(options, directory):
+    from neighbours.driver import check_neighbours
+
+    limits = [f"--memory-bytes-max={NEIGHBOURS_MEMORY_MB}MB", "--worker-threads=2"]
+    with Cluster(options.binary, directory, has_tls=True, options=limits) as cluster:
+        check_neighbours(cluster, options.abuses, NEIGHBOURS_MEMORY_MB, judges_time=not options.untimed)
+
+
 def print_log_ends(directory):
     for log in sorted(directory.glob("*.log")):
         lines = log.read_text(errors="replace").splitlines()
@@ -110,6 +123,8 @@ def main():
     try:
         if options.check == "tutorials":
             check_tutorials(options.binary, options.checkout, directory)
+        elif options.check == "neighbours":
+            check_with_little_memory(options, directory)
         else:
             check_with_cluster(options, directory)
     except Failure as failure:
