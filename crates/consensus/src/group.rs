@@ -360,10 +360,13 @@ impl Group {
         let (applied, state_hash, machine_version) =
             self.read(|machine| (machine.applied(), machine.hash(), machine.version()));
         let matched = metrics.replication.unwrap_or_default();
+        // This borrow must end before `quorum_ack_age` takes its own. A writer between the two would block both forever.
+        let leadership = self.inner.leadership.borrow().clone();
+
         GroupStatus {
             group: self.id(),
             role: metrics.state.into(),
-            leadership: self.inner.leadership.borrow().clone(),
+            leadership,
             members: members_of(metrics.membership_config.membership()),
             last_index: metrics.last_log_index,
             committed: metrics.cluster_committed.max(metrics.local_committed).as_ref().map(log_id),
