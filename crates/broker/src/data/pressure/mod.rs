@@ -32,6 +32,8 @@ const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 /// Freed memory is returned to the OS once per this many measurements, because memory that the allocator keeps counts
 /// as used. Returning it takes a few milliseconds, during which allocations may block.
 const MEASUREMENTS_PER_TRIM: u32 = 30;
+/// It is returned after every measurement while more than this fraction of the limit belongs to no group's state.
+const UNEXPLAINED_DIVISOR: u64 = 4;
 /// The budget for the log is divided once per this many measurements, which limits the snapshots that it causes.
 const MEASUREMENTS_PER_LOG_BUDGET: u32 = 5;
 
@@ -288,9 +290,20 @@ impl Pressure {
         self.record_use(me, free_bytes, memory_use);
 
         // Freed memory counts as used until it is returned, and would keep publishes refused until the next regular trim.
-        if self.own().memory || !self.state.lock().over_share.is_empty() {
+        if self.own().memory || !self.state.lock().over_share.is_empty() || self.has_unexplained_memory() {
             self.memory.release_unused();
         }
+    }
+
+    /// Whether the node uses much more than the state of its groups, as it does after a large namespace was deleted.
+    fn has_unexplained_memory(&self) -> bool {
+        let state = self.state.lock();
+        let state_bytes: u64 = state.shares.values().map(|share| share.footprint.bytes()).sum();
+        let other_bytes = state.memory_use.used_bytes.saturating_sub(state_bytes);
+
+        self.watermarks
+            .memory_max(state.memory_use)
+            .is_some_and(|max| other_bytes > max / UNEXPLAINED_DIVISOR)
     }
 
     fn record_use(&self, me: NodeId, free_bytes: Option<u64>, memory_use: MemoryUse) {

@@ -121,6 +121,19 @@ fn freed_memory_ends_the_shortage_at_the_next_measurement() {
 }
 
 #[test]
+fn memory_that_no_state_explains_is_returned_before_it_causes_a_shortage() {
+    for (object_bytes, expected_bytes) in [(900, 1_000), (0, 100)] {
+        let marks = Watermarks { disk_free_bytes_min: 0, memory_bytes_max: 1_600 };
+        let pressure = Pressure::new(marks, Arc::new(RetainingAllocator::default()));
+        pressure.record_footprint(GroupId::new(1), Footprint { object_bytes, ..Footprint::default() });
+
+        pressure.record_measurement(node(1), None, pressure.memory.read());
+
+        assert_eq!(pressure.memory.read().used_bytes, expected_bytes);
+    }
+}
+
+#[test]
 fn large_namespace_is_stopped_alone_and_keeps_a_reserve() {
     let pressure = pressure(0, 100 << 20);
     let [large, small] = [1, 2].map(GroupId::new);
