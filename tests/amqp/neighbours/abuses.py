@@ -264,12 +264,13 @@ def wide_backlog(tenant):
 def large_lists(tenant):
     channel = tenant.channel()
     channel.queue_declare("work", durable=True)
-    for number in range(5_000):
-        channel.queue_bind("work", "amq.headers", arguments={f"{number}-{header}": "x" * 200 for header in range(10)})
+    with contextlib.suppress(pika.exceptions.ChannelClosedByBroker):
+        for count in range(1, 5_001):
+            channel.queue_bind("work", "amq.headers", arguments={f"{count}-{header}": "x" * 200 for header in range(10)})
 
     with ThreadPoolExecutor(16) as threads:
         statuses = set(threads.map(lambda _: tenant.request("GET", f"bindings/{tenant.name}").status, range(16)))
-    return f"16 lists of 5,000 large bindings end with {sorted(statuses)}"
+    return f"16 lists of {count:,} large bindings end with {sorted(statuses)}"
 
 
 @abuse
