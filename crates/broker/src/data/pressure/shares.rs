@@ -51,7 +51,7 @@ impl Default for InFlight {
     }
 }
 
-/// What a publish needs before it is submitted.
+/// The condition for submitting a publish.
 pub(super) enum Reservation {
     /// Permits of the group's room for unanswered publishes.
     Permits { count: u32, room: Arc<Semaphore> },
