@@ -21,7 +21,10 @@ pub(super) async fn run(shared: Rc<Shared>, mut rng: Rng) {
     while shared.phase.get() == Phase::Faults {
         Connection::run(&shared, "client with temporary queues", &mut rng, async |connection, rng| {
             for _ in 0..rng.between(1, 3) {
-                use_new_queue(&shared, connection, rng).await?;
+                // A queue that is declared later could appear after the cluster has been found idle.
+                if shared.phase.get() == Phase::Faults {
+                    use_new_queue(&shared, connection, rng).await?;
+                }
             }
 
             // Otherwise only the closed socket tells the server that the client has left.
