@@ -18,13 +18,14 @@ const PUBLIC: &[&str] = &[
     "quorate/v1/backup.proto",
     "quorate/v1/access.proto",
     "quorate/v1/definitions.proto",
+    "quorate/v1/virtual_hosts.proto",
 ];
 const PEER: &[&str] = &["quorate/peer/v1/peer.proto"];
 
 /// The messages that appear in a definitions file, or in the report of its import.
 const IN_DEFINITIONS: &[&str] = &[
     "TopicConfig",
-    "SubscriptionConfig",
+    "QueueConfig",
     "DeadLetterLimits",
     "BacklogLimit",
     "LinearBackoff",
@@ -41,7 +42,7 @@ const IN_DEFINITIONS: &[&str] = &[
 /// Their fields that are written by the module of the same name in `enum_names`.
 const NAMED_FIELDS: &[(&str, &str)] = &[
     ("TopicConfig", "routing"),
-    ("SubscriptionConfig", "kind"),
+    ("QueueConfig", "kind"),
     ("BacklogLimit", "when_full"),
     ("Binding", "filter_kind"),
     ("TopicBinding", "filter_kind"),

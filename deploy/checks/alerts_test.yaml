@@ -30,11 +30,15 @@ tests:
       - { series: 'quorate_published_messages_total{namespace="q", job="quorate-peers", instance="a"}', values: 0+6000x200 }
       - { series: 'quorate_publish_refused_total{namespace="q", job="quorate-peers", instance="a", reason="TOPIC_NOT_FOUND"}', values: 0+6000x200 }
       - { series: 'quorate_publish_refused_total{namespace="q", job="quorate-peers", instance="a", reason="OVERLOADED"}', values: 0+6x200 }
-      - { series: 'quorate_subscription_messages{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", subscription="s", state="dead_lettered"}', values: 4x200 }
-      - { series: 'quorate_subscription_messages{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", subscription="s", state="acked"}', values: 0+5x200 }
-      - { series: 'quorate_subscription_dead_letters_full{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", subscription="s"}', values: 0x200 }
-      - { series: 'quorate_subscription_dead_letters_expiry_timestamp_seconds{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", subscription="s"}', values: 604800x200 }
-      - { series: 'quorate_subscription_oldest_due_timestamp_seconds{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", subscription="s"}', values: 0+60x200 }
+      - { series: 'quorate_queue_messages{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", queue="s", state="dead_lettered"}', values: 4x200 }
+      - { series: 'quorate_queue_messages{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", queue="s", state="acked"}', values: 0+5x200 }
+      - { series: 'quorate_queue_failed_messages{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", queue="s"}', values: 4x200 }
+      - { series: 'quorate_queue_messages{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", queue="delay", state="dead_lettered"}', values: 0+50x200 }
+      - { series: 'quorate_queue_messages{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", queue="delay", state="acked"}', values: 0x200 }
+      - { series: 'quorate_queue_failed_messages{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", queue="delay"}', values: 0x200 }
+      - { series: 'quorate_queue_dead_letters_full{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", queue="s"}', values: 0x200 }
+      - { series: 'quorate_queue_dead_letters_expiry_timestamp_seconds{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", queue="s"}', values: 604800x200 }
+      - { series: 'quorate_queue_oldest_due_timestamp_seconds{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", queue="s"}', values: 0+60x200 }
       - { series: 'quorate_tls_certificate_expiry_seconds{namespace="q", job="quorate-peers", instance="a", port="client"}', values: 2592000x200 }
       - { series: 'quorate_build_info{namespace="q", job="quorate-peers", instance="a", version="1.0.0"}', values: 1x200 }
       - { series: 'quorate_build_info{namespace="q", job="quorate-peers", instance="b", version="1.0.0"}', values: 1x200 }
@@ -72,10 +76,12 @@ tests:
       - { series: 'quorate_publish_seconds_bucket{job="q", instance="a", le="+Inf"}', values: 0+600x200 }
       - { series: 'quorate_published_messages_total{job="q", instance="a"}', values: 0x200 }
       - { series: 'quorate_publish_refused_total{job="q", instance="a", reason="NO_QUORUM"}', values: 0+60x200 }
-      - { series: 'quorate_subscription_messages{job="q", instance="a", namespace="default", group="1", subscription="s", state="dead_lettered"}', values: 0+4x200 }
-      - { series: 'quorate_subscription_dead_letters_full{job="q", instance="a", namespace="default", group="1", subscription="s"}', values: 1x200 }
-      - { series: 'quorate_subscription_dead_letters_expiry_timestamp_seconds{job="q", instance="a", namespace="default", group="1", subscription="s"}', values: 80000x200 }
-      - { series: 'quorate_subscription_oldest_due_timestamp_seconds{job="q", instance="a", namespace="default", group="1", subscription="s"}', values: 0x200 }
+      - { series: 'quorate_queue_messages{job="q", instance="a", namespace="default", group="1", queue="s", state="dead_lettered"}', values: 0+40x200 }
+      - { series: 'quorate_queue_messages{job="q", instance="a", namespace="default", group="1", queue="s", state="acked"}', values: 0+4x200 }
+      - { series: 'quorate_queue_failed_messages{job="q", instance="a", namespace="default", group="1", queue="s"}', values: 0+40x200 }
+      - { series: 'quorate_queue_dead_letters_full{job="q", instance="a", namespace="default", group="1", queue="s"}', values: 1x200 }
+      - { series: 'quorate_queue_dead_letters_expiry_timestamp_seconds{job="q", instance="a", namespace="default", group="1", queue="s"}', values: 80000x200 }
+      - { series: 'quorate_queue_oldest_due_timestamp_seconds{job="q", instance="a", namespace="default", group="1", queue="s"}', values: 0x200 }
       - { series: 'quorate_tls_certificate_expiry_seconds{job="q", instance="a", port="client"}', values: 86400x200 }
       - { series: 'quorate_build_info{job="q", instance="a", version="1.0.0"}', values: 1x200 }
       - { series: 'quorate_build_info{job="q", instance="b", version="1.1.0"}', values: 1x200 }
@@ -101,39 +107,41 @@ tests:
           - { labels: '{alertname="QuorateDeadLettersGrow"}', value: 1 }
           - { labels: '{alertname="QuorateDeadLettersExpiring"}', value: 1 }
           - { labels: '{alertname="QuorateDeadLettersFull"}', value: 1 }
+          - { labels: '{alertname="QuorateQueueFailing"}', value: 1 }
           - { labels: '{alertname="QuorateCertificateExpires"}', value: 1 }
-      - expr: count by (alertname) (ALERTS{alertstate="firing", alertname=~"QuorateDiskFilling|QuorateSubscriptionBehind|QuorateVersionsMixed"})
+      - expr: count by (alertname) (ALERTS{alertstate="firing", alertname=~"QuorateDiskFilling|QuorateQueueBehind|QuorateVersionsMixed"})
         eval_time: 180m
         exp_samples:
           - { labels: '{alertname="QuorateDiskFilling"}', value: 1 }
-          - { labels: '{alertname="QuorateSubscriptionBehind"}', value: 1 }
+          - { labels: '{alertname="QuorateQueueBehind"}', value: 1 }
           - { labels: '{alertname="QuorateVersionsMixed"}', value: 1 }
 
-  # Subscriptions that are reported without a name trigger the same alerts as named ones.
+  # Queues that are reported without a name trigger the same alerts as named ones.
   - interval: 1m
     input_series:
-      - { series: 'quorate_subscription_messages{job="q", group="1", state="dead"}', values: 0+4x70 }
-      - { series: 'quorate_subscription_dead_letters_full{job="q", group="1"}', values: 1x70 }
-      - { series: 'quorate_subscription_dead_letters_full{job="q", group="1", subscription="s"}', values: 1x70 }
-      - { series: 'quorate_subscription_dead_letters_expiry_timestamp_seconds{job="q", group="1"}', values: 80000x70 }
-      - { series: 'quorate_subscription_oldest_due_timestamp_seconds{job="q", group="1"}', values: 0x70 }
+      - { series: 'quorate_queue_messages{job="q", group="1", state="dead"}', values: 0+4x70 }
+      - { series: 'quorate_queue_failed_messages{job="q", group="1"}', values: 0+4x70 }
+      - { series: 'quorate_queue_dead_letters_full{job="q", group="1"}', values: 1x70 }
+      - { series: 'quorate_queue_dead_letters_full{job="q", group="1", queue="s"}', values: 1x70 }
+      - { series: 'quorate_queue_dead_letters_expiry_timestamp_seconds{job="q", group="1"}', values: 80000x70 }
+      - { series: 'quorate_queue_oldest_due_timestamp_seconds{job="q", group="1"}', values: 0x70 }
     promql_expr_test:
-      - expr: count by (alertname) (ALERTS{alertstate="firing", subscription=""})
+      - expr: count by (alertname) (ALERTS{alertstate="firing", queue=""})
         eval_time: 70m
         exp_samples:
           - { labels: '{alertname="QuorateDeadLettersGrow"}', value: 1 }
           - { labels: '{alertname="QuorateDeadLettersExpiring"}', value: 1 }
           - { labels: '{alertname="QuorateDeadLettersFull"}', value: 1 }
-          - { labels: '{alertname="QuorateSubscriptionBehind"}', value: 1 }
+          - { labels: '{alertname="QuorateQueueBehind"}', value: 1 }
     alert_rule_test:
       - alertname: QuorateDeadLettersFull
         eval_time: 70m
         exp_alerts:
           - exp_labels: { severity: warning, job: q, group: "1" }
             exp_annotations:
-              summary: Subscription (name omitted) of q has reached its dead-letter limit
-              description: Publishes that reach the subscription are refused.
-          - exp_labels: { severity: warning, job: q, group: "1", subscription: s }
+              summary: Queue (name omitted) of q has reached its dead-letter limit
+              description: Publishes that reach the queue are refused.
+          - exp_labels: { severity: warning, job: q, group: "1", queue: s }
             exp_annotations:
-              summary: Subscription s of q has reached its dead-letter limit
-              description: Publishes that reach the subscription are refused.
+              summary: Queue s of q has reached its dead-letter limit
+              description: Publishes that reach the queue are refused.

@@ -9,7 +9,7 @@ import re
 import tomllib
 
 # Created by the user or by a Helm hook, so not part of the release.
-EXTERNAL_SECRETS = {"quorate-admin"}
+EXTERNAL_SECRETS = {"quorate-admin", "quorate-definitions"}
 # A node exits within this many seconds of SIGTERM (crates/cli/src/commands/serve.rs).
 STOP_SECONDS = 10
 QUANTITY = re.compile(r"^(?:0|[1-9]\d*)(?:\.\d+)?(m|k|M|G|T|Ki|Mi|Gi|Ti)?$")
@@ -183,9 +183,10 @@ def volumes(o):
 
 
 def paths(o):
-    """Every absolute path in the arguments, the preStop hook, the environment and data_dir must be on a mounted volume."""
+    """Every absolute path in the arguments, the preStop hook, the environment and the settings must be on a mounted volume."""
     mounts = [m["mountPath"] for m in o.container["volumeMounts"]]
-    words = [*o.container["args"], *drain(o), *(v for v in o.env.values() if v), str(o.config()["data_dir"])]
+    settings = [value for value in o.config().values() if isinstance(value, str)]
+    words = [*o.container["args"], *drain(o), *(v for v in o.env.values() if v), *settings]
     for word in words:
         path = word.rpartition("=")[2] if word.startswith("--") else word
         if path.startswith("/") and path != "/quorate" and not any(path.startswith(m) for m in mounts):

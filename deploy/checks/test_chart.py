@@ -5,17 +5,29 @@ import re
 import unittest
 
 import consistency
+import helm_python
 import render
 import yaml
 from test_manifests import VERSIONS, rendered, schema_problem
-from test_settings import image_environment, effective_config
+from test_settings import effective_config
 
 README = (render.CHART / "README.md").read_text()
-EXAMPLES = [yaml.safe_load(text) for text in re.findall(r"```yaml\n(.*?)```", README, re.DOTALL)]
+OUTSIDE = README[README.index("### From outside Kubernetes") :]
+EXAMPLES = [yaml.safe_load(text) for text in re.findall(r"```yaml\n(.*?)```", OUTSIDE, re.DOTALL)]
 
 
 def secure(**values):
     return consistency.Objects(rendered("overlays/tls", **values).values())
+
+
+def ports_of(service):
+    return {port["name"]: port.get("nodePort", port["port"]) for port in service["spec"]["ports"]}
+
+
+def notes(values):
+    with helm_python.Chart.load(str(render.CHART)) as chart:
+        texts = chart.render(values, name="quorate", namespace="shop")
+    return next(text for name, text in texts.items() if name.endswith("NOTES.txt"))
 
 
 class ExternalClients(unittest.TestCase):
@@ -25,20 +37,20 @@ class ExternalClients(unittest.TestCase):
             o = secure(**example)
             self.assertEqual(consistency.problems(o.all), [])
             self.assertEqual([schema_problem(item, VERSIONS[-1]) for item in o.all], [None] * len(o.all))
-            [rule] = o.named("NetworkPolicy", "quorate-clients")["spec"]["ingress"]
+            [_, rule] = o.named("NetworkPolicy", "quorate-clients")["spec"]["ingress"]
             self.assertIn({"ipBlock": {"cidr": "0.0.0.0/0"}}, rule["from"])
 
             config = o.named("ConfigMap", "quorate")["data"]["quorate.toml"]
-            address = effective_config(image_environment() | o.environment(2), config)[2]["advertise"]["client"]
+            address = effective_config(o.environment(2), config)[2]["advertise"]["client"]
             host, _, port = address.rpartition(":")
-            service = (o.named("Service", "quorate-2") or o.named("Service", "quorate"))["spec"]
-            self.assertEqual(service["ports"][0].get("nodePort", service["ports"][0]["port"]), int(port))
+            service = o.named("Service", "quorate-2") or o.named("Service", "quorate-external")
+            self.assertEqual(ports_of(service)["client"], int(port))
             self.assertTrue(consistency.covers(o.named("Certificate", "quorate-client")["spec"], host), host)
-            advertised.append((service["type"], address))
+            advertised.append((service["spec"]["type"], ports_of(service)["amqps"], address))
         expected = [
-            ("LoadBalancer", "quorate.example.com:7411"),
-            ("LoadBalancer", "quorate-2.example.com:7411"),
-            ("NodePort", "192.0.2.10:30742"),
+            ("LoadBalancer", 5671, "quorate.example.com:7411"),
+            ("LoadBalancer", 5671, "quorate-2.example.com:7411"),
+            ("NodePort", 30672, "192.0.2.10:30742"),
         ]
         self.assertEqual(advertised, expected)
 
@@ -46,6 +58,22 @@ class ExternalClients(unittest.TestCase):
         o = secure()
         self.assertEqual({s["spec"].get("type", "ClusterIP") for s in o.of("Service")}, {"ClusterIP"})
         self.assertNotIn("ipBlock", str(o.of("NetworkPolicy")))
+
+    def test_plain_text_and_the_api_stay_inside_unless_they_are_listed(self):
+        values = {"service": {"type": "LoadBalancer"}, "amqp": {"allowPlaintext": True}}
+        o = secure(**values)
+        self.assertEqual(list(ports_of(o.named("Service", "quorate"))), ["amqps", "amqp", "management", "client"])
+        self.assertEqual(list(ports_of(o.named("Service", "quorate-external"))), ["amqps", "client"])
+        [_, outside] = o.named("NetworkPolicy", "quorate-clients")["spec"]["ingress"]
+        self.assertEqual([port["port"] for port in outside["ports"]], ["amqps", "client"])
+        self.assertEqual(o.config()["amqp"], {"allow_plaintext": True}, "the API must keep TLS")
+
+        listed = secure(**values, externalPorts=["management"])
+        self.assertEqual(ports_of(listed.named("Service", "quorate-external")), {"management": 15672})
+
+    def test_external_port_must_be_served(self):
+        with self.assertRaisesRegex(Exception, "externalPorts lists amqp,"):
+            secure(service={"type": "NodePort"}, externalPorts=["amqp"])
 
     def test_pod_services_need_an_address_for_each_pod(self):
         with self.assertRaisesRegex(Exception, "needs an advertisedAddress"):
@@ -56,7 +84,7 @@ class Dashboard(unittest.TestCase):
     def test_dashboard_listens_on_loopback_by_default(self):
         o = secure()
         config = o.named("ConfigMap", "quorate")["data"]["quorate.toml"]
-        listen = effective_config(image_environment() | o.environment(0), config)[2]["listen"]
+        listen = effective_config(o.environment(0), config)[2]["listen"]
         self.assertEqual(listen["dashboard"], "127.0.0.1:7441")
         self.assertNotIn("dashboard", o.ports)
 
@@ -86,9 +114,26 @@ class Management(unittest.TestCase):
         self.assertEqual(consistency.problems(o.all), [])
         self.assertIn(15672, [port["port"] for port in o.named("Service", "quorate")["spec"]["ports"]])
 
-    def test_management_port_is_not_exposed_without_authentication(self):
-        with self.assertRaisesRegex(Exception, "management.expose needs"):
-            rendered("base", insecure=True, management={"expose": True})
+    def test_insecure_cluster_can_expose_the_management_port(self):
+        o = consistency.Objects(rendered("overlays/dev", management={"expose": True}).values())
+        self.assertEqual(ports_of(o.named("Service", "quorate"))["management"], 15672)
+
+
+class Applications(unittest.TestCase):
+    def test_notes_name_the_urls_and_warn_about_plain_text(self):
+        values = render.variants()["overlays/tls"].merged()
+        self.assertIn("amqps://USER:PASSWORD@quorate.shop.svc:5671", notes(values))
+        self.assertIn("https://quorate.shop.svc:15672/api", notes(values))
+        self.assertNotIn("WARNING", notes(values))
+
+        plain = notes(render.merge(values, {"management": {"allowPlaintext": True}}))
+        self.assertIn("http://quorate.shop.svc:15672/api", plain)
+        self.assertIn("WARNING", plain)
+
+    def test_definitions_file_is_on_the_volume_of_its_secret(self):
+        o = secure(definitions={"secret": "quorate-definitions"})
+        self.assertEqual(consistency.problems(o.all), [])
+        self.assertEqual(o.config()["definitions_file"], "/etc/quorate-definitions/definitions.json")
 
 
 class Security(unittest.TestCase):

@@ -58,6 +58,10 @@ def write_build_context(directory):
     image = pathlib.Path(directory, "image")
     (image / "data").mkdir(parents=True)
     shutil.copy(binary.path(), image / "quorate")
+    (image / "bin").mkdir()
+    for name in re.search(r"for name in (.*?);", DOCKERFILE.read_text())[1].split():
+        (image / "bin" / name).symlink_to("/quorate")
+    shutil.copytree(DOCKERFILE.parent, pathlib.Path(directory, "deploy", "docker"))
     linked = subprocess.run(["ldd", binary.path()], capture_output=True, text=True).stdout
     libraries = re.findall(r"(/\S+)", linked)
     for library in libraries:
@@ -101,11 +105,14 @@ class Image(unittest.TestCase):
             "QUORATE_PEERS": peers,
             "QUORATE_ADVERTISE_CLIENT": f"{self.name(node)}:7411",
             "QUORATE_INSECURE": "true",
+            "QUORATE_DATA_DIR": "/var/lib/quorate",
+            "QUORATE_LISTEN_CLIENT": "0.0.0.0:7411",
+            "QUORATE_LISTEN_PEER": "0.0.0.0:7421",
         }
         environment = [word for name, value in environment_vars.items() for word in ("--env", f"{name}={value}")]
         limits = ["--read-only", "--cap-drop=ALL", "--security-opt=no-new-privileges:true", "--memory=512m"]
         name = self.name(node)
-        docker("run", "--detach", "--name", name, "--network", self.network, *limits, *environment, self.tag)
+        docker("run", "--detach", "--name", name, "--network", self.network, *limits, *environment, self.tag, "serve")
         self.addCleanup(docker, "rm", "--force", "--volumes", name, check=False)
 
     def health(self, node):
@@ -125,6 +132,7 @@ class Image(unittest.TestCase):
         published = self.quorate(2, "publish", "orders", "a book", *nodes)
         self.assertEqual(published.returncode, 0, published.stderr)
 
+        docker("exec", self.name(1), "/bin/sh", "-c", "rabbitmq-diagnostics -q ping")
         config = json.loads(docker("inspect", self.name(1)).stdout)[0]["Config"]
         self.assertEqual(config["User"], "10001:10001")
         started = time.monotonic()

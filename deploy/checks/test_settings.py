@@ -18,6 +18,10 @@ ROOT = render.DEPLOY.parent
 ALL_FEATURES = {
     "insecure": False,
     "replicas": 5,
+    "definitions": {"secret": "quorate-definitions"},
+    "amqp": {"allowPlaintext": True},
+    "management": {"expose": True, "allowPlaintext": True},
+    "config": {"proxy_protocol_from": ["10.0.0.0/24"]},
     "tls": {"enabled": True, "clientCertificates": True},
     "auth": {"enabled": True, "jwksConfigMap": "tokens", "jwtIssuer": "https://issuer", "jwtAudience": "quorate"},
 }
@@ -35,11 +39,6 @@ def effective_config(environment, config=None, arguments=()):
     return status, errors, tomllib.loads(output) if status == 0 and not errors else output
 
 
-def image_environment():
-    """Returns the environment variables that the Dockerfile sets."""
-    return dict(re.findall(r"\b(QUORATE_\w+)=(\S+)", (render.DEPLOY / "docker" / "Dockerfile").read_text()))
-
-
 class Kubernetes(unittest.TestCase):
     def variants(self):
         for directory, variant in render.variants().items():
@@ -54,7 +53,7 @@ class Kubernetes(unittest.TestCase):
             for ordinal in range(objects.set["spec"]["replicas"]):
                 with self.subTest(directory, ordinal=ordinal):
                     # Before Kubernetes 1.35 a pod does not know its zone.
-                    environment_vars = image_environment() | objects.environment(ordinal, zone="a" if ordinal else "")
+                    environment_vars = objects.environment(ordinal, zone="a" if ordinal else "")
                     status, errors, printed = effective_config(environment_vars, config)
                     self.assertEqual((status, errors), (0, []), printed)
                     self.assertEqual(printed["node"], ordinal + 1)
@@ -139,7 +138,7 @@ class Containers(unittest.TestCase):
         self.services = yaml.safe_load((docker / "compose.yaml").read_text())["services"]
 
     def environment(self, service):
-        return image_environment() | {n: str(v) for n, v in service.get("environment", {}).items()}
+        return {n: str(v) for n, v in service.get("environment", {}).items()}
 
     def test_compose_nodes_have_valid_settings_and_the_same_peers(self):
         lists = set()

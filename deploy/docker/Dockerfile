@@ -1,4 +1,5 @@
-# The image contains one static binary and an empty data directory. Build it from the root of the repository:
+# The image contains one static binary. By default it runs one node in the place of RabbitMQ.
+# Build it from the root of the repository:
 #
 #   docker build -f deploy/docker/Dockerfile -t quorate:0.1.0 .
 FROM rust:1.95-bookworm AS build
@@ -11,22 +12,24 @@ RUN target="$(rustc -vV | sed -n 's/^host: //p')" \
         --config 'build.rustflags=["-Ctarget-feature=+crt-static"]' \
     && install -D -m 755 "target/$target/dist/quorate" /image/quorate \
     && install -d -m 750 /image/data
+# Through these names, the binary answers the health checks that Compose files have for RabbitMQ. `sh` runs nothing else.
+RUN mkdir /image/bin && for name in rabbitmq-diagnostics rabbitmqctl sh; do ln -s /quorate "/image/bin/$name"; done
 
 FROM scratch
 LABEL org.opencontainers.image.title="Quorate" \
       org.opencontainers.image.description="A clustered, durable publish/subscribe broker" \
       org.opencontainers.image.licenses="Apache-2.0"
 COPY --from=build /image/quorate /quorate
+COPY --from=build /image/bin /bin
+COPY deploy/docker/single-node.toml /etc/quorate/single-node.toml
 COPY --from=build --chown=10001:10001 /image/data /var/lib/quorate
-ENV QUORATE_DATA_DIR=/var/lib/quorate \
-    QUORATE_LISTEN_CLIENT=0.0.0.0:7411 \
-    QUORATE_LISTEN_PEER=0.0.0.0:7421 \
-    QUORATE_LISTEN_HTTP=0.0.0.0:7431
+COPY --from=build --chown=10001:10001 /image/data /var/lib/rabbitmq
 USER 10001:10001
-VOLUME /var/lib/quorate
-EXPOSE 5671 5672 7411 7421 7431 15672
+# The default command keeps its data in the first volume, and the nodes of a cluster in the second.
+VOLUME /var/lib/rabbitmq /var/lib/quorate
+EXPOSE 5672 7431 15672
 STOPSIGNAL SIGTERM
 # The image has no shell or curl, so the binary itself queries the node's HTTP port.
-HEALTHCHECK --interval=10s --timeout=3s --start-period=60s --retries=3 CMD ["/quorate", "health"]
+HEALTHCHECK --interval=2s --timeout=3s --start-period=60s --retries=15 CMD ["/quorate", "health"]
 ENTRYPOINT ["/quorate"]
-CMD ["serve"]
+CMD ["serve", "--config", "/etc/quorate/single-node.toml"]

@@ -7,6 +7,10 @@
 x-environment: &environment
   QUORATE_PEERS: 1=quorate-1:7421,2=quorate-2:7421,3=quorate-3:7421
   QUORATE_INSECURE: "true"
+  QUORATE_DATA_DIR: /var/lib/quorate
+  QUORATE_LISTEN_CLIENT: 0.0.0.0:7411
+  QUORATE_LISTEN_PEER: 0.0.0.0:7421
+  QUORATE_LISTEN_HTTP: 0.0.0.0:7431
   QUORATE_LISTEN_DASHBOARD: 0.0.0.0:7441
   QUORATE_LISTEN_AMQP: 0.0.0.0:5672
   QUORATE_LISTEN_MANAGEMENT: 0.0.0.0:15672
@@ -14,6 +18,8 @@ x-environment: &environment
 x-node: &node
   image: quorate:0.1.0
   build: { context: ../.., dockerfile: deploy/docker/Dockerfile }
+  # Without the settings for a single node, which the image uses by default.
+  command: [serve]
   restart: unless-stopped
   # A node stops within 10 s of SIGTERM.
   stop_grace_period: 20s

@@ -7,14 +7,14 @@ import grpc
 from quorate.v1 import admin_pb2, admin_pb2_grpc, common_pb2
 from quorate.v1 import consumer_pb2, consumer_pb2_grpc, publisher_pb2, publisher_pb2_grpc
 
-TOPIC, SUBSCRIPTION = "python.topic", "python.subscription"
+TOPIC, QUEUE = "python.topic", "python.queue"
 
 with grpc.insecure_channel(sys.argv[1] if len(sys.argv) > 1 else "127.0.0.1:7411") as channel:
     admin = admin_pb2_grpc.AdminStub(channel)
     admin.CreateTopic(admin_pb2.CreateTopicRequest(topic=TOPIC), timeout=10)
     binding = admin_pb2.Binding(topic=TOPIC, filter="greetings.*")
-    request = admin_pb2.CreateSubscriptionRequest(subscription=SUBSCRIPTION, bindings=[binding])
-    admin.CreateSubscription(request, timeout=10)
+    request = admin_pb2.CreateQueueRequest(queue=QUEUE, bindings=[binding])
+    admin.CreateQueue(request, timeout=10)
 
     messages = [common_pb2.Message(subject="greetings.py", payload=b"hello %d" % n) for n in range(3)]
     publish = publisher_pb2.PublishRequest(topic=TOPIC, messages=messages)
@@ -22,7 +22,7 @@ with grpc.insecure_channel(sys.argv[1] if len(sys.argv) > 1 else "127.0.0.1:7411
     print(f"stored on a majority at offset {receipt.first_offset}, entry {receipt.term}:{receipt.index}")
 
     requests: queue.Queue = queue.Queue()
-    attach = consumer_pb2.Attach(subscription=SUBSCRIPTION, credit=10)
+    attach = consumer_pb2.Attach(queue=QUEUE, credit=10)
     requests.put(consumer_pb2.ConsumeRequest(attach=attach))
     settled = 0
     # Putting None on the queue closes the request stream. The node first processes the settlements that were already sent.

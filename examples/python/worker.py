@@ -1,4 +1,4 @@
-"""Consumes jobs from a subscription, and publishes exactly one result for each, even if nodes or workers fail.
+"""Consumes jobs from a queue, and publishes exactly one result for each, even if nodes or workers fail.
 
 The worker acks a job and publishes its result in one commit. After an error it does not need to know whether that commit
 was stored: it attaches through the next node, and receives the job again only if it was not. See README.md.
@@ -9,7 +9,6 @@ import base64
 import contextlib
 import itertools
 import logging
-import queue
 import random
 import signal
 import sys
@@ -17,6 +16,7 @@ import threading
 import time
 import uuid
 from pathlib import Path
+from queue import SimpleQueue
 
 import grpc
 from quorate.v1 import common_pb2, consumer_pb2, consumer_pb2_grpc, publisher_pb2, publisher_pb2_grpc
@@ -69,7 +69,7 @@ class Worker:
         # With the same identity and a higher epoch, a new stream replaces the old one at once.
         self.identity = uuid.uuid4().bytes
         self.epoch = 0
-        self.requests = queue.SimpleQueue()
+        self.requests = SimpleQueue()
         self.backoff_s = BACKOFF_S_MIN
         self.is_stopping = False
 
@@ -104,16 +104,16 @@ class Worker:
         self.epoch += 1
         attach = consumer_pb2.Attach(
             namespace=self.options.namespace,
-            subscription=self.options.subscription,
+            queue=self.options.queue,
             identity=self.identity,
             epoch=self.epoch,
             # No job waits behind a slow one while its lease runs out. For more throughput, start more workers.
             credit=1,
         )
-        requests = queue.SimpleQueue()
+        requests = SimpleQueue()
         requests.put(consumer_pb2.ConsumeRequest(attach=attach))
 
-        # Check only after the assignment, because an earlier `stop` has written to the old queue.
+        # Check only after the assignment, because an earlier `stop` has written to the old `requests`.
         self.requests = requests
         if self.is_stopping:
             return
@@ -143,7 +143,7 @@ class Worker:
             settlement = consumer_pb2.Settlement(**lease, verdict=consumer_pb2.VERDICT_NACK, failure=repr(error))
 
         request.commit.settles.add(
-            subscription=self.options.subscription, identity=self.identity, epoch=self.epoch, settlements=[settlement]
+            queue=self.options.queue, identity=self.identity, epoch=self.epoch, settlements=[settlement]
         )
         try:
             publisher.Publish(request, timeout=COMMIT_TIMEOUT_S)
@@ -194,7 +194,7 @@ def reason_of(error):
 
 def parse_arguments():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("subscription", help="the subscription with the jobs")
+    parser.add_argument("queue", help="the queue with the jobs")
     parser.add_argument("topic", help="the topic for the results")
     parser.add_argument("--namespace", default="default", help="a namespace with one shard")
     parser.add_argument("--nodes", required=True, help="HOST:PORT of each node, separated by commas")

@@ -70,13 +70,13 @@ class Cluster:
         for node in self.nodes:
             eventually(lambda: self.run("cluster status", via=[node]))
 
-    def make_leader(self, node):
-        """Makes the node the leader of the virtual host `/`. Fails if another node still leads it afterwards."""
-        group = self._default_group()
+    def make_leader(self, node, namespace="default"):
+        """Makes the node the leader of a virtual host. Fails if another node still leads it afterwards."""
+        group = self._group(namespace)
         if group["leader"] != node.number:
             self.run(f"cluster transfer-leader {group['id']} --to {node.number}")
 
-        if self._default_group()["leader"] != node.number:
+        if self._group(namespace)["leader"] != node.number:
             raise Failure(f"node {node.number} did not become the leader")
 
     def run(self, words, via=None, stdin=None):
@@ -117,9 +117,9 @@ class Cluster:
 
         subprocess.run(command.split(), cwd=self.directory, capture_output=True, check=True)
 
-    def _default_group(self):
+    def _group(self, namespace):
         groups = json.loads(self.run("cluster status"))["groups"]
-        return next(group for group in groups if group.get("namespace") == "default")
+        return next(group for group in groups if group.get("namespace") == namespace)
 
 
 class Node:
@@ -169,6 +169,11 @@ class Node:
         with open(f"/proc/{self._process.pid}/statm") as file:
             return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
+    def cpu_seconds(self):
+        """The time in user mode and in the kernel. Needs Linux."""
+        with open(f"/proc/{self._process.pid}/stat") as file:
+            return sum(map(int, file.read().split()[13:15])) / os.sysconf("SC_CLK_TCK")
+
     def stop(self):
         """Sends SIGTERM, and waits until the node has exited."""
         self._process.terminate()
@@ -189,7 +194,8 @@ class Node:
     def kill(self):
         """Does `kill -9`."""
         self._process.kill()
-        self._process.communicate()
+        self._process.wait()
+        self._process.stdin.close()
 
 
 def free_ports():

@@ -47,7 +47,7 @@ def check_tokens(cluster, node):
 
 def check_audit_log(cluster, node):
     lines = (cluster.directory / f"node-{node.number}.log").read_text().splitlines()
-    if not any("create_subscription" in line and "default/from-ann" in line for line in lines):
+    if not any("create_queue" in line and "default/from-ann" in line for line in lines):
         raise Failure("the audit log lacks the declaration of a queue")
 
 

@@ -11,7 +11,7 @@ from cluster import ENVIRONMENT, Cluster, Failure
 from failover import COMMANDS, check_failover
 from frameworks.driver import FRAMEWORKS, check_framework
 from frameworks.tutorials import check_tutorials
-from guide import check_guide
+from guide import check_getting_started, check_guides
 from reference import rabbitmq
 
 HERE = Path(__file__).resolve().parent
@@ -31,7 +31,12 @@ def parse_arguments():
     checks.add_parser("tutorials").add_argument("checkout", type=Path)
     checks.add_parser("differ").add_argument("seeds", nargs="?", default="1..200")
     checks.add_parser("guide")
+    checks.add_parser("getting-started")
     checks.add_parser("logins")
+    checks.add_parser("image")
+    checks.add_parser("haproxy")
+    checks.add_parser("idle-hosts")
+    checks.add_parser("prometheus")
 
     neighbours = checks.add_parser("neighbours")
     neighbours.add_argument("--untimed", action="store_true", help="do not judge waiting times, as for a debug build")
@@ -83,7 +88,7 @@ def check_watermill_suite(cluster):
 
 
 def check_with_cluster(options, directory):
-    with Cluster(options.binary, directory, has_tls=options.check == "logins") as cluster:
+    with Cluster(options.binary, directory, has_tls=options.check in ("logins", "idle-hosts")) as cluster:
         if options.check == "conformance":
             check_conformance(cluster, options.pattern)
         elif options.check == "differ":
@@ -93,11 +98,19 @@ def check_with_cluster(options, directory):
         elif options.check == "watermill-suite":
             check_watermill_suite(cluster)
         elif options.check == "guide":
-            check_guide(cluster)
+            check_guides(cluster)
+        elif options.check == "getting-started":
+            check_getting_started(cluster)
         elif options.check == "logins":
             # The other checks run without pika.
             from logins import check_logins
             check_logins(cluster)
+        elif options.check == "prometheus":
+            from prometheus import check_prometheus
+            check_prometheus(cluster)
+        elif options.check == "idle-hosts":
+            from neighbours.idle_hosts import check_idle_hosts
+            check_idle_hosts(cluster)
         else:
             check_failover(cluster, options.languages)
 
@@ -108,6 +121,14 @@ def check_with_little_memory(options, directory):
     limits = [f"--memory-bytes-max={NEIGHBOURS_MEMORY_MB}MB", "--worker-threads=2"]
     with Cluster(options.binary, directory, has_tls=True, options=limits) as cluster:
         check_neighbours(cluster, options.abuses, NEIGHBOURS_MEMORY_MB, judges_time=not options.untimed)
+
+
+def check_behind_haproxy(options, directory):
+    from haproxy import PROXY, check_haproxy
+
+    settings = [f"--proxy-protocol-from={PROXY}", "--worker-threads=1"]
+    with Cluster(options.binary, directory, has_tls=True, options=settings) as cluster:
+        check_haproxy(cluster)
 
 
 def print_log_ends(directory):
@@ -123,6 +144,11 @@ def main():
     try:
         if options.check == "tutorials":
             check_tutorials(options.binary, options.checkout, directory)
+        elif options.check == "image":
+            from image import check_image
+            check_image(options.binary, directory)
+        elif options.check == "haproxy":
+            check_behind_haproxy(options, directory)
         elif options.check == "neighbours":
             check_with_little_memory(options, directory)
         else:

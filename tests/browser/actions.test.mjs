@@ -1,4 +1,4 @@
-// The remaining actions on dead letters, subscriptions, topics and connections.
+// The remaining actions on dead letters, queues, topics and connections.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -10,7 +10,7 @@ const [shop, sharded] = await Promise.all([cluster.namespace("shop"), cluster.na
 
 test("selected messages of a dead-letter topic are discarded, and the others return to their origin", async (t) => {
   await shop.run("topic create failed");
-  await shop.run("subscription create failures failed");
+  await shop.run("queue create failures failed");
   await createTopic(shop, "payments", "receipts --dead-letter-topic failed", "ledger");
   await shop.publish("payments", ...numbered("payment", 4));
   await shop.consume("ledger", 4);
@@ -28,6 +28,8 @@ test("selected messages of a dead-letter topic are discarded, and the others ret
   assert.deepEqual(await shop.peek("failures"), ["payment 2", "payment 4"]);
 
   await tab.press("Retry all 2 in failures");
+  assert.match(await tab.text("h1"), /^Retry 2 dead letters/);
+  await tab.press("Retry");
   await tab.notice(/2 messages are back where they failed/);
   const unsettled = await Promise.all(["receipts", "ledger", "failures"].map((name) => shop.peek(name)));
   assert.deepEqual(unsettled, [["payment 2", "payment 4"], [], []]);
@@ -52,6 +54,7 @@ for (const count of [3, 120]) {
     await shop.consume(`${mailer} --reject`, 1);
 
     await tab.press(`Retry all ${count} in ${mailer}`);
+    await tab.press("Retry");
     await tab.notice(new RegExp(`${count} messages are back`));
     assert.deepEqual(await shop.peek(`${mailer} --state dead`), ["later"]);
     assert.deepEqual(await shop.peek(mailer), numbered("shown", count));
@@ -62,7 +65,7 @@ test("message page, retry and purge cover both shards of a namespace", async (t)
   await createTopic(sharded, "clicks --spread", "counter");
   const publishKeys = (prefix) => Promise.all(numbered("key", 6).map((key) => sharded.run("publish clicks --key", key, `${prefix} ${key}`)));
   await publishKeys("shown");
-  const stored = await sharded.run("subscription peek counter --linearizable");
+  const stored = await sharded.run("queue peek counter --linearizable");
   const shards = [0, 1].map((shard) => stored.filter((message) => message.shard === shard));
   assert.ok(shards.every((messages) => messages.length > 0));
   for (const shard of [0, 1]) await sharded.consume(`counter --reject --shard ${shard}`, shards[shard].length);
@@ -77,9 +80,10 @@ test("message page, retry and purge cover both shards of a namespace", async (t)
   }
   await tab.open("/dead-letters");
   await tab.press("Retry all 6 in counter");
+  await tab.press("Retry");
   await tab.notice(/6 messages are back in counter/);
 
-  await tab.open("/subscription?name=counter");
+  await tab.open("/queue?name=counter");
   await tab.audit();
   await tab.open("/actions/purge?name=counter", { heading: /^Delete 6 messages/ });
   await publishKeys("later");
@@ -87,10 +91,60 @@ test("message page, retry and purge cover both shards of a namespace", async (t)
   assert.deepEqual((await sharded.peek("counter")).sort(), numbered("later key", 6));
 });
 
-test("paused subscription delivers nothing until it is resumed", async (t) => {
+test("message is published to a queue with properties, found by them, copied and moved", async (t) => {
+  await Promise.all(["letters", "letters_error"].map((name) => shop.run(`queue create ${name}`)));
+  const tab = await newTab(t, shop);
+  await tab.open("/queue?name=letters_error");
+  await tab.press("Publish a message");
+  await tab.fill({ Payload: "first", Headers: "retries:=3", Properties: "colour=red" });
+  await tab.press("Publish", { status: 422 });
+  await tab.notice(/not an AMQP property/);
+  await tab.fill({ Properties: "content_type=text/plain\ncorrelation_id=order-42" });
+  await tab.press("Publish");
+  await tab.notice(/published to letters_error/);
+  await shop.publish("letters_error --queue", "second");
+
+  await tab.open("/queue?name=letters_error&text=order-42");
+  assert.match(await tab.text("#messages"), /Found 1 among/);
+  await tab.press("amq.default@0");
+  assert.match(await tab.text("#content"), /content_type\s*text\/plain/);
+  await shop.paste(await tab.text("#copy pre"));
+  await tab.press("Publish a copy");
+  await tab.press("Publish");
+
+  await tab.open("/actions/move?name=letters_error", { heading: /^Move 4 messages/ });
+  await shop.publish("letters_error --queue", "later");
+  await tab.fill({ "To queue": "leters" });
+  await tab.press("Move", { status: 404 });
+  await tab.fill({ "To queue": "letters" });
+  await tab.press("Move");
+  await tab.notice(/4 messages were moved from letters_error to letters/);
+
+  const properties = { content_type: "text/plain", correlation_id: "order-42", headers: { retries: 3 } };
+  const moved = await shop.run("queue peek letters --linearizable");
+  assert.deepEqual(moved.map((message) => message.payload), ["first", "second", "first", "first"]);
+  assert.deepEqual(moved.map((message) => message.properties), [properties, undefined, properties, properties]);
+  assert.deepEqual(await shop.peek("letters_error"), ["later"]);
+});
+
+test("publisher with the highest rate is listed first, and the filter hides the others", async (t) => {
+  await createTopic(shop, "flood");
+  shop.startPublisher("flood --subject eu", 100, String);
+  const tab = await newTab(t, shop);
+  await tab.open("/connections");
+  await tab.press("Highest publish rate");
+  await tab.waitFor("tbody tr:first-child", /flood:eu/);
+
+  await tab.fill({ Contains: "flood" });
+  await tab.press("Filter");
+  assert.match(await tab.text("h1"), /^1 matching connection/);
+  await tab.audit();
+});
+
+test("paused queue delivers nothing until it is resumed", async (t) => {
   await createTopic(shop, "parcels", "shipping");
   const tab = await newTab(t, shop);
-  await tab.open("/subscription?name=shipping");
+  await tab.open("/queue?name=shipping");
   await tab.press("Pause");
   await tab.press("Pause");
   await tab.waitFor("h1", /admin paused it/);
@@ -102,7 +156,7 @@ test("paused subscription delivers nothing until it is resumed", async (t) => {
   assert.deepEqual(await shop.peek("shipping --state ready"), ["parcel"]);
 
   await tab.press("Resume", { within: "#remedies" });
-  await eventually(async () => assert.equal((await shop.subscription("shipping")).acked, 1));
+  await eventually(async () => assert.equal((await shop.queue("shipping")).acked, 1));
 });
 
 test("seek returns to a mark", async (t) => {
@@ -110,7 +164,7 @@ test("seek returns to a mark", async (t) => {
   await shop.publish("prices", "before", "after");
   await shop.consume("catalogue", 1);
   const tab = await newTab(t, shop);
-  await tab.open("/subscription?name=catalogue");
+  await tab.open("/queue?name=catalogue");
   await tab.press("Mark");
   await tab.fill({ "Name of the mark": "release" });
   await tab.press("Mark");
@@ -119,22 +173,22 @@ test("seek returns to a mark", async (t) => {
   await tab.press("Seek");
   await tab.fill({ "Continue at": "mark:release" });
   await tab.press("Continue");
-  await tab.confirm("catalogue", "Move the subscription");
+  await tab.confirm("catalogue", "Move the queue");
   await eventually(async () => assert.deepEqual(await shop.peek("catalogue"), ["after"]));
 });
 
 test("form saves only the edited settings", async (t) => {
   await createTopic(shop, "returns", "refunds");
   const tab = await newTab(t, shop);
-  await tab.open("/subscription?name=refunds");
+  await tab.open("/queue?name=refunds");
   await tab.press("Change settings");
   await tab.fill({ "Max attempts": "many" });
   await tab.press("Change settings", { status: 422 });
   await tab.notice(/Max attempts/);
-  await shop.run("subscription configure refunds --lease-timeout 2m");
+  await shop.run("queue configure refunds --lease-timeout 2m");
   await tab.fill({ "Max attempts": "7" });
   await tab.press("Change settings");
-  const { max_attempts, lease_timeout_ms } = await shop.subscription("refunds");
+  const { max_attempts, lease_timeout_ms } = await shop.queue("refunds");
   assert.deepEqual([max_attempts, lease_timeout_ms], [7, 120_000]);
 });
 
@@ -155,29 +209,30 @@ test("setting that would delete messages asks first", async (t) => {
   await eventually(async () => assert.deepEqual(await shop.run("read logs"), []));
 });
 
-test("topic and subscription are created and bound, and the subscription is deleted", async (t) => {
+test("topic and queue are created and bound, and the queue is deleted", async (t) => {
   const tab = await newTab(t, shop);
   await tab.open("/topics");
   await tab.press("Create a topic");
   await tab.fill({ Name: "orders", "Retain messages for": "2h" });
   await tab.press("Create");
   assert.equal((await shop.topic("orders")).retention_ms, 7_200_000);
-  await tab.open("/subscriptions");
-  await tab.press("Create a subscription");
-  await tab.fill({ Name: "packing", Topic: "orders", "Subject filter": "*.paid", Kind: "failover" });
+  await tab.open("/queues");
+  await tab.press("Create a queue");
+  await tab.press("Create a queue for gRPC clients");
+  await tab.fill({ Name: "packing", Topic: "orders", "Routing key": "*.paid", Kind: "failover" });
   await tab.press("Create");
-  assert.equal((await shop.subscription("packing")).kind, "failover");
+  assert.equal((await shop.queue("packing")).kind, "failover");
   await tab.open("/topic?name=orders");
   await tab.press("Bind");
-  await tab.fill({ "Its name": "packing", "Subject filter": "*.free" });
+  await tab.fill({ "Its name": "packing", "Routing key": "*.free" });
   await tab.press("Bind");
   for (const subject of ["7.paid", "8.open", "9.free"]) await shop.publish(`orders --subject ${subject}`, subject);
   assert.deepEqual(await shop.peek("packing"), ["7.paid", "9.free"]);
 
-  await tab.open("/subscription?name=packing");
+  await tab.open("/queue?name=packing");
   await tab.press("Delete");
-  await tab.confirm("packing", "Delete the subscription");
-  await assert.rejects(shop.peek("packing"), /SUBSCRIPTION_NOT_FOUND/);
+  await tab.confirm("packing", "Delete the queue");
+  await assert.rejects(shop.peek("packing"), /QUEUE_NOT_FOUND/);
 });
 
 test("scheduled message is cancelled", async (t) => {
@@ -196,11 +251,11 @@ test("closed connection gives its message back, and the audit log names the user
   shop.startStuckConsumer("billing");
   await eventually(async () => assert.deepEqual(await shop.peek("billing --state leased"), ["held"]));
   // Otherwise the consumer could connect again and take the message.
-  await shop.run("subscription pause billing");
+  await shop.run("queue pause billing");
   await cluster.addUser("ann", "admin");
   const tab = await newTab(t, shop, { user: "ann" });
   await tab.open("/connections");
-  const [{ connection }] = await shop.run("connection list --subscription billing");
+  const [{ connection }] = await shop.run("connection list --queue billing");
   await tab.press(`Close connection ${connection}`);
   await tab.confirm(connection, "Close the connection");
   await tab.notice(/The connection is closed/);
@@ -212,7 +267,7 @@ test("closed connection gives its message back, and the audit log names the user
 test("chosen binding is removed, and the topic is deleted", async (t) => {
   await createTopic(shop, "tickets", "support");
   await createTopic(shop, "archive");
-  await shop.run("subscription bind support tickets # --header tier=gold");
+  await shop.run("queue bind support tickets # --header tier=gold");
   await shop.run("topic bind tickets archive");
   const tab = await newTab(t, shop);
   const choose = async (binding) => {
@@ -222,7 +277,7 @@ test("chosen binding is removed, and the topic is deleted", async (t) => {
     await tab.press("Continue");
   };
 
-  for (const binding of ["subscription support: #", "topic archive: #"]) {
+  for (const binding of ["queue support: #", "topic archive: #"]) {
     await choose(binding);
     await tab.confirm("tickets", "Remove the binding");
   }
@@ -231,7 +286,7 @@ test("chosen binding is removed, and the topic is deleted", async (t) => {
   await eventually(async () => assert.deepEqual(await shop.peek("support"), ["gold"]));
   assert.deepEqual(await shop.run("read archive --linearizable"), []);
 
-  await tab.open("/subscription?name=support");
+  await tab.open("/queue?name=support");
   await tab.press("Remove");
   await shop.paste(await tab.text(".cmd"));
   await tab.confirm("tickets", "Remove the binding", { status: 404 });

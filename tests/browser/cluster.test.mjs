@@ -76,7 +76,7 @@ test("node is drained and undrained", async (t) => {
   const drained = await newTab(t, traffic, { node: cluster.nodes[2] });
   await drained.open("/nodes", { heading: /^No\. Node 3 is drained/ });
   await drained.notice(/This node is drained/);
-  for (const page of ["/subscription?name=counter", "/topic?name=clicks", "/topics"]) {
+  for (const page of ["/queue?name=counter", "/topic?name=clicks", "/topics"]) {
     assert.doesNotMatch(await (await drained.page.request.get(drained.url(page))).text(), /"\/actions\//, page);
   }
 
@@ -156,7 +156,7 @@ test("pages report that their own node is gone, and that the majority is lost", 
   assert.equal(await survivor.text("#figures, #problems"), "");
   await survivor.audit();
 
-  for (const [page, status] of Object.entries({ "/subscriptions": 503, "/dead-letters": 503, "/topics": 503, "/nodes": 200, "/connections": 200, "/": 200 })) {
+  for (const [page, status] of Object.entries({ "/queues": 503, "/dead-letters": 503, "/topics": 503, "/nodes": 200, "/connections": 200, "/": 200 })) {
     await survivor.open(page, { status });
     assert.match(await survivor.text("#outage.bad"), /Outage: nodes 1 and 2 do not answer/, page);
     assert.doesNotMatch(await survivor.text("main"), /elect|safe|down|Drain|Rebalance/, page);

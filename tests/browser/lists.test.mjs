@@ -1,4 +1,4 @@
-// Searches, long lists, and what the lists say about a subscription.
+// Searches, long lists, and what the lists say about a queue.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -18,7 +18,7 @@ test("search of waiting messages stops at its budget, and can be continued", asy
   await shop.publish("orders", "first needle", ...numbered("hay", 9_999));
   await shop.publish("orders --header region=eu", "second needle");
   const tab = await newTab(t, shop);
-  await tab.open("/subscription?name=packing");
+  await tab.open("/queue?name=packing");
 
   await tab.fill({ Text: "needle" });
   await tab.press("Search");
@@ -39,35 +39,36 @@ test("dead letters beyond the listed ones are grouped, found and retried", async
   await tab.press("Group all by cause");
   assert.match(await tab.text("main h2"), /mailer rejected 120 messages\n2 messages failed in mailer/);
 
-  await tab.fill({ Header: "template=v2" });
+  await tab.fill({ "Header or property": "template=v2" });
   await tab.press("Search");
   assert.match(await tab.text("main h2"), /^Found 2 of 122 dead letters/);
   await tab.audit();
   await tab.press("Retry these 2 in mailer");
+  await tab.press("Retry");
   assert.deepEqual(await shop.peek("mailer"), numbered("failed", 2));
 });
 
-test("dashboard and top both report a subscription that does not keep up", async (t) => {
+test("dashboard and top both report a queue that does not keep up", async (t) => {
   const tab = await newTab(t, slow);
-  await tab.open("/subscription?name=worker");
+  await tab.open("/queue?name=worker");
 
-  // On a busy machine, the subscription may already be behind.
+  // On a busy machine, the queue may already be behind.
   await tab.waitFor("h1", /^worker is (falling behind|behind|\d+ minutes? behind)/);
   await eventually(async () => {
-    const [{ subscriptions }] = await slow.run("top --once --interval 200ms");
-    assert.match(subscriptions.find((row) => row.subscription === "worker").state, /behind$/);
+    const [{ queues }] = await slow.run("top --once --interval 200ms");
+    assert.match(queues.find((row) => row.queue === "worker").state, /behind$/);
   });
 });
 
-test("paused subscription is marked wherever it is listed", async (t) => {
-  await slow.run("subscription pause worker");
+test("paused queue is marked wherever it is listed", async (t) => {
+  await slow.run("queue pause worker");
   const tab = await newTab(t, slow);
 
-  for (const page of ["/", "/subscriptions", "/topic?name=jobs", "/message?name=jobs&offset=0", "/connections"]) {
+  for (const page of ["/", "/queues", "/topic?name=jobs", "/message?name=jobs&offset=0", "/connections"]) {
     await tab.open(page);
-    await tab.waitFor("main", /worker\s+(subscription )?\(paused\)/);
+    await tab.waitFor("main", /worker\s+(classic queue )?\(paused\)/);
   }
-  for (const command of ["subscription list", "topic describe jobs"]) {
+  for (const command of ["queue list", "topic describe jobs"]) {
     await slow.with({ QUORATE_OUTPUT: undefined }).paste(`quorate ${command} | grep -q 'worker.*paused'`);
   }
 });
@@ -82,18 +83,18 @@ test("search that failed at first is shown once, and is not repeated", async (t)
   await tab.waitFor("#updates", /^Refresh$/);
   assert.ok(await tab.page.locator("#gone").isHidden());
   // This call returns only if the node ends the stream.
-  assert.match(await (await tab.page.request.get(events)).text(), /Retained messages/);
+  assert.match(await (await tab.page.request.get(events)).text(), /Stored messages/);
 });
 
-test("list in a changing order shows each subscription once", async (t) => {
+test("list in a changing order shows each queue once", async (t) => {
   const names = Array.from({ length: 52 }, (_, index) => `many-${10 + index}`);
   const queues = names.map((name) => ({ name, vhost: "shop", durable: true, auto_delete: false, arguments: {} }));
   await shop.run("definitions import", cluster.write("queues.json", JSON.stringify({ queues })));
   const tab = await newTab(t, shop);
-  await tab.open("/subscriptions?contains=many&sort=unsettled");
+  await tab.open("/queues?contains=many&sort=unsettled");
 
   await createTopic(shop, "bursts");
-  await shop.run("subscription bind many-61 bursts");
+  await shop.run("queue bind many-61 bursts");
   await shop.publish("bursts", "moves the last row to the top");
   await tab.press("Show all 52");
 

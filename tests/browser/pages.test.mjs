@@ -10,31 +10,39 @@ const { cluster, newTab } = await startSuite();
 
 // The shop has something to show in each list: a dead letter, a scheduled message, and a consumer that holds a message.
 const shop = await cluster.namespace("shop");
-const LONG_NAME = "a-subscription-with-a-generated-name-" + "0123456789abcdef".repeat(3);
+const LONG_NAME = "a-queue-with-a-generated-name-" + "0123456789abcdef".repeat(3);
 await createTopic(shop, "orders", "billing", "mailer", "paused", LONG_NAME);
 await shop.publish("orders --subject web.paid --key customer-7 --header region=eu", '{"order":1}', '{"order":2}');
 await shop.publish("orders --delay 1h", "later");
 await shop.consume("mailer --reject", 1);
-await shop.run("subscription pause paused");
+await shop.run("queue pause paused");
 await cluster.cli.run("role put reader consume@shop");
 await cluster.cli.run("quota set --of-namespace shop --messages-per-second 1000");
 await cluster.addUser("reader", "reader");
+await cluster.addUser("clerk", "reader");
+await shop.run("permission set clerk ^clerk .* .*");
+// Like any AMQP connection, the first declaration creates the standard exchanges.
+await shop.run("exchange create events --type fanout");
+await shop.run("policy set limit ^unused max-length=1000");
 shop.startStuckConsumer("billing --credit 1");
-const connection = await eventually(async () => (await shop.run("connection list --subscription billing"))[0].connection);
+const connection = await eventually(async () => (await shop.run("connection list --queue billing"))[0].connection);
 const group = (await cluster.groupOf("shop")).id;
 
 /** Each page, with its heading for an administrator. */
 const PAGES = {
   "/": /safe/,
-  "/subscriptions": /./,
-  "/subscription?name=billing": /^billing /,
+  "/queues": /./,
+  "/queue?name=billing": /^billing /,
   "/dead-letters": /^1 message failed, and waits in mailer/,
   "/topics": /./,
-  "/topic?name=orders": /4 subscriptions/,
+  "/topic?name=orders": /4 queues/,
   "/message?name=orders&offset=0": /mailer/,
   "/nodes": /^Yes/,
   "/connections": /connections are open/,
   "/access": /./,
+  "/policies": /has 1 policy/,
+  "/virtual-hosts": /attention/,
+  "/search?find=order": /^1 name contains/,
 };
 
 /** Each action, with the query of its dialog, and the fields that complete its form. */
@@ -44,18 +52,33 @@ const ACTIONS = {
   mark: ["name=billing", "mark=here"],
   seek: ["name=billing&to=latest", "confirm=billing"],
   purge: ["name=billing", "confirm=billing&before=0:3&counted=3"],
-  "delete-subscription": ["name=billing", "confirm=billing"],
-  "configure-subscription": ["name=billing", "max-attempts=3"],
+  "delete-queue": ["name=billing", "confirm=billing"],
+  "configure-queue": ["name=billing", "max-attempts=3"],
   retry: ["name=mailer&range=0:0-0"],
   discard: ["name=mailer&range=0:0-0", "confirm=mailer"],
-  "create-subscription": ["", "name=added&topic=orders"],
+  "create-queue": ["", "name=added&topic=orders"],
   "create-topic": ["", "name=added"],
   "configure-topic": ["name=orders", "ttl=1d"],
   bind: ["name=orders", "target=billing&filter=added"],
   unbind: ["name=orders&target=billing", "confirm=orders"],
   "delete-topic": ["name=orders", "confirm=orders"],
   publish: ["name=orders", "payload=added"],
+  "publish-to-queue": ["name=billing", "payload=added"],
+  "publish-copy": ["name=orders&offset=0"],
+  move: ["name=billing", "to=mailer&count=1"],
   cancel: ["name=orders&offset=2", "confirm=orders"],
+  "declare-queue": ["", "name=added"],
+  "declare-exchange": ["", "name=added"],
+  "add-virtual-host": ["", "name=added"],
+  "edit-virtual-host": ["name=shop", "description=changed"],
+  "delete-virtual-host": ["name=shop", "confirm=shop"],
+  "set-policy": ["name=limit", "pattern=.&definition=max-length%3D9"],
+  "delete-policy": ["name=limit"],
+  "add-user": ["", "name=added&tags=administrator"],
+  "edit-user": ["name=reader", "tags=administrator"],
+  "delete-user": ["name=clerk", "confirm=clerk"],
+  "set-permissions": ["name=reader", "vhost=shop&configure=.*"],
+  "remove-permissions": ["name=clerk&vhost=shop"],
   drain: ["name=3", "confirm=3"],
   undrain: ["name=3"],
   "move-leader": [`name=${group}`],
@@ -72,21 +95,25 @@ function targets(tab) {
 
 /** Everything that one of the actions would change. */
 async function state() {
-  const [subscriptions, topics, orders, billing, status] = await Promise.all([
-    shop.run("subscription list"),
+  const [queues, topics, orders, billing, status] = await Promise.all([
+    shop.run("queue list"),
     shop.run("topic list"),
     shop.topic("orders"),
-    shop.subscription("billing"),
+    shop.queue("billing"),
     cluster.status(),
   ]);
-  return { subscriptions, topics, orders, billing, draining: status.nodes.map((node) => node.draining) };
+  const [users, policies, namespaces] = await Promise.all(["user list", "policy list", "namespace list"].map((words) => shop.run(words)));
+  const all = { users, policies, namespaces, queues, topics, orders, billing, draining: status.nodes.map((node) => node.draining) };
+
+  // A queue falls behind as time passes, without any action.
+  return JSON.parse(JSON.stringify(all, (key, value) => (key === "state" ? undefined : value)));
 }
 
 for (const [name, variant] of Object.entries(VARIANTS)) {
   test(`${name}: every page and dialog is accessible and fits the window`, async (t) => {
     const tab = await newTab(t, shop, { variant });
     const unvisited = new Set();
-    const pages = [...Object.keys(PAGES), ...DIALOGS, "/actions/seek?name=billing", `/subscription?name=${LONG_NAME}`];
+    const pages = [...Object.keys(PAGES), ...DIALOGS, "/user?name=clerk", "/actions/seek?name=billing", `/queue?name=${LONG_NAME}`];
     for (const page of pages) {
       await tab.open(page, { heading: PAGES[page] });
       await tab.audit();

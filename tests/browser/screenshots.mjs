@@ -7,16 +7,12 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { parseArgs } from "node:util";
 import { Tab, VARIANTS, launchBrowser } from "./support/browser.mjs";
 import { Cluster } from "./support/cluster.mjs";
+import { Shop } from "./support/shop.mjs";
 
 const USAGE = "Usage: node screenshots.mjs DIRECTORY [--wait SECONDS] [--healthy] [--outage] [--keep]";
 
 /** Long enough for the remaining nodes to notice a failure and to elect new leaders. */
 const ELECTION_MS = 5_000;
-
-const order = (n) => JSON.stringify({ order: 48_200 + n, customer: 1_000 + ((n * 37) % 900), items: 1 + (n % 4), total: price(n) });
-const payment = (n) => JSON.stringify({ payment: `pay_${91_400 + n}`, order: 48_200 + n, amount: price(n), currency: "EUR" });
-const email = (n) => JSON.stringify({ to: `customer${1_000 + ((n * 37) % 900)}@example.com`, template: "order-confirmation", order: 48_200 + n });
-const price = (n) => (990 + ((n * 7_919) % 15_000)) / 100;
 
 async function createUsers(cluster) {
   await cluster.cli.run("role put storefront publish@shop");
@@ -27,50 +23,19 @@ async function createUsers(cluster) {
   await cluster.cli.run("quota set --of-user checkout --messages-per-second 2000 --bytes-per-second 5000000");
 }
 
-async function createTopics(shop) {
-  await shop.run("topic create orders --retention-age 7d");
-  await shop.run("topic create payments --retention-age 30d --message-id-window 2m");
-  await shop.run("topic create emails --retention-age 1d");
-  const subscriptions = [
-    "billing orders *.paid",
-    "packing orders *.paid",
-    "warehouse-sync orders",
-    "receipts payments *.captured",
-    "fraud-check payments",
-    "mailer emails --max-attempts 5 --backoff exponential:100ms:1m",
-    "audit orders",
-  ];
-  for (const subscription of subscriptions) await shop.run(`subscription create ${subscription}`);
-  await shop.run("subscription bind audit payments");
-  await shop.run("subscription bind audit emails");
-}
+/** The queue of docs/getting-started.md, in the virtual host "/". */
+async function saveFirstQueue(cluster, tab, directory) {
+  const shop = Object.assign(new Shop(), { cluster, cli: { namespace: "%2F" } });
+  const channel = await shop.channel("publisher");
+  await channel.assertQueue("signups");
+  for (const name of ["ann", "bob", "eve"]) channel.sendToQueue("signups", Buffer.from(name), { persistent: true });
+  await channel.waitForConfirms();
 
-async function createDeadLetters(shop) {
-  const shipped = (n) => JSON.stringify({ ...JSON.parse(email(n)), template: "order-shipped-v2" });
-  await shop.publish("emails --subject order.shipped --header template=order-shipped-v2", ...Array.from({ length: 11 }, (_, n) => shipped(n)));
-  await shop.consume("mailer --nack", 11 * 5);
-  await shop.publish("payments --subject card.captured", ...[1, 2, 3].map((n) => payment(n).replace("EUR", "XXX")));
-  await shop.consume("receipts --reject", 3);
-}
-
-function startTraffic(shop, { healthy }) {
-  const [checkout, json] = [shop.as("checkout"), "--header content-type=application/json"];
-  checkout.startPublisher(`orders --subject web.created ${json}`, 21, order);
-  checkout.startPublisher(`orders --subject web.paid ${json}`, 19, order);
-  checkout.startPublisher(`payments --subject card.captured ${json}`, 18, payment);
-  checkout.startPublisher(`emails --subject order.confirmed ${json}`, 8, email);
-  if (healthy) shop.as("billing").start("consume billing --credit 50");
-  else shop.as("billing").startStuckConsumer("billing --credit 50");
-  const consumers = [
-    ["warehouse", "packing --credit 100"],
-    ["warehouse", "packing --credit 100"],
-    ["warehouse", "warehouse-sync"],
-    ["billing", "receipts --credit 100"],
-    ["billing", "fraud-check --credit 50"],
-    ["mailer", "mailer --credit 100"],
-    ["ann", "audit"],
-  ];
-  for (const [user, words] of consumers) shop.as(user).start(`consume ${words}`);
+  tab.namespace = "default";
+  await tab.open("/queue?name=signups");
+  await tab.page.screenshot({ path: path.join(directory, "getting-started.png"), fullPage: true, clip: { x: 0, y: 0, width: 1280, height: 860 } });
+  tab.namespace = "shop";
+  await shop.close();
 }
 
 async function saveScreenshots(cluster, directory, { outage }) {
@@ -82,12 +47,14 @@ async function saveScreenshots(cluster, directory, { outage }) {
   };
   const pages = {
     overview: "/",
-    subscriptions: "/subscriptions",
-    subscription: "/subscription?name=billing",
+    queues: "/queues",
+    queue: "/queue?name=billing",
+    "delay-queue": "/queue?name=reminders.delay",
     "dead-letters": "/dead-letters",
     topics: "/topics",
     topic: "/topic?name=orders",
-    message: "/message?name=emails&offset=3",
+    stream: "/topic?name=amq.stream.audit",
+    message: "/message?name=amq.default&offset=3",
     nodes: "/nodes",
     connections: "/connections",
     access: "/access",
@@ -102,7 +69,8 @@ async function saveScreenshots(cluster, directory, { outage }) {
     await other.signIn("admin");
     await save(other, name, "/");
   }
-  
+  await saveFirstQueue(cluster, tab, directory);
+
   const failures = outage ? { "one-down": cluster.nodes[0], "two-down": cluster.nodes[2] } : {};
   for (const [prefix, node] of Object.entries(failures)) {
     await node.kill();
@@ -127,15 +95,16 @@ fs.mkdirSync(directory, { recursive: true });
 for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => process.exit());
 
 const cluster = await Cluster.start();
-const shop = await cluster.namespace("shop");
+const cli = await cluster.namespace("shop");
 await createUsers(cluster);
-await createTopics(shop);
-if (!values.healthy) await createDeadLetters(shop);
-startTraffic(shop, values);
+const shop = await Shop.open(cluster, cli);
+await shop.consume("billing", values.healthy ? undefined : () => {});
+if (!values.healthy) await shop.failEmails(14);
+shop.startTraffic(40);
 if (values.keep) console.log(`Dashboard: ${cluster.nodes[1].url}\nSign in as admin, with the password ${cluster.password}`);
 console.log(`Waiting ${values.wait} s for the charts to fill.`);
 await sleep(values.wait * 1_000);
 await saveScreenshots(cluster, directory, values);
 console.log(`The screenshots are in ${directory}.`);
 if (values.keep) console.log("Ctrl-C stops the cluster.");
-else await cluster.stop();
+else process.exit();

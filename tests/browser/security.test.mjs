@@ -38,7 +38,7 @@ test("hostile message harms no page, and its copy command publishes an identical
 
   for (const variant of [VARIANTS.light, VARIANTS.narrow]) {
     const tab = await newTab(t, traffic, { variant });
-    for (const page of ["/topic?name=hostile", "/subscription?name=waiting", "/dead-letters", "/message?name=hostile&offset=0"]) {
+    for (const page of ["/topic?name=hostile", "/queue?name=waiting", "/dead-letters", "/message?name=hostile&offset=0"]) {
       await tab.open(page);
       await tab.waitFor("main", /<script id=injected>alert\(1\)<\/script>.*\\u\{202e\}/);
       // Updates take another path into the page than its first load.

@@ -37,9 +37,9 @@ for (const [name, variant] of Object.entries(VARIANTS)) {
 
     await tab.open(`/topic?name=${topic}`);
     await tab.press("Publish a test message");
-    await tab.fill({ Payload: "a book\nand a pen", Subject: "7.paid", Key: "customer-7", Headers: "region=eu" });
+    await tab.fill({ Payload: "a book\nand a pen", "Routing key": "7.paid", Key: "customer-7", Headers: "region=eu" });
     await tab.press("Publish");
-    await tab.notice(/stored at offset 0, and 1 subscription received it/);
+    await tab.notice(/stored at offset 0, and 1 queue received it/);
     await tab.audit();
     await other.waitFor("#messages tbody", /7\.paid.*a book/s);
     if (variant.javaScriptEnabled) assert.equal(reloads, 0);
@@ -50,7 +50,7 @@ for (const [name, variant] of Object.entries(VARIANTS)) {
     await tab.waitFor("h1", new RegExp(`${packing} acknowledged it`));
   });
 
-  test(`${name}: retried dead letter is consumed once, and only by the subscription where it failed`, async (t) => {
+  test(`${name}: retried dead letter is consumed once, and only by the queue where it failed`, async (t) => {
     const [topic, mailer, archive] = [`emails-${name}`, `mailer-${name}`, `archive-${name}`];
     await createTopic(shop, topic, `${mailer} --max-attempts 2 --backoff none`, archive);
     await shop.publish(topic, "welcome");
@@ -63,13 +63,14 @@ for (const [name, variant] of Object.entries(VARIANTS)) {
     await tab.open(`/dead-letters?name=${mailer}`, { heading: /^1 message failed/ });
     assert.match(await tab.text("main tbody"), /mailbox-full/);
     await tab.press(`Retry 1 message in ${mailer}`);
+    await tab.press("Retry");
     await tab.notice(new RegExp(`1 message is back in ${mailer}`));
     // A second press, for example in another tab, must not deliver it again.
     await tab.open(`/actions/retry?name=${mailer}&range=0:0-0`);
     await tab.press("Retry");
     await tab.notice(/No message was retried/);
 
-    // Each subscription delivers in order, so a duplicate would arrive before this message.
+    // Each queue delivers in order, so a duplicate would arrive before this message.
     await shop.publish(topic, "end");
     assert.deepEqual(await shop.consume(mailer, 2), ["welcome", "end"]);
     assert.deepEqual(await shop.consume(archive, 1), ["end"]);
@@ -82,7 +83,7 @@ for (const [name, variant] of Object.entries(VARIANTS)) {
     await createTopic(shop, topic, billing);
     await shop.publish(topic, ...shown);
     const tab = await newTab(t, shop, { variant });
-    await tab.open(`/subscription?name=${billing}`);
+    await tab.open(`/queue?name=${billing}`);
     await tab.waitFor("#messages h2", /^3 unsettled messages/);
     await tab.press("Purge");
     await tab.confirm("billing", "Delete 3 messages", { status: 422 });
@@ -97,7 +98,7 @@ for (const [name, variant] of Object.entries(VARIANTS)) {
     assert.deepEqual(await shop.peek(billing), later);
 
     await tab.press("Undo");
-    await tab.confirm(billing, "Move the subscription");
+    await tab.confirm(billing, "Move the queue");
     await eventually(async () => assert.deepEqual(await shop.peek(billing), [...shown, ...later]));
   });
 }

@@ -268,14 +268,11 @@ async fn proxied_call_keeps_the_permissions_and_address_of_its_client() -> Resul
     let refused = create("bills").await;
     ensure!(matches!(&refused, Err(status) if status.code() == tonic::Code::PermissionDenied), "{refused:?}");
     let admin = cluster.client(0)?;
-    admin.create_subscription("orders", v1::SubscriptionConfig::default(), &[]).await?;
-    let pause = v1::PauseSubscriptionRequest { subscription: "orders".to_owned(), ..Default::default() };
-    client
-        .clone()
-        .pause_subscription(request_as("Basic Y2xlcms6YS1wYXNzd29yZC1vZi10aGUtY2xlcms=", pause))
-        .await?;
-    let pause = admin.describe_subscription("orders").await?.subscription.and_then(|s| s.pause);
-    assert_eq!(pause.context("the subscription is not paused")?.user, "clerk");
+    admin.create_queue("orders", v1::QueueConfig::default(), &[]).await?;
+    let pause = v1::PauseQueueRequest { queue: "orders".to_owned(), ..Default::default() };
+    client.clone().pause_queue(request_as("Basic Y2xlcms6YS1wYXNzd29yZC1vZi10aGUtY2xlcms=", pause)).await?;
+    let pause = admin.describe_queue("orders").await?.queue.and_then(|s| s.pause);
+    assert_eq!(pause.context("the queue is not paused")?.user, "clerk");
     let logs: String = cluster.nodes[..3].iter().map(|node| node.log()).collect();
     ensure!(logs.lines().any(|line| line.contains("create_topic") && line.contains("127.0.0.2")), "{logs}");
     cluster.finish().await
@@ -341,8 +338,8 @@ async fn user_can_do_only_what_its_role_permits() -> Result<()> {
     let clerk = cluster.create_clerk(&[(&["publish"], "orders.#"), (&["consume"], "bills")]).await?;
     cluster.create_subscribed_topic("salaries").await?;
     let topics = clerk.list_topics(v1::ListTopicsRequest::default()).await?;
-    let subscriptions: Vec<String> = clerk.subscriptions().await?.into_iter().map(|s| s.name).collect();
-    ensure!(topics.total == 2 && subscriptions == ["bills", "orders.eu"], "{topics:?} {subscriptions:?}");
+    let queues: Vec<String> = clerk.queues().await?.into_iter().map(|s| s.name).collect();
+    ensure!(topics.total == 2 && queues == ["bills", "orders.eu"], "{topics:?} {queues:?}");
     let grants = clerk.who_am_i().await?.grants;
     ensure!(grants.iter().map(|grant| &grant.name_filter).eq(["orders.#", "bills"]), "{grants:?}");
     publish_one(&clerk, "orders.eu").await?;
@@ -355,9 +352,9 @@ async fn user_can_do_only_what_its_role_permits() -> Result<()> {
     )?;
     expect_refusal(denied, clerk.create_topic("orders.us", v1::TopicConfig::default()).await)?;
     expect_refusal(denied, clerk.delete_topic("orders.eu").await)?;
-    expect_refusal(denied, clerk.purge_subscription("bills").await)?;
-    expect_refusal(denied, clerk.pause_subscription("bills").await)?;
-    expect_refusal(denied, clerk.resume_subscription("bills").await)?;
+    expect_refusal(denied, clerk.purge_queue("bills").await)?;
+    expect_refusal(denied, clerk.pause_queue("bills").await)?;
+    expect_refusal(denied, clerk.resume_queue("bills").await)?;
     expect_refusal(denied, clerk.discard_queued("bills", &[]).await)?;
     expect_refusal(denied, clerk.create_namespace("shop", 1).await)?;
     expect_refusal(denied, clerk.users().await)?;

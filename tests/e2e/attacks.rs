@@ -103,10 +103,11 @@ async fn silent_connections_do_not_lock_clients_out() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn node_with_auth_does_not_start_without_peer_certificates() -> Result<()> {
+async fn node_with_auth_does_not_open_its_peer_port_without_certificates() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let data = directory.path().display().to_string();
-    let output = run(&["serve", "--auth", "--insecure", "--data-dir", &data]).await?;
+    let output =
+        run(&["serve", "--auth", "--insecure", "--listen-peer=0.0.0.0:0", "--data-dir", &data]).await?;
     ensure!(output.code == Some(2) && output.stderr.contains("tls.peer_cert"), "{output:?}");
     Ok(())
 }
@@ -247,7 +248,7 @@ async fn user_cannot_take_over_the_consumer_of_another_user() -> Result<()> {
     let mut consumer = v1::consumer_client::ConsumerClient::new(channel(&cluster)?);
     let attach = |epoch| {
         let attach = v1::Attach {
-            subscription: "orders".to_owned(),
+            queue: "orders".to_owned(),
             credit: 1,
             identity: vec![7; 16].into(),
             epoch,

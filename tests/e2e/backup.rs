@@ -2,7 +2,7 @@
 
 use crate::harness::{Cluster, WAIT_TIMEOUT, consume, numbered_payloads, publish, run, wait_until};
 use anyhow::{Context, Result, ensure};
-use quorate_client::v1::{SubscriptionConfig, TopicConfig};
+use quorate_client::v1::{QueueConfig, TopicConfig};
 use quorate_client::{
     Client, ConsumerOptions, Message, ProducerOptions, PublishError, PublisherOptions, ReadOptions,
 };
@@ -69,7 +69,7 @@ async fn prepare(client: &Client) -> Result<BTreeSet<u64>> {
     let shop = client.namespace("shop");
     let spread = TopicConfig { spread_by_key: true, ..Default::default() };
     shop.create_topic("clicks", spread).await?;
-    shop.create_subscription("packing", SubscriptionConfig::default(), &[("clicks", "#")]).await?;
+    shop.create_queue("packing", QueueConfig::default(), &[("clicks", "#")]).await?;
     let publisher = shop.publisher(PublisherOptions::default());
     for n in 0..MESSAGES {
         let message = Message::new(payload(n)).key(format!("k{}", n % 24)).header("n", n.to_string());
@@ -264,7 +264,7 @@ async fn refused_restore_leaves_the_existing_namespace_usable() -> Result<()> {
     // The restore closes shard 0, which is empty, before it finds the message on shard 1.
     let topic = topic_on(1)?;
     shop.create_topic(&topic, TopicConfig::default()).await?;
-    run_json(&cluster, &["subscription", "create", "s", &topic, "--namespace", "shop"]).await?;
+    run_json(&cluster, &["queue", "create", "s", &topic, "--namespace", "shop"]).await?;
     run_json(&cluster, &["publish", &topic, "kept", "--namespace", "shop"]).await?;
     let (_, reason) = run_failing(&cluster, &["restore", "--file", file]).await?;
     assert_eq!(reason, "NAMESPACE_NOT_EMPTY");

@@ -3,7 +3,7 @@
 
 use crate::harness::{Cluster, WAIT_TIMEOUT, run, wait_until};
 use anyhow::{Context, Result, ensure};
-use quorate_client::v1::{BacklogLimit, Routing, SubscriptionConfig, TopicConfig};
+use quorate_client::v1::{BacklogLimit, QueueConfig, Routing, TopicConfig};
 use quorate_client::{ConsumerOptions, Message, PublisherOptions};
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -30,8 +30,8 @@ async fn commands_report_the_real_outcome_of_messages() -> Result<()> {
     move_continues_after_more_refusals_than_its_credit(&cluster).await?;
     dead_letter_numbers_require_a_shard(&cluster).await?;
     configure_keeps_other_settings_and_asks_before_it_deletes(&cluster).await?;
-    subscription_is_configured_while_a_consumer_is_attached(&cluster).await?;
-    unused_subscriptions_are_deleted(&cluster).await?;
+    queue_is_configured_while_a_consumer_is_attached(&cluster).await?;
+    unused_queues_are_deleted(&cluster).await?;
     annotations_are_stored_and_changed_one_by_one(&cluster).await?;
     restarted_worker_uses_up_no_attempts_of_prefetched_messages(&cluster).await?;
     cluster.finish().await
@@ -41,7 +41,7 @@ async fn message_id_covers_one_message_and_duplicates_are_reported(cluster: &Clu
     let client = cluster.client(0)?;
     let window = TopicConfig { message_id_window_ms: Some(60_000), ..Default::default() };
     client.create_topic("payments", window).await?;
-    client.create_subscription("payments", Default::default(), &[("payments", "#")]).await?;
+    client.create_queue("payments", Default::default(), &[("payments", "#")]).await?;
     let lines = cluster.directory()?.join("lines");
     let path = lines.to_str().context("the path is not UTF-8")?;
     let publish = ["publish", "payments", "--file", path, "--lines", "--message-id", "invoice-7"];
@@ -69,8 +69,8 @@ async fn mandatory_applies_to_producers(cluster: &Cluster) -> Result<()> {
 async fn no_ack_and_count_use_up_no_extra_attempts(cluster: &Cluster) -> Result<()> {
     let client = cluster.client(0)?;
     client.create_topic("orders", Default::default()).await?;
-    let once = SubscriptionConfig { max_attempts: Some(1), ..Default::default() };
-    client.create_subscription("orders", once, &[("orders", "#")]).await?;
+    let once = QueueConfig { max_attempts: Some(1), ..Default::default() };
+    client.create_queue("orders", once, &[("orders", "#")]).await?;
     let publisher = client.publisher(PublisherOptions::default());
     let payloads = ["a", "b", "c"];
     for payload in payloads {
@@ -92,8 +92,8 @@ async fn repeated_import_continues_with_the_refused_line(cluster: &Cluster) -> R
     let client = cluster.client(0)?;
     client.create_topic("copies", Default::default()).await?;
     let backlog = BacklogLimit { messages_max: Some(3), ..Default::default() };
-    let three = SubscriptionConfig { backlog: Some(backlog), ..Default::default() };
-    client.create_subscription("copies", three, &[("copies", "#")]).await?;
+    let three = QueueConfig { backlog: Some(backlog), ..Default::default() };
+    client.create_queue("copies", three, &[("copies", "#")]).await?;
     let path = |name: &str| Ok::<_, anyhow::Error>(cluster.directory()?.join(name).display().to_string());
     let lines = path("lines.jsonl")?;
     let line = |payload: &str| format!("{{\"payload\":\"{payload}\"}}\n");
@@ -122,18 +122,18 @@ async fn publish_reports_a_discarded_message(cluster: &Cluster) -> Result<()> {
 async fn rejected_message_stays_until_it_is_redriven(cluster: &Cluster) -> Result<()> {
     let client = cluster.client(0)?;
     client.create_topic("parcels", Default::default()).await?;
-    client.create_subscription("parcels", Default::default(), &[("parcels", "#")]).await?;
+    client.create_queue("parcels", Default::default(), &[("parcels", "#")]).await?;
     run_json(cluster, &["publish", "parcels", "a vase"]).await?;
     run_json(cluster, &["consume", "parcels", "--count", "1", "--reject"]).await?;
-    let (_, seen) = run_json(cluster, &["subscription", "peek", "parcels", "--state", "dead"]).await?;
+    let (_, seen) = run_json(cluster, &["queue", "peek", "parcels", "--state", "dead"]).await?;
     assert_eq!((&seen[0]["payload"], &seen[0]["status"]["reason"]), (&"a vase".into(), &"rejected".into()));
-    let (exit, _) = run_json(cluster, &["subscription", "delete", "parcels"]).await?;
+    let (exit, _) = run_json(cluster, &["queue", "delete", "parcels"]).await?;
     assert_eq!(exit, Some(2), "the command would delete a dead letter");
     // The dead letter outlives its topic.
     assert_eq!(run_json(cluster, &["topic", "delete", "parcels"]).await?.0, Some(0));
     let (_, listed) = run_json(cluster, &["redrive", "parcels", "--reason", "rejected", "--dry-run"]).await?;
     assert_eq!((listed.len(), &listed[0]["number"]), (1, &Value::from(0)));
-    let (_, json) = run_json(cluster, &["redrive", "parcels"]).await?;
+    let (_, json) = run_json(cluster, &["redrive", "parcels", "--yes"]).await?;
     assert_eq!(json[0]["redriven"], 1);
     let (_, consumed) = run_json(cluster, &["consume", "parcels", "--count", "1", "--reject"]).await?;
     assert_eq!((&consumed[0]["payload"], &consumed[0]["attempt"]), (&Value::from("a vase"), &Value::from(1)));
@@ -148,15 +148,15 @@ async fn move_acks_only_stored_messages(cluster: &Cluster) -> Result<()> {
     let window = TopicConfig { message_id_window_ms: Some(600_000), ..Default::default() };
     client.create_topic("books", window).await?;
     client.create_topic("failed", Default::default()).await?;
-    let config = SubscriptionConfig { dead_letter_topic: "failed".to_owned(), ..Default::default() };
-    client.create_subscription("shipping", config, &[("books", "#")]).await?;
-    client.create_subscription("failed", Default::default(), &[("failed", "#")]).await?;
+    let config = QueueConfig { dead_letter_topic: "failed".to_owned(), ..Default::default() };
+    client.create_queue("shipping", config, &[("books", "#")]).await?;
+    client.create_queue("failed", Default::default(), &[("failed", "#")]).await?;
     run_json(cluster, &["publish", "books", "a book", "--message-id", "order-1"]).await?;
     run_json(cluster, &["consume", "shipping", "--count", "1", "--reject"]).await?;
-    let (code, json) = run_json(cluster, &["move", "failed", "books", "--idle", "1s"]).await?;
+    let (code, json) = run_json(cluster, &["move", "failed", "--topic", "books", "--idle", "1s"]).await?;
     assert_eq!((code, &json[0]["error"]["code"]), (Some(1), &Value::from("ALREADY_PUBLISHED")));
     assert_eq!(cluster.counters("failed").await?.ready, 1);
-    let (_, json) = run_json(cluster, &["redrive", "failed", "--to-origin"]).await?;
+    let (_, json) = run_json(cluster, &["redrive", "failed", "--to-origin", "--yes"]).await?;
     assert_eq!(json[0]["redriven"], 1);
     let (_, consumed) = run_json(cluster, &["consume", "shipping", "--count", "1"]).await?;
     let shown = [&consumed[0]["payload"], &consumed[0]["topic"], &consumed[0]["headers"]];
@@ -168,14 +168,14 @@ async fn move_continues_after_more_refusals_than_its_credit(cluster: &Cluster) -
     let client = cluster.client(0)?;
     for (name, filter) in [("mixed", "#"), ("sorted", "wanted")] {
         client.create_topic(name, Default::default()).await?;
-        client.create_subscription(name, Default::default(), &[(name, filter)]).await?;
+        client.create_queue(name, Default::default(), &[(name, filter)]).await?;
     }
     let publisher = client.publisher(PublisherOptions::default());
     for subject in ["other", "other", "other", "wanted"] {
         publisher.publish("mixed", Message::new("x").subject(subject)).await?;
     }
     let (code, json) =
-        run_json(cluster, &["move", "mixed", "sorted", "--credit", "2", "--count", "1"]).await?;
+        run_json(cluster, &["move", "mixed", "--topic", "sorted", "--credit", "2", "--count", "1"]).await?;
     assert_eq!((code, &json[0]["error"]["code"]), (Some(1), &Value::from("UNROUTABLE")));
     assert_eq!((cluster.counters("mixed").await?.ready, cluster.counters("sorted").await?.ready), (3, 1));
     Ok(())
@@ -187,7 +187,7 @@ async fn dead_letter_numbers_require_a_shard(cluster: &Cluster) -> Result<()> {
         async |arguments: &[&str]| run_json(cluster, &[arguments, &["--namespace", "two"]].concat()).await;
     succeed(cluster, &["namespace", "create", "two", "--shards", "2"]).await?;
     sharded(&["topic", "create", "clicks", "--spread"]).await?;
-    sharded(&["subscription", "create", "clicks", "clicks"]).await?;
+    sharded(&["queue", "create", "clicks", "clicks"]).await?;
     for shard in ["0", "1"] {
         assert_eq!(sharded(&["publish", "clicks", "x", "--shard", shard]).await?.0, Some(0));
         sharded(&["consume", "clicks", "--count", "1", "--reject", "--shard", shard]).await?;
@@ -228,16 +228,16 @@ async fn configure_keeps_other_settings_and_asks_before_it_deletes(cluster: &Clu
     Ok(())
 }
 
-async fn subscription_is_configured_while_a_consumer_is_attached(cluster: &Cluster) -> Result<()> {
+async fn queue_is_configured_while_a_consumer_is_attached(cluster: &Cluster) -> Result<()> {
     cluster.create_subscribed_topic("jobs").await?;
     let client = cluster.client(0)?;
     let mut consumer = client.consume("jobs", ConsumerOptions::default()).await?;
     let configure = async |options: &str| {
-        let command = format!("subscription configure jobs {options}");
+        let command = format!("queue configure jobs {options}");
         succeed(cluster, &command.split(' ').collect::<Vec<_>>()).await
     };
     configure("--max-attempts 1 --topic jobs --filter urgent").await?;
-    let (_, described) = run_json(cluster, &["subscription", "describe", "jobs"]).await?;
+    let (_, described) = run_json(cluster, &["queue", "describe", "jobs"]).await?;
     assert_eq!(described[0]["backoff"], "exponential:100ms:1m");
     configure("--backoff none --lease-timeout 1m --dead-letter-topic none --dead-letter-expired").await?;
     configure("--dead-letter-age 1d --dead-letter-messages-max 5 --dead-letter-bytes-max 1MB").await?;
@@ -252,21 +252,21 @@ async fn subscription_is_configured_while_a_consumer_is_attached(cluster: &Clust
     Ok(())
 }
 
-async fn unused_subscriptions_are_deleted(cluster: &Cluster) -> Result<()> {
+async fn unused_queues_are_deleted(cluster: &Cluster) -> Result<()> {
     succeed(cluster, &["topic", "create", "news"]).await?;
-    succeed(cluster, &["subscription", "create", "screen", "news", "--delete-when-unused"]).await?;
-    succeed(cluster, &["subscription", "create", "report", "news", "--expires-after", "1h"]).await?;
+    succeed(cluster, &["queue", "create", "screen", "news", "--delete-when-unused"]).await?;
+    succeed(cluster, &["queue", "create", "report", "news", "--expires-after", "1h"]).await?;
 
-    let (_, screen) = run_json(cluster, &["subscription", "describe", "screen"]).await?;
-    let (_, report) = run_json(cluster, &["subscription", "describe", "report"]).await?;
+    let (_, screen) = run_json(cluster, &["queue", "describe", "screen"]).await?;
+    let (_, report) = run_json(cluster, &["queue", "describe", "report"]).await?;
     assert_eq!(screen[0]["delete_when_unused"], true);
     assert_eq!(report[0]["expires_after_ms"], 3_600_000);
 
     let client = cluster.client(0)?;
     client.consume("screen", ConsumerOptions::default()).await?.close().await;
-    succeed(cluster, &["subscription", "configure", "report", "--expires-after", "100ms"]).await?;
+    succeed(cluster, &["queue", "configure", "report", "--expires-after", "100ms"]).await?;
 
-    wait_until("the deletion of the unused subscriptions", async || {
+    wait_until("the deletion of the unused queues", async || {
         let remaining = client.describe_topic("news").await?.bindings;
         ensure!(remaining.is_empty(), "{remaining:?}");
         Ok(())
@@ -275,7 +275,7 @@ async fn unused_subscriptions_are_deleted(cluster: &Cluster) -> Result<()> {
 }
 
 async fn annotations_are_stored_and_changed_one_by_one(cluster: &Cluster) -> Result<()> {
-    for kind in ["topic", "subscription"] {
+    for kind in ["topic", "queue"] {
         succeed(cluster, &[kind, "create", "noted", "--annotation", "owner=shop", "--annotation", "tier=1"])
             .await?;
         succeed(cluster, &[kind, "create", "noted", "--annotation", "owner=other"]).await?;

@@ -16,7 +16,7 @@ async fn next(consumer: &mut Consumer) -> Result<Delivery> {
 /// Waits until `orders` has exactly one connection with one consumer, which holds one message.
 async fn connection_of_orders(client: &Client, has_acked: bool) -> Result<v1::ClientConnection> {
     wait_until("the consumer to be listed", async || {
-        let request = v1::ListConnectionsRequest { subscription: "orders".to_owned(), ..Default::default() };
+        let request = v1::ListConnectionsRequest { queue: "orders".to_owned(), ..Default::default() };
         let mut page = client.list_connections(request).await?;
         ensure!((page.total, page.unsettled) == (1, 1), "{page:?}");
         let connection = page.connections.remove(0);
@@ -48,9 +48,9 @@ async fn connection_is_listed_and_closed_through_another_node() -> Result<()> {
 
     let all = v1::ListConnectionsRequest::default;
     expect_refusal(Reason::PermissionDenied, clerk.list_connections(all()).await)?;
-    expect_refusal(Reason::PermissionDenied, clerk.close_connection(&connection.id).await)?;
-    admin.close_connection(&connection.id).await?;
-    expect_refusal(Reason::ConnectionNotFound, admin.close_connection(&connection.id).await)?;
+    expect_refusal(Reason::PermissionDenied, clerk.close_connection(&connection.id, "").await)?;
+    admin.close_connection(&connection.id, "").await?;
+    expect_refusal(Reason::ConnectionNotFound, admin.close_connection(&connection.id, "").await)?;
 
     let again = next(&mut consumer).await?;
     ensure!(again.offset == second.offset, "the held message was not delivered again");
@@ -65,10 +65,10 @@ async fn connection_is_listed_and_closed_through_another_node() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn connections_of_a_subscription_are_hidden_from_a_publisher() -> Result<()> {
+async fn connections_of_a_queue_are_hidden_from_a_publisher() -> Result<()> {
     let cluster = start_with_auth(1, no_extra_arguments).await?;
     let clerk = cluster.create_clerk(&[(&["publish"], "orders"), (&["configure"], "bills")]).await?;
-    let of = |name: &str| v1::ListConnectionsRequest { subscription: name.to_owned(), ..Default::default() };
+    let of = |name: &str| v1::ListConnectionsRequest { queue: name.to_owned(), ..Default::default() };
     expect_refusal(Reason::PermissionDenied, clerk.list_connections(of("orders")).await)?;
     clerk.list_connections(of("bills")).await?;
     cluster.finish().await

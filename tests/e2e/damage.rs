@@ -259,7 +259,7 @@ async fn message_on_two_of_three_disks(before_publish: impl FnOnce(&Node) -> Res
     cluster.nodes[2].terminate(EXIT_TIMEOUT).await?;
     publish(&cluster.client_of(0)?, "orders", vec!["the only message".to_owned()], &Arc::default()).await?;
     // A linearizable read, so that the first node has applied the message.
-    cluster.client_of(0)?.describe_subscription("orders").await?;
+    cluster.client_of(0)?.describe_queue("orders").await?;
     cluster.nodes[1].kill().await?;
     cluster.nodes[0].terminate(EXIT_TIMEOUT).await?;
     Ok(cluster)

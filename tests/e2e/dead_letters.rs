@@ -2,7 +2,7 @@
 
 use crate::harness::{Cluster, WAIT_TIMEOUT, wait_until};
 use anyhow::{Context, Result, ensure};
-use quorate_client::v1::{Backoff, SubscriptionConfig, TopicConfig, backoff::Kind};
+use quorate_client::v1::{Backoff, QueueConfig, TopicConfig, backoff::Kind};
 use quorate_client::{Client, ConsumerOptions, Delivery, Message, PublisherOptions, ReadFrom, ReadOptions};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -10,19 +10,19 @@ use tokio::time::{Instant, timeout};
 /// Long enough to measure, short enough to keep the test fast.
 const BACKOFF: Duration = Duration::from_millis(300);
 
-/// Creates the subscription `packing` of `orders`, which moves a message to `failed` after two attempts.
+/// Creates the queue `packing` of `orders`, which moves a message to `failed` after two attempts.
 async fn create_packing(client: &Client) -> Result<()> {
     client.create_topic("orders", TopicConfig::default()).await?;
     let retained = TopicConfig { retention_ms: Some(3_600_000), ..Default::default() };
     client.create_topic("failed", retained).await?;
 
-    let config = SubscriptionConfig {
+    let config = QueueConfig {
         max_attempts: Some(2),
         backoff: Some(Backoff { kind: Some(Kind::FixedMs(u64::try_from(BACKOFF.as_millis())?)) }),
         dead_letter_topic: "failed".to_owned(),
-        ..SubscriptionConfig::default()
+        ..QueueConfig::default()
     };
-    Ok(client.create_subscription("packing", config, &[("orders", "#")]).await?)
+    Ok(client.create_queue("packing", config, &[("orders", "#")]).await?)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -36,7 +36,7 @@ async fn dead_letters_are_readable_through_another_node() -> Result<()> {
         let message = Message::new(payload).subject("7.paid").header("own", "1");
         publisher.publish("orders", message).await?;
     }
-    ensure!(client.delete_empty_subscription("packing").await.is_err(), "waiting messages were deleted");
+    ensure!(client.delete_empty_queue("packing").await.is_err(), "waiting messages were deleted");
 
     let mut consumer = client.consume("packing", ConsumerOptions::default()).await?;
     let mut next = async || -> Result<Delivery> {
@@ -82,7 +82,7 @@ async fn dead_letters_are_readable_through_another_node() -> Result<()> {
             ("own", "1"),
             ("quorate-dead-letter-topic", "orders"),
             ("quorate-dead-letter-offset", offset),
-            ("quorate-dead-letter-subscription", "packing"),
+            ("quorate-dead-letter-queue", "packing"),
             ("quorate-dead-letter-reason", reason),
             ("quorate-dead-letter-attempts", attempts),
         ];

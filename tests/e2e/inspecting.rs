@@ -32,11 +32,11 @@ async fn commands_show_failure_texts_and_client_names() -> Result<()> {
     tokio::try_join!(first, second)?;
 
     for (command, expected) in [
-        ("subscription peek jobs --state dead --linearizable", "\"out of stock\""),
+        ("queue peek jobs --state dead --linearizable", "\"out of stock\""),
         ("topic trace jobs 1", "\"no address\""),
         ("topic trace jobs 2", "(packer-7)"),
-        ("subscription peek jobs", "(packer-7)"),
-        ("subscription describe jobs", "client packer-7"),
+        ("queue peek jobs", "(packer-7)"),
+        ("queue describe jobs", "client packer-7"),
         ("connection list", "packer-7"),
     ] {
         let line = format!("{command} --nodes {}", cluster.nodes[0].address());
@@ -61,17 +61,17 @@ async fn names_without_a_permission_are_hidden() -> Result<()> {
         .await?;
 
     let moving_to =
-        |topic: &str| v1::SubscriptionConfig { dead_letter_topic: topic.to_owned(), ..Default::default() };
+        |topic: &str| v1::QueueConfig { dead_letter_topic: topic.to_owned(), ..Default::default() };
     let dead_letters = Some(v1::DeadLetterLimits { messages_max: Some(1), ..Default::default() });
-    let limited = v1::SubscriptionConfig { dead_letters, ..Default::default() };
-    admin.create_subscription("own.work", moving_to("secret.topic"), &[("secret.topic", "#")]).await?;
-    admin.create_subscription("secret.moving", moving_to("own.failed"), &[("own.topic", "#")]).await?;
-    admin.create_subscription("secret.full", limited, &[("own.topic", "#")]).await?;
+    let limited = v1::QueueConfig { dead_letters, ..Default::default() };
+    admin.create_queue("own.work", moving_to("secret.topic"), &[("secret.topic", "#")]).await?;
+    admin.create_queue("secret.moving", moving_to("own.failed"), &[("own.topic", "#")]).await?;
+    admin.create_queue("secret.full", limited, &[("own.topic", "#")]).await?;
 
     let publisher = clerk.publisher(PublisherOptions::default());
     publisher.publish("own.topic", Message::new("x")).await?;
-    for subscription in ["secret.moving", "secret.full"] {
-        let mut consumer = admin.consume(subscription, ConsumerOptions::default()).await?;
+    for queue in ["secret.moving", "secret.full"] {
+        let mut consumer = admin.consume(queue, ConsumerOptions::default()).await?;
         timeout(WAIT_TIMEOUT, consumer.next()).await?.context("the consumer ended")??.reject().await?;
     }
     wait_until("the dead letter to move", async || Ok(admin.trace("own.failed", 0, true).await?)).await?;
@@ -92,9 +92,9 @@ async fn responses(client: &Client) -> Result<Vec<String>> {
 
     Ok(vec![
         format!("{:?}", client.describe_topic("own.topic").await?),
-        format!("{:?}", client.describe_subscription("own.work").await?),
+        format!("{:?}", client.describe_queue("own.work").await?),
         format!("{:?}", client.topics().await?),
-        format!("{:?}", client.subscriptions().await?),
+        format!("{:?}", client.queues().await?),
         format!("{:?}", client.trace("own.topic", 0, true).await?),
         format!("{:?}", client.trace("own.failed", 0, true).await?),
         format!("{:?}", client.status().await?),

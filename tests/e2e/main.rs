@@ -5,7 +5,7 @@
 //! runs all of them. A `rule_N_` prefix refers to a numbered rule in ARCHITECTURE.md.
 //!
 //! A test ends with [`harness::Cluster::finish`], which checks that no node panicked or exited unexpectedly, that all
-//! replicas are equal, and that every subscription's counters add up.
+//! replicas are equal, and that every queue's counters add up.
 
 #![allow(clippy::expect_used, reason = "tests fail by panicking")]
 #![allow(

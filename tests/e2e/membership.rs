@@ -80,14 +80,12 @@ async fn change_sharded_namespace(cluster: &Cluster) -> Result<()> {
     shop.create_topic("parcels", Default::default()).await?;
     shop.create_topic("rest", Default::default()).await?;
     shop.delete_topic("rest").await?;
-    shop.create_subscription("idle", Default::default(), &[]).await?;
-    shop.create_subscription("sorting", Default::default(), &[("parcels", "#")]).await?;
+    shop.create_queue("idle", Default::default(), &[]).await?;
+    shop.create_queue("sorting", Default::default(), &[("parcels", "#")]).await?;
     shop.publisher(Default::default()).publish("parcels", Message::new("a book")).await?;
-    let order = v1::SubscriptionOrder::Oldest.into();
-    let page = shop
-        .list_subscriptions(v1::ListSubscriptionsRequest { order, limit: 1, ..Default::default() })
-        .await?;
-    let first = page.subscriptions.first().context("the page is empty")?;
+    let order = v1::QueueOrder::Oldest.into();
+    let page = shop.list_queues(v1::ListQueuesRequest { order, limit: 1, ..Default::default() }).await?;
+    let first = page.queues.first().context("the page is empty")?;
     ensure!(
         first.name == "sorting" && first.shards.len() == 4 && page.total == 2 && page.has_more,
         "{page:?}"
@@ -102,8 +100,8 @@ async fn change_sharded_namespace(cluster: &Cluster) -> Result<()> {
     }
     let copy = client.namespace("copy");
     ensure!(copy.topics().await?.len() == 1, "the restored namespace must have one topic");
-    for subscription in ["idle", "sorting"] {
-        copy.delete_subscription(subscription).await?;
+    for queue in ["idle", "sorting"] {
+        copy.delete_queue(queue).await?;
     }
     copy.delete_topic("parcels").await?;
     client.delete_namespace("copy").await?;

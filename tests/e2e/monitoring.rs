@@ -33,7 +33,7 @@ async fn top_and_metrics_show_cluster_traffic() -> Result<()> {
         let report = run_json(&[&arguments[..], &[address.as_str()]].concat()).await?;
         let topic = &report["topics"][0];
         ensure!(topic["topic"] == "orders" && topic["published"] == 100, "{report}");
-        ensure!(report["subscriptions"][0]["ready"] == 0, "{report}");
+        ensure!(report["queues"][0]["ready"] == 0, "{report}");
         let nodes = report["nodes"].as_array().context("nodes")?;
         ensure!(nodes.iter().all(|node| node["reachable"] == true), "{report}");
         Ok(report)
@@ -56,8 +56,7 @@ async fn top_and_metrics_show_cluster_traffic() -> Result<()> {
             let has_line = |line: &str| page.lines().any(|l| l.starts_with(line));
             let labels = r#"{group="1",namespace="default","#;
             let published = format!(r#"quorate_topic_published_total{labels}topic="orders"}} 100"#);
-            let acked =
-                format!(r#"quorate_subscription_messages{labels}subscription="orders",state="acked"}} 100"#);
+            let acked = format!(r#"quorate_queue_messages{labels}queue="orders",state="acked"}} 100"#);
             ensure!(has_line(&published) && has_line(&acked), "{page}");
             ensure!(has_line("quorate_fsync_seconds_bucket") && page.ends_with("# EOF\n"), "{page}");
             Ok(())
@@ -113,7 +112,7 @@ async fn proxied_consumer_is_listed_with_its_own_address() -> Result<()> {
 
     let proxy = Endpoint::from_shared(format!("http://{}", cluster.nodes[3].address()))?;
     let channel = proxy.local_address(Some([127, 0, 0, 2].into())).connect().await?;
-    let attach = v1::Attach { subscription: "orders".to_owned(), ..Default::default() };
+    let attach = v1::Attach { queue: "orders".to_owned(), ..Default::default() };
     let attach = v1::ConsumeRequest { request: Some(v1::consume_request::Request::Attach(attach)) };
     let mut request = tonic::Request::new(stream::iter([attach]).chain(stream::pending()));
     request.metadata_mut().insert("quorate-client-address", "192.0.2.1:1".parse()?);

@@ -76,9 +76,9 @@ async fn refusals_have_a_reason_code_and_name_the_offending_value() -> Result<()
     expect_refusal(Reason::TopicNotFound, "nowhere", publisher.publish("nowhere", small()).await)?;
     expect_refusal(Reason::TopicNotFound, "nowhere", client.describe_topic("nowhere").await)?;
     expect_refusal(Reason::TopicNotFound, "nowhere", client.bind("nowhere", "orders", "#").await)?;
-    expect_refusal(Reason::SubscriptionNotFound, "nobody", client.describe_subscription("nobody").await)?;
+    expect_refusal(Reason::QueueNotFound, "nobody", client.describe_queue("nobody").await)?;
     expect_refusal(
-        Reason::SubscriptionNotFound,
+        Reason::QueueNotFound,
         "nobody",
         client.consume("nobody", ConsumerOptions::default()).await,
     )?;
@@ -99,7 +99,7 @@ async fn refusals_have_a_reason_code_and_name_the_offending_value() -> Result<()
     expect_refusal(
         Reason::LimitReached,
         "10000",
-        client.create_subscription("bound", Default::default(), &many).await,
+        client.create_queue("bound", Default::default(), &many).await,
     )?;
 
     expect_refusal(
@@ -152,7 +152,7 @@ async fn settling_unleased_messages_is_stale_and_changes_nothing() -> Result<()>
         // A position that does not exist yet, the wrong attempt, and all future positions.
         settlements: vec![settlement(5, 5, 1), settlement(0, 0, 2), settlement(1, u64::MAX, 1)],
     };
-    let attach = Attach { subscription: "orders".to_owned(), credit: 1, ..Attach::default() };
+    let attach = Attach { queue: "orders".to_owned(), credit: 1, ..Attach::default() };
     let requests = [Request::Attach(attach), Request::Settle(settle)];
     let requests = stream::iter(requests.map(|request| ConsumeRequest { request: Some(request) }));
     let mut consumer = ConsumerClient::connect(format!("http://{}", cluster.nodes[0].address())).await?;
@@ -309,7 +309,7 @@ async fn cli_prints_the_error_and_exits_with_the_matching_status() -> Result<()>
 
     let publish = ["publish", "nowhere", "x", nodes[0], nodes[1]];
     let create = ["topic", "create", "a\tb", nodes[0], nodes[1]];
-    let bind = ["subscription", "bind", "orders", "orders", "paid*", nodes[0], nodes[1]];
+    let bind = ["queue", "bind", "orders", "orders", "paid*", nodes[0], nodes[1]];
     let consume = ["consume", "nobody", nodes[0], nodes[1]];
     let silent = ["topic", "list", "--nodes", "127.0.0.1:1", "--timeout", "1s"];
     let commands = [
@@ -320,11 +320,7 @@ async fn cli_prints_the_error_and_exits_with_the_matching_status() -> Result<()>
             stderr_contains: &["INVALID_ARGUMENT", "control character"],
         },
         BadCommand { arguments: &bind, exit: REFUSED, stderr_contains: &["INVALID_ARGUMENT", "paid*"] },
-        BadCommand {
-            arguments: &consume,
-            exit: REFUSED,
-            stderr_contains: &["SUBSCRIPTION_NOT_FOUND", "nobody"],
-        },
+        BadCommand { arguments: &consume, exit: REFUSED, stderr_contains: &["QUEUE_NOT_FOUND", "nobody"] },
         BadCommand { arguments: &["no-such-command"], exit: USAGE, stderr_contains: &["no-such-command"] },
         BadCommand { arguments: &["serve", "--config", &typo], exit: USAGE, stderr_contains: &["nodee"] },
         BadCommand { arguments: &["serve", "--node", "0"], exit: USAGE, stderr_contains: &["0"] },

@@ -3,7 +3,7 @@
 use crate::harness::{Cluster, WAIT_TIMEOUT, wait_until};
 use anyhow::{Context, Result, ensure};
 use quorate_client::v1::publisher_client::PublisherClient;
-use quorate_client::v1::{self, SubscriptionConfig, SubscriptionKind, TopicConfig};
+use quorate_client::v1::{self, QueueConfig, QueueKind, TopicConfig};
 use quorate_client::{
     Client, Commit, Consumer, ConsumerOptions, Message, PublishError, PublisherOptions, ReadOptions, Reason,
 };
@@ -16,16 +16,16 @@ const SHARDS: u32 = 4;
 const KEYS: u64 = 24;
 const PER_KEY: u64 = 100;
 
-/// The message numbers of first attempts in order of delivery, by subscription and key.
+/// The message numbers of first attempts in order of delivery, by queue and key.
 type FirstDeliveries = Arc<Mutex<BTreeMap<String, BTreeMap<String, Vec<u64>>>>>;
 
 async fn prepare(client: &Client) -> Result<()> {
     client.create_namespace("shop", SHARDS).await?;
     let spread = TopicConfig { spread_by_key: true, retention_ms: Some(3_600_000), ..Default::default() };
     client.create_topic("clicks", spread).await?;
-    let keyed = SubscriptionConfig { kind: SubscriptionKind::KeyShared.into(), ..Default::default() };
-    client.create_subscription("keyed", keyed, &[("clicks", "#")]).await?;
-    client.create_subscription("shared", SubscriptionConfig::default(), &[("clicks", "#")]).await?;
+    let keyed = QueueConfig { kind: QueueKind::KeyShared.into(), ..Default::default() };
+    client.create_queue("keyed", keyed, &[("clicks", "#")]).await?;
+    client.create_queue("shared", QueueConfig::default(), &[("clicks", "#")]).await?;
     Ok(())
 }
 
@@ -100,11 +100,8 @@ async fn rule_5_key_order_holds_across_shards_after_leader_crash() -> Result<()>
     // Once all messages are acked, there are no further deliveries.
     for name in ["keyed", "shared"] {
         wait_until("everything to be acked", async || {
-            let described = cluster.client(0)?.namespace("shop").describe_subscription(name).await?;
-            let counters = described
-                .subscription
-                .and_then(|s| s.counters)
-                .context("the subscription has no counters")?;
+            let described = cluster.client(0)?.namespace("shop").describe_queue(name).await?;
+            let counters = described.queue.and_then(|s| s.counters).context("the queue has no counters")?;
             ensure!(counters.acked == KEYS * PER_KEY, "{name}: {counters:?}");
             Ok(())
         })
@@ -150,7 +147,7 @@ async fn check_stored_once(client: &Client) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by `cargo e2e`"]
-async fn subscription_spans_all_shards_and_sums_their_counters() -> Result<()> {
+async fn queue_spans_all_shards_and_sums_their_counters() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(0)?.namespace("shop");
     prepare(&client).await?;
@@ -158,15 +155,15 @@ async fn subscription_spans_all_shards_and_sums_their_counters() -> Result<()> {
     client.create_topic("orders", TopicConfig::default()).await?;
     client.create_topic("invoices", TopicConfig::default()).await?;
     client.bind("orders", "shared", "#").await?;
-    client.mark_subscription("shared", "begin").await?;
+    client.mark_queue("shared", "begin").await?;
     let publisher = client.publisher(PublisherOptions::default());
     for key in 0..KEYS {
         let message = Message::new(key.to_le_bytes().to_vec()).key(format!("k{key}"));
         publisher.publish("clicks", message.clone()).await?;
         publisher.publish("orders", message).await?;
     }
-    let described = client.describe_subscription("shared").await?;
-    let total = described.subscription.context("the subscription is missing")?;
+    let described = client.describe_queue("shared").await?;
+    let total = described.queue.context("the queue is missing")?;
     assert_eq!(total.counters.unwrap_or_default().ready, 2 * KEYS);
     let per_shard: Vec<u64> = total.shards.iter().map(|s| s.counters.unwrap_or_default().ready).collect();
     assert_eq!((per_shard.len(), per_shard.iter().sum::<u64>()), (4, 2 * KEYS));
@@ -176,9 +173,9 @@ async fn subscription_spans_all_shards_and_sums_their_counters() -> Result<()> {
     let clicks = topics.iter().find(|topic| topic.name == "clicks").context("the topic is not listed")?;
     assert_eq!((topics.len(), clicks.next_offset, clicks.shards.len()), (3, KEYS, 4));
 
-    assert_eq!(client.purge_subscription("shared").await?, 2 * KEYS);
+    assert_eq!(client.purge_queue("shared").await?, 2 * KEYS);
     let to = quorate_client::SeekTo::Mark("begin".to_owned());
-    client.seek_subscription("shared", to).await?;
+    client.seek_queue("shared", to).await?;
     let mut consumer = client.consume("shared", ConsumerOptions::default()).await?;
     let mut delivered = 0;
     while delivered < KEYS {
@@ -192,8 +189,8 @@ async fn subscription_spans_all_shards_and_sums_their_counters() -> Result<()> {
     let refused = client.delete_namespace("shop").await.map_err(|e| e.refusal().reason);
     assert_eq!(refused, Err(Reason::NamespaceNotEmpty));
     client.create_topic("dead", TopicConfig::default()).await?;
-    for subscription in ["keyed", "shared"] {
-        client.delete_subscription(subscription).await?;
+    for queue in ["keyed", "shared"] {
+        client.delete_queue(queue).await?;
     }
     for topic in ["clicks", "orders", "invoices", "dead"] {
         client.delete_topic(topic).await?;
@@ -209,7 +206,7 @@ async fn cross_shard_commit_is_refused_by_client_and_node() -> Result<()> {
     prepare(&client).await?;
     client.create_topic("orders", TopicConfig::default()).await?;
     client.create_topic("invoices", TopicConfig::default()).await?;
-    client.create_subscription("packing", SubscriptionConfig::default(), &[("orders", "#")]).await?;
+    client.create_queue("packing", QueueConfig::default(), &[("orders", "#")]).await?;
     let publisher = client.publisher(PublisherOptions::default());
     publisher.publish("orders", Message::new("a book")).await?;
     let mut consumer = client.consume("packing", ConsumerOptions::default()).await?;
@@ -226,16 +223,16 @@ async fn cross_shard_commit_is_refused_by_client_and_node() -> Result<()> {
     assert_eq!(reason(pinned.commit(across()).await), Some(Reason::CrossShard));
     let misrouted = pinned.publish("clicks", Message::new("x").key("k0")).await.map(|_| Vec::new());
     assert_eq!(reason(misrouted), Some(Reason::WrongShard), "with four shards, `k0` maps to shard 3");
-    let counters = client.describe_subscription("packing").await?.subscription.and_then(|s| s.counters);
+    let counters = client.describe_queue("packing").await?.queue.and_then(|s| s.counters);
     assert_eq!(counters.map(|counters| (counters.leased, counters.acked)), Some((1, 0)));
     // A commit within one shard succeeds.
     let same_shard = Commit::new().ack(&delivery).publish("orders", Message::new("another book"));
     publisher.commit(same_shard).await?;
-    let dead = SubscriptionConfig { dead_letter_topic: "orders".to_owned(), ..Default::default() };
-    let refused = client.create_subscription("careful", dead, &[]).await.map_err(|e| e.refusal().reason);
+    let dead = QueueConfig { dead_letter_topic: "orders".to_owned(), ..Default::default() };
+    let refused = client.create_queue("careful", dead, &[]).await.map_err(|e| e.refusal().reason);
     assert_eq!(refused, Err(Reason::CrossShard));
-    let subscriptions: Vec<v1::Subscription> = client.subscriptions().await?;
-    assert!(subscriptions.iter().all(|subscription| subscription.name != "careful"));
+    let queues: Vec<v1::Queue> = client.queues().await?;
+    assert!(queues.iter().all(|queue| queue.name != "careful"));
     consumer.close().await;
     cluster.finish().await
 }

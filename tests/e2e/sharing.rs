@@ -1,4 +1,4 @@
-//! Tests several consumers that share one subscription.
+//! Tests several consumers that share one queue.
 
 use crate::harness::{Cluster, DEFAULT_GROUP, WAIT_TIMEOUT, group, numbered_payloads, publish, wait_until};
 use anyhow::{Context, Result, ensure};

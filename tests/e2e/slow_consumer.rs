@@ -7,7 +7,7 @@ use futures::stream;
 use quorate_client::v1::consume_request::Request;
 use quorate_client::v1::consume_response::Response;
 use quorate_client::v1::consumer_client::ConsumerClient;
-use quorate_client::v1::{Attach, ConsumeRequest, SubscriptionConfig, TopicConfig};
+use quorate_client::v1::{Attach, ConsumeRequest, QueueConfig, TopicConfig};
 use quorate_client::{ConsumerOptions, Message, PublisherOptions};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -28,11 +28,11 @@ async fn rule_2_message_acked_elsewhere_is_not_sent_to_slow_consumer() -> Result
     // Retain acked messages. Otherwise the node could not send them by mistake, and the test could not fail.
     let retained = TopicConfig { retention_ms: Some(3_600_000), ..Default::default() };
     client.create_topic("orders", retained).await?;
-    let config = SubscriptionConfig { lease_timeout_ms: Some(1_000), ..SubscriptionConfig::default() };
-    client.create_subscription("orders", config, &[("orders", "#")]).await?;
+    let config = QueueConfig { lease_timeout_ms: Some(1_000), ..QueueConfig::default() };
+    client.create_queue("orders", config, &[("orders", "#")]).await?;
 
     // The slow consumer attaches first and leases all messages, but reads only the `Attached` response.
-    let attach = Attach { subscription: "orders".to_owned(), credit: 1_000, ..Attach::default() };
+    let attach = Attach { queue: "orders".to_owned(), credit: 1_000, ..Attach::default() };
     let attach = ConsumeRequest { request: Some(Request::Attach(attach)) };
     let endless = stream::StreamExt::chain(stream::iter([attach]), stream::pending());
     let slow = ConsumerClient::connect(format!("http://{}", cluster.nodes[0].address())).await?;

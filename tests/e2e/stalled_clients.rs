@@ -7,7 +7,7 @@ use futures::stream::{self, StreamExt};
 use quorate_client::v1::consume_request::Request;
 use quorate_client::v1::consumer_client::ConsumerClient;
 use quorate_client::v1::reader_client::ReaderClient;
-use quorate_client::v1::{Attach, ConsumeRequest, ConsumeResponse, ReadRequest, SubscriptionConfig};
+use quorate_client::v1::{Attach, ConsumeRequest, ConsumeResponse, QueueConfig, ReadRequest};
 use quorate_client::{Message, PublisherOptions};
 use tokio::time::timeout;
 use tonic::Streaming;
@@ -37,7 +37,7 @@ async fn start(limit_bytes: usize, has_proxy: bool) -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// Attaches consumers through one connection to `node`, each to a subscription of its own, and then publishes. The consumers
+/// Attaches consumers through one connection to `node`, each to a queue of its own, and then publishes. The consumers
 /// read nothing.
 async fn stall(cluster: &Cluster, node: usize, consumers: usize) -> Result<Vec<Streaming<ConsumeResponse>>> {
     let admin = cluster.client_of(1)?;
@@ -45,10 +45,9 @@ async fn stall(cluster: &Cluster, node: usize, consumers: usize) -> Result<Vec<S
     let mut client = ConsumerClient::new(endpoint.initial_stream_window_size(1_000).connect().await?);
     let mut streams = Vec::new();
     for number in 0..consumers {
-        let subscription = format!("stalled-{number}");
-        admin.create_subscription(&subscription, SubscriptionConfig::default(), &[("orders", "#")]).await?;
-        let attach =
-            ConsumeRequest { request: Some(Request::Attach(Attach { subscription, ..Attach::default() })) };
+        let queue = format!("stalled-{number}");
+        admin.create_queue(&queue, QueueConfig::default(), &[("orders", "#")]).await?;
+        let attach = ConsumeRequest { request: Some(Request::Attach(Attach { queue, ..Attach::default() })) };
         let mut responses =
             client.consume(stream::iter([attach]).chain(stream::pending())).await?.into_inner();
         responses.message().await?.context("the consumer was not attached")?;
@@ -63,8 +62,8 @@ async fn stall(cluster: &Cluster, node: usize, consumers: usize) -> Result<Vec<S
 
 async fn wait_until_disconnected(cluster: &Cluster) -> Result<()> {
     wait_until("the stalled consumers to be disconnected", async || {
-        let subscription = cluster.client_of(1)?.describe_subscription("stalled-0").await?;
-        ensure!(subscription.consumers.is_empty(), "{:?}", subscription.consumers);
+        let queue = cluster.client_of(1)?.describe_queue("stalled-0").await?;
+        ensure!(queue.consumers.is_empty(), "{:?}", queue.consumers);
         Ok(())
     })
     .await

@@ -42,8 +42,8 @@ class WorkerTest(unittest.TestCase):
         cls.cluster.run(f"user add worker --role worker --new-password-file {cls.cluster.password_file}")
         cls.cluster.run("topic create jobs")
         cls.cluster.run("topic create results")
-        cls.cluster.run("subscription create workers jobs")
-        cls.cluster.run("subscription create reports results")
+        cls.cluster.run("queue create workers jobs")
+        cls.cluster.run("queue create reports results")
 
     def test_failed_login_ends_the_worker(self):
         worker = self.start_worker("stranger")
@@ -99,7 +99,7 @@ class WorkerTest(unittest.TestCase):
         self.cluster.run("publish jobs", via, stdin="\n".join(jobs))
 
     def check_acked(self, count, via=None):
-        acked = json.loads(self.cluster.run("subscription describe workers", via))["acked"]
+        acked = json.loads(self.cluster.run("queue describe workers", via))["acked"]
         if acked != count:
             raise self.failure(f"{acked} of {count} jobs were acked")
 

@@ -31,7 +31,7 @@ pub const BUGS: &[&str] = &[
     "leases of a detached consumer are dropped",
     "a dead letter is lost",
     "a seek does not revoke leases",
-    "a paused subscription delivers",
+    "a paused queue delivers",
     "ignore the identity of a reattaching consumer",
     "two consumers are active",
     "two consumers share a key",

@@ -219,6 +219,7 @@ impl SimNode {
             clock: Arc::clone(&self.clock) as Arc<dyn quorate_types::Clock>,
             entropy: Arc::clone(&self.entropy) as Arc<dyn quorate_types::Entropy>,
             memory: Arc::clone(&self.memory) as Arc<dyn quorate_types::Memory>,
+            open_files: Default::default,
         }
     }
 

@@ -49,8 +49,8 @@ pub struct Plan {
 #[derive(Clone, Debug)]
 pub(crate) struct Workload {
     pub(crate) topics: u64,
-    pub(crate) subscriptions: u64,
-    pub(crate) late_subscriptions: u64,
+    pub(crate) queues: u64,
+    pub(crate) late_queues: u64,
     pub(crate) publishers: u64,
     /// Number of named producers, each of which is reopened repeatedly.
     pub(crate) producers: u64,
@@ -59,23 +59,23 @@ pub(crate) struct Workload {
     pub(crate) publish_pause: Duration,
     pub(crate) consumers_max: u64,
     pub(crate) readers: u64,
-    /// Short-lived topics and subscriptions are created and deleted.
+    /// Short-lived topics and queues are created and deleted.
     pub(crate) churn: bool,
     pub(crate) payload_bytes_max: u64,
     pub(crate) purges: bool,
-    /// Subscriptions may limit attempts and have a dead-letter topic.
+    /// Queues may limit attempts and have a dead-letter topic.
     pub(crate) dead_letters: bool,
-    /// Subscriptions may be exclusive, failover or key-shared, and consumers have priorities.
-    pub(crate) subscription_kinds: bool,
-    /// Subscriptions may start at the earliest retained message.
+    /// Queues may be exclusive, failover or key-shared, and consumers have priorities.
+    pub(crate) queue_kinds: bool,
+    /// Queues may start at the earliest retained message.
     pub(crate) earliest_starts: bool,
     /// Messages have delays, TTLs and priorities, so they can be delivered out of order.
     pub(crate) delays_and_priorities: bool,
     /// The first topic forwards messages to other topics.
     pub(crate) forwarding: bool,
-    /// A subscription of the first topic selects messages by header.
+    /// A queue of the first topic selects messages by header.
     pub(crate) headers: bool,
-    /// Subscriptions may have backlog limits.
+    /// Queues may have backlog limits.
     pub(crate) backlog_limits: bool,
     /// One client writes to a compacted topic, and another reads it from the start.
     pub(crate) compacted_topic: bool,
@@ -225,8 +225,8 @@ fn choose_config(rng: &mut Rng) -> Config {
 fn choose_workload(rng: &mut Rng) -> Workload {
     Workload {
         topics: rng.between(1, 3),
-        subscriptions: rng.between(1, 4),
-        late_subscriptions: rng.below(3),
+        queues: rng.between(1, 4),
+        late_queues: rng.below(3),
         publishers: rng.between(1, 4),
         window: rng.pick(&[1, 4, 16, 64]).unwrap_or(1),
         publish_pause: rng.ms(2, 40),
@@ -236,7 +236,7 @@ fn choose_workload(rng: &mut Rng) -> Workload {
         payload_bytes_max: rng.pick(&[64, 256, 2_048]).unwrap_or(64),
         purges: rng.percent(25),
         dead_letters: rng.percent(50),
-        subscription_kinds: rng.percent(50),
+        queue_kinds: rng.percent(50),
         earliest_starts: rng.percent(50),
         delays_and_priorities: rng.percent(40),
         producers: rng.below(3),

@@ -71,7 +71,7 @@ pub const PROBES: &[&str] = &[
     "operation outcome lost with its session",
     "operations resent by a gateway",
     "out-of-order lease revoked",
-    "paused subscription resumed and drained",
+    "paused queue resumed and drained",
     "pre-vote requested",
     "idle group confirmed by a shared heartbeat",
     "producer fenced",

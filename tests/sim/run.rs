@@ -19,7 +19,7 @@ use std::time::Duration;
 
 /// Time limit for forming the cluster.
 const FORMATION_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time limit for each recovery step after the faults have ended, such as draining the subscriptions.
+/// Time limit for each recovery step after the faults have ended, such as draining the queues.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long publishing continues after the faults have ended. These messages must be delivered like all others.
 const PUBLISH_AFTER_FAULTS: Duration = Duration::from_secs(1);
@@ -372,8 +372,8 @@ fn pending_formation(world: &World<'_>) -> Option<String> {
     let nodes = world.cluster.nodes.iter();
     let waiting =
         nodes.filter_map(|node| node.unready_reason().map(|why| format!("{}: {why}", node.host))).next();
-    let subscribed = world.shared.subscriptions.borrow().len() as u64 >= world.plan.workload.subscriptions;
-    waiting.or_else(|| (!subscribed).then(|| "the subscriptions do not exist yet".to_owned()))
+    let subscribed = world.shared.queues.borrow().len() as u64 >= world.plan.workload.queues;
+    waiting.or_else(|| (!subscribed).then(|| "the queues do not exist yet".to_owned()))
 }
 
 fn pending_work(world: &World<'_>) -> Option<String> {

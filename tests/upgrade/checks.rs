@@ -36,7 +36,7 @@ async fn exercise(client: &Client, name: &str) -> Result<()> {
     for topic in [name, &out] {
         client.create_topic(topic, retained.clone()).await?;
     }
-    client.create_subscription(name, Default::default(), &[(name, "#")]).await?;
+    client.create_queue(name, Default::default(), &[(name, "#")]).await?;
     let publisher = client.publisher(PublisherOptions::default());
     for number in 0..MESSAGES {
         publisher.publish(name, Message::new(number.to_string())).await?;
@@ -63,7 +63,7 @@ async fn exercise(client: &Client, name: &str) -> Result<()> {
         read += 1;
     }
     ensure!(read == MESSAGES / 2, "{read} messages were moved");
-    client.delete_subscription(name).await?;
+    client.delete_queue(name).await?;
     for topic in [name, &out] {
         client.delete_topic(topic).await?;
     }

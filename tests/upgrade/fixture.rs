@@ -1,7 +1,7 @@
 //! Creates one example of each kind of stored state before the upgrade, and checks afterwards that all of it survived.
 
 use anyhow::{Context, Result, ensure};
-use quorate_client::v1::{SubscriptionConfig, TopicConfig};
+use quorate_client::v1::{QueueConfig, TopicConfig};
 use quorate_client::{
     Client, ConsumerOptions, Message, ProducerOptions, PublisherOptions, ReadFrom, ReadOptions, Receipt,
     SeekTo,
@@ -50,9 +50,8 @@ impl Fixture {
             .await?;
         shop.create_topic("newest", TopicConfig { compacted: true, ..TopicConfig::default() }).await?;
         shop.bind_topic("orders", "archive", "order.#").await?;
-        let config =
-            SubscriptionConfig { dead_letter_topic: "dead".to_owned(), ..SubscriptionConfig::default() };
-        shop.create_subscription("packing", config, &[("orders", "order.#")]).await?;
+        let config = QueueConfig { dead_letter_topic: "dead".to_owned(), ..QueueConfig::default() };
+        shop.create_queue("packing", config, &[("orders", "order.#")]).await?;
         let publisher = shop.publisher(PublisherOptions::default());
         for number in 0..ORDERS {
             let id = format!("order {number}");
@@ -61,7 +60,7 @@ impl Fixture {
             publisher.publish("newest", Message::new(number.to_string()).key(key)).await?;
         }
         let settled = Self::settle_some(&shop).await?;
-        shop.mark_subscription("packing", "noon").await?;
+        shop.mark_queue("packing", "noon").await?;
         let later = Message::new("later").subject("order.later").delay(HOUR);
         let scheduled = publisher.publish("orders", later).await?.offset;
         let producer = shop.producer("ingest", ProducerOptions::default()).await?;
@@ -104,10 +103,8 @@ impl Fixture {
         let receipt = shop.publisher(PublisherOptions::default()).publish("orders", retry).await?;
         ensure!(receipt.duplicate && receipt.offset == 7, "a message id was forgotten: {receipt:?}");
         let cancelled = shop.cancel_scheduled("orders", self.scheduled).await?;
-        ensure!(cancelled == 1, "the scheduled message was cancelled in {cancelled} subscriptions");
-        shop.seek_subscription("packing", SeekTo::Mark("noon".to_owned()))
-            .await
-            .context("seeking to the mark")?;
+        ensure!(cancelled == 1, "the scheduled message was cancelled in {cancelled} queues");
+        shop.seek_queue("packing", SeekTo::Mark("noon".to_owned())).await.context("seeking to the mark")?;
         Ok(())
     }
 

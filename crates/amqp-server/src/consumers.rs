@@ -10,7 +10,7 @@ use futures::future::join_all;
 use quorate_amqp::topology::QueueDeclaration;
 use quorate_amqp::{AttachedConsumer, Connection, ConsumeRequest, Exception};
 use quorate_machine::ShardOp;
-use quorate_types::{ConsumerId, Refusal, SubscriptionName};
+use quorate_types::{ConsumerId, QueueName, Refusal};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -95,7 +95,7 @@ impl Consumers {
     pub(crate) fn get(
         &mut self,
         channel: u16,
-        queue: SubscriptionName,
+        queue: QueueName,
         getter: Option<ConsumerId>,
         events: &Events,
     ) {

@@ -48,6 +48,8 @@ pub(crate) enum OpenEvent {
     AccessChanged,
     /// The node has stopped serving clients.
     Draining,
+    /// An operator closes the connection, for this reason.
+    CloseRequested(String),
     /// The node session of the connection has ended, or the shard has left this node.
     NodeSessionEnded(Refusal),
 }

@@ -34,6 +34,13 @@ impl OpenConnection {
         wait_for(events, virtual_host.shard.draining().map(|()| OpenEvent::Draining));
         wait_for(events, virtual_host.shard.session_ended().map(OpenEvent::NodeSessionEnded));
         wait_for(events, virtual_host.shard.cut_off().map(OpenEvent::NodeSessionEnded));
+
+        let details = Arc::clone(virtual_host.shard.client().admission.details());
+        wait_for(
+            events,
+            async move { OpenEvent::CloseRequested(details.close_requested().await.to_owned()) },
+        );
+
         // Users or roles may have changed since the login.
         let access_change = Wait::new(events, async { OpenEvent::AccessChanged });
 
@@ -226,6 +233,7 @@ impl OpenConnection {
             OpenEvent::WaitAbandoned => {}
             OpenEvent::AccessChanged => self.check_access(protocol, events),
             OpenEvent::Draining => protocol.drain(closed_because("the node is stopping or being drained")),
+            OpenEvent::CloseRequested(reason) => protocol.drain(closed_because(&reason)),
             OpenEvent::NodeSessionEnded(refusal) => {
                 simulation::reached("AMQP connection closed with its node's session");
                 protocol.abort(unavailable(&refusal));

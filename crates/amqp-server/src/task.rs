@@ -10,8 +10,8 @@ use prost::Message as _;
 use quorate_amqp::topology::namespace_of;
 use quorate_amqp::{Connection, Credentials, Failure, Request, Secret};
 use quorate_broker::{
-    Caller, Charge, Client, Handover, MessageForm, OpenOptions, Opened, Protocol, READ_BYTES_MAX, Relay,
-    SEND_TIMEOUT, Socket,
+    AmqpMeter, Caller, Charge, Client, Handover, MessageForm, OpenOptions, Opened, Protocol, READ_BYTES_MAX,
+    Relay, SEND_TIMEOUT, Socket,
 };
 use quorate_types::{Reason, Refusal};
 use quorate_wire::peer::AmqpHandover;
@@ -58,6 +58,8 @@ pub(crate) struct ConnectionTask {
 
     /// Set while a virtual host is open.
     open: Option<OpenConnection>,
+    /// Set once a client has opened a virtual host on this node.
+    meter: Option<AmqpMeter>,
     source: Source,
     /// The connection serves the management API, of this node or of one that relays it.
     is_for_management: bool,
@@ -94,6 +96,7 @@ impl ConnectionTask {
             events: Events::new(),
 
             open: None,
+            meter: None,
             source: Source::Port,
             is_for_management: false,
             relay: None,
@@ -182,6 +185,7 @@ impl ConnectionTask {
             open.resume_waiting_consumers(&self.protocol);
         }
         self.list_changed_channels();
+        self.report_activity();
         self.report_errors();
         has_progressed |= self.poll_output(context, now);
 
@@ -284,6 +288,24 @@ impl ConnectionTask {
     fn list_changed_channels(&mut self) {
         while let Some(number) = self.protocol.next_changed_channel() {
             self.client.admission.details().set_channel(number, self.protocol.describe_channel(number));
+
+            if let Some(meter) = &mut self.meter {
+                meter.set_channel(number, self.protocol.channel_use(number));
+            }
+        }
+
+        while let Some((number, traffic)) = self.protocol.next_traffic() {
+            self.client.admission.details().record_traffic(number, traffic);
+        }
+    }
+
+    fn report_activity(&mut self) {
+        self.client.admission.details().set_blocked(self.protocol.has_held_publish());
+
+        if let Some(meter) = &self.meter
+            && let Some(activity) = self.protocol.take_activity()
+        {
+            meter.record(&activity);
         }
     }
 
@@ -434,6 +456,10 @@ impl ConnectionTask {
                 self.protocol.abort(unavailable(&refusal))
             }
             Event::Opened(Ok(virtual_host)) => {
+                if !self.is_for_management {
+                    self.meter = self.server.broker.meter_amqp_connection();
+                }
+
                 let open = self.open.insert(OpenConnection::new(virtual_host, &self.events));
                 self.protocol.opened(Ok(()));
                 open.check_pressure(&mut self.protocol);

@@ -4,8 +4,7 @@ use crate::codec::{ArrayBuilder, Properties, TableBuilder, Value};
 use crate::routing_keys::{CC, keys_in};
 use crate::topology::exchange_of_topic;
 use quorate_machine::{Death, DeathReason};
-
-const DEATH: &str = "x-death";
+use quorate_types::message::DEATH_HEADER;
 
 /// The headers `x-first-death-*` and `x-last-death-*` of a message with these deaths, which are ordered from the newest.
 pub fn first_and_last_death(deaths: &[Death]) -> Vec<(&'static str, &[u8])> {
@@ -15,17 +14,12 @@ pub fn first_and_last_death(deaths: &[Death]) -> Vec<(&'static str, &[u8])> {
 
     vec![
         ("x-first-death-exchange", exchange_of_topic(first.first_address.topic.as_str())),
-        ("x-first-death-queue", first.subscription.as_str().as_bytes()),
+        ("x-first-death-queue", first.queue.as_str().as_bytes()),
         ("x-first-death-reason", reason_name(first.reason)),
         ("x-last-death-exchange", exchange_of_topic(last.address.topic.as_str())),
-        ("x-last-death-queue", last.subscription.as_str().as_bytes()),
+        ("x-last-death-queue", last.queue.as_str().as_bytes()),
         ("x-last-death-reason", reason_name(last.reason)),
     ]
-}
-
-/// Whether a dead letter gets this header from the server, which replaces the publisher's.
-pub(crate) fn is_death_header(name: &[u8]) -> bool {
-    name == DEATH.as_bytes() || name.starts_with(b"x-first-death-") || name.starts_with(b"x-last-death-")
 }
 
 /// Appends all death headers. `routing_key` and `properties` are those with which the message was published.
@@ -40,7 +34,7 @@ pub(crate) fn push_death_headers(
         entries.push(Value::Table(death_entry(death, routing_key, properties).table()));
     }
 
-    headers.push(DEATH, Value::Array(entries.array()));
+    headers.push(DEATH_HEADER, Value::Array(entries.array()));
     for (name, value) in first_and_last_death(deaths) {
         headers.push(name, Value::String(value));
     }
@@ -63,7 +57,7 @@ fn death_entry(death: &Death, routing_key: &[u8], properties: &Properties<'_>) -
     }
     entry.push("count", Value::Integer(death.count.into()));
     entry.push("reason", Value::String(reason_name(death.reason)));
-    entry.push("queue", Value::String(death.subscription.as_str().as_bytes()));
+    entry.push("queue", Value::String(death.queue.as_str().as_bytes()));
     entry.push("time", Value::Timestamp(death.at.get() / 1_000));
     entry.push("exchange", Value::String(exchange_of_topic(death.first_address.topic.as_str())));
     entry.push("routing-keys", Value::Array(keys.array()));

@@ -74,7 +74,7 @@ impl ReplyCode {
         match self {
             Self::ConnectionForced | Self::InternalError => Reason::Unavailable,
             Self::AccessRefused => Reason::PermissionDenied,
-            Self::NotFound => Reason::SubscriptionNotFound,
+            Self::NotFound => Reason::QueueNotFound,
             Self::ResourceLocked => Reason::WrongOwner,
             Self::ResourceError => Reason::LimitReached,
             _ => Reason::InvalidArgument,

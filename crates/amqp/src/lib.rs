@@ -1,8 +1,8 @@
 //! AMQP 0-9-1 as RabbitMQ speaks it, without sockets, clocks or tasks.
 //!
 //! [`Connection`] is the server's side of one connection. It takes bytes from the client, and produces bytes for the
-//! client and [`Request`]s for the node. [`codec`] reads and writes frames, and [`topology`] translates exchanges and
-//! queues into topics and subscriptions.
+//! client and [`Request`]s for the node. [`codec`] reads and writes frames, and [`topology`] translates the
+//! declarations of exchanges and queues into the settings of a shard.
 //!
 //! Section numbers (§) refer to the AMQP 0-9-1 specification.
 
@@ -18,9 +18,13 @@ mod publish_options;
 mod request;
 mod routing_keys;
 
-pub use connection::{Block, CLOSE_PAUSE, Connection, Failure, Outcomes, Settings};
+pub use connection::{
+    Activity, ActivityCounts, Block, CLOSE_PAUSE, ChannelTraffic, ChannelUse, Connection, Failure, Outcomes,
+    Settings,
+};
 pub use death_headers::first_and_last_death;
 pub use exception::{Exception, ReplyCode};
+pub use message::properties_with_deaths;
 pub use request::{
     AttachedConsumer, Call, ConsumeRequest, Credentials, Deliveries, PublishTarget, Pulled, QueueStatus,
     Reply, Request, Secret,

@@ -4,15 +4,16 @@
 //! they set are repeated in their own fields, because a leader reads them there when it replays a topic.
 
 use crate::codec::{Properties, Table, TableBuilder, Value};
-use crate::death_headers::{is_death_header, push_death_headers};
+use crate::death_headers::push_death_headers;
 use crate::exception::{Exception, ReplyCode};
-use crate::publish_options::{EXPIRATION_MS_MAX, KEY_HEADER, PublishOptions};
+use crate::publish_options::{EXPIRATION_MS_MAX, PublishOptions};
 use crate::request::Deliveries;
 use crate::routing_keys::BCC;
 use crate::topology::STREAM_OFFSET;
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::encoding::{WireType, encode_key, encode_varint};
 use quorate_machine::Death;
+use quorate_types::message::{KEY_HEADER, is_death_header};
 use quorate_wire::{MessageView, headers};
 use std::fmt::Write;
 
@@ -75,6 +76,17 @@ fn put_number(field: u32, number: u64, stored: &mut Vec<u8>) {
         encode_key(field, WireType::Varint, stored);
         encode_varint(number, stored);
     }
+}
+
+/// The encoded properties of a stored dead letter, as an AMQP consumer with this frame size receives them. `None` if the
+/// message was published without properties.
+pub fn properties_with_deaths(stored: &Bytes, deaths: &[Death], frame_max: usize) -> Option<Bytes> {
+    let message = StoredMessage { deaths, ..StoredMessage::parse(stored).ok()? };
+    if message.view.amqp_properties.is_empty() {
+        return None;
+    }
+
+    Some(Bytes::copy_from_slice(message.properties(&mut PropertiesBuilder::default(), frame_max)))
 }
 
 const DELIVERY_COUNT: &str = "x-delivery-count";

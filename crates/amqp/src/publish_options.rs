@@ -6,14 +6,11 @@ use crate::routing_keys::{BCC, CC, append_further_routing_keys};
 use crate::topology::PublishRules;
 use quorate_machine::{KeyHash, MessageOptions};
 use quorate_types::SUBJECT_LIST_BYTES_MAX;
-use quorate_types::message::{DELAY_HEADER, ID_HEADER, parse_delay_ms};
+use quorate_types::message::{DELAY_HEADER, ID_HEADER, KEY_HEADER, parse_delay_ms};
 use std::borrow::Cow;
 
 /// The longest `expiration` that RabbitMQ accepts: ten years.
 pub(crate) const EXPIRATION_MS_MAX: u64 = 315_360_000_000;
-
-/// The header with the key of a message, in both directions.
-pub(crate) const KEY_HEADER: &str = "x-key";
 
 /// A message whose content header has arrived.
 pub(crate) struct IncomingMessage<'a> {

@@ -5,7 +5,7 @@ use crate::topology::{
 };
 use bytes::Bytes;
 use quorate_machine::{ConsumerToken, Death, ShardOp};
-use quorate_types::{ConsumerId, SubscriptionName, TopicName};
+use quorate_types::{ConsumerId, QueueName, TopicName};
 use std::fmt;
 use std::time::Duration;
 
@@ -97,13 +97,13 @@ pub enum Call {
     /// Create a stream, or compare the existing one. Reply: [`Reply::Queue`].
     DeclareStream(StreamDeclaration),
     /// Check that a queue exists. Reply: [`Reply::Queue`].
-    InspectQueue(SubscriptionName),
+    InspectQueue(QueueName),
     /// Remove the ready messages of a queue. Reply: [`Reply::Removed`].
-    PurgeQueue(SubscriptionName),
+    PurgeQueue(QueueName),
     /// Delete a queue if it exists. Reply: [`Reply::Removed`].
     DeleteQueue {
         /// The name of the queue.
-        queue: SubscriptionName,
+        queue: QueueName,
         /// Fail if the queue has consumers.
         if_unused: bool,
         /// Fail if the queue has ready messages.
@@ -124,13 +124,13 @@ pub enum Call {
         credit: u32,
     },
     /// Check that a channel still waits for replies at this address. Needs no permission. Reply: [`Reply::Queue`].
-    InspectReplyAddress(SubscriptionName),
+    InspectReplyAddress(QueueName),
     /// Make a consumer passive, and release the messages that it has not received.
     Cancel(ConsumerId),
     /// Lease the first ready message of a queue to a passive consumer. Reply: [`Reply::Pulled`].
     Get {
         /// The name of the queue.
-        queue: SubscriptionName,
+        queue: QueueName,
         /// The passive consumer that the channel used before. The node attaches one if it is missing.
         consumer: Option<ConsumerId>,
     },
@@ -142,7 +142,7 @@ pub enum Call {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumeRequest {
     /// The queue to consume from.
-    pub queue: SubscriptionName,
+    pub queue: QueueName,
     /// The most unacked messages, at least 1.
     pub credit: u32,
     /// Consumers with a higher priority are served first.
@@ -211,8 +211,8 @@ pub struct AttachedConsumer {
     pub may_lose_leases: bool,
     /// The consumer's channel is closed if a message stays unacked for this long.
     pub ack_timeout: Option<Duration>,
-    /// The subscription through which the consumer reads a stream. `None` for other queues.
-    pub stream_reader: Option<SubscriptionName>,
+    /// The internal queue through which the consumer reads a stream. `None` unless it consumes from a stream.
+    pub stream_reader: Option<QueueName>,
     /// Whether redelivered messages get a [count](Deliveries::delivery_count).
     pub counts_deliveries: bool,
     /// The highest priority of a classic queue. 0 for all other queues.
@@ -233,7 +233,7 @@ pub struct Pulled {
 /// Consecutive messages that are leased to one consumer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deliveries {
-    /// The position of the first message in its subscription.
+    /// The position of the first message in its queue.
     pub first_position: u64,
     /// The delivery attempt, from 1.
     pub attempt: u32,

@@ -7,7 +7,7 @@ use tokio::task::JoinError;
 /// measurement, because its results would be meaningless.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum BenchError<E> {
-    /// The topics or subscriptions could not be created. For callers of [`Target::prepare`](crate::Target::prepare).
+    /// The topics or queues could not be created. For callers of [`Target::prepare`](crate::Target::prepare).
     #[error("cannot prepare the topic: {0:#}")]
     Prepare(E),
     /// A producer could not connect, or a message was not confirmed.
@@ -18,7 +18,7 @@ pub enum BenchError<E> {
     Consume(E),
     /// A consumer received a payload that does not have the format of a load.
     #[error(
-        "the subscription delivered a message of {bytes} bytes that this load did not publish: is the topic used by others?"
+        "the queue delivered a message of {bytes} bytes that this load did not publish: is the topic used by others?"
     )]
     ForeignMessage {
         /// The size of the payload in bytes.

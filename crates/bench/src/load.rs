@@ -56,9 +56,9 @@ pub struct Load {
     pub pace: Pace,
     /// When the producers stop.
     pub until: StopCondition,
-    /// The number of subscriptions per topic. Each subscription receives all messages of its topic.
-    pub subscriptions: u32,
-    /// The number of consumers per subscription. With 0, the load only publishes.
+    /// The number of queues per topic. Each queue receives all messages of its topic.
+    pub queues: u32,
+    /// The number of consumers per queue. With 0, the load only publishes.
     pub consumers: u32,
     /// The maximum number of unsettled messages per consumer.
     pub credit: u32,
@@ -78,7 +78,7 @@ impl Default for Load {
             message_bytes: 256,
             pace: Pace::ClosedLoop,
             until: StopCondition::Elapsed(Duration::from_secs(10)),
-            subscriptions: 0,
+            queues: 0,
             consumers: 0,
             credit: 10_000,
             consume_after_publishing: false,
@@ -87,14 +87,14 @@ impl Default for Load {
 }
 
 impl Load {
-    /// Returns the topics and subscriptions that the load needs.
+    /// Returns the topics and queues that the load needs.
     pub fn layout(&self) -> Layout {
         let numbered = |number| format!("{}-{number}", self.topic);
         let topics = match self.topics {
             0 | 1 => vec![self.topic.clone()],
             many => (1..=many).map(numbered).collect(),
         };
-        Layout { topics, subscriptions: self.subscriptions }
+        Layout { topics, queues: self.queues }
     }
 }
 
@@ -188,9 +188,9 @@ async fn spawn_consumers<T: Target>(
 ) -> Result<Tasks<LatencyHistogram, T::Error>, BenchError<T::Error>> {
     let Shared { load, layout, .. } = &**shared;
     let mut tasks = JoinSet::new();
-    let consumers = layout.all_subscriptions().flat_map(|s| repeat_n(s, load.consumers as usize));
-    for (index, subscription) in (0..).zip(consumers) {
-        let consumer = target.consumer(&subscription, index, load.credit).await;
+    let consumers = layout.all_queues().flat_map(|s| repeat_n(s, load.consumers as usize));
+    for (index, queue) in (0..).zip(consumers) {
+        let consumer = target.consumer(&queue, index, load.credit).await;
         tasks.spawn(consume(consumer.map_err(BenchError::Consume)?, Arc::clone(shared)));
     }
     Ok(tasks)
@@ -254,7 +254,7 @@ impl<P: FnMut(Progress), E: 'static> Monitor<'_, P, E> {
         loop {
             self.check_consumers()?;
             let Progress { confirmed, delivered, .. } = self.tick().await;
-            let expected = confirmed * u64::from(self.shared.load.subscriptions);
+            let expected = confirmed * u64::from(self.shared.load.queues);
             if delivered >= expected {
                 return Ok(());
             }

@@ -18,7 +18,7 @@ pub struct Quorate {
     clients: Vec<Client>,
     /// The clients for consumers. If empty, consumers use `clients`.
     consumers: Vec<Client>,
-    /// Whether topics without a subscription retain their messages.
+    /// Whether topics without a queue retain their messages.
     retain_unconsumed: bool,
 }
 
@@ -28,7 +28,7 @@ pub enum QuorateError {
     /// The list of clients is empty.
     #[error("no node to connect to")]
     NoNode,
-    /// A topic or subscription could not be created or deleted.
+    /// A topic or queue could not be created or deleted.
     #[error(transparent)]
     Call(#[from] CallError),
     /// A publish failed.
@@ -53,7 +53,7 @@ impl Quorate {
         Self { consumers, ..self }
     }
 
-    /// Makes topics without a subscription retain their messages, as the other brokers do. By default Quorate removes
+    /// Makes topics without a queue retain their messages, as the other brokers do. By default Quorate removes
     /// such messages as soon as they are stored.
     #[must_use]
     pub fn with_retention(self) -> Self {
@@ -72,13 +72,12 @@ impl Target for Quorate {
 
     async fn prepare(&self, layout: &Layout) -> Result<(), QuorateError> {
         let client = self.client(0)?;
-        let retention_bytes =
-            (self.retain_unconsumed && layout.subscriptions == 0).then_some(RETENTION_BYTES);
+        let retention_bytes = (self.retain_unconsumed && layout.queues == 0).then_some(RETENTION_BYTES);
         for topic in &layout.topics {
             client.create_topic(topic, v1::TopicConfig { retention_bytes, ..Default::default() }).await?;
-            for subscription in layout.subscriptions(topic) {
-                let config = v1::SubscriptionConfig::default();
-                client.create_subscription(&subscription, config, &[(topic, "#")]).await?;
+            for queue in layout.queues(topic) {
+                let config = v1::QueueConfig::default();
+                client.create_queue(&queue, config, &[(topic, "#")]).await?;
             }
         }
         Ok(())
@@ -89,24 +88,19 @@ impl Target for Quorate {
         Ok(self.client(index)?.publisher(options))
     }
 
-    async fn consumer(
-        &self,
-        subscription: &str,
-        index: u32,
-        credit: u32,
-    ) -> Result<Self::Consumer, QuorateError> {
+    async fn consumer(&self, queue: &str, index: u32, credit: u32) -> Result<Self::Consumer, QuorateError> {
         let clients = if self.consumers.is_empty() { &self.clients } else { &self.consumers };
         let options = ConsumerOptions { credit, ..ConsumerOptions::default() };
         let client = pick_round_robin(clients, index).ok_or(QuorateError::NoNode)?;
-        Ok(client.consume(subscription, options).await?)
+        Ok(client.consume(queue, options).await?)
     }
 
     async fn remove(&self, layout: &Layout) -> Result<(), QuorateError> {
         let client = self.client(0)?;
         for topic in &layout.topics {
             client.delete_topic(topic).await?;
-            for subscription in layout.subscriptions(topic) {
-                client.delete_subscription(&subscription).await?;
+            for queue in layout.queues(topic) {
+                client.delete_queue(&queue).await?;
             }
         }
         Ok(())

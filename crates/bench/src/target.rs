@@ -12,7 +12,7 @@ pub trait Target: Send + Sync {
     /// A connection that consumes.
     type Consumer: Consumer<Error = Self::Error>;
 
-    /// Creates the topics and their subscriptions.
+    /// Creates the topics and their queues.
     ///
     /// # Errors
     /// Returns the client's error.
@@ -35,12 +35,12 @@ pub trait Target: Send + Sync {
     /// Returns the client's error.
     fn consumer(
         &self,
-        subscription: &str,
+        queue: &str,
         index: u32,
         credit: u32,
     ) -> impl Future<Output = Result<Self::Consumer, Self::Error>> + Send;
 
-    /// Deletes the topics and subscriptions that [`Target::prepare`] created, including their messages.
+    /// Deletes the topics and queues that [`Target::prepare`] created, including their messages.
     ///
     /// # Errors
     /// Returns the client's error.
@@ -92,24 +92,24 @@ pub struct DeliveredMessage {
     pub redelivered: bool,
 }
 
-/// The topics and subscriptions that a load uses.
+/// The topics and queues that a load uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layout {
     /// The topic names.
     pub topics: Vec<String>,
-    /// The number of subscriptions per topic. Each subscription receives all messages of its topic.
-    pub subscriptions: u32,
+    /// The number of queues per topic. Each queue receives all messages of its topic.
+    pub queues: u32,
 }
 
 impl Layout {
-    /// Returns the names of a topic's subscriptions: `TOPIC.1`, `TOPIC.2` and so on.
-    pub fn subscriptions<'a>(&self, topic: &'a str) -> impl Iterator<Item = String> + use<'a> {
-        (1..=self.subscriptions).map(move |number| format!("{topic}.{number}"))
+    /// Returns the names of a topic's queues: `TOPIC.1`, `TOPIC.2` and so on.
+    pub fn queues<'a>(&self, topic: &'a str) -> impl Iterator<Item = String> + use<'a> {
+        (1..=self.queues).map(move |number| format!("{topic}.{number}"))
     }
 
-    /// Returns the names of the subscriptions of all topics.
-    pub fn all_subscriptions(&self) -> impl Iterator<Item = String> + '_ {
-        self.topics.iter().flat_map(|topic| self.subscriptions(topic))
+    /// Returns the names of the queues of all topics.
+    pub fn all_queues(&self) -> impl Iterator<Item = String> + '_ {
+        self.topics.iter().flat_map(|topic| self.queues(topic))
     }
 }
 

@@ -20,11 +20,11 @@ mod web;
 
 pub use admin::backup::check::BackupCheck;
 pub use admin::hidden_names::HideNames;
-pub use admin::topology::listing::catalog::{Catalog, Names, SubscriptionEntry, TopicEntry};
+pub use admin::topology::listing::catalog::{Catalog, Names, QueueEntry, TopicEntry};
 pub use admin::{Responses, definitions};
 pub use api::{
-    Admin, Broker, CallTarget, Handover, Opened, PeerPortError, Proxy, Relay, VirtualHost, connect_as_node,
-    definitions_requirements,
+    Admin, Broker, CallTarget, Handover, HostReplicas, Opened, PeerPortError, Proxy, Relay, VirtualHost,
+    connect_as_node, definitions_requirements,
 };
 pub use auth::tags::shown_tags;
 pub use auth::{
@@ -35,8 +35,9 @@ pub use auth::{
 pub use cluster::drain_wait::WAITING_TO_DRAIN;
 pub use cluster::identity::IdentityError;
 pub use cluster::recovery::{RecoverableGroup, Recovery, RecoveryError};
+pub use config::address_range::AddressRange;
 pub use config::amqp::AmqpConfig;
-pub use config::auth::AuthConfig;
+pub use config::auth::{AuthConfig, DefaultUser};
 pub use config::ports::Protocol;
 pub use config::tls::{ExposureError, TlsConfig};
 pub use config::{AdvertiseConfig, Config, ConfigError, ListenConfig, TraceConfig};
@@ -44,8 +45,8 @@ pub use data::delivery::{MessageForm, MessageRun};
 pub use data::gateway::{CREDIT_DEFAULT, NamespaceShards, PUBLISH_BYTES_MAX, RequestLimits, ShardLocation};
 pub use data::message_options::publish_options;
 pub use data::{amqp_properties, host_settings};
-pub use environment::Environment;
 pub use environment::production::{EnvironmentError, SystemClock};
+pub use environment::{Environment, OpenFiles};
 pub use lifecycle::{Failure, RebuildError, RunningBroker, StartError, cancel_rebuild, request_rebuild};
 pub use messaging::{
     AttachRequest, Consumer, DeliveryRun, EncodedPublish, Holders, Namespace, OpenOptions, PendingPublish,
@@ -55,6 +56,7 @@ pub use net::{
     Admission, BoundPort, Charge, Chunk, Client, ConnectionDetails, ConnectionTable, Origin, Port,
     READ_BYTES_MAX, SEND_TIMEOUT, Server, Socket, spawn_for_client,
 };
+pub use observe::metrics::AmqpMeter;
 pub use peers::forward::check_forwarded;
 pub use peers::port::Protocols;
 pub use web::{WebConnection, WebServer};

@@ -12,7 +12,7 @@ use quorate_client::{
 
 const ORDERS: &str = "orders-to-bill";
 const INVOICES: &str = "invoices";
-const SUBSCRIPTION: &str = "billing";
+const QUEUE: &str = "billing";
 /// Invoices are retained for a day, so that you can count them.
 const RETENTION_MS: u64 = 86_400_000;
 
@@ -26,15 +26,14 @@ async fn main() -> anyhow::Result<()> {
     client.create_topic(ORDERS, Default::default()).await?;
     let config = v1::TopicConfig { retention_ms: Some(RETENTION_MS), ..Default::default() };
     client.create_topic(INVOICES, config).await?;
-    client.create_subscription(SUBSCRIPTION, Default::default(), &[(ORDERS, "#")]).await?;
+    client.create_queue(QUEUE, Default::default(), &[(ORDERS, "#")]).await?;
     let publisher = client.publisher(PublisherOptions::default());
     if client.describe_topic(ORDERS).await?.topic.is_none_or(|topic| topic.next_offset == 0) {
         let orders = (0..1_000).map(|number| Message::new(format!("order {number}")));
         publisher.publish_batch(ORDERS, orders).await?;
     }
 
-    let mut consumer =
-        client.consume(SUBSCRIPTION, ConsumerOptions { credit: 100, ..Default::default() }).await?;
+    let mut consumer = client.consume(QUEUE, ConsumerOptions { credit: 100, ..Default::default() }).await?;
     let mut committing = FuturesUnordered::new();
     loop {
         tokio::select! {

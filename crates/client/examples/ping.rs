@@ -7,7 +7,7 @@ use quorate_client::{Client, ClientOptions, ConsumerOptions, Message, PublisherO
 use std::time::Duration;
 
 const TOPIC: &str = "amq.topic";
-const SUBSCRIPTION: &str = "ping";
+const QUEUE: &str = "ping";
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
@@ -17,7 +17,7 @@ async fn main() -> anyhow::Result<()> {
     }
     let client = Client::connect(&nodes, ClientOptions::default()).await?;
     client.create_topic(TOPIC, Default::default()).await?;
-    client.create_subscription(SUBSCRIPTION, Default::default(), &[(TOPIC, "#")]).await?;
+    client.create_queue(QUEUE, Default::default(), &[(TOPIC, "#")]).await?;
     tokio::try_join!(publish(&client), consume(&client))?;
     Ok(())
 }
@@ -33,7 +33,7 @@ async fn publish(client: &Client) -> anyhow::Result<()> {
 }
 
 async fn consume(client: &Client) -> anyhow::Result<()> {
-    let mut consumer = client.consume(SUBSCRIPTION, ConsumerOptions::default()).await?;
+    let mut consumer = client.consume(QUEUE, ConsumerOptions::default()).await?;
     while let Some(delivery) = consumer.next().await {
         let delivery = delivery?;
         let body = String::from_utf8_lossy(&delivery.message.payload);

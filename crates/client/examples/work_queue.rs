@@ -1,11 +1,11 @@
-//! Several workers share the jobs of one subscription. A failed job is retried, and rejected after its third failure.
+//! Several workers share the jobs of one queue. A failed job is retried, and rejected after its third failure.
 //!
 //! Run a cluster (`quorate dev`), then `cargo run -p quorate-client --example work_queue [-- host:port …]`.
 
 use quorate_client::{Client, ClientOptions, ConsumerOptions, Delivery, Message, PublisherOptions};
 
 const TOPIC: &str = "jobs";
-const SUBSCRIPTION: &str = "workers";
+const QUEUE: &str = "workers";
 const ATTEMPTS_MAX: u32 = 3;
 
 #[tokio::main]
@@ -16,7 +16,7 @@ async fn main() -> anyhow::Result<()> {
     }
     let client = Client::connect(&nodes, ClientOptions::default()).await?;
     client.create_topic(TOPIC, Default::default()).await?;
-    client.create_subscription(SUBSCRIPTION, Default::default(), &[(TOPIC, "#")]).await?;
+    client.create_queue(QUEUE, Default::default(), &[(TOPIC, "#")]).await?;
 
     let jobs = (0..100).map(|number| Message::new(format!("job {number}")));
     client.publisher(PublisherOptions::default()).publish_batch(TOPIC, jobs).await?;
@@ -28,7 +28,7 @@ async fn main() -> anyhow::Result<()> {
 async fn work(client: &Client, worker: u32) -> anyhow::Result<()> {
     // A small credit limits how many jobs one worker holds, which spreads the work evenly.
     let mut consumer =
-        client.consume(SUBSCRIPTION, ConsumerOptions { credit: 4, ..ConsumerOptions::default() }).await?;
+        client.consume(QUEUE, ConsumerOptions { credit: 4, ..ConsumerOptions::default() }).await?;
     while let Some(delivery) = consumer.next().await {
         let delivery = delivery?;
         let settling = match process(&delivery) {

@@ -1,4 +1,4 @@
-//! [`Client`] methods that manage namespaces, topics, subscriptions, bindings and producers.
+//! [`Client`] methods that manage namespaces, topics, queues, bindings and producers.
 
 use crate::channel::Channel;
 use crate::client::Client;
@@ -23,7 +23,7 @@ impl Client {
     }
 
     /// Deletes an empty namespace. After a timeout, the deletion may be incomplete. The namespace then refuses new
-    /// topics and subscriptions until it is deleted or created again.
+    /// topics and queues until it is deleted or created again.
     ///
     /// # Errors
     /// [`CallError`]: `NAMESPACE_NOT_FOUND`, `NAMESPACE_NOT_EMPTY`, or no answer.
@@ -59,7 +59,7 @@ impl Client {
     }
 
     /// Deletes a topic with its bindings and its retained messages. Messages that were already routed stay in their
-    /// subscriptions.
+    /// queues.
     ///
     /// # Errors
     /// [`CallError`]: `TOPIC_NOT_FOUND`, `TOPIC_IN_USE`, or no answer.
@@ -69,7 +69,7 @@ impl Client {
         self.change(request, async |node, r| node.admin().delete_topic(r).await).await.map(drop)
     }
 
-    /// Like [`Client::delete_topic`], unless the topic has a binding to a subscription or to another topic.
+    /// Like [`Client::delete_topic`], unless the topic has a binding to a queue or to another topic.
     ///
     /// # Errors
     /// [`CallError`]: as `delete_topic`, or `TOPIC_HAS_BINDINGS`.
@@ -115,139 +115,136 @@ impl Client {
         all_pages(|item: &v1::Topic| &item.name, page).await
     }
 
-    /// Creates a subscription with initial bindings, given as (topic, filter). If the subscription already exists with
+    /// Creates a queue with initial bindings, given as (topic, filter). If the queue already exists with
     /// the same settings, the bindings are added to it. The call is not atomic: if a binding is refused, the
-    /// subscription and the earlier bindings remain.
+    /// queue and the earlier bindings remain.
     ///
     /// # Errors
-    /// [`CallError`]: `SUBSCRIPTION_EXISTS`, `TOPIC_NOT_FOUND`, `LIMIT_REACHED`, `INVALID_ARGUMENT`, or no answer.
-    pub async fn create_subscription(
+    /// [`CallError`]: `QUEUE_EXISTS`, `TOPIC_NOT_FOUND`, `LIMIT_REACHED`, `INVALID_ARGUMENT`, or no answer.
+    pub async fn create_queue(
         &self,
-        subscription: &str,
-        config: v1::SubscriptionConfig,
+        queue: &str,
+        config: v1::QueueConfig,
         bindings: &[(&str, &str)],
     ) -> Result<(), CallError> {
-        self.create_subscription_from(subscription, config, bindings, Start::Latest).await
+        self.create_queue_from(queue, config, bindings, Start::Latest).await
     }
 
-    /// Like [`Client::create_subscription`], but all bindings start at `start`.
+    /// Like [`Client::create_queue`], but all bindings start at `start`.
     ///
     /// # Errors
-    /// [`CallError`]: as `create_subscription`, `BINDING_EXISTS`, or `OFFSET_OUT_OF_RANGE`.
-    pub async fn create_subscription_from(
+    /// [`CallError`]: as `create_queue`, `BINDING_EXISTS`, or `OFFSET_OUT_OF_RANGE`.
+    pub async fn create_queue_from(
         &self,
-        subscription: &str,
-        config: v1::SubscriptionConfig,
+        queue: &str,
+        config: v1::QueueConfig,
         bindings: &[(&str, &str)],
         start: Start,
     ) -> Result<(), CallError> {
-        let request = v1::CreateSubscriptionRequest {
+        let request = v1::CreateQueueRequest {
             namespace: self.namespace_name(),
-            subscription: subscription.to_owned(),
+            queue: queue.to_owned(),
             config: Some(config),
-            bindings: bindings.iter().map(|&(topic, filter)| binding(topic, subscription, filter)).collect(),
+            bindings: bindings.iter().map(|&(topic, filter)| binding(topic, queue, filter)).collect(),
             start: start.to_proto(),
             ..Default::default()
         };
-        self.change(request, async |node, r| node.admin().create_subscription(r).await).await.map(drop)
+        self.change(request, async |node, r| node.admin().create_queue(r).await).await.map(drop)
     }
 
-    /// Like [`Client::create_subscription_from`] with one binding, but deletes a new subscription again if the binding is
-    /// refused and the subscription is still unused. These are separate steps, so do not use this method if other clients
-    /// create the same subscription at the same moment.
+    /// Like [`Client::create_queue_from`] with one binding, but deletes a new queue again if the binding is
+    /// refused and the queue is still unused. These are separate steps, so do not use this method if other clients
+    /// create the same queue at the same moment.
     ///
     /// # Errors
-    /// [`CallError`]: as `create_subscription_from`.
-    pub async fn create_bound_subscription(
+    /// [`CallError`]: as `create_queue_from`.
+    pub async fn create_bound_queue(
         &self,
-        subscription: &str,
-        config: v1::SubscriptionConfig,
+        queue: &str,
+        config: v1::QueueConfig,
         topic: &str,
         filter: &str,
         start: Start,
     ) -> Result<(), CallError> {
-        let is_new = match self.describe_subscription(subscription).await {
+        let is_new = match self.describe_queue(queue).await {
             Ok(_) => false,
-            Err(CallError::Refused(refusal)) => refusal.reason == Reason::SubscriptionNotFound,
+            Err(CallError::Refused(refusal)) => refusal.reason == Reason::QueueNotFound,
             Err(error) => return Err(error),
         };
 
-        let created = self.create_subscription_from(subscription, config, &[(topic, filter)], start).await;
+        let created = self.create_queue_from(queue, config, &[(topic, filter)], start).await;
 
         if is_new
-            && matches!(&created, Err(CallError::Refused(refusal)) if refusal.reason != Reason::SubscriptionExists)
-            && self.describe_subscription(subscription).await.is_ok_and(|described| is_unused(&described))
-            && let Err(error) = self.delete_empty_subscription(subscription).await
+            && matches!(&created, Err(CallError::Refused(refusal)) if refusal.reason != Reason::QueueExists)
+            && self.describe_queue(queue).await.is_ok_and(|described| is_unused(&described))
+            && let Err(error) = self.delete_empty_queue(queue).await
         {
-            tracing::warn!(subscription, %error, "cannot delete the subscription whose binding was refused");
+            tracing::warn!(queue, %error, "cannot delete the queue whose binding was refused");
         }
         created
     }
 
-    /// Deletes a subscription unless it has consumers or waiting messages. The check and the deletion are one step on each
+    /// Deletes a queue unless it has consumers or waiting messages. The check and the deletion are one step on each
     /// shard.
     ///
     /// # Errors
-    /// [`CallError`]: `SUBSCRIPTION_NOT_EMPTY`, `SUBSCRIPTION_IN_USE`, `SUBSCRIPTION_NOT_FOUND`, or no answer.
-    pub async fn delete_empty_subscription(&self, subscription: &str) -> Result<(), CallError> {
-        let (namespace, subscription) = self.full_name(subscription);
-        let request = v1::DeleteSubscriptionRequest {
+    /// [`CallError`]: `QUEUE_NOT_EMPTY`, `QUEUE_IN_USE`, `QUEUE_NOT_FOUND`, or no answer.
+    pub async fn delete_empty_queue(&self, queue: &str) -> Result<(), CallError> {
+        let (namespace, queue) = self.full_name(queue);
+        let request = v1::DeleteQueueRequest {
             namespace,
-            subscription,
+            queue,
             if_unused: true,
             if_empty: true,
             ..Default::default()
         };
-        self.change(request, async |node, r| node.admin().delete_subscription(r).await).await.map(drop)
+        self.change(request, async |node, r| node.admin().delete_queue(r).await).await.map(drop)
     }
 
-    /// Deletes a subscription and disconnects its consumers.
+    /// Deletes a queue and disconnects its consumers.
     ///
     /// # Errors
-    /// [`CallError`]: `SUBSCRIPTION_NOT_FOUND`, or no answer.
-    pub async fn delete_subscription(&self, subscription: &str) -> Result<(), CallError> {
-        let (namespace, subscription) = self.full_name(subscription);
-        let request = v1::DeleteSubscriptionRequest { namespace, subscription, ..Default::default() };
-        self.change(request, async |node, r| node.admin().delete_subscription(r).await).await.map(drop)
+    /// [`CallError`]: `QUEUE_NOT_FOUND`, or no answer.
+    pub async fn delete_queue(&self, queue: &str) -> Result<(), CallError> {
+        let (namespace, queue) = self.full_name(queue);
+        let request = v1::DeleteQueueRequest { namespace, queue, ..Default::default() };
+        self.change(request, async |node, r| node.admin().delete_queue(r).await).await.map(drop)
     }
 
-    /// Returns a subscription with its bindings and counters.
+    /// Returns a queue with its bindings and counters.
     ///
     /// # Errors
-    /// [`CallError`]: `SUBSCRIPTION_NOT_FOUND`, or no answer.
-    pub async fn describe_subscription(
-        &self,
-        subscription: &str,
-    ) -> Result<v1::DescribeSubscriptionResponse, CallError> {
-        let (namespace, subscription) = self.full_name(subscription);
-        let request = v1::DescribeSubscriptionRequest { namespace, subscription, shard: self.shard };
-        self.call(request, async |node, r| node.admin().describe_subscription(r).await).await
+    /// [`CallError`]: `QUEUE_NOT_FOUND`, or no answer.
+    pub async fn describe_queue(&self, queue: &str) -> Result<v1::DescribeQueueResponse, CallError> {
+        let (namespace, queue) = self.full_name(queue);
+        let request = v1::DescribeQueueRequest { namespace, queue, shard: self.shard };
+        self.call(request, async |node, r| node.admin().describe_queue(r).await).await
     }
 
-    /// Returns one page of the subscriptions for which the user has a permission. The client sets `namespace` and `shard`.
+    /// Returns one page of the queues for which the user has a permission. The client sets `namespace` and `shard`.
     ///
     /// # Errors
     /// [`CallError`]: `NAMESPACE_NOT_FOUND`, `INVALID_ARGUMENT`, or no answer.
-    pub async fn list_subscriptions(
+    pub async fn list_queues(
         &self,
-        request: v1::ListSubscriptionsRequest,
-    ) -> Result<v1::ListSubscriptionsResponse, CallError> {
+        request: v1::ListQueuesRequest,
+    ) -> Result<v1::ListQueuesResponse, CallError> {
         let request =
-            v1::ListSubscriptionsRequest { namespace: self.namespace_name(), shard: self.shard, ..request };
-        self.call(request, async |node, r| node.admin().list_subscriptions(r).await).await
+            v1::ListQueuesRequest { namespace: self.namespace_name(), shard: self.shard, ..request };
+        self.call(request, async |node, r| node.admin().list_queues(r).await).await
     }
 
-    /// Lists all subscriptions for which the user has a permission, sorted by name.
+    /// Lists all queues for which the user has a permission, sorted by name.
     ///
     /// # Errors
     /// [`CallError`]: `NAMESPACE_NOT_FOUND`, or no answer.
-    pub async fn subscriptions(&self) -> Result<Vec<v1::Subscription>, CallError> {
+    pub async fn queues(&self) -> Result<Vec<v1::Queue>, CallError> {
         let page = |after| async move {
-            let request = v1::ListSubscriptionsRequest { after, limit: PAGE_SIZE, ..Default::default() };
-            let page = self.list_subscriptions(request).await?;
-            Ok((page.subscriptions, page.has_more))
+            let request = v1::ListQueuesRequest { after, limit: PAGE_SIZE, ..Default::default() };
+            let page = self.list_queues(request).await?;
+            Ok((page.queues, page.has_more))
         };
-        all_pages(|item: &v1::Subscription| &item.name, page).await
+        all_pages(|item: &v1::Queue| &item.name, page).await
     }
 
     /// Returns the state of a producer.
@@ -293,124 +290,118 @@ impl Client {
         self.shard_client(shard).change(request, delete).await.map(drop)
     }
 
-    /// Removes the ready and delayed messages of a subscription, and returns their number. A large purge finishes
-    /// shortly after the call, and the subscription delivers nothing until then.
+    /// Removes the ready and delayed messages of a queue, and returns their number. A large purge finishes
+    /// shortly after the call, and the queue delivers nothing until then.
     ///
     /// # Errors
-    /// [`CallError`]: `SUBSCRIPTION_NOT_FOUND`, or no answer.
-    pub async fn purge_subscription(&self, subscription: &str) -> Result<u64, CallError> {
-        let (namespace, subscription) = self.full_name(subscription);
-        let request = v1::PurgeSubscriptionRequest { namespace, subscription, ..Default::default() };
-        Ok(self.change(request, async |node, r| node.admin().purge_subscription(r).await).await?.messages)
+    /// [`CallError`]: `QUEUE_NOT_FOUND`, or no answer.
+    pub async fn purge_queue(&self, queue: &str) -> Result<u64, CallError> {
+        let (namespace, queue) = self.full_name(queue);
+        let request = v1::PurgeQueueRequest { namespace, queue, ..Default::default() };
+        Ok(self.change(request, async |node, r| node.admin().purge_queue(r).await).await?.messages)
     }
 
-    /// Like [`Client::purge_subscription`], but only for messages below `position`. Pass
-    /// [`v1::Subscription::next_position`] to keep the messages that have arrived since you described the subscription.
+    /// Like [`Client::purge_queue`], but only for messages below `position`. Pass
+    /// [`v1::Queue::next_position`] to keep the messages that have arrived since you described the queue.
     ///
     /// Each shard has its own positions, so a namespace with several shards requires [`Client::on_shard`].
     ///
     /// # Errors
-    /// [`CallError`]: `SUBSCRIPTION_NOT_FOUND`, `WRONG_SHARD`, `LIMIT_REACHED`, or no answer.
-    pub async fn purge_subscription_before(
-        &self,
-        subscription: &str,
-        position: u64,
-    ) -> Result<u64, CallError> {
-        let (namespace, subscription) = self.full_name(subscription);
+    /// [`CallError`]: `QUEUE_NOT_FOUND`, `WRONG_SHARD`, `LIMIT_REACHED`, or no answer.
+    pub async fn purge_queue_before(&self, queue: &str, position: u64) -> Result<u64, CallError> {
+        let (namespace, queue) = self.full_name(queue);
         let before_position = Some(position);
-        let request =
-            v1::PurgeSubscriptionRequest { namespace, subscription, before_position, ..Default::default() };
-        Ok(self.change(request, async |node, r| node.admin().purge_subscription(r).await).await?.messages)
+        let request = v1::PurgeQueueRequest { namespace, queue, before_position, ..Default::default() };
+        Ok(self.change(request, async |node, r| node.admin().purge_queue(r).await).await?.messages)
     }
 
-    /// Stops the deliveries of a subscription until [`Client::resume_subscription`]. Consumers stay attached and can
-    /// settle the messages that they hold. Does nothing if the subscription is already paused.
+    /// Stops the deliveries of a queue until [`Client::resume_queue`]. Consumers stay attached and can
+    /// settle the messages that they hold. Does nothing if the queue is already paused.
     ///
     /// # Errors
-    /// [`CallError`]: `SUBSCRIPTION_NOT_FOUND`, or no answer. After an error, only some shards may be paused.
-    pub async fn pause_subscription(&self, subscription: &str) -> Result<(), CallError> {
-        let (namespace, subscription) = self.full_name(subscription);
-        let request = v1::PauseSubscriptionRequest { namespace, subscription, ..Default::default() };
-        self.change(request, async |node, r| node.admin().pause_subscription(r).await).await.map(drop)
+    /// [`CallError`]: `QUEUE_NOT_FOUND`, or no answer. After an error, only some shards may be paused.
+    pub async fn pause_queue(&self, queue: &str) -> Result<(), CallError> {
+        let (namespace, queue) = self.full_name(queue);
+        let request = v1::PauseQueueRequest { namespace, queue, ..Default::default() };
+        self.change(request, async |node, r| node.admin().pause_queue(r).await).await.map(drop)
     }
 
-    /// Resumes the deliveries of a subscription. Does nothing if the subscription is not paused.
+    /// Resumes the deliveries of a queue. Does nothing if the queue is not paused.
     ///
     /// # Errors
-    /// [`CallError`]: `SUBSCRIPTION_NOT_FOUND`, or no answer. After an error, some shards may still be paused.
-    pub async fn resume_subscription(&self, subscription: &str) -> Result<(), CallError> {
-        let (namespace, subscription) = self.full_name(subscription);
-        let request = v1::ResumeSubscriptionRequest { namespace, subscription, ..Default::default() };
-        self.change(request, async |node, r| node.admin().resume_subscription(r).await).await.map(drop)
+    /// [`CallError`]: `QUEUE_NOT_FOUND`, or no answer. After an error, some shards may still be paused.
+    pub async fn resume_queue(&self, queue: &str) -> Result<(), CallError> {
+        let (namespace, queue) = self.full_name(queue);
+        let request = v1::ResumeQueueRequest { namespace, queue, ..Default::default() };
+        self.change(request, async |node, r| node.admin().resume_queue(r).await).await.map(drop)
     }
 
-    /// Cancels the scheduled message at `offset` of a topic. Returns the number of subscriptions in which it was
+    /// Cancels the scheduled message at `offset` of a topic. Returns the number of queues in which it was
     /// cancelled.
     ///
     /// # Errors
-    /// [`CallError`]: `NOT_SCHEDULED` if no subscription has the message scheduled, `TOPIC_NOT_FOUND`, or no answer.
-    /// The call also times out if a subscription does not reach the message in time.
+    /// [`CallError`]: `NOT_SCHEDULED` if no queue has the message scheduled, `TOPIC_NOT_FOUND`, or no answer.
+    /// The call also times out if a queue does not reach the message in time.
     pub async fn cancel_scheduled(&self, topic: &str, offset: u64) -> Result<u32, CallError> {
         let (namespace, topic) = self.full_name(topic);
         let request = v1::CancelScheduledRequest { namespace, topic, offset, request_id: None, shard: None };
-        Ok(self.change(request, async |node, r| node.admin().cancel_scheduled(r).await).await?.subscriptions)
+        Ok(self.change(request, async |node, r| node.admin().cancel_scheduled(r).await).await?.queues)
     }
 
-    /// Moves a subscription to an offset, a time or a mark. All unsettled messages are removed, including leased ones.
-    /// The subscription then receives the retained messages from the new start, in order, even if it had acked them.
+    /// Moves a queue to an offset, a time or a mark. All unsettled messages are removed, including leased ones.
+    /// The queue then receives the retained messages from the new start, in order, even if it had acked them.
     /// Returns the number of messages removed.
     ///
     /// # Errors
-    /// [`CallError`]: `SUBSCRIPTION_NOT_FOUND`, `MARK_NOT_FOUND`, `OFFSET_OUT_OF_RANGE`, `INVALID_ARGUMENT`, or no answer.
-    pub async fn seek_subscription(&self, subscription: &str, to: SeekTo) -> Result<u64, CallError> {
-        let (namespace, subscription) = self.full_name(subscription);
+    /// [`CallError`]: `QUEUE_NOT_FOUND`, `MARK_NOT_FOUND`, `OFFSET_OUT_OF_RANGE`, `INVALID_ARGUMENT`, or no answer.
+    pub async fn seek_queue(&self, queue: &str, to: SeekTo) -> Result<u64, CallError> {
+        let (namespace, queue) = self.full_name(queue);
         let to = to.into_proto();
-        let request = v1::SeekSubscriptionRequest { namespace, subscription, to, ..Default::default() };
-        Ok(self.change(request, async |node, r| node.admin().seek_subscription(r).await).await?.messages)
+        let request = v1::SeekQueueRequest { namespace, queue, to, ..Default::default() };
+        Ok(self.change(request, async |node, r| node.admin().seek_queue(r).await).await?.messages)
     }
 
-    /// Counts the unsettled messages that [`Self::seek_subscription`] would remove and not deliver again. Changes nothing.
+    /// Counts the unsettled messages that [`Self::seek_queue`] would remove and not deliver again. Changes nothing.
     ///
     /// # Errors
-    /// As for [`Self::seek_subscription`].
-    pub async fn preview_seek(&self, subscription: &str, to: SeekTo) -> Result<u64, CallError> {
-        let (namespace, subscription) = self.full_name(subscription);
+    /// As for [`Self::seek_queue`].
+    pub async fn preview_seek(&self, queue: &str, to: SeekTo) -> Result<u64, CallError> {
+        let (namespace, queue) = self.full_name(queue);
         let to = to.into_proto();
-        let request =
-            v1::SeekSubscriptionRequest { namespace, subscription, to, dry_run: true, ..Default::default() };
-        Ok(self.change(request, async |node, r| node.admin().seek_subscription(r).await).await?.messages)
+        let request = v1::SeekQueueRequest { namespace, queue, to, dry_run: true, ..Default::default() };
+        Ok(self.change(request, async |node, r| node.admin().seek_queue(r).await).await?.messages)
     }
 
-    /// Saves a subscription's progress for [`SeekTo::Mark`], replacing a mark with the same name. A mark does not
+    /// Saves a queue's progress for [`SeekTo::Mark`], replacing a mark with the same name. A mark does not
     /// retain messages.
     ///
     /// # Errors
-    /// [`CallError`]: `SUBSCRIPTION_NOT_FOUND`, `LIMIT_REACHED`, `INVALID_ARGUMENT`, or no answer.
-    pub async fn mark_subscription(&self, subscription: &str, mark: &str) -> Result<(), CallError> {
-        let (namespace, subscription) = self.full_name(subscription);
+    /// [`CallError`]: `QUEUE_NOT_FOUND`, `LIMIT_REACHED`, `INVALID_ARGUMENT`, or no answer.
+    pub async fn mark_queue(&self, queue: &str, mark: &str) -> Result<(), CallError> {
+        let (namespace, queue) = self.full_name(queue);
         let mark = mark.to_owned();
-        let request = v1::MarkSubscriptionRequest { namespace, subscription, mark, ..Default::default() };
-        self.change(request, async |node, r| node.admin().mark_subscription(r).await).await.map(drop)
+        let request = v1::MarkQueueRequest { namespace, queue, mark, ..Default::default() };
+        self.change(request, async |node, r| node.admin().mark_queue(r).await).await.map(drop)
     }
 
     /// Deletes a mark.
     ///
     /// # Errors
-    /// [`CallError`]: `SUBSCRIPTION_NOT_FOUND`, `MARK_NOT_FOUND`, or no answer.
-    pub async fn delete_mark(&self, subscription: &str, mark: &str) -> Result<(), CallError> {
-        let (namespace, subscription) = self.full_name(subscription);
+    /// [`CallError`]: `QUEUE_NOT_FOUND`, `MARK_NOT_FOUND`, or no answer.
+    pub async fn delete_mark(&self, queue: &str, mark: &str) -> Result<(), CallError> {
+        let (namespace, queue) = self.full_name(queue);
         let mark = mark.to_owned();
-        let request = v1::DeleteMarkRequest { namespace, subscription, mark, ..Default::default() };
+        let request = v1::DeleteMarkRequest { namespace, queue, mark, ..Default::default() };
         self.change(request, async |node, r| node.admin().delete_mark(r).await).await.map(drop)
     }
 
-    /// Binds a subscription to the matching messages that are published from now on. Succeeds if the binding already
+    /// Binds a queue to the matching messages that are published from now on. Succeeds if the binding already
     /// exists.
     ///
     /// # Errors
-    /// [`CallError`]: `TOPIC_NOT_FOUND`, `SUBSCRIPTION_NOT_FOUND`, `LIMIT_REACHED`, `INVALID_ARGUMENT`, or no answer.
-    pub async fn bind(&self, topic: &str, subscription: &str, filter: &str) -> Result<(), CallError> {
-        self.bind_from(topic, subscription, filter, Start::Latest).await
+    /// [`CallError`]: `TOPIC_NOT_FOUND`, `QUEUE_NOT_FOUND`, `LIMIT_REACHED`, `INVALID_ARGUMENT`, or no answer.
+    pub async fn bind(&self, topic: &str, queue: &str, filter: &str) -> Result<(), CallError> {
+        self.bind_from(topic, queue, filter, Start::Latest).await
     }
 
     /// Like [`Client::bind`], but starts at `start`. If the binding already exists, no messages are routed again.
@@ -420,11 +411,11 @@ impl Client {
     pub async fn bind_from(
         &self,
         topic: &str,
-        subscription: &str,
+        queue: &str,
         filter: &str,
         start: Start,
     ) -> Result<(), CallError> {
-        self.add_binding(binding(topic, subscription, filter), start).await
+        self.add_binding(binding(topic, queue, filter), start).await
     }
 
     /// Like [`Client::bind_from`], for a binding with any kind of filter.
@@ -438,12 +429,12 @@ impl Client {
         self.change(request, async |node, r| node.admin().bind(r).await).await.map(drop)
     }
 
-    /// Removes a binding. Messages that were already routed stay in the subscription.
+    /// Removes a binding. Messages that were already routed stay in the queue.
     ///
     /// # Errors
-    /// [`CallError`]: `BINDING_NOT_FOUND`, `TOPIC_NOT_FOUND`, `SUBSCRIPTION_NOT_FOUND`, or no answer.
-    pub async fn unbind(&self, topic: &str, subscription: &str, filter: &str) -> Result<(), CallError> {
-        self.remove_binding(binding(topic, subscription, filter)).await
+    /// [`CallError`]: `BINDING_NOT_FOUND`, `TOPIC_NOT_FOUND`, `QUEUE_NOT_FOUND`, or no answer.
+    pub async fn unbind(&self, topic: &str, queue: &str, filter: &str) -> Result<(), CallError> {
+        self.remove_binding(binding(topic, queue, filter)).await
     }
 
     /// Like [`Client::unbind`], for a binding with any kind of filter, such as one that a description lists.
@@ -457,14 +448,14 @@ impl Client {
     }
 }
 
-pub(crate) fn binding(topic: &str, subscription: &str, filter: &str) -> v1::Binding {
-    let (topic, subscription, filter) = (topic.to_owned(), subscription.to_owned(), filter.to_owned());
-    v1::Binding { topic, subscription, filter, ..Default::default() }
+pub(crate) fn binding(topic: &str, queue: &str, filter: &str) -> v1::Binding {
+    let (topic, queue, filter) = (topic.to_owned(), queue.to_owned(), filter.to_owned());
+    v1::Binding { topic, queue, filter, ..Default::default() }
 }
 
-/// Whether a subscription has no bindings or consumers, and has never received a message.
-fn is_unused(described: &v1::DescribeSubscriptionResponse) -> bool {
-    let counters = described.subscription.as_ref().and_then(|subscription| subscription.counters);
+/// Whether a queue has no bindings or consumers, and has never received a message.
+fn is_unused(described: &v1::DescribeQueueResponse) -> bool {
+    let counters = described.queue.as_ref().and_then(|queue| queue.counters);
 
     described.bindings.is_empty()
         && described.consumers.is_empty()

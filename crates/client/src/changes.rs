@@ -1,4 +1,4 @@
-//! Sends the administrative calls that change a shard, such as creating a topic or purging a subscription, so that a
+//! Sends the administrative calls that change a shard, such as creating a topic or purging a queue, so that a
 //! retry never applies a change twice.
 //!
 //! A node can apply a change long after the client has timed out and retried it through another node. A purge that is

@@ -32,7 +32,7 @@ pub(crate) fn sending_time(bytes: usize) -> Duration {
 pub struct Client {
     pub(crate) nodes: Arc<Nodes>,
     pub(crate) options: Arc<ClientOptions>,
-    /// The session that makes each change to a topic, subscription or binding apply exactly once.
+    /// The session that makes each change to a topic, queue or binding apply exactly once.
     pub(crate) changes: Arc<tokio::sync::Mutex<ChangeSession>>,
     /// Started by the first call of [`Client::request`].
     pub(crate) requester: Arc<OnceLock<Requester>>,
@@ -131,7 +131,7 @@ impl Client {
         self.options.namespace.clone()
     }
 
-    /// The namespace and the name that identify a topic, subscription or producer in a request.
+    /// The namespace and the name that identify a topic, queue or producer in a request.
     pub(crate) fn full_name(&self, name: &str) -> (String, String) {
         (self.namespace_name(), name.to_owned())
     }

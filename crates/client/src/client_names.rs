@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// A trace can cover thousands of subscriptions, and each lookup asks every node.
-const SUBSCRIPTIONS_MAX: usize = 8;
+/// A trace can cover thousands of queues, and each lookup asks every node.
+const QUEUES_MAX: usize = 8;
 /// Longer than the one second that the called node waits for the other nodes.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -16,22 +16,20 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug, Default)]
 pub struct ClientNames {
     by_consumer: BTreeMap<String, String>,
-    subscriptions: Vec<String>,
+    queues: Vec<String>,
 }
 
 impl ClientNames {
-    /// Adds the consumers on up to 1,000 connections of a subscription. Does nothing for a subscription that was already looked
-    /// up, after eight subscriptions, or if the call fails: the names only add to the IDs.
-    pub async fn look_up(&mut self, client: &Client, subscription: &str, shard: u32) {
-        if self.subscriptions.len() == SUBSCRIPTIONS_MAX
-            || self.subscriptions.iter().any(|known| known == subscription)
-        {
+    /// Adds the consumers on up to 1,000 connections of a queue. Does nothing for a queue that was already looked
+    /// up, after eight queues, or if the call fails: the names only add to the IDs.
+    pub async fn look_up(&mut self, client: &Client, queue: &str, shard: u32) {
+        if self.queues.len() == QUEUES_MAX || self.queues.iter().any(|known| known == queue) {
             return;
         }
-        self.subscriptions.push(subscription.to_owned());
+        self.queues.push(queue.to_owned());
 
-        let (namespace, subscription) = client.full_name(subscription);
-        let request = v1::ListConnectionsRequest { namespace, subscription, ..Default::default() };
+        let (namespace, queue) = client.full_name(queue);
+        let request = v1::ListConnectionsRequest { namespace, queue, ..Default::default() };
         let Ok(Ok(list)) = timeout(LOOKUP_TIMEOUT, client.list_connections(request)).await else { return };
 
         for consumer in list.connections.into_iter().flat_map(|connection| connection.consumers) {
@@ -48,7 +46,7 @@ impl ClientNames {
                 route.statuses.iter().any(|(.., state)| matches!(state, PeekedState::Leased { .. }));
 
             if is_leased || route.history.iter().any(|record| !record.consumer.is_empty()) {
-                self.look_up(client, &route.subscription, shard).await;
+                self.look_up(client, &route.queue, shard).await;
             }
         }
     }

@@ -19,8 +19,8 @@ impl Client {
         self.call(v1::StatusRequest {}, async |node, r| node.cluster().status(r).await).await
     }
 
-    /// Returns the statistics of every node. Each node reports up to `limit` topics and as many subscriptions, divided evenly
-    /// among the groups that it leads: the oldest topics, and the subscriptions that are furthest behind.
+    /// Returns the statistics of every node. Each node reports up to `limit` topics and as many queues, divided evenly
+    /// among the groups that it leads: the oldest topics, and the queues that are furthest behind.
     ///
     /// The maximum is 1,000, and 0 selects the maximum. To
     /// compute rates, subtract the results of two calls.
@@ -100,7 +100,7 @@ impl Client {
         self.call(request, async |node, r| node.cluster().remove_node(r).await).await.map(drop)
     }
 
-    /// Returns one page of the client connections of all nodes. `request.subscription` refers to this client's namespace,
+    /// Returns one page of the client connections of all nodes. `request.queue` refers to this client's namespace,
     /// and `request.namespace` is ignored.
     ///
     /// # Errors
@@ -113,12 +113,13 @@ impl Client {
         self.call(request, async |node, r| node.cluster().list_connections(r).await).await
     }
 
-    /// Closes a client connection. The messages that its consumers hold are requeued.
+    /// Closes a client connection. The messages that its consumers hold are requeued. An AMQP client receives `reason`,
+    /// which may be empty.
     ///
     /// # Errors
     /// `CONNECTION_NOT_FOUND` if the connection is already closed; [`CallError::TimedOut`] if its node does not respond.
-    pub async fn close_connection(&self, id: &str) -> Result<(), CallError> {
-        let request = v1::CloseConnectionRequest { id: id.to_owned() };
+    pub async fn close_connection(&self, id: &str, reason: &str) -> Result<(), CallError> {
+        let request = v1::CloseConnectionRequest { id: id.to_owned(), reason: reason.to_owned() };
         let (result, retried) = self
             .call_reporting_retry(request, async |node, r| node.cluster().close_connection(r).await)
             .await;

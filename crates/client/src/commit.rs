@@ -33,7 +33,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// ```
 #[derive(Clone, Debug, Default)]
 pub struct Commit {
-    /// Settlements, keyed by subscription, consumer identity and epoch (the number of the consumer's attach).
+    /// Settlements, keyed by queue, consumer identity and epoch (the number of the consumer's attach).
     settles: BTreeMap<(String, Bytes, u64), Vec<v1::Settlement>>,
     publishes: Vec<(String, Message)>,
     /// The shards of the deliveries.
@@ -90,8 +90,8 @@ impl Commit {
 
     /// Splits the commit into its settlements, merged into as few ranges as possible, and its messages.
     pub(crate) fn into_parts(self) -> (v1::Commit, Vec<(String, Message)>) {
-        let settle = |((subscription, identity, epoch), settles)| v1::CommitSettle {
-            subscription,
+        let settle = |((queue, identity, epoch), settles)| v1::CommitSettle {
+            queue,
             identity,
             epoch,
             settlements: ranges(settles),

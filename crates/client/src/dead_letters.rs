@@ -1,4 +1,4 @@
-//! Redrives (requeues) and discards dead letters: failed messages that a subscription no longer delivers, but still
+//! Redrives (requeues) and discards dead letters: failed messages that a queue no longer delivers, but still
 //! stores.
 
 use crate::client::Client;
@@ -11,13 +11,13 @@ use quorate_wire::v1::{DeadLetterRange, DiscardDeadLettersRequest, RedriveDeadLe
 pub struct RedriveResult {
     /// Number of dead letters that were requeued.
     pub messages: u64,
-    /// Some dead letters remain because the subscription's backlog is full. Redrive them after consumers have settled
+    /// Some dead letters remain because the queue's backlog is full. Redrive them after consumers have settled
     /// some messages.
     pub is_full: bool,
 }
 
-/// The action to take on the selected messages. `to_origin` and `queued` select the queued messages of a
-/// subscription of a dead-letter topic, instead of the subscription's own dead letters.
+/// The action to take on the selected messages. `to_origin` and `queued` select the messages that a
+/// dead-letter queue has received, instead of the dead letters that it keeps itself.
 #[derive(Clone, Copy)]
 enum Action {
     Redrive { to_origin: bool },
@@ -25,7 +25,7 @@ enum Action {
 }
 
 impl Client {
-    /// Appends dead letters of a subscription to the end of its queue, each exactly once, with no attempts counted and
+    /// Appends dead letters of a queue to the end of that queue, each exactly once, with no attempts counted and
     /// no time to live.
     ///
     /// `ranges` selects dead letters by number: at most 10,000 ranges, in ascending order. [`Client::peek`] with
@@ -34,20 +34,16 @@ impl Client {
     /// [`Client::on_shard`].
     ///
     /// # Errors
-    /// [`CallError`]: `SUBSCRIPTION_NOT_FOUND`, `INVALID_ARGUMENT`, `LIMIT_REACHED`, `WRONG_SHARD`, or no answer. The
+    /// [`CallError`]: `QUEUE_NOT_FOUND`, `INVALID_ARGUMENT`, `LIMIT_REACHED`, `WRONG_SHARD`, or no answer. The
     /// messages that were redriven before the error stay in the queue. Call again for the others.
-    pub async fn redrive(
-        &self,
-        subscription: &str,
-        ranges: &[DeadLetterRange],
-    ) -> Result<RedriveResult, CallError> {
-        self.run_in_steps(Action::Redrive { to_origin: false }, subscription, ranges).await
+    pub async fn redrive(&self, queue: &str, ranges: &[DeadLetterRange]) -> Result<RedriveResult, CallError> {
+        self.run_in_steps(Action::Redrive { to_origin: false }, queue, ranges).await
     }
 
-    /// Like [`Client::redrive`], but for a subscription of a dead-letter topic: moves its queued messages back to the
-    /// subscriptions that dead-lettered them. Leased messages and messages that are not dead letters are skipped.
+    /// Like [`Client::redrive`], but for a dead-letter queue: moves its messages back to the
+    /// queues that dead-lettered them. Leased messages and messages that are not dead letters are skipped.
     ///
-    /// `positions` selects messages by their position in the subscription, which [`Client::peek`] shows: at most 10,000
+    /// `positions` selects messages by their position in the queue, which [`Client::peek`] shows: at most 10,000
     /// ranges, in ascending order. An empty list selects all messages, on all shards unless one is selected.
     ///
     /// # Errors
@@ -55,31 +51,27 @@ impl Client {
     /// of the namespace.
     pub async fn redrive_to_origin(
         &self,
-        subscription: &str,
+        queue: &str,
         positions: &[DeadLetterRange],
     ) -> Result<RedriveResult, CallError> {
-        self.run_in_steps(Action::Redrive { to_origin: true }, subscription, positions).await
+        self.run_in_steps(Action::Redrive { to_origin: true }, queue, positions).await
     }
 
-    /// Deletes dead letters of a subscription, and returns their number. See [`Client::redrive`] for `ranges`.
+    /// Deletes dead letters of a queue, and returns their number. See [`Client::redrive`] for `ranges`.
     ///
     /// # Errors
-    /// [`CallError`]: `SUBSCRIPTION_NOT_FOUND`, `INVALID_ARGUMENT`, `LIMIT_REACHED`, `WRONG_SHARD`, or no answer.
-    pub async fn discard(&self, subscription: &str, ranges: &[DeadLetterRange]) -> Result<u64, CallError> {
-        Ok(self.run_in_steps(Action::Discard { queued: false }, subscription, ranges).await?.messages)
+    /// [`CallError`]: `QUEUE_NOT_FOUND`, `INVALID_ARGUMENT`, `LIMIT_REACHED`, `WRONG_SHARD`, or no answer.
+    pub async fn discard(&self, queue: &str, ranges: &[DeadLetterRange]) -> Result<u64, CallError> {
+        Ok(self.run_in_steps(Action::Discard { queued: false }, queue, ranges).await?.messages)
     }
 
-    /// Like [`Client::discard`], but for a subscription of a dead-letter topic: deletes its queued messages. Leased
+    /// Like [`Client::discard`], but for a dead-letter queue: deletes its messages. Leased
     /// messages and messages that are not dead letters are skipped. See [`Client::redrive_to_origin`] for `positions`.
     ///
     /// # Errors
     /// As [`Client::discard`].
-    pub async fn discard_queued(
-        &self,
-        subscription: &str,
-        positions: &[DeadLetterRange],
-    ) -> Result<u64, CallError> {
-        Ok(self.run_in_steps(Action::Discard { queued: true }, subscription, positions).await?.messages)
+    pub async fn discard_queued(&self, queue: &str, positions: &[DeadLetterRange]) -> Result<u64, CallError> {
+        Ok(self.run_in_steps(Action::Discard { queued: true }, queue, positions).await?.messages)
     }
 
     /// Sends one request. Returns the number of messages handled and, if the node stopped early, the unprocessed part
@@ -87,31 +79,21 @@ impl Client {
     async fn run_step(
         &self,
         action: Action,
-        subscription: &str,
+        queue: &str,
         ranges: Vec<DeadLetterRange>,
     ) -> Result<(u64, Option<DeadLetterRange>), CallError> {
-        let (namespace, subscription) = self.full_name(subscription);
+        let (namespace, queue) = self.full_name(queue);
         match action {
             Action::Redrive { to_origin } => {
-                let request = RedriveDeadLettersRequest {
-                    namespace,
-                    subscription,
-                    ranges,
-                    to_origin,
-                    ..Default::default()
-                };
+                let request =
+                    RedriveDeadLettersRequest { namespace, queue, ranges, to_origin, ..Default::default() };
                 let done =
                     self.change(request, async |node, r| node.admin().redrive_dead_letters(r).await).await?;
                 Ok((done.messages, done.remaining))
             }
             Action::Discard { queued } => {
-                let request = DiscardDeadLettersRequest {
-                    namespace,
-                    subscription,
-                    ranges,
-                    queued,
-                    ..Default::default()
-                };
+                let request =
+                    DiscardDeadLettersRequest { namespace, queue, ranges, queued, ..Default::default() };
                 let done =
                     self.change(request, async |node, r| node.admin().discard_dead_letters(r).await).await?;
                 Ok((done.messages, done.remaining))
@@ -123,7 +105,7 @@ impl Client {
     async fn run_in_steps(
         &self,
         action: Action,
-        subscription: &str,
+        queue: &str,
         ranges: &[DeadLetterRange],
     ) -> Result<RedriveResult, CallError> {
         let mut result = RedriveResult::default();
@@ -131,7 +113,7 @@ impl Client {
         for client in clients {
             let mut next = Some(ranges.to_vec());
             while let Some(ranges) = next.take() {
-                match client.run_step(action, subscription, ranges.clone()).await {
+                match client.run_step(action, queue, ranges.clone()).await {
                     Ok((messages, rest)) => {
                         result.messages += messages;
                         next = rest.map(|rest| remaining_ranges(ranges, rest));

@@ -120,7 +120,7 @@ pub enum RequestError {
 /// Why a consumer could not attach or has ended, or why one delivery is unusable.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ConsumeError {
-    /// The cluster refused the consumer, for example because the subscription does not exist. This ends the consumer.
+    /// The cluster refused the consumer, for example because the queue does not exist. This ends the consumer.
     #[error("{0}")]
     Refused(Refusal),
     /// The first attach timed out.
@@ -132,10 +132,30 @@ pub enum ConsumeError {
         last: Refusal,
     },
     /// A node delivered bytes that are not a valid message. The consumer continues with the next message.
-    #[error("the message at position {position} of the subscription is malformed; it stays unsettled")]
+    #[error("the message at position {position} of the queue is malformed; it stays unsettled")]
     Malformed {
-        /// Position of the message in the subscription.
+        /// Position of the message in the queue.
         position: u64,
+    },
+}
+
+/// Why a move could not start, or has stopped early.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum MoveError {
+    /// The source or the destination does not allow the move.
+    #[error(transparent)]
+    Call(#[from] CallError),
+    /// The source could not be consumed.
+    #[error(transparent)]
+    Consume(#[from] ConsumeError),
+    /// The destination refused a message, or a commit got no answer.
+    #[error(transparent)]
+    Publish(#[from] PublishError),
+    /// The source is not known to be empty, but delivers nothing.
+    #[error("the queue delivered no message for {}", format_duration(*.after))]
+    Stalled {
+        /// [`crate::MoveOptions::idle`].
+        after: Duration,
     },
 }
 

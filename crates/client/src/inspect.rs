@@ -1,5 +1,5 @@
-//! Inspects messages without consuming them: [`Client::peek`] lists a subscription's unsettled messages, and
-//! [`Client::trace`] finds one message in all subscriptions.
+//! Inspects messages without consuming them: [`Client::peek`] lists a queue's unsettled messages, and
+//! [`Client::trace`] finds one message in all queues.
 
 use crate::client::Client;
 use crate::error::CallError;
@@ -29,10 +29,10 @@ pub struct PeekPage {
     pub next_position: Option<u64>,
 }
 
-/// An unsettled message or a dead letter of a subscription.
+/// An unsettled message or a dead letter of a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeekedMessage {
-    /// Position in the subscription. For a dead letter, its dead-letter number.
+    /// Position in the queue. For a dead letter, its dead-letter number.
     pub position: u64,
     /// The topic that the message belongs to.
     pub topic: String,
@@ -81,45 +81,45 @@ pub enum PeekedState {
 /// The result of [`Client::trace`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MessageTrace {
-    /// The message. `None` if it is no longer retained, which implies that all subscriptions have settled it.
+    /// The message. `None` if it is no longer retained, which implies that all queues have settled it.
     pub message: Option<StoredMessage>,
     /// ID of the Raft group that stores the message. 0 if the message is no longer retained.
     pub group: u64,
     /// Index of the log entry that contains the message. 0 if the message is no longer retained.
     pub index: u64,
-    /// Subscriptions that are bound to the topic or that have or had the message, sorted by name.
+    /// Queues that are bound to the topic or that have or had the message, sorted by name.
     pub routes: Vec<TraceRoute>,
     /// Start of the responding node's settlement history, by the shard's clock. Earlier settlements may be missing.
     pub history_since: Millis,
 }
 
-/// The state of a traced message in one subscription.
+/// The state of a traced message in one queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TraceRoute {
-    /// Name of the subscription.
-    pub subscription: String,
-    /// The subscription's current filters that match the message.
+    /// Name of the queue.
+    pub queue: String,
+    /// The queue's current filters that match the message.
     pub filters: Vec<String>,
-    /// Summary of the message's state in this subscription.
+    /// Summary of the message's state in this queue.
     pub outcome: v1::TraceOutcome,
     /// Position, attempts and state of each unsettled copy of the message.
     pub statuses: Vec<(u64, u32, PeekedState)>,
-    /// The subscription is backfilling from the topic and has yet to reach the message, possibly for a second time.
+    /// The queue is backfilling from the topic and has yet to reach the message, possibly for a second time.
     pub backfill_pending: bool,
-    /// How the message left the subscription, oldest first. Limited to the history that the node retains.
+    /// How the message left the queue, oldest first. Limited to the history that the node retains.
     pub history: Vec<v1::FinishRecord>,
 }
 
 impl Client {
-    /// Lists the unsettled messages of a subscription without leasing them. Each shard has its own positions, so select
+    /// Lists the unsettled messages of a queue without leasing them. Each shard has its own positions, so select
     /// one with [`Client::on_shard`] if the namespace has several.
     ///
     /// # Errors
-    /// [`CallError`]: `SUBSCRIPTION_NOT_FOUND`, `INVALID_ARGUMENT`, or no answer.
-    pub async fn peek(&self, subscription: &str, options: PeekOptions) -> Result<PeekPage, CallError> {
+    /// [`CallError`]: `QUEUE_NOT_FOUND`, `INVALID_ARGUMENT`, or no answer.
+    pub async fn peek(&self, queue: &str, options: PeekOptions) -> Result<PeekPage, CallError> {
         let request = v1::PeekRequest {
             namespace: self.namespace_name(),
-            subscription: subscription.to_owned(),
+            queue: queue.to_owned(),
             position: options.position,
             limit: options.limit,
             states: options.states.iter().map(|state| (*state).into()).collect(),
@@ -139,7 +139,7 @@ impl Client {
         Ok(PeekPage { messages, next_position: response.next_position })
     }
 
-    /// Returns the state of one message in every subscription. For a settled message, it includes the outcome if the
+    /// Returns the state of one message in every queue. For a settled message, it includes the outcome if the
     /// node's history still has it. If the topic is spread by key, select the message's shard with
     /// [`Client::on_shard`].
     ///
@@ -158,7 +158,7 @@ impl Client {
         let route = |route: v1::TraceRoute| TraceRoute {
             outcome: route.outcome(),
             statuses: route.statuses.iter().map(|p| (p.position, p.attempts, state_of(p))).collect(),
-            subscription: route.subscription,
+            queue: route.queue,
             filters: route.filters,
             backfill_pending: route.backfill_pending,
             history: route.history,

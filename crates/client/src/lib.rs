@@ -6,7 +6,7 @@
 //!
 //! let client = Client::connect(&["127.0.0.1:7411", "127.0.0.1:7412"], ClientOptions::default()).await?;
 //! client.create_topic("orders", Default::default()).await?;
-//! client.create_subscription("packing", Default::default(), &[("orders", "*.paid")]).await?;
+//! client.create_queue("packing", Default::default(), &[("orders", "*.paid")]).await?;
 //!
 //! let publisher = client.publisher(PublisherOptions::default());
 //! let receipt = publisher.publish("orders", Message::new("hello").subject("7.paid")).await?;
@@ -47,6 +47,7 @@ mod consumer;
 mod credentials;
 mod dead_letters;
 mod definitions;
+mod destination;
 mod entropy;
 mod error;
 #[cfg(test)]
@@ -56,6 +57,8 @@ mod layout;
 mod liveness;
 mod login;
 mod message;
+mod message_content;
+mod moving;
 mod nodes;
 mod options;
 mod publisher;
@@ -66,8 +69,10 @@ mod readme;
 mod requester;
 mod routing;
 mod settings;
+mod topic_contents;
 mod transport;
 mod users;
+mod virtual_hosts;
 
 pub use backup::{
     BackupError, BackupItem, BackupReader, BackupSource, BackupWriter, FormatError, NamespaceSummary,
@@ -80,12 +85,16 @@ pub use commit::Commit;
 pub use consumer::{Attachment, Consumer, Delivery, SettleFuture};
 pub use credentials::{Credentials, CredentialsError};
 pub use dead_letters::RedriveResult;
+pub use destination::Destination;
 pub use entropy::OsEntropy;
-pub use error::{CallError, ConnectError, ConsumeError, PublishError, RequestError, SettleError};
+pub use error::{CallError, ConnectError, ConsumeError, MoveError, PublishError, RequestError, SettleError};
 pub use inspect::{MessageTrace, PeekOptions, PeekPage, PeekedMessage, PeekedState, TraceRoute};
 pub use message::{Message, Receipt};
+pub use message_content::Death;
+pub use moving::{MoveOptions, MoveOutcome, Mover, TopicTtls};
 pub use options::{ClientOptions, ConsumerOptions, ProducerOptions, PublisherOptions, SeekTo, Start};
 pub use publisher::{BatchConfirmation, CommitConfirmation, Confirmation, Producer, Publisher, Sequenced};
+pub use quorate_types::message::Properties;
 pub use quorate_types::{
     Entropy, GroupId, Kind, LogId, Millis, NodeId, Reason, Refusal, Shards, ShardsError, TraceParent,
     TraceParentError,
@@ -97,4 +106,5 @@ pub use quorate_wire::{
 };
 pub use reader::{ReadFrom, ReadOptions, Reader, StoredMessage};
 pub use routing::Headers;
-pub use settings::{ConfigureMode, Setting, SettingTable, SubscriptionSettings, TopicSettings, ValueForm};
+pub use settings::{ConfigureMode, QueueSettings, Setting, SettingTable, TopicSettings, ValueForm};
+pub use topic_contents::TopicContents;

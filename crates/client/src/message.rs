@@ -25,7 +25,7 @@ pub struct Message {
     pub deliver_at: Millis,
     /// Delay between storing and delivering the message. If `deliver_at` is set too, the later time applies.
     pub delay: Duration,
-    /// Priority from 0 to 255. Subscriptions with priorities deliver higher ones first.
+    /// Priority from 0 to 255. Queues with priorities deliver higher ones first.
     pub priority: u8,
     /// The encoded properties of a message that an AMQP client published. Empty for other messages.
     ///
@@ -80,7 +80,7 @@ impl Message {
         Self { message_id: id.into(), ..self }
     }
 
-    /// Sets the time to live: the message expires if it waits this long in a subscription.
+    /// Sets the time to live: the message expires if it waits this long in a queue.
     #[must_use]
     pub fn ttl(self, ttl: Duration) -> Self {
         Self { ttl, ..self }
@@ -159,15 +159,15 @@ impl From<v1::Message> for Message {
     }
 }
 
-/// Confirms that messages are synced to disk on a majority of nodes and routed to every matching subscription.
+/// Confirms that messages are synced to disk on a majority of nodes and routed to every matching queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Receipt {
     /// Offset of the (first) message in its topic.
     pub offset: u64,
     /// Number of messages that this receipt confirms. Their offsets are consecutive.
     pub count: u32,
-    /// Number of subscriptions that received at least one of the messages that were stored together with these. A
-    /// subscription that filters by headers or is backfilling receives them later, and is not counted.
+    /// Number of queues that received at least one of the messages that were stored together with these. A
+    /// queue that filters by headers or is backfilling receives them later, and is not counted.
     pub routed: u32,
     /// The Raft group that stores the messages.
     pub group: GroupId,

@@ -11,7 +11,7 @@ use std::time::Duration;
 /// Options of a [`crate::Client`].
 #[derive(Clone)]
 pub struct ClientOptions {
-    /// The namespace of all topics and subscriptions that the client names. Default `default`.
+    /// The namespace of all topics and queues that the client names. Default `default`.
     pub namespace: String,
     /// The name under which operators see this client's connections and consumers, such as `billing-7f9c`. It is cut to
     /// 255 characters, and any that are not ASCII become `?`. Default: empty.
@@ -73,7 +73,7 @@ impl fmt::Debug for ClientOptions {
     }
 }
 
-/// Where a new binding starts. If the subscription is already bound to the topic, a different binding to that topic
+/// Where a new binding starts. If the queue is already bound to the topic, a different binding to that topic
 /// must use `Latest`, or it fails with `BINDING_EXISTS`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Start {
@@ -100,26 +100,26 @@ impl Start {
     }
 }
 
-/// The target of [`crate::Client::seek_subscription`].
+/// The target of [`crate::Client::seek_queue`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum SeekTo {
-    /// The end of each topic: the subscription receives only new messages.
+    /// The end of each topic: the queue receives only new messages.
     #[default]
     Latest,
     /// The oldest retained message of each topic.
     Earliest,
-    /// The first retained message at or after this offset. The subscription must be bound to exactly one topic. If the
+    /// The first retained message at or after this offset. The queue must be bound to exactly one topic. If the
     /// namespace has several shards, select one with [`crate::Client::on_shard`].
     Offset(u64),
     /// The first retained message of each topic that was stored at or after this time.
     Time(Millis),
-    /// The progress that was saved under this name by [`crate::Client::mark_subscription`].
+    /// The progress that was saved under this name by [`crate::Client::mark_queue`].
     Mark(String),
 }
 
 impl SeekTo {
-    pub(crate) fn into_proto(self) -> Option<v1::seek_subscription_request::To> {
-        use v1::seek_subscription_request::To;
+    pub(crate) fn into_proto(self) -> Option<v1::seek_queue_request::To> {
+        use v1::seek_queue_request::To;
         Some(match self {
             Self::Latest => return None,
             Self::Earliest => To::TimeMs(0),
@@ -147,7 +147,7 @@ pub struct PublisherOptions {
     /// Connect to the shard's leader if it is one of the configured nodes, which saves one network hop. If false,
     /// publishers spread over all nodes. Default true.
     pub prefer_leader: bool,
-    /// Refuse messages that match no subscription with `UNROUTABLE`. A message that is published alone fails alone. In
+    /// Refuse messages that match no queue with `UNROUTABLE`. A message that is published alone fails alone. In
     /// a batch, the messages that share its confirmation fail with it. A commit fails as a whole. Default false.
     pub mandatory: bool,
 }
@@ -179,7 +179,7 @@ pub struct ProducerOptions {
     pub expiry: Duration,
     /// Connect to the shard's leader. See [`PublisherOptions::prefer_leader`]. Default true.
     pub prefer_leader: bool,
-    /// Refuse a request with `UNROUTABLE` if one of its messages matches no subscription. Default false.
+    /// Refuse a request with `UNROUTABLE` if one of its messages matches no queue. Default false.
     pub mandatory: bool,
 }
 
@@ -196,7 +196,7 @@ impl Default for ProducerOptions {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerOptions {
     /// Maximum number of unsettled messages that the consumer can hold: 1 to 65,535. Throughput is at most the credit
-    /// divided by the time to process and settle one message. Default 1,000. A subscription on several shards
+    /// divided by the time to process and settle one message. Default 1,000. A queue on several shards
     /// gets a credit of at least 1 on each, so the total can be higher.
     pub credit: u32,
     /// Limit on the total size of messages that have arrived and that the application has not taken yet.
@@ -207,8 +207,8 @@ pub struct ConsumerOptions {
     /// delivered like any other. Network buffers and the allocator add overhead: with the default and messages of 1 MB,
     /// a process uses about 150 MB.
     pub prefetch_bytes: usize,
-    /// Consumers with a higher priority are served first. In a shared subscription, messages go to the consumers of the
-    /// highest priority that have credit. In a failover subscription, the consumer with the highest priority is active.
+    /// Consumers with a higher priority are served first. In a shared queue, messages go to the consumers of the
+    /// highest priority that have credit. In a failover queue, the consumer with the highest priority is active.
     /// Default 0.
     pub priority: i32,
     /// Maximum number of messages to deliver from each shard. The consumer ends when they are settled. No further
@@ -221,11 +221,21 @@ pub struct ConsumerOptions {
     ///
     /// If the process crashes, its messages are redelivered only after that timeout. Default `false`.
     pub keep_leases: bool,
+    /// Whether the consumer moves messages with commits, as a [`crate::Mover`] does. Its deliveries then use up no attempt, and a
+    /// full destination refuses a commit instead of evicting messages. Default `false`.
+    pub is_mover: bool,
 }
 
 impl Default for ConsumerOptions {
     fn default() -> Self {
-        Self { credit: 1_000, prefetch_bytes: 32 << 20, priority: 0, messages_max: 0, keep_leases: false }
+        Self {
+            credit: 1_000,
+            prefetch_bytes: 32 << 20,
+            priority: 0,
+            messages_max: 0,
+            keep_leases: false,
+            is_mover: false,
+        }
     }
 }
 

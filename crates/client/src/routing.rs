@@ -38,10 +38,10 @@ impl Headers {
 }
 
 impl Client {
-    /// Binds a subscription to the messages from `start` on that match both the filter and the headers. Succeeds if the
+    /// Binds a queue to the messages from `start` on that match both the filter and the headers. Succeeds if the
     /// binding already exists.
     ///
-    /// The subscription receives the topic's messages one log entry later than without a header filter, because the
+    /// The queue receives the topic's messages one log entry later than without a header filter, because the
     /// leader checks the headers after a message is stored.
     ///
     /// # Errors
@@ -49,26 +49,26 @@ impl Client {
     pub async fn bind_headers(
         &self,
         topic: &str,
-        subscription: &str,
+        queue: &str,
         (filter, headers): (&str, &Headers),
         start: Start,
     ) -> Result<(), CallError> {
         let headers = Some(headers.0.clone());
-        self.add_binding(v1::Binding { headers, ..binding(topic, subscription, filter) }, start).await
+        self.add_binding(v1::Binding { headers, ..binding(topic, queue, filter) }, start).await
     }
 
-    /// Removes a binding that filters by headers. Messages that were already routed stay in the subscription.
+    /// Removes a binding that filters by headers. Messages that were already routed stay in the queue.
     ///
     /// # Errors
     /// [`CallError`]: as [`Client::unbind`].
     pub async fn unbind_headers(
         &self,
         topic: &str,
-        subscription: &str,
+        queue: &str,
         (filter, headers): (&str, &Headers),
     ) -> Result<(), CallError> {
         let headers = Some(headers.0.clone());
-        self.remove_binding(v1::Binding { headers, ..binding(topic, subscription, filter) }).await
+        self.remove_binding(v1::Binding { headers, ..binding(topic, queue, filter) }).await
     }
 
     /// Forwards matching messages from one topic to another, from now on. Succeeds if the binding already exists.

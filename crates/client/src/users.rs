@@ -26,9 +26,28 @@ impl Client {
         password: Option<&str>,
         roles: &[String],
     ) -> Result<(), CallError> {
+        self.create_user_with_tags(user, password, roles, &[]).await
+    }
+
+    /// Like [`Client::create_user`], for a user with RabbitMQ tags such as `administrator`.
+    ///
+    /// # Errors
+    /// As for [`Client::create_user`].
+    pub async fn create_user_with_tags(
+        &self,
+        user: &str,
+        password: Option<&str>,
+        roles: &[String],
+        tags: &[String],
+    ) -> Result<(), CallError> {
         let client = self.for_password(password)?;
-        let (user, password) = (user.to_owned(), password.map(str::to_owned));
-        let request = v1::CreateUserRequest { user, roles: roles.to_vec(), password };
+        let request = v1::CreateUserRequest {
+            user: user.to_owned(),
+            roles: roles.to_vec(),
+            password: password.map(str::to_owned),
+            tags: tags.to_vec(),
+        };
+
         client.call(request, async |node, r| node.access().create_user(r).await).await.map(drop)
     }
 
@@ -37,11 +56,10 @@ impl Client {
     /// # Errors
     /// [`CallError`]: `USER_NOT_FOUND`, `INVALID_ARGUMENT`, `PERMISSION_DENIED`, or no answer.
     pub async fn change_password(&self, user: &str, password: Option<&str>) -> Result<(), CallError> {
-        let client = self.for_password(password)?;
         let (remove_password, password) = (password.is_none(), password.map(str::to_owned));
         let request =
             v1::UpdateUserRequest { user: user.to_owned(), password, remove_password, ..Default::default() };
-        client.update_user(request).await
+        self.update_user(request).await
     }
 
     /// Replaces all roles of a user.
@@ -64,6 +82,16 @@ impl Client {
         self.update_user(request).await
     }
 
+    /// Replaces a user's personal grants in one namespace with RabbitMQ's three patterns.
+    ///
+    /// # Errors
+    /// [`CallError`]: `USER_NOT_FOUND`, `NAMESPACE_NOT_FOUND`, `INVALID_ARGUMENT`, `PERMISSION_DENIED`, or no answer.
+    pub async fn set_permissions(&self, user: &str, permissions: v1::Permissions) -> Result<(), CallError> {
+        let permissions = Some(permissions);
+        let request = v1::UpdateUserRequest { user: user.to_owned(), permissions, ..Default::default() };
+        self.update_user(request).await
+    }
+
     /// Removes a user's personal grants in these namespaces, if it has any. The user keeps its roles and tags.
     ///
     /// # Errors
@@ -75,8 +103,13 @@ impl Client {
         self.update_user(request).await
     }
 
-    async fn update_user(&self, request: v1::UpdateUserRequest) -> Result<(), CallError> {
-        self.call(request, async |node, r| node.access().update_user(r).await).await.map(drop)
+    /// Makes several changes to a user at once.
+    ///
+    /// # Errors
+    /// [`CallError`]: `USER_NOT_FOUND`, `ROLE_NOT_FOUND`, `INVALID_ARGUMENT`, `PERMISSION_DENIED`, or no answer.
+    pub async fn update_user(&self, request: v1::UpdateUserRequest) -> Result<(), CallError> {
+        let client = self.for_password(request.password.as_deref())?;
+        client.call(request, async |node, r| node.access().update_user(r).await).await.map(drop)
     }
 
     /// Deletes a user.

@@ -20,7 +20,7 @@ pub struct ConsensusOptions {
     pub checkpoint_interval: Duration,
     /// Bytes of applied log that trigger a checkpoint. Roughly limits the replay after a restart. Default 16 MiB.
     pub checkpoint_bytes: u64,
-    /// Changed rows that trigger a checkpoint. Default 16,384. An active topic with one subscription changes four rows,
+    /// Changed rows that trigger a checkpoint. Default 16,384. An active topic with one queue changes four rows,
     /// however many messages it receives. A checkpoint is already due at 512 rows and 256 KiB of log, unless the previous one was
     /// too recent.
     pub checkpoint_rows: usize,

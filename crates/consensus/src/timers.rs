@@ -120,6 +120,8 @@ enum RaftStopped {
 
 impl Timers {
     async fn run(mut self) -> Result<(), RaftStopped> {
+        self.resolve_first_election().await?;
+
         let (mut previous, mut since) = (Leadership::default(), Instant::now());
         loop {
             let current = self.leadership.borrow_and_update().clone();
@@ -132,6 +134,20 @@ impl Timers {
                 (false, None) => self.campaign_after_timeout(current.leader).await?,
             }
         }
+    }
+
+    /// The voters of a new group all campaign when they start, so their vote is usually split. Without an early second round, each
+    /// new namespace would wait for an election timeout.
+    async fn resolve_first_election(&mut self) -> Result<(), RaftStopped> {
+        let is_new = self.group.replica().storage.last().is_some_and(|last| last.index == 0);
+        if !is_new || self.is_replaced_within(VOTER_STAGGER / 4, None).await? {
+            return Ok(());
+        }
+
+        if self.wait_for_turn(self.voters_ahead_by_id(None), None).await? {
+            self.group.raft().trigger().elect(true).await?;
+        }
+        Ok(())
     }
 
     /// Triggers the heartbeats that [`crate::heartbeats`] asks for, until leadership changes.

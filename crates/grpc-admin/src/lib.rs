@@ -1,5 +1,6 @@
 //! The gRPC services that move no messages. They are apart from the other services, so that a release build need not optimise them.
 
+mod declarations;
 mod health;
 mod services;
 

@@ -1,18 +1,23 @@
 //! Passes each administrative call to the broker, which checks its permissions.
 
+use crate::declarations;
+use quorate_amqp_server::AmqpServer;
 use quorate_broker::Broker;
-use quorate_grpc::service;
-use quorate_wire::CLIENT_BYTES_MAX;
+use quorate_grpc::{RpcResult, admin, service};
 use quorate_wire::v1::access_server::{Access, AccessServer};
 use quorate_wire::v1::admin_server::{Admin, AdminServer};
 use quorate_wire::v1::cluster_server::{Cluster, ClusterServer};
 use quorate_wire::v1::definitions_server::{Definitions, DefinitionsServer};
 use quorate_wire::v1::quotas_server::{Quotas, QuotasServer};
+use quorate_wire::v1::virtual_hosts_server::{VirtualHosts, VirtualHostsServer};
+use quorate_wire::{CLIENT_BYTES_MAX, status_of, v1};
+use std::sync::Arc;
 use tonic::service::Routes;
+use tonic::{Request, Response};
 
 /// The administrative services of a node.
-pub fn routes(broker: &Broker) -> Routes {
-    let services = Services { broker: broker.clone() };
+pub fn routes(broker: &Broker, amqp: Arc<AmqpServer>) -> Routes {
+    let services = Services { broker: broker.clone(), amqp };
 
     Routes::default()
         .add_service(AdminServer::new(services.clone()).max_decoding_message_size(CLIENT_BYTES_MAX))
@@ -20,11 +25,13 @@ pub fn routes(broker: &Broker) -> Routes {
         .add_service(ClusterServer::new(services.clone()).max_decoding_message_size(CLIENT_BYTES_MAX))
         .add_service(DefinitionsServer::new(services.clone()).max_decoding_message_size(CLIENT_BYTES_MAX))
         .add_service(QuotasServer::new(services.clone()).max_decoding_message_size(CLIENT_BYTES_MAX))
+        .add_service(VirtualHostsServer::new(services).max_decoding_message_size(CLIENT_BYTES_MAX))
 }
 
 #[derive(Clone)]
 struct Services {
     broker: Broker,
+    amqp: Arc<AmqpServer>,
 }
 
 service! {
@@ -39,19 +46,19 @@ service! {
     delete_topic(DeleteTopicRequest) -> DeleteTopicResponse;
     describe_topic(DescribeTopicRequest) -> DescribeTopicResponse | TopicNotFound;
     list_topics(ListTopicsRequest) -> ListTopicsResponse;
-    create_subscription(CreateSubscriptionRequest) -> CreateSubscriptionResponse;
-    configure_subscription(ConfigureSubscriptionRequest) -> ConfigureSubscriptionResponse;
-    delete_subscription(DeleteSubscriptionRequest) -> DeleteSubscriptionResponse;
-    describe_subscription(DescribeSubscriptionRequest) -> DescribeSubscriptionResponse | SubscriptionNotFound;
-    list_subscriptions(ListSubscriptionsRequest) -> ListSubscriptionsResponse;
-    purge_subscription(PurgeSubscriptionRequest) -> PurgeSubscriptionResponse;
-    pause_subscription(PauseSubscriptionRequest) -> PauseSubscriptionResponse;
-    resume_subscription(ResumeSubscriptionRequest) -> ResumeSubscriptionResponse;
+    create_queue(CreateQueueRequest) -> CreateQueueResponse;
+    configure_queue(ConfigureQueueRequest) -> ConfigureQueueResponse;
+    delete_queue(DeleteQueueRequest) -> DeleteQueueResponse;
+    describe_queue(DescribeQueueRequest) -> DescribeQueueResponse | QueueNotFound;
+    list_queues(ListQueuesRequest) -> ListQueuesResponse;
+    purge_queue(PurgeQueueRequest) -> PurgeQueueResponse;
+    pause_queue(PauseQueueRequest) -> PauseQueueResponse;
+    resume_queue(ResumeQueueRequest) -> ResumeQueueResponse;
     redrive_dead_letters(RedriveDeadLettersRequest) -> RedriveDeadLettersResponse;
     discard_dead_letters(DiscardDeadLettersRequest) -> DiscardDeadLettersResponse;
     cancel_scheduled(CancelScheduledRequest) -> CancelScheduledResponse;
-    seek_subscription(SeekSubscriptionRequest) -> SeekSubscriptionResponse;
-    mark_subscription(MarkSubscriptionRequest) -> MarkSubscriptionResponse;
+    seek_queue(SeekQueueRequest) -> SeekQueueResponse;
+    mark_queue(MarkQueueRequest) -> MarkQueueResponse;
     delete_mark(DeleteMarkRequest) -> DeleteMarkResponse;
     list_producers(ListProducersRequest) -> ListProducersResponse;
     describe_producer(DescribeProducerRequest) -> DescribeProducerResponse | ProducerNotFound;
@@ -104,4 +111,36 @@ service! {
     put(PutQuotaRequest) -> PutQuotaResponse = put_quota;
     delete(DeleteQuotaRequest) -> DeleteQuotaResponse = delete_quota;
     list(ListQuotasRequest) -> ListQuotasResponse = list_quotas;
+}
+
+service! {
+    impl VirtualHosts for Services {
+        // The AMQP connection of these two calls has already logged and counted its errors.
+        async fn declare_queue(
+            &self,
+            request: Request<v1::DeclareQueueRequest>,
+        ) -> RpcResult<v1::DeclareQueueResponse> {
+            let admin = admin(&self.broker, &request)?;
+            let result = declarations::declare_queue(&self.amqp, &admin, request.get_ref()).await;
+
+            result.map(Response::new).map_err(|refusal| status_of(&refusal))
+        }
+
+        async fn declare_exchange(
+            &self,
+            request: Request<v1::DeclareExchangeRequest>,
+        ) -> RpcResult<v1::DeclareExchangeResponse> {
+            let admin = admin(&self.broker, &request)?;
+            let result = declarations::declare_exchange(&self.amqp, &admin, request.get_ref()).await;
+
+            result.map(Response::new).map_err(|refusal| status_of(&refusal))
+        }
+    }
+
+    list_virtual_hosts(ListVirtualHostsRequest) -> ListVirtualHostsResponse;
+    search(SearchRequest) -> SearchResponse;
+    put_virtual_host(PutVirtualHostRequest) -> PutVirtualHostResponse;
+    describe_virtual_host(DescribeVirtualHostRequest) -> DescribeVirtualHostResponse;
+    delete_virtual_host(DeleteVirtualHostRequest) -> DeleteVirtualHostResponse = remove_virtual_host;
+    change_policy(ChangePolicyRequest) -> ChangePolicyResponse = edit_policy;
 }

@@ -1,4 +1,4 @@
-//! Benchmarks of applying a log entry that publishes, grants or acks 1,000 messages: with few and many subscriptions,
+//! Benchmarks of applying a log entry that publishes, grants or acks 1,000 messages: with few and many queues,
 //! and with backlogs of up to a million messages.
 
 mod support;
@@ -25,40 +25,40 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// One topic whose messages go to all subscriptions, each of which has a consumer with ample credit.
-    fn fanned_out(subscriptions: usize) -> Self {
+    /// One topic whose messages go to all queues, each of which has a consumer with ample credit.
+    fn fanned_out(queues: usize) -> Self {
         let mut world = BenchShard::new();
         let topic = world.topic("t");
-        for number in 0..subscriptions {
-            let subscription = world.subscription(number);
-            world.bind(&topic, &subscription, "#");
-            world.attach(&subscription, CREDIT);
+        for number in 0..queues {
+            let queue = world.queue(number);
+            world.bind(&topic, &queue, "#");
+            world.attach(&queue, CREDIT);
         }
         Self { world, topics: vec![topic], single_operation: false }
     }
 
-    /// As many topics as messages, without subscriptions.
+    /// As many topics as messages, without queues.
     fn many_topics(single_operation: bool) -> Self {
         let mut world = BenchShard::new();
         let topics = (0..MESSAGES).map(|number| world.topic(&format!("topic.{number}"))).collect();
         Self { world, topics, single_operation }
     }
 
-    /// One subscription with `backlog` ready messages, whose consumer holds one entry's worth. The consumer is granted
+    /// One queue with `backlog` ready messages, whose consumer holds one entry's worth. The consumer is granted
     /// as many messages as it acks, so the backlog stays constant. With one topic the backlog is one run; with two
     /// alternating topics, each message is a separate run.
     fn with_backlog(topics: usize, backlog: u32) -> Self {
         let mut world = BenchShard::new();
-        let subscription = world.subscription(0);
+        let queue = world.queue(0);
         let topics: Vec<TopicName> = (0..topics).map(|number| world.topic(&format!("t{number}"))).collect();
         for topic in &topics {
-            world.bind(topic, &subscription, "#");
+            world.bind(topic, &queue, "#");
         }
         let mut fixture = Self { world, topics, single_operation: false };
         for _ in 0..backlog / MESSAGES + 1 {
             fixture.publish();
         }
-        fixture.world.attach(&subscription, MESSAGES);
+        fixture.world.attach(&queue, MESSAGES);
         fixture
     }
 
@@ -122,12 +122,12 @@ fn bench_ack(
     });
 }
 
-/// Publishing, by number of subscriptions. Throughput counts published messages.
+/// Publishing, by number of queues. Throughput counts published messages.
 fn publishing(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("apply");
-    for subscriptions in [0, 1, 5, 50] {
-        let fixture = lazily(|| Fixture::fanned_out(subscriptions));
-        bench_publish(&mut group, BenchmarkId::new("publish", subscriptions), &fixture);
+    for queues in [0, 1, 5, 50] {
+        let fixture = lazily(|| Fixture::fanned_out(queues));
+        bench_publish(&mut group, BenchmarkId::new("publish", queues), &fixture);
     }
     group.finish();
 }
@@ -142,13 +142,13 @@ fn publishing_to_many_topics(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// Acking, by number of subscriptions. Throughput counts each message once per subscription.
+/// Acking, by number of queues. Throughput counts each message once per queue.
 fn acking(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("apply");
     for (how, name) in [(Ack::Ranges, "ack in ranges"), (Ack::Each, "ack one by one")] {
-        for subscriptions in [1, 5, 50] {
-            let fixture = lazily(|| Fixture::fanned_out(subscriptions));
-            bench_ack(&mut group, BenchmarkId::new(name, subscriptions), &fixture, how, subscriptions as u64);
+        for queues in [1, 5, 50] {
+            let fixture = lazily(|| Fixture::fanned_out(queues));
+            bench_ack(&mut group, BenchmarkId::new(name, queues), &fixture, how, queues as u64);
         }
     }
     group.finish();

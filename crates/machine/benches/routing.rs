@@ -1,4 +1,4 @@
-//! Benchmarks of routing messages to subscriptions, by the number and kind of bindings.
+//! Benchmarks of routing messages to queues, by the number and kind of bindings.
 #![allow(clippy::unwrap_used, reason = "a bench fails by panicking")]
 
 mod support;
@@ -12,7 +12,7 @@ use support::{BenchShard, publish};
 /// Messages per log entry, each with its own subject. Enough to make the fixed cost of an entry negligible.
 const SUBJECTS: usize = 100;
 const BODY: &[u8] = b"0123456789abcdef";
-/// Bindings per subscription. Larger benchmarks add subscriptions.
+/// Bindings per queue. Larger benchmarks add queues.
 const BINDINGS: usize = 100;
 const CREDIT: u32 = 10_000;
 
@@ -34,11 +34,11 @@ fn world(bindings: usize, pattern: Pattern) -> BenchShard {
     let mut world = BenchShard::new();
     let topic = world.topic("t");
     for first in (0..bindings).step_by(BINDINGS) {
-        let subscription = world.subscription(first);
+        let queue = world.queue(first);
         for number in first..bindings.min(first + BINDINGS) {
-            world.bind(&topic, &subscription, &pattern(number));
+            world.bind(&topic, &queue, &pattern(number));
         }
-        world.attach(&subscription, CREDIT);
+        world.attach(&queue, CREDIT);
     }
     world
 }

@@ -10,7 +10,7 @@ use crate::op::applied::{Deliver, Effect, LeaseRun};
 use crate::rows::RowKey;
 use crate::rows::dirty::DirtyRows;
 use bytes::Bytes;
-use quorate_types::{ConsumerId, Limits, LogId, Millis, NodeId, SubscriptionId, TopicId};
+use quorate_types::{ConsumerId, Limits, LogId, Millis, NodeId, QueueId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Cost in steps of ending or extending a lease in a settlement.
@@ -43,12 +43,12 @@ pub(crate) struct Context {
     pub(crate) effects: Vec<Effect>,
     /// The encoded replies so far, concatenated. They are encoded once for both the reply cache and the hash chain.
     pub(crate) replies: Vec<u8>,
-    /// Messages that left subscriptions permanently. Consecutive messages with the same outcome are joined.
+    /// Messages that left queues permanently. Consecutive messages with the same outcome are joined.
     pub(crate) finished: Vec<FinishedRun>,
-    /// Subscriptions that changed. At the end of the entry their ready messages are leased to consumers.
-    pub(crate) changed_subscriptions: BTreeSet<SubscriptionId>,
-    /// Subscriptions that only earlier operations of this entry have changed, if the shard has a backlog limit.
-    pub(crate) changed_earlier: BTreeSet<SubscriptionId>,
+    /// Queues that changed. At the end of the entry their ready messages are leased to consumers.
+    pub(crate) changed_queues: BTreeSet<QueueId>,
+    /// Queues that only earlier operations of this entry have changed, if the shard has a backlog limit.
+    pub(crate) changed_earlier: BTreeSet<QueueId>,
     /// Topics that changed. At the end of the entry retention is applied to them.
     pub(crate) changed_topics: BTreeSet<TopicId>,
     /// Topic, first offset and log index of blocks whose record in the compaction index may need an update.
@@ -73,6 +73,8 @@ pub(crate) struct Context {
     steps: u64,
     /// The value of `steps` when the current operation began.
     steps_before: u64,
+    /// Whether [`Limits::steps_max`] applies to the current operation.
+    pub(crate) has_step_limit: bool,
     /// Runs that this entry has leased (granted) to each consumer, in the order of the grants.
     deliveries: BTreeMap<ConsumerId, (NodeId, Vec<LeaseRun>)>,
 }
@@ -96,6 +98,7 @@ impl Context {
                 limits.credit_max.saturating_mul(FULL_CONSUMERS_PER_ENTRY).clamp(1, GRANTS_MAX),
             ),
             mark_budget: budget,
+            has_step_limit: true,
             id,
             now,
             limits,
@@ -109,10 +112,10 @@ impl Context {
         self.dirty.insert(key);
     }
 
-    /// Marks a subscription's row as changed, and has the subscription processed at the end of the entry.
-    pub(crate) fn touch_subscription(&mut self, id: SubscriptionId) {
-        self.dirty.insert(RowKey::Subscription(id));
-        self.changed_subscriptions.insert(id);
+    /// Marks a queue's row as changed, and has the queue processed at the end of the entry.
+    pub(crate) fn touch_queue(&mut self, id: QueueId) {
+        self.dirty.insert(RowKey::Queue(id));
+        self.changed_queues.insert(id);
     }
 
     /// Marks a topic's row as changed, and has the topic processed at the end of the entry.
@@ -158,7 +161,9 @@ impl Context {
     /// Steps that the current operation may still take. Each operation that may begin gets the full limit, so an entry
     /// can take about twice as many.
     pub(crate) fn steps_left(&self) -> u64 {
-        u64::from(self.limits.steps_max).saturating_sub(self.steps - self.steps_before)
+        let steps_max = if self.has_step_limit { self.limits.steps_max.into() } else { u64::MAX };
+
+        steps_max.saturating_sub(self.steps - self.steps_before)
     }
 
     pub(crate) fn count_steps(&mut self, steps: u64) {
@@ -174,7 +179,7 @@ impl Context {
         result
     }
 
-    /// Records messages that left a subscription permanently. Extends the previous record if they continue it.
+    /// Records messages that left a queue permanently. Extends the previous record if they continue it.
     pub(crate) fn record_finished(&mut self, run: FinishedRun) {
         if self.finished.last_mut().is_none_or(|last| !last.try_merge(&run)) {
             self.finished.push(run);

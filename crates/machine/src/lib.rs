@@ -7,7 +7,7 @@
 //! The state is persisted as rows. [`Machine::take_changes`] returns the rows that changed,
 //! [`Machine::image`] returns all rows, and [`Machine::load`] rebuilds the state from them.
 //!
-//! A group is either a [`Shard`], which holds topics and subscriptions, or the [`System`] group (group 0), which holds
+//! A group is either a [`Shard`], which holds topics and queues, or the [`System`] group (group 0), which holds
 //! nodes, namespaces and replica placement. Both kinds have sessions, log time and a hash chain.
 
 mod backup;
@@ -40,6 +40,8 @@ pub use op::publish_batch::{NewMessage, PublishBatch};
 pub use op::restore::{
     ContentHash, EncodedRow, NamespaceRestore, Restore, RestoreEntry, RestoreStep, RestoreToken, ShardHeader,
 };
+pub use op::split_publish::SplitPublish;
+pub use sessions::SEQUENCES_SKIPPED;
 pub use source_entry::SourceEntry;
 
 pub use config::annotations::{AnnotationChange, Annotations};
@@ -49,11 +51,11 @@ pub use config::lifetime::{Lifetime, Owner};
 pub use config::namespace::{
     NamespaceConfig, NamespaceProperties, NamespaceSetting, Policy, PolicyKind, PolicyValue,
 };
-pub use config::policy::{SubscriptionPolicy, TopicPolicy};
+pub use config::policy::{QueuePolicy, TopicPolicy};
 pub use config::queue_type::QueueType;
-pub use config::settings::{ConfigureMode, Deletion, SubscriptionSetting, TopicSetting};
+pub use config::settings::{ConfigureMode, Deletion, QueueSetting, TopicSetting};
 pub use config::{
-    DeadLetterLimits, HashInput, InvalidHashInput, Routing, SubscriptionConfig, SubscriptionKind, TopicConfig,
+    DeadLetterLimits, HashInput, InvalidHashInput, QueueConfig, QueueKind, Routing, TopicConfig,
 };
 pub use machine::{Footprint, Growth, Machine};
 pub use message::counters::MessageCounters;
@@ -61,7 +63,7 @@ pub use message::finished::{FinishedRun, Outcome};
 pub use message::history::History;
 pub use message::options::{KeyHash, MessageOptions};
 pub use message::provenance::{Address, Death, DeathReason, Provenance};
-pub use names::{DEFAULT_EXCHANGE, delay_subscription, delayed_topic, stream_name, stream_topic};
+pub use names::{DEFAULT_EXCHANGE, STREAM_PREFIX, delay_queue, delayed_topic, stream_name, stream_topic};
 pub use op::applied::{
     Answer, Appended, Applied, Deliver, Discarded, Effect, LeaseRun, RenderedReply, Reply, SettleResult,
 };
@@ -84,9 +86,9 @@ pub use sessions::owner::SessionOwner;
 pub use sessions::producers::ProducerView;
 pub use shard::{
     BackfillView, BindingView, BlockSlice, CompactableBlock, ConsumerView, DeadLettersView, MarkView, Pause,
-    PeekPage, PeekStates, PeekedRun, PeekedState, PendingDeadLetters, PendingRun, Scan, Shard, ShardStats,
-    SparseSearch, SubscriptionState, SubscriptionStats, SubscriptionSummary, SubscriptionView,
-    TopicBindingView, TopicStats, TopicView, TraceRoute, Unmeasured, Violation, entries_in_row,
+    PeekPage, PeekStates, PeekedRun, PeekedState, PendingDeadLetters, PendingRun, QueueBytes, QueueHealth,
+    QueueLength, QueuePurpose, QueueState, QueueStats, QueueSummary, QueueView, Scan, Shard, ShardStats,
+    SparseSearch, TopicBindingView, TopicStats, TopicView, TraceRoute, Unmeasured, Violation, entries_in_row,
 };
 pub use system::quota::{Quota, QuotaTarget};
 pub use system::users::{AccessChange, Grant, PasswordHash, RoleRecord, UserChange, UserRecord};

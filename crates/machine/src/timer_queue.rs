@@ -3,8 +3,8 @@
 use quorate_types::Millis;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Deadlines by key. The queue is never stored: it is derived from the rest of the state, and the same state always
-/// yields the same queue.
+/// Deadlines by key. They are never stored: they are derived from the rest of the state, and the same state always
+/// yields the same deadlines.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TimerQueue<K> {
     deadlines: BTreeMap<K, Millis>,

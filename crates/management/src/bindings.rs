@@ -160,7 +160,7 @@ pub(crate) async fn create(request: &ApiRequest<'_>, ends: Ends<'_>) -> Reply {
     // The type of the source decides which arguments were stored.
     let catalog = request.catalog(&host, Names::of([ends.source]), Names::NONE).await?;
     let source = catalog.topics.get(ends.source).ok_or(ApiError::NotFound)?;
-    let destination = wire::subscription(ends.destination)?;
+    let destination = wire::queue(ends.destination)?;
     let binding = Binding::new(
         wire::topic(ends.source)?,
         Destination::Queue(destination.clone()),
@@ -169,8 +169,7 @@ pub(crate) async fn create(request: &ApiRequest<'_>, ends: Ends<'_>) -> Reply {
     );
     let selector = binding.selector(ExchangeKind::of(&source.annotations)).map_err(ApiError::invalid)?;
 
-    let key =
-        properties_key(&binding_json(&host.name, ends.source, &Route::ToSubscription(destination, selector)));
+    let key = properties_key(&binding_json(&host.name, ends.source, &Route::ToQueue(destination, selector)));
     let location = format!("{}/{}", utf8_percent_encode(ends.destination, ESCAPED), key.replace('%', "%25"));
     Ok((StatusCode::CREATED, [(LOCATION, location)]).into_response())
 }
@@ -189,7 +188,7 @@ pub(crate) async fn delete(request: &ApiRequest<'_>, ends: Ends<'_>, key: &str) 
 
     if between(request, &host, ends).await?.contains(&binding) {
         return Err(ApiError::invalid(
-            "AMQP cannot name this binding: remove it with `quorate subscription unbind`",
+            "AMQP cannot name this binding: remove it with `quorate queue unbind`",
         ));
     }
     no_content()
@@ -229,10 +228,7 @@ fn visible_bindings<'a>(
     catalog: &'a Catalog,
 ) -> Box<dyn Iterator<Item = Json> + Send + 'a> {
     let implicit = visible_queues(host, catalog).into_iter().filter_map(|queue| {
-        let route = Route::ToSubscription(
-            wire::subscription(queue.name).ok()?,
-            Filter::exact(queue.name).ok()?.into(),
-        );
+        let route = Route::ToQueue(wire::queue(queue.name).ok()?, Filter::exact(queue.name).ok()?.into());
         Some(binding_json(&host.name, DEFAULT_EXCHANGE, &route))
     });
 

@@ -4,7 +4,7 @@ use crate::connections::{self, Selection};
 use crate::error::{ApiError, Reply, no_content, ok};
 use crate::exchanges::is_visible_exchange;
 use crate::list::List;
-use crate::queues::{QueueStats, visible_queues};
+use crate::queues::{QueueTotals, visible_queues, wait_for_rates};
 use crate::request::{ApiRequest, node_name};
 use quorate_broker::Names;
 use quorate_broker::definitions::objects::RABBITMQ_VERSION;
@@ -30,14 +30,17 @@ const CHURN_COUNTERS: [&str; 7] = [
     "queue_deleted",
 ];
 
-/// Reported as the limit on files and processes. Monitoring agents divide by it, so it is not 0.
+/// Reported as the limit on Erlang's processes. Monitoring agents divide by it, so it is not 0.
 const NOMINAL_LIMIT: u64 = 1 << 20;
 
 /// The totals cover the objects that the user may see.
 pub(crate) async fn overview(request: &ApiRequest<'_>) -> Reply {
-    let mut stats = QueueStats::default();
+    let hosts = request.hosts(None).await?;
+    wait_for_rates(request, &hosts, None).await?;
+
+    let mut stats = QueueTotals::default();
     let mut exchanges = 0;
-    for host in request.hosts(None).await? {
+    for host in hosts {
         let catalog = request.catalog(&host, Names::All, Names::All).await?;
 
         visible_queues(&host, &catalog).iter().for_each(|queue| stats.add(request, &host, queue));
@@ -149,9 +152,9 @@ fn node_json(node: &v1::Node, disk_free_bytes_min: u64) -> Json {
         "disk_free": node.free_bytes,
         "disk_free_limit": disk_free_bytes_min,
         "disk_free_alarm": node.disk_low,
-        "fd_used": 0,
-        "fd_total": NOMINAL_LIMIT,
-        "sockets_used": 0,
+        "fd_used": node.open_files,
+        "fd_total": node.open_files_max,
+        "sockets_used": node.client_connections,
         "proc_used": 0,
         "proc_total": NOMINAL_LIMIT,
         "run_queue": 0,

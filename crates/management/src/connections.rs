@@ -3,13 +3,18 @@
 
 use crate::error::{ApiError, Reply, no_content, ok};
 use crate::list::{List, with_fields};
+use crate::rates::{Counter, counters_json};
 use crate::request::{ApiRequest, node_name};
+use quorate_broker::{Catalog, Names, QueueEntry};
 use quorate_types::Permission::Administer;
 use quorate_types::Reason;
-use quorate_wire::v1::{AmqpChannel, AmqpConsumer, ClientConnection};
+use quorate_wire::v1::{AmqpChannel, AmqpConsumer, ClientConnection, MessageCount};
 use serde_json::{Value as Json, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+
+/// RabbitMQ's text for a request without `X-Reason`.
+const DEFAULT_CLOSE_REASON: &str = "Closed via management plugin";
 
 /// The connections that a request asks for.
 #[derive(Clone, Copy)]
@@ -18,6 +23,13 @@ pub(crate) enum Selection<'a> {
     Host(&'a str),
     User(&'a str),
     Name(&'a str),
+}
+
+/// A consumer, with its channel and connection.
+struct ConnectedConsumer<'a> {
+    connection: &'a ClientConnection,
+    channel: &'a AmqpChannel,
+    consumer: &'a AmqpConsumer,
 }
 
 pub(crate) async fn list(request: &ApiRequest<'_>, selection: Selection<'_>) -> Reply {
@@ -35,8 +47,9 @@ pub(crate) async fn close(request: &ApiRequest<'_>, selection: Selection<'_>) ->
         request.require(Administer)?;
     }
 
+    let reason = request.reason.as_deref().unwrap_or(DEFAULT_CLOSE_REASON);
     for connection in select(request, selection).await? {
-        match request.admin.close_visible_connection(connection).await {
+        match request.admin.close_visible_connection(connection, reason).await {
             Err(refusal) if refusal.reason != Reason::ConnectionNotFound => return Err(refusal.into()),
             _ => {}
         }
@@ -76,19 +89,45 @@ pub(crate) async fn consumers(
     selection: Selection<'_>,
     queue: Option<&str>,
 ) -> Result<Vec<Json>, ApiError> {
-    let mut consumers = Vec::new();
+    let connections = select(request, selection).await?;
 
-    for connection in select(request, selection).await? {
+    let mut wanted = Vec::new();
+    for connection in &connections {
         for channel in &connection.channels {
-            let wanted = channel
-                .consumers
-                .iter()
-                .filter(|consumer| queue.is_none_or(|queue| consumer.subscription == queue));
-            consumers.extend(wanted.map(|consumer| consumer_json(&connection, channel, consumer)));
+            let own =
+                channel.consumers.iter().filter(|consumer| queue.is_none_or(|queue| consumer.queue == queue));
+            wanted.extend(own.map(|consumer| ConnectedConsumer { connection, channel, consumer }));
         }
     }
 
-    Ok(consumers)
+    let catalogs = read_queues(request, &wanted).await?;
+    let consumers = wanted.iter().map(|ConnectedConsumer { connection, channel, consumer }| {
+        let catalog = catalogs.get(&connection.virtual_host);
+        let queue = catalog.and_then(|catalog| catalog.queues.get(consumer.queue.as_str()));
+
+        with_fields(consumer_json(connection, channel, consumer), activity_json(consumer, queue))
+    });
+    Ok(consumers.collect())
+}
+
+/// Reads the queues of these consumers, by virtual host.
+async fn read_queues(
+    request: &ApiRequest<'_>,
+    consumers: &[ConnectedConsumer<'_>],
+) -> Result<BTreeMap<String, Catalog>, ApiError> {
+    let mut names: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for one in consumers {
+        names.entry(&one.connection.virtual_host).or_default().insert(&one.consumer.queue);
+    }
+
+    let mut catalogs = BTreeMap::new();
+    for host in request.hosts(None).await? {
+        if let Some(queues) = names.remove(host.name.as_str()) {
+            let catalog = request.stored_catalog(&host, Names::NONE, Names::of(queues)).await?;
+            catalogs.insert(host.name, catalog);
+        }
+    }
+    Ok(catalogs)
 }
 
 /// # Errors
@@ -158,11 +197,12 @@ fn client_json(connection: &ClientConnection) -> Json {
 fn connection_json(connection: &ClientConnection) -> Json {
     let mut json = json!({
         "type": "network",
-        "state": "running",
+        "state": if connection.is_blocked { "blocked" } else { "running" },
         "protocol": "AMQP 0-9-1",
         "ssl": connection.tls,
         "connected_at": connection.connected_at_ms,
         "channels": connection.channels.len(),
+        "message_stats": message_stats(connection.published, &connection.channels),
         "client_properties": {},
     });
     if !connection.name.is_empty() {
@@ -171,6 +211,20 @@ fn connection_json(connection: &ClientConnection) -> Json {
     }
 
     with_fields(client_json(connection), json)
+}
+
+/// Deliveries and acks are summed over the open channels.
+fn message_stats(published: Option<MessageCount>, channels: &[AmqpChannel]) -> Json {
+    let mut counters = [Counter::default(); 3];
+
+    let of_channels = channels.iter().map(|channel| [None, channel.delivered, channel.acked]);
+    for counts in of_channels.chain([[published, None, None]]) {
+        for (counter, count) in counters.iter_mut().zip(counts.map(Option::unwrap_or_default)) {
+            counter.add(Counter { total: count.total, rate: count.per_second });
+        }
+    }
+
+    counters_json(&["publish", "deliver_get", "ack"], &counters)
 }
 
 fn channel_details(connection: &ClientConnection, channel: &AmqpChannel) -> Json {
@@ -192,6 +246,7 @@ fn channel_json(connection: &ClientConnection, channel: &AmqpChannel) -> Json {
     let json = json!({
         "state": "running",
         "connection_details": client_json(connection),
+        "message_stats": message_stats(channel.published, std::slice::from_ref(channel)),
         "confirm": channel.has_confirms,
         "transactional": channel.is_transactional,
         "prefetch_count": channel.prefetch,
@@ -206,13 +261,27 @@ fn channel_json(connection: &ClientConnection, channel: &AmqpChannel) -> Json {
 fn consumer_json(connection: &ClientConnection, channel: &AmqpChannel, consumer: &AmqpConsumer) -> Json {
     json!({
         "consumer_tag": consumer.tag,
-        "queue": { "name": consumer.subscription, "vhost": connection.virtual_host },
+        "queue": { "name": consumer.queue, "vhost": connection.virtual_host },
         "channel_details": channel_details(connection, channel),
         "ack_required": !consumer.no_ack,
         "prefetch_count": consumer.prefetch,
         "consumer_timeout": consumer.ack_timeout_ms,
-        "active": true,
-        "exclusive": false,
         "arguments": {},
+    })
+}
+
+/// Whether a consumer receives messages, and whether it keeps other consumers out.
+fn activity_json(consumer: &AmqpConsumer, queue: Option<&QueueEntry>) -> Json {
+    let queue = queue.filter(|queue| !queue.config.queue_type.is_internal());
+    let status = match queue.and_then(|queue| queue.active_consumer.as_ref()) {
+        None => "up",
+        Some(active) if *active == consumer.consumer => "single_active",
+        Some(_) => "waiting",
+    };
+
+    json!({
+        "active": status != "waiting",
+        "activity_status": status,
+        "exclusive": queue.is_some_and(|queue| queue.has_exclusive_consumer),
     })
 }

@@ -3,10 +3,14 @@
 use crate::error::{ApiError, Reply, json_text, no_content, ok};
 use crate::request::ApiRequest;
 use axum::http::StatusCode;
+use bytes::Bytes;
+use futures::stream;
+use multer::Multipart;
 use quorate_broker::definitions_requirements;
 use quorate_types::Reason;
 use quorate_wire::{CLIENT_BYTES_MAX, v1};
 use serde_json::json;
+use std::convert::Infallible;
 
 pub(crate) async fn export(request: &ApiRequest<'_>, host: Option<&str>) -> Reply {
     let export = v1::ExportDefinitionsRequest { virtual_host: host.map(str::to_owned), ..Default::default() };
@@ -23,7 +27,7 @@ pub(crate) async fn import(request: &ApiRequest<'_>, host: Option<&str>) -> Repl
     })?;
 
     let import = v1::ImportDefinitionsRequest {
-        file: request.bytes(CLIENT_BYTES_MAX).await?,
+        file: read_file(request).await?,
         virtual_host: host.map(str::to_owned),
         dry_run: request.flag("dry_run"),
         allow_deletion: request.flag("yes"),
@@ -57,4 +61,19 @@ pub(crate) async fn import(request: &ApiRequest<'_>, host: Option<&str>) -> Repl
     let mut response = ok(&json)?;
     *response.status_mut() = StatusCode::BAD_REQUEST;
     Ok(response)
+}
+
+/// The body itself, or the field `file` of a form, which `curl -F file=@…` sends.
+async fn read_file(request: &ApiRequest<'_>) -> Result<Bytes, ApiError> {
+    let body = request.bytes(CLIENT_BYTES_MAX).await?;
+    let Some(boundary) = &request.form_boundary else { return Ok(body) };
+
+    let mut form = Multipart::new(stream::iter([Ok::<_, Infallible>(body)]), boundary);
+    while let Some(field) = form.next_field().await.map_err(ApiError::invalid)? {
+        if field.name() == Some("file") {
+            return field.bytes().await.map_err(ApiError::invalid);
+        }
+    }
+
+    Err(ApiError::invalid("the form has no field named file"))
 }

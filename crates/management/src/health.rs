@@ -1,4 +1,4 @@
-//! `/api/health/checks` and `/api/aliveness-test`. A check that fails answers with 503 and a reason.
+//! `/api/health/checks`, `/api/healthchecks` and `/api/aliveness-test`. A check that fails answers with 503 and a reason.
 
 use crate::cluster::status;
 use crate::error::{ApiError, Reply, ok, with_status};
@@ -37,6 +37,25 @@ pub(crate) async fn check(request: &ApiRequest<'_>, path: &[&str]) -> Reply {
         ["protocol-listener", protocols] => return check_protocols(request, protocols),
         _ => return Err(ApiError::NotFound),
     })
+}
+
+/// RabbitMQ's older check of one node, by default of this one.
+pub(crate) async fn check_node(request: &ApiRequest<'_>, name: Option<&str>) -> Reply {
+    let problem = match name {
+        None => request.api.broker.unready_reason(),
+        Some(name) => {
+            let nodes = status(request).await?.nodes;
+            let node = nodes.into_iter().find(|node| node_name(node.id) == name).ok_or(ApiError::NotFound)?;
+
+            if node.reachable {
+                Some(node.not_ready_reason).filter(|reason| !reason.is_empty())
+            } else {
+                Some("the node does not answer".to_owned())
+            }
+        }
+    };
+
+    verdict(problem.map(|reason| json!({ "reason": reason })))
 }
 
 /// `failure` has the field `reason`, and the details.

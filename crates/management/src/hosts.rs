@@ -2,7 +2,7 @@
 
 use crate::error::{ApiError, Reply, no_content, ok, stored};
 use crate::list::{List, with_fields};
-use crate::queues::{QueueStats, visible_queues};
+use crate::queues::{QueueTotals, visible_queues};
 use crate::request::{ApiRequest, node_name};
 use quorate_broker::VirtualHost;
 use quorate_machine::NamespaceSetting;
@@ -106,7 +106,7 @@ async fn administered_host(request: &ApiRequest<'_>, name: &str) -> Result<Virtu
 async fn describe(request: &ApiRequest<'_>, host: &VirtualHost) -> Result<Json, Refusal> {
     let catalog = request.catalog(host, Names::All, Names::All).await?;
 
-    let mut stats = QueueStats::default();
+    let mut stats = QueueTotals::default();
     visible_queues(host, &catalog).iter().for_each(|queue| stats.add(request, host, queue));
 
     let mut json =

@@ -103,19 +103,22 @@ impl<'a, 'api> List<'a, 'api> {
             self.items.reverse();
         }
 
-        let Some(page) = self.number("page")? else { return Ok(json_text(array_of(&self.items).into())) };
+        let Some(page) = self.number("page")? else { return Ok(json_text(array_of(self.items).into())) };
         let page_size = self.number("page_size")?.unwrap_or(PAGE_SIZE_DEFAULT).min(PAGE_SIZE_MAX);
 
-        let items = match self.items.chunks(page_size).nth(page - 1) {
-            None if page > 1 => return Err(ApiError::invalid("page_out_of_range")),
-            items => items.unwrap_or_default(),
-        };
+        let filtered_count = self.items.len();
+        let items: Vec<Item> =
+            self.items.into_iter().skip((page - 1).saturating_mul(page_size)).take(page_size).collect();
+        if items.is_empty() && page > 1 {
+            return Err(ApiError::invalid("page_out_of_range"));
+        }
+
         let counts = json!({
             "page": page,
             "page_size": page_size,
-            "page_count": self.items.len().div_ceil(page_size),
+            "page_count": filtered_count.div_ceil(page_size),
             "item_count": items.len(),
-            "filtered_count": self.items.len(),
+            "filtered_count": filtered_count,
             "total_count": self.total,
         });
 
@@ -141,10 +144,19 @@ pub(crate) fn with_fields(mut object: Json, more: Json) -> Json {
     object
 }
 
-fn array_of(items: &[Item]) -> String {
-    let texts: Vec<&str> = items.iter().map(|item| item.text.as_str()).collect();
+/// Frees each item when it is copied, so that a large list is never in memory twice.
+fn array_of(items: Vec<Item>) -> String {
+    let mut array = String::with_capacity(2 + items.iter().map(|item| item.text.len() + 1).sum::<usize>());
 
-    format!("[{}]", texts.join(","))
+    array.push('[');
+    for (index, item) in items.into_iter().enumerate() {
+        if index > 0 {
+            array.push(',');
+        }
+        array.push_str(&item.text);
+    }
+    array.push(']');
+    array
 }
 
 /// Looks up a path such as `message_stats.publish`.

@@ -8,11 +8,11 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
 use quorate_amqp::client::{Delivery, Event};
 use quorate_amqp::codec::method::{BasicAck, BasicNack, BasicPublish, ConfirmSelect};
-use quorate_amqp::codec::{Method, Properties, TableBuilder, Value};
+use quorate_amqp::codec::{Method, Properties, TableBuilder};
 use quorate_broker::definitions::fields::Fields;
 use quorate_broker::definitions::objects::{exchange_name, short_string};
 use quorate_types::{Reason, Refusal};
-use serde_json::{Map, Value as Json, json};
+use serde_json::{Value as Json, json};
 
 /// One request fetches no more messages once it has this many, or this many bytes.
 const FETCHED_MESSAGES_MAX: usize = 1_000;
@@ -117,27 +117,11 @@ fn message_json(delivery: &Delivery, payload_bytes_max: usize, wants_base64: boo
         "routing_key": String::from_utf8_lossy(&message.routing_key),
         "redelivered": delivery.redelivered,
         "message_count": delivery.remaining,
-        "properties": properties_json(Properties::decode(&message.properties).unwrap_or_default()),
+        "properties": Properties::decode(&message.properties).unwrap_or_default().to_json(),
         "payload_bytes": message.body.len(),
         "payload": text.map_or_else(|| STANDARD.encode(payload), str::to_owned),
         "payload_encoding": if text.is_some() { "string" } else { "base64" },
     })
-}
-
-/// The properties that are short strings, with their names in JSON.
-fn texts_of<'p, 'a>(properties: &'p mut Properties<'a>) -> [(&'static str, &'p mut Option<&'a [u8]>); 10] {
-    [
-        ("content_type", &mut properties.content_type),
-        ("content_encoding", &mut properties.content_encoding),
-        ("correlation_id", &mut properties.correlation_id),
-        ("reply_to", &mut properties.reply_to),
-        ("expiration", &mut properties.expiration),
-        ("message_id", &mut properties.message_id),
-        ("type", &mut properties.message_type),
-        ("user_id", &mut properties.user_id),
-        ("app_id", &mut properties.app_id),
-        ("cluster_id", &mut properties.cluster_id),
-    ]
 }
 
 fn encode_properties(fields: Fields<'_>) -> Result<BytesMut, Refusal> {
@@ -149,24 +133,11 @@ fn encode_properties(fields: Fields<'_>) -> Result<BytesMut, Refusal> {
         timestamp: fields.integer("timestamp")?,
         ..Properties::default()
     };
-    for (name, property) in texts_of(&mut properties) {
+    for (name, property) in properties.texts_mut() {
         *property = fields.optional_text(name)?.map(short_string).transpose()?;
     }
 
     let mut encoded = BytesMut::new();
     properties.encode(&mut encoded);
     Ok(encoded)
-}
-
-fn properties_json(mut properties: Properties<'_>) -> Map<String, Json> {
-    let others = [
-        ("headers", properties.headers.map(|headers| Value::Table(headers).to_json())),
-        ("delivery_mode", properties.delivery_mode.map(Json::from)),
-        ("priority", properties.priority.map(Json::from)),
-        ("timestamp", properties.timestamp.map(Json::from)),
-    ];
-    let texts =
-        texts_of(&mut properties).map(|(name, text)| (name, text.map(|text| Value::String(text).to_json())));
-
-    texts.into_iter().chain(others).filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
 }

@@ -4,13 +4,11 @@ use crate::error::{ApiError, Reply, no_content, ok, stored};
 
 use crate::list::List;
 use crate::request::ApiRequest;
-use quorate_amqp::topology::problem_with_key;
 use quorate_amqp::topology::{EffectivePolicy, namespace_of};
 use quorate_broker::definitions::fields::Fields;
-use quorate_broker::definitions::policies::{parse_policy, policy_json};
+use quorate_broker::definitions::policies::{parse_single_policy, policy_json};
 use quorate_broker::{VirtualHost, VisibleNames};
-use quorate_machine::Annotations;
-use quorate_machine::PolicyKind;
+use quorate_machine::{Annotations, ConfigureMode, PolicyKind};
 use serde_json::{Value as Json, json};
 
 /// The fields of a queue or exchange that name its policies. NServiceBus needs the definition even if it is empty.
@@ -32,20 +30,11 @@ pub(crate) async fn get(request: &ApiRequest<'_>, kind: PolicyKind, host: &str, 
 
 pub(crate) async fn put(request: &ApiRequest<'_>, kind: PolicyKind, host: &str, name: &str) -> Reply {
     let host = host_to_change(request, kind, host).await?;
-    let policy = parse_policy(&host.name, kind, name, Fields(&request.json().await?))?;
-
-    if policy.definition.is_empty() {
-        return Err(ApiError::invalid("the definition of a policy must have at least one key"));
-    }
-    if let Some((key, problem)) =
-        policy.definition.keys().find_map(|key| Some((key, problem_with_key(kind, key)?)))
-    {
-        return Err(ApiError::invalid(format_args!("invalid key {key}: {problem}")));
-    }
+    let policy = parse_single_policy(&host.name, kind, name, Fields(&request.json().await?))?;
 
     let is_new = request.admin.host_settings(&host).await?.config().policy(kind, name).is_none();
     request.wait_for_large_read().await;
-    request.admin.change_policy(&host, kind, name, Some(&policy)).await?;
+    request.admin.change_policy(&host, kind, name, Some(&policy), ConfigureMode::AllowDeletion).await?;
     stored(is_new)
 }
 
@@ -54,7 +43,7 @@ pub(crate) async fn delete(request: &ApiRequest<'_>, kind: PolicyKind, host: &st
 
     request.admin.host_settings(&host).await?.config().policy(kind, name).ok_or(ApiError::NotFound)?;
     request.wait_for_large_read().await;
-    request.admin.change_policy(&host, kind, name, None).await?;
+    request.admin.change_policy(&host, kind, name, None, ConfigureMode::AllowDeletion).await?;
     no_content()
 }
 

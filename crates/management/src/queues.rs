@@ -1,4 +1,4 @@
-//! `/api/queues`. A stream is listed as a queue, and the subscriptions of its consumers are hidden.
+//! `/api/queues`. A stream is listed as a queue, and the internal queues of its consumers are hidden.
 
 use crate::connections::{self, Selection};
 use crate::error::{ApiError, Reply, no_content, ok, stored};
@@ -7,15 +7,16 @@ use crate::rates::{Counted, Counter, counters_json};
 use crate::request::{ApiRequest, node_name};
 use crate::{channel, policies};
 use quorate_amqp::codec::method::{QueueDelete, QueuePurge};
-use quorate_amqp::topology::{stream_name, stream_topic};
+use quorate_amqp::topology::{QueueDeclaration, stream_name, stream_topic};
 use quorate_broker::definitions::fields::Fields;
 use quorate_broker::definitions::objects::{arguments_of, queue_json, queue_method, queue_type_name};
-use quorate_broker::{Catalog, HideNames, Names, SubscriptionEntry, TopicEntry, VirtualHost};
-use quorate_machine::{Annotations, MessageCounters};
-use quorate_types::SubscriptionName;
+use quorate_broker::{Catalog, HideNames, Names, QueueEntry, TopicEntry, VirtualHost};
+use quorate_machine::{Annotations, MessageCounters, QueueBytes};
+use quorate_types::{QueueName, Refusal};
 use serde_json::{Value as Json, json};
+use tokio::time::{Instant, sleep_until};
 
-/// RabbitMQ's names for the counters of [`QueueStats`].
+/// RabbitMQ's names for the counters of [`QueueTotals`].
 const GAUGES: [&str; 3] = ["messages", "messages_ready", "messages_unacknowledged"];
 const EVENTS: [&str; 5] = ["publish", "deliver_get", "deliver", "ack", "redeliver"];
 
@@ -25,35 +26,25 @@ pub(crate) struct Queue<'a> {
     type_name: &'static str,
     annotations: &'a Annotations,
     counters: MessageCounters,
+    bytes: QueueBytes,
     consumers: u64,
     /// `None` for a stream.
-    subscription: Option<&'a SubscriptionEntry>,
+    entry: Option<&'a QueueEntry>,
 }
 
 /// The numbers of one queue, or their sums.
 #[derive(Default)]
-pub(crate) struct QueueStats {
+pub(crate) struct QueueTotals {
     pub(crate) queues: u64,
     pub(crate) consumers: u64,
     counters: [Counter; GAUGES.len() + EVENTS.len()],
 }
 
-impl QueueStats {
+impl QueueTotals {
     pub(crate) fn add(&mut self, request: &ApiRequest<'_>, host: &VirtualHost, queue: &Queue<'_>) {
-        // A delayed message, or a dead letter on its way, is not ready. But it is still in the queue.
-        let unmoved = queue.subscription.map_or(0, |entry| entry.unmoved);
-        let MessageCounters { routed, ready, leased, delayed, acked, redelivered, .. } = queue.counters;
+        let MessageCounters { routed, ready, leased, acked, redelivered, .. } = queue.counters;
         let delivered = queue.counters.delivered();
-        let totals = [
-            ready + leased + delayed + unmoved,
-            ready,
-            leased,
-            routed,
-            delivered,
-            delivered,
-            acked,
-            redelivered,
-        ];
+        let totals = [queue.counters.held(), ready, leased, routed, delivered, delivered, acked, redelivered];
 
         let mut counters =
             request.api.rates.observe(Counted::Queue(host.group, queue.name.to_owned()), totals);
@@ -88,16 +79,15 @@ impl QueueStats {
 pub(crate) fn visible_queues<'a>(host: &VirtualHost, catalog: &'a Catalog) -> Vec<Queue<'a>> {
     let mut queues = Vec::new();
 
-    for (name, entry) in
-        catalog.subscriptions.iter().filter(|(_, entry)| !entry.config.queue_type.is_internal())
-    {
+    for (name, entry) in catalog.queues.iter().filter(|(_, entry)| !entry.config.queue_type.is_internal()) {
         queues.push(Queue {
             name: name.as_str(),
             type_name: queue_type_name(entry.config.queue_type),
             annotations: &entry.annotations,
             counters: entry.counters,
+            bytes: entry.bytes,
             consumers: entry.consumers.into(),
-            subscription: Some(entry),
+            entry: Some(entry),
         });
     }
     queues.extend(
@@ -123,44 +113,118 @@ impl<'a> Queue<'a> {
                 ready: topic.messages,
                 ..MessageCounters::default()
             },
+            bytes: QueueBytes { ready: topic.bytes, leased: 0, total: topic.bytes },
             consumers: topic.routes.len() as u64,
-            subscription: None,
+            entry: None,
         }
     }
 
-    /// Every node serves every queue, so `node` is the one that answers.
-    fn to_json(&self, request: &ApiRequest<'_>, host: &VirtualHost) -> Json {
-        let config = self.subscription.map(|entry| &entry.config);
+    /// `placement` is the [`placement_json`] of the virtual host.
+    fn to_json(&self, request: &ApiRequest<'_>, host: &VirtualHost, placement: &Json) -> Json {
+        let config = self.entry.map(|entry| &entry.config);
         let lifetime = config.map(|config| config.lifetime).unwrap_or_default();
-        let mut stats = QueueStats::default();
+        let mut stats = QueueTotals::default();
         stats.add(request, host, self);
 
         let mut json = queue_json(&host.name, self.name, lifetime.delete_when_unused, self.annotations);
         json["type"] = self.type_name.into();
         json["state"] =
-            if self.subscription.is_some_and(|entry| entry.is_paused) { "paused" } else { "running" }.into();
-        json["messages_dlx"] = self.subscription.map_or(0, |entry| entry.unmoved).into();
-        json["node"] = node_name(request.me()).into();
+            if self.entry.is_some_and(|entry| entry.is_paused) { "paused" } else { "running" }.into();
+        json["messages_dlx"] = self.entry.map_or(0, |entry| entry.unmoved).into();
         json["exclusive"] = lifetime.owner.is_some().into();
         json["consumers"] = self.consumers.into();
         if let Some(attempts) = config.and_then(|config| config.effective().max_attempts) {
             json["delivery_limit"] = (attempts - 1).into();
         }
 
+        if let Some(config) = config {
+            json["arguments"] = json!(QueueDeclaration::current_arguments(config, self.annotations));
+        }
+
         let mut json = with_fields(json, policies::applied_json(self.annotations));
         json.hide_names(&host.visible);
 
-        with_fields(json, stats.to_json())
+        [placement.clone(), self.backlog_json(), stats.to_json()].into_iter().fold(json, with_fields)
     }
+
+    fn backlog_json(&self) -> Json {
+        let oldest_stored = self.entry.and_then(|entry| entry.oldest_stored);
+        let can_deliver = match self.entry {
+            Some(entry) => entry.credit > self.counters.leased && !entry.is_paused,
+            None => self.consumers > 0,
+        };
+
+        json!({
+            "message_bytes": self.bytes.total,
+            "message_bytes_ready": self.bytes.ready,
+            "message_bytes_unacknowledged": self.bytes.leased,
+            "head_message_timestamp": oldest_stored.map(|time| time.get() / 1_000),
+            "consumer_capacity": f64::from(u8::from(can_deliver)),
+            "consumer_utilisation": f64::from(u8::from(can_deliver)),
+        })
+    }
+}
+
+/// The fields that all queues of a virtual host share. Every node serves every queue, so `node` is the one that answers.
+fn placement_json(request: &ApiRequest<'_>, host: &VirtualHost) -> Json {
+    let replicas = request.admin.replicas(host);
+
+    json!({
+        "node": node_name(request.me()),
+        "leader": replicas.leader.map(node_name),
+        "members": Vec::from_iter(replicas.members.iter().map(node_name)),
+        "online": Vec::from_iter(replicas.online.iter().map(node_name)),
+    })
+}
+
+/// Waits until this node knows the rates of one queue, or of all queues of `hosts`. A rate needs two samples, and an autoscaler
+/// would act on the rate 0 of a first answer.
+pub(crate) async fn wait_for_rates(
+    request: &ApiRequest<'_>,
+    hosts: &[VirtualHost],
+    name: Option<&str>,
+) -> Result<(), Refusal> {
+    let has_rate_column = |columns: &str| columns.contains("message_stats") || columns.contains("_details");
+    if request.flag("disable_stats") || !request.parameter("columns").is_none_or(has_rate_column) {
+        return Ok(());
+    }
+
+    let rates = &request.api.rates;
+    let mut ready_at = Instant::now();
+    for host in hosts {
+        let object =
+            name.map_or(Counted::AllQueues(host.group), |name| Counted::Queue(host.group, name.to_owned()));
+
+        let mut stats = QueueTotals::default();
+        if rates.ready_at(&object).is_none() {
+            let catalog = read_catalog(request, host, name).await?;
+            visible_queues(host, &catalog).iter().for_each(|queue| stats.add(request, host, queue));
+        }
+        if name.is_none() {
+            rates.observe(object.clone(), stats.counters.map(|counter| counter.total));
+        }
+
+        ready_at = ready_at.max(rates.ready_at(&object).unwrap_or(ready_at));
+    }
+
+    if ready_at > Instant::now() {
+        sleep_until(ready_at).await;
+    }
+    Ok(())
 }
 
 pub(crate) async fn list(request: &ApiRequest<'_>, host: Option<&str>) -> Reply {
     let mut list = List::new(request).await?;
 
-    for host in request.hosts(host).await? {
-        let catalog = request.catalog(&host, Names::All, Names::All).await?;
+    let hosts = request.hosts(host).await?;
+    wait_for_rates(request, &hosts, None).await?;
+
+    for host in hosts {
+        let catalog = read_catalog(request, &host, None).await?;
+        let placement = placement_json(request, &host);
+
         for queue in visible_queues(&host, &catalog) {
-            list.push(queue.to_json(request, &host)).await;
+            list.push(queue.to_json(request, &host, &placement)).await;
         }
     }
 
@@ -169,6 +233,7 @@ pub(crate) async fn list(request: &ApiRequest<'_>, host: Option<&str>) -> Reply 
 
 pub(crate) async fn get(request: &ApiRequest<'_>, host: &str, name: &str) -> Reply {
     let host = request.host(host).await?;
+    wait_for_rates(request, std::slice::from_ref(&host), Some(name)).await?;
     let mut queue = find(request, &host, name).await?.ok_or(ApiError::NotFound)?;
 
     let mut consumers = Vec::new();
@@ -184,7 +249,7 @@ pub(crate) async fn put(request: &ApiRequest<'_>, host: &str, name: &str) -> Rep
     let host = request.host(host).await?;
     let body = request.json().await?;
 
-    SubscriptionName::check(name).map_err(ApiError::invalid)?;
+    QueueName::check(name).map_err(ApiError::invalid)?;
     let arguments = arguments_of(Fields(&body))?;
     let method = queue_method(name, Fields(&body), &arguments)?;
 
@@ -217,9 +282,21 @@ pub(crate) async fn purge(request: &ApiRequest<'_>, host: &str, name: &str) -> R
 }
 
 async fn find(request: &ApiRequest<'_>, host: &VirtualHost, name: &str) -> Result<Option<Json>, ApiError> {
-    let stream = SubscriptionName::parse(name).ok().and_then(|name| stream_topic(&name));
-    let topics = Names::of(stream.iter().map(|topic| topic.as_str()));
+    let catalog = read_catalog(request, host, Some(name)).await?;
+    let placement = placement_json(request, host);
 
-    let catalog = request.catalog(host, topics, Names::of([name])).await?;
-    Ok(visible_queues(host, &catalog).first().map(|queue| queue.to_json(request, host)))
+    Ok(visible_queues(host, &catalog).first().map(|queue| queue.to_json(request, host, &placement)))
+}
+
+/// Reads one queue or stream, or all of them.
+async fn read_catalog(
+    request: &ApiRequest<'_>,
+    host: &VirtualHost,
+    name: Option<&str>,
+) -> Result<Catalog, Refusal> {
+    let Some(name) = name else { return request.catalog(host, Names::All, Names::All).await };
+
+    let stream = QueueName::parse(name).ok().and_then(|name| stream_topic(&name));
+    let topics = Names::of(stream.iter().map(|topic| topic.as_str()));
+    request.catalog(host, topics, Names::of([name])).await
 }

@@ -17,6 +17,8 @@ const INTERVAL_MAX: Duration = Duration::from_secs(10 * 60);
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Counted {
     Queue(GroupId, String),
+    /// All queues of a virtual host. Its sample only shows that each queue has one.
+    AllQueues(GroupId),
     Exchange(GroupId, String),
 }
 
@@ -57,10 +59,21 @@ struct Samples {
 
 struct Sample {
     taken_at: Instant,
+    /// From when on a request gets real rates.
+    ready_at: Instant,
     counters: Vec<Counter>,
 }
 
 impl Rates {
+    /// From when on [`Self::observe`] returns real rates for an object. `None` if the object needs a first sample.
+    pub(crate) fn ready_at(&self, object: &Counted) -> Option<Instant> {
+        let samples = self.0.lock();
+        let sample =
+            samples.by_object.get(object).filter(|sample| sample.taken_at.elapsed() < INTERVAL_MAX)?;
+
+        Some(sample.ready_at)
+    }
+
     /// Returns the totals with their rates. The rates of the first request for an object are 0.
     pub(crate) fn observe<const N: usize>(&self, object: Counted, totals: [u64; N]) -> [Counter; N] {
         let now = Instant::now();
@@ -72,10 +85,14 @@ impl Rates {
             samples.pruned_at = Some(now);
         }
 
-        let sample = samples
-            .by_object
-            .entry(object)
-            .or_insert_with(|| Sample { taken_at: now, counters: counters.into() });
+        // An object that has never counted anything really has the rate 0.
+        let ready_at = if totals == [0; N] { now } else { now + INTERVAL_MIN };
+        let first = || Sample { taken_at: now, ready_at, counters: counters.into() };
+
+        let sample = samples.by_object.entry(object).or_insert_with(first);
+        if now - sample.taken_at >= INTERVAL_MAX {
+            *sample = first();
+        }
         let elapsed = now - sample.taken_at;
 
         for (counter, old) in counters.iter_mut().zip(&sample.counters) {
@@ -83,7 +100,7 @@ impl Rates {
             counter.rate = if elapsed < INTERVAL_MIN { old.rate } else { change / elapsed.as_secs_f64() };
         }
         if elapsed >= INTERVAL_MIN {
-            *sample = Sample { taken_at: now, counters: counters.into() };
+            *sample = Sample { taken_at: now, ready_at: sample.ready_at, counters: counters.into() };
         }
 
         counters

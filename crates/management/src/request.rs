@@ -34,6 +34,10 @@ pub(crate) struct ApiRequest<'a> {
     pub(crate) caller: &'a Caller,
     /// Set when the request opens an AMQP channel, which reports its own errors.
     pub(crate) has_channel: AtomicBool,
+    /// The header `X-Reason`, which explains to a client why its connection is closed.
+    pub(crate) reason: Option<String>,
+    /// Set if the body is a multipart form.
+    pub(crate) form_boundary: Option<String>,
     parameters: BTreeMap<String, String>,
     body: Mutex<Body>,
     body_memory: Mutex<Charge>,
@@ -51,6 +55,8 @@ impl<'a> ApiRequest<'a> {
             body: Mutex::new(body),
             large_read: OnceCell::new(),
             has_channel: AtomicBool::new(false),
+            reason: None,
+            form_boundary: None,
         }
     }
 
@@ -83,7 +89,9 @@ impl<'a> ApiRequest<'a> {
             self.body_memory.lock().set(body.capacity());
 
             if body.len() > bytes_max {
-                return Err(ApiError::invalid(format_args!("the body has more than {bytes_max} bytes")));
+                return Err(ApiError::invalid(format_args!(
+                    "the body has more than {bytes_max} bytes: remove its white space, or split it"
+                )));
             }
         }
 
@@ -120,13 +128,13 @@ impl<'a> ApiRequest<'a> {
         &self,
         host: &VirtualHost,
         topics: Names,
-        subscriptions: Names,
+        queues: Names,
     ) -> Result<Catalog, Refusal> {
-        if matches!((&topics, &subscriptions), (Names::All, _) | (_, Names::All)) {
+        if matches!((&topics, &queues), (Names::All, _) | (_, Names::All)) {
             self.wait_for_large_read().await;
         }
 
-        self.admin.catalog(host, topics, subscriptions).await
+        self.admin.catalog(host, topics, queues).await
     }
 
     /// Like [`Self::stored_catalog`], with the standard exchanges, which only the first connection creates.
@@ -134,9 +142,9 @@ impl<'a> ApiRequest<'a> {
         &self,
         host: &VirtualHost,
         topics: Names,
-        subscriptions: Names,
+        queues: Names,
     ) -> Result<Catalog, Refusal> {
-        let mut catalog = self.stored_catalog(host, topics, subscriptions).await?;
+        let mut catalog = self.stored_catalog(host, topics, queues).await?;
 
         for exchange in ExchangeDeclaration::standard() {
             let entry = TopicEntry {

@@ -35,6 +35,8 @@ fn get_object<'a>(r: &'a ApiRequest<'_>, path: &'a [&str]) -> Option<Handler<'a>
         ["nodes", node] => cluster::get_node(r, node).boxed(),
         ["nodes", node, "memory"] => cluster::get_memory(r, node).boxed(),
         ["aliveness-test", host] => health::test_aliveness(r, host).boxed(),
+        ["healthchecks", "node"] => health::check_node(r, None).boxed(),
+        ["healthchecks", "node", node] => health::check_node(r, Some(node)).boxed(),
         ["health", "checks", ref check @ ..] => health::check(r, check).boxed(),
 
         ["vhosts"] => hosts::list(r).boxed(),

@@ -6,7 +6,7 @@ use crate::request::ApiRequest;
 use crate::routes;
 use axum::Router;
 use axum::extract::Request;
-use axum::http::header::{CACHE_CONTROL, ORIGIN, X_CONTENT_TYPE_OPTIONS};
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, ORIGIN, X_CONTENT_TYPE_OPTIONS};
 use axum::http::{HeaderMap, Method};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
@@ -100,7 +100,11 @@ impl ManagementApi {
         let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
 
         let query = head.uri.query().unwrap_or_default();
-        let request = ApiRequest::new(self, &admin, query, body);
+        let mut request = ApiRequest::new(self, &admin, query, body);
+        request.reason =
+            head.headers.get("x-reason").map(|text| String::from_utf8_lossy(text.as_bytes()).into());
+        request.form_boundary =
+            head.headers.get(CONTENT_TYPE).and_then(|kind| multer::parse_boundary(kind.to_str().ok()?).ok());
         let reply = routes::dispatch(&request, &head.method, &segments).await;
 
         if let Some(act) = audited_act(&head.method, &segments) {

@@ -11,10 +11,13 @@ use quorate_types::Permission::Administer;
 use quorate_types::{NamespaceName, Refusal, UserName};
 use serde_json::{Value as Json, json};
 
+/// The name of every caller while authentication is off.
+const GUEST: &str = "guest";
+
 pub(crate) fn who_am_i(request: &ApiRequest<'_>) -> Reply {
     let caller = request.caller;
 
-    ok(&json!({ "name": caller.user().unwrap_or("guest"), "tags": caller.shown_tags() }))
+    ok(&json!({ "name": caller.user().unwrap_or(GUEST), "tags": caller.shown_tags() }))
 }
 
 pub(crate) async fn list(request: &ApiRequest<'_>, is_wanted: fn(&UserRecord) -> bool) -> Reply {
@@ -68,6 +71,11 @@ pub(crate) async fn get_permission(request: &ApiRequest<'_>, host: &str, user: &
 }
 
 pub(crate) async fn put_permission(request: &ApiRequest<'_>, host: &str, name: &str) -> Reply {
+    // `whoami` names this user, so a script expects it to exist. It gets no password, in case authentication is turned on later.
+    if name == GUEST && request.caller.user().is_none() && request.admin.user_record(GUEST).await?.is_none() {
+        request.admin.put_user(GUEST, Fields(&json!({ "tags": request.caller.shown_tags() }))).await?;
+    }
+
     let is_new = match permissions(request, Some(host), Some(name)).await {
         Err(ApiError::NotFound) => return Err(ApiError::invalid("vhost_or_user_not_found")),
         permissions => permissions?.is_empty(),

@@ -7,11 +7,11 @@ mod node;
 
 pub use node::Node;
 pub use quorate_broker::{
-    AdvertiseConfig, AmqpConfig, AuthConfig, BackupCheck, BoundPort, Config, ConfigError, Environment,
-    EnvironmentError, ExposureError, Failure, IdentityError, ListenConfig, NameMatcher, PeerPortError,
-    Protocol, RebuildError, RecoverableGroup, Recovery, RecoveryError, StartError, SystemClock, TlsConfig,
-    TokenKeys, TokenKeysError, TraceConfig, WAITING_TO_DRAIN, cancel_rebuild, connect_as_node,
-    request_rebuild,
+    AddressRange, AdvertiseConfig, AmqpConfig, AuthConfig, BackupCheck, BoundPort, Config, ConfigError,
+    DefaultUser, Environment, EnvironmentError, ExposureError, Failure, IdentityError, ListenConfig,
+    NameMatcher, PeerPortError, Protocol, RebuildError, RecoverableGroup, Recovery, RecoveryError,
+    StartError, SystemClock, TlsConfig, TokenKeys, TokenKeysError, TraceConfig, WAITING_TO_DRAIN,
+    cancel_rebuild, connect_as_node, request_rebuild,
 };
 pub use quorate_consensus::ConsensusOptions;
 pub use quorate_storage::{DiskOpenError, Mirror, StorageOptions};

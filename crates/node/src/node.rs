@@ -36,12 +36,13 @@ impl Node {
     pub async fn start(config: Config, environment: Environment) -> Result<Self, StartError> {
         let broker = Broker::new(config, &environment);
 
-        let admin_routes = quorate_grpc_admin::routes(&broker);
+        let amqp = AmqpServer::new(broker.clone(), Arc::clone(&environment.entropy));
+
+        let admin_routes = quorate_grpc_admin::routes(&broker, Arc::clone(&amqp));
         let (routes, health_reports) =
             quorate_grpc_admin::with_health_and_reflection(admin_routes.clone(), &broker);
         let grpc = Grpc::new(&broker, routes);
 
-        let amqp = AmqpServer::new(broker.clone(), Arc::clone(&environment.entropy));
         let management = ManagementApi::new(broker.clone(), Arc::clone(&amqp));
 
         let (web_router, router) = oneshot::channel();

@@ -11,14 +11,14 @@ use thiserror::Error;
 pub enum Permission {
     /// Publish to a topic.
     Publish,
-    /// Read a topic, and consume from or inspect a subscription.
+    /// Read a topic, and consume from or inspect a queue.
     Consume,
-    /// Create, change and delete topics, subscriptions and bindings; pause, purge, seek and cancel.
+    /// Create, change and delete topics, queues and bindings; pause, purge, seek and cancel.
     Configure,
     /// Create, delete and restore namespaces. If granted for all namespaces, also take backups and administer the
     /// cluster, its users, roles and quotas.
     Administer,
-    /// See the settings and counters of topics and subscriptions, but not their messages. If granted for all namespaces, also
+    /// See the settings and counters of topics and queues, but not their messages. If granted for all namespaces, also
     /// see the statistics and connections of the cluster.
     Observe,
 }

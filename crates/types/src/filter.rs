@@ -93,7 +93,7 @@ text::checked!(Subject, FilterError);
 
 /// Separates the subjects in a *subject list*. No subject contains it, so a single subject is a valid list.
 ///
-/// A message with several subjects reaches each binding that matches one of them, and each subscription only once.
+/// A message with several subjects reaches each binding that matches one of them, and each queue only once.
 pub const SUBJECT_SEPARATOR: char = '\n';
 
 /// The longest subject list, in bytes.

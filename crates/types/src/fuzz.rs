@@ -2,8 +2,7 @@
 
 use crate::{
     ClusterId, FailureText, Filter, FilterKind, HeaderMatch, MarkName, NamespaceName, Permission,
-    ProducerName, Reason, RoleName, Selector, Shards, Subject, SubscriptionName, TopicName, TraceParent,
-    UserName,
+    ProducerName, QueueName, Reason, RoleName, Selector, Shards, Subject, TopicName, TraceParent, UserName,
 };
 use quorate_fuzz::{InputStats, Source, run};
 use std::fmt::{Debug, Display};
@@ -33,7 +32,7 @@ fn fuzz_names() {
         match source.byte() % 10 {
             0 => assert_round_trip(text, stats, NamespaceName::parse),
             1 => assert_round_trip(text, stats, TopicName::parse),
-            2 => assert_round_trip(text, stats, SubscriptionName::parse),
+            2 => assert_round_trip(text, stats, QueueName::parse),
             3 => assert_round_trip(text, stats, MarkName::parse),
             4 => assert_round_trip(text, stats, ProducerName::parse),
             5 => assert_round_trip(text, stats, RoleName::parse),

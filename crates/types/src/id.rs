@@ -47,8 +47,8 @@ ids! {
     NamespaceId,
     /// Identifies a topic within a shard. Assigned by the state machine, never reused.
     TopicId,
-    /// Identifies a subscription within a shard. Assigned by the state machine, never reused.
-    SubscriptionId,
+    /// Identifies a queue within a shard. Assigned by the state machine, never reused.
+    QueueId,
     /// Identifies a session with one Raft group. Operations in a session have sequence numbers, so that a retry is not
     /// applied twice. Assigned by the state machine, never reused.
     SessionId,

@@ -33,14 +33,14 @@ pub use filter::{
     Filter, FilterError, FilterKind, SUBJECT_LIST_BYTES_MAX, SUBJECT_SEPARATOR, Subject, subjects, words,
 };
 pub use id::{
-    BootId, ClusterId, ConsumerId, GroupId, Incarnation, LogId, NamespaceId, NodeId, SessionId,
-    SubscriptionId, TopicId, Voter,
+    BootId, ClusterId, ConsumerId, GroupId, Incarnation, LogId, NamespaceId, NodeId, QueueId, SessionId,
+    TopicId, Voter,
 };
 pub use limits::{LAG_MAX, Limits};
 pub use memory::{Memory, MemoryUse};
 pub use name::{
-    HIDDEN_NAME, MarkName, NAME_BYTES_MAX, NameError, NamespaceName, ProducerName, RoleName,
-    SubscriptionName, TopicName,
+    DEFAULT_EXCHANGE, HIDDEN_NAME, MarkName, NAME_BYTES_MAX, NameError, NamespaceName, ProducerName,
+    QueueName, RoleName, STREAM_PREFIX, TopicName,
 };
 pub use name_pattern::NamePattern;
 pub use parts::Parts;

@@ -18,14 +18,14 @@ pub struct Limits {
     pub publish_messages_max: u32,
     /// Maximum topics in a shard. Default 100,000.
     pub topics_max: u32,
-    /// Maximum subscriptions in a shard. Every shard has all subscriptions of its namespace. Default 100,000.
-    pub subscriptions_max: u32,
-    /// Maximum bindings of a subscription. Also limits the forwarding bindings from one topic, and those to one topic.
+    /// Maximum queues in a shard. Every shard has all queues of its namespace. Default 100,000.
+    pub queues_max: u32,
+    /// Maximum bindings of a queue. Also limits the forwarding bindings from one topic, and those to one topic.
     /// Default 10,000.
     pub bindings_max: u32,
-    /// Maximum marks (saved points to seek to) of a subscription. Default 100.
+    /// Maximum marks (saved points to seek to) of a queue. Default 100.
     pub marks_max: u32,
-    /// Maximum size of the annotations of all topics and subscriptions in a shard. Default 64 MiB.
+    /// Maximum size of the annotations of all topics and queues in a shard. Default 64 MiB.
     pub annotation_bytes_max: u32,
     /// Maximum message ids that a topic remembers in its deduplication window. Default 1,000,000. Each takes about 110
     /// bytes of memory.
@@ -33,14 +33,14 @@ pub struct Limits {
     /// Maximum keys of a compacted topic. Default 1,000,000. Each takes about 100 bytes of memory, or up to 150 if each
     /// log entry holds only one message of the topic.
     pub keys_max: u32,
-    /// Maximum consumers attached to a subscription. Default 10,000.
+    /// Maximum consumers attached to a queue. Default 10,000.
     pub consumers_max: u32,
     /// Maximum credit with which a consumer attaches. Default 65,535, the largest prefetch of AMQP.
     pub credit_max: u32,
-    /// A replay pauses while its subscription has this many ready runs. Default 100,000. A run is one message, or
+    /// A replay pauses while its queue has this many ready runs. Default 100,000. A run is one message, or
     /// consecutive messages with the same key and options, and takes up to 16 bytes of memory.
     pub replay_runs_max: u32,
-    /// Maximum ready runs at the head of a key-shared subscription whose keys are indexed. Default 100,000. Each takes
+    /// Maximum ready runs at the head of a key-shared queue whose keys are indexed. Default 100,000. Each takes
     /// up to 400 bytes of memory. Runs behind this window are not delivered until it has room for them.
     pub key_window_runs_max: u32,
     /// Maximum runs or blocks that are packed into one row. Default 256, which is also the highest value.
@@ -64,8 +64,8 @@ pub struct Limits {
     pub reply_cache_bytes_max: u32,
     /// Maximum work of one operation, counted in *steps*. Default 4,000,000, which takes about 0.2 s.
     ///
-    /// Matching a filter costs one step. Adding messages to a subscription or ending a lease costs ten. An operation
-    /// that needs more than the limit is refused. Once the operations of a log entry have used this many steps in
+    /// Matching a filter costs one step. Adding messages to a queue or ending a lease costs ten. An operation
+    /// that needs more than the limit is refused, unless it publishes a single message. Once the operations of a log entry have used this many steps in
     /// total, the entry's remaining operations are refused, and the node can propose them again.
     pub steps_max: u32,
     /// Maximum background work (timers, purges, deletes, backfills and compaction) in one log entry, counted in
@@ -91,7 +91,7 @@ impl Default for Limits {
             message_bytes_max: 17 << 20,
             publish_messages_max: 10_000,
             topics_max: 100_000,
-            subscriptions_max: 100_000,
+            queues_max: 100_000,
             bindings_max: 10_000,
             marks_max: 100,
             annotation_bytes_max: 64 << 20,

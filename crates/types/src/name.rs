@@ -1,4 +1,4 @@
-//! Validated names of namespaces, topics, subscriptions, marks, producers and roles.
+//! Validated names of namespaces, topics, queues, marks, producers and roles.
 
 use crate::text;
 use smol_str::SmolStr;
@@ -23,7 +23,7 @@ pub enum NameError {
         /// Maximum length in bytes.
         bytes_max: usize,
     },
-    /// The name of a namespace, topic or subscription contains a control character.
+    /// The name of a namespace, topic or queue contains a control character.
     #[error("the {kind} name {name:?} contains a control character: use printable text")]
     ControlCharacter {
         /// The kind of object, such as "topic".
@@ -51,8 +51,14 @@ pub enum NameError {
 /// The maximum length of a name in bytes. It is that of AMQP's short string, and fits into one length byte.
 pub const NAME_BYTES_MAX: usize = 255;
 
-/// Stands in a response for the name of a topic or subscription for which the caller has no permission.
+/// Stands in a response for the name of a topic or queue for which the caller has no permission.
 pub const HIDDEN_NAME: &str = "(hidden)";
+
+/// The topic of AMQP's default exchange.
+pub const DEFAULT_EXCHANGE: &str = "amq.default";
+
+/// The start of the name of a stream's topic.
+pub const STREAM_PREFIX: &str = "amq.stream.";
 
 fn check_length(kind: &'static str, name: &str) -> Result<(), NameError> {
     if name.is_empty() {
@@ -126,7 +132,7 @@ macro_rules! names {
 }
 
 names! {
-    /// The name of a namespace: a tenant's set of topics and subscriptions (an AMQP virtual host).
+    /// The name of a namespace: a tenant's set of topics and queues (an AMQP virtual host).
     ///
     /// Any text without control characters, except `*`.
     NamespaceName = check_namespace("namespace"),
@@ -134,11 +140,11 @@ names! {
     ///
     /// Any text without control characters.
     TopicName = check_text("topic"),
-    /// The name of a subscription: durable delivery state that consumers share (an AMQP queue).
+    /// The name of a queue: durable delivery state that consumers share.
     ///
     /// Any text without control characters.
-    SubscriptionName = check_text("subscription"),
-    /// The name of a mark: a saved point in a subscription, to which a user can seek later.
+    QueueName = check_text("queue"),
+    /// The name of a mark: a saved point in a queue, to which a user can seek later.
     ///
     /// ASCII letters, digits, `.`, `_` and `-`. Must not start with `.` or `-`.
     MarkName = check_identifier("mark"),
@@ -183,9 +189,9 @@ mod tests {
     fn names_of_amqp_applications_are_valid() {
         for name in ["celery@host.celery.pidbox", "Shop.Events:OrderPaid", "/a b", "-ü", &"x".repeat(255)] {
             assert_eq!(TopicName::check(name), Ok(()));
-            assert_eq!(SubscriptionName::check(name), Ok(()));
+            assert_eq!(QueueName::check(name), Ok(()));
             assert_eq!(NamespaceName::check(name), Ok(()));
-            // Dead letters and the default exchange use the name of a subscription as a subject.
+            // Dead letters and the default exchange use the name of a queue as a subject.
             assert_eq!(crate::Subject::check(name), Ok(()));
         }
     }

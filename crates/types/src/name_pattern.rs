@@ -1,4 +1,4 @@
-//! The set of topic and subscription names that a grant applies to.
+//! The set of topic and queue names that a grant applies to.
 
 use crate::Filter;
 use serde::{Deserialize, Serialize};

@@ -66,11 +66,11 @@ reasons! {
     NamespaceNotFound = "NAMESPACE_NOT_FOUND", Refused;
     /// No such topic in the namespace.
     TopicNotFound = "TOPIC_NOT_FOUND", Refused;
-    /// No such subscription in the namespace.
-    SubscriptionNotFound = "SUBSCRIPTION_NOT_FOUND", Refused;
+    /// No such queue in the namespace.
+    QueueNotFound = "QUEUE_NOT_FOUND", Refused;
     /// No such binding.
     BindingNotFound = "BINDING_NOT_FOUND", Refused;
-    /// The subscription has no mark of that name.
+    /// The queue has no mark of that name.
     MarkNotFound = "MARK_NOT_FOUND", Refused;
     /// No such consumer: never attached, detached, or its node expired.
     ConsumerNotFound = "CONSUMER_NOT_FOUND", Refused;
@@ -86,32 +86,32 @@ reasons! {
     NamespaceExists = "NAMESPACE_EXISTS", Refused;
     /// The topic already exists with different settings.
     TopicExists = "TOPIC_EXISTS", Refused;
-    /// The subscription already exists with different settings.
-    SubscriptionExists = "SUBSCRIPTION_EXISTS", Refused;
-    /// The namespace still has topics or subscriptions, or is `default`.
+    /// The queue already exists with different settings.
+    QueueExists = "QUEUE_EXISTS", Refused;
+    /// The namespace still has topics or queues, or is `default`.
     NamespaceNotEmpty = "NAMESPACE_NOT_EMPTY", Refused;
     /// The namespace is protected from deletion.
     NamespaceProtected = "NAMESPACE_PROTECTED", Refused;
-    /// The topic is the dead-letter topic of a subscription or the alternate topic of another topic.
+    /// The topic is the dead-letter topic of a queue or the alternate topic of another topic.
     TopicInUse = "TOPIC_IN_USE", Refused;
-    /// The topic still has bindings to subscriptions or topics, and the request deletes only an unused topic.
+    /// The topic still has bindings to queues or topics, and the request deletes only an unused topic.
     TopicHasBindings = "TOPIC_HAS_BINDINGS", Refused;
-    /// The subscription has a consumer, and the request deletes it only if it is unused.
-    SubscriptionInUse = "SUBSCRIPTION_IN_USE", Refused;
-    /// The subscription has messages, and the request deletes it only if it is empty.
-    SubscriptionNotEmpty = "SUBSCRIPTION_NOT_EMPTY", Refused;
-    /// The subscription does not have the owner that the request names.
+    /// The queue has a consumer, and the request deletes it only if it is unused.
+    QueueInUse = "QUEUE_IN_USE", Refused;
+    /// The queue has messages, and the request deletes it only if it is empty.
+    QueueNotEmpty = "QUEUE_NOT_EMPTY", Refused;
+    /// The queue does not have the owner that the request names.
     WrongOwner = "WRONG_OWNER", Refused;
-    /// The node session that would own the new subscription has ended.
+    /// The node session that would own the new queue has ended.
     OwnerNotFound = "OWNER_NOT_FOUND", Refused;
-    /// A mandatory publish contains a message that matches no subscription, or a commit that must store its messages
+    /// A mandatory publish contains a message that matches no queue, or a commit that must store its messages
     /// would discard one.
     Unroutable = "UNROUTABLE", Refused;
     /// The topic has already seen a message id, and the commit requires all of its messages to be new.
     AlreadyPublished = "ALREADY_PUBLISHED", Refused;
     /// New settings would delete messages, and the request does not allow that.
     WouldDeleteMessages = "WOULD_DELETE_MESSAGES", Refused;
-    /// The subscription is already bound to the topic. Only the first binding may start in the past.
+    /// The queue is already bound to the topic. Only the first binding may start in the past.
     BindingExists = "BINDING_EXISTS", Refused;
     /// The topic, key or shard number does not belong to this shard of the namespace, or the request must name a shard.
     WrongShard = "WRONG_SHARD", Refused;
@@ -121,10 +121,10 @@ reasons! {
     MessageTooLarge = "MESSAGE_TOO_LARGE", Refused;
     /// A count (topics, bindings, consumers, messages of a publish…) is at its limit.
     LimitReached = "LIMIT_REACHED", Refused;
-    /// A matching subscription has reached its backlog limit. No message of the publish was stored.
+    /// A matching queue has reached its backlog limit. No message of the publish was stored.
     BacklogFull = "BACKLOG_FULL", Refused;
-    /// A consumer is already attached, and the subscription or one of the two consumers is exclusive.
-    SubscriptionExclusive = "SUBSCRIPTION_EXCLUSIVE", Refused;
+    /// A consumer is already attached, and the queue or one of the two consumers is exclusive.
+    QueueExclusive = "QUEUE_EXCLUSIVE", Refused;
     /// The lease is not held by this consumer in this attempt, or a commit would settle messages out of key order.
     StaleLease = "STALE_LEASE", Refused;
     /// The session is unknown or has expired; it is never recreated.
@@ -174,7 +174,7 @@ reasons! {
     NotLeader = "NOT_LEADER", Retryable;
     /// No majority answered within the deadline. The outcome of the operation is unknown.
     NoQuorum = "NO_QUORUM", Retryable;
-    /// A queue or a quota of bytes in flight is full.
+    /// A buffer of the node, or a quota of bytes in flight, is full.
     Overloaded = "OVERLOADED", Retryable;
     /// This node is low on disk space, or too few nodes have enough free space to form a majority.
     DiskLow = "DISK_LOW", Retryable;

@@ -10,7 +10,7 @@
 //! Without the `simulation` feature the hooks compile to nothing. With it, their state is thread-local: each simulation
 //! runs on one thread, so several can run in parallel.
 
-use crate::{ConsumerId, GroupId, LogId, NodeId, SubscriptionId, TopicId, Voter};
+use crate::{ConsumerId, GroupId, LogId, NodeId, QueueId, TopicId, Voter};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
@@ -80,13 +80,13 @@ pub enum Fact {
         /// The state machine's hash after the install.
         state: u64,
     },
-    /// Messages were dropped or dead-lettered because a subscription's backlog was full. Every replica reports this,
+    /// Messages were dropped or dead-lettered because a queue's backlog was full. Every replica reports this,
     /// and reports it again when it replays the entry.
     Evicted {
         /// The Raft group.
         group: GroupId,
-        /// The full subscription.
-        subscription: SubscriptionId,
+        /// The full queue.
+        queue: QueueId,
         /// Topic of the messages.
         topic: TopicId,
         /// Offset of the first message.

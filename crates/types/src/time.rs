@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
-/// A subscription is *behind* if a ready or leased message became deliverable more than this long ago. Dead letters do
+/// A queue is *behind* if a ready or leased message became deliverable more than this long ago. Dead letters do
 /// not count. One minute is long enough to ignore a consumer restart or a change of leader.
 pub const BEHIND_AFTER: Duration = Duration::from_secs(60);
 

@@ -1,4 +1,4 @@
-//! Changes of topics, subscriptions and bindings in a namespace with several shards.
+//! Changes of topics, queues and bindings in a namespace with several shards.
 //!
 //! [`change_shards`] applies a change to all affected shards, one after the other. A node uses this function for
 //! requests that name no shard. The Rust client uses it too, because the client gives its changes sequence numbers,
@@ -8,7 +8,7 @@ use crate::scope::Scope;
 use crate::v1;
 use quorate_types::{Reason, Refusal, Shards};
 
-/// A request of `quorate.v1.Admin` that changes topics, subscriptions or bindings.
+/// A request of `quorate.v1.Admin` that changes topics, queues or bindings.
 pub trait ChangeRequest: prost::Message + Clone {
     /// The response to the request.
     type Response: Default;
@@ -154,15 +154,15 @@ change_requests! {
     };
     DeleteTopicRequest -> DeleteTopicResponse, |r| Scope::DeleteTopic(&r.topic);
 
-    CreateSubscriptionRequest -> CreateSubscriptionResponse, |r| match r.bindings.first() {
+    CreateQueueRequest -> CreateQueueResponse, |r| match r.bindings.first() {
         Some(binding) => binding_scope(Some(binding), r.start),
-        None => subscription_scope(r.config.as_ref()),
+        None => queue_scope(r.config.as_ref()),
     }, {
         fn sequence_numbers(&self) -> u64 {
             1 + self.bindings.len() as u64
         }
 
-        /// First creates the subscription without bindings, then adds the bindings of each topic.
+        /// First creates the queue without bindings, then adds the bindings of each topic.
         fn steps(&self) -> Vec<Self> {
             let unbound = Self { bindings: Vec::new(), ..self.clone() };
             let mut steps = vec![unbound.clone()];
@@ -176,33 +176,33 @@ change_requests! {
             steps
         }
     };
-    ConfigureSubscriptionRequest -> ConfigureSubscriptionResponse, |r| subscription_scope(r.config.as_ref()), {
+    ConfigureQueueRequest -> ConfigureQueueResponse, |r| queue_scope(r.config.as_ref()), {
         fn merge_responses(responses: Vec<Self::Response>) -> Self::Response {
-            v1::ConfigureSubscriptionResponse { deleted: Some(total(responses.iter().filter_map(|r| r.deleted))) }
+            v1::ConfigureQueueResponse { deleted: Some(total(responses.iter().filter_map(|r| r.deleted))) }
         }
     };
-    DeleteSubscriptionRequest -> DeleteSubscriptionResponse, |_r| Scope::DeleteSubscription;
-    PurgeSubscriptionRequest -> PurgeSubscriptionResponse, |r| match r.before_position {
+    DeleteQueueRequest -> DeleteQueueResponse, |_r| Scope::DeleteQueue;
+    PurgeQueueRequest -> PurgeQueueResponse, |r| match r.before_position {
         Some(_) => Scope::OneShard,
-        None => Scope::Subscription(None),
+        None => Scope::Queue(None),
     }, {
         fn merge_responses(responses: Vec<Self::Response>) -> Self::Response {
-            v1::PurgeSubscriptionResponse { messages: responses.iter().map(|r| r.messages).sum() }
+            v1::PurgeQueueResponse { messages: responses.iter().map(|r| r.messages).sum() }
         }
     };
-    PauseSubscriptionRequest -> PauseSubscriptionResponse, |_r| Scope::Subscription(None);
-    ResumeSubscriptionRequest -> ResumeSubscriptionResponse, |_r| Scope::Subscription(None);
-    SeekSubscriptionRequest -> SeekSubscriptionResponse, |r| match r.to {
-        Some(v1::seek_subscription_request::To::Offset(_)) => Scope::OneShard,
-        _ => Scope::Subscription(None),
+    PauseQueueRequest -> PauseQueueResponse, |_r| Scope::Queue(None);
+    ResumeQueueRequest -> ResumeQueueResponse, |_r| Scope::Queue(None);
+    SeekQueueRequest -> SeekQueueResponse, |r| match r.to {
+        Some(v1::seek_queue_request::To::Offset(_)) => Scope::OneShard,
+        _ => Scope::Queue(None),
     }, {
         fn merge_responses(responses: Vec<Self::Response>) -> Self::Response {
-            v1::SeekSubscriptionResponse { messages: responses.iter().map(|r| r.messages).sum() }
+            v1::SeekQueueResponse { messages: responses.iter().map(|r| r.messages).sum() }
         }
     };
     RedriveDeadLettersRequest -> RedriveDeadLettersResponse, |_r| Scope::OneShard;
     DiscardDeadLettersRequest -> DiscardDeadLettersResponse, |_r| Scope::OneShard;
-    MarkSubscriptionRequest -> MarkSubscriptionResponse, |_r| Scope::Subscription(None);
+    MarkQueueRequest -> MarkQueueResponse, |_r| Scope::Queue(None);
     DeleteMarkRequest -> DeleteMarkResponse, |_r| Scope::DeleteMark;
     CancelScheduledRequest -> CancelScheduledResponse, |r| Scope::Offset(&r.topic);
     DeleteProducerRequest -> DeleteProducerResponse, |_r| Scope::OneShard;
@@ -226,9 +226,9 @@ fn total(deletions: impl Iterator<Item = v1::Deletion>) -> v1::Deletion {
     })
 }
 
-fn subscription_scope(config: Option<&v1::SubscriptionConfig>) -> Scope<'_> {
+fn queue_scope(config: Option<&v1::QueueConfig>) -> Scope<'_> {
     let dead_letter_topic = config.map(|config| config.dead_letter_topic.as_str());
-    Scope::Subscription(dead_letter_topic.filter(|name| !name.is_empty()))
+    Scope::Queue(dead_letter_topic.filter(|name| !name.is_empty()))
 }
 
 /// A new binding is made on every shard that has its topic. A start offset above 0 is valid on one shard only, because
@@ -269,8 +269,8 @@ mod tests {
 
     #[tokio::test]
     async fn responses_of_all_shards_are_summed_and_each_request_names_its_shard() {
-        let purge = v1::PurgeSubscriptionRequest { subscription: "s".to_owned(), ..Default::default() };
-        let messages = |shard| Ok(v1::PurgeSubscriptionResponse { messages: 10 + u64::from(shard) });
+        let purge = v1::PurgeQueueRequest { queue: "s".to_owned(), ..Default::default() };
+        let messages = |shard| Ok(v1::PurgeQueueResponse { messages: 10 + u64::from(shard) });
         let (done, asked) = change(purge, None, messages).await;
         assert_eq!(done.map(|response| response.messages), Ok(33));
         assert_eq!(order(&asked), [0, 1, 2]);
@@ -279,34 +279,34 @@ mod tests {
 
     #[tokio::test]
     async fn purge_before_a_position_must_name_its_shard() {
-        let purge = v1::PurgeSubscriptionRequest { before_position: Some(0), ..Default::default() };
+        let purge = v1::PurgeQueueRequest { before_position: Some(0), ..Default::default() };
         let (refused, asked) = change(purge, None, |_| Ok(Default::default())).await;
         assert_eq!((refused, asked.len()), (Err(Reason::WrongShard), 0));
     }
 
     #[tokio::test]
     async fn change_stops_at_refusal_but_skips_shards_with_nothing_to_delete() {
-        let delete = v1::DeleteSubscriptionRequest { subscription: "s".to_owned(), ..Default::default() };
+        let delete = v1::DeleteQueueRequest { queue: "s".to_owned(), ..Default::default() };
         let refuse = |shards: &'static [u32], reason| {
             move |shard| if shards.contains(&shard) { Err(reason) } else { Ok(Default::default()) }
         };
-        let (done, asked) = change(delete.clone(), None, refuse(&[0, 2], Reason::SubscriptionNotFound)).await;
+        let (done, asked) = change(delete.clone(), None, refuse(&[0, 2], Reason::QueueNotFound)).await;
         assert_eq!((done.is_ok(), order(&asked)), (true, vec![0, 1, 2]));
-        let (done, _) = change(delete.clone(), None, refuse(&[0, 1, 2], Reason::SubscriptionNotFound)).await;
-        assert_eq!(done, Err(Reason::SubscriptionNotFound));
+        let (done, _) = change(delete.clone(), None, refuse(&[0, 1, 2], Reason::QueueNotFound)).await;
+        assert_eq!(done, Err(Reason::QueueNotFound));
         let (done, asked) = change(delete, None, refuse(&[1], Reason::NoQuorum)).await;
         assert_eq!((done, order(&asked)), (Err(Reason::NoQuorum), vec![0, 1]));
     }
 
     #[tokio::test]
-    async fn subscription_is_created_on_all_shards_before_its_bindings() {
+    async fn queue_is_created_on_all_shards_before_its_bindings() {
         let binding = |topic: &str, filter: &str| v1::Binding {
             topic: topic.to_owned(),
             filter: filter.to_owned(),
             ..Default::default()
         };
-        let create = v1::CreateSubscriptionRequest {
-            subscription: "s".to_owned(),
+        let create = v1::CreateQueueRequest {
+            queue: "s".to_owned(),
             bindings: vec![binding("a", "x"), binding("b", "y"), binding("a", "z")],
             ..Default::default()
         };

@@ -95,8 +95,8 @@ mod tests {
         let (publish, peak) = read::<PublishRequest>('\u{32}');
         assert_eq!(publish.unwrap().extra_topics.len(), ELEMENTS_MAX);
         assert!(peak < 8 * CLIENT_BYTES_MAX, "{peak} bytes");
-        let (subscription, peak) = read::<crate::v1::CreateSubscriptionRequest>('\u{22}');
-        assert_eq!(refusal_of(&subscription.unwrap_err()).reason, Reason::LimitReached);
+        let (queue, peak) = read::<crate::v1::CreateQueueRequest>('\u{22}');
+        assert_eq!(refusal_of(&queue.unwrap_err()).reason, Reason::LimitReached);
         assert!(peak < 8 * CLIENT_BYTES_MAX, "{peak} bytes");
     }
 }

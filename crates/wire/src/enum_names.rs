@@ -25,7 +25,7 @@ macro_rules! enum_names {
 
 enum_names! {
     routing: Routing "ROUTING_",
-    kind: SubscriptionKind "SUBSCRIPTION_KIND_",
+    kind: QueueKind "QUEUE_KIND_",
     when_full: WhenFull "WHEN_FULL_",
     filter_kind: FilterKind "FILTER_KIND_",
     rule: MatchRule "MATCH_RULE_",

@@ -144,7 +144,7 @@ fn fuzz_texts() {
         stats.count_damaged(topic.is_ok());
         let all = [
             parse::namespace(text).map(drop),
-            parse::subscription(text).map(drop),
+            parse::queue(text).map(drop),
             parse::mark(text).map(drop),
             parse::producer(text).map(drop),
             parse::filter(text, i32::from(source.byte() % 5)).map(drop),

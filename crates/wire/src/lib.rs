@@ -29,6 +29,7 @@ mod net;
 mod parse;
 mod peer_convert;
 mod ping;
+mod queue_health;
 mod scope;
 mod status;
 mod tcp;
@@ -53,8 +54,7 @@ pub use net::{
     Listen, Listener, PeerUse, RELAY_MARKER, ReadMeter, Socket, Traffic, channel, open, server,
 };
 pub use parse::{
-    check_subject, filter, mark, message_view, namespace, producer, subject, subscription, topic,
-    topic_of_bytes,
+    check_subject, filter, mark, message_view, namespace, producer, queue, subject, topic, topic_of_bytes,
 };
 pub use peer_convert::{forward_error, member, refusal_of_forward, voter};
 pub use ping::ping;

@@ -2,9 +2,7 @@
 
 use crate::v1;
 use crate::view::MessageView;
-use quorate_types::{
-    Filter, MarkName, NamespaceName, ProducerName, Refusal, Subject, SubscriptionName, TopicName,
-};
+use quorate_types::{Filter, MarkName, NamespaceName, ProducerName, QueueName, Refusal, Subject, TopicName};
 
 /// Parses a namespace name. Empty means `default`.
 ///
@@ -33,15 +31,15 @@ pub fn topic_of_bytes(name: &[u8]) -> Result<&str, Refusal> {
     Ok(name)
 }
 
-/// Parses a subscription name.
+/// Parses a queue name.
 ///
 /// # Errors
 /// `INVALID_ARGUMENT`, stating the naming rule that is violated.
-pub fn subscription(name: &str) -> Result<SubscriptionName, Refusal> {
-    SubscriptionName::parse(name).map_err(Refusal::invalid)
+pub fn queue(name: &str) -> Result<QueueName, Refusal> {
+    QueueName::parse(name).map_err(Refusal::invalid)
 }
 
-/// Parses the name of a mark (a saved position of a subscription).
+/// Parses the name of a mark (a saved position of a queue).
 ///
 /// # Errors
 /// `INVALID_ARGUMENT`, stating the naming rule that is violated.
@@ -113,7 +111,7 @@ mod tests {
         assert_eq!(filter("", 0).unwrap().as_str(), "#");
         assert_eq!(subject("").unwrap().as_str(), "");
         assert_eq!(topic("").unwrap_err().reason, Reason::InvalidArgument);
-        assert_eq!(subscription("a\tb").unwrap_err().reason, Reason::InvalidArgument);
+        assert_eq!(queue("a\tb").unwrap_err().reason, Reason::InvalidArgument);
     }
 
     #[test]

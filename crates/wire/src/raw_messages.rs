@@ -36,7 +36,7 @@ pub struct PublishRequest {
     /// Settlements that are applied atomically with the publish.
     #[prost(message, optional, tag = "7")]
     pub commit: Option<crate::v1::Commit>,
-    /// Refuse `messages` if one of them matches no subscription.
+    /// Refuse `messages` if one of them matches no queue.
     #[prost(bool, tag = "10")]
     pub mandatory: bool,
     /// Target shard, if neither the session nor the messages determine it.
@@ -54,7 +54,7 @@ pub struct TopicMessages {
     /// Encoded [`crate::v1::Message`]s.
     #[prost(bytes = "bytes", repeated, tag = "2")]
     pub messages: Vec<Bytes>,
-    /// Refuse `messages` if one of them matches no subscription.
+    /// Refuse `messages` if one of them matches no queue.
     #[prost(bool, tag = "5")]
     pub mandatory: bool,
 }
@@ -183,9 +183,9 @@ mod tests {
                 TopicMessages { topic: topic.into(), messages, mandatory }
             });
             let extra_topics = more.collect();
-            let commit = commit.map(|(subscription, first)| Commit {
+            let commit = commit.map(|(queue, first)| Commit {
                 settles: vec![CommitSettle {
-                    subscription,
+                    queue,
                     identity: Bytes::from_static(b"identity"),
                     epoch: first,
                     settlements: vec![Settlement { first, last: 2 * first, ..Default::default() }],

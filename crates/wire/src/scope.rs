@@ -25,12 +25,12 @@ pub enum Scope<'a> {
     DeleteBinding(&'a str),
     /// A message or an offset of a topic. Offsets are counted per shard.
     Offset(&'a str),
-    /// A subscription, which is on all shards. Holds the dead-letter topic that the change sets, if any. The home shard
+    /// A queue, which is on all shards. Holds the dead-letter topic that the change sets, if any. The home shard
     /// of that topic comes first, because the change may create the topic.
-    Subscription(Option<&'a str>),
-    /// The deletion of a subscription.
-    DeleteSubscription,
-    /// The deletion of a mark (a saved position) of a subscription.
+    Queue(Option<&'a str>),
+    /// The deletion of a queue.
+    DeleteQueue,
+    /// The deletion of a mark (a saved position) of a queue.
     DeleteMark,
     /// An object on a single shard, which the caller must name.
     OneShard,
@@ -66,10 +66,8 @@ impl<'a> Scope<'a> {
             Self::Offset(name) if !on_all_shards => Ok(vec![shards.home_shard(name)]),
             Self::DeleteTopic(name) if is_spread == Some(false) => Ok(vec![shards.home_shard(name)]),
             Self::DeleteTopic(name) => Ok(shards.home_first(name).rev().collect()),
-            Self::Subscription(Some(topic)) => Ok(shards.home_first(topic).collect()),
-            Self::Subscription(None) | Self::DeleteSubscription | Self::DeleteMark => {
-                Ok(shards.numbers().collect())
-            }
+            Self::Queue(Some(topic)) => Ok(shards.home_first(topic).collect()),
+            Self::Queue(None) | Self::DeleteQueue | Self::DeleteMark => Ok(shards.numbers().collect()),
             Self::Offset(_) | Self::OneShard => {
                 let count = shards.count();
                 let text = format!(
@@ -88,7 +86,7 @@ impl<'a> Scope<'a> {
         match self {
             Self::DeleteTopic(_) => matches!(reason, Reason::TopicNotFound | Reason::WrongShard),
             Self::DeleteBinding(_) => reason == Reason::BindingNotFound,
-            Self::DeleteSubscription => reason == Reason::SubscriptionNotFound,
+            Self::DeleteQueue => reason == Reason::QueueNotFound,
             Self::DeleteMark => reason == Reason::MarkNotFound,
             _ => false,
         }
@@ -113,8 +111,8 @@ mod tests {
         assert_eq!(Scope::DeleteTopic(name).shards(four, None).ok(), Some(vec![3, 1, 0, 2]));
         assert_eq!(of(Scope::Topic(name), true), Ok(vec![2, 0, 1, 3]));
         assert_eq!(of(Scope::Topic(name), false), Ok(vec![2]));
-        assert_eq!(of(Scope::Subscription(Some(name)), false), Ok(vec![2, 0, 1, 3]));
-        assert_eq!(of(Scope::DeleteSubscription, false), Ok(vec![0, 1, 2, 3]));
+        assert_eq!(of(Scope::Queue(Some(name)), false), Ok(vec![2, 0, 1, 3]));
+        assert_eq!(of(Scope::DeleteQueue, false), Ok(vec![0, 1, 2, 3]));
         assert_eq!(of(Scope::Offset(name), false), Ok(vec![2]));
         assert_eq!(of(Scope::Offset(name), true), Err(Reason::WrongShard));
         assert_eq!(of(Scope::OneShard, false), Err(Reason::WrongShard));

@@ -29,7 +29,7 @@ pub const fn code_of(reason: Reason) -> Code {
         Reason::InvalidArgument | Reason::MessageTooLarge => Code::InvalidArgument,
         Reason::NamespaceNotFound
         | Reason::TopicNotFound
-        | Reason::SubscriptionNotFound
+        | Reason::QueueNotFound
         | Reason::BindingNotFound
         | Reason::ConsumerNotFound
         | Reason::MarkNotFound
@@ -43,7 +43,7 @@ pub const fn code_of(reason: Reason) -> Code {
         | Reason::SessionNotFound => Code::NotFound,
         Reason::NamespaceExists
         | Reason::TopicExists
-        | Reason::SubscriptionExists
+        | Reason::QueueExists
         | Reason::BindingExists
         | Reason::AlreadyPublished
         | Reason::UserExists
@@ -57,9 +57,9 @@ pub const fn code_of(reason: Reason) -> Code {
         | Reason::Unroutable
         | Reason::WrongShard
         | Reason::CrossShard
-        | Reason::SubscriptionExclusive
-        | Reason::SubscriptionInUse
-        | Reason::SubscriptionNotEmpty
+        | Reason::QueueExclusive
+        | Reason::QueueInUse
+        | Reason::QueueNotEmpty
         | Reason::WrongOwner
         | Reason::StaleLease
         | Reason::NotScheduled

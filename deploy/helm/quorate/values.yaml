@@ -28,13 +28,17 @@ config:
 # Must be true if authentication is off. Anybody who can reach a port then has full access.
 insecure: false
 
+definitions:
+  # A Secret with the key `definitions.json`, which each pod imports before it is ready. Empty: none.
+  secret: ""
+
 # The Service that routes clients to any ready node.
 service:
-  # ClusterIP, or LoadBalancer or NodePort for clients outside Kubernetes.
+  # LoadBalancer or NodePort adds the Service NAME-external, for clients outside Kubernetes. It then gets the other values below.
   type: ClusterIP
   annotations: {}
-  # 0: Kubernetes chooses.
-  nodePort: 0
+  # By the name of the port, such as {amqps: 30671}. Kubernetes chooses the others.
+  nodePorts: {}
   # The address ranges that may use a load balancer. Empty: all.
   loadBalancerSourceRanges: []
 
@@ -45,9 +49,13 @@ podServices:
   type: LoadBalancer
   # {pod} and {index} are replaced, as in advertisedAddress.
   annotations: {}
-  # The node port of pod 0; the other pods use the following ports. 0: Kubernetes chooses.
-  firstNodePort: 0
+  # The node ports of pod 0, such as {amqps: 30670}; the other pods use the following ports. Kubernetes chooses the others.
+  firstNodePorts: {}
   loadBalancerSourceRanges: []
+
+# The ports that clients outside Kubernetes may reach: amqps, amqp, management and client (gRPC).
+# Empty: amqps and client, or without TLS amqp and client.
+externalPorts: []
 
 # The HOST:PORT to which a node refers clients. {pod} becomes the pod's name (quorate-0), {index} its number (0).
 # Empty: the pod's name in the headless Service, which resolves only inside Kubernetes.
@@ -60,9 +68,10 @@ amqp:
   allowPlaintext: false
 
 management:
-  # Serve RabbitMQ's management API and the dashboard to all clients, on port 15672. Needs tls.enabled and auth.enabled. The port
-  # uses TLS unless amqp.allowPlaintext is set.
+  # Serve RabbitMQ's management API and the dashboard on port 15672.
   expose: false
+  # With tls.enabled, serve that port without TLS. Passwords are not encrypted there.
+  allowPlaintext: false
 
 dashboard:
   # false: each pod's dashboard listens on 127.0.0.1, for `kubectl port-forward`. true: the headless Service and the podServices
@@ -137,11 +146,11 @@ podAnnotations: {}
 
 networkPolicy:
   enabled: true
-  # The pods that may connect to the client port.
+  # The pods that may connect to AMQP, the management API and gRPC.
   clients:
     - namespaceSelector: {}
       podSelector: { matchLabels: { quorate-client: "true" } }
-  # The address ranges that may connect to the client port if a Service is a LoadBalancer or a NodePort. Such Services often
+  # The address ranges that may connect to the externalPorts if a Service is a LoadBalancer or a NodePort. Such Services often
   # replace the client's address with that of a machine, so prefer loadBalancerSourceRanges to narrow this down.
   externalClients: [0.0.0.0/0, "::/0"]
   # The pods that may connect to the HTTP port (metrics). The kubelet's probes need no rule.

@@ -74,9 +74,9 @@ spec:
               quorate-client: 'true'
       ports:
         - protocol: TCP
-          port: client
-        - protocol: TCP
           port: amqp
+        - protocol: TCP
+          port: client
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -158,13 +158,13 @@ spec:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
   ports:
+    - name: amqp
+      port: 5672
+      targetPort: amqp
     - name: client
       port: 7411
       targetPort: client
       appProtocol: kubernetes.io/h2c
-    - name: amqp
-      port: 5672
-      targetPort: amqp
 ---
 apiVersion: v1
 kind: Service
@@ -303,6 +303,9 @@ spec:
             - name: QUORATE_INSECURE
               value: 'true'
           ports:
+            - name: amqp
+              containerPort: 5672
+              protocol: TCP
             - name: client
               containerPort: 7411
               protocol: TCP
@@ -311,9 +314,6 @@ spec:
               protocol: TCP
             - name: http
               containerPort: 7431
-              protocol: TCP
-            - name: amqp
-              containerPort: 5672
               protocol: TCP
           startupProbe:
             httpGet:

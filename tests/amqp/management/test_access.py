@@ -41,8 +41,8 @@ FORBIDDEN_COMMANDS = [
     "publish amq.direct text",
     "consume gold --count 1",
     "read amq.default",
-    "subscription peek gold",
-    "subscription pause gold",
+    "queue peek gold",
+    "queue pause gold",
     "topic create new",
     "definitions export",
     "backup --all --file stolen.backup",
@@ -100,7 +100,7 @@ class Access(ClusterTest):
         self.assertEqual(self.admin.get("queues/vault/gold")["messages_ready"], 1)
 
     def test_dashboard_shows_the_observer_no_payload(self):
-        path = "/subscription?namespace=vault&name=gold"
+        path = "/queue?namespace=vault&name=gold"
         self.assertIn(PAYLOAD, open_page(self.admin, path).text)
 
         page = open_page(self.watcher, path)

@@ -8,13 +8,13 @@ from .harness import OwnClusterTest, User, drain, new_cluster, publish_numbers, 
 NATIVE_OBJECTS = [
     "namespace create wide --shards 2",
     "topic create clicks --spread --retention-age 1d --namespace wide",
-    "subscription create counting clicks --kind key-shared --namespace wide",
+    "queue create counting clicks --kind key-shared --namespace wide",
     "topic create failed --retention-age 7d",
     "topic create orders --alternate-topic failed --message-id-window 1h --annotation team=shop",
     "topic bind orders failed *.lost",
-    "subscription create packing orders *.paid --max-attempts 5 --dead-letter-topic failed",
-    "subscription bind packing orders *.sent --header region=eu",
-    "subscription configure bed.beans --max-attempts 3 --namespace garden",
+    "queue create packing orders *.paid --max-attempts 5 --dead-letter-topic failed",
+    "queue bind packing orders *.sent --header region=eu",
+    "queue configure bed.beans --max-attempts 3 --namespace garden",
     "role put clerk publish,consume@default observe@wide~^c",
     "quota set --of-namespace wide --messages-per-second 1000",
     "quota set --of-user ann --streams-max 10",
@@ -52,7 +52,7 @@ class Copies(OwnClusterTest):
 
     def test_export_of_an_imported_export_is_identical(self):
         first = self.write_private_file("definitions export", "definitions.json").read_text()
-        lists = ["namespaces", "topics", "subscriptions", "subscription_bindings", "topic_bindings", "roles", "quotas"]
+        lists = ["namespaces", "topics", "queues", "queue_bindings", "topic_bindings", "roles", "quotas"]
         self.assertCountEqual(json.loads(first)["quorate"], ["format", *lists])
 
         with new_cluster() as copy:

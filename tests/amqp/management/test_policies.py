@@ -58,8 +58,8 @@ class Policies(OwnClusterTest):
         self.put_policy("keyed", {"key-ordered": True})
         self.amqp.queue_declare("keyed-new")
 
-        self.assertNotIn("key-shared", self.admin.command("subscription describe keyed-old"))
-        self.assertIn("key-shared", self.admin.command("subscription describe keyed-new"))
+        self.assertNotIn("key-shared", self.admin.command("queue describe keyed-old"))
+        self.assertIn("key-shared", self.admin.command("queue describe keyed-new"))
 
     def test_policy_survives_the_death_of_the_leader(self):
         leader = self.cluster.nodes[1]

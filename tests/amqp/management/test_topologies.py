@@ -33,16 +33,16 @@ class Topologies(OwnClusterTest):
         channel.queue_declare("private", exclusive=True)
         channel.exchange_declare("inner", "fanout", internal=True)
 
-        for words in ["consume private --count 1", "subscription peek private", "subscription pause private"]:
+        for words in ["consume private --count 1", "queue peek private", "queue pause private"]:
             self.assert_command_fails(user.try_command(words), "WRONG_OWNER")
         self.assert_command_fails(user.try_command("topic delete amq.topic"), "belongs to the broker")
         self.assert_command_fails(user.try_command("publish inner text"), "is internal")
 
-    def test_operator_policy_binds_a_subscription_until_it_is_deleted(self):
+    def test_operator_policy_binds_a_queue_until_it_is_deleted(self):
         self.admin.put("operator-policies/%2F/cap", {"pattern": "^capped", "definition": {"max-length": 2}})
         channel = self.channel(self.admin)
-        self.admin.command("subscription create capped amq.topic capped")
-        self.admin.command("subscription configure capped --backlog-messages-max 4 --when-full drop-oldest")
+        self.admin.command("queue create capped amq.topic capped")
+        self.admin.command("queue configure capped --backlog-messages-max 4 --when-full drop-oldest")
 
         publish_numbers(channel, "", "capped", 5)
         self.assertEqual(drain(channel, "capped"), ["3", "4"])
@@ -98,7 +98,7 @@ class Topologies(OwnClusterTest):
         self.assertEqual(headers, [None, *({"x-delivery-count": count} for count in range(1, 21))])
         self.assertEqual(drain(channel, "poisoned"), [])
 
-        self.admin.command("redrive poisoned")
+        self.admin.command("redrive poisoned --yes")
         self.assertEqual(drain(channel, "poisoned"), ["1"])
 
     def test_redrive_restores_the_exchange_and_the_key(self):
@@ -110,7 +110,7 @@ class Topologies(OwnClusterTest):
         reject_next(channel, "orders")
         wait_for_lengths(channel, {"failed": 1})
 
-        self.admin.command("redrive failed --to-origin")
+        self.admin.command("redrive failed --to-origin --yes")
         method, _, _ = next_message(channel, "orders")
         self.assertEqual([method.exchange, method.routing_key], ["amq.topic", "order.paid"])
 
@@ -139,7 +139,7 @@ class Topologies(OwnClusterTest):
 
             channel = self.channel(admin, "all")
             channel.queue_declare("target")
-            admin.command("redrive source --namespace all")
+            admin.command("redrive source --namespace all --yes")
             channel.basic_publish("", "once", "again", ONCE)
             channel.basic_publish("sorter", "", "x", BasicProperties(headers={"n": 1, "x-delay": 10}))
             wait_for_lengths(channel, {"target": 2, "once": 1, "events": 3})

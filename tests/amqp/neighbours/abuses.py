@@ -185,20 +185,26 @@ def wildcards(tenant):
 def sudden_bindings(tenant):
     channel = tenant.channel()
     channel.queue_declare("noise", durable=True)
-    channel.exchange_declare("expensive", "topic")
-    for key in itertools.islice(itertools.product(*WILDCARD_WORDS), 0, None, 30):
-        channel.queue_bind("noise", "expensive", ".".join(key) + ".#.z")
+    channel.exchange_declare("hub", "fanout")
+    for number, key in enumerate(itertools.islice(itertools.product(*WILDCARD_WORDS), 0, None, 30)):
+        exchange = f"expensive{number % 10}"
+        channel.exchange_declare(exchange, "topic")
+        channel.exchange_bind(exchange, "hub")
+        channel.queue_bind("noise", exchange, ".".join(key) + ".#.z")
     bind_queues(channel, 1, "amq.topic", "#")
 
+    # The binding and the messages are sent at the same moment, so the node sizes its batches before it knows the binding.
+    binder = tenant.raw_channel()
     publisher = tenant.raw_channel()
-    for _ in range(3):
-        publisher.sendall(message("amq.topic", "first"))
-        channel.exchange_bind("expensive", "amq.topic", "#")
-        publisher.sendall(b"".join(message("amq.topic", f"a.b.c.d.e.f.g.h.i.j.{n}") for n in range(499)))
-        channel.exchange_unbind("expensive", "amq.topic", "#")
+    messages = b"".join(message("amq.topic", f"a.b.c.d.e.f.g.h.i.j.{n}") for n in range(1_000))
+    for round in range(1, 4):
+        binder.sendall(methods([spec.Exchange.Bind(0, "hub", "amq.topic", "#")]))
+        publisher.sendall(messages)
 
-    wait_for_lengths(channel, {"q0": 1_500})
-    return "an exchange with 2,000 complex patterns comes and goes, and no publish fails"
+        wait_for_lengths(channel, {"q0": round * 1_000})
+        channel.exchange_unbind("hub", "amq.topic", "#")
+
+    return "exchanges with 2,000 complex patterns come and go, and no publish fails"
 
 
 @abuse

@@ -51,13 +51,13 @@ export class Cli {
     return (await this.run(`consume ${words} --count ${count}`)).map((message) => message.payload);
   }
 
-  /** The payloads of a subscription's unsettled messages, including every change that has been confirmed. */
+  /** The payloads of a queue's unsettled messages, including every change that has been confirmed. */
   async peek(words) {
-    return (await this.run(`subscription peek ${words} --linearizable --limit 1000`)).map((message) => message.payload);
+    return (await this.run(`queue peek ${words} --linearizable --limit 1000`)).map((message) => message.payload);
   }
 
-  async subscription(name) {
-    return (await this.run(`subscription describe ${name}`))[0];
+  async queue(name) {
+    return (await this.run(`queue describe ${name}`))[0];
   }
 
   async topic(name) {

@@ -124,6 +124,7 @@ class Node {
     const words = [
       `serve --node=${this.id} --data-dir=node-${this.id} --peers=${peers} --zone=zone-${"abc"[this.id - 1]}`,
       "--exit-with-parent --worker-threads=1 --log-format=json",
+      "--amqp-allow-plaintext",
       "--auth --auth-admin-password-file=password",
       "--auth-jwks-file=jwks.json --auth-jwt-issuer=tests --auth-jwt-audience=quorate",
       ...Object.keys(this.ports).map((port) => `--listen-${port}=${this.address(port)}`),
@@ -163,7 +164,7 @@ let nextPort = randomInt(20_000, 30_000);
 
 async function freePorts() {
   const ports = {};
-  for (const name of ["client", "peer", "http", "dashboard"]) {
+  for (const name of ["client", "peer", "http", "dashboard", "amqp"]) {
     do ports[name] = nextPort++;
     while (!(await isFree(ports[name])));
   }

@@ -5,8 +5,8 @@ export const DEADLINE_MS = 30_000;
 const POLL_INTERVAL_MS = 40;
 
 /** Calls `check` until it no longer throws, and returns its result. After the deadline, throws its last error. */
-export async function eventually(check) {
-  const deadline = performance.now() + DEADLINE_MS;
+export async function eventually(check, deadlineMs = DEADLINE_MS) {
+  const deadline = performance.now() + deadlineMs;
   for (;;) {
     try {
       return await check();

@@ -33,10 +33,10 @@ export async function startSuite() {
   return { cluster, traffic, newTab };
 }
 
-/** Creates a topic that retains its messages, and subscriptions of it. Each name can be followed by options. */
-export async function createTopic(cli, topic, ...subscriptions) {
+/** Creates a topic that retains its messages, and queues of it. Each name can be followed by options. */
+export async function createTopic(cli, topic, ...queues) {
   await cli.run(`topic create ${topic} --retention-age 1h`);
-  for (const subscription of subscriptions) await cli.run(`subscription create ${subscription}`, topic.split(" ")[0]);
+  for (const queue of queues) await cli.run(`queue create ${queue}`, topic.split(" ")[0]);
 }
 
 /** Such as ["old 1", "old 2"]. */

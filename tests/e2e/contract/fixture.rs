@@ -42,7 +42,7 @@ impl Fixture {
 
         for name in [JOBS, RESULTS, SECRET] {
             node.admin.create_topic(name, Default::default()).await?;
-            node.admin.create_subscription(name, Default::default(), &[(name, "#")]).await?;
+            node.admin.create_queue(name, Default::default(), &[(name, "#")]).await?;
         }
         Ok(node)
     }
@@ -89,11 +89,7 @@ impl Fixture {
     pub async fn add_full_queue(&self, name: &str) -> Result<()> {
         let backlog = Some(v1::BacklogLimit { messages_max: Some(1), ..Default::default() });
         self.admin
-            .create_subscription(
-                name,
-                v1::SubscriptionConfig { backlog, ..Default::default() },
-                &[(JOBS, "#")],
-            )
+            .create_queue(name, v1::QueueConfig { backlog, ..Default::default() }, &[(JOBS, "#")])
             .await?;
         self.add_job().await
     }
@@ -110,9 +106,9 @@ impl Fixture {
         node.wait_ready().await
     }
 
-    pub async fn counters(&self, queue: &str) -> Result<v1::SubscriptionCounters> {
-        let described = self.admin.describe_subscription(queue).await?;
-        described.subscription.and_then(|queue| queue.counters).context("the queue has no counters")
+    pub async fn counters(&self, queue: &str) -> Result<v1::QueueCounters> {
+        let described = self.admin.describe_queue(queue).await?;
+        described.queue.and_then(|queue| queue.counters).context("the queue has no counters")
     }
 
     /// The value of a series, without the prefix `quorate_`. A missing series has the value 0.

@@ -68,11 +68,11 @@ impl Adapter for Grpc {
     }
 
     async fn create_queue(&mut self, name: &str) -> Result<()> {
-        Ok(self.client.create_subscription(name, Default::default(), &[]).await?)
+        Ok(self.client.create_queue(name, Default::default(), &[]).await?)
     }
 
     async fn delete_queue(&mut self, name: &str) -> Result<()> {
-        Ok(self.client.delete_subscription(name).await?)
+        Ok(self.client.delete_queue(name).await?)
     }
 }
 
@@ -80,10 +80,10 @@ impl Adapter for Grpc {
 async fn looking_for_a_missing_name_is_not_an_error() -> Result<()> {
     let node = Fixture::start().await?;
 
-    ensure!(node.admin.describe_subscription("missing").await.is_err());
+    ensure!(node.admin.describe_queue("missing").await.is_err());
     ensure!(node.admin.describe_topic("missing").await.is_err());
 
-    ensure!(node.metric(r#"requests_refused_total{reason="SUBSCRIPTION_NOT_FOUND"}"#).await? == 0);
+    ensure!(node.metric(r#"requests_refused_total{reason="QUEUE_NOT_FOUND"}"#).await? == 0);
     ensure!(node.metric(r#"requests_refused_total{reason="TOPIC_NOT_FOUND"}"#).await? == 0);
     node.finish().await
 }

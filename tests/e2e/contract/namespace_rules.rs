@@ -16,7 +16,7 @@ async fn import_creates_queues_only_up_to_the_limit() -> Result<()> {
     node.import(json!({ "vhosts": [{ "name": "shop", "limits": { "max-queues": 20 } }], "queues": queues }))
         .await?;
 
-    ensure!(node.admin.subscriptions().await?.len() == 20);
+    ensure!(node.admin.queues().await?.len() == 20);
     node.finish().await
 }
 
@@ -39,7 +39,7 @@ async fn streams_count_against_the_queue_limit() -> Result<()> {
     node.admin.create_topic("amq.stream.fourth", Default::default()).await?;
 
     let stream = node.admin.create_topic("amq.stream.fifth", Default::default()).await;
-    let queue = node.admin.create_subscription("fifth", Default::default(), &[]).await;
+    let queue = node.admin.create_queue("fifth", Default::default(), &[]).await;
 
     ensure!(stream.into_refusal()?.reason == Reason::LimitReached);
     ensure!(queue.into_refusal()?.reason == Reason::LimitReached);

@@ -52,7 +52,7 @@ pub async fn refusals_are_counted_once_by_reason<A: Adapter>(node: &mut Fixture)
 
     node.expect_metric(r#"publish_refused_total{reason="BACKLOG_FULL"}"#, 1).await?;
     node.expect_metric(r#"publish_refused_total{reason="TOPIC_NOT_FOUND"}"#, 1).await?;
-    node.expect_metric(r#"requests_refused_total{reason="SUBSCRIPTION_NOT_FOUND"}"#, 1).await?;
+    node.expect_metric(r#"requests_refused_total{reason="QUEUE_NOT_FOUND"}"#, 1).await?;
     node.expect_metric("published_messages_total", 1).await
 }
 
@@ -83,7 +83,7 @@ pub async fn changes_are_audited<A: Adapter>(node: &mut Fixture) -> Result<()> {
     app.create_queue("app.new").await?;
     app.delete_queue("app.new").await?;
 
-    for act in ["create_subscription", "delete_subscription"] {
+    for act in ["create_queue", "delete_queue"] {
         node.expect_log(
             "audit",
             json!({ "message": "done", "user": "app", "act": act, "on": "shop/app.new" }),
@@ -110,7 +110,7 @@ pub async fn forbidden_actions_are_refused_and_audited<A: Adapter>(node: &mut Fi
     ensure!(node.connect::<A>(APP).await?.create_queue(SECRET).await.is_err());
     ensure!(node.connect::<A>(APP).await?.delete_queue(SECRET).await.is_err());
 
-    for act in ["publish", "consume", "create_subscription", "delete_subscription"] {
+    for act in ["publish", "consume", "create_queue", "delete_queue"] {
         node.expect_log(
             "audit",
             json!({ "user": "app", "act": act, "on": "shop/secret", "reason": "PERMISSION_DENIED" }),

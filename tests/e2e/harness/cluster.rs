@@ -10,7 +10,7 @@ use super::small_disk::SmallDisk;
 use super::test_lock::TestLock;
 use super::wait::wait_until;
 use anyhow::{Context, Result, ensure};
-use quorate_client::v1::{Group, Role, StatusResponse, SubscriptionCounters};
+use quorate_client::v1::{Group, QueueCounters, Role, StatusResponse};
 use quorate_client::{Client, ClientOptions};
 use quorate_types::Entropy;
 use std::collections::BTreeSet;
@@ -214,19 +214,19 @@ impl Cluster {
         Ok((0..self.nodes.len()).filter(|i| *i != leader && self.nodes[*i].is_running()).collect())
     }
 
-    /// Creates a topic, and a subscription with the same name that receives all of its messages.
+    /// Creates a topic, and a queue with the same name that receives all of its messages.
     pub async fn create_subscribed_topic(&self, name: &str) -> Result<()> {
         let client = self.client(0)?;
         client.create_topic(name, Default::default()).await?;
-        client.create_subscription(name, Default::default(), &[(name, "#")]).await?;
+        client.create_queue(name, Default::default(), &[(name, "#")]).await?;
         Ok(())
     }
 
-    /// Fetches the message counters of a subscription.
-    pub async fn counters(&self, subscription: &str) -> Result<SubscriptionCounters> {
+    /// Fetches the message counters of a queue.
+    pub async fn counters(&self, queue: &str) -> Result<QueueCounters> {
         let running = self.nodes.iter().position(Node::is_running).context("no node is running")?;
-        let described = self.client(running)?.describe_subscription(subscription).await?;
-        described.subscription.and_then(|s| s.counters).context("the subscription has no counters")
+        let described = self.client(running)?.describe_queue(queue).await?;
+        described.queue.and_then(|s| s.counters).context("the queue has no counters")
     }
 
     /// Waits until every group has all its voters (three, or one per node in a smaller cluster) and all its replicas
@@ -258,7 +258,7 @@ impl Cluster {
         .await
     }
 
-    /// Ends the test: restarts stopped nodes, then checks that replicas converge, subscription counters add up and no
+    /// Ends the test: restarts stopped nodes, then checks that replicas converge, queue counters add up and no
     /// node panicked.
     pub async fn finish(mut self) -> Result<()> {
         for node in self.nodes.iter_mut().filter(|n| !n.is_running()) {
@@ -266,13 +266,9 @@ impl Cluster {
         }
         self.wait_ready().await?;
         self.wait_converged().await?;
-        for subscription in self.client(0)?.subscriptions().await? {
-            let counters = subscription.counters.context("the subscription has no counters")?;
-            ensure!(
-                adds_up(&counters),
-                "rule 9: the counters of {} do not add up: {counters:?}",
-                subscription.name
-            );
+        for queue in self.client(0)?.queues().await? {
+            let counters = queue.counters.context("the queue has no counters")?;
+            ensure!(adds_up(&counters), "rule 9: the counters of {} do not add up: {counters:?}", queue.name);
         }
         for node in &self.nodes {
             ensure!(!node.log().contains("panicked at"), "node {} panicked", node.id);
@@ -304,8 +300,8 @@ pub fn group(status: &StatusResponse, id: u64) -> Result<&Group> {
     status.groups.iter().find(|g| g.id == id).with_context(|| format!("group {id} is not known yet"))
 }
 
-/// Checks rule 9 (conservation): every routed message is either still in the subscription or counted as removed.
-fn adds_up(counters: &SubscriptionCounters) -> bool {
+/// Checks rule 9 (conservation): every routed message is either still in the queue or counted as removed.
+fn adds_up(counters: &QueueCounters) -> bool {
     let retained = counters.ready + counters.leased + counters.delayed + counters.dead;
     counters.routed
         == retained
@@ -318,14 +314,8 @@ fn adds_up(counters: &SubscriptionCounters) -> bool {
 
 #[test]
 fn counters_with_a_lost_message_do_not_add_up() {
-    let balanced = SubscriptionCounters {
-        routed: 5,
-        ready: 1,
-        leased: 1,
-        acked: 2,
-        dropped: 1,
-        ..SubscriptionCounters::default()
-    };
+    let balanced =
+        QueueCounters { routed: 5, ready: 1, leased: 1, acked: 2, dropped: 1, ..QueueCounters::default() };
     assert!(adds_up(&balanced));
-    assert!(!adds_up(&SubscriptionCounters { acked: 1, ..balanced }));
+    assert!(!adds_up(&QueueCounters { acked: 1, ..balanced }));
 }

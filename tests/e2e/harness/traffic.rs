@@ -101,9 +101,9 @@ impl Consumed {
 }
 
 /// Consumes and acks `count` distinct messages, and waits until all acks are confirmed.
-pub async fn consume(client: &Client, subscription: &str, count: usize) -> Result<Consumed> {
+pub async fn consume(client: &Client, queue: &str, count: usize) -> Result<Consumed> {
     let mut consumed = Consumed::default();
-    let mut consumer = client.consume(subscription, ConsumerOptions::default()).await?;
+    let mut consumer = client.consume(queue, ConsumerOptions::default()).await?;
     let mut acks = Vec::new();
     while consumed.payloads.len() < count {
         let next = timeout(WAIT_TIMEOUT, consumer.next()).await;

@@ -7,13 +7,13 @@ use super::history::{History, ObservedDelivery, Verdict};
 const NAME: &str = "acked";
 
 pub(super) fn check_delivery(history: &mut History, arrival: &ObservedDelivery) -> Result<(), Violation> {
-    let subscription = history.subscriptions.get(&arrival.subscription);
-    let final_attempt = subscription.and_then(|s| s.final_attempts.get(&arrival.position)).copied();
+    let queue = history.queues.get(&arrival.queue);
+    let final_attempt = queue.and_then(|s| s.final_attempts.get(&arrival.position)).copied();
     match final_attempt {
         Some(attempt) if arrival.attempt > attempt => {
             let detail = format!(
-                "position {} of subscription {} was acked or rejected in attempt {attempt} but redelivered in attempt {}",
-                arrival.position, arrival.subscription, arrival.attempt
+                "position {} of queue {} was acked or rejected in attempt {attempt} but redelivered in attempt {}",
+                arrival.position, arrival.queue, arrival.attempt
             );
             Err(Violation::new(NAME, detail))
         }
@@ -23,19 +23,19 @@ pub(super) fn check_delivery(history: &mut History, arrival: &ObservedDelivery) 
 
 pub(super) fn check_settlement(
     history: &mut History,
-    subscription: u64,
+    queue: u64,
     position: u64,
     attempt: u32,
     verdict: Verdict,
 ) -> Result<(), Violation> {
-    let Some(state) = history.subscriptions.get_mut(&subscription) else { return Ok(()) };
+    let Some(state) = history.queues.get_mut(&queue) else { return Ok(()) };
     if matches!(verdict, Verdict::Nack | Verdict::Extend) {
         return Ok(());
     }
     let later = state.leases.range((position, attempt + 1)..=(position, u32::MAX)).next();
     if let Some(((_, later), _)) = later {
         let detail = format!(
-            "attempt {attempt} of position {position} of subscription {subscription} was settled after attempt {later} had started"
+            "attempt {attempt} of position {position} of queue {queue} was settled after attempt {later} had started"
         );
         return Err(Violation::new(NAME, detail));
     }
@@ -45,7 +45,7 @@ pub(super) fn check_settlement(
     let before = *state.final_attempts.entry(position).or_insert(attempt);
     if before != attempt {
         let detail = format!(
-            "position {position} of subscription {subscription} was acked or rejected in both attempts {before} and {attempt}"
+            "position {position} of queue {queue} was acked or rejected in both attempts {before} and {attempt}"
         );
         return Err(Violation::new(NAME, detail));
     }

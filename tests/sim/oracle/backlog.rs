@@ -1,14 +1,14 @@
-//! Invariant: the backlog of a subscription never exceeds its limit, on any replica at any time.
+//! Invariant: the backlog of a queue never exceeds its limit, on any replica at any time.
 //!
-//! A full subscription either refuses publishes or *evicts* its oldest messages, by dropping or dead-lettering them.
+//! A full queue either refuses publishes or *evicts* its oldest messages, by dropping or dead-lettering them.
 //! Evicted messages are recorded individually, so that [`super::lost`] does not report them.
 
 use super::Violation;
 use super::dead_letters::MessageSet;
 use super::history::History;
 use quorate_consensus::Group;
-use quorate_machine::{Shard, SubscriptionView};
-use quorate_types::{SubscriptionId, SubscriptionName, TopicId};
+use quorate_machine::{QueueView, Shard};
+use quorate_types::{QueueId, QueueName, TopicId};
 use std::collections::BTreeMap;
 
 const NAME: &str = "backlog";
@@ -16,22 +16,22 @@ const NAME: &str = "backlog";
 /// Records that a replica evicted `count` messages, starting at `offset`.
 pub(super) fn record_eviction(
     history: &mut History,
-    (subscription, topic): (SubscriptionId, TopicId),
+    (queue, topic): (QueueId, TopicId),
     offset: u64,
     count: u64,
 ) {
-    history.evicted.extend((offset..offset + count).map(|offset| (subscription, topic, offset)));
+    history.evicted.extend((offset..offset + count).map(|offset| (queue, topic, offset)));
 }
 
-/// Checks one replica's backlogs against their limits. Covers only subscriptions whose limit is strict: a backfill is
+/// Checks one replica's backlogs against their limits. Covers only queues whose limit is strict: a backfill is
 /// never refused, so it can exceed the limit.
 pub(super) fn check_limits(history: &History, node: &str, group: &Group) -> Result<(), Violation> {
-    for subscription in history.subscriptions.values().filter(|s| s.has_strict_limit) {
-        let Ok(name) = SubscriptionName::parse(&subscription.name) else { continue };
-        let Some(view) = group.read(|m| m.shard().and_then(|shard| shard.subscription(&name))) else {
+    for queue in history.queues.values().filter(|s| s.has_strict_limit) {
+        let Ok(name) = QueueName::parse(&queue.name) else { continue };
+        let Some(view) = group.read(|m| m.shard().and_then(|shard| shard.queue(&name))) else {
             continue;
         };
-        let SubscriptionView { counters, config, backlog_bytes, .. } = view;
+        let QueueView { counters, config, backlog_bytes, .. } = view;
         let messages = counters.ready + counters.leased + counters.delayed;
         let bytes = backlog_bytes.unwrap_or(0);
         let limit = config.backlog;
@@ -46,12 +46,12 @@ pub(super) fn check_limits(history: &History, node: &str, group: &Group) -> Resu
     Ok(())
 }
 
-/// The evicted messages, with their subscription and topic IDs translated to names.
+/// The evicted messages, with their queue and topic IDs translated to names.
 pub(super) fn evicted_messages(history: &History, shard: &Shard) -> MessageSet {
-    let subscriptions: BTreeMap<SubscriptionId, String> =
-        shard.subscriptions().into_iter().map(|s| (s.id, s.name.to_string())).collect();
-    let named = |(subscription, topic, offset): &(SubscriptionId, TopicId, u64)| {
-        Some((subscriptions.get(subscription)?.clone(), shard.topic_name(*topic)?.to_string(), *offset))
+    let queues: BTreeMap<QueueId, String> =
+        shard.queues().into_iter().map(|s| (s.id, s.name.to_string())).collect();
+    let named = |(queue, topic, offset): &(QueueId, TopicId, u64)| {
+        Some((queues.get(queue)?.clone(), shard.topic_name(*topic)?.to_string(), *offset))
     };
     history.evicted.iter().filter_map(named).collect()
 }

@@ -1,8 +1,8 @@
-//! Invariant: every message routed to a subscription is in exactly one state, and the subscription's counters on every
+//! Invariant: every message routed to a queue is in exactly one state, and the queue's counters on every
 //! node agree with what the clients saw.
 
 use super::Violation;
-use super::history::Subscription;
+use super::history::Queue;
 use quorate_consensus::Group;
 use quorate_machine::{Machine, MessageCounters};
 
@@ -30,24 +30,20 @@ fn check_state_machine(
     }
 }
 
-/// Compares a node's counters for a drained subscription with the history.
-pub(super) fn check_drained(
-    node: &str,
-    subscription: &Subscription,
-    counters: &MessageCounters,
-) -> Result<(), Violation> {
-    let name = &subscription.name;
+/// Compares a node's counters for a drained queue with the history.
+pub(super) fn check_drained(node: &str, queue: &Queue, counters: &MessageCounters) -> Result<(), Violation> {
+    let name = &queue.name;
     let failed = counters.dropped + counters.dead_lettered + counters.dead;
     let finished = counters.acked + counters.purged + counters.expired + failed;
     if finished != counters.routed {
         return Err(Violation::new(NAME, format!("{node}: {name} is drained, but has {counters:?}")));
     }
-    let delivered = subscription.delivered.len() as u64;
+    let delivered = queue.delivered.len() as u64;
     // An attempt counts as soon as the message may have been sent, so a dead letter may never have been delivered.
-    let dead_lettered = if subscription.limits_attempts { counters.dead_lettered + counters.dead } else { 0 };
-    let evicted = if subscription.evicts { failed } else { 0 };
+    let dead_lettered = if queue.limits_attempts { counters.dead_lettered + counters.dead } else { 0 };
+    let evicted = if queue.evicts { failed } else { 0 };
     let dead_lettered = dead_lettered.max(evicted);
-    let must_deliver_all = !subscription.purged && !subscription.limits_attempts && !subscription.evicts;
+    let must_deliver_all = !queue.purged && !queue.limits_attempts && !queue.evicts;
     if delivered + counters.purged + dead_lettered < counters.routed
         || (must_deliver_all && delivered != counters.routed)
     {
@@ -55,7 +51,7 @@ pub(super) fn check_drained(
         return Err(Violation::new(NAME, detail));
     }
     // The counters include every confirmed settlement, and possibly some whose response was lost.
-    let settled = subscription.final_attempts.len() as u64;
+    let settled = queue.final_attempts.len() as u64;
     if settled > counters.acked + failed {
         let detail = format!("{node}: {name} confirmed {settled} settlements, but has {counters:?}");
         return Err(Violation::new(NAME, detail));
@@ -63,20 +59,18 @@ pub(super) fn check_drained(
     Ok(())
 }
 
-/// Checks a subscription whose consumers publish a result in the same commit as each ack: the number of results must
+/// Checks a queue whose consumers publish a result in the same commit as each ack: the number of results must
 /// equal the number of acks.
 pub(super) fn check_results(
     node: &str,
-    subscription: &Subscription,
+    queue: &Queue,
     counters: &MessageCounters,
     results: Option<u64>,
 ) -> Result<(), Violation> {
     if results == Some(counters.acked) {
         return Ok(());
     }
-    let detail = format!(
-        "{node}: {} has {} acked messages, but {results:?} results",
-        subscription.name, counters.acked
-    );
+    let detail =
+        format!("{node}: {} has {} acked messages, but {results:?} results", queue.name, counters.acked);
     Err(Violation::new("exactly_once", detail))
 }

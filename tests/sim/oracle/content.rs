@@ -33,16 +33,13 @@ pub(super) fn check_read(
 /// Checks a message that a consumer received.
 pub(super) fn check_delivery(history: &mut History, arrival: &ObservedDelivery) -> Result<(), Violation> {
     let violation = |detail: String| {
-        Violation::new(
-            NAME,
-            format!("subscription {} position {}: {detail}", arrival.subscription, arrival.position),
-        )
+        Violation::new(NAME, format!("queue {} position {}: {detail}", arrival.queue, arrival.position))
     };
-    let bound = history.subscriptions.get(&arrival.subscription).map(|s| s.bindings.clone());
+    let bound = history.queues.get(&arrival.queue).map(|s| s.bindings.clone());
     let named = |topic: &u64| history.topics.get(topic) == Some(&arrival.topic);
     let topic = bound.unwrap_or_default().into_iter().map(|(topic, _)| topic).find(named);
-    let topic = topic
-        .ok_or_else(|| violation(format!("topic {} is not bound to the subscription", arrival.topic)))?;
+    let topic =
+        topic.ok_or_else(|| violation(format!("topic {} is not bound to the queue", arrival.topic)))?;
     let is_forwarded = history.forwarding.contains_key(&topic);
     let (origin, offset) = if history.dead_letter_topic == Some(topic) {
         dead_letters::origin(history, arrival).map_err(violation)?
@@ -58,12 +55,12 @@ pub(super) fn check_delivery(history: &mut History, arrival: &ObservedDelivery) 
     }
     let sent = history.messages.get(&uid).map(|m| m.sent.clone());
     let (subject, marked) = sent.map(|sent| (sent.subject, sent.marked)).unwrap_or_default();
-    let Some(subscription) = history.subscriptions.get_mut(&arrival.subscription) else { return Ok(()) };
-    if !subscription.selects_message(topic, &subject, marked) {
+    let Some(queue) = history.queues.get_mut(&arrival.queue) else { return Ok(()) };
+    if !queue.selects_message(topic, &subject, marked) {
         return Err(violation(format!("subject {subject} matches no binding")));
     }
     let location = (topic, arrival.offset);
-    let before = *subscription.delivered.entry(arrival.position).or_insert(location);
+    let before = *queue.delivered.entry(arrival.position).or_insert(location);
     if before != location {
         return Err(violation(format!(
             "previously topic {} offset {}, now {location:?}",

@@ -4,12 +4,12 @@
 use super::Violation;
 use super::history::{History, ObservedDelivery};
 use quorate_machine::{Death, DeathReason, Shard};
-use quorate_types::{SubscriptionName, TopicName};
+use quorate_types::{QueueName, TopicName};
 use std::collections::BTreeSet;
 
 const NAME: &str = "dead_letters";
 
-/// A set of messages, each identified by subscription name, original topic name and original offset.
+/// A set of messages, each identified by queue name, original topic name and original offset.
 pub(super) type MessageSet = BTreeSet<(String, String, u64)>;
 
 /// The text with which consumers nack or reject a message in this attempt.
@@ -25,11 +25,11 @@ pub(super) fn origin(history: &History, arrival: &ObservedDelivery) -> Result<(u
         let text = value.and_then(|(_, value)| std::str::from_utf8(value).ok());
         text.ok_or_else(|| format!("the dead letter at offset {} has no {name} header", arrival.offset))
     };
-    let (name, subscription) = (header("topic")?, header("subscription")?);
+    let (name, queue) = (header("topic")?, header("queue")?);
     let topic = history.topics.iter().find(|(_, known)| *known == name);
     let (topic, _) = topic.ok_or_else(|| format!("the dead letter names unknown topic {name}"))?;
-    if !history.dead_letter_sources.contains(subscription) {
-        return Err(format!("the dead letter names {subscription}, which has no dead-letter topic"));
+    if !history.dead_letter_sources.contains(queue) {
+        return Err(format!("the dead letter names {queue}, which has no dead-letter topic"));
     }
     let offset = header("offset")?;
     offset
@@ -39,23 +39,23 @@ pub(super) fn origin(history: &History, arrival: &ObservedDelivery) -> Result<(u
 }
 
 /// Checks and returns a replica's dead letters at the end of a run. They must contain no duplicates, match each
-/// subscription's counter, include every rejected message, and include no acked message.
+/// queue's counter, include every rejected message, and include no acked message.
 pub(super) fn check_replica(node: &str, history: &History, shard: &Shard) -> Result<MessageSet, Violation> {
     let dead_letters =
         collect(history, shard).map_err(|detail| Violation::new(NAME, format!("{node}: {detail}")))?;
-    for subscription in history.subscriptions.values().filter(|s| s.has_dead_letter_topic) {
-        let Ok(name) = SubscriptionName::parse(&subscription.name) else { continue };
-        let Some(view) = shard.subscription(&name) else { continue };
-        let count = dead_letters.iter().filter(|(by, ..)| *by == subscription.name).count() as u64;
+    for queue in history.queues.values().filter(|s| s.has_dead_letter_topic) {
+        let Ok(name) = QueueName::parse(&queue.name) else { continue };
+        let Some(view) = shard.queue(&name) else { continue };
+        let count = dead_letters.iter().filter(|(by, ..)| *by == queue.name).count() as u64;
         if count != view.counters.dead_lettered {
             let detail = format!("{node}: {name} has {count} dead letters, but counts {:?}", view.counters);
             return Err(Violation::new(NAME, detail));
         }
-        for position in subscription.final_attempts.keys() {
-            let Some((topic, offset)) = subscription.delivered.get(position) else { continue };
+        for position in queue.final_attempts.keys() {
+            let Some((topic, offset)) = queue.delivered.get(position) else { continue };
             let topic = history.topics.get(topic).cloned().unwrap_or_default();
-            let dead = dead_letters.contains(&(subscription.name.clone(), topic, *offset));
-            if dead != subscription.rejected.contains(position) {
+            let dead = dead_letters.contains(&(queue.name.clone(), topic, *offset));
+            if dead != queue.rejected.contains(position) {
                 let detail = format!(
                     "{node}: position {position} of {name} must be dead-lettered if and only if it was rejected; dead-lettered: {dead}"
                 );
@@ -78,7 +78,7 @@ fn collect(history: &History, shard: &Shard) -> Result<MessageSet, String> {
         check_failure_text(death)?;
 
         for offset in from.offset..from.offset + u64::from(slice.count) {
-            let letter = (death.subscription.to_string(), from.topic.to_string(), offset);
+            let letter = (death.queue.to_string(), from.topic.to_string(), offset);
             if !dead_letters.insert(letter.clone()) {
                 return Err(format!("{letter:?} was dead-lettered twice"));
             }

@@ -1,6 +1,6 @@
 //! The end of a run: detects when the cluster is idle, and runs the checks that need an idle cluster.
 //!
-//! The cluster is *idle* when all nodes are ready, every publish has an outcome, all subscriptions are drained, no
+//! The cluster is *idle* when all nodes are ready, every publish has an outcome, all queues are drained, no
 //! temporary queue is left, and all replicas have applied the same entries.
 
 use super::dead_letters::{self, MessageSet};
@@ -8,7 +8,7 @@ use super::{Oracle, backlog, conservation, forwarding, lost, order, replicas};
 use crate::cluster::{Cluster, ProcessState};
 use quorate_consensus::Group;
 use quorate_machine::{Machine, MessageCounters, Shard};
-use quorate_types::{SubscriptionName, TopicName};
+use quorate_types::{QueueName, TopicName};
 
 /// Describes why the cluster is not idle yet, or returns `None` if it is. The liveness check requires `None` within a
 /// time limit.
@@ -25,9 +25,9 @@ pub(crate) fn pending_work(cluster: &Cluster, oracle: &Oracle) -> Option<String>
     if let Some((uid, _)) = pending {
         return Some(format!("message {} has no outcome yet", uid.0));
     }
-    for (subscription, node, counters) in subscription_counters(cluster, oracle) {
+    for (queue, node, counters) in queue_counters(cluster, oracle) {
         if counters.ready + counters.leased + counters.delayed > 0 {
-            return Some(format!("{node}: {subscription} is not drained: {counters:?}"));
+            return Some(format!("{node}: {queue} is not drained: {counters:?}"));
         }
     }
     let queues = read_default_shard(cluster, |shard| oracle.queues.pending_work(shard));
@@ -53,14 +53,14 @@ pub(crate) fn check(cluster: &Cluster, oracle: &mut Oracle) {
     }
     let letters = dead_or_evicted_messages(cluster, oracle);
     oracle.check(lost::check_final(&oracle.history, &letters));
-    for (name, node, counters) in subscription_counters(cluster, oracle) {
-        let subscription = oracle.history.subscriptions.values().find(|s| s.name == name).cloned();
-        if let Some(subscription) = subscription {
-            oracle.check(conservation::check_drained(&node, &subscription, &counters));
-            if let Some(results) = subscription.results {
+    for (name, node, counters) in queue_counters(cluster, oracle) {
+        let queue = oracle.history.queues.values().find(|s| s.name == name).cloned();
+        if let Some(queue) = queue {
+            oracle.check(conservation::check_drained(&node, &queue, &counters));
+            if let Some(results) = queue.results {
                 let topic = oracle.history.topics.get(&results).cloned().unwrap_or_default();
                 let stored = stored_count(cluster, &node, &topic);
-                oracle.check(conservation::check_results(&node, &subscription, &counters, stored));
+                oracle.check(conservation::check_results(&node, &queue, &counters, stored));
             }
         }
     }
@@ -121,19 +121,19 @@ fn replicas_by_node(cluster: &Cluster) -> Vec<(String, Vec<Group>)> {
     cluster.nodes.iter().map(|n| (n.host.clone(), n.groups())).collect()
 }
 
-/// The name, node and counters of every subscription that is known to exist, for every node.
-fn subscription_counters(cluster: &Cluster, oracle: &Oracle) -> Vec<(String, String, MessageCounters)> {
-    let existing = oracle.history.subscriptions.values().filter(|s| s.bound_at.is_some() && !s.deleted);
+/// The name, node and counters of every queue that is known to exist, for every node.
+fn queue_counters(cluster: &Cluster, oracle: &Oracle) -> Vec<(String, String, MessageCounters)> {
+    let existing = oracle.history.queues.values().filter(|s| s.bound_at.is_some() && !s.deleted);
     let names: Vec<String> = existing.map(|s| s.name.clone()).collect();
     let mut found = Vec::new();
     for (node, groups) in replicas_by_node(cluster) {
         for name in &names {
             let (plain, shard) = split_shard(name);
-            let Ok(parsed) = SubscriptionName::parse(plain) else { continue };
+            let Ok(parsed) = QueueName::parse(plain) else { continue };
             let view = |group: &Group| {
-                group.read(|m| matching_shard(m, shard).and_then(|shard| shard.subscription(&parsed)))
+                group.read(|m| matching_shard(m, shard).and_then(|shard| shard.queue(&parsed)))
             };
-            // Treat a subscription as not drained if it is missing, which would hide lost messages, or if it is still
+            // Treat a queue as not drained if it is missing, which would hide lost messages, or if it is still
             // backfilling.
             let not_drained = MessageCounters { ready: 1, ..MessageCounters::default() };
             let view = groups.iter().find_map(view).filter(|view| view.backfills.is_empty());

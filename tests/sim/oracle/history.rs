@@ -1,10 +1,10 @@
 //! The history of a run: the publishes of the clients, their outcomes, and the deliveries.
 //!
-//! The history identifies topics and subscriptions by its own numbers, so a name that is deleted and created again
+//! The history identifies topics and queues by its own numbers, so a name that is deleted and created again
 //! counts as a different object. Each payload contains the [`MessageUid`] of its message.
 
 use super::leases::Lease;
-use quorate_types::{Filter, Subject, SubscriptionId, TopicId};
+use quorate_types::{Filter, QueueId, Subject, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64;
@@ -69,7 +69,7 @@ pub(crate) enum Verdict {
 /// A delivery as a consumer received it.
 #[derive(Clone, Debug)]
 pub(crate) struct ObservedDelivery {
-    pub(crate) subscription: u64,
+    pub(crate) queue: u64,
     /// The ID that the cluster assigned to the consumer, prefixed with the Raft group.
     pub(crate) consumer: String,
     pub(crate) position: u64,
@@ -80,21 +80,21 @@ pub(crate) struct ObservedDelivery {
     pub(crate) headers: Vec<(String, Vec<u8>)>,
 }
 
-/// The settings of a subscription, and its observed deliveries and settlements.
+/// The settings of a queue, and its observed deliveries and settlements.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Subscription {
+pub(crate) struct Queue {
     pub(crate) name: String,
     /// Topic number and filter of each binding.
     pub(crate) bindings: Vec<(u64, String)>,
     /// The topic to which the consumers publish one result in the same commit as each ack. It gets no other messages.
     pub(crate) results: Option<u64>,
-    /// The subscription must receive all matching messages sent after this time.
+    /// The queue must receive all matching messages sent after this time.
     pub(crate) bound_at: Option<Duration>,
     /// Time after which an unsettled lease expires.
     pub(crate) lease_timeout: Duration,
     /// Number of consumers that have attached or tried to. Automatic reconnects do not count.
     pub(crate) consumers: u64,
-    /// A client has requested deletion of the subscription.
+    /// A client has requested deletion of the queue.
     pub(crate) deleted: bool,
     /// A client has requested a purge, so earlier messages may be counted as purged instead of being delivered.
     pub(crate) purged: bool,
@@ -109,22 +109,22 @@ pub(crate) struct Subscription {
     pub(crate) final_attempts: BTreeMap<u64, u32>,
     /// Positions that were rejected.
     pub(crate) rejected: BTreeSet<u64>,
-    /// The subscription limits attempts. An attempt can count without reaching a consumer, so a message can be
+    /// The queue limits attempts. An attempt can count without reaching a consumer, so a message can be
     /// dead-lettered without ever being delivered.
     pub(crate) limits_attempts: bool,
-    /// The subscription has a dead-letter topic.
+    /// The queue has a dead-letter topic.
     pub(crate) has_dead_letter_topic: bool,
     /// First deliveries happen in position order.
     pub(crate) in_order: bool,
-    /// The subscription is key-shared.
+    /// The queue is key-shared.
     pub(crate) key_shared: bool,
     /// Key → highest delivered position, ignoring scheduled messages.
     pub(crate) last_position_by_key: BTreeMap<u64, u64>,
     /// The backlog can never exceed its limit. False if a backfill can exceed it.
     pub(crate) has_strict_limit: bool,
-    /// The subscription evicts its oldest messages when it is full.
+    /// The queue evicts its oldest messages when it is full.
     pub(crate) evicts: bool,
-    /// In addition to its filters, the subscription selects every marked message of its topics.
+    /// In addition to its filters, the queue selects every marked message of its topics.
     pub(crate) selects_marked: bool,
 }
 
@@ -138,16 +138,16 @@ pub(crate) struct History {
     pub(crate) topics: BTreeMap<u64, String>,
     /// The dead-letter topic. Clients do not publish to it.
     pub(crate) dead_letter_topic: Option<u64>,
-    /// Names of the subscriptions that use the dead-letter topic. A name is added before the subscription is created,
+    /// Names of the queues that use the dead-letter topic. A name is added before the queue is created,
     /// because evicted messages can be delivered before the creation is confirmed.
     pub(crate) dead_letter_sources: BTreeSet<String>,
     /// Destination topic → its source topic and the subjects forwarded to it. Clients do not publish to destinations.
     pub(crate) forwarding: BTreeMap<u64, (String, &'static [&'static str])>,
-    /// Messages (subscription, topic, offset) that a replica evicted from a full subscription.
-    pub(super) evicted: BTreeSet<(SubscriptionId, TopicId, u64)>,
+    /// Messages (queue, topic, offset) that a replica evicted from a full queue.
+    pub(super) evicted: BTreeSet<(QueueId, TopicId, u64)>,
     /// Destination topic and forwarded message → its offset in that topic.
     pub(super) forwarded: BTreeMap<(u64, MessageUid), u64>,
-    pub(crate) subscriptions: BTreeMap<u64, Subscription>,
+    pub(crate) queues: BTreeMap<u64, Queue>,
     /// Topic and offset → message.
     pub(crate) stored: BTreeMap<(u64, u64), MessageUid>,
     /// Consumer → its leases by grant number, which counts the messages granted to that consumer.
@@ -204,11 +204,11 @@ impl History {
         number
     }
 
-    /// Registers a subscription and returns its number.
-    pub(crate) fn add_subscription(&mut self, name: &str, bindings: Vec<(u64, String)>) -> u64 {
-        let number = self.subscriptions.len() as u64;
-        let subscription = Subscription { name: name.to_owned(), bindings, ..Subscription::default() };
-        self.subscriptions.insert(number, subscription);
+    /// Registers a queue and returns its number.
+    pub(crate) fn add_queue(&mut self, name: &str, bindings: Vec<(u64, String)>) -> u64 {
+        let number = self.queues.len() as u64;
+        let queue = Queue { name: name.to_owned(), bindings, ..Queue::default() };
+        self.queues.insert(number, queue);
         number
     }
 
@@ -240,8 +240,8 @@ impl History {
     }
 }
 
-impl Subscription {
-    /// Whether the subscription's bindings select a message with this topic, subject and marker.
+impl Queue {
+    /// Whether the queue's bindings select a message with this topic, subject and marker.
     pub(crate) fn selects_message(&self, topic: u64, subject: &str, marked: bool) -> bool {
         let Ok(subject) = Subject::parse(subject) else { return false };
         let matches =

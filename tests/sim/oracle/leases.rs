@@ -41,12 +41,12 @@ pub(super) fn record_grants(
 pub(super) fn check_delivery(history: &mut History, arrival: &ObservedDelivery) -> Result<(), Violation> {
     let ObservedDelivery { consumer, position, attempt, .. } = arrival;
     let lease = Lease { position: *position, attempt: *attempt };
-    let Some(subscription) = history.subscriptions.get_mut(&arrival.subscription) else { return Ok(()) };
-    let holder = subscription.leases.entry((*position, *attempt)).or_insert_with(|| consumer.clone());
+    let Some(queue) = history.queues.get_mut(&arrival.queue) else { return Ok(()) };
+    let holder = queue.leases.entry((*position, *attempt)).or_insert_with(|| consumer.clone());
     if holder != consumer {
         let detail = format!(
-            "{lease:?} of subscription {} was delivered to both consumers {holder} and {consumer}",
-            arrival.subscription
+            "{lease:?} of queue {} was delivered to both consumers {holder} and {consumer}",
+            arrival.queue
         );
         return Err(Violation::new(NAME, detail));
     }
@@ -55,8 +55,8 @@ pub(super) fn check_delivery(history: &mut History, arrival: &ObservedDelivery) 
     let previous = history.last_grant_received.get(consumer).copied().flatten();
     let Some((number, _)) = grants.min_by_key(|(number, _)| Some(**number) <= previous) else {
         let detail = format!(
-            "{lease:?} of subscription {} was delivered to consumer {consumer}, which does not hold it",
-            arrival.subscription
+            "{lease:?} of queue {} was delivered to consumer {consumer}, which does not hold it",
+            arrival.queue
         );
         return Err(Violation::new(NAME, detail));
     };

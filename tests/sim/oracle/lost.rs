@@ -1,12 +1,12 @@
 //! Invariant: no confirmed message is lost.
 //!
-//! A confirmed message must be delivered to every matching subscription that was bound before the publish, or that
+//! A confirmed message must be delivered to every matching queue that was bound before the publish, or that
 //! started at the earliest retained message. These cases are exempt:
 //!
-//! - The subscription was deleted.
+//! - The queue was deleted.
 //! - The message was sent before a purge was confirmed.
-//! - The message was evicted from a full subscription.
-//! - The message is among the subscription's dead letters.
+//! - The message was evicted from a full queue.
+//! - The message is among the queue's dead letters.
 
 use bytes::Bytes;
 
@@ -14,36 +14,35 @@ use super::Violation;
 use super::dead_letters::MessageSet;
 use super::history::MessageUid;
 use super::history::uid_of;
-use super::history::{History, Message, Subscription};
+use super::history::{History, Message, Queue};
 use std::collections::BTreeSet;
 
 pub(super) fn check_final(history: &History, exempt: &MessageSet) -> Result<(), Violation> {
-    for subscription in history.subscriptions.values() {
-        let Some(bound) = subscription.bound_at.filter(|_| !subscription.deleted) else { continue };
-        let delivered: BTreeSet<(u64, u64)> = subscription.delivered.values().copied().collect();
+    for queue in history.queues.values() {
+        let Some(bound) = queue.bound_at.filter(|_| !queue.deleted) else { continue };
+        let delivered: BTreeSet<(u64, u64)> = queue.delivered.values().copied().collect();
 
         for (uid, message) in &history.messages {
             let sent = &message.sent;
-            if !message.is_confirmed() || sent.at <= bound.max(subscription.purged_until) {
+            if !message.is_confirmed() || sent.at <= bound.max(queue.purged_until) {
                 continue;
             }
 
             let mut destinations = history.forwarding.keys().copied().filter(|to| {
-                history.is_forwarded_to(sent, *to)
-                    && subscription.selects_message(*to, &sent.subject, sent.marked)
+                history.is_forwarded_to(sent, *to) && queue.selects_message(*to, &sent.subject, sent.marked)
             });
             let missing_copy = destinations.find(|to| {
                 history.forwarded.get(&(*to, *uid)).is_none_or(|offset| !delivered.contains(&(*to, *offset)))
             });
 
-            let is_original_missing = subscription.selects_message(sent.topic, &sent.subject, sent.marked)
+            let is_original_missing = queue.selects_message(sent.topic, &sent.subject, sent.marked)
                 && message.offset.is_none_or(|offset| !delivered.contains(&(sent.topic, offset)))
-                && !is_exempt(history, exempt, subscription, *uid, message);
+                && !is_exempt(history, exempt, queue, *uid, message);
 
             if let Some(via) = missing_copy.or(is_original_missing.then_some(sent.topic)) {
                 let detail = format!(
-                    "message {} was confirmed in topic {} (offset {:?}) but never delivered to subscription {} via topic {via}",
-                    uid.0, sent.topic, message.offset, subscription.name
+                    "message {} was confirmed in topic {} (offset {:?}) but never delivered to queue {} via topic {via}",
+                    uid.0, sent.topic, message.offset, queue.name
                 );
                 return Err(Violation::new("lost", detail));
             }
@@ -52,18 +51,18 @@ pub(super) fn check_final(history: &History, exempt: &MessageSet) -> Result<(), 
     Ok(())
 }
 
-/// Whether the message was evicted from the subscription, or is among its dead letters.
+/// Whether the message was evicted from the queue, or is among its dead letters.
 fn is_exempt(
     history: &History,
     exempt: &MessageSet,
-    subscription: &Subscription,
+    queue: &Queue,
     uid: MessageUid,
     message: &Message,
 ) -> bool {
     let Some(offset) = message.offset.or(history.stored_offsets.get(&uid).copied()) else { return false };
 
     let topic = history.topics.get(&message.sent.topic).cloned().unwrap_or_default();
-    exempt.contains(&(subscription.name.clone(), topic, offset))
+    exempt.contains(&(queue.name.clone(), topic, offset))
 }
 
 /// Records where an AMQP message is stored. Its confirm does not say that, and an evicted message reaches no client.

@@ -106,8 +106,8 @@ impl Oracle {
                 lost::record_offset(&mut self.history, message, *offset);
                 Ok(())
             }
-            Fact::Evicted { subscription, topic, offset, count, .. } => {
-                backlog::record_eviction(&mut self.history, (*subscription, *topic), *offset, *count);
+            Fact::Evicted { queue, topic, offset, count, .. } => {
+                backlog::record_eviction(&mut self.history, (*queue, *topic), *offset, *count);
                 Ok(())
             }
             Fact::HeartbeatReceived { .. } | Fact::NodeExpiring { .. } => {
@@ -152,9 +152,9 @@ impl Oracle {
     }
 
     /// Records that a new consumer is about to attach.
-    pub(crate) fn record_consumer(&mut self, subscription: u64) {
-        if let Some(subscription) = self.history.subscriptions.get_mut(&subscription) {
-            subscription.consumers += 1;
+    pub(crate) fn record_consumer(&mut self, queue: u64) {
+        if let Some(queue) = self.history.queues.get_mut(&queue) {
+            queue.consumers += 1;
         }
     }
 
@@ -191,14 +191,8 @@ impl Oracle {
     }
 
     /// Records and checks a confirmed settlement.
-    pub(crate) fn record_settlement(
-        &mut self,
-        subscription: u64,
-        position: u64,
-        attempt: u32,
-        verdict: Verdict,
-    ) {
-        let result = acked::check_settlement(&mut self.history, subscription, position, attempt, verdict);
+    pub(crate) fn record_settlement(&mut self, queue: u64, position: u64, attempt: u32, verdict: Verdict) {
+        let result = acked::check_settlement(&mut self.history, queue, position, attempt, verdict);
         self.check(result);
     }
 

@@ -1,4 +1,4 @@
-//! Invariant: a publisher's order is preserved in topics, in subscriptions, and in the deliveries to a subscription's
+//! Invariant: a publisher's order is preserved in topics, in queues, and in the deliveries to a queue's
 //! only consumer, even if nodes fail. With several key-shared consumers, the order of each key is preserved.
 //!
 //! [`super::leases`] checks that each consumer receives messages in the order of its grants.
@@ -13,17 +13,16 @@ const NAME: &str = "order";
 /// waits for a slow consumer, which then receives later messages first.
 const LONG_LEASE: Duration = Duration::from_secs(60);
 
-/// Checks that a subscription's only consumer receives first deliveries in position order.
+/// Checks that a queue's only consumer receives first deliveries in position order.
 pub(super) fn check_sole_consumer(history: &History, arrival: &ObservedDelivery) -> Result<(), Violation> {
-    let Some(subscription) = history.subscriptions.get(&arrival.subscription) else { return Ok(()) };
-    let alone =
-        subscription.in_order && subscription.consumers == 1 && subscription.lease_timeout >= LONG_LEASE;
-    let first = !subscription.delivered.contains_key(&arrival.position);
-    match subscription.delivered.last_key_value() {
+    let Some(queue) = history.queues.get(&arrival.queue) else { return Ok(()) };
+    let alone = queue.in_order && queue.consumers == 1 && queue.lease_timeout >= LONG_LEASE;
+    let first = !queue.delivered.contains_key(&arrival.position);
+    match queue.delivered.last_key_value() {
         Some((newest, _)) if alone && first && *newest > arrival.position => {
             let detail = format!(
-                "the only consumer of subscription {} got position {} for the first time after {newest}",
-                arrival.subscription, arrival.position
+                "the only consumer of queue {} got position {} for the first time after {newest}",
+                arrival.queue, arrival.position
             );
             Err(Violation::new(NAME, detail))
         }
@@ -35,22 +34,18 @@ pub(super) fn check_sole_consumer(history: &History, arrival: &ObservedDelivery)
 pub(super) fn check_key_order(history: &mut History, arrival: &ObservedDelivery) -> Result<(), Violation> {
     let message = uid_of(&arrival.payload).and_then(|uid| history.messages.get(&uid));
     let Some(key) = message.filter(|m| !m.sent.scheduled).and_then(|m| m.sent.key) else { return Ok(()) };
-    let Some(subscription) = history.subscriptions.get_mut(&arrival.subscription) else { return Ok(()) };
+    let Some(queue) = history.queues.get_mut(&arrival.queue) else { return Ok(()) };
     // A message that was evicted, or dead-lettered when its lease expired, can still be in flight while another
     // consumer receives a later message of the key.
-    let can_finish_in_flight =
-        subscription.evicts || (subscription.limits_attempts && subscription.lease_timeout < LONG_LEASE);
-    if !subscription.key_shared
-        || can_finish_in_flight
-        || subscription.delivered.contains_key(&arrival.position)
-    {
+    let can_finish_in_flight = queue.evicts || (queue.limits_attempts && queue.lease_timeout < LONG_LEASE);
+    if !queue.key_shared || can_finish_in_flight || queue.delivered.contains_key(&arrival.position) {
         return Ok(());
     }
-    match subscription.last_position_by_key.insert(key, arrival.position) {
+    match queue.last_position_by_key.insert(key, arrival.position) {
         Some(newest) if newest > arrival.position => {
             let detail = format!(
-                "position {} of subscription {} was first delivered after {newest}, which has the same key",
-                arrival.position, arrival.subscription
+                "position {} of queue {} was first delivered after {newest}, which has the same key",
+                arrival.position, arrival.queue
             );
             Err(Violation::new(NAME, detail))
         }
@@ -59,7 +54,7 @@ pub(super) fn check_key_order(history: &mut History, arrival: &ObservedDelivery)
 }
 
 /// Checks that each topic stores a publisher's messages in the order in which they were sent, and that each
-/// subscription keeps the order of its topics.
+/// queue keeps the order of its topics.
 pub(super) fn check_final(history: &History) -> Result<(), Violation> {
     let mut newest: BTreeMap<(u64, u64), (u64, u64)> = BTreeMap::new();
     for ((topic, offset), uid) in &history.stored {
@@ -76,14 +71,14 @@ pub(super) fn check_final(history: &History) -> Result<(), Violation> {
             return Err(Violation::new(NAME, detail));
         }
     }
-    for (number, subscription) in &history.subscriptions {
+    for (number, queue) in &history.queues {
         let mut newest: BTreeMap<u64, u64> = BTreeMap::new();
-        for (position, (topic, offset)) in &subscription.delivered {
+        for (position, (topic, offset)) in &queue.delivered {
             if let Some(before) = newest.insert(*topic, *offset)
                 && before >= *offset
             {
                 let detail = format!(
-                    "position {position} of subscription {number} is offset {offset} of topic {topic}, after offset {before}"
+                    "position {position} of queue {number} is offset {offset} of topic {topic}, after offset {before}"
                 );
                 return Err(Violation::new(NAME, detail));
             }

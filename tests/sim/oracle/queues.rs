@@ -185,7 +185,7 @@ impl QueueChecker {
             return Some(format!("the delay queue is not drained: {counters:?}"));
         }
 
-        let temporary = shard.subscription_summaries().into_iter().find(|summary| {
+        let temporary = shard.queue_summaries().into_iter().find(|summary| {
             let name = summary.name.as_str();
             name.starts_with(SERVER_NAMED_PREFIX) || self.used_auto_delete_queues.contains(name)
         });
@@ -252,6 +252,6 @@ fn matches(binding_key: &str, routing_key: &str) -> bool {
 }
 
 fn counters(shard: &Shard, queue: &str) -> Option<MessageCounters> {
-    let name = quorate_types::SubscriptionName::parse(queue).ok()?;
-    Some(shard.subscription(&name)?.counters)
+    let name = quorate_types::QueueName::parse(queue).ok()?;
+    Some(shard.queue(&name)?.counters)
 }

@@ -13,11 +13,11 @@ const ORIGINAL: &str = "default";
 const ATTEMPTS: u32 = 3;
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A topic or a subscription, without the fields that depend on its group or its consumers.
+/// A topic or a queue, without the fields that depend on its group or its consumers.
 #[derive(Debug, PartialEq)]
 enum Entity {
     Topic(Box<v1::Topic>),
-    Subscription(Box<v1::Subscription>),
+    Queue(Box<v1::Queue>),
 }
 
 /// Restores a backup of the idle cluster into a new namespace, and compares the two.
@@ -37,7 +37,7 @@ pub(crate) async fn check(client: Client) -> Result<(), Violation> {
     Err(Violation::new(NAME, format!("the backup cannot be restored: {last_error}")))
 }
 
-/// Describes the first topic or subscription that differs in the copy.
+/// Describes the first topic or queue that differs in the copy.
 async fn missing_in_copy(client: &Client, copy: &str) -> Result<Option<String>, Box<dyn Error>> {
     let before = entities(client, ORIGINAL).await?;
     back_up_and_restore(client, copy).await?;
@@ -68,10 +68,10 @@ async fn entities(client: &Client, namespace: &str) -> Result<Vec<Entity>, Box<d
         let topic = v1::Topic { group: 0, shards: Vec::new(), ..topic };
         entities.push(Entity::Topic(Box::new(topic)));
     }
-    for subscription in client.subscriptions().await? {
-        let v1::Subscription { name, config, counters, dead_letters, pause, .. } = subscription;
-        let kept = v1::Subscription { name, config, counters, dead_letters, pause, ..Default::default() };
-        entities.push(Entity::Subscription(Box::new(kept)));
+    for queue in client.queues().await? {
+        let v1::Queue { name, config, counters, dead_letters, pause, .. } = queue;
+        let kept = v1::Queue { name, config, counters, dead_letters, pause, ..Default::default() };
+        entities.push(Entity::Queue(Box::new(kept)));
     }
     Ok(entities)
 }

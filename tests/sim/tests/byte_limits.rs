@@ -18,14 +18,14 @@ fn run(script: impl AsyncFnOnce(Client) + Send + 'static) {
     Scenario::run(1, |_| {}, |scenario: &mut Scenario| scenario.run_client(|client| script(client)));
 }
 
-/// Creates the topic `t` and the subscription `s`, without a binding.
-async fn create_limited_subscription(client: &Client, when_full: WhenFull) {
+/// Creates the topic `t` and the queue `s`, without a binding.
+async fn create_limited_queue(client: &Client, when_full: WhenFull) {
     let limit =
         v1::BacklogLimit { bytes_max: Some(LIMIT_BYTES), when_full: when_full.into(), ..Default::default() };
-    let config = v1::SubscriptionConfig { backlog: Some(limit), ..Default::default() };
+    let config = v1::QueueConfig { backlog: Some(limit), ..Default::default() };
 
     client.create_topic("t", v1::TopicConfig::default()).await.unwrap();
-    client.create_subscription("s", config, &[]).await.unwrap();
+    client.create_queue("s", config, &[]).await.unwrap();
 }
 
 /// Publishes a large message and then the small ones, in one request.
@@ -52,7 +52,7 @@ async fn expect_all_small_messages(client: &Client) {
 #[test]
 fn eviction_of_a_large_message_keeps_the_small_ones_of_its_request() {
     run(async |client| {
-        create_limited_subscription(&client, WhenFull::DropOldest).await;
+        create_limited_queue(&client, WhenFull::DropOldest).await;
         client.bind("t", "s", "#").await.unwrap();
 
         publish_mixed_sizes(&client, "t").await;
@@ -63,7 +63,7 @@ fn eviction_of_a_large_message_keeps_the_small_ones_of_its_request() {
 #[test]
 fn message_with_another_subject_does_not_fill_the_backlog() {
     run(async |client| {
-        create_limited_subscription(&client, WhenFull::RejectPublish).await;
+        create_limited_queue(&client, WhenFull::RejectPublish).await;
         client.bind("t", "s", "small").await.unwrap();
 
         publish_mixed_sizes(&client, "t").await;
@@ -74,7 +74,7 @@ fn message_with_another_subject_does_not_fill_the_backlog() {
 #[test]
 fn message_with_other_headers_does_not_fill_the_backlog() {
     run(async |client| {
-        create_limited_subscription(&client, WhenFull::DropOldest).await;
+        create_limited_queue(&client, WhenFull::DropOldest).await;
         let headers = Headers::all([("size", "small")]);
         client.bind_headers("t", "s", ("#", &headers), Start::Latest).await.unwrap();
 
@@ -86,17 +86,17 @@ fn message_with_other_headers_does_not_fill_the_backlog() {
 #[test]
 fn dead_letters_count_with_their_own_size() {
     run(async |client| {
-        create_limited_subscription(&client, WhenFull::DropOldest).await;
+        create_limited_queue(&client, WhenFull::DropOldest).await;
         client.bind("t", "s", "#").await.unwrap();
 
-        let expiring = v1::SubscriptionConfig {
+        let expiring = v1::QueueConfig {
             ttl_ms: Some(1),
             dead_letter_expired: true,
             dead_letter_topic: "t".to_owned(),
             ..Default::default()
         };
         client.create_topic("source", v1::TopicConfig::default()).await.unwrap();
-        client.create_subscription("expiring", expiring, &[("source", "#")]).await.unwrap();
+        client.create_queue("expiring", expiring, &[("source", "#")]).await.unwrap();
 
         publish_mixed_sizes(&client, "source").await;
         expect_all_small_messages(&client).await;
@@ -106,13 +106,13 @@ fn dead_letters_count_with_their_own_size() {
 #[test]
 fn messages_for_an_alternate_topic_count_with_their_own_size() {
     run(async |client| {
-        create_limited_subscription(&client, WhenFull::DropOldest).await;
+        create_limited_queue(&client, WhenFull::DropOldest).await;
         client.bind("t", "s", "#").await.unwrap();
 
         let source = v1::TopicConfig { alternate_topic: "t".to_owned(), ..Default::default() };
         let headers = Headers::all([("size", "medium")]);
         client.create_topic("source", source).await.unwrap();
-        client.create_subscription("other", v1::SubscriptionConfig::default(), &[]).await.unwrap();
+        client.create_queue("other", v1::QueueConfig::default(), &[]).await.unwrap();
         client.bind_headers("source", "other", ("#", &headers), Start::Latest).await.unwrap();
 
         publish_mixed_sizes(&client, "source").await;

@@ -15,7 +15,7 @@ const DRAIN_DURATION: Duration = Duration::from_secs(600);
 
 async fn prepare(client: Client) -> Result<(), CallError> {
     client.create_topic("t", v1::TopicConfig::default()).await?;
-    client.create_subscription("s", Default::default(), &[("t", "#")]).await?;
+    client.create_queue("s", Default::default(), &[("t", "#")]).await?;
     client.create_namespace("n", 3).await.map(drop)
 }
 
@@ -201,7 +201,7 @@ fn node_serves_again_when_its_drain_expires() {
         scenario.run_client(async move |client: Client| client.drain(2, within, duration).await).unwrap();
         assert!(!scenario.is_ready(2));
         scenario.wait_until(|scenario| scenario.is_ready(2));
-        assert_eq!(scenario.system(1, |system| system.drain()), Some(None));
+        scenario.wait_until(|scenario| scenario.system(1, |system| system.drain()) == Some(None));
     };
     Scenario::run(1, |_| {}, script);
 }

@@ -142,7 +142,7 @@ fn assert_consumer_fails_over(seed: u64, within: Duration, lose: fn(&mut Scenari
         scenario
             .run_client(async |client: Client| {
                 client.create_topic("t", v1::TopicConfig::default()).await?;
-                client.create_subscription("s", v1::SubscriptionConfig::default(), &[("t", "#")]).await
+                client.create_queue("s", v1::QueueConfig::default(), &[("t", "#")]).await
             })
             .unwrap();
         let seen = Rc::new(ConsumerStats::default());
@@ -187,7 +187,7 @@ fn rule_5_consumer_resumes_quickly_and_in_order_when_its_node_is_cut_off() {
     });
 }
 
-/// The subject of a message. The subscriptions with a filter select every second message.
+/// The subject of a message. The queues with a filter select every second message.
 fn subject(number: u64) -> &'static str {
     if number.is_multiple_of(2) { "even" } else { "odd" }
 }
@@ -207,10 +207,10 @@ async fn publish_even_and_odd(client: Client, numbers: std::ops::Range<u64>) -> 
 
 async fn consume_numbers(
     client: Client,
-    subscription: &'static str,
+    queue: &'static str,
     count: usize,
 ) -> Result<Vec<u64>, ConsumeError> {
-    let mut consumer = client.consume(subscription, ConsumerOptions::default()).await?;
+    let mut consumer = client.consume(queue, ConsumerOptions::default()).await?;
     let mut got = Vec::new();
     while got.len() < count {
         let Some(delivery) = consumer.next().await.transpose()? else { break };
@@ -237,9 +237,9 @@ fn backfill_delivers_once_and_in_order_across_failover() {
             let publishing = scenario.spawn(None, |client| publish_even_and_odd(client, BEFORE..ALL));
             scenario
                 .run_client(async |client: Client| {
-                    let (config, bindings) = (v1::SubscriptionConfig::default(), [("t", "even")]);
-                    client.create_subscription_from("s", config.clone(), &bindings, Start::Earliest).await?;
-                    client.create_subscription_from("all", config, &[("t", "#")], Start::Offset(100)).await
+                    let (config, bindings) = (v1::QueueConfig::default(), [("t", "even")]);
+                    client.create_queue_from("s", config.clone(), &bindings, Start::Earliest).await?;
+                    client.create_queue_from("all", config, &[("t", "#")], Start::Offset(100)).await
                 })
                 .unwrap();
             let leader = scenario.leader(GroupId::new(1)).unwrap();
@@ -272,7 +272,7 @@ fn seek_delivers_once_and_in_order_across_failover() {
                 .run_client(async |client: Client| {
                     client.create_topic("t", retain_all()).await?;
                     // The filter makes the leader scan the messages. A new leader must continue that scan.
-                    client.create_subscription("s", v1::SubscriptionConfig::default(), &[("t", "even")]).await
+                    client.create_queue("s", v1::QueueConfig::default(), &[("t", "even")]).await
                 })
                 .unwrap();
             scenario.run_client(|client| publish_even_and_odd(client, 0..ALL)).unwrap();
@@ -288,9 +288,9 @@ fn seek_delivers_once_and_in_order_across_failover() {
                 for delivery in held.drain(..HELD / 2) {
                     delivery.ack().await.unwrap();
                 }
-                client.mark_subscription("s", "half").await.unwrap();
-                purged.set(client.seek_subscription("s", SeekTo::Offset(BEGIN)).await.unwrap());
-                let described = client.describe_subscription("s").await.unwrap();
+                client.mark_queue("s", "half").await.unwrap();
+                purged.set(client.seek_queue("s", SeekTo::Offset(BEGIN)).await.unwrap());
+                let described = client.describe_queue("s").await.unwrap();
                 assert!(!described.backfills.is_empty(), "the seek must still be in progress");
                 seek_done.set(true);
                 for delivery in held {
@@ -306,7 +306,7 @@ fn seek_delivers_once_and_in_order_across_failover() {
                     drop(delivery.ack());
                 }
                 consumer.close().await;
-                (got, client.describe_subscription("s").await.unwrap())
+                (got, client.describe_queue("s").await.unwrap())
             });
             scenario.wait_until(|_| sought.get());
             let leader = scenario.leader(GroupId::new(1)).unwrap();
@@ -316,8 +316,8 @@ fn seek_delivers_once_and_in_order_across_failover() {
             assert_eq!(purged_count.get(), ALL / 2 - HELD as u64 / 2, "all unacked messages are purged");
             let marks: Vec<_> =
                 described.marks.iter().map(|mark| (mark.name.as_str(), mark.topics[0].offset)).collect();
-            assert_eq!(marks, [("half", HELD as u64)], "the subscription gets every second message");
-            let counters = described.subscription.unwrap().counters.unwrap();
+            assert_eq!(marks, [("half", HELD as u64)], "the queue gets every second message");
+            let counters = described.queue.unwrap().counters.unwrap();
             assert_eq!(counters.routed, ALL / 2 + (ALL - BEGIN) / 2);
             assert_eq!(counters.purged, purged_count.get());
         },
@@ -336,8 +336,8 @@ fn peek_and_trace_work_through_every_node() {
             let holding = scenario.run_client(async |client: Client| {
                 client.create_topic("t", v1::TopicConfig::default()).await.unwrap();
                 for (name, filter) in [("s", "#"), ("odd", "odd")] {
-                    let config = v1::SubscriptionConfig::default();
-                    client.create_subscription(name, config, &[("t", filter)]).await.unwrap();
+                    let config = v1::QueueConfig::default();
+                    client.create_queue(name, config, &[("t", filter)]).await.unwrap();
                 }
                 let publisher = client.publisher(PublisherOptions::default());
                 for number in 0..8_u64 {
@@ -395,7 +395,7 @@ fn peek_and_trace_work_through_every_node() {
                     let outcomes: Vec<_> = traced
                         .routes
                         .iter()
-                        .map(|r| (r.subscription.as_str(), r.outcome, r.statuses.len()))
+                        .map(|r| (r.queue.as_str(), r.outcome, r.statuses.len()))
                         .collect();
                     let unsettled = v1::TraceOutcome::Unsettled;
                     assert_eq!(outcomes, [("odd", unsettled, 1), ("s", unsettled, 1)]);
@@ -446,11 +446,9 @@ fn second_consumer_takes_over_if_failover_and_is_refused_if_exclusive() {
             scenario
                 .run_client(async |client: Client| {
                     client.create_topic("t", v1::TopicConfig::default()).await?;
-                    for (name, kind) in
-                        [("f", v1::SubscriptionKind::Failover), ("x", v1::SubscriptionKind::Exclusive)]
-                    {
-                        let config = v1::SubscriptionConfig { kind: kind.into(), ..Default::default() };
-                        client.create_subscription(name, config, &[("t", "#")]).await?;
+                    for (name, kind) in [("f", v1::QueueKind::Failover), ("x", v1::QueueKind::Exclusive)] {
+                        let config = v1::QueueConfig { kind: kind.into(), ..Default::default() };
+                        client.create_queue(name, config, &[("t", "#")]).await?;
                     }
                     Ok::<_, CallError>(())
                 })
@@ -464,7 +462,7 @@ fn second_consumer_takes_over_if_failover_and_is_refused_if_exclusive() {
                 publisher.publish("t", Message::new("one")).await.unwrap();
                 let one = first.next().await.unwrap().unwrap();
                 one.ack().await.unwrap();
-                let described = client.describe_subscription("f").await.unwrap();
+                let described = client.describe_queue("f").await.unwrap();
                 let standby_order: Vec<(String, bool)> =
                     described.consumers.into_iter().map(|c| (c.consumer, c.active)).collect();
                 let name =
@@ -489,7 +487,7 @@ fn second_consumer_takes_over_if_failover_and_is_refused_if_exclusive() {
                 ConsumeError::Refused(refusal) => Some(refusal.reason),
                 _ => None,
             });
-            assert_eq!(refused, Some(Reason::SubscriptionExclusive));
+            assert_eq!(refused, Some(Reason::QueueExclusive));
         },
     );
 }
@@ -526,7 +524,7 @@ fn rule_5_publishes_to_several_topics_are_stored_once_and_in_order_across_failov
                     client.create_topic("a", v1::TopicConfig::default()).await?;
                     client.create_topic("b", v1::TopicConfig::default()).await?;
                     let bindings = [("a", "#"), ("b", "#")];
-                    client.create_subscription("s", v1::SubscriptionConfig::default(), &bindings).await
+                    client.create_queue("s", v1::QueueConfig::default(), &bindings).await
                 };
                 scenario.run_client(create).unwrap();
                 let seen = Rc::new(ConsumerStats::default());
@@ -664,7 +662,7 @@ fn reply_is_routed_through_any_node_and_refused_after_the_requester_left() {
             scenario
                 .run_client(async |client: Client| {
                     client.create_topic("t", v1::TopicConfig::default()).await?;
-                    client.create_subscription("s", v1::SubscriptionConfig::default(), &[("t", "#")]).await
+                    client.create_queue("s", v1::QueueConfig::default(), &[("t", "#")]).await
                 })
                 .unwrap();
             // Vary the node that has the inbox and the node to which the reply is sent.
@@ -700,22 +698,22 @@ fn reply_is_routed_through_any_node_and_refused_after_the_requester_left() {
     );
 }
 
-/// Creates a topic and a subscription that allows only one attempt per message.
-async fn create_single_attempt_subscription(client: Client, lease_timeout_ms: u64) -> Result<(), CallError> {
+/// Creates a topic and a queue that allows only one attempt per message.
+async fn create_single_attempt_queue(client: Client, lease_timeout_ms: u64) -> Result<(), CallError> {
     client.create_topic("t", v1::TopicConfig::default()).await?;
-    let config = v1::SubscriptionConfig {
+    let config = v1::QueueConfig {
         max_attempts: Some(1),
         lease_timeout_ms: Some(lease_timeout_ms),
-        ..v1::SubscriptionConfig::default()
+        ..v1::QueueConfig::default()
     };
-    client.create_subscription("s", config, &[("t", "#")]).await
+    client.create_queue("s", config, &[("t", "#")]).await
 }
 
 #[test]
 fn messages_beyond_messages_max_use_no_attempt() {
     let _core = one_core();
     let script = |scenario: &mut Scenario| {
-        scenario.run_client(|client| create_single_attempt_subscription(client, 2_000)).unwrap();
+        scenario.run_client(|client| create_single_attempt_queue(client, 2_000)).unwrap();
         // The consumer receives all three messages before it settles any. It then acks the first in a commit, works on
         // the second for longer than a lease, and never settles the third.
         let taking = scenario.spawn(None, async |client: Client| {
@@ -856,7 +854,7 @@ fn consumer_on_a_lagging_node_gets_no_lease_until_the_node_can_deliver() {
     let _core = one_core();
     const COUNT: u32 = 400;
     let script = |scenario: &mut Scenario| {
-        scenario.run_client(|client| create_single_attempt_subscription(client, 1_000)).unwrap();
+        scenario.run_client(|client| create_single_attempt_queue(client, 1_000)).unwrap();
         let leader = scenario.leader(GroupId::new(1)).unwrap();
         let behind = (1..=3).find(|node| *node != leader).unwrap();
         scenario.kill(behind);

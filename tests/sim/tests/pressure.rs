@@ -30,7 +30,7 @@ fn memory_shortage_on_a_majority_blocks_publishes_but_not_consumers() {
     let script = |scenario: &mut Scenario| {
         let prepared = scenario.run_client(async |client: Client| {
             client.create_topic("t", v1::TopicConfig::default()).await?;
-            client.create_subscription("s", v1::SubscriptionConfig::default(), &[("t", "#")]).await
+            client.create_queue("s", v1::QueueConfig::default(), &[("t", "#")]).await
         });
         prepared.unwrap();
         assert_eq!(scenario.run_client(publish).unwrap(), 0);
@@ -71,7 +71,7 @@ fn worker_can_commit_until_a_memory_shortage_is_critical() {
     let script = |scenario: &mut Scenario| {
         scenario.run_client(async |client: Client| {
             client.create_topic("t", v1::TopicConfig::default()).await.unwrap();
-            client.create_subscription("s", v1::SubscriptionConfig::default(), &[("t", "#")]).await.unwrap();
+            client.create_queue("s", v1::QueueConfig::default(), &[("t", "#")]).await.unwrap();
             publish(client).await.unwrap();
         });
 
@@ -87,7 +87,7 @@ fn worker_can_commit_until_a_memory_shortage_is_critical() {
 }
 
 async fn routed(client: Client) -> u64 {
-    client.subscriptions().await.unwrap()[0].counters.unwrap().routed
+    client.queues().await.unwrap()[0].counters.unwrap().routed
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn replay_advances_only_for_a_waiting_consumer_while_memory_is_short() {
 
         scenario.run_client(async |client: Client| {
             let filter = Headers::all([("mark", "x")]);
-            client.create_subscription("s", v1::SubscriptionConfig::default(), &[]).await.unwrap();
+            client.create_queue("s", v1::QueueConfig::default(), &[]).await.unwrap();
             client.bind_headers("t", "s", ("#", &filter), Start::Earliest).await.unwrap();
         });
         scenario.advance(Duration::from_secs(3));
@@ -187,7 +187,7 @@ async fn fill_namespaces(client: Client) {
         client.create_namespace(&format!("n{number}"), 1).await.unwrap();
         let client = client.namespace(&format!("n{number}"));
         client.create_topic("t", v1::TopicConfig::default()).await.unwrap();
-        client.create_subscription("s", v1::SubscriptionConfig::default(), &[("t", "#")]).await.unwrap();
+        client.create_queue("s", v1::QueueConfig::default(), &[("t", "#")]).await.unwrap();
 
         let publisher = client.publisher(PublisherOptions::default());
         for _ in 0..8 {
@@ -210,7 +210,7 @@ fn idle_namespaces_share_one_log_budget_and_give_it_up_in_a_disk_alarm() {
         scenario.run_client(fill_namespaces);
         scenario.run_client(async |client: Client| {
             for number in 0..8 {
-                client.namespace(&format!("n{number}")).delete_subscription("s").await.unwrap();
+                client.namespace(&format!("n{number}")).delete_queue("s").await.unwrap();
             }
         });
         scenario.advance(Duration::from_secs(15));

@@ -111,14 +111,14 @@ fn routes_everything_after_unbind(scenario: &mut Scenario) -> bool {
 
     scenario.run_client(async |client: Client| {
         let filter = Headers::all([("mark", "x")]);
-        client.create_subscription("s", v1::SubscriptionConfig::default(), &[]).await.unwrap();
+        client.create_queue("s", v1::QueueConfig::default(), &[]).await.unwrap();
         client.bind_headers("t", "s", ("#", &filter), Start::Earliest).await.unwrap();
         client.unbind_headers("t", "s", ("#", &filter)).await.unwrap();
     });
     scenario.advance(Duration::from_secs(3));
 
-    let subscriptions = scenario.run_client(async |client: Client| client.subscriptions().await.unwrap());
-    subscriptions[0].counters.unwrap().routed == u64::from(MESSAGES)
+    let queues = scenario.run_client(async |client: Client| client.queues().await.unwrap());
+    queues[0].counters.unwrap().routed == u64::from(MESSAGES)
 }
 
 #[test]

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 async fn consume_three_jobs(client: &Client) -> Consumer {
     client.create_topic("t", v1::TopicConfig::default()).await.unwrap();
-    client.create_subscription("s", v1::SubscriptionConfig::default(), &[("t", "#")]).await.unwrap();
+    client.create_queue("s", v1::QueueConfig::default(), &[("t", "#")]).await.unwrap();
     let jobs = ["acked", "committed", "prefetched"].map(Message::new);
     client.publisher(PublisherOptions::default()).publish_batch("t", jobs).await.unwrap();
 
@@ -54,9 +54,9 @@ fn long_job_survives_the_death_of_its_node() {
 
 /// Closes the connections of all consumers from the side of their nodes.
 async fn cut_consumer_connections(client: Client) {
-    let request = v1::ListConnectionsRequest { subscription: "s".to_owned(), ..Default::default() };
+    let request = v1::ListConnectionsRequest { queue: "s".to_owned(), ..Default::default() };
     for connection in client.list_connections(request).await.unwrap().connections {
-        client.close_connection(&connection.id).await.unwrap();
+        client.close_connection(&connection.id, "").await.unwrap();
     }
 }
 

@@ -21,12 +21,12 @@ fn long_operation_timeout(config: &mut quorate_node::Config) {
     config.operation_timeout = Duration::from_secs(10);
 }
 
-/// Creates a namespace with a subscription and messages, and returns its backup.
+/// Creates a namespace with a queue and messages, and returns its backup.
 async fn prepare(client: Client) -> Vec<u8> {
     client.create_namespace("shop", 1).await.unwrap();
     let shop = client.namespace("shop");
     shop.create_topic("t", v1::TopicConfig::default()).await.unwrap();
-    shop.create_subscription("s", v1::SubscriptionConfig::default(), &[("t", "#")]).await.unwrap();
+    shop.create_queue("s", v1::QueueConfig::default(), &[("t", "#")]).await.unwrap();
     let publisher = shop.publisher(PublisherOptions::default());
     for n in 0..MESSAGES {
         publisher.publish("t", Message::new(vec![n; PAYLOAD])).await.unwrap();

@@ -38,10 +38,10 @@ async fn publish(client: Client, topic: &'static str, count: u64) -> Result<(), 
 /// A message may arrive again, or for the first time, as a later attempt: its consumer's node may have died before it was sent.
 async fn consume_numbers(
     client: Client,
-    subscription: &'static str,
+    queue: &'static str,
     count: usize,
 ) -> Result<Vec<(u64, Option<u64>)>, ConsumeError> {
-    let mut consumer = client.consume(subscription, ConsumerOptions::default()).await?;
+    let mut consumer = client.consume(queue, ConsumerOptions::default()).await?;
     let (mut got, mut seen) = (Vec::new(), BTreeSet::new());
     while got.len() < count {
         let Some(delivery) = consumer.next().await.transpose()? else { break };
@@ -67,7 +67,7 @@ fn header_binding_delivers_once_and_in_order_across_failover() {
         scenario
             .run_client(async |client: Client| {
                 client.create_topic("t", v1::TopicConfig::default()).await?;
-                client.create_subscription("s", v1::SubscriptionConfig::default(), &[]).await?;
+                client.create_queue("s", v1::QueueConfig::default(), &[]).await?;
                 let wanted = Headers::all([("mark", "x")]);
                 client.bind_headers("t", "s", ("#", &wanted), Start::Latest).await?;
                 client.bind("t", "s", "third").await
@@ -109,8 +109,8 @@ fn forwarded_messages_arrive_once_and_in_order_across_failover() {
                 }
                 client.bind_topic("bottom", "t", "#").await?;
                 for (name, topic) in [("b", "bottom"), ("r", "rest")] {
-                    let config = v1::SubscriptionConfig::default();
-                    client.create_subscription(name, config, &[(topic, "#")]).await?;
+                    let config = v1::QueueConfig::default();
+                    client.create_queue(name, config, &[(topic, "#")]).await?;
                 }
                 Ok::<_, CallError>(())
             })
@@ -132,8 +132,8 @@ fn forwarded_messages_arrive_once_and_in_order_across_failover() {
 }
 
 /// Returns the mean time from publish to delivery, for messages sent one at a time.
-async fn mean_latency(client: Client, subscription: &'static str, count: u32) -> Duration {
-    let mut consumer = client.consume(subscription, ConsumerOptions::default()).await.unwrap();
+async fn mean_latency(client: Client, queue: &'static str, count: u32) -> Duration {
+    let mut consumer = client.consume(queue, ConsumerOptions::default()).await.unwrap();
     let publisher = client.publisher(PublisherOptions::default());
     let mut total = Duration::ZERO;
     for _ in 0..count {
@@ -155,14 +155,14 @@ fn header_binding_adds_only_one_log_entry_of_latency() {
         scenario
             .run_client(async |client: Client| {
                 client.create_topic("t", v1::TopicConfig::default()).await?;
-                client.create_subscription("plain", v1::SubscriptionConfig::default(), &[("t", "#")]).await
+                client.create_queue("plain", v1::QueueConfig::default(), &[("t", "#")]).await
             })
             .unwrap();
         let plain = scenario.run_client(|client| mean_latency(client, "plain", 30));
-        // Create this subscription only now, so that it has no backlog from the first measurement.
+        // Create this queue only now, so that it has no backlog from the first measurement.
         scenario
             .run_client(async |client: Client| {
-                client.create_subscription("s", v1::SubscriptionConfig::default(), &[]).await?;
+                client.create_queue("s", v1::QueueConfig::default(), &[]).await?;
                 let wanted = Headers::any([("mark", "x"), ("other", "y")]);
                 client.bind_headers("t", "s", ("#", &wanted), Start::Latest).await
             })
@@ -182,8 +182,8 @@ fn unroutable_mandatory_message_is_refused_alone_but_fails_its_whole_commit() {
         scenario
             .run_client(async |client: Client| {
                 client.create_topic("t", v1::TopicConfig::default()).await.unwrap();
-                let config = v1::SubscriptionConfig::default();
-                client.create_subscription("s", config, &[("t", "third")]).await.unwrap();
+                let config = v1::QueueConfig::default();
+                client.create_queue("s", config, &[("t", "third")]).await.unwrap();
                 let options = PublisherOptions { mandatory: true, ..PublisherOptions::default() };
                 let publisher = client.publisher(options);
                 let mut confirmations = Vec::new();
@@ -217,7 +217,7 @@ fn mandatory_message_with_unmatched_headers_is_refused() {
         scenario.run_client(async |client: Client| {
             let wanted = Headers::all([("mark", "x")]);
             client.create_topic("t", v1::TopicConfig::default()).await.unwrap();
-            client.create_subscription("s", v1::SubscriptionConfig::default(), &[]).await.unwrap();
+            client.create_queue("s", v1::QueueConfig::default(), &[]).await.unwrap();
             client.bind_headers("t", "s", ("#", &wanted), Start::Latest).await.unwrap();
 
             let publisher = client.publisher(PublisherOptions { mandatory: true, ..PublisherOptions::default() });
@@ -248,15 +248,14 @@ fn services_refuse_missing_targets_and_protect_targets_in_use() {
     let script = |scenario: &mut Scenario| {
         scenario.run_client(async |client: Client| {
             let topic = v1::TopicConfig { alternate_topic: "rest".to_owned(), ..Default::default() };
-            let worker =
-                v1::SubscriptionConfig { dead_letter_topic: "rest".to_owned(), ..Default::default() };
+            let worker = v1::QueueConfig { dead_letter_topic: "rest".to_owned(), ..Default::default() };
             assert_refused(client.create_topic("t", topic.clone()).await, Reason::TopicNotFound);
 
             client.create_topic("rest", v1::TopicConfig::default()).await.unwrap();
             client.create_topic("t", topic).await.unwrap();
             assert_refused(client.delete_topic("rest").await, Reason::TopicInUse);
 
-            client.create_subscription("s", worker, &[("t", "#")]).await.unwrap();
+            client.create_queue("s", worker, &[("t", "#")]).await.unwrap();
             assert_refused(client.delete_topic_if_unused("t").await, Reason::TopicHasBindings);
             client.delete_topic("t").await.unwrap();
             assert_refused(client.delete_topic("rest").await, Reason::TopicInUse);
@@ -268,7 +267,7 @@ fn services_refuse_missing_targets_and_protect_targets_in_use() {
 #[test]
 fn message_of_an_unused_topic_is_delivered_with_its_name_after_the_topic_is_deleted() {
     const TOPIC: &str = "Shop.Events:Paid / ü";
-    const SUBSCRIPTION: &str = "celery@host.celery.pidbox";
+    const QUEUE: &str = "celery@host.celery.pidbox";
 
     let _core = one_core();
     let script = |scenario: &mut Scenario| {
@@ -276,14 +275,14 @@ fn message_of_an_unused_topic_is_delivered_with_its_name_after_the_topic_is_dele
             let config = v1::TopicConfig { delete_when_unused: true, ..Default::default() };
             let binding = v1::Binding {
                 topic: TOPIC.to_owned(),
-                subscription: SUBSCRIPTION.to_owned(),
+                queue: QUEUE.to_owned(),
                 filter: "a*".to_owned(),
                 filter_kind: v1::FilterKind::Exact.into(),
                 headers: None,
                 arguments: String::new(),
             };
             client.create_topic(TOPIC, config).await.unwrap();
-            client.create_subscription(SUBSCRIPTION, v1::SubscriptionConfig::default(), &[]).await.unwrap();
+            client.create_queue(QUEUE, v1::QueueConfig::default(), &[]).await.unwrap();
             client.add_binding(binding.clone(), Start::Latest).await.unwrap();
             assert_eq!(client.describe_topic(TOPIC).await.unwrap().bindings, std::slice::from_ref(&binding));
 
@@ -292,7 +291,7 @@ fn message_of_an_unused_topic_is_delivered_with_its_name_after_the_topic_is_dele
             client.remove_binding(binding).await.unwrap();
             assert_refused(client.describe_topic(TOPIC).await.map(drop), Reason::TopicNotFound);
 
-            let mut consumer = client.consume(SUBSCRIPTION, ConsumerOptions::default()).await.unwrap();
+            let mut consumer = client.consume(QUEUE, ConsumerOptions::default()).await.unwrap();
             let delivery = consumer.next().await.unwrap().unwrap();
             assert_eq!(&*delivery.topic, TOPIC);
             delivery.ack().await.unwrap();

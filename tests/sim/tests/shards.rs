@@ -11,14 +11,14 @@ use std::time::Duration;
 const KEYS: u64 = 9;
 const PER_KEY: u64 = 60;
 
-/// Creates a topic that is spread by key and a key-shared subscription. Returns the groups of the shards.
+/// Creates a topic that is spread by key and a key-shared queue. Returns the groups of the shards.
 async fn prepare(client: Client) -> Vec<GroupId> {
     let client = client.namespace("many");
     let namespace = client.create_namespace("many", 3).await.unwrap();
     let spread = v1::TopicConfig { spread_by_key: true, ..Default::default() };
     client.create_topic("t", spread).await.unwrap();
-    let keyed = v1::SubscriptionConfig { kind: v1::SubscriptionKind::KeyShared.into(), ..Default::default() };
-    client.create_subscription("s", keyed, &[("t", "#")]).await.unwrap();
+    let keyed = v1::QueueConfig { kind: v1::QueueKind::KeyShared.into(), ..Default::default() };
+    client.create_queue("s", keyed, &[("t", "#")]).await.unwrap();
     namespace.groups.into_iter().map(GroupId::new).collect()
 }
 

@@ -1,11 +1,11 @@
 //! The administrator client.
 //!
-//! On the first host it creates the permanent topics and subscriptions, some of them while the run is under way. On the
-//! second host it purges subscriptions, and creates and deletes short-lived topics and subscriptions.
+//! On the first host it creates the permanent topics and queues, some of them while the run is under way. On the
+//! second host it purges queues, and creates and deletes short-lived topics and queues.
 
 use super::{Phase, Shared, now, routes};
 use crate::rng::Rng;
-use quorate_client::v1::{self, SubscriptionKind, WhenFull, backoff::Kind};
+use quorate_client::v1::{self, QueueKind, WhenFull, backoff::Kind};
 use quorate_client::{CallError, Client, Start};
 use std::rc::Rc;
 use std::time::Duration;
@@ -19,13 +19,13 @@ const FILTERS: [&str; 4] = ["#", "a.#", "*.a", "b.*.d"];
 const DEAD_LETTER_TOPIC: &str = "d0";
 /// The cluster's default lease timeout.
 pub(super) const DEFAULT_LEASE: Duration = Duration::from_secs(30 * 60);
-const KINDS: [SubscriptionKind; 6] = [
-    SubscriptionKind::Unspecified,
-    SubscriptionKind::KeyShared,
-    SubscriptionKind::KeyShared,
-    SubscriptionKind::Exclusive,
-    SubscriptionKind::Failover,
-    SubscriptionKind::Failover,
+const KINDS: [QueueKind; 6] = [
+    QueueKind::Unspecified,
+    QueueKind::KeyShared,
+    QueueKind::KeyShared,
+    QueueKind::Exclusive,
+    QueueKind::Failover,
+    QueueKind::Failover,
 ];
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -34,13 +34,13 @@ pub(super) async fn run(shared: Rc<Shared>, host: u64) {
     let Some(client) = shared.client(&mut rng, None) else { return };
     if host == 0 {
         set_up(&shared, &client, &mut rng).await;
-        add_late_subscriptions(&shared, &client, &mut rng).await;
+        add_late_queues(&shared, &client, &mut rng).await;
     } else {
         purge_and_churn(&shared, &client, &mut rng).await;
     }
 }
 
-/// Creates the initial topics and subscriptions. If the host crashes, the next call continues where this one stopped.
+/// Creates the initial topics and queues. If the host crashes, the next call continues where this one stopped.
 async fn set_up(shared: &Shared, client: &Client, rng: &mut Rng) {
     while (shared.topics.borrow().len() as u64) < shared.workload.topics {
         let name = format!("t{}", shared.topics.borrow().len());
@@ -59,12 +59,12 @@ async fn set_up(shared: &Shared, client: &Client, rng: &mut Rng) {
     if shared.workload.dead_letters {
         create_dead_letter_topic(shared, client).await;
     }
-    while shared.random_subscription_count() < shared.workload.subscriptions {
+    while shared.random_queue_count() < shared.workload.queues {
         subscribe(shared, client, rng).await;
     }
 }
 
-/// Creates the dead-letter topic and a subscription that receives all of its messages, before any subscription uses the
+/// Creates the dead-letter topic and a queue that receives all of its messages, before any queue uses the
 /// topic.
 async fn create_dead_letter_topic(shared: &Shared, client: &Client) {
     let known = shared.oracle.borrow().history.dead_letter_topic.is_some();
@@ -73,34 +73,34 @@ async fn create_dead_letter_topic(shared: &Shared, client: &Client) {
     }
     retry_until_ok(async || client.create_topic(DEAD_LETTER_TOPIC, topic_config()).await).await;
     let name = "graves";
-    let config = v1::SubscriptionConfig::default();
+    let config = v1::QueueConfig::default();
     let bindings = [(DEAD_LETTER_TOPIC, "#")];
-    retry_until_ok(async || client.create_subscription(name, config.clone(), &bindings).await).await;
+    retry_until_ok(async || client.create_queue(name, config.clone(), &bindings).await).await;
     let mut oracle = shared.oracle.borrow_mut();
     let topic = oracle.history.add_topic(DEAD_LETTER_TOPIC);
     oracle.history.dead_letter_topic = Some(topic);
-    let number = oracle.history.add_subscription(name, vec![(topic, "#".to_owned())]);
-    if let Some(subscription) = oracle.history.subscriptions.get_mut(&number) {
-        (subscription.bound_at, subscription.lease_timeout) = (Some(now()), DEFAULT_LEASE);
+    let number = oracle.history.add_queue(name, vec![(topic, "#".to_owned())]);
+    if let Some(queue) = oracle.history.queues.get_mut(&number) {
+        (queue.bound_at, queue.lease_timeout) = (Some(now()), DEFAULT_LEASE);
     }
-    shared.subscriptions.borrow_mut().push((number, name.to_owned()));
+    shared.queues.borrow_mut().push((number, name.to_owned()));
 }
 
-async fn add_late_subscriptions(shared: &Shared, client: &Client, rng: &mut Rng) {
-    let all = shared.workload.subscriptions + shared.workload.late_subscriptions;
-    while shared.random_subscription_count() < all && shared.phase.get() == Phase::Faults {
+async fn add_late_queues(shared: &Shared, client: &Client, rng: &mut Rng) {
+    let all = shared.workload.queues + shared.workload.late_queues;
+    while shared.random_queue_count() < all && shared.phase.get() == Phase::Faults {
         let pause = rng.ms(500, 4_000);
         shared.pause(pause).await;
         subscribe(shared, client, rng).await;
     }
 }
 
-/// Creates the next subscription, bound to one or all topics. It must receive every matching message published from
+/// Creates the next queue, bound to one or all topics. It must receive every matching message published from
 /// then on.
 async fn subscribe(shared: &Shared, client: &Client, rng: &mut Rng) {
     let topics = shared.topics.borrow().clone();
-    let name = format!("s{}", shared.random_subscription_count());
-    // Derive the settings from the name, so that a restarted administrator creates the same subscription.
+    let name = format!("s{}", shared.random_queue_count());
+    // Derive the settings from the name, so that a restarted administrator creates the same queue.
     let mut settings_rng = Rng::new(shared.seed, &name);
     let filter = settings_rng.pick(&FILTERS).unwrap_or("#");
     let all_topics = settings_rng.percent(40);
@@ -112,17 +112,16 @@ async fn subscribe(shared: &Shared, client: &Client, rng: &mut Rng) {
         .map(|(_, topic)| topic)
         .collect();
     let lease_timeout_ms = settings_rng.pick(&[1_000, 2_500, 60_000, 60_000]).unwrap_or(2_500);
-    let kind = settings_rng.pick(&KINDS).filter(|_| shared.workload.subscription_kinds).unwrap_or_default();
-    let has_priorities = shared.workload.delays_and_priorities
-        && kind != SubscriptionKind::KeyShared
-        && settings_rng.percent(40);
-    let config = v1::SubscriptionConfig {
+    let kind = settings_rng.pick(&KINDS).filter(|_| shared.workload.queue_kinds).unwrap_or_default();
+    let has_priorities =
+        shared.workload.delays_and_priorities && kind != QueueKind::KeyShared && settings_rng.percent(40);
+    let config = v1::QueueConfig {
         kind: kind.into(),
         priority_max: if has_priorities { 9 } else { 0 },
         ..choose_redelivery(shared.workload.dead_letters, lease_timeout_ms, &mut settings_rng)
     };
     let backlog = choose_backlog_limit(shared, &name, !config.dead_letter_topic.is_empty());
-    let config = v1::SubscriptionConfig { backlog, ..config };
+    let config = v1::QueueConfig { backlog, ..config };
     if !config.dead_letter_topic.is_empty() {
         shared.oracle.borrow_mut().history.dead_letter_sources.insert(name.clone());
     }
@@ -140,32 +139,31 @@ async fn subscribe(shared: &Shared, client: &Client, rng: &mut Rng) {
     let filters: Vec<&str> = [filter].into_iter().chain(second).collect();
     let all = || bound.iter().flat_map(|topic| filters.iter().map(move |filter| (topic, *filter)));
     let bindings: Vec<(&str, &str)> = all().map(|((_, topic), filter)| (topic.as_str(), filter)).collect();
-    retry_until_ok(async || client.create_subscription_from(&name, config.clone(), &bindings, start).await)
-        .await;
+    retry_until_ok(async || client.create_queue_from(&name, config.clone(), &bindings, start).await).await;
     let numbered = all().map(|((topic, _), filter)| (*topic, filter.to_owned())).collect();
     let mut oracle = shared.oracle.borrow_mut();
-    let number = oracle.history.add_subscription(&name, numbered);
+    let number = oracle.history.add_queue(&name, numbered);
     let results = results.map(|results| oracle.history.add_topic(&results));
-    if let Some(subscription) = oracle.history.subscriptions.get_mut(&number) {
-        // Topics retain everything, so a subscription that starts at the earliest message must get earlier ones too.
-        subscription.bound_at = Some(if from_earliest { Duration::ZERO } else { now() });
-        subscription.lease_timeout = Duration::from_millis(lease_timeout_ms);
-        subscription.results = results;
-        subscription.limits_attempts = config.max_attempts.is_some();
-        subscription.has_dead_letter_topic = !config.dead_letter_topic.is_empty();
+    if let Some(queue) = oracle.history.queues.get_mut(&number) {
+        // Topics retain everything, so a queue that starts at the earliest message must get earlier ones too.
+        queue.bound_at = Some(if from_earliest { Duration::ZERO } else { now() });
+        queue.lease_timeout = Duration::from_millis(lease_timeout_ms);
+        queue.results = results;
+        queue.limits_attempts = config.max_attempts.is_some();
+        queue.has_dead_letter_topic = !config.dead_letter_topic.is_empty();
         let evicts = backlog.is_some_and(|limit| limit.when_full() != WhenFull::RejectPublish);
-        subscription.evicts = evicts;
+        queue.evicts = evicts;
         // A backfill is never refused, so it can exceed the limit.
-        subscription.has_strict_limit = backlog.is_some() && (evicts || !from_earliest);
-        subscription.key_shared = kind == SubscriptionKind::KeyShared;
-        subscription.in_order = !shared.workload.delays_and_priorities && kind != SubscriptionKind::KeyShared;
+        queue.has_strict_limit = backlog.is_some() && (evicts || !from_earliest);
+        queue.key_shared = kind == QueueKind::KeyShared;
+        queue.in_order = !shared.workload.delays_and_priorities && kind != QueueKind::KeyShared;
     }
     crate::trace::line(format_args!("{name} ({kind:?}) is bound to {bindings:?} from {start:?}"));
-    shared.subscriptions.borrow_mut().push((number, name));
+    shared.queues.borrow_mut().push((number, name));
     rng.next();
 }
 
-/// Chooses a backlog limit. In runs with limits, about two thirds of the subscriptions have one.
+/// Chooses a backlog limit. In runs with limits, about two thirds of the queues have one.
 fn choose_backlog_limit(
     shared: &Shared,
     name: &str,
@@ -191,12 +189,8 @@ fn choose_backlog_limit(
     })
 }
 
-/// Chooses the redelivery settings of a subscription. Backoffs are short because the end of a run waits for them.
-fn choose_redelivery(
-    dead_letters: bool,
-    lease_timeout_ms: u64,
-    settings_rng: &mut Rng,
-) -> v1::SubscriptionConfig {
+/// Chooses the redelivery settings of a queue. Backoffs are short because the end of a run waits for them.
+fn choose_redelivery(dead_letters: bool, lease_timeout_ms: u64, settings_rng: &mut Rng) -> v1::QueueConfig {
     let kinds = [
         Some(Kind::FixedMs(0)),
         Some(Kind::FixedMs(200)),
@@ -206,16 +200,16 @@ fn choose_redelivery(
     let kind = kinds.into_iter().nth(settings_rng.index(4)).flatten();
     let has_dead_letter_topic = settings_rng.percent(70) && dead_letters;
     let max_attempts = settings_rng.pick(&[None, Some(1), Some(2), Some(4)]).flatten();
-    v1::SubscriptionConfig {
+    v1::QueueConfig {
         lease_timeout_ms: Some(lease_timeout_ms),
         max_attempts: max_attempts.filter(|_| has_dead_letter_topic),
         backoff: kind.map(|kind| v1::Backoff { kind: Some(kind) }),
         dead_letter_topic: if has_dead_letter_topic { DEAD_LETTER_TOPIC.to_owned() } else { String::new() },
-        ..v1::SubscriptionConfig::default()
+        ..v1::QueueConfig::default()
     }
 }
 
-/// Purges subscriptions and creates short-lived topics until the fault phase ends.
+/// Purges queues and creates short-lived topics until the fault phase ends.
 async fn purge_and_churn(shared: &Shared, client: &Client, rng: &mut Rng) {
     let mut round = 0_u64;
     while shared.phase.get() == Phase::Faults {
@@ -232,34 +226,32 @@ async fn purge_and_churn(shared: &Shared, client: &Client, rng: &mut Rng) {
 }
 
 async fn purge(shared: &Shared, client: &Client, rng: &mut Rng) {
-    let subscriptions = shared.subscriptions.borrow().clone();
-    let Some((number, name)) = subscriptions.get(rng.index(subscriptions.len())) else { return };
+    let queues = shared.queues.borrow().clone();
+    let Some((number, name)) = queues.get(rng.index(queues.len())) else { return };
     let purged_until = |until: Duration| {
         let mut oracle = shared.oracle.borrow_mut();
-        if let Some(subscription) = oracle.history.subscriptions.get_mut(number) {
-            subscription.purged = true;
-            subscription.purged_until = until;
+        if let Some(queue) = oracle.history.queues.get_mut(number) {
+            queue.purged = true;
+            queue.purged_until = until;
         }
     };
     // Until the purge is answered, assume that it can happen at any later time: this host may crash, and an earlier
     // purge may still be pending.
-    let before = shared.oracle.borrow().history.subscriptions.get(number).map(|s| s.purged_until);
+    let before = shared.oracle.borrow().history.queues.get(number).map(|s| s.purged_until);
     purged_until(Duration::MAX);
-    let answered = client.purge_subscription(name).await;
+    let answered = client.purge_queue(name).await;
     let no_pending_purge = before.is_some_and(|before| before < Duration::MAX);
     if no_pending_purge && !matches!(answered, Err(CallError::TimedOut { .. })) {
         purged_until(now());
     }
 }
 
-/// Creates a topic and a subscription, publishes a few messages, and usually deletes both. Ignores the responses, which
+/// Creates a topic and a queue, publishes a few messages, and usually deletes both. Ignores the responses, which
 /// other tests cover. The purpose is to check that the permanent topics are not affected.
 async fn churn(shared: &Shared, client: &Client, round: u64, rng: &mut Rng) {
-    let (topic, subscription) = (format!("x{round}"), format!("y{round}"));
+    let (topic, queue) = (format!("x{round}"), format!("y{round}"));
     drop(client.create_topic(&topic, v1::TopicConfig::default()).await);
-    drop(
-        client.create_subscription(&subscription, v1::SubscriptionConfig::default(), &[(&topic, "#")]).await,
-    );
+    drop(client.create_queue(&queue, v1::QueueConfig::default(), &[(&topic, "#")]).await);
     let publisher = client.publisher(quorate_client::PublisherOptions {
         timeout: Duration::from_secs(1),
         ..Default::default()
@@ -283,7 +275,7 @@ async fn churn(shared: &Shared, client: &Client, round: u64, rng: &mut Rng) {
         drop(client.delete_topic(&topic).await);
     }
     if rng.percent(70) {
-        drop(client.delete_subscription(&subscription).await);
+        drop(client.delete_queue(&queue).await);
     }
 }
 

@@ -14,7 +14,7 @@ use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How often to check for new subscriptions.
+/// How often to check for new queues.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The Raft group of the namespace `default`.
 const DEFAULT_GROUP: u64 = 1;
@@ -68,17 +68,17 @@ impl Behavior {
     };
 }
 
-/// Starts this host's consumers for each subscription as it is created.
+/// Starts this host's consumers for each queue as it is created.
 pub(super) async fn run(shared: Rc<Shared>, host: u64) -> turmoil::Result {
     let mut rng = shared.rng("consumers");
     let mut served = BTreeSet::new();
     loop {
-        let subscriptions = shared.subscriptions.borrow().clone();
-        for (number, name) in subscriptions {
+        let queues = shared.queues.borrow().clone();
+        for (number, name) in queues {
             if !served.insert(number) {
                 continue;
             }
-            // Even-numbered subscriptions have consumers on both hosts, odd-numbered ones on a single host.
+            // Even-numbered queues have consumers on both hosts, odd-numbered ones on a single host.
             let spread = number % 2 == 0;
             let count = rng.between(1, shared.workload.consumers_max);
             let mine = spread || (number / 2) % super::HOSTS.len() as u64 == host;
@@ -104,7 +104,7 @@ pub(super) async fn run(shared: Rc<Shared>, host: u64) -> turmoil::Result {
     }
 }
 
-/// Attaches a consumer, and attaches a new one whenever it ends. `alone` means that it is the subscription's only
+/// Attaches a consumer, and attaches a new one whenever it ends. `alone` means that it is the queue's only
 /// consumer. With a `worker`, each ack is committed together with a result.
 async fn consume(
     shared: Rc<Shared>,
@@ -119,7 +119,7 @@ async fn consume(
             if start_phase == Phase::Faults { Behavior::random(&mut rng) } else { Behavior::WELL_BEHAVED };
         let behavior = if alone { behavior.staying() } else { behavior };
         let credit = u32::try_from(behavior.credit).unwrap_or(1);
-        let priority = if shared.workload.subscription_kinds { behavior.priority } else { 0 };
+        let priority = if shared.workload.queue_kinds { behavior.priority } else { 0 };
         shared.oracle.borrow_mut().record_consumer(number);
         let options = ConsumerOptions { credit, priority, ..ConsumerOptions::default() };
         if let Ok(consumer) = client.consume(&name, options).await {
@@ -142,7 +142,7 @@ async fn consume(
 async fn process_deliveries(
     shared: &Shared,
     (client, mut consumer): (&Client, Consumer),
-    subscription: u64,
+    queue: u64,
     (start_phase, behavior): (Phase, Behavior),
     worker: Option<&Worker>,
     rng: &mut Rng,
@@ -166,7 +166,7 @@ async fn process_deliveries(
             () = shared.phase_changed.notified() => continue,
         };
         let consumer_id = format!("{DEFAULT_GROUP}:{}", attachment.borrow().consumer);
-        report_delivery(shared, subscription, consumer_id, &delivery);
+        report_delivery(shared, queue, consumer_id, &delivery);
         if let Some(reply) = requester::reply(shared, client, &delivery) {
             settling.push(Box::pin(reply));
         }
@@ -174,13 +174,13 @@ async fn process_deliveries(
             shared.pause(behavior.slow).await;
         }
         if rng.percent(behavior.extend_percent) {
-            settling.push(Box::pin(settle(shared, subscription, &delivery, Settle::Extend)));
+            settling.push(Box::pin(settle(shared, queue, &delivery, Settle::Extend)));
         }
         match (choose_settlement(behavior, rng), worker) {
             (Some(Settle::Ack), Some(worker)) => {
-                settling.push(worker.commit(shared, subscription, delivery).await);
+                settling.push(worker.commit(shared, queue, delivery).await);
             }
-            (Some(how), _) => settling.push(Box::pin(settle(shared, subscription, &delivery, how))),
+            (Some(how), _) => settling.push(Box::pin(settle(shared, queue, &delivery, how))),
             (None, _) => {}
         }
         if rng.percent(behavior.leave_percent) {
@@ -217,7 +217,7 @@ fn choose_settlement(behavior: Behavior, rng: &mut Rng) -> Option<Settle> {
 /// Sends the settlement immediately. The returned future waits for the response and reports it to the oracle.
 fn settle<'a>(
     shared: &'a Shared,
-    subscription: u64,
+    queue: u64,
     delivery: &Delivery,
     how: Settle,
 ) -> impl Future<Output = ()> + use<'a> {
@@ -232,18 +232,16 @@ fn settle<'a>(
     let (position, attempt) = (delivery.position, delivery.attempt);
     async move {
         let answer = settling.await;
-        trace::detail(format_args!(
-            "s{subscription} position {position} attempt {attempt} {verdict:?}: {answer:?}"
-        ));
+        trace::detail(format_args!("s{queue} position {position} attempt {attempt} {verdict:?}: {answer:?}"));
         if answer.is_ok() {
-            shared.oracle.borrow_mut().record_settlement(subscription, position, attempt, verdict);
+            shared.oracle.borrow_mut().record_settlement(queue, position, attempt, verdict);
         }
     }
 }
 
-fn report_delivery(shared: &Shared, subscription: u64, consumer: String, delivery: &Delivery) {
+fn report_delivery(shared: &Shared, queue: u64, consumer: String, delivery: &Delivery) {
     let arrival = ObservedDelivery {
-        subscription,
+        queue,
         consumer,
         position: delivery.position,
         attempt: delivery.attempt,
@@ -259,7 +257,7 @@ fn report_delivery(shared: &Shared, subscription: u64, consumer: String, deliver
     };
     trace::number(delivery.position);
     trace::detail(format_args!(
-        "s{subscription} position {} attempt {} is delivered to {}",
+        "s{queue} position {} attempt {} is delivered to {}",
         arrival.position, arrival.attempt, arrival.consumer
     ));
     shared.oracle.borrow_mut().record_delivery(&arrival);

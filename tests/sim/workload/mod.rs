@@ -58,8 +58,8 @@ pub(crate) struct Shared {
     pub(crate) seed: u64,
     /// Number and name of each permanent topic that has been created.
     pub(crate) topics: RefCell<Vec<(u64, String)>>,
-    /// Number and name of each permanent subscription that has been created.
-    pub(crate) subscriptions: RefCell<Vec<(u64, String)>>,
+    /// Number and name of each permanent queue that has been created.
+    pub(crate) queues: RefCell<Vec<(u64, String)>>,
     /// Host index and oracle number of each running publisher.
     publishers: RefCell<Vec<(u64, u64)>>,
     /// The oracle's number for the compacted topic, once it exists.
@@ -81,7 +81,7 @@ impl Shared {
             workload: plan.workload.clone(),
             seed: plan.seed,
             topics: RefCell::default(),
-            subscriptions: RefCell::default(),
+            queues: RefCell::default(),
             publishers: RefCell::default(),
             compacted_topic: Cell::new(None),
             files: (0..plan.workload.producers).map(|_| RefCell::default()).collect(),
@@ -112,10 +112,10 @@ impl Shared {
         self.phase_changed.notify_waiters();
     }
 
-    /// Number of subscriptions with random settings (`s0`, `s1`, …). Excludes special-purpose ones such as those of
+    /// Number of queues with random settings (`s0`, `s1`, …). Excludes special-purpose ones such as those of
     /// [`routes`].
-    fn random_subscription_count(&self) -> u64 {
-        self.subscriptions.borrow().iter().filter(|(_, name)| name.starts_with('s')).count() as u64
+    fn random_queue_count(&self) -> u64 {
+        self.queues.borrow().iter().filter(|(_, name)| name.starts_with('s')).count() as u64
     }
 
     /// Creates a new random stream for a client that is starting.
@@ -146,10 +146,10 @@ impl Shared {
         Client::new(&nodes, options).ok()
     }
 
-    /// Number and name of a subscription's results topic, if its consumers are workers.
-    fn results_topic(&self, subscription: u64) -> Option<(u64, String)> {
+    /// Number and name of a queue's results topic, if its consumers are workers.
+    fn results_topic(&self, queue: u64) -> Option<(u64, String)> {
         let oracle = self.oracle.borrow();
-        let results = oracle.history.subscriptions.get(&subscription)?.results?;
+        let results = oracle.history.queues.get(&queue)?.results?;
         Some((results, oracle.history.topics.get(&results)?.clone()))
     }
 

@@ -1,4 +1,4 @@
-//! A client that pauses subscriptions of its own. It checks that a paused subscription delivers no new messages, also
+//! A client that pauses queues of its own. It checks that a paused queue delivers no new messages, also
 //! after a restart or a change of leader.
 
 use super::Shared;
@@ -16,25 +16,25 @@ pub(super) async fn run(shared: Rc<Shared>) {
 
 async fn pause_and_resume(client: &Client, name: &str, rng: &mut Rng) -> RoundResult {
     client.create_topic(name, v1::TopicConfig::default()).await.ok()?;
-    client.create_subscription(name, v1::SubscriptionConfig::default(), &[(name, "#")]).await.ok()?;
+    client.create_queue(name, v1::QueueConfig::default(), &[(name, "#")]).await.ok()?;
     let mut consumer = client.consume(name, ConsumerOptions::default()).await.ok()?;
-    client.pause_subscription(name).await.ok()?;
+    client.pause_queue(name).await.ok()?;
 
     let count = rng.between(1, 20);
     let batch = (0..count).map(|_| Message::new("x"));
     client.publisher(PublisherOptions::default()).publish_batch(name, batch).await.ok()?;
     if let Ok(delivery) = timeout(rng.ms(200, 3_000), consumer.next()).await {
         let offset = delivery?.ok()?.offset;
-        return Some(Err(format!("offset {offset} was delivered while the subscription was paused")));
+        return Some(Err(format!("offset {offset} was delivered while the queue was paused")));
     }
 
-    client.resume_subscription(name).await.ok()?;
+    client.resume_queue(name).await.ok()?;
     let mut delivered = BTreeSet::new();
     while (delivered.len() as u64) < count {
         let delivery = next_delivery(&mut consumer).await?;
         delivered.insert(delivery.offset);
         drop(delivery.ack());
     }
-    simulation::reached("paused subscription resumed and drained");
+    simulation::reached("paused queue resumed and drained");
     Some(Ok(()))
 }

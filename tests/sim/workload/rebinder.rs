@@ -19,7 +19,7 @@ pub(super) async fn run(shared: Rc<Shared>) {
 async fn replace_filters(client: &Client, name: &str, rng: &mut Rng) -> RoundResult {
     let config = v1::TopicConfig { retention_bytes: Some(1 << 20), ..v1::TopicConfig::default() };
     client.create_topic(name, config).await.ok()?;
-    client.create_subscription(name, v1::SubscriptionConfig::default(), &[]).await.ok()?;
+    client.create_queue(name, v1::QueueConfig::default(), &[]).await.ok()?;
 
     let publisher = client.publisher(PublisherOptions::default());
     let mut confirmed = 0;
@@ -44,12 +44,12 @@ async fn replace_filters(client: &Client, name: &str, rng: &mut Rng) -> RoundRes
     Some(Ok(()))
 }
 
-/// Waits until the subscription's backfill has ended. Returns how many messages the subscription has received.
+/// Waits until the queue's backfill has ended. Returns how many messages the queue has received.
 async fn routed_after_backfill(client: &Client, name: &str) -> Option<u64> {
     loop {
-        let description = client.describe_subscription(name).await.ok()?;
+        let description = client.describe_queue(name).await.ok()?;
         if description.backfills.is_empty() {
-            return Some(description.subscription?.counters?.routed);
+            return Some(description.queue?.counters?.routed);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -12,7 +12,7 @@ use quorate_client::{Client, Delivery, Message, RequestError, v1};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Name of both the topic and the subscription for requests.
+/// Name of both the topic and the queue for requests.
 const NAME: &str = "asks";
 /// Percentage of the runs that have requesters.
 const RUNS_PERCENT: u64 = 35;
@@ -21,7 +21,7 @@ const REQUESTERS: u64 = 2;
 /// Timeouts for a reply. The shortest one makes some replies arrive too late.
 const REPLY_TIMEOUTS: [Duration; 3] =
     [Duration::from_millis(60), Duration::from_secs(1), Duration::from_secs(3)];
-/// How often to check whether the subscription exists.
+/// How often to check whether the queue exists.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) async fn run(shared: Rc<Shared>, host: u64) {
@@ -39,25 +39,25 @@ pub(super) async fn run(shared: Rc<Shared>, host: u64) {
     }
 }
 
-/// Creates the topic and the subscription. Safe to repeat after a crash of this host.
+/// Creates the topic and the queue. Safe to repeat after a crash of this host.
 async fn set_up(shared: &Shared) {
     let Some(client) = shared.client(&mut shared.rng("requests"), None) else { return };
     retry_until_ok(async || client.create_topic(NAME, topic_config()).await).await;
-    let settings = v1::SubscriptionConfig::default();
-    retry_until_ok(async || client.create_subscription(NAME, settings.clone(), &[(NAME, "#")]).await).await;
+    let settings = v1::QueueConfig::default();
+    retry_until_ok(async || client.create_queue(NAME, settings.clone(), &[(NAME, "#")]).await).await;
     if topic(shared).is_some() {
         return;
     }
     let mut oracle = shared.oracle.borrow_mut();
     let topic = oracle.history.add_topic(NAME);
-    let number = oracle.history.add_subscription(NAME, vec![(topic, "#".to_owned())]);
-    if let Some(subscription) = oracle.history.subscriptions.get_mut(&number) {
-        (subscription.bound_at, subscription.lease_timeout) = (Some(now()), DEFAULT_LEASE);
+    let number = oracle.history.add_queue(NAME, vec![(topic, "#".to_owned())]);
+    if let Some(queue) = oracle.history.queues.get_mut(&number) {
+        (queue.bound_at, queue.lease_timeout) = (Some(now()), DEFAULT_LEASE);
     }
-    shared.subscriptions.borrow_mut().push((number, NAME.to_owned()));
+    shared.queues.borrow_mut().push((number, NAME.to_owned()));
 }
 
-/// The oracle's number for the request topic, once its subscription exists.
+/// The oracle's number for the request topic, once its queue exists.
 fn topic(shared: &Shared) -> Option<u64> {
     let oracle = shared.oracle.borrow();
     oracle.history.topics.iter().find(|(_, name)| *name == NAME).map(|(topic, _)| *topic)

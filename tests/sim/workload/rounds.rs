@@ -1,4 +1,4 @@
-//! The loop of clients that check one feature again and again, each time on a new topic and subscription.
+//! The loop of clients that check one feature again and again, each time on a new topic and queue.
 
 use super::{Phase, Shared, now};
 use crate::oracle::Violation;
@@ -15,7 +15,7 @@ pub(super) type RoundResult = Option<Result<(), String>>;
 
 /// The schedule of a client's rounds.
 pub(super) struct Rounds {
-    /// Names the client's random stream, its topics and subscriptions, and the violations that it reports.
+    /// Names the client's random stream, its topics and queues, and the violations that it reports.
     pub(super) feature: &'static str,
     /// Percentage of the runs that have this client.
     pub(super) runs_percent: u64,
@@ -24,7 +24,7 @@ pub(super) struct Rounds {
 }
 
 impl Rounds {
-    /// Calls `round` until the faults end. Each call gets a new name, for the topic and the subscription that it creates.
+    /// Calls `round` until the faults end. Each call gets a new name, for the topic and the queue that it creates.
     pub(super) async fn run(
         self,
         shared: &Shared,
@@ -45,7 +45,7 @@ impl Rounds {
             if let Some(Err(detail)) = round(&client, &name, &mut rng).await {
                 shared.oracle.borrow_mut().report(Violation::new(self.feature, format!("{name}: {detail}")));
             }
-            drop(client.delete_subscription(&name).await);
+            drop(client.delete_queue(&name).await);
             drop(client.delete_topic(&name).await);
         }
     }

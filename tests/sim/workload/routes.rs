@@ -1,9 +1,9 @@
-//! Sets up forwarding between topics, and a subscription that selects messages by header. Both are created before
+//! Sets up forwarding between topics, and a queue that selects messages by header. Both are created before
 //! anything is published to the first topic, `t0`.
 //!
 //! ```text
-//! t0 ── # ──────► p0 ── a.# ──► m0 ──► subscription m
-//!  │              └─ else ────► e0 ──► subscription e
+//! t0 ── # ──────► p0 ── a.# ──► m0 ──► queue m
+//!  │              └─ else ────► e0 ──► queue e
 //!  └─ a.b, b.a ───────────────► m0
 //! ```
 //! The subject `a.b` reaches `m0` by two paths and must be stored there only once.
@@ -19,7 +19,7 @@ const MATCHED: (&str, &[&str]) = ("m0", &["a", "a.b", "b.a"]);
 const UNMATCHED: (&str, &[&str]) = ("e0", &["b.a", "b.c.d", "c"]);
 const INTERMEDIATE: &str = "p0";
 
-/// Creates the topics, bindings and subscriptions in the diagram. Safe to repeat after a crash of this host.
+/// Creates the topics, bindings and queues in the diagram. Safe to repeat after a crash of this host.
 pub(super) async fn set_up_forwarding(shared: &Shared, client: &Client, first: &str) {
     for (topic, _) in [MATCHED, UNMATCHED] {
         retry_until_ok(async || client.create_topic(topic, topic_config()).await).await;
@@ -36,43 +36,42 @@ pub(super) async fn set_up_forwarding(shared: &Shared, client: &Client, first: &
         retry_until_ok(async || client.bind_topic(from, to, filter).await).await;
     }
     for ((topic, subjects), name) in [(MATCHED, "m"), (UNMATCHED, "e")] {
-        let settings = v1::SubscriptionConfig::default();
+        let settings = v1::QueueConfig::default();
         let bound = [(topic, "#")];
-        retry_until_ok(async || client.create_subscription(name, settings.clone(), &bound).await).await;
-        let known = shared.subscriptions.borrow().iter().any(|(_, known)| known == name);
+        retry_until_ok(async || client.create_queue(name, settings.clone(), &bound).await).await;
+        let known = shared.queues.borrow().iter().any(|(_, known)| known == name);
         if known {
             continue;
         }
         let mut oracle = shared.oracle.borrow_mut();
         let number = oracle.history.add_topic(topic);
         oracle.history.forwarding.insert(number, (first.to_owned(), subjects));
-        let number = oracle.history.add_subscription(name, vec![(number, "#".to_owned())]);
-        if let Some(subscription) = oracle.history.subscriptions.get_mut(&number) {
-            (subscription.bound_at, subscription.lease_timeout) = (Some(now()), DEFAULT_LEASE);
+        let number = oracle.history.add_queue(name, vec![(number, "#".to_owned())]);
+        if let Some(queue) = oracle.history.queues.get_mut(&number) {
+            (queue.bound_at, queue.lease_timeout) = (Some(now()), DEFAULT_LEASE);
         }
-        shared.subscriptions.borrow_mut().push((number, name.to_owned()));
+        shared.queues.borrow_mut().push((number, name.to_owned()));
     }
 }
 
-/// Creates a subscription for the first topic's messages that have the marker header or the subject `c`.
+/// Creates a queue for the first topic's messages that have the marker header or the subject `c`.
 pub(super) async fn set_up_header_binding(shared: &Shared, client: &Client, first: &str) {
     let (name, other) = ("h", ("other", "y"));
-    retry_until_ok(async || client.create_subscription(name, v1::SubscriptionConfig::default(), &[]).await)
-        .await;
+    retry_until_ok(async || client.create_queue(name, v1::QueueConfig::default(), &[]).await).await;
     let wanted = Headers::any([other, MARKER_HEADER]);
     retry_until_ok(async || client.bind_headers(first, name, ("#", &wanted), Start::Latest).await).await;
     retry_until_ok(async || client.bind(first, name, "c").await).await;
-    let known = shared.subscriptions.borrow().iter().any(|(_, known)| known == name);
+    let known = shared.queues.borrow().iter().any(|(_, known)| known == name);
     if known {
         return;
     }
     let mut oracle = shared.oracle.borrow_mut();
     // The first topic is registered right after this function, so it gets the next number.
     let number = oracle.history.topics.len() as u64;
-    let number = oracle.history.add_subscription(name, vec![(number, "c".to_owned())]);
-    if let Some(subscription) = oracle.history.subscriptions.get_mut(&number) {
-        (subscription.bound_at, subscription.lease_timeout) = (Some(now()), DEFAULT_LEASE);
-        subscription.selects_marked = true;
+    let number = oracle.history.add_queue(name, vec![(number, "c".to_owned())]);
+    if let Some(queue) = oracle.history.queues.get_mut(&number) {
+        (queue.bound_at, queue.lease_timeout) = (Some(now()), DEFAULT_LEASE);
+        queue.selects_marked = true;
     }
-    shared.subscriptions.borrow_mut().push((number, name.to_owned()));
+    shared.queues.borrow_mut().push((number, name.to_owned()));
 }

@@ -1,4 +1,4 @@
-//! A client that seeks subscriptions of its own. It checks that a seek ends all leases, and that the messages from the
+//! A client that seeks queues of its own. It checks that a seek ends all leases, and that the messages from the
 //! target onwards are redelivered.
 
 use super::Shared;
@@ -12,13 +12,13 @@ pub(super) async fn run(shared: Rc<Shared>) {
     Rounds { feature: "replay", runs_percent: 40, wait_ms: (500, 3_000) }.run(&shared, seek).await;
 }
 
-/// Publishes to a new topic, then seeks the subscription while a consumer holds some messages.
+/// Publishes to a new topic, then seeks the queue while a consumer holds some messages.
 async fn seek(client: &Client, name: &str, rng: &mut Rng) -> RoundResult {
     let count = 5 + rng.below(60);
     let filter = rng.pick(&["#", "a.*"])?;
     let config = v1::TopicConfig { retention_bytes: Some(1 << 40), ..Default::default() };
     client.create_topic(name, config).await.ok()?;
-    client.create_subscription(name, v1::SubscriptionConfig::default(), &[(name, filter)]).await.ok()?;
+    client.create_queue(name, v1::QueueConfig::default(), &[(name, filter)]).await.ok()?;
     let publisher = client.publisher(PublisherOptions::default());
     for number in 0..count {
         publisher.publish(name, Message::new("x").subject(format!("a.{number}"))).await.ok()?;
@@ -35,13 +35,13 @@ async fn seek(client: &Client, name: &str, rng: &mut Rng) -> RoundResult {
         delivery.ack().await.ok()?;
     }
     let (to, begin) = if rng.percent(50) {
-        client.mark_subscription(name, "m").await.ok()?;
+        client.mark_queue(name, "m").await.ok()?;
         (SeekTo::Mark("m".to_owned()), acked as u64)
     } else {
         let offset = rng.below(count);
         (SeekTo::Offset(offset), offset)
     };
-    client.seek_subscription(name, to).await.ok()?;
+    client.seek_queue(name, to).await.ok()?;
     for delivery in held {
         let (position, attempt) = (delivery.position, delivery.attempt);
         if delivery.ack().await.is_ok() {

@@ -1,9 +1,9 @@
 //! The workload of a namespace with several shards, which only some seeds have.
 //!
-//! It has a topic that is spread over the shards by key and one that is not. One subscription is key-shared. The
+//! It has a topic that is spread over the shards by key and one that is not. One queue is key-shared. The
 //! consumers of the other are *workers*, which publish a result in the same commit as each ack.
 //!
-//! Offsets, positions and order are per shard, so the oracle sees a separate topic or subscription for each shard,
+//! Offsets, positions and order are per shard, so the oracle sees a separate topic or queue for each shard,
 //! named `name@shard`. All of its usual checks then apply.
 
 use super::admin::{retry_until_ok, topic_config};
@@ -27,15 +27,15 @@ const SPREAD: &str = "many";
 const SINGLE_SHARD: &str = "hmany";
 /// The topic to which workers publish their results, with the key of the input message.
 const RESULTS: &str = "rmany";
-/// The key-shared subscription.
+/// The key-shared queue.
 const KEY_SHARED: &str = "kmany";
-/// The subscription of the workers.
+/// The queue of the workers.
 const WORK: &str = "wmany";
 const LEASE: Duration = Duration::from_secs(30 * 60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const KEYS: u64 = 12;
 
-/// The Raft groups of the namespace, and the oracle's numbers for its topics and subscriptions. Each vector is indexed
+/// The Raft groups of the namespace, and the oracle's numbers for its topics and queues. Each vector is indexed
 /// by shard.
 #[derive(Clone)]
 pub(crate) struct ShardedNamespace {
@@ -54,7 +54,7 @@ impl ShardedNamespace {
     }
 }
 
-/// The oracle's name for the part of a topic or subscription on one shard.
+/// The oracle's name for the part of a topic or queue on one shard.
 fn oracle_name(name: &str, shard: u32) -> String {
     format!("{name}@{shard}")
 }
@@ -92,7 +92,7 @@ pub(super) async fn run(shared: Rc<Shared>, host: u64) {
     publish(&shared, &layout, &client, host, &mut rng).await;
 }
 
-/// Creates the namespace with its topics and subscriptions. Safe to repeat after a crash of this host.
+/// Creates the namespace with its topics and queues. Safe to repeat after a crash of this host.
 async fn set_up(shared: &Shared, client: &Client) -> ShardedNamespace {
     let count = shared.workload.shards;
     retry_until_ok(async || client.create_namespace(NAMESPACE, count).await.map(drop)).await;
@@ -108,11 +108,11 @@ async fn set_up(shared: &Shared, client: &Client) -> ShardedNamespace {
     for (topic, config) in [(SPREAD, &spread), (RESULTS, &spread), (SINGLE_SHARD, &topic_config())] {
         retry_until_ok(async || client.create_topic(topic, config.clone()).await).await;
     }
-    let keyed = v1::SubscriptionConfig { kind: v1::SubscriptionKind::KeyShared.into(), ..Default::default() };
+    let keyed = v1::QueueConfig { kind: v1::QueueKind::KeyShared.into(), ..Default::default() };
     let bindings = [(SPREAD, "#"), (SINGLE_SHARD, "#")];
-    retry_until_ok(async || client.create_subscription(KEY_SHARED, keyed.clone(), &bindings).await).await;
-    let work = v1::SubscriptionConfig::default();
-    retry_until_ok(async || client.create_subscription(WORK, work.clone(), &[(SPREAD, "#")]).await).await;
+    retry_until_ok(async || client.create_queue(KEY_SHARED, keyed.clone(), &bindings).await).await;
+    let work = v1::QueueConfig::default();
+    retry_until_ok(async || client.create_queue(WORK, work.clone(), &[(SPREAD, "#")]).await).await;
     let shards = Shards::new(count).unwrap_or(Shards::ONE);
     let history = &mut shared.oracle.borrow_mut().history;
     let mut topics =
@@ -120,22 +120,22 @@ async fn set_up(shared: &Shared, client: &Client) -> ShardedNamespace {
     let (spread, results) = (topics(SPREAD), topics(RESULTS));
     let home = shards.home_shard(SINGLE_SHARD);
     let single_shard = (home, history.add_topic(&oracle_name(SINGLE_SHARD, home)));
-    let mut subscriptions = |name: &str, is_keyed: bool| {
+    let mut queues = |name: &str, is_keyed: bool| {
         let of_shard = |shard: u32| {
             let also = (is_keyed && shard == home).then_some(single_shard.1);
             let bound = [ShardedNamespace::for_shard(&spread, shard)].into_iter().chain(also);
             let bindings = bound.map(|topic| (topic, "#".to_owned())).collect();
-            let number = history.add_subscription(&oracle_name(name, shard), bindings);
-            if let Some(subscription) = history.subscriptions.get_mut(&number) {
-                (subscription.bound_at, subscription.lease_timeout) = (Some(now()), LEASE);
-                (subscription.key_shared, subscription.in_order) = (is_keyed, !is_keyed);
-                subscription.results = (!is_keyed).then(|| ShardedNamespace::for_shard(&results, shard));
+            let number = history.add_queue(&oracle_name(name, shard), bindings);
+            if let Some(queue) = history.queues.get_mut(&number) {
+                (queue.bound_at, queue.lease_timeout) = (Some(now()), LEASE);
+                (queue.key_shared, queue.in_order) = (is_keyed, !is_keyed);
+                queue.results = (!is_keyed).then(|| ShardedNamespace::for_shard(&results, shard));
             }
             number
         };
         shards.numbers().map(of_shard).collect::<Vec<u64>>()
     };
-    let (keyed, work) = (subscriptions(KEY_SHARED, true), subscriptions(WORK, false));
+    let (keyed, work) = (queues(KEY_SHARED, true), queues(WORK, false));
     ShardedNamespace { shards, groups, spread, single_shard, results, keyed, work }
 }
 
@@ -234,10 +234,10 @@ async fn process_deliveries(
         let shard = delivery.shard();
         let consumer_id =
             attachments.get(shard as usize).map(|a| a.borrow().consumer.clone()).unwrap_or_default();
-        let subscription = ShardedNamespace::for_shard(numbers, shard);
+        let queue = ShardedNamespace::for_shard(numbers, shard);
         let group = ShardedNamespace::for_shard(&layout.groups, shard);
         shared.oracle.borrow_mut().record_delivery(&ObservedDelivery {
-            subscription,
+            queue,
             consumer: format!("{group}:{consumer_id}"),
             position: delivery.position,
             attempt: delivery.attempt,
@@ -253,7 +253,7 @@ async fn process_deliveries(
             }
             None => {
                 let verdict = if in_fault_phase && rng.percent(8) { Verdict::Nack } else { Verdict::Ack };
-                settling.push(Box::pin(settle(shared, subscription, delivery, verdict)));
+                settling.push(Box::pin(settle(shared, queue, delivery, verdict)));
             }
         }
         if in_fault_phase && rng.percent(1) {
@@ -263,11 +263,11 @@ async fn process_deliveries(
     }
 }
 
-async fn settle(shared: &Shared, subscription: u64, delivery: Delivery, verdict: Verdict) {
+async fn settle(shared: &Shared, queue: u64, delivery: Delivery, verdict: Verdict) {
     let settling = if verdict == Verdict::Ack { delivery.ack() } else { delivery.nack() };
     if settling.await.is_ok() {
         let (position, attempt) = (delivery.position, delivery.attempt);
-        shared.oracle.borrow_mut().record_settlement(subscription, position, attempt, verdict);
+        shared.oracle.borrow_mut().record_settlement(queue, position, attempt, verdict);
     }
 }
 
@@ -312,11 +312,11 @@ async fn commit<'a>(
             Err(error) => Err(error),
         };
         let (position, attempt) = (delivery.position, delivery.attempt);
-        let subscription = ShardedNamespace::for_shard(&layout.work, shard);
+        let queue = ShardedNamespace::for_shard(&layout.work, shard);
         match answer {
             Ok(receipts) => {
                 report_outcome(shared, pending.1, receipts.first().copied().ok_or(PublishError::Closed));
-                shared.oracle.borrow_mut().record_settlement(subscription, position, attempt, Verdict::Ack);
+                shared.oracle.borrow_mut().record_settlement(queue, position, attempt, Verdict::Ack);
             }
             Err(PublishError::Refused(refusal)) if refusal.reason == Reason::StaleLease => {
                 shared.oracle.borrow_mut().record_outcome(pending.1, Outcome::Failed);
@@ -324,12 +324,7 @@ async fn commit<'a>(
             Err(error) => {
                 report_outcome(shared, pending.1, Err(error));
                 if delivery.nack().await.is_ok() {
-                    shared.oracle.borrow_mut().record_settlement(
-                        subscription,
-                        position,
-                        attempt,
-                        Verdict::Nack,
-                    );
+                    shared.oracle.borrow_mut().record_settlement(queue, position, attempt, Verdict::Nack);
                 }
             }
         }

@@ -44,7 +44,7 @@ impl Worker {
     pub(super) async fn commit<'a>(
         &self,
         shared: &'a Shared,
-        subscription: u64,
+        queue: u64,
         delivery: Delivery,
     ) -> LocalBoxFuture<'a, ()> {
         let (topic, name) = &self.results;
@@ -66,7 +66,7 @@ impl Worker {
                 Ok(confirmation) => confirmation.await,
                 Err(error) => Err(error),
             };
-            pending.report_response(subscription, &delivery, answer).await;
+            pending.report_response(queue, &delivery, answer).await;
         })
     }
 }
@@ -77,17 +77,17 @@ struct PendingCommit<'a>(&'a Shared, MessageUid);
 impl PendingCommit<'_> {
     async fn report_response(
         &self,
-        subscription: u64,
+        queue: u64,
         delivery: &Delivery,
         answer: Result<Vec<Receipt>, PublishError>,
     ) {
         let Self(shared, uid) = *self;
         let (position, attempt) = (delivery.position, delivery.attempt);
         let settled = |verdict| {
-            shared.oracle.borrow_mut().record_settlement(subscription, position, attempt, verdict);
+            shared.oracle.borrow_mut().record_settlement(queue, position, attempt, verdict);
         };
         crate::trace::detail(format_args!(
-            "s{subscription} position {position} attempt {attempt} is committed with message {}: {answer:?}",
+            "s{queue} position {position} attempt {attempt} is committed with message {}: {answer:?}",
             uid.0
         ));
         match answer {

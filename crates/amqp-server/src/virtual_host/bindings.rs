@@ -1,7 +1,7 @@
 //! Adds and removes bindings.
 
 use super::permissions::Access;
-use super::queues::QueueKind;
+use super::queues::QueueOrStream;
 use super::{VirtualHost, refused};
 use quorate_amqp::topology::{Binding, Destination, ExchangeKind, Route};
 use quorate_amqp::{Exception, ReplyCode};
@@ -26,15 +26,13 @@ impl VirtualHost {
         let source = binding.source.clone();
 
         let op = match route {
-            Route::ToSubscription(subscription, selector) => {
-                ShardOp::Unbind { topic: source, subscription, selector }
-            }
+            Route::ToQueue(queue, selector) => ShardOp::Unbind { topic: source, queue, selector },
             Route::ToTopic(to, selector) => ShardOp::UnbindTopic { from: source, to, selector },
         };
 
         let Err(refusal) = self.call(op).await? else { return Ok(()) };
         match refusal.reason {
-            Reason::BindingNotFound | Reason::TopicNotFound | Reason::SubscriptionNotFound => Ok(()),
+            Reason::BindingNotFound | Reason::TopicNotFound | Reason::QueueNotFound => Ok(()),
             _ => Err(refused(&refusal)),
         }
     }
@@ -52,8 +50,8 @@ impl VirtualHost {
             self.look_up(|shard| self.find_exchange(shard, &binding.source).map(ExchangeKind::of)).await?;
         let topic = match &binding.destination {
             Destination::Queue(queue) => match self.check_usable(queue).await? {
-                QueueKind::Queue => return Ok(Route::ToSubscription(queue.clone(), binding.selector(kind)?)),
-                QueueKind::Stream(topic) => topic,
+                QueueOrStream::Queue => return Ok(Route::ToQueue(queue.clone(), binding.selector(kind)?)),
+                QueueOrStream::Stream(topic) => topic,
             },
             Destination::Exchange(exchange) => {
                 self.look_up(|shard| self.find_exchange(shard, exchange).map(drop)).await?;

@@ -1,14 +1,14 @@
 //! Attaches consumers, and serves `basic.get`.
 
-use super::queues::QueueKind;
+use super::queues::QueueOrStream;
 use super::{VirtualHost, unavailable};
 use crate::event::Attachment;
 use quorate_amqp::topology::{QueueDeclaration, is_stream_topic};
 use quorate_amqp::{AttachedConsumer, ConsumeRequest, Deliveries, Exception, Pulled, ReplyCode};
 use quorate_broker::{AttachRequest, DeliveryRun, ReadLimits};
 use quorate_machine::QueueType;
-use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, Shard, ShardOp, SubscriptionKind};
-use quorate_types::{Reason, Refusal, SubscriptionName};
+use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, QueueKind, Shard, ShardOp};
+use quorate_types::{QueueName, Reason, Refusal};
 use tokio::time::timeout;
 
 impl VirtualHost {
@@ -18,10 +18,10 @@ impl VirtualHost {
 
         let mode = if request.exclusive { ConsumerMode::Exclusive } else { ConsumerMode::Normal };
         let mut attachment = match self.check_usable(queue).await? {
-            QueueKind::Queue => {
+            QueueOrStream::Queue => {
                 self.attach(queue, Some(queue), request.credit, request.priority, mode).await?
             }
-            QueueKind::Stream(topic) => Box::pin(self.consume_stream(&request, topic)).await?,
+            QueueOrStream::Stream(topic) => Box::pin(self.consume_stream(&request, topic)).await?,
         };
         attachment.names.ack_timeout = request.ack_timeout.or(attachment.names.ack_timeout);
 
@@ -48,7 +48,7 @@ impl VirtualHost {
     /// deleted and created again.
     pub(crate) async fn get(
         &self,
-        queue: &SubscriptionName,
+        queue: &QueueName,
         getter: &mut Option<Attachment>,
     ) -> Result<Pulled, Exception> {
         self.check_may_consume(queue)?;
@@ -81,19 +81,18 @@ impl VirtualHost {
     /// Whether a consumer was closed because its queue was deleted. A node that has missed the deletion, for example in a
     /// snapshot, only finds the consumer gone. The other cause of that is the end of the node's session.
     pub(crate) fn is_queue_deletion(&self, refusal: &Refusal) -> bool {
-        matches!(refusal.reason, Reason::SubscriptionNotFound | Reason::ConsumerNotFound)
-            && self.shard.has_session()
+        matches!(refusal.reason, Reason::QueueNotFound | Reason::ConsumerNotFound) && self.shard.has_session()
     }
 
     /// A pull is needed if a message is ready, or to restart the queue's `x-expires`.
-    fn needs_pull(&self, shard: &Shard, queue: &SubscriptionName) -> Result<bool, Exception> {
-        if let QueueKind::Stream(_) = self.kind_of(shard, queue)? {
+    fn needs_pull(&self, shard: &Shard, queue: &QueueName) -> Result<bool, Exception> {
+        if let QueueOrStream::Stream(_) = self.kind_of(shard, queue)? {
             return Err(self.refuse_for_stream("basic.get", queue));
         }
 
         let state = self.find_queue(shard, queue)?;
 
-        if state.config.kind == SubscriptionKind::Failover {
+        if state.config.kind == QueueKind::Failover {
             return Err(ReplyCode::ResourceLocked.because(format_args!(
                 "cannot obtain access to locked {}. basic.get operations are not supported by queues with single active \
                  consumer",
@@ -130,8 +129,8 @@ impl VirtualHost {
 
     pub(super) async fn attach(
         &self,
-        queue: &SubscriptionName,
-        permission_name: Option<&SubscriptionName>,
+        queue: &QueueName,
+        permission_name: Option<&QueueName>,
         credit: u32,
         priority: i32,
         mode: ConsumerMode,
@@ -141,7 +140,7 @@ impl VirtualHost {
 
         let identity = Some(ConsumerIdentity { token, epoch: ConsumerIdentity::LAST_EPOCH });
         let request = AttachRequest {
-            subscription: queue.clone(),
+            queue: queue.clone(),
             permission_name: permission_name.cloned(),
             credit,
             priority,
@@ -162,9 +161,9 @@ impl VirtualHost {
             Ok(AttachedConsumer {
                 id: consumer.id(),
                 token,
-                may_lose_leases: config.lease_timeout.is_some() || config.kind == SubscriptionKind::KeyShared,
+                may_lose_leases: config.lease_timeout.is_some() || config.kind == QueueKind::KeyShared,
                 ack_timeout: shard
-                    .subscription_annotations(queue.as_str())
+                    .queue_annotations(queue.as_str())
                     .and_then(|annotations| QueueDeclaration::ack_timeout(config.queue_type, annotations)),
                 counts_deliveries: config.queue_type == QueueType::Quorum,
                 priority_max: if config.queue_type == QueueType::Classic { config.priority_max } else { 0 },

@@ -79,8 +79,6 @@ impl VirtualHost {
         self.check_may_publish(&topic)?;
 
         let may_impersonate = self.shard.may_impersonate();
-        // While a batch is in flight, a single binding can attach the most expensive exchange to this one.
-        let spare_steps = self.shard.routing_steps_max();
 
         let target = self.look_up(|shard| {
             if !is_default {
@@ -95,7 +93,7 @@ impl VirtualHost {
 
             Ok(PublishTarget {
                 topic: topic.clone(),
-                steps_per_message: shard.publish_steps_per_message_bound(topic.as_str()) + spare_steps,
+                steps_per_message: shard.publish_steps_per_message_bound(topic.as_str()),
                 steps_per_word: shard.publish_steps_per_word_bound(topic.as_str()),
                 may_impersonate,
                 rules: publish_rules(shard, &topic),

@@ -6,7 +6,7 @@ use super::VirtualHost;
 use futures::StreamExt;
 use quorate_amqp::Exception;
 use quorate_machine::{DeleteConditions, ShardOp};
-use quorate_types::SubscriptionName;
+use quorate_types::QueueName;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,23 +28,23 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Default)]
 pub(super) struct CreatedQueues {
     /// Every exclusive queue that may exist. The shard may have deleted some, or may never have created them.
-    exclusive: BTreeSet<SubscriptionName>,
+    exclusive: BTreeSet<QueueName>,
     /// Size of `exclusive` after the last search for deleted queues.
     pruned_len: usize,
     /// The last created queue of any kind. It is usually bound at once, before a follower has applied its creation.
-    newest: Option<SubscriptionName>,
+    newest: Option<QueueName>,
 }
 
 impl CreatedQueues {
-    pub(super) fn is_newest(&self, name: &SubscriptionName) -> bool {
+    pub(super) fn is_newest(&self, name: &QueueName) -> bool {
         self.newest.as_ref() == Some(name)
     }
 
-    pub(super) fn record_created(&mut self, name: &SubscriptionName) {
+    pub(super) fn record_created(&mut self, name: &QueueName) {
         self.newest = Some(name.clone());
     }
 
-    pub(super) fn record_deleted(&mut self, name: &SubscriptionName) {
+    pub(super) fn record_deleted(&mut self, name: &QueueName) {
         self.newest.take_if(|newest| newest == name);
     }
 
@@ -58,7 +58,7 @@ impl VirtualHost {
     /// until the answer, so that another channel does not mistake the queue for a deleted one.
     pub(super) async fn begin_exclusive_queue(
         &self,
-        name: &SubscriptionName,
+        name: &QueueName,
     ) -> Result<MutexGuard<'_, ()>, Exception> {
         let guard = self.creating_exclusive_queue.lock().await;
 
@@ -103,11 +103,10 @@ impl VirtualHost {
     }
 
     /// Repeats the deletion until the shard answers. The shard refuses it if the name now belongs to somebody else.
-    async fn delete_exclusive_queue(&self, name: SubscriptionName) {
+    async fn delete_exclusive_queue(&self, name: QueueName) {
         let conditions = DeleteConditions { owner: self.shard.owner(), ..DeleteConditions::default() };
 
-        while self.call(ShardOp::DeleteSubscription { subscription: name.clone(), conditions }).await.is_err()
-        {
+        while self.call(ShardOp::DeleteQueue { queue: name.clone(), conditions }).await.is_err() {
             sleep(RETRY_INTERVAL).await;
         }
     }

@@ -7,7 +7,7 @@ use super::{VirtualHost, unavailable};
 use quorate_amqp::topology::Resource;
 use quorate_amqp::{Exception, ReplyCode};
 use quorate_broker::Requirement;
-use quorate_types::{Permission, Reason, Refusal, SubscriptionName, TopicName};
+use quorate_types::{Permission, QueueName, Reason, Refusal, TopicName};
 
 /// A way to use a queue or an exchange.
 #[derive(Clone, Copy)]
@@ -29,7 +29,7 @@ impl VirtualHost {
         }
     }
 
-    pub(crate) fn check_may_consume(&self, queue: &SubscriptionName) -> Result<(), Exception> {
+    pub(crate) fn check_may_consume(&self, queue: &QueueName) -> Result<(), Exception> {
         self.shard.check_consume(queue).map_err(|refusal| self.denial("read", self.queue(queue), &refusal))
     }
 
@@ -71,7 +71,7 @@ impl VirtualHost {
             .because(format_args!("{permission} access to {resource} refused for user '{user}'"))
     }
 
-    pub(super) fn queue<'a>(&'a self, name: &'a SubscriptionName) -> Resource<'a> {
+    pub(super) fn queue<'a>(&'a self, name: &'a QueueName) -> Resource<'a> {
         Resource::queue(name.as_str(), &self.name)
     }
 

@@ -6,12 +6,12 @@ use super::{VirtualHost, refused};
 use quorate_amqp::topology::QueueDeclaration;
 use quorate_amqp::{Exception, QueueStatus, ReplyCode};
 use quorate_broker::Holders;
-use quorate_machine::{Answer, DeleteConditions, RenderedReply, Shard, ShardOp, SubscriptionState};
+use quorate_machine::{Answer, DeleteConditions, QueueState, RenderedReply, Shard, ShardOp};
 use quorate_machine::{Limit, OpError};
-use quorate_types::{Reason, Refusal, SubscriptionName, TopicName};
+use quorate_types::{QueueName, Reason, Refusal, TopicName};
 
-/// The subscription or stream behind the name of a queue.
-pub(super) enum QueueKind {
+/// The object that a client names as a queue.
+pub(super) enum QueueOrStream {
     Queue,
     /// A stream with this topic.
     Stream(TopicName),
@@ -24,8 +24,8 @@ struct ExistingQueue {
     expires: bool,
 }
 
-impl From<SubscriptionState<'_>> for ExistingQueue {
-    fn from(state: SubscriptionState<'_>) -> Self {
+impl From<QueueState<'_>> for ExistingQueue {
+    fn from(state: QueueState<'_>) -> Self {
         Self {
             status: QueueStatus { messages: state.ready, consumers: state.consumers.into() },
             expires: state.config.lifetime.expires_after.is_some(),
@@ -39,15 +39,15 @@ impl VirtualHost {
         declaration: &QueueDeclaration,
     ) -> Result<QueueStatus, Exception> {
         let name = &declaration.name;
-        self.check_permission("create_subscription", Access::Configure, self.queue(name))?;
+        self.check_permission("create_queue", Access::Configure, self.queue(name))?;
         if let Some(exchange) = declaration.dead_letter_exchange() {
-            self.check_permission("create_subscription", Access::Read, self.queue(name))?;
-            self.check_permission("create_subscription", Access::Write, self.exchange(exchange))?;
+            self.check_permission("create_queue", Access::Read, self.queue(name))?;
+            self.check_permission("create_queue", Access::Write, self.exchange(exchange))?;
         }
 
         // Applications declare their queues again and again. That needs no log entry.
         let mut may_exist = self.read(|shard| {
-            Ok(shard.subscription_state(name.as_str()).is_some() || find_stream(shard, name).is_some())
+            Ok(shard.queue_state(name.as_str()).is_some() || find_stream(shard, name).is_some())
         })?;
 
         // Another connection can create or delete the queue between the two steps.
@@ -70,13 +70,13 @@ impl VirtualHost {
         }
     }
 
-    pub(crate) async fn inspect_queue(&self, name: &SubscriptionName) -> Result<QueueStatus, Exception> {
-        self.check_permission("describe_subscription", Access::Inspect, self.queue(name))?;
+    pub(crate) async fn inspect_queue(&self, name: &QueueName) -> Result<QueueStatus, Exception> {
+        self.check_permission("describe_queue", Access::Inspect, self.queue(name))?;
         self.shard.wait_for_failed_holders(Holders::Owner(name)).await;
 
         let existing = self.read_current(|shard| match self.kind_of(shard, name)? {
-            QueueKind::Queue => self.find_queue(shard, name).map(ExistingQueue::from),
-            QueueKind::Stream(topic) => {
+            QueueOrStream::Queue => self.find_queue(shard, name).map(ExistingQueue::from),
+            QueueOrStream::Stream(topic) => {
                 Ok(ExistingQueue { status: stream_status(shard, &topic), expires: false })
             }
         });
@@ -89,11 +89,8 @@ impl VirtualHost {
     }
 
     /// Like RabbitMQ, this reveals only whether a channel waits at the address.
-    pub(crate) async fn inspect_reply_address(
-        &self,
-        address: &SubscriptionName,
-    ) -> Result<QueueStatus, Exception> {
-        let status = self.read_current(|shard| match shard.subscription_state(address.as_str()) {
+    pub(crate) async fn inspect_reply_address(&self, address: &QueueName) -> Result<QueueStatus, Exception> {
+        let status = self.read_current(|shard| match shard.queue_state(address.as_str()) {
             Some(state) if state.config.lifetime.owner.is_some() => {
                 Ok(QueueStatus { messages: 0, consumers: 1 })
             }
@@ -104,33 +101,32 @@ impl VirtualHost {
     }
 
     /// Returns the number of purged messages.
-    pub(crate) async fn purge_queue(&self, name: &SubscriptionName) -> Result<u64, Exception> {
-        self.check_permission("purge_subscription", Access::Read, self.queue(name))?;
-        if let QueueKind::Stream(_) = self.check_usable(name).await? {
+    pub(crate) async fn purge_queue(&self, name: &QueueName) -> Result<u64, Exception> {
+        self.check_permission("purge_queue", Access::Read, self.queue(name))?;
+        if let QueueOrStream::Stream(_) = self.check_usable(name).await? {
             return Err(self.refuse_for_stream("queue.purge", name));
         }
 
-        let reply = self.call(ShardOp::Purge { subscription: name.clone(), before: None }).await?;
+        let reply = self.call(ShardOp::Purge { queue: name.clone(), before: None }).await?;
         removed_messages(reply).map_err(|refusal| self.queue_exception(name, &refusal))
     }
 
     /// Returns the number of deleted messages. As in RabbitMQ, a missing queue is no error.
     pub(crate) async fn delete_queue(
         &self,
-        name: &SubscriptionName,
+        name: &QueueName,
         if_unused: bool,
         if_empty: bool,
     ) -> Result<u64, Exception> {
-        self.check_permission("delete_subscription", Access::Configure, self.queue(name))?;
+        self.check_permission("delete_queue", Access::Configure, self.queue(name))?;
 
         let deleted = async {
-            if let QueueKind::Stream(topic) = self.check_usable(name).await? {
+            if let QueueOrStream::Stream(topic) = self.check_usable(name).await? {
                 return self.delete_stream(name, topic, if_unused, if_empty).await;
             }
 
             let conditions = DeleteConditions { if_unused, if_empty, owner: None };
-            let reply =
-                self.call(ShardOp::DeleteSubscription { subscription: name.clone(), conditions }).await?;
+            let reply = self.call(ShardOp::DeleteQueue { queue: name.clone(), conditions }).await?;
             removed_messages(reply).map_err(|refusal| self.queue_exception(name, &refusal))
         };
 
@@ -144,23 +140,23 @@ impl VirtualHost {
     }
 
     /// Checks that a queue or stream exists, and is not exclusive to another connection.
-    pub(super) async fn check_usable(&self, name: &SubscriptionName) -> Result<QueueKind, Exception> {
+    pub(super) async fn check_usable(&self, name: &QueueName) -> Result<QueueOrStream, Exception> {
         self.shard.wait_for_failed_holders(Holders::Owner(name)).await;
         let is_own = self.created_queues.lock().is_newest(name);
 
         let checked = self.look_up(|shard| match self.kind_of(shard, name) {
             // The replica may not have applied the connection's own declaration yet.
-            Err(exception) if is_own && exception.code == ReplyCode::NotFound => Ok(QueueKind::Queue),
+            Err(exception) if is_own && exception.code == ReplyCode::NotFound => Ok(QueueOrStream::Queue),
             found => found,
         });
         checked.await
     }
 
     /// Finds a stream, or a queue that is not exclusive to another connection.
-    pub(super) fn kind_of(&self, shard: &Shard, name: &SubscriptionName) -> Result<QueueKind, Exception> {
+    pub(super) fn kind_of(&self, shard: &Shard, name: &QueueName) -> Result<QueueOrStream, Exception> {
         match self.find_queue(shard, name) {
-            Ok(_) => Ok(QueueKind::Queue),
-            Err(exception) => find_stream(shard, name).map(QueueKind::Stream).ok_or(exception),
+            Ok(_) => Ok(QueueOrStream::Queue),
+            Err(exception) => find_stream(shard, name).map(QueueOrStream::Stream).ok_or(exception),
         }
     }
 
@@ -168,9 +164,9 @@ impl VirtualHost {
     pub(super) fn find_queue<'s>(
         &self,
         shard: &'s Shard,
-        name: &SubscriptionName,
-    ) -> Result<SubscriptionState<'s>, Exception> {
-        let state = shard.subscription_state(name.as_str()).ok_or_else(|| self.queue(name).not_found())?;
+        name: &QueueName,
+    ) -> Result<QueueState<'s>, Exception> {
+        let state = shard.queue_state(name.as_str()).ok_or_else(|| self.queue(name).not_found())?;
 
         match state.config.lifetime.owner {
             Some(owner) if Some(owner) != self.shard.owner() => Err(self.queue(name).locked()),
@@ -179,18 +175,16 @@ impl VirtualHost {
     }
 
     /// The exception for the shard's final refusal of an operation on a queue.
-    pub(super) fn queue_exception(&self, name: &SubscriptionName, refusal: &Refusal) -> Exception {
+    pub(super) fn queue_exception(&self, name: &QueueName, refusal: &Refusal) -> Exception {
         let resource = self.queue(name);
 
         let exception = match refusal.reason {
-            Reason::SubscriptionNotFound => resource.not_found(),
-            Reason::SubscriptionInUse => {
-                ReplyCode::PreconditionFailed.because(format_args!("{resource} in use"))
-            }
-            Reason::SubscriptionNotEmpty => {
+            Reason::QueueNotFound => resource.not_found(),
+            Reason::QueueInUse => ReplyCode::PreconditionFailed.because(format_args!("{resource} in use")),
+            Reason::QueueNotEmpty => {
                 ReplyCode::PreconditionFailed.because(format_args!("{resource} not empty"))
             }
-            Reason::SubscriptionExclusive => {
+            Reason::QueueExclusive => {
                 ReplyCode::AccessRefused.because(format_args!("{resource} in exclusive use"))
             }
             _ => refused(refusal),
@@ -199,10 +193,10 @@ impl VirtualHost {
     }
 
     /// Uses RabbitMQ's words for the limit of a virtual host.
-    pub(super) fn creation_exception(&self, name: &SubscriptionName, refusal: &Refusal) -> Exception {
+    pub(super) fn creation_exception(&self, name: &QueueName, refusal: &Refusal) -> Exception {
         let limit = self.shard.settings().properties().queues_max;
         let Some(limit) =
-            limit.filter(|limit| *refusal == OpError::from(Limit::Queues { max: *limit }).into())
+            limit.filter(|limit| *refusal == OpError::from(Limit::NamespaceQueues { max: *limit }).into())
         else {
             return refused(refusal);
         };
@@ -221,8 +215,7 @@ impl VirtualHost {
         declaration: &QueueDeclaration,
     ) -> Result<Option<ExistingQueue>, Exception> {
         let name = declaration.name.as_str();
-        let (Some(state), Some(annotations)) =
-            (shard.subscription_state(name), shard.subscription_annotations(name))
+        let (Some(state), Some(annotations)) = (shard.queue_state(name), shard.queue_annotations(name))
         else {
             return match find_stream(shard, &declaration.name) {
                 Some(_) => Err(declaration.differs_from_stream(&self.name)),
@@ -237,12 +230,12 @@ impl VirtualHost {
     }
 
     /// Restarts the `x-expires` of a queue. Returns `false` if the queue has expired since it was read.
-    async fn renew(&self, name: &SubscriptionName, queue: &ExistingQueue) -> Result<bool, Exception> {
+    async fn renew(&self, name: &QueueName, queue: &ExistingQueue) -> Result<bool, Exception> {
         if !queue.expires {
             return Ok(true);
         }
 
-        Ok(self.call(ShardOp::RenewSubscription { subscription: name.clone() }).await?.is_ok())
+        Ok(self.call(ShardOp::RenewQueue { queue: name.clone() }).await?.is_ok())
     }
 
     /// Returns `false` if a queue with this name exists.
@@ -256,15 +249,15 @@ impl VirtualHost {
             declaration.config(self.shard.owner()),
             declaration.annotations(),
         );
-        let op = ShardOp::CreateSubscription {
-            subscription: name.clone(),
+        let op = ShardOp::CreateQueue {
+            queue: name.clone(),
             config: Box::new(queue.config),
             annotations: queue.annotations,
             create_topic: false,
         };
         let is_new = match self.call(op).await? {
             Ok(answer) => answer == Answer::Created { is_new: true },
-            Err(refusal) if refusal.reason == Reason::SubscriptionExists => false,
+            Err(refusal) if refusal.reason == Reason::QueueExists => false,
             Err(refusal) => return Err(self.creation_exception(name, &refusal)),
         };
 

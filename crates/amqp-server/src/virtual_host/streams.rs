@@ -6,10 +6,10 @@ use crate::event::Attachment;
 use quorate_amqp::topology::{StreamDeclaration, StreamStart, stream_topic};
 use quorate_amqp::{ConsumeRequest, Exception, QueueStatus, ReplyCode};
 use quorate_machine::{ConsumerMode, DeleteConditions, Shard, ShardOp, Start};
-use quorate_types::{Filter, Millis, Reason, SubscriptionName, TopicName};
+use quorate_types::{Filter, Millis, QueueName, Reason, TopicName};
 
 /// The topic of the stream with this name, if it exists.
-pub(super) fn find_stream(shard: &Shard, name: &SubscriptionName) -> Option<TopicName> {
+pub(super) fn find_stream(shard: &Shard, name: &QueueName) -> Option<TopicName> {
     stream_topic(name).filter(|topic| shard.topic_config(topic.as_str()).is_some())
 }
 
@@ -73,7 +73,7 @@ impl VirtualHost {
     /// Deletes a stream and its readers, which cancels its consumers. Returns the number of deleted messages.
     pub(super) async fn delete_stream(
         &self,
-        name: &SubscriptionName,
+        name: &QueueName,
         topic: TopicName,
         if_unused: bool,
         if_empty: bool,
@@ -98,7 +98,7 @@ impl VirtualHost {
     }
 
     /// The exception for a method that would remove messages from a stream.
-    pub(super) fn refuse_for_stream(&self, method: &str, name: &SubscriptionName) -> Exception {
+    pub(super) fn refuse_for_stream(&self, method: &str, name: &QueueName) -> Exception {
         ReplyCode::NotImplemented
             .because(format_args!("{method} not supported by stream queues {}", self.queue(name)))
     }
@@ -109,7 +109,7 @@ impl VirtualHost {
         shard: &Shard,
         declaration: &StreamDeclaration,
     ) -> Result<QueueStatus, Exception> {
-        if let Some(annotations) = shard.subscription_annotations(declaration.name.as_str()) {
+        if let Some(annotations) = shard.queue_annotations(declaration.name.as_str()) {
             return Err(declaration.differs_from_queue(annotations, &self.name));
         }
         if let Some(annotations) = shard.topic_annotations(declaration.topic.as_str()) {
@@ -123,7 +123,7 @@ impl VirtualHost {
         &self,
         request: &ConsumeRequest,
         topic: TopicName,
-        reader: &SubscriptionName,
+        reader: &QueueName,
     ) -> Result<Attachment, Exception> {
         let stream = self.queue(&request.queue);
         let next_offset = self.read_current(|shard| {
@@ -134,8 +134,7 @@ impl VirtualHost {
         // The log time is current, because the reader was just created.
         let start = start_of(request.stream_start, next_offset, self.shard.log_time());
         let selectors = vec![Filter::match_all().into()];
-        let bind =
-            ShardOp::Bind { topic, subscription: reader.clone(), selectors, start, create_topic: false };
+        let bind = ShardOp::Bind { topic, queue: reader.clone(), selectors, start, create_topic: false };
         self.call(bind).await?.map_err(|refusal| match refusal.reason {
             Reason::TopicNotFound => stream.not_found(),
             _ => refused(&refusal),
@@ -149,10 +148,8 @@ impl VirtualHost {
     }
 
     /// Does nothing if the reader is already deleted.
-    async fn delete_reader(&self, subscription: SubscriptionName) -> Result<(), Exception> {
-        self.call(ShardOp::DeleteSubscription { subscription, conditions: DeleteConditions::default() })
-            .await
-            .map(drop)
+    async fn delete_reader(&self, queue: QueueName) -> Result<(), Exception> {
+        self.call(ShardOp::DeleteQueue { queue, conditions: DeleteConditions::default() }).await.map(drop)
     }
 }
 

@@ -1,6 +1,7 @@
 //! The state that the channels of a connection share.
 
 use super::Settings;
+use super::activity::ActivityCounts;
 use super::handshake::{ClientProperties, INITIAL_FRAME_MAX};
 use super::operations::Operations;
 use super::targets::Targets;
@@ -10,12 +11,23 @@ use crate::exception::{Exception, ReplyCode};
 use crate::message::{PropertiesBuilder, StoredMessage};
 use crate::request::Request;
 use quorate_types::{Parts, Reason, Refusal, TopicName};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// How often a held publish counts as refused again, as the retries of other clients do. An alert needs a steady rate.
 const BLOCK_REPORT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The numbers of messages that a channel has carried.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ChannelTraffic {
+    /// Received from the client.
+    pub published: u64,
+    /// Sent to a consumer, or in reply to `basic.get`.
+    pub delivered: u64,
+    /// Acked by the client.
+    pub acked: u64,
+}
 
 /// A shortage during which the node accepts no publishes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,6 +82,10 @@ pub(super) struct Context {
     pub(super) targets: Targets,
     /// The channels whose description may have changed.
     pub(super) changed_channels: BTreeSet<u16>,
+    /// The traffic that the node has not recorded yet, by channel.
+    pub(super) traffic: BTreeMap<u16, ChannelTraffic>,
+    /// The events that the node has not counted yet.
+    pub(super) activity: ActivityCounts,
     /// The time since the start of the connection.
     pub(super) now: Duration,
     /// No unacked message of a channel has an earlier deadline. `None` if none has a deadline.
@@ -99,6 +115,8 @@ impl Context {
             operations: Operations::default(),
             targets: Targets::default(),
             changed_channels: BTreeSet::new(),
+            traffic: BTreeMap::new(),
+            activity: ActivityCounts::default(),
             now: Duration::ZERO,
             ack_check_at: None,
             spare_buffer: Vec::new(),
@@ -168,6 +186,10 @@ impl Context {
 
     pub(super) fn is_blocked(&self) -> bool {
         self.block.is_some()
+    }
+
+    pub(super) fn has_held_publish(&self) -> bool {
+        self.block_reported_at.is_some()
     }
 
     pub(super) fn set_blocked(&mut self, block: Option<Block>) {

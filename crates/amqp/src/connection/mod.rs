@@ -3,6 +3,7 @@
 //! This file has the methods that the node calls. `frames` passes each frame to the handshake or to its channel,
 //! `answers` handles the answers of the shard, and `closing` ends the connection.
 
+mod activity;
 mod answers;
 mod batch;
 mod channel;
@@ -19,9 +20,10 @@ mod targets;
 mod tests;
 mod timers;
 
+pub use activity::{Activity, ActivityCounts, ChannelUse};
 pub use answers::Outcomes;
 pub use closing::CLOSE_PAUSE;
-pub use context::{Block, Failure};
+pub use context::{Block, ChannelTraffic, Failure};
 pub use settings::Settings;
 
 use crate::codec::Frame;
@@ -195,9 +197,26 @@ impl Connection {
         self.context.changed_channels.pop_first()
     }
 
+    /// Removes the number of a channel that has carried messages, with its traffic since it was last returned.
+    pub fn next_traffic(&mut self) -> Option<(u16, ChannelTraffic)> {
+        self.context.traffic.pop_first()
+    }
+
     /// The settings and consumers of a channel. `None` unless it is open.
     pub fn describe_channel(&self, number: u16) -> Option<quorate_wire::v1::AmqpChannel> {
         self.channels.get(&number)?.describe()
+    }
+
+    /// The use of a channel. `None` unless it is open.
+    pub fn channel_use(&self, number: u16) -> Option<ChannelUse> {
+        self.channels.get(&number)?.usage()
+    }
+
+    /// Removes the counts of what the client has done. `None` if it has done nothing since the last call.
+    pub fn take_activity(&mut self) -> Option<ActivityCounts> {
+        let activity = &mut self.context.activity;
+
+        (*activity != ActivityCounts::default()).then(|| std::mem::take(activity))
     }
 
     /// Removes the bytes for the client.
@@ -261,6 +280,11 @@ impl Connection {
     /// Whether publishes are held.
     pub fn is_blocked(&self) -> bool {
         self.context.is_blocked()
+    }
+
+    /// Whether the client has published during the current shortage, and waits for its end.
+    pub fn has_held_publish(&self) -> bool {
+        self.context.has_held_publish()
     }
 
     /// Holds publishes, or continues with them after `None`. A channel that

@@ -67,7 +67,7 @@ impl Arguments {
     }
 }
 
-/// Whether the topic or subscription with these annotations was declared over AMQP.
+/// Whether the topic or queue with these annotations was declared over AMQP.
 pub fn is_declared(annotations: &Annotations) -> bool {
     annotations.get(DURABLE_KEY).or(annotations.get(ARGUMENTS_KEY)).is_some()
 }

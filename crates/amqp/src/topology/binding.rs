@@ -4,7 +4,7 @@ use super::{Arguments, ExchangeKind};
 use crate::codec::{Entry, Table, Value};
 use crate::exception::{Exception, ReplyCode};
 use quorate_types::message::{Header, HeaderValue};
-use quorate_types::{Filter, HeaderMatch, MatchRule, Selector, SubscriptionName, TopicName};
+use quorate_types::{Filter, HeaderMatch, MatchRule, QueueName, Selector, TopicName};
 
 const MATCH: &str = "x-match";
 
@@ -25,7 +25,7 @@ pub struct Binding {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Destination {
     /// A queue.
-    Queue(SubscriptionName),
+    Queue(QueueName),
     /// An exchange, which routes the messages again.
     Exchange(TopicName),
 }

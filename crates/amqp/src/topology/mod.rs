@@ -1,8 +1,8 @@
 //! Exchanges, queues and bindings, and how they map to a shard.
 //!
-//! A virtual host is a namespace with one shard, an exchange is a topic, and a queue is a subscription. The state machine
+//! A virtual host is a namespace with one shard, and an exchange is a topic. The state machine
 //! knows no AMQP term, so the flags and arguments of a declaration are stored in annotations whose keys begin with
-//! `amqp.`. A topic or subscription without them, which was created over gRPC, counts as a durable topic exchange or a
+//! `amqp.`. A topic or queue without them, which was created over gRPC, counts as a durable topic exchange or a
 //! durable queue.
 
 mod argument_reader;
@@ -39,5 +39,6 @@ pub use resource::Resource;
 pub use route::Route;
 pub(crate) use stream::STREAM_OFFSET;
 pub use stream::{
-    StreamDeclaration, StreamStart, is_stream_reader, is_stream_topic, stream_name, stream_topic,
+    STREAM_PREFIX, StreamDeclaration, StreamStart, is_stream_reader, is_stream_topic, stream_name,
+    stream_topic,
 };

@@ -2,7 +2,7 @@
 
 use crate::exception::{Exception, ReplyCode};
 pub use quorate_machine::DEFAULT_EXCHANGE;
-use quorate_types::{Entropy, NameError, SubscriptionName, TopicName};
+use quorate_types::{Entropy, NameError, QueueName, TopicName};
 
 /// The pseudo-queue of direct reply-to (<https://www.rabbitmq.com/docs/direct-reply-to>).
 pub(crate) const DIRECT_REPLY_TO: &str = "amq.rabbitmq.reply-to";
@@ -34,11 +34,11 @@ pub fn is_reserved(name: &str) -> bool {
 }
 
 /// Whether a queue with this name receives the direct replies of a channel.
-pub fn is_reply_address(name: &SubscriptionName) -> bool {
+pub fn is_reply_address(name: &QueueName) -> bool {
     name.as_str().starts_with(REPLY_ADDRESS_PREFIX)
 }
 
-pub(crate) fn generate_reply_address(entropy: &dyn Entropy) -> Result<SubscriptionName, Exception> {
+pub(crate) fn generate_reply_address(entropy: &dyn Entropy) -> Result<QueueName, Exception> {
     parse_queue_name(generate_name(REPLY_ADDRESS_PREFIX, entropy).as_bytes())
 }
 
@@ -57,8 +57,8 @@ pub(crate) fn generate_name(prefix: &str, entropy: &dyn Entropy) -> String {
     prefix.chars().chain(characters.take(RANDOM_CHARACTERS)).collect()
 }
 
-pub(crate) fn parse_queue_name(name: &[u8]) -> Result<SubscriptionName, Exception> {
-    parse_name(name, SubscriptionName::parse)
+pub(crate) fn parse_queue_name(name: &[u8]) -> Result<QueueName, Exception> {
+    parse_name(name, QueueName::parse)
 }
 
 /// Parses the name of an exchange that is declared, deleted or bound. The default exchange allows none of these.

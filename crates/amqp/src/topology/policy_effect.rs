@@ -11,9 +11,7 @@ use super::queue_arguments::{DEAD_LETTER_EXCHANGE, DEAD_LETTER_ROUTING_KEY};
 use super::{Arguments, ObjectType, Resource, exchange, queue_arguments, stream};
 use crate::codec::TableBuilder;
 use crate::exception::Exception;
-use quorate_machine::{
-    AnnotationChange, Annotations, SubscriptionConfig, SubscriptionKind, SubscriptionSetting, TopicSetting,
-};
+use quorate_machine::{AnnotationChange, Annotations, QueueConfig, QueueKind, QueueSetting, TopicSetting};
 use quorate_machine::{Policy, TopicConfig, TopicPolicy};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
@@ -88,20 +86,20 @@ impl EffectivePolicy {
     }
 
     /// The kind of a new queue whose arguments ask for `config`. The kind of an existing queue cannot change.
-    pub fn kind_of_new_queue(&self, config: &SubscriptionConfig) -> SubscriptionKind {
+    pub fn kind_of_new_queue(&self, config: &QueueConfig) -> QueueKind {
         let is_wanted = self.arguments.get(&argument_of(KEY_ORDERED)) == Some(&Json::Bool(true));
-        let is_possible = config.kind == SubscriptionKind::Shared && config.priority_max == 0;
+        let is_possible = config.kind == QueueKind::Shared && config.priority_max == 0;
 
-        if is_wanted && is_possible { SubscriptionKind::KeyShared } else { config.kind }
+        if is_wanted && is_possible { QueueKind::KeyShared } else { config.kind }
     }
 
     /// The change for a queue with these declared settings. `None` if the queue is up to date.
     pub fn change_queue(
         mut self,
-        config: &SubscriptionConfig,
+        config: &QueueConfig,
         annotations: &Annotations,
-    ) -> Option<PolicyChange<SubscriptionSetting>> {
-        if config.kind != SubscriptionKind::KeyShared {
+    ) -> Option<PolicyChange<QueueSetting>> {
+        if config.kind != QueueKind::KeyShared {
             self.remove(KEY_ORDERED);
         }
 
@@ -109,7 +107,7 @@ impl EffectivePolicy {
             config.policy.as_deref(),
             annotations,
             queue_arguments::parse_policy,
-            SubscriptionSetting::Policy,
+            QueueSetting::Policy,
         )
     }
 
@@ -218,7 +216,7 @@ mod tests {
         [("amqp.arguments", arguments.to_string())].into_iter().collect()
     }
 
-    fn parse(arguments: &Map<String, Json>) -> SubscriptionConfig {
+    fn parse(arguments: &Map<String, Json>) -> QueueConfig {
         queue_arguments::parse(ArgumentReader {
             table: TableBuilder::from_json(arguments).table(),
             resource: Resource::queue("q", "/"),

@@ -1,4 +1,4 @@
-//! Queues, and the subscriptions that implement them.
+//! The declaration of a queue, and its comparison with an existing queue.
 
 use super::argument_reader::ArgumentReader;
 use super::arguments::{Arguments, DURABLE_KEY, flag_annotation, is_durable};
@@ -7,8 +7,8 @@ use super::{Resource, queue_arguments};
 use crate::codec::method::QueueDeclare;
 use crate::exception::Exception;
 use quorate_machine::QueueType;
-use quorate_machine::{Annotations, Owner, SubscriptionConfig};
-use quorate_types::{SubscriptionName, TopicName};
+use quorate_machine::{Annotations, Owner, QueueConfig};
+use quorate_types::{QueueName, TopicName};
 use std::time::Duration;
 
 /// RabbitMQ's default (<https://www.rabbitmq.com/docs/4.2/consumers#acknowledgement-timeout>).
@@ -17,13 +17,13 @@ const ACK_TIMEOUT_DEFAULT: Duration = Duration::from_secs(30 * 60);
 /// A valid declaration of a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueDeclaration {
-    /// The name of the queue and of its subscription.
-    pub name: SubscriptionName,
+    /// The name of the queue.
+    pub name: QueueName,
     /// Whether the queue belongs to the connection that declares it.
     pub exclusive: bool,
     durable: bool,
-    /// The settings of the subscription, without its owner.
-    config: Box<SubscriptionConfig>,
+    /// The settings of the queue, without its owner.
+    config: Box<QueueConfig>,
     arguments: Arguments,
 }
 
@@ -32,11 +32,7 @@ impl QueueDeclaration {
     ///
     /// # Errors
     /// 406 for an invalid argument.
-    pub fn parse(
-        name: SubscriptionName,
-        method: &QueueDeclare<'_>,
-        virtual_host: &str,
-    ) -> Result<Self, Exception> {
+    pub fn parse(name: QueueName, method: &QueueDeclare<'_>, virtual_host: &str) -> Result<Self, Exception> {
         let resource = Resource::queue(name.as_str(), virtual_host);
         let mut config = queue_arguments::parse(ArgumentReader { table: method.arguments, resource })?;
         config.lifetime.delete_when_unused = method.auto_delete;
@@ -52,7 +48,7 @@ impl QueueDeclaration {
 
     /// An exclusive queue that the server creates for one consumer.
     pub(crate) fn internal(
-        name: SubscriptionName,
+        name: QueueName,
         queue_type: QueueType,
         virtual_host: &str,
     ) -> Result<Self, Exception> {
@@ -64,16 +60,16 @@ impl QueueDeclaration {
     }
 
     /// Whether a new queue gets the default type of its virtual host. As in RabbitMQ, a temporary queue stays a classic one.
-    pub fn takes_default_type(config: &SubscriptionConfig, annotations: &Annotations) -> bool {
+    pub fn takes_default_type(config: &QueueConfig, annotations: &Annotations) -> bool {
         let is_temporary =
             config.lifetime.owner.is_some() || config.lifetime.delete_when_unused || !is_durable(annotations);
 
         !is_temporary && Arguments::from_annotations(annotations).get(QUEUE_TYPE).is_none()
     }
 
-    /// The settings of the queue's subscription. `connection` becomes the owner of an exclusive queue.
-    pub fn config(&self, connection: Option<Owner>) -> SubscriptionConfig {
-        let mut config = SubscriptionConfig::clone(&self.config);
+    /// The settings of the queue. `connection` becomes the owner of an exclusive queue.
+    pub fn config(&self, connection: Option<Owner>) -> QueueConfig {
+        let mut config = QueueConfig::clone(&self.config);
         config.lifetime.owner = connection.filter(|_| self.exclusive);
 
         config
@@ -92,6 +88,14 @@ impl QueueDeclaration {
             .or(matches!(queue_type, QueueType::Classic | QueueType::Quorum).then_some(ACK_TIMEOUT_DEFAULT))
     }
 
+    /// The arguments of a queue's declaration, with the changes that an administrator has made since. `config` has no policy applied.
+    pub fn current_arguments(config: &QueueConfig, annotations: &Annotations) -> Arguments {
+        let mut arguments = Arguments::from_annotations(annotations);
+        queue_arguments::update(&mut arguments, config);
+
+        arguments
+    }
+
     /// The exception for this declaration if a stream has its name.
     pub fn differs_from_stream(&self, virtual_host: &str) -> Exception {
         let received = self.arguments.get(QUEUE_TYPE).and_then(|name| name.as_str()).unwrap_or("classic");
@@ -102,20 +106,20 @@ impl QueueDeclaration {
         )
     }
 
-    /// The annotations of the queue's subscription.
+    /// The annotations of the queue.
     pub fn annotations(&self) -> Annotations {
         std::iter::once(flag_annotation(DURABLE_KEY, self.durable))
             .chain(self.arguments.annotation())
             .collect()
     }
 
-    /// Compares the declaration with the existing subscription. Like RabbitMQ, this ignores unknown arguments.
+    /// Compares the declaration with the existing queue. Like RabbitMQ, this ignores unknown arguments.
     ///
     /// # Errors
     /// 405 if only one of them is exclusive, or if the owner is not `connection`. 406 for any other difference.
     pub fn check_equivalent(
         &self,
-        config: &SubscriptionConfig,
+        config: &QueueConfig,
         annotations: &Annotations,
         connection: Option<Owner>,
         virtual_host: &str,

@@ -1,13 +1,14 @@
-//! Translates the arguments of a queue into the settings of its subscription.
+//! Translates the arguments of a queue into its settings.
 
 use super::argument_reader::ArgumentReader;
+use super::arguments::Arguments;
 use super::exchange::{DEDUPLICATION_WINDOW, parse_cache_size};
+use super::names::exchange_of_topic;
 use crate::exception::Exception;
-use quorate_machine::{
-    BacklogLimit, Backoff, DeadLetterLimits, Lifetime, SubscriptionConfig, SubscriptionKind, WhenFull,
-};
-use quorate_machine::{QueueType, SubscriptionPolicy};
+use quorate_machine::{BacklogLimit, Backoff, DeadLetterLimits, Lifetime, QueueConfig, QueueKind, WhenFull};
+use quorate_machine::{QueuePolicy, QueueType};
 use quorate_types::Subject;
+use serde_json::{Value as Json, json};
 use std::time::Duration;
 
 pub(super) const QUEUE_TYPE: &str = "x-queue-type";
@@ -51,7 +52,7 @@ pub(super) const COMPARED: [&str; 17] = [
 ];
 
 /// Returns the settings of a queue with these arguments that is neither exclusive nor auto-delete.
-pub(super) fn parse(arguments: ArgumentReader<'_>) -> Result<SubscriptionConfig, Exception> {
+pub(super) fn parse(arguments: ArgumentReader<'_>) -> Result<QueueConfig, Exception> {
     let queue_type = parse_queue_type(arguments)?;
     arguments.duration(CONSUMER_TIMEOUT)?;
 
@@ -61,7 +62,7 @@ pub(super) fn parse(arguments: ArgumentReader<'_>) -> Result<SubscriptionConfig,
     let dead_letters = parse_dead_letter_limits(arguments)?;
     let has_dead_letters = dead_letter_topic.is_some() || dead_letters.messages_max > 0;
 
-    Ok(SubscriptionConfig {
+    Ok(QueueConfig {
         kind: parse_kind(arguments, priority_max > 0)?,
         priority_max: u8::try_from(priority_max).unwrap_or(u8::MAX),
         lifetime: Lifetime { expires_after: arguments.duration(EXPIRES)?, ..Lifetime::default() },
@@ -86,14 +87,52 @@ pub(super) fn parse(arguments: ArgumentReader<'_>) -> Result<SubscriptionConfig,
     })
 }
 
+/// Replaces the limits and the dead-letter destination in the arguments of a declaration with the queue's current settings.
+pub(super) fn update(arguments: &mut Arguments, config: &QueueConfig) {
+    let limit = config.max_attempts.map(|attempts| match attempts {
+        QueueConfig::UNLIMITED_ATTEMPTS => -1,
+        attempts => i64::from(attempts) - 1,
+    });
+    let exchange = config.dead_letter_topic.as_ref().map(|topic| exchange_of_topic(topic.as_str()));
+
+    let settings = [
+        (MAX_LENGTH, json!(config.backlog.messages_max)),
+        (MAX_LENGTH_BYTES, json!(config.backlog.bytes_max)),
+        (MESSAGE_TTL, json!(config.ttl.map(|ttl| ttl.as_millis()))),
+        (EXPIRES, json!(config.lifetime.expires_after.map(|time| time.as_millis()))),
+        (DELIVERY_LIMIT, json!(limit)),
+        (DEAD_LETTER_EXCHANGE, json!(exchange.map(String::from_utf8_lossy))),
+        (DEAD_LETTER_ROUTING_KEY, json!(config.dead_letter_subject.as_ref().map(Subject::as_str))),
+    ];
+
+    for (name, current) in settings {
+        if current.is_null() {
+            arguments.0.remove(name);
+        } else if !arguments.get(name).is_some_and(|declared| is_synonym(name, declared, &current)) {
+            arguments.0.insert(name.to_owned(), current);
+        }
+    }
+}
+
+/// Whether [`parse`] turns the declared value into the current one, although they differ.
+fn is_synonym(name: &str, declared: &Json, current: &Json) -> bool {
+    match name {
+        MESSAGE_TTL => *declared == 0 && *current == 1,
+        DELIVERY_LIMIT => {
+            *current == -1 && declared.as_i64().is_some_and(|limit| u32::try_from(limit).is_err())
+        }
+        _ => false,
+    }
+}
+
 /// Returns the settings of a policy. `own` has its keys as arguments, and `combined` has the arguments that are in effect.
 pub(super) fn parse_policy(
     own: ArgumentReader<'_>,
     combined: ArgumentReader<'_>,
-) -> Result<SubscriptionPolicy, Exception> {
+) -> Result<QueuePolicy, Exception> {
     let sets = |name| own.table.get(name).is_some();
 
-    Ok(SubscriptionPolicy {
+    Ok(QueuePolicy {
         max_attempts: parse_max_attempts(own)?,
         expires_after: own.duration(EXPIRES)?,
         ttl: parse_ttl(own)?,
@@ -137,22 +176,18 @@ fn parse_queue_type(arguments: ArgumentReader<'_>) -> Result<QueueType, Exceptio
     }
 }
 
-fn parse_kind(arguments: ArgumentReader<'_>, has_priorities: bool) -> Result<SubscriptionKind, Exception> {
+fn parse_kind(arguments: ArgumentReader<'_>, has_priorities: bool) -> Result<QueueKind, Exception> {
     let has_single_active_consumer = arguments.flag(SINGLE_ACTIVE_CONSUMER)? == Some(true);
 
     if arguments.flag(KEY_ORDERED)? != Some(true) {
-        return Ok(if has_single_active_consumer {
-            SubscriptionKind::Failover
-        } else {
-            SubscriptionKind::Shared
-        });
+        return Ok(if has_single_active_consumer { QueueKind::Failover } else { QueueKind::Shared });
     }
     if has_single_active_consumer || has_priorities {
         let problem = format_args!("cannot be combined with {SINGLE_ACTIVE_CONSUMER} or {MAX_PRIORITY}");
         return Err(arguments.invalid(KEY_ORDERED, problem));
     }
 
-    Ok(SubscriptionKind::KeyShared)
+    Ok(QueueKind::KeyShared)
 }
 
 /// The limit counts redeliveries, and a negative number means no limit.
@@ -160,7 +195,7 @@ fn parse_max_attempts(arguments: ArgumentReader<'_>) -> Result<Option<u32>, Exce
     let limit = arguments.integer(DELIVERY_LIMIT, i64::MIN..=i64::MAX)?;
 
     Ok(limit.map(|limit| {
-        u32::try_from(limit).map_or(SubscriptionConfig::UNLIMITED_ATTEMPTS, |limit| limit.saturating_add(1))
+        u32::try_from(limit).map_or(QueueConfig::UNLIMITED_ATTEMPTS, |limit| limit.saturating_add(1))
     }))
 }
 
@@ -229,7 +264,7 @@ mod tests {
     use crate::topology::Resource;
     use std::time::Duration;
 
-    fn parsed(entries: &[(&str, Value<'_>)]) -> Result<SubscriptionConfig, String> {
+    fn parsed(entries: &[(&str, Value<'_>)]) -> Result<QueueConfig, String> {
         let mut builder = TableBuilder::default();
         for (name, value) in entries {
             builder.push(name, *value);
@@ -245,6 +280,24 @@ mod tests {
             |limit| parsed(&[(DELIVERY_LIMIT, Value::Integer(limit))]).unwrap().effective().max_attempts;
 
         assert_eq!([0, 4, -1, i64::MAX].map(attempts), [Some(1), Some(5), None, None]);
+    }
+
+    #[test]
+    fn arguments_follow_the_settings() {
+        let declared = json!({ MESSAGE_TTL: 0, DELIVERY_LIMIT: -5, DEAD_LETTER_EXCHANGE: "", MAX_LENGTH: 5, "x-own": 1 });
+        let mut arguments = Arguments(declared.as_object().unwrap().clone());
+        let table = TableBuilder::from_json(&arguments.0);
+        let reader = ArgumentReader { table: table.table(), resource: Resource::queue("q", "/") };
+        let mut config = parse(reader).unwrap();
+
+        update(&mut arguments, &config);
+        assert_eq!(json!(arguments), declared);
+
+        config.backlog.messages_max = Some(9);
+        config.ttl = None;
+        update(&mut arguments, &config);
+        assert_eq!(arguments.get(MAX_LENGTH), Some(&json!(9)));
+        assert_eq!(arguments.get(MESSAGE_TTL), None);
     }
 
     #[test]
@@ -264,7 +317,7 @@ mod tests {
     fn order_per_key_excludes_priorities_and_a_single_consumer() {
         let ordered = (KEY_ORDERED, Value::Bool(true));
 
-        assert_eq!(parsed(&[ordered]).unwrap().kind, SubscriptionKind::KeyShared);
+        assert_eq!(parsed(&[ordered]).unwrap().kind, QueueKind::KeyShared);
         assert!(parsed(&[ordered, (MAX_PRIORITY, Value::Integer(1))]).is_err());
         assert!(parsed(&[ordered, (SINGLE_ACTIVE_CONSUMER, Value::Bool(true))]).is_err());
     }

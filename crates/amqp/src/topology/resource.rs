@@ -35,8 +35,7 @@ impl<'a> Resource<'a> {
 
     /// The resource does not exist.
     pub fn not_found(self) -> Exception {
-        let reason =
-            if self.kind == "exchange" { Reason::TopicNotFound } else { Reason::SubscriptionNotFound };
+        let reason = if self.kind == "exchange" { Reason::TopicNotFound } else { Reason::QueueNotFound };
         ReplyCode::NotFound.because(format_args!("no {self}")).with_reason(reason)
     }
 

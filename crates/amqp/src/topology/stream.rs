@@ -15,8 +15,8 @@ use crate::codec::method::QueueDeclare;
 use crate::exception::{Exception, ReplyCode};
 use quorate_machine::QueueType;
 use quorate_machine::{Annotations, TopicConfig};
-pub use quorate_machine::{stream_name, stream_topic};
-use quorate_types::{Entropy, Millis, SubscriptionName, TopicName};
+pub use quorate_machine::{STREAM_PREFIX, stream_name, stream_topic};
+use quorate_types::{Entropy, Millis, QueueName, TopicName};
 use std::time::Duration;
 
 /// The consumer argument with the start, and the header with the offset of a message.
@@ -30,16 +30,16 @@ pub fn is_stream_topic(topic: &str) -> bool {
     stream_name(topic).is_some()
 }
 
-/// Whether the subscription with this name belongs to a consumer of a stream.
-pub fn is_stream_reader(subscription: &str) -> bool {
-    subscription.starts_with(READER_PREFIX)
+/// Whether the queue with this name belongs to a consumer of a stream.
+pub fn is_stream_reader(queue: &str) -> bool {
+    queue.starts_with(READER_PREFIX)
 }
 
 /// A valid declaration of a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamDeclaration {
     /// The name of the stream.
-    pub name: SubscriptionName,
+    pub name: QueueName,
     /// The name of its topic.
     pub topic: TopicName,
     /// The settings of its topic.
@@ -57,11 +57,7 @@ impl StreamDeclaration {
     ///
     /// # Errors
     /// 406 for a flag or an argument that a stream cannot have.
-    pub fn parse(
-        name: SubscriptionName,
-        method: &QueueDeclare<'_>,
-        virtual_host: &str,
-    ) -> Result<Self, Exception> {
+    pub fn parse(name: QueueName, method: &QueueDeclare<'_>, virtual_host: &str) -> Result<Self, Exception> {
         let resource = Resource::queue(name.as_str(), virtual_host);
         let arguments = ArgumentReader { table: method.arguments, resource };
 

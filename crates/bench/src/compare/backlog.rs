@@ -132,7 +132,7 @@ async fn run_backlog(target: &impl Target, plan: Plan, cluster: &Cluster) -> Res
         until: StopCondition::Messages(messages),
         message_bytes: plan.message_bytes,
         window: plan.window,
-        subscriptions: consumers,
+        queues: consumers,
         consumers,
         credit: CREDIT,
         consume_after_publishing: true,

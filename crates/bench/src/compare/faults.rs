@@ -32,7 +32,7 @@ impl Cluster {
     }
 
     /// Waits until all nodes have rejoined and the topic has a leader. Returns the leader's index, starting at 0.
-    /// `queue` is the subscription's queue, and is used only for RabbitMQ.
+    /// `queue` is used only for RabbitMQ.
     pub(crate) async fn wait_recovered(&mut self, topic: &str, queue: &str) -> Result<usize> {
         if let Some(quorate) = &mut self.quorate {
             quorate.wait_ready(READY_TIMEOUT, |_, _| {}).await?;

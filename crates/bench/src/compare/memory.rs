@@ -85,16 +85,16 @@ impl Kind {
     }
 
     async fn create_queues(self, client: &Client) -> Result<()> {
-        let mut config = v1::SubscriptionConfig::default();
+        let mut config = v1::QueueConfig::default();
         if self == Self::KeyShared {
-            config.set_kind(v1::SubscriptionKind::KeyShared);
+            config.set_kind(v1::QueueKind::KeyShared);
         }
         client.create_topic(TOPIC, v1::TopicConfig::default()).await?;
 
         for queue in 0..if self == Self::Alternating { QUEUES } else { 1 } {
             let name = format!("queue-{queue}");
             let filter = if self == Self::Alternating { &name } else { "#" };
-            client.create_subscription(&name, config.clone(), &[(TOPIC, filter)]).await?;
+            client.create_queue(&name, config.clone(), &[(TOPIC, filter)]).await?;
         }
         Ok(())
     }
@@ -159,7 +159,7 @@ async fn measure_peer(target: &impl Target, cluster: &Cluster, result: &mut Memo
         topic: TOPIC.to_owned(),
         until: StopCondition::Messages(messages),
         message_bytes: MESSAGE_BYTES,
-        subscriptions: 1,
+        queues: 1,
         ..Load::default()
     };
     let first_messages = result.messages / 5;

@@ -249,7 +249,7 @@ const SUMMARY_ROWS: [SummaryRow; 15] = [
     ("Publish, deliver and ack, messages/s", "e2e", DELIVERY_RATE, 0, Better::Higher),
     ("The same with window and prefetch 300, messages/s", "prefetch300", DELIVERY_RATE, 0, Better::Higher),
     ("Drain a backlog with prefetch 1, messages/s", "prefetch1", DELIVERY_RATE, 0, Better::Higher),
-    ("Fan-out to 50 subscriptions, deliveries/s", "fan50", DELIVERY_RATE, 0, Better::Higher),
+    ("Fan-out to 50 queues, deliveries/s", "fan50", DELIVERY_RATE, 0, Better::Higher),
     ("End-to-end p50 at 1,000 messages/s, ms", "open1k", DELIVERY_P50, 2, Better::Lower),
     ("End-to-end p99 at 1,000 messages/s, ms", "open1k", DELIVERY_P99, 2, Better::Lower),
     (

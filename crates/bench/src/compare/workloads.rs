@@ -56,14 +56,13 @@ const CREDIT: u32 = 10_000;
 pub(crate) fn all(duration: Duration) -> Vec<Workload> {
     let load = || Load { until: StopCondition::Elapsed(duration), ..Load::default() };
     let window = |window| Load { window, ..load() };
-    let with_consumers =
-        |subscriptions, consumers| Load { subscriptions, consumers, credit: CREDIT, ..load() };
+    let with_consumers = |queues, consumers| Load { queues, consumers, credit: CREDIT, ..load() };
     let at_rate = |per_second, load| Load { pace: Pace::OpenLoop { per_second }, window: 65_536, ..load };
     let paced = |per_second| at_rate(per_second, with_consumers(1, 1));
-    let fan_out = |subscriptions| Load { window: 1_024, ..with_consumers(subscriptions, 1) };
-    let placed = |name, title, subscriptions, consumer_placement| Workload {
+    let fan_out = |queues| Load { window: 1_024, ..with_consumers(queues, 1) };
+    let placed = |name, title, queues, consumer_placement| Workload {
         consumer_placement,
-        ..Workload::new(name, title, fan_out(subscriptions))
+        ..Workload::new(name, title, fan_out(queues))
     };
     let fan50 = Load { window: 256, credit: 1_000, ..with_consumers(50, 1) };
     let one_worker = Load {

@@ -1,11 +1,15 @@
 //! `quorate.v1.Access`: manages users and roles, which are stored in the system group (group 0).
 
+use crate::admin::definitions::fields::Fields;
+use crate::admin::definitions::users::{add_permissions, permissions_json};
 use crate::admin::read_system;
 use crate::auth::{NameMatcher, Passwords, tags};
 use crate::data::gateway::Gateway;
+use quorate_amqp::topology::namespace_of;
 use quorate_machine::{AccessChange, Grant, RoleRecord, SystemOp, UserChange, UserRecord};
 use quorate_types::{GroupId, NamePattern, NamespaceName, Permission, Reason, Refusal, RoleName, UserName};
 use quorate_wire::v1;
+use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 
 /// Serves `quorate.v1.Access`.
@@ -33,7 +37,8 @@ impl AccessService {
             Some(password) => Some(self.passwords.hash_new_password(password).await?),
             None => None,
         };
-        let user = UserRecord::new(name, password, roles);
+        let tags = UserChange { tags: Some(parse_tags(&request.tags)?), ..UserChange::default() };
+        let user = UserRecord::new(name, password, roles).with(&tags);
 
         let created =
             self.change(AccessChange::CreateUser { user: user.clone(), only_if_first: false }).await;
@@ -80,7 +85,14 @@ impl AccessService {
         let revoked = parse_namespaces(&request.revoke_namespaces)?;
 
         let keeps_logins = self.is_current_password(&user, request.password.as_deref()).await?;
-        let change = UserChange { password, roles, tags, revoked, granted: Vec::new(), keeps_logins };
+        let mut change = UserChange { password, roles, tags, revoked, granted: Vec::new(), keeps_logins };
+
+        if let Some(v1::Permissions { namespace, configure, write, read }) = &request.permissions {
+            let namespace = self.gateway.namespace(namespace).await?.name;
+            let patterns = json!({ "configure": configure, "write": write, "read": read });
+            add_permissions(&mut change, &namespace, Fields(&patterns))?;
+        }
+
         self.change(AccessChange::ChangeUser { user, change }).await
     }
 
@@ -201,6 +213,18 @@ fn user_to_proto(user: &UserRecord) -> v1::User {
         has_password: user.password.is_some(),
         tags: user.tags.clone(),
         grants: tags::personal_grants(user).iter().map(grant_to_proto).collect(),
+        permissions: permissions_json(user).iter().map(permissions_to_proto).collect(),
+    }
+}
+
+fn permissions_to_proto(json: &Json) -> v1::Permissions {
+    let fields = Fields(json);
+
+    v1::Permissions {
+        namespace: namespace_of(fields.label("vhost")).to_owned(),
+        configure: fields.label("configure").to_owned(),
+        write: fields.label("write").to_owned(),
+        read: fields.label("read").to_owned(),
     }
 }
 

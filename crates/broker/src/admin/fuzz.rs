@@ -4,7 +4,7 @@ use crate::admin::access::{grant, grant_to_proto};
 use crate::admin::backup::parts::{parse_part, parse_restore_token};
 use crate::admin::topology::parse::{parse_seek, parse_selector, parse_start};
 use crate::admin::topology::settings::{
-    parse_subscription_config, parse_topic_config, subscription_config_to_proto, topic_config_to_proto,
+    parse_queue_config, parse_topic_config, queue_config_to_proto, topic_config_to_proto,
 };
 use prost::Message;
 use quorate_fuzz::{InputStats, Source, peak_bytes, run};
@@ -12,7 +12,7 @@ use quorate_machine::RestoreStep;
 use quorate_types::Refusal;
 use quorate_wire::v1;
 use quorate_wire::v1::backup_part::Part;
-use quorate_wire::v1::seek_subscription_request::To;
+use quorate_wire::v1::seek_queue_request::To;
 
 /// Generates a message of type `T` with arbitrary fields.
 fn any<T: Message + Default>(source: &mut Source<'_>) -> T {
@@ -39,20 +39,20 @@ fn fuzz_admin_request() {
                 }
             }
             1 => {
-                let read = parse_subscription_config(Some(any(source)));
+                let read = parse_queue_config(Some(any(source)));
                 record_result(seen, &read);
                 if let Ok(read) = read {
                     // Compare the messages, because the `when_full` policy of an unlimited backlog does not survive the
                     // round trip.
-                    let message = subscription_config_to_proto(&read);
-                    let again = parse_subscription_config(Some(message.clone()))
-                        .map(|read| subscription_config_to_proto(&read));
+                    let message = queue_config_to_proto(&read);
+                    let again =
+                        parse_queue_config(Some(message.clone())).map(|read| queue_config_to_proto(&read));
                     assert_eq!(again, Ok(message));
                 }
             }
             2 => record_result(seen, &parse_selector(&any::<v1::Binding>(source))),
             3 => {
-                let to = any::<v1::SeekSubscriptionRequest>(source).to.unwrap_or(To::Mark(source.text()));
+                let to = any::<v1::SeekQueueRequest>(source).to.unwrap_or(To::Mark(source.text()));
                 record_result(seen, &parse_seek(Some(&to)));
                 parse_start(Some(any(source)));
             }

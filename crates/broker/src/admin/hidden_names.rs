@@ -1,4 +1,4 @@
-//! Removes the names of topics and subscriptions for which the caller has no permission from responses.
+//! Removes the names of topics and queues for which the caller has no permission from responses.
 //!
 //! A list omits these objects. Where a permitted object refers to one, the name becomes [`HIDDEN_NAME`] instead. Omitting a
 //! binding or a route would tell the caller that messages go nowhere.
@@ -14,9 +14,9 @@ use serde_json::Value as Json;
 
 /// The headers in which a node says where a message came from.
 const ORIGIN_HEADERS: [&str; 3] =
-    ["quorate-origin-topic", "quorate-dead-letter-topic", "quorate-dead-letter-subscription"];
+    ["quorate-origin-topic", "quorate-dead-letter-topic", "quorate-dead-letter-queue"];
 
-/// A part of a response that can name other topics or subscriptions.
+/// A part of a response that can name other topics or queues.
 pub trait HideNames {
     /// Replaces each name that is not visible.
     fn hide_names(&mut self, visible: &VisibleNames);
@@ -84,9 +84,9 @@ impl HideNames for v1::DescribeTopicResponse {
     }
 }
 
-impl HideNames for v1::DescribeSubscriptionResponse {
+impl HideNames for v1::DescribeQueueResponse {
     fn hide_names(&mut self, visible: &VisibleNames) {
-        self.subscription.hide_names(visible);
+        self.queue.hide_names(visible);
         self.bindings.hide_names(visible);
 
         for backfill in &mut self.backfills {
@@ -102,8 +102,8 @@ impl HideNames for v1::Binding {
     fn hide_names(&mut self, visible: &VisibleNames) {
         self.topic.hide_names(visible);
 
-        // A filter belongs to its subscription, and often repeats that name.
-        if hide(&mut self.subscription, visible) {
+        // A filter belongs to its queue, and often repeats that name.
+        if hide(&mut self.queue, visible) {
             HIDDEN_NAME.clone_into(&mut self.filter);
             self.headers = None;
         }
@@ -124,7 +124,7 @@ impl HideNames for v1::Topic {
     }
 }
 
-impl HideNames for v1::Subscription {
+impl HideNames for v1::Queue {
     fn hide_names(&mut self, visible: &VisibleNames) {
         self.first_bindings.hide_names(visible);
 
@@ -132,7 +132,7 @@ impl HideNames for v1::Subscription {
         config.dead_letter_topic.hide_names(visible);
         config.annotations.hide_names(visible);
 
-        // The default exchange routes by the name of the subscription.
+        // The default exchange routes by the name of the queue.
         if config.dead_letter_topic == DEFAULT_EXCHANGE {
             config.dead_letter_subject.hide_names(visible);
         }
@@ -174,7 +174,7 @@ impl HideNames for v1::TraceResponse {
     fn hide_names(&mut self, visible: &VisibleNames) {
         self.routes.hide_names(visible);
         // The position of a hidden name among the visible ones would reveal how it begins.
-        self.routes.sort_by(|one, other| one.subscription.cmp(&other.subscription));
+        self.routes.sort_by(|one, other| one.queue.cmp(&other.queue));
 
         for message in self.run.iter_mut().flat_map(|run| &mut run.messages) {
             hide_origin(message, visible);
@@ -188,7 +188,7 @@ impl HideNames for v1::TraceRoute {
             record.dead_letter_topic.hide_names(visible);
         }
 
-        if hide(&mut self.subscription, visible) {
+        if hide(&mut self.queue, visible) {
             self.filters.clear();
             self.statuses.iter_mut().for_each(|status| status.failure.clear());
             self.history.iter_mut().for_each(|record| record.failure.clear());

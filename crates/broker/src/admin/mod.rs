@@ -9,6 +9,7 @@ mod fuzz;
 pub(crate) mod hidden_names;
 pub(crate) mod node_status;
 pub(crate) mod quotas;
+pub(crate) mod rabbitmq_reporter;
 pub(crate) mod reader;
 pub(crate) mod requests;
 pub(crate) mod token_renewal;

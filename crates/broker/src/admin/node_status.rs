@@ -7,8 +7,10 @@ use crate::cluster::drain_wait::DrainWait;
 use crate::cluster::health::Fault;
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
+use crate::environment::OpenFiles;
+use crate::observe::queue_report::{QueueReport, QueueSelection};
 use crate::observe::stats::{GroupStats, NodeStats};
-use crate::observe::subscription_report::{SubscriptionReport, SubscriptionSelection};
+use parking_lot::Mutex;
 use quorate_consensus::{Group, Registry};
 use quorate_machine::{Machine, NodeRecord, Shard, System};
 use quorate_storage::Storage;
@@ -35,6 +37,9 @@ pub(crate) struct NodeStatus {
     pub(crate) dashboard_url: String,
     /// `None` if authentication is off.
     pub(crate) access: Option<AccessControl>,
+    pub(crate) open_files: fn() -> OpenFiles,
+    /// Why the first user or the definitions file is not in place yet. `None` once both are.
+    pub(crate) provisioning: Mutex<Option<String>>,
 }
 
 impl NodeStatus {
@@ -104,10 +109,11 @@ impl NodeStatus {
         }
 
         let lacks_users = self.access.as_ref().is_some_and(|access| !access.is_ready());
-        groups.iter().find_map(|group| self.group_unready_reason(group)).or_else(|| {
-            lacks_users
-                .then(|| "the first user has not been created from auth.admin_password_file yet".to_owned())
-        })
+        groups
+            .iter()
+            .find_map(|group| self.group_unready_reason(group))
+            .or_else(|| self.provisioning.lock().clone())
+            .or_else(|| lacks_users.then(|| "the first user has not been created yet".to_owned()))
     }
 
     fn group_unready_reason(&self, group: &Group) -> Option<String> {
@@ -150,12 +156,12 @@ impl NodeStatus {
         (lag > LAG_MAX).then(|| format!("this node is {lag} entries behind the leader of group {id}"))
     }
 
-    /// The current statistics, with at most `shown_max` topics and as many subscriptions.
+    /// The current statistics, with at most `shown_max` topics and as many queues.
     pub(crate) fn stats(&self, shown_max: usize) -> NodeStats {
         let (gateway, pressure) = (&self.gateway, self.gateway.pressure());
         let mut topics_max = shown_max;
         let namespaces = self.namespaces();
-        let mut reports = if shown_max > 0 { self.subscription_reports(shown_max) } else { BTreeMap::new() };
+        let mut reports = if shown_max > 0 { self.queue_reports(shown_max) } else { BTreeMap::new() };
 
         let mut groups = Vec::new();
         for group in self.registry.groups() {
@@ -171,7 +177,7 @@ impl NodeStatus {
                 pending_operations: pending.unwrap_or(0),
                 memory_bytes: pressure.footprint_of(group.id()).bytes(),
                 shard,
-                subscriptions: reports.remove(&group.id()).unwrap_or_default(),
+                queues: reports.remove(&group.id()).unwrap_or_default(),
             });
         }
         let (pending_bytes, pending_bytes_max) = gateway.pending_bytes();
@@ -205,13 +211,13 @@ impl NodeStatus {
         names
     }
 
-    fn subscription_reports(&self, named_max: usize) -> BTreeMap<GroupId, SubscriptionReport> {
-        let mut selection = SubscriptionSelection::new(named_max, self.wall_clock());
+    fn queue_reports(&self, named_max: usize) -> BTreeMap<GroupId, QueueReport> {
+        let mut selection = QueueSelection::new(named_max, self.wall_clock());
 
         for group in self.registry.groups() {
             group.read(|machine| {
-                let subscriptions = machine.shard().into_iter().flat_map(Shard::all_subscription_stats);
-                subscriptions.for_each(|subscription| selection.add(group.id(), subscription));
+                let queues = machine.shard().into_iter().flat_map(Shard::all_queue_stats);
+                queues.for_each(|queue| selection.add(group.id(), queue));
             });
         }
 

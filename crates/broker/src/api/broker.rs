@@ -11,6 +11,7 @@ use crate::data::pressure::Watermarks;
 use crate::environment::Environment;
 use crate::messaging::Namespace;
 use crate::net::{BoundPort, Client};
+use crate::observe::metrics::AmqpMeter;
 use quorate_types::{Entropy, Reason, Refusal};
 use quorate_wire::{Connect, ConnectionInfo};
 use std::sync::{Arc, OnceLock};
@@ -126,6 +127,11 @@ impl Broker {
     pub fn admit(&self, client: &Client) -> Result<(), Refusal> {
         self.services()?;
         client.caller.with_cache().check_authenticated()
+    }
+
+    /// Counts an AMQP connection that this node serves, until the meter is dropped. `None` before the node belongs to a cluster.
+    pub fn meter_amqp_connection(&self) -> Option<AmqpMeter> {
+        Some(AmqpMeter::new(&self.0.services.get()?.gateway.metrics().amqp))
     }
 
     /// Finds other nodes for single calls. `None` if this node can serve every call itself.

@@ -9,6 +9,6 @@ pub(crate) mod relay;
 pub use as_node::{PeerPortError, connect_as_node};
 pub use broker::Broker;
 pub(crate) use broker::Services;
-pub use calls::{Admin, VirtualHost, definitions_requirements};
+pub use calls::{Admin, HostReplicas, VirtualHost, definitions_requirements};
 pub use proxy::{CallTarget, Proxy};
 pub use relay::{Handover, Opened, Relay};

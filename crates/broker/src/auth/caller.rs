@@ -18,22 +18,22 @@ use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 
 /// The permission that a call requires. The string fields are the namespace and, if present, the name of a topic or
-/// subscription. An empty namespace means `default`.
+/// queue. An empty namespace means `default`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Requirement<'a> {
-    /// The permission for the named topic or subscription.
+    /// The permission for the named topic or queue.
     OnName(Permission, &'a str, &'a str),
-    /// The permission for at least one topic or subscription of the namespace.
+    /// The permission for at least one topic or queue of the namespace.
     OnSomeName(Permission, &'a str),
-    /// Any permission for the named topic or subscription. This is enough to see that it exists.
+    /// Any permission for the named topic or queue. This is enough to see that it exists.
     AnyOnName(&'a str, &'a str),
-    /// At least one of these permissions for the named topic or subscription.
+    /// At least one of these permissions for the named topic or queue.
     OneOfOnName(&'static [Permission], &'a str, &'a str),
     /// Any permission in the namespace.
     AnyInNamespace(&'a str),
     /// One of [`Permission::MESSAGING`] in the namespace. An observer lacks these, and so cannot use up sessions or quotas.
     MessagingIn(&'a str),
-    /// The permission for all topics and subscriptions of the namespace.
+    /// The permission for all topics and queues of the namespace.
     OnAllNames(Permission, &'a str),
     /// The permission for all names in all namespaces.
     Global(Permission),
@@ -172,7 +172,7 @@ impl Caller {
         })
     }
 
-    /// Whether the caller has some permission for every topic and subscription of the namespace.
+    /// Whether the caller has some permission for every topic and queue of the namespace.
     pub fn sees_all_names(&self, namespace: &str) -> bool {
         Permission::ALL.into_iter().any(|permission| self.may(Requirement::OnAllNames(permission, namespace)))
     }
@@ -249,7 +249,7 @@ pub struct CachedCaller {
 const CACHED_PERMISSIONS_MAX: usize = 1_024;
 
 impl CachedCaller {
-    /// Checks that the caller has a permission for a topic or subscription. Successful checks are cached.
+    /// Checks that the caller has a permission for a topic or queue. Successful checks are cached.
     ///
     /// # Errors
     /// As [`Caller::check`]; `INVALID_ARGUMENT` for a name that is too long to be valid.

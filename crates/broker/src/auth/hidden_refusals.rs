@@ -7,10 +7,10 @@ use quorate_types::{Reason, Refusal};
 pub(crate) fn hide_in_refusal(refusal: &mut Refusal, caller: &Caller, namespace: &str) {
     let without_names = match refusal.reason {
         Reason::BacklogFull => {
-            "nothing was stored, because the backlog or the dead letters of a subscription are at their limit: publish again when it has room, or publish less at a time"
+            "nothing was stored, because the backlog or the dead letters of a queue are at their limit: publish again when it has room, or publish less at a time"
         }
         Reason::TopicInUse => {
-            "the topic is a dead-letter or alternate topic: first reconfigure or delete the subscription or topic that uses it"
+            "the topic is a dead-letter or alternate topic: first reconfigure or delete the queue or topic that uses it"
         }
         _ => return,
     };

@@ -1,4 +1,4 @@
-//! Matches the names of topics and subscriptions against the pattern of a grant.
+//! Matches the names of topics and queues against the pattern of a grant.
 
 use super::regex_cost::RegexCost;
 use fancy_regex::{Expr, Regex, RegexBuilder};

@@ -6,7 +6,7 @@ use quorate_types::{NamePattern, Permission, RoleName};
 use std::collections::BTreeSet;
 
 /// May administer the cluster. As in RabbitMQ, publishing and consuming still need permissions.
-const ADMINISTRATOR: &str = "administrator";
+pub(crate) const ADMINISTRATOR: &str = "administrator";
 /// May observe all namespaces.
 const MONITORING: &str = "monitoring";
 /// May observe the namespaces in which the user has grants of its own.

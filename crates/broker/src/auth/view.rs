@@ -127,7 +127,7 @@ impl VisibleNames {
         Self::Matching(grants.into_iter().map(|grant| grant.names).collect())
     }
 
-    /// Whether the caller may see this topic or subscription.
+    /// Whether the caller may see this topic or queue.
     pub fn contains(&self, name: &str) -> bool {
         match self {
             Self::All => true,
@@ -174,7 +174,7 @@ impl Requirement<'_> {
     }
 }
 
-/// Whether the names of a grant include the topic or subscription `name`.
+/// Whether the names of a grant include the topic or queue `name`.
 fn covers(names: &NameMatcher, name: &str) -> bool {
     // The name may be megabytes long. Such a call is refused as invalid if it passes the permission check.
     let name = &name[..name.floor_char_boundary(NAME_BYTES_MAX)];

@@ -3,9 +3,10 @@
 /// The settings of the AMQP port. Its address is [`crate::ListenConfig::amqp`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AmqpConfig {
-    /// Allows the port, which has no TLS, on an address that other hosts can reach. Also turns TLS off on
-    /// [`crate::ListenConfig::management`]. Default: off.
+    /// Allows the port, which has no TLS, on an address that other hosts can reach. Default: off.
     pub allow_plaintext: bool,
+    /// Serves [`crate::ListenConfig::management`] without TLS, even on an address that other hosts can reach. Default: off.
+    pub plaintext_management: bool,
     /// The product that the node names in `connection.start`. Default `RabbitMQ`, because clients choose their
     /// behaviour by the product and its version.
     pub product: String,
@@ -16,6 +17,11 @@ pub struct AmqpConfig {
 
 impl Default for AmqpConfig {
     fn default() -> Self {
-        Self { allow_plaintext: false, product: "RabbitMQ".to_owned(), version: "3.13.0".to_owned() }
+        Self {
+            allow_plaintext: false,
+            plaintext_management: false,
+            product: "RabbitMQ".to_owned(),
+            version: "3.13.0".to_owned(),
+        }
     }
 }

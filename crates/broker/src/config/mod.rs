@@ -1,11 +1,13 @@
 //! The settings of a node and their validation. The binary parses them from flags, environment variables and a file.
 
+pub(crate) mod address_range;
 pub(crate) mod amqp;
 pub(crate) mod auth;
 mod dashboard;
 pub(crate) mod ports;
 pub(crate) mod tls;
 
+use crate::config::address_range::AddressRange;
 use crate::config::amqp::AmqpConfig;
 use crate::config::auth::AuthConfig;
 use crate::config::ports::TlsMode;
@@ -14,6 +16,7 @@ use quorate_consensus::ConsensusOptions;
 use quorate_storage::StorageOptions;
 use quorate_types::NodeId;
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 use thiserror::Error;
 
@@ -38,6 +41,11 @@ pub struct Config {
     pub auth: AuthConfig,
     /// Settings of the AMQP port.
     pub amqp: AmqpConfig,
+    /// Connections to the ports for clients from these addresses must start with a header of the PROXY protocol, which
+    /// names the real client. Default: none.
+    pub proxy_protocol_from: Vec<AddressRange>,
+    /// A definitions file that the node imports at each start, before it is ready. Default: none.
+    pub definitions_file: Option<PathBuf>,
     /// Allows listening on a non-loopback address without TLS or authentication. Default: off.
     pub insecure: bool,
     /// Allows this node to be added to an existing cluster that does not know its ID. If the node is not in `peers`, it
@@ -113,7 +121,7 @@ pub struct ListenConfig {
     /// For clients that use AMQP 0-9-1 with TLS. Needs [`TlsConfig::client_cert`]. Default `None`: not served.
     pub amqps: Option<String>,
     /// A second port for the management API and the dashboard. It uses TLS if the client port does, unless
-    /// [`AmqpConfig::allow_plaintext`] is set. Default `None`: not served.
+    /// [`AmqpConfig::plaintext_management`] is set. Default `None`: not served.
     pub management: Option<String>,
 }
 
@@ -172,7 +180,7 @@ pub enum ConfigError {
     },
     /// Authentication is on, but the peer port would accept anyone as a node.
     #[error(
-        "auth.enabled needs mutual TLS on the peer port, also on loopback, because that port gives full access without a password: set tls.peer_cert, tls.peer_key and tls.peer_ca (`quorate dev --auth` creates certificates for trying it out)"
+        "auth.enabled needs mutual TLS on the peer port, because that port gives full access without a password: set tls.peer_cert, tls.peer_key and tls.peer_ca, or run a single node with listen.peer on 127.0.0.1"
     )]
     AuthWithoutPeerTls,
     /// Every user's certificate would be accepted as a node's.
@@ -210,6 +218,8 @@ impl Default for Config {
             tls: TlsConfig::default(),
             auth: AuthConfig::default(),
             amqp: AmqpConfig::default(),
+            proxy_protocol_from: Vec::new(),
+            definitions_file: None,
             insecure: false,
             join: false,
             zone: String::new(),
@@ -280,10 +290,11 @@ impl Config {
         }
         self.tls.validate()?;
         self.auth.validate()?;
-        if self.auth.enabled && self.peer_tls().is_none() {
+        if self.auth.enabled && self.peer_tls().is_none() && !self.is_isolated() {
             return Err(ConfigError::AuthWithoutPeerTls);
         }
-        if self.auth.enabled && self.tls.client_ca == self.tls.peer_ca && self.tls.peer_names.is_empty() {
+        let shares_authority = self.tls.peer_ca.is_some() && self.tls.client_ca == self.tls.peer_ca;
+        if self.auth.enabled && shares_authority && self.tls.peer_names.is_empty() {
             return Err(ConfigError::SharedAuthority);
         }
         let out_of_range = |what, value, rule| Err(ConfigError::OutOfRange { what, value, rule });
@@ -295,6 +306,16 @@ impl Config {
             return out_of_range("session_timeout", format!("{:?}", self.session_timeout), rule);
         }
         Ok(())
+    }
+
+    /// Whether the settings name no other node.
+    pub(crate) fn is_single_node(&self) -> bool {
+        !self.join && self.peers.keys().all(|node| *node == self.node)
+    }
+
+    /// Whether this is a single node whose peer port no other host can reach.
+    fn is_isolated(&self) -> bool {
+        self.is_single_node() && tls::is_loopback(&self.listen.peer)
     }
 
     /// Returns whether this node may form a new cluster with its peers. A joining node that is not in `peers` may not.
@@ -319,8 +340,19 @@ mod tests {
     }
 
     #[test]
-    fn authentication_needs_mutual_tls_between_nodes_even_with_insecure() {
+    fn single_node_needs_no_peer_certificates_only_on_loopback() {
         let mut config = Config { insecure: true, ..Config::default() };
+        config.auth.enabled = true;
+        assert_eq!(config.validate(), Ok(()));
+
+        config.listen.peer = "0.0.0.0:7421".to_owned();
+        assert_eq!(config.validate(), Err(ConfigError::AuthWithoutPeerTls));
+    }
+
+    #[test]
+    fn authentication_needs_mutual_tls_between_nodes_even_with_insecure() {
+        let peers = [1, 2].map(|node| (NodeId::new(node), format!("127.0.0.1:742{node}"))).into();
+        let mut config = Config { insecure: true, peers, ..Config::default() };
         config.auth.enabled = true;
         assert_eq!(config.validate(), Err(ConfigError::AuthWithoutPeerTls));
         let file = || Some("file".into());

@@ -43,7 +43,8 @@ pub(crate) struct ClientPort<'a> {
 impl Config {
     pub(crate) fn client_ports(&self) -> impl Iterator<Item = ClientPort<'_>> {
         let listen = &self.listen;
-        let management_tls = if self.amqp.allow_plaintext { TlsMode::Never } else { TlsMode::IfConfigured };
+        let management_tls =
+            if self.amqp.plaintext_management { TlsMode::Never } else { TlsMode::IfConfigured };
 
         let ports = [
             ("listen.client", Some(&listen.client), Protocol::GRPC, TlsMode::IfConfigured),

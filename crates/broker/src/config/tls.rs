@@ -1,6 +1,6 @@
 //! The TLS settings of a node, and the check that refuses to expose an unprotected port to other hosts.
 
-use crate::config::ports::{ClientPort, TlsMode};
+use crate::config::ports::{ClientPort, Protocol, TlsMode};
 use crate::config::{Config, ConfigError};
 use quorate_wire::{KeyFiles, PeerTls, ServerFiles};
 use std::net::IpAddr;
@@ -96,12 +96,20 @@ pub enum ExposureError {
         /// The listen address of the AMQP port.
         address: String,
     },
-    /// The AMQP port would accept any user name and password.
+    /// A port without TLS would accept any user name and password.
     #[error(
-        "{address} is reachable from other machines, but AMQP clients are not authenticated: set auth.enabled = true, listen on 127.0.0.1, or pass --insecure"
+        "{address} is reachable from other machines, but it checks no passwords: set auth.enabled = true, listen on 127.0.0.1, or pass --insecure"
     )]
     UnauthenticatedAmqp {
-        /// The listen address of the AMQP port.
+        /// The listen address of the port.
+        address: String,
+    },
+    /// A proxy on this host would open a loopback port to anybody.
+    #[error(
+        "{address} is reachable through the proxies of proxy_protocol_from, but clients are not authenticated: set auth.enabled = true, or pass --insecure"
+    )]
+    UnauthenticatedBehindProxy {
+        /// The listen address of the port.
         address: String,
     },
     /// Peers are not authenticated, so any connection to the peer port is trusted as a node.
@@ -149,8 +157,13 @@ impl Config {
             return Ok(());
         }
 
-        for port in self.client_ports().filter(|port| !is_loopback(port.address)) {
-            self.check_protected(&port)?;
+        for port in self.client_ports() {
+            if !is_loopback(port.address) {
+                self.check_protected(&port)?;
+            } else if !self.proxy_protocol_from.is_empty() && !self.authenticates_on(&port) {
+                // Plain text is allowed here, because the proxy can terminate TLS.
+                return Err(ExposureError::UnauthenticatedBehindProxy { address: port.address.clone() });
+            }
         }
 
         if !is_loopback(&self.listen.peer) && self.tls.peer_ca.is_none() {
@@ -163,16 +176,22 @@ impl Config {
         let address = port.address.clone();
 
         match port.tls {
-            TlsMode::Never if !self.amqp.allow_plaintext => Err(ExposureError::AmqpInPlainText { address }),
-            // Without TLS there are no client certificates, so `tls.client_ca` does not protect this port.
-            TlsMode::Never if !self.auth.enabled => Err(ExposureError::UnauthenticatedAmqp { address }),
+            TlsMode::Never if port.protocol == Protocol::AMQP && !self.amqp.allow_plaintext => {
+                Err(ExposureError::AmqpInPlainText { address })
+            }
+            TlsMode::Never if !self.authenticates_on(port) => {
+                Err(ExposureError::UnauthenticatedAmqp { address })
+            }
             TlsMode::Never => Ok(()),
             _ if self.tls.client_cert.is_none() => Err(ExposureError::ClientsInPlainText { address }),
-            _ if self.tls.client_ca.is_none() && !self.auth.enabled => {
-                Err(ExposureError::UnauthenticatedClients { address })
-            }
+            _ if !self.authenticates_on(port) => Err(ExposureError::UnauthenticatedClients { address }),
             _ => Ok(()),
         }
+    }
+
+    /// Without TLS there are no client certificates, so `tls.client_ca` does not protect such a port.
+    fn authenticates_on(&self, port: &ClientPort<'_>) -> bool {
+        self.auth.enabled || (port.tls != TlsMode::Never && self.tls.client_ca.is_some())
     }
 }
 
@@ -181,7 +200,7 @@ fn host_of(address: &str) -> &str {
     host.trim_start_matches('[').trim_end_matches(']')
 }
 
-fn is_loopback(address: &str) -> bool {
+pub(super) fn is_loopback(address: &str) -> bool {
     let host = host_of(address);
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
@@ -265,6 +284,29 @@ mod tests {
         // The consent covers no other port.
         config.listen.client = "0.0.0.0:7411".to_owned();
         assert!(matches!(config.check_exposure(), Err(ExposureError::ClientsInPlainText { .. })));
+    }
+
+    #[test]
+    fn management_port_keeps_tls_unless_its_own_setting_turns_it_off() {
+        let mut config = Config::default();
+        config.listen.management = Some("0.0.0.0:15672".to_owned());
+        config.auth.enabled = true;
+        config.amqp.allow_plaintext = true;
+        assert!(matches!(config.check_exposure(), Err(ExposureError::ClientsInPlainText { .. })));
+
+        config.amqp.allow_plaintext = false;
+        config.amqp.plaintext_management = true;
+        assert_eq!(config.check_exposure(), Ok(()));
+    }
+
+    #[test]
+    fn loopback_port_behind_a_proxy_needs_authentication() {
+        let mut config =
+            Config { proxy_protocol_from: vec!["127.0.0.1".parse().unwrap()], ..Config::default() };
+        assert!(matches!(config.check_exposure(), Err(ExposureError::UnauthenticatedBehindProxy { .. })));
+
+        config.auth.enabled = true;
+        assert_eq!(config.check_exposure(), Ok(()));
     }
 
     #[test]

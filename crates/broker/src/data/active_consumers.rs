@@ -4,7 +4,7 @@ use crate::net::LastAck;
 use crate::observe::traces::{Spans, TracedMessages, Traces};
 use parking_lot::Mutex;
 use quorate_machine::{CommitSettle, ConsumerToken, Settlement, Verdict};
-use quorate_types::SubscriptionName;
+use quorate_types::QueueName;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -20,9 +20,9 @@ pub(crate) enum ConsumerKey {
 /// The part of a consumer that its settlements need.
 pub(crate) struct ActiveConsumer {
     pub(crate) keys: Vec<ConsumerKey>,
-    pub(crate) subscription: SubscriptionName,
+    pub(crate) queue: QueueName,
     /// See [`crate::AttachRequest::permission_name`].
-    pub(crate) permission_name: Option<SubscriptionName>,
+    pub(crate) permission_name: Option<QueueName>,
     pub(crate) last_ack: Arc<LastAck>,
     pub(crate) traced: Mutex<TracedMessages>,
 }
@@ -50,8 +50,7 @@ impl ActiveConsumers {
     }
 
     pub(crate) fn of_commit(&self, settle: &CommitSettle) -> Option<Arc<ActiveConsumer>> {
-        self.get(ConsumerKey::Token(settle.token))
-            .filter(|consumer| consumer.subscription == settle.subscription)
+        self.get(ConsumerKey::Token(settle.token)).filter(|consumer| consumer.queue == settle.queue)
     }
 }
 

@@ -5,8 +5,10 @@
 //! when it is read.
 
 use bytes::Bytes;
-use quorate_amqp::append_further_routing_keys;
+use prost::Message as _;
 use quorate_amqp::codec::Properties;
+use quorate_amqp::{append_further_routing_keys, properties_with_deaths};
+use quorate_machine::Death;
 use quorate_types::message::amqp_properties;
 use quorate_types::{Reason, Refusal, Subject};
 use quorate_wire::{self as wire, MessageView, v1};
@@ -16,8 +18,11 @@ use std::collections::BTreeSet;
 /// Maximum number of headers of a message. 1 MiB could otherwise hold half a million headers.
 pub const HEADERS_MAX: usize = 1_000;
 
-/// AMQP sends the properties in one frame of at most 128 KiB. The frame and the content header take 20 bytes of that.
-const PROPERTIES_BYTES_MAX: usize = (128 << 10) - 20;
+/// The largest frame that the AMQP server offers.
+const FRAME_BYTES_MAX: usize = 128 << 10;
+
+/// AMQP sends the properties in one frame. The frame and the content header take 20 bytes of that.
+const PROPERTIES_BYTES_MAX: usize = FRAME_BYTES_MAX - 20;
 
 /// Validates the properties that a gRPC client has sent. AMQP consumers would fail on malformed ones.
 ///
@@ -46,6 +51,15 @@ pub fn validate(encoded: &[u8]) -> Result<(), Refusal> {
 /// The property `user_id` of an encoded message. AMQP consumers rely on it to name the publisher.
 pub(crate) fn user_id(message: &[u8]) -> Option<&[u8]> {
     amqp_properties(message)?.user_id
+}
+
+/// Gives an encoded dead letter the properties that AMQP consumers receive, which include `x-death`.
+pub(crate) fn add_deaths(message: &mut Bytes, deaths: &[Death]) {
+    let Some(amqp_properties) = properties_with_deaths(message, deaths, FRAME_BYTES_MAX) else { return };
+
+    // The last occurrence of a field wins.
+    let replacement = v1::Message { amqp_properties, ..v1::Message::default() }.encode_to_vec();
+    *message = [&message[..], &replacement[..]].concat().into();
 }
 
 /// Appends the AMQP headers of an encoded message to its own headers, up to [`HEADERS_MAX`] in total.
@@ -92,7 +106,6 @@ pub(crate) fn subject_list<'a>(view: &MessageView<'a>) -> Cow<'a, str> {
 mod tests {
     use super::*;
     use bytes::BytesMut;
-    use prost::Message as _;
     use quorate_amqp::codec::{TableBuilder, Value};
 
     fn encode(properties: Properties<'_>) -> Bytes {

@@ -7,9 +7,9 @@ use quorate_amqp::topology::{
 };
 use quorate_machine::{
     Annotations, ConfigureMode, NamespaceConfig, NamespaceProperties, NamespaceSetting, PolicyKind,
-    QueueType, Shard, ShardOp, SubscriptionConfig, TopicConfig,
+    QueueConfig, QueueType, Shard, ShardOp, TopicConfig,
 };
-use quorate_types::{Refusal, SubscriptionName, TopicName};
+use quorate_types::{QueueName, Refusal, TopicName};
 
 use super::ranked_policies::RankedPolicies;
 
@@ -21,7 +21,7 @@ pub struct HostSettings {
     operator_policies: RankedPolicies,
 }
 
-/// The settings and annotations with which a topic or subscription is created.
+/// The settings and annotations with which a topic or queue is created.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewObject<C> {
     /// The declared settings, with the policies attached.
@@ -80,25 +80,25 @@ impl HostSettings {
     /// Applies the default type and the policies to an AMQP queue that is about to be created.
     pub fn new_queue(
         &self,
-        name: &SubscriptionName,
-        mut config: SubscriptionConfig,
+        name: &QueueName,
+        mut config: QueueConfig,
         annotations: Annotations,
-    ) -> NewObject<SubscriptionConfig> {
+    ) -> NewObject<QueueConfig> {
         if QueueDeclaration::takes_default_type(&config, &annotations) {
             config.queue_type = self.properties().default_queue_type.unwrap_or(config.queue_type);
         }
         config.kind = self.policy_of_queue(name, &config, &annotations).kind_of_new_queue(&config);
 
-        self.new_subscription(name, config, annotations)
+        self.apply_policies(name, config, annotations)
     }
 
-    /// Applies the policies to a subscription whose type and kind are decided.
-    pub(crate) fn new_subscription(
+    /// Applies the policies to a queue whose type and kind are decided.
+    pub(crate) fn apply_policies(
         &self,
-        name: &SubscriptionName,
-        config: SubscriptionConfig,
+        name: &QueueName,
+        config: QueueConfig,
         annotations: Annotations,
-    ) -> NewObject<SubscriptionConfig> {
+    ) -> NewObject<QueueConfig> {
         match self.policy_of_queue(name, &config, &annotations).change_queue(&config, &annotations) {
             Some(change) => NewObject {
                 config: config.with(&change.settings),
@@ -131,11 +131,9 @@ impl HostSettings {
                 NewObject { config: *config, annotations: *annotations } =
                     self.new_topic(topic, config.clone(), annotations.clone());
             }
-            ShardOp::CreateSubscription { subscription, config, annotations, .. }
-                if !is_declared(annotations) =>
-            {
+            ShardOp::CreateQueue { queue, config, annotations, .. } if !is_declared(annotations) => {
                 NewObject { config: **config, annotations: *annotations } =
-                    self.new_subscription(subscription, *config.clone(), annotations.clone());
+                    self.apply_policies(queue, *config.clone(), annotations.clone());
             }
             _ => {}
         }
@@ -144,15 +142,15 @@ impl HostSettings {
     /// The operation that applies the policies to an existing queue. `None` if the queue is up to date.
     pub(crate) fn configure_queue(
         &self,
-        name: &SubscriptionName,
-        declared: &SubscriptionConfig,
+        name: &QueueName,
+        declared: &QueueConfig,
         annotations: &Annotations,
     ) -> Option<ShardOp> {
         let PolicyChange { settings, annotations } =
             self.policy_of_queue(name, declared, annotations).change_queue(declared, annotations)?;
 
-        Some(ShardOp::ConfigureSubscription {
-            subscription: name.clone(),
+        Some(ShardOp::ConfigureQueue {
+            queue: name.clone(),
             settings,
             annotations,
             mode: ConfigureMode::AllowDeletion,
@@ -177,11 +175,11 @@ impl HostSettings {
         })
     }
 
-    /// A subscription without an AMQP type counts as a classic queue.
+    /// A queue without an AMQP type counts as a classic queue.
     fn policy_of_queue(
         &self,
-        name: &SubscriptionName,
-        config: &SubscriptionConfig,
+        name: &QueueName,
+        config: &QueueConfig,
         annotations: &Annotations,
     ) -> EffectivePolicy {
         match config.queue_type {

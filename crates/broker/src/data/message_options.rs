@@ -15,7 +15,7 @@ pub fn publish_options(view: &MessageView<'_>) -> MessageOptions {
     MessageOptions { message_id, tombstone, ..routing_options(view) }
 }
 
-/// Returns the options that apply whenever a message is routed to a subscription.
+/// Returns the options that apply whenever a message is routed to a queue.
 pub(crate) fn routing_options(view: &MessageView<'_>) -> MessageOptions {
     MessageOptions {
         key: KeyHash::of(view.key),

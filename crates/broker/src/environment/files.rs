@@ -1,7 +1,9 @@
 //! The limit on open files, and each port's share of it. Connections count as open files. If they used up the limit,
 //! the log could not open a file, and the node would stop.
 
+use rustix::io::Errno;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use std::fs;
 
 /// The client, peer and HTTP ports may each use one share of the limit, and the dashboard counts as part of the client
 /// port. The fourth share is for the log, the store and outgoing connections.
@@ -9,6 +11,33 @@ const SHARES: u64 = 4;
 
 /// macOS reports an unlimited maximum, but grants no more than this (`OPEN_MAX`).
 const MACOS_OPEN_MAX: u64 = 10_240;
+
+/// The directory that lists the open files of this process.
+const DESCRIPTORS: &str = if cfg!(target_os = "linux") { "/proc/self/fd" } else { "/dev/fd" };
+
+/// The number of files and sockets that a process has open, and its limit. Each is 0 if it is unknown.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct OpenFiles {
+    pub(crate) used: u64,
+    pub(crate) limit: u64,
+}
+
+pub(super) fn count_open_files() -> OpenFiles {
+    let limit = getrlimit(Resource::Nofile).current.unwrap_or(0);
+
+    // Since Linux 6.2, the size of the directory is the number of its entries. That saves listing them.
+    let size = fs::metadata(DESCRIPTORS).map_or(0, |metadata| metadata.len());
+    if cfg!(target_os = "linux") && size > 0 {
+        return OpenFiles { used: size, limit };
+    }
+
+    let used = match fs::read_dir(DESCRIPTORS) {
+        Ok(entries) => entries.count() as u64,
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::MFILE) => limit,
+        Err(_) => 0,
+    };
+    OpenFiles { used, limit }
+}
 
 /// Raises the soft limit on open files to the hard limit, because shells and some container runtimes start with 1,024.
 /// Returns the resulting limit.

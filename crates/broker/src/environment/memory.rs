@@ -26,6 +26,12 @@ pub(super) struct SystemMemory {
 }
 
 impl SystemMemory {
+    /// Also configures the allocator of the process.
+    pub(super) fn new() -> Self {
+        limit_unused_memory();
+        Self::default()
+    }
+
     fn limit_bytes(&self) -> u64 {
         let mut cached = self.limit.lock();
         if cached.is_none_or(|(read_at, _)| read_at.elapsed() >= LIMIT_REFRESH_INTERVAL)
@@ -58,6 +64,30 @@ fn trim() {
     // SAFETY: `malloc_trim` takes no pointer, and any thread may call it at any time.
     unsafe { libc::malloc_trim(0) };
 }
+
+/// Limits the freed memory that [`trim`] cannot reach: the end of each *arena*, the heap that some threads share. By default, glibc
+/// has eight arenas for each core, and each keeps up to 64 MiB once a large buffer was freed (`mallopt(3)`).
+#[cfg(target_env = "gnu")]
+#[expect(unsafe_code, reason = "mallopt is a function of the C library")]
+fn limit_unused_memory() {
+    /// Twice the size of a full log entry, so that the buffers of ordinary traffic are reused.
+    const HEAP_ALLOCATION_BYTES_MAX: i32 = 8 << 20;
+
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let settings = [
+        (libc::M_ARENA_MAX, i32::try_from(2 * cores).unwrap_or(i32::MAX)),
+        (libc::M_MMAP_THRESHOLD, HEAP_ALLOCATION_BYTES_MAX),
+        (libc::M_TRIM_THRESHOLD, 2 * HEAP_ALLOCATION_BYTES_MAX),
+    ];
+
+    for (parameter, value) in settings {
+        // SAFETY: `mallopt` takes no pointer, and locks the allocator while it changes the setting.
+        unsafe { libc::mallopt(parameter, value) };
+    }
+}
+
+#[cfg(not(target_env = "gnu"))]
+fn limit_unused_memory() {}
 
 /// Does nothing: other allocators release memory without being asked.
 #[cfg(not(target_env = "gnu"))]

@@ -5,6 +5,8 @@ mod files;
 mod memory;
 pub(crate) mod production;
 
+pub use files::OpenFiles;
+
 use crate::auth::TokenKeys;
 use quorate_storage::{Disk, OpenStore};
 use quorate_types::{Clock, Entropy, Memory};
@@ -38,4 +40,6 @@ pub struct Environment {
     pub entropy: Arc<dyn Entropy>,
     /// Reports the memory use and memory limit of this process.
     pub memory: Arc<dyn Memory>,
+    /// Counts the open files of this process.
+    pub open_files: fn() -> OpenFiles,
 }

@@ -95,7 +95,8 @@ impl Environment {
             collector: Arc::new(TcpNet),
             clock: Arc::new(SystemClock),
             entropy: Arc::new(SystemEntropy),
-            memory: Arc::new(SystemMemory::default()),
+            memory: Arc::new(SystemMemory::new()),
+            open_files: files::count_open_files,
         })
     }
 }

@@ -1,10 +1,10 @@
-//! Backfill: the leader finds the stored messages that match a subscription's bindings.
+//! Backfill: the leader finds the stored messages that match a queue's bindings.
 //!
-//! The state machine never reads stored messages. So if a subscription starts in the past and depends on their subjects, headers
-//! or options, the leader reads them and proposes which of them the subscription gets. Each scan covers a bounded range of one
-//! topic for one subscription. If the subscription has changed since, the state machine refuses the result and the leader scans again.
+//! The state machine never reads stored messages. So if a queue starts in the past and depends on their subjects, headers
+//! or options, the leader reads them and proposes which of them the queue gets. Each scan covers a bounded range of one
+//! topic for one queue. If the queue has changed since, the state machine refuses the result and the leader scans again.
 //!
-//! One *step* runs the scans of several subscriptions and proposes their results together, so that they share one log entry.
+//! One *step* runs the scans of several queues and proposes their results together, so that they share one log entry.
 //!
 //! The state machine limits each replay, but not their sum. So while the group is short of memory, the leader advances
 //! only the replays whose consumers have nothing to do.
@@ -15,12 +15,12 @@ use crate::data::delivery::{MessageReader, MessageSource, dead_letter_content};
 use crate::data::message_options::routing_options;
 use quorate_machine::{Match, Op, Provenance, Scan, ShardOp};
 use quorate_types::message::Headers;
-use quorate_types::{Reason, Refusal, Rope, SubscriptionId, TopicId, simulation};
+use quorate_types::{QueueId, Reason, Refusal, Rope, TopicId, simulation};
 use quorate_wire as wire;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Maximum number of messages per scan, so that other subscriptions do not wait long.
+/// Maximum number of messages per scan, so that other queues do not wait long.
 const SCAN_MESSAGES_MAX: u64 = 10_000;
 /// Maximum bytes per scan. A step starts no further scan once its scans have read this many bytes in total.
 const READ_BYTES_MAX: usize = 4 << 20;
@@ -30,10 +30,10 @@ const STEP_SCANS_MAX: usize = 64;
 /// The pause after a step that has postponed all its scans.
 const POSTPONE_TIME: Duration = Duration::from_millis(10);
 
-/// The topic and subscription of the last scan. The next step continues after them.
-type LastScan = Option<(TopicId, SubscriptionId)>;
+/// The topic and queue of the last scan. The next step continues after them.
+type LastScan = Option<(TopicId, QueueId)>;
 
-/// Scans for a group's subscriptions until the term ends.
+/// Scans for a group's queues until the term ends.
 pub(super) async fn run(term: &LeaderTerm) {
     let mut scan_pending = term.group.scan_pending();
     let (mut reader, mut last_scan) = (MessageReader::new(Arc::clone(&term.messages)).in_stored_form(), None);
@@ -51,7 +51,7 @@ async fn step(term: &LeaderTerm, reader: &mut MessageReader, last_scan: &mut Las
     let scans = term.group.read(|m| m.shard().map(|shard| shard.scans(*last_scan, STEP_SCANS_MAX)));
     let (mut proposals, mut bytes_read) = (Vec::new(), 0);
     for scan in scans.unwrap_or_default() {
-        *last_scan = Some((scan.topic, scan.subscription));
+        *last_scan = Some((scan.topic, scan.queue));
         if term.is_short_of_memory()
             && term.group.read(|m| m.shard().is_some_and(|shard| shard.can_postpone(&scan)))
         {
@@ -68,7 +68,7 @@ async fn step(term: &LeaderTerm, reader: &mut MessageReader, last_scan: &mut Las
     Ok(proposals)
 }
 
-/// Reads the next messages of a topic and selects the messages that match the subscription. Returns the operation
+/// Reads the next messages of a topic and selects the messages that match the queue. Returns the operation
 /// that lists them, and the size in bytes of all messages read.
 ///
 /// # Errors
@@ -78,7 +78,7 @@ async fn run_scan(
     reader: &mut MessageReader,
     scan: Scan,
 ) -> Result<(Op, usize), Refusal> {
-    let Scan { topic, subscription, version, from, to, selectors } = scan;
+    let Scan { topic, queue, version, from, to, selectors } = scan;
     let count = (to - from).min(SCAN_MESSAGES_MAX);
     let range = reader.read(topic, from, count, READ_BYTES_MAX).await?;
     let needs_headers = selectors.iter().any(|selector| selector.headers.is_some());
@@ -136,7 +136,7 @@ async fn run_scan(
         matches.pop();
     }
     let bytes = range.runs.iter().map(|run| run.bytes).sum();
-    Ok((Op::Shard(ShardOp::Backfill { topic, subscription, version, from, to: range.end, matches }), bytes))
+    Ok((Op::Shard(ShardOp::Backfill { topic, queue, version, from, to: range.end, matches }), bytes))
 }
 
 #[cfg(test)]
@@ -149,8 +149,7 @@ mod tests {
     use quorate_machine::{BlockSlice, Death, DeathReason, Provenance, block};
     use quorate_types::message::Header;
     use quorate_types::{
-        Filter, HeaderMatch, MatchRule, Millis, Selector, SubscriptionId, SubscriptionName, TopicId,
-        TopicName,
+        Filter, HeaderMatch, MatchRule, Millis, QueueId, QueueName, Selector, TopicId, TopicName,
     };
     use quorate_wire::v1;
 
@@ -197,8 +196,8 @@ mod tests {
 
     async fn scan_with(replica: Arc<Fake>, filters: &[&str], (from, to): (u64, u64)) -> Result<Op, Refusal> {
         let selectors = filters.iter().map(|filter| Filter::parse(filter).unwrap().into()).collect();
-        let (topic, subscription) = (TopicId::new(1), SubscriptionId::new(2));
-        let scan = Scan { topic, subscription, version: 3, from, to, selectors };
+        let (topic, queue) = (TopicId::new(1), QueueId::new(2));
+        let scan = Scan { topic, queue, version: 3, from, to, selectors };
         run_scan(&*replica, &mut MessageReader::new(replica.clone()).in_stored_form(), scan)
             .await
             .map(|(op, _)| op)
@@ -208,8 +207,8 @@ mod tests {
         let options = MessageOptions::default();
         let found = |(offset, count): &(u64, u64)| Match { offset: *offset, count: *count, options };
         let matches = matches.iter().map(found).collect();
-        let (topic, subscription) = (TopicId::new(1), SubscriptionId::new(2));
-        Op::Shard(ShardOp::Backfill { topic, subscription, version: 3, from, to, matches })
+        let (topic, queue) = (TopicId::new(1), QueueId::new(2));
+        Op::Shard(ShardOp::Backfill { topic, queue, version: 3, from, to, matches })
     }
 
     #[tokio::test]
@@ -223,7 +222,7 @@ mod tests {
 
     fn dead_letter(subject: Option<&str>) -> Provenance {
         let topic = TopicName::parse("orders").unwrap();
-        let packing = SubscriptionName::parse("packing").unwrap();
+        let packing = QueueName::parse("packing").unwrap();
         let mut death = Death::new(packing, DeathReason::Rejected, topic.clone(), topic.clone());
         death.next_address.subject = subject.map(|subject| subject.parse().unwrap());
 
@@ -264,8 +263,8 @@ mod tests {
             let headers = HeaderMatch::new(rule, pairs).ok();
             let selectors =
                 vec![Selector { filter: Filter::parse("#").unwrap(), headers, arguments: Box::default() }];
-            let (topic, subscription) = (TopicId::new(1), SubscriptionId::new(2));
-            let scan = Scan { topic, subscription, version: 3, from: 10, to: 15, selectors };
+            let (topic, queue) = (TopicId::new(1), QueueId::new(2));
+            let scan = Scan { topic, queue, version: 3, from: 10, to: 15, selectors };
             async move {
                 run_scan(&*replica, &mut MessageReader::new(replica.clone()).in_stored_form(), scan)
                     .await

@@ -1,7 +1,7 @@
 //! The parts shared by all background tasks in which a leader works on stored messages.
 //!
 //! The state machine never reads stored messages, so the leader reads them: to find the messages that match a new
-//! subscription, to copy the messages that compaction retains, and to merge small log entries. The leader proposes the
+//! queue, to copy the messages that compaction retains, and to merge small log entries. The leader proposes the
 //! result. The state machine accepts it only if the data that the leader read has not changed since.
 //!
 //! A *step* is one bounded round of reading and proposing.

@@ -2,7 +2,7 @@
 //!
 //! A dead letter keeps its subject, headers, key and priority. The state machine does not know them, so it marks the
 //! dead letter as pending, and the leader reads the message and proposes the move. One *step* reads the dead
-//! letters of several subscriptions, so that their moves share one log entry.
+//! letters of several queues, so that their moves share one log entry.
 
 use super::block_work::{LeaderTerm, Proposal, StepResult};
 use crate::data::amqp_properties::subject_list;
@@ -12,7 +12,7 @@ use crate::data::message_options::routing_options;
 use quorate_machine::{DeadLetterRun, Death, Op, PendingRun, Provenance, ShardOp};
 use quorate_machine::{MeasuredRun, PendingDeadLetters, Unmeasured};
 use quorate_types::message::payload_bytes;
-use quorate_types::{Millis, Reason, Refusal, Rope, SubscriptionId};
+use quorate_types::{Millis, QueueId, Reason, Refusal, Rope};
 use quorate_wire as wire;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,10 +23,10 @@ const STEP_MESSAGES_MAX: u64 = 10_000;
 /// A step ends when it has read this many bytes.
 const STEP_BYTES_MAX: usize = 4 << 20;
 
-/// The most subscriptions of one step.
-const STEP_SUBSCRIPTIONS_MAX: usize = 64;
+/// The most queues of one step.
+const STEP_QUEUES_MAX: usize = 64;
 
-/// The most messages of one step while memory is short. Each may be copied to many subscriptions.
+/// The most messages of one step while memory is short. Each may be copied to many queues.
 const SHORT_STEP_MESSAGES_MAX: u64 = 1_000;
 /// The pause after a step in which all dead letters had to wait for memory.
 const SHORT_STEP_PAUSE: Duration = Duration::from_millis(100);
@@ -35,8 +35,7 @@ const SHORT_STEP_PAUSE: Duration = Duration::from_millis(100);
 pub(super) async fn run(term: &LeaderTerm) {
     let mut is_pending = term.group.reads_pending();
     let reader = MessageReader::new(Arc::clone(&term.messages)).in_stored_form();
-    let mut mover =
-        Mover { reader, last_subscription: None, last_measured: None, messages_left: 0, bytes_left: 0 };
+    let mut mover = Mover { reader, last_queue: None, last_measured: None, messages_left: 0, bytes_left: 0 };
 
     while is_pending.wait_for(|is_pending| *is_pending).await.is_ok() && !term.has_ended() {
         let has_proposed = term.run_step(mover.step(term)).await;
@@ -53,9 +52,9 @@ pub(super) async fn run(term: &LeaderTerm) {
 
 struct Mover {
     reader: MessageReader,
-    /// The next step continues after this subscription.
-    last_subscription: Option<SubscriptionId>,
-    last_measured: Option<SubscriptionId>,
+    /// The next step continues after this queue.
+    last_queue: Option<QueueId>,
+    last_measured: Option<QueueId>,
     /// How much the current step may still read.
     messages_left: u64,
     bytes_left: usize,
@@ -70,33 +69,31 @@ impl Mover {
 
         let mut proposals = Vec::new();
         let mut failure = None;
-        let mut first_subscription = None;
+        let mut first_queue = None;
 
-        for _ in 0..STEP_SUBSCRIPTIONS_MAX {
+        for _ in 0..STEP_QUEUES_MAX {
             if self.messages_left == 0 || self.bytes_left == 0 {
                 break;
             }
 
-            let pending = term
-                .group
-                .read(|m| m.shard()?.pending_dead_letters(self.last_subscription, self.messages_left));
-            let Some(pending) = pending.filter(|pending| Some(pending.subscription) != first_subscription)
-            else {
+            let pending =
+                term.group.read(|m| m.shard()?.pending_dead_letters(self.last_queue, self.messages_left));
+            let Some(pending) = pending.filter(|pending| Some(pending.queue) != first_queue) else {
                 break;
             };
-            first_subscription.get_or_insert(pending.subscription);
-            self.last_subscription = Some(pending.subscription);
+            first_queue.get_or_insert(pending.queue);
+            self.last_queue = Some(pending.queue);
 
             // In a loop of such moves, one message can fill any memory.
             if !may_multiply
-                && term.group.read(|m| {
-                    m.shard().is_some_and(|shard| shard.may_multiply_dead_letters(pending.subscription))
-                })
+                && term
+                    .group
+                    .read(|m| m.shard().is_some_and(|shard| shard.may_multiply_dead_letters(pending.queue)))
             {
                 continue;
             }
 
-            // An unreadable message must not hold up the other subscriptions.
+            // An unreadable message must not hold up the other queues.
             match self.read_moves(&pending).await {
                 Ok(op) => proposals.push(op),
                 Err(refusal) => failure = Some(refusal),
@@ -158,11 +155,11 @@ impl Mover {
                 }
             }
         }
-        Ok(ShardOp::MoveDeadLetters { subscription: pending.subscription, runs })
+        Ok(ShardOp::MoveDeadLetters { queue: pending.queue, runs })
     }
 
     async fn measure(&mut self, unmeasured: Unmeasured) -> Result<ShardOp, Refusal> {
-        self.last_measured = Some(unmeasured.subscription);
+        self.last_measured = Some(unmeasured.queue);
         self.bytes_left = STEP_BYTES_MAX;
         let mut runs = Vec::new();
 
@@ -178,7 +175,7 @@ impl Mover {
                 }
             }
         }
-        Ok(ShardOp::Measure { subscription: unmeasured.subscription, runs })
+        Ok(ShardOp::Measure { queue: unmeasured.queue, runs })
     }
 
     /// Reads as many of the first messages as the step has room for.

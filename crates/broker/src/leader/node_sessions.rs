@@ -41,7 +41,7 @@ pub(super) async fn run(term: &LeaderTerm, schedule: TickSchedule) {
     loop {
         let sessions = group.read(Machine::node_sessions);
         watch.has_clients = group.read(|machine| {
-            machine.shard().is_some_and(|shard| shard.has_consumers() || shard.has_owned_subscriptions())
+            machine.shard().is_some_and(|shard| shard.has_consumers() || shard.has_owned_queues())
         });
         watch.first_seen.retain(|id, _| sessions.iter().any(|open| open.session == *id));
         let mut check_at = next_maintenance(group, schedule);

@@ -7,13 +7,13 @@ use super::block_work::LeaderTerm;
 use crate::data::host_settings::HostSettings;
 use futures::future::join_all;
 use quorate_machine::{Annotations, Shard, ShardOp};
-use quorate_machine::{SubscriptionConfig, TopicConfig};
-use quorate_types::{Reason, SubscriptionId, SubscriptionName, TopicId, TopicName};
+use quorate_machine::{QueueConfig, TopicConfig};
+use quorate_types::{QueueId, QueueName, Reason, TopicId, TopicName};
 use std::time::Duration;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// The most topics, and the most subscriptions, that are read at a time. Their changes share few log entries.
+/// The most topics, and the most queues, that are read at a time. Their changes share few log entries.
 const STEP_OBJECTS_MAX: usize = 256;
 
 /// The shortest time between two looks for work, so that a busy shard does not wake this task for each entry.
@@ -49,7 +49,7 @@ pub(super) async fn run(term: &LeaderTerm) {
 struct Visit {
     settings: HostSettings,
     last_topic: TopicId,
-    last_subscription: SubscriptionId,
+    last_queue: QueueId,
     /// When to begin again, because a change has failed.
     restart_at: Option<Instant>,
 }
@@ -57,7 +57,7 @@ struct Visit {
 /// A copy of what the policies of an object depend on. Patterns are not matched while the state machine is locked.
 enum Object {
     Topic(TopicName, Box<TopicConfig>, Annotations),
-    Queue(SubscriptionName, Box<SubscriptionConfig>, Annotations),
+    Queue(QueueName, Box<QueueConfig>, Annotations),
 }
 
 impl Visit {
@@ -78,7 +78,7 @@ impl Visit {
 
         for refusal in join_all(proposals).await.into_iter().filter_map(Result::err) {
             let delay = match refusal.reason {
-                Reason::TopicNotFound | Reason::SubscriptionNotFound => continue,
+                Reason::TopicNotFound | Reason::QueueNotFound => continue,
                 _ if refusal.is_retryable() => CHECK_INTERVAL,
                 _ => {
                     tracing::warn!(group = %term.group.id(), %refusal, "cannot apply a policy");
@@ -108,12 +108,11 @@ impl Visit {
                 Object::Topic(name.clone(), config.clone().into(), annotations.clone())
             }));
         }
-        for (id, name) in shard.subscriptions_after(self.last_subscription).take(STEP_OBJECTS_MAX) {
-            self.last_subscription = id;
+        for (id, name) in shard.queues_after(self.last_queue).take(STEP_OBJECTS_MAX) {
+            self.last_queue = id;
 
-            let queue = shard
-                .declared_subscription_config(name.as_str())
-                .zip(shard.subscription_annotations(name.as_str()));
+            let queue =
+                shard.declared_queue_config(name.as_str()).zip(shard.queue_annotations(name.as_str()));
             objects.extend(queue.map(|(config, annotations)| {
                 Object::Queue(name.clone(), config.clone().into(), annotations.clone())
             }));

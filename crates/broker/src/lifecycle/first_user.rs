@@ -1,52 +1,39 @@
-//! Creates `admin`, the first user of a cluster. Only an administrator can create users, so the node creates the first
-//! one itself. Runs at startup if authentication is enabled.
+//! Creates the first user of a cluster. Only an administrator can create users, so the node creates the first one itself.
 
-use crate::auth::{AccessControl, AccessView, Passwords};
+use crate::admin::access::AccessService;
+use crate::admin::definitions::fields::Fields;
+use crate::admin::definitions::users::add_permissions;
+use crate::admin::read_system;
+use crate::admin::topology::namespaces::create_and_open_namespace;
+use crate::auth::{AccessControl, AccessView, tags};
 use crate::cluster::state::ClusterState;
-use crate::data::gateway::Gateway;
-use quorate_machine::{AccessChange, Op, SystemOp, UserRecord};
-use quorate_types::{GroupId, Reason, Refusal, RoleName, UserName};
-use std::path::{Path, PathBuf};
-use std::time::Duration;
-use tokio::time::sleep;
+use crate::config::auth::{AuthConfig, DefaultUser};
+use quorate_amqp::topology::namespace_of;
+use quorate_machine::{AccessChange, System, UserChange, UserRecord};
+use quorate_types::{NamespaceName, Reason, Refusal, RoleName, UserName};
+use quorate_wire::v1;
+use serde_json::json;
+use std::path::Path;
 
-/// The pause between attempts. An attempt can fail because the cluster has no leader yet or still has older nodes.
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Creates the user `admin` with the password from `file`, unless the cluster already has users. Every node that has a
-/// `file` tries, and only one succeeds. A node without a `file` only logs a warning.
-pub(super) async fn create_first_user(
-    gateway: Gateway,
-    state: ClusterState,
-    file: Option<PathBuf>,
-    passwords: Passwords,
-) {
-    let mut last_logged = None;
-    while !gateway.stopping().is_cancelled() {
-        if gateway.caught_up_replica(GroupId::SYSTEM, gateway.deadline()).await.is_ok() {
-            if state.read(|system| system.has_users()) == Some(true) {
-                return;
-            }
-            let Some(file) = &file else {
-                tracing::warn!(
-                    "the cluster has no users and auth.admin_password_file is not set: only tokens with the admin role are accepted"
-                );
-                return;
-            };
-            match create_admin(&gateway, file, &passwords).await {
-                Ok(()) => {
-                    return tracing::info!(target: "audit", user = UserName::ADMIN, "the first user was created");
-                }
-                Err(refusal) if refusal.reason == Reason::UserExists => return,
-                Err(refusal) if last_logged.as_ref() != Some(&refusal) => {
-                    tracing::warn!(%refusal, "cannot create the first user yet: retrying");
-                    last_logged = Some(refusal);
-                }
-                Err(_) => {}
-            }
-        }
-        sleep(RETRY_INTERVAL).await;
+/// Creates the user that `config` describes, if any, unless the cluster already has users. If several nodes try, only one succeeds.
+pub(super) async fn create_first_user(service: &AccessService, config: &AuthConfig) -> Result<(), Refusal> {
+    if read_system(&service.gateway, System::has_users).await? {
+        return Ok(());
     }
+
+    let user = match (&config.admin_password_file, &config.default_user) {
+        (Some(file), _) if config.enabled => admin(service, file).await?,
+        (_, Some(user)) => prepare_default_user(service, user).await?,
+        (_, None) => return Ok(()),
+    };
+    let name = user.name.clone();
+
+    match service.change(AccessChange::CreateUser { user, only_if_first: true }).await {
+        Ok(()) => tracing::info!(target: "audit", user = name.as_str(), "the first user was created"),
+        Err(refusal) if refusal.reason == Reason::UserExists => {}
+        Err(refusal) => return Err(refusal),
+    }
+    Ok(())
 }
 
 /// Copies the users and roles to `access` until the node stops.
@@ -63,14 +50,37 @@ pub(super) async fn follow_users(state: ClusterState, access: AccessControl, nee
         .await;
 }
 
-async fn create_admin(gateway: &Gateway, file: &Path, passwords: &Passwords) -> Result<(), Refusal> {
+async fn admin(service: &AccessService, file: &Path) -> Result<UserRecord, Refusal> {
     let unreadable = |error| Refusal::invalid(format!("cannot read {}: {error}", file.display()));
     let text = tokio::fs::read_to_string(file).await.map_err(unreadable)?;
-    let password = passwords.hash_new_password(text.trim_end_matches(['\r', '\n'])).await?;
+    let password = service.passwords.hash_new_password(text.trim_end_matches(['\r', '\n'])).await?;
+
     let name = UserName::parse(UserName::ADMIN).map_err(Refusal::invalid)?;
     let role = RoleName::parse(RoleName::ADMIN).map_err(Refusal::invalid)?;
-    let user = UserRecord::new(name, Some(password), vec![role]);
 
-    let op = Op::System(SystemOp::Access(AccessChange::CreateUser { user, only_if_first: true }));
-    gateway.call(GroupId::SYSTEM, op, gateway.deadline()).await.map(drop)
+    Ok(UserRecord::new(name, Some(password), vec![role]))
+}
+
+/// Creates the user's virtual host, and returns the user to create. The host comes first, because a start that finds a user creates nothing.
+async fn prepare_default_user(service: &AccessService, user: &DefaultUser) -> Result<UserRecord, Refusal> {
+    let name = UserName::parse(&user.name).map_err(Refusal::invalid)?;
+    let namespace = NamespaceName::parse(namespace_of(&user.virtual_host)).map_err(Refusal::invalid)?;
+    let password = service.passwords.hash_imported_password(&user.password, None).await?;
+
+    match service.gateway.namespace(namespace.as_str()).await {
+        Err(refusal) if refusal.reason == Reason::NamespaceNotFound => {
+            let request = v1::CreateNamespaceRequest { namespace: namespace.to_string(), shards: 1 };
+            create_and_open_namespace(&service.gateway, &request).await?;
+        }
+        existing => drop(existing?),
+    }
+
+    let mut change = UserChange { tags: Some(vec![tags::ADMINISTRATOR.to_owned()]), ..UserChange::default() };
+    add_permissions(
+        &mut change,
+        &namespace,
+        Fields(&json!({ "configure": ".*", "write": ".*", "read": ".*" })),
+    )?;
+
+    Ok(UserRecord::new(name, Some(password), Vec::new()).with(&change))
 }

@@ -7,6 +7,7 @@ mod health_check;
 mod heartbeat;
 mod peer_checks;
 mod ports;
+mod provisioning;
 mod registration;
 mod replicas;
 mod startup;

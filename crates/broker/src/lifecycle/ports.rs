@@ -44,6 +44,7 @@ pub(super) async fn bind(
             .map(|tls| server.tls(tls));
 
         let port = binder.bind(wanted.name, wanted.address, wanted.protocol, tls, &client_table).await?;
+        let port = Port { proxies: config.proxy_protocol_from.clone(), ..port };
         clients.push((port, Arc::clone(server)));
     }
 
@@ -88,7 +89,7 @@ impl Binder<'_> {
         })?;
 
         self.bound.push(BoundPort { name, protocol, is_tls: tls.is_some(), address: listener.address });
-        Ok(Port { listener, protocol, tls, connection_table: Arc::clone(table) })
+        Ok(Port { listener, protocol, tls, proxies: Vec::new(), connection_table: Arc::clone(table) })
     }
 }
 

@@ -3,11 +3,12 @@
 
 use super::data_directory::{self, join_recovered, persist_node_list};
 use super::failure::{Failure, FailureSignal};
-use super::first_user::{create_first_user, follow_users};
+use super::first_user::follow_users;
 use super::health_check::HealthCheck;
 use super::heartbeat::Heartbeats;
 use super::peer_checks::PeerChecks;
 use super::ports::{Listeners, address_of, bind};
+use super::provisioning::Provisioning;
 use super::registration::Registration;
 use super::replicas::Replicas;
 use super::store_cleanup::clean_up_stores;
@@ -16,6 +17,7 @@ use crate::admin::access::AccessService;
 use crate::admin::cluster::ClusterService;
 use crate::admin::cluster::connections::LocalConnections;
 use crate::admin::node_status::NodeStatus;
+use crate::admin::rabbitmq_reporter::RabbitMqReporter;
 use crate::api::{Broker, Proxy, Services};
 use crate::auth::{AccessControl, Passwords};
 use crate::cluster::drain_wait::DrainWait;
@@ -39,6 +41,7 @@ use crate::peers::port::{self as peer_port, DeferredRaft, Protocols};
 use crate::peers::{PeersService, Serving};
 use crate::web::monitoring::{self, Endpoints};
 use futures::FutureExt;
+use parking_lot::Mutex;
 use quorate_consensus::{Registry, StartError as GroupStartError, spawn_supervised};
 use quorate_machine::NodeRecord;
 use quorate_storage::Storage;
@@ -73,7 +76,13 @@ pub(super) async fn start(
     let tls = tls.into_iter().filter_map(|(port, tls)| Some((port, tls.clone()?))).collect();
     let failure = FailureSignal::default();
     let startup = Startup {
-        pages: Endpoints { metrics, tls, status: Arc::default(), is_restart: identity.cluster.is_some() },
+        pages: Endpoints {
+            metrics,
+            tls,
+            status: Arc::default(),
+            rabbitmq: Arc::new(RabbitMqReporter::new(&config)),
+            is_restart: identity.cluster.is_some(),
+        },
         peers,
         raft: DeferredRaft::default(),
         client_connections: Arc::clone(&listeners.client_table),
@@ -310,6 +319,8 @@ impl Startup {
             tls: self.environment.client_tls.iter().chain(&self.environment.peer_tls).cloned().collect(),
             dashboard_url: self.broker.dashboard_url().unwrap_or_default(),
             access: self.broker.access_control().cloned(),
+            open_files: self.environment.open_files,
+            provisioning: Mutex::new(Provisioning::initial_status(&self.config)),
         });
         let inboxes = Inboxes::new(self.pages.metrics.clone());
         self.peers.serve(Serving { inboxes: inboxes.clone(), status: Arc::clone(&status) });
@@ -323,8 +334,41 @@ impl Startup {
         let services = Services { gateway: gateway.clone(), inboxes, access, cluster, proxy };
 
         // Both are set only here, once.
-        drop(self.pages.status.set(status));
+        drop(self.pages.status.set(Arc::clone(&status)));
         drop(self.broker.0.services.set(Arc::new(services)));
+
+        self.provision(status);
+    }
+
+    /// Starts the tasks that create the first user, import the definitions and let users log in.
+    fn provision(&self, status: Arc<NodeStatus>) {
+        if status.provisioning.lock().is_none() {
+            return;
+        }
+
+        let state = status.state.clone();
+        let is_restart = self.pages.is_restart;
+        let provisioning = Provisioning {
+            service: AccessService { gateway: status.gateway.clone(), passwords: self.passwords() },
+            status,
+            config: self.config.clone(),
+            is_restart,
+            failure: self.failure.clone(),
+        };
+        let provisioned =
+            self.stop.clone().run_until_cancelled_owned(provisioning.run()).map(drop).boxed().shared();
+        spawn_supervised("provisioning", provisioned.clone());
+
+        let Some(access) = self.broker.access_control().cloned() else { return };
+        let needs_first_user = self.config.auth.needs_first_user();
+        spawn_supervised("users and roles", async move {
+            // An application must find its queues when it can log in. After a restart they exist, and an operator may need to log
+            // in while the cluster has no majority.
+            if !is_restart {
+                provisioned.await;
+            }
+            follow_users(state, access, needs_first_user).await;
+        });
     }
 
     fn passwords(&self) -> Passwords {
@@ -336,16 +380,6 @@ impl Startup {
     fn spawn_tasks(&self, plane: DataPlane) {
         let DataPlane { gateway, registry, state } = plane;
         if let Some(access) = self.broker.access_control().cloned() {
-            let file = self.config.auth.admin_password_file.clone();
-            spawn_supervised(
-                "first user",
-                create_first_user(gateway.clone(), state.clone(), file, access.passwords()),
-            );
-            spawn_supervised(
-                "users and roles",
-                follow_users(state.clone(), access.clone(), self.config.auth.needs_first_user()),
-            );
-
             let follow_keys = self.stop.clone().run_until_cancelled_owned(access.follow_token_keys());
             spawn_supervised("token keys", follow_keys.map(drop));
         }

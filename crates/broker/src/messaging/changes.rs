@@ -1,4 +1,4 @@
-//! Changes the topics, subscriptions and bindings of a shard for a client.
+//! Changes the topics, queues and bindings of a shard for a client.
 
 use super::ShardClient;
 use crate::auth::hide_in_refusal;
@@ -50,13 +50,13 @@ fn audited_act(op: &ShardOp) -> Option<(&'static str, &str)> {
         ShardOp::DeleteTopic { topic, .. } => ("delete_topic", topic.as_str()),
         ShardOp::BindTopic { from, .. } => ("bind_topic", from.as_str()),
         ShardOp::UnbindTopic { from, .. } => ("unbind_topic", from.as_str()),
-        ShardOp::CreateSubscription { config, .. } if config.lifetime.owner.is_some() => return None,
-        ShardOp::CreateSubscription { subscription, .. } => ("create_subscription", subscription.as_str()),
-        ShardOp::DeleteSubscription { conditions, .. } if conditions.owner.is_some() => return None,
-        ShardOp::DeleteSubscription { subscription, .. } => ("delete_subscription", subscription.as_str()),
-        ShardOp::Purge { subscription, .. } => ("purge_subscription", subscription.as_str()),
-        ShardOp::Bind { subscription, .. } => ("bind", subscription.as_str()),
-        ShardOp::Unbind { subscription, .. } => ("unbind", subscription.as_str()),
+        ShardOp::CreateQueue { config, .. } if config.lifetime.owner.is_some() => return None,
+        ShardOp::CreateQueue { queue, .. } => ("create_queue", queue.as_str()),
+        ShardOp::DeleteQueue { conditions, .. } if conditions.owner.is_some() => return None,
+        ShardOp::DeleteQueue { queue, .. } => ("delete_queue", queue.as_str()),
+        ShardOp::Purge { queue, .. } => ("purge_queue", queue.as_str()),
+        ShardOp::Bind { queue, .. } => ("bind", queue.as_str()),
+        ShardOp::Unbind { queue, .. } => ("unbind", queue.as_str()),
         _ => return None,
     })
 }

@@ -7,7 +7,7 @@ use super::ShardClient;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use quorate_machine::{NodeSession, Shard};
-use quorate_types::{SessionId, SubscriptionName, TopicName};
+use quorate_types::{QueueName, SessionId, TopicName};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -24,11 +24,11 @@ const BINDINGS_MAX: usize = 256;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Holders<'a> {
     /// The connection to which a queue is exclusive.
-    Owner(&'a SubscriptionName),
+    Owner(&'a QueueName),
     /// The consumers of a queue.
-    Consumers(&'a SubscriptionName),
+    Consumers(&'a QueueName),
     /// The clients whose end deletes a queue: its owner, or the consumers of a queue that is deleted when unused.
-    OfQueue(&'a SubscriptionName),
+    OfQueue(&'a QueueName),
     /// The clients whose end deletes a topic, because it deletes all queues that the topic is bound to.
     OfTopic(&'a TopicName),
 }
@@ -110,7 +110,7 @@ impl ShardClient {
 
         match holders {
             Holders::Owner(queue) => {
-                let owner = shard.subscription_state(queue.as_str())?.config.lifetime.owner?;
+                let owner = shard.queue_state(queue.as_str())?.config.lifetime.owner?;
                 if Some(owner) != self.owner() {
                     sessions.insert(owner.session, Some(owner.connection));
                 }
@@ -119,14 +119,14 @@ impl ShardClient {
                 sessions.extend(shard.sessions_of_consumers(queue.as_str()).into_iter().map(|id| (id, None)));
             }
             Holders::OfQueue(queue) => {
-                let lifetime = shard.subscription_state(queue.as_str())?.config.lifetime;
+                let lifetime = shard.queue_state(queue.as_str())?.config.lifetime;
                 let ends_with_consumers = lifetime.delete_when_unused && lifetime.owner.is_none();
                 let holders =
                     if ends_with_consumers { Holders::Consumers(queue) } else { Holders::Owner(queue) };
                 sessions = self.sessions_of(shard, holders)?;
             }
             Holders::OfTopic(topic) => {
-                for queue in shard.subscriptions_that_keep(topic.as_str(), BINDINGS_MAX) {
+                for queue in shard.queues_that_keep(topic.as_str(), BINDINGS_MAX) {
                     sessions.extend(self.sessions_of(shard, Holders::OfQueue(queue))?);
                 }
             }

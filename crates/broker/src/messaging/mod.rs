@@ -6,6 +6,7 @@
 
 mod changes;
 mod consumer;
+mod default_topic;
 mod holders;
 mod namespace;
 mod options;

@@ -5,7 +5,7 @@ use crate::data::delivery::MessageForm;
 /// How a protocol uses a [`crate::ShardClient`]. All other rules are the same for every protocol.
 #[derive(Clone, Copy, Debug)]
 pub struct OpenOptions {
-    /// Whether the protocol can ask its client to send a request again. The broker then answers a full queue or a shortage
+    /// Whether the protocol can ask its client to send a request again. The broker then answers an overload or a shortage
     /// with a retryable refusal.
     ///
     /// Otherwise an operation waits for room, and is applied in the node's current session or not at all. The protocol must

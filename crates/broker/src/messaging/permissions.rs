@@ -7,11 +7,11 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_machine::ConsumerToken;
 use quorate_machine::{CommitSettle, Publishes};
-use quorate_types::{Permission, Reason, Refusal, SubscriptionName};
+use quorate_types::{Permission, QueueName, Reason, Refusal};
 use ring::digest::{SHA256, digest};
 
 impl ShardClient {
-    /// Checks a requirement for the action `act` on the topic or subscription `name`.
+    /// Checks a requirement for the action `act` on the topic or queue `name`.
     ///
     /// # Errors
     /// Like all checks: `PERMISSION_DENIED`, or `UNAUTHENTICATED` if the credentials are no longer valid.
@@ -34,9 +34,9 @@ impl ShardClient {
         self.check_cached(Permission::Publish, topic)
     }
 
-    /// Checks that the client may consume from a subscription. [`Self::attach`] does this too.
-    pub fn check_consume(&self, subscription: &SubscriptionName) -> Result<(), Refusal> {
-        self.check_cached(Permission::Consume, subscription.as_str())
+    /// Checks that the client may consume from a queue. [`Self::attach`] does this too.
+    pub fn check_consume(&self, queue: &QueueName) -> Result<(), Refusal> {
+        self.check_cached(Permission::Consume, queue.as_str())
     }
 
     /// Whether the client's messages may name another user as their publisher. While authentication is off, every client is
@@ -83,7 +83,7 @@ impl ShardClient {
         std::array::from_fn(|index| hash.as_ref()[index])
     }
 
-    /// Checks the topics and subscriptions of a publish or commit.
+    /// Checks the topics and queues of a publish or commit.
     pub(super) fn check_operation(
         &self,
         publishes: &Publishes,
@@ -95,9 +95,8 @@ impl ShardClient {
 
         for settle in settles {
             let consumer = self.local_group.consumers.of_commit(settle);
-            let name = consumer
-                .as_ref()
-                .map_or(Some(&settle.subscription), |consumer| consumer.permission_name.as_ref());
+            let name =
+                consumer.as_ref().map_or(Some(&settle.queue), |consumer| consumer.permission_name.as_ref());
             name.map_or(Ok(()), |name| self.check_consume(name))?;
         }
 

@@ -84,7 +84,8 @@ impl ShardClient {
     ) -> PendingPublish {
         let mut spans = Spans::default();
         let mut demand = Demand::OF_REFUSED_REQUEST;
-        let permitted = request.and_then(|mut request| {
+        let mut lacks_default_topic = false;
+        let mut permitted = request.and_then(|mut request| {
             if let ShardOp::Commit(commit) = &mut request.op {
                 commit.settles.iter_mut().for_each(|settle| settle.token = self.token_of_user(settle.token));
             }
@@ -95,13 +96,19 @@ impl ShardClient {
             spans.set_str("quorate.namespace", self.namespace.as_str());
 
             self.check_operation(publishes, settles)?;
+            lacks_default_topic = self.lacks_default_topic(publishes);
             demand = Demand {
                 messages: publishes.messages(),
                 bytes: publishes.fragment_bytes(),
                 is_settling: !settles.is_empty(),
             };
+            self.client.admission.details().record_published(&self.namespace, publishes, demand.messages);
             Ok(request)
         });
+
+        if lacks_default_topic && let Err(refusal) = Box::pin(self.create_default_topic()).await {
+            permitted = Err(refusal);
+        }
 
         let mut retry_after = None;
         let submission = match permitted {

@@ -159,11 +159,6 @@ impl ShardClient {
         self.gateway.pressure().batch_messages_max(self.location.group)
     }
 
-    /// About the most steps that routing one message can take in any topic of the shard.
-    pub fn routing_steps_max(&self) -> u64 {
-        self.gateway.pressure().footprint_of(self.location.group).routing_steps
-    }
-
     /// [`Shard::bindings_added`] of the local replica. It takes no lock.
     pub fn bindings_added(&self) -> u64 {
         self.local_group.group.bindings_added()

@@ -127,6 +127,10 @@ impl ConnectionTable {
         Self::new(PortLimits { bytes_max, ..PortLimits::new(sockets_max) }, Connections::default())
     }
 
+    pub(crate) fn established_max(&self) -> usize {
+        self.limits.established_max
+    }
+
     /// Waits while [`Self::admit`] would evict a client that has had no time to log in. New clients then stay in the accept queue.
     pub(super) async fn wait_for_logins(&self) {
         while self.is_full_of_new_clients() {
@@ -147,6 +151,12 @@ impl ConnectionTable {
     /// Registers a new connection as anonymous. At the limit, this evicts the oldest anonymous connection of the source
     /// that has the most.
     pub(crate) fn admit(self: &Arc<Self>, source: IpAddr, origin: Origin) -> Arc<Admission> {
+        self.metrics.accepted.inc();
+        self.readmit(source, origin)
+    }
+
+    /// Like [`Self::admit`], for a connection that was already counted under the address of its proxy.
+    pub(super) fn readmit(self: &Arc<Self>, source: IpAddr, origin: Origin) -> Arc<Admission> {
         let source = source.to_string();
         let mut table = self.table.lock();
         if table.anonymous.by_id.len() >= self.limits.anonymous_max
@@ -165,7 +175,6 @@ impl ConnectionTable {
             user_share: OnceLock::new(),
         });
         table.anonymous.insert(&source, &slot);
-        self.metrics.accepted.inc();
         self.metrics.open.inc();
         Arc::new(Admission {
             port: Arc::clone(self),
@@ -187,9 +196,16 @@ impl ConnectionTable {
     }
 
     /// Closes an established connection for an operator. Returns whether the connection was open.
-    pub(crate) fn close(&self, number: u64) -> bool {
-        let established = &mut self.table.lock().established;
-        established.remove(number).inspect(|slot| slot.evicted.cancel()).is_some()
+    pub(crate) fn close(&self, number: u64, reason: String) -> bool {
+        let Some(slot) = self.table.lock().established.remove(number) else { return false };
+
+        // Only AMQP can tell its client the reason.
+        if slot.details.amqp().is_some() {
+            slot.details.request_close(reason);
+        } else {
+            slot.evicted.cancel();
+        }
+        true
     }
 
     fn evict(&self, owners: &mut Owners, id: u64) {

@@ -125,9 +125,9 @@ async fn closing_a_connection_is_not_an_eviction() {
     let metrics = Connections::default();
     let port = port(metrics.clone());
     let all = [log_in(&port, "ann"), log_in(&port, "ann"), admit(&port, 2)];
-    assert!(port.close(all[0].details().number));
-    assert!(!port.close(all[0].details().number), "the connection is already closed");
-    assert!(!port.close(all[2].details().number), "the connection is anonymous");
+    assert!(port.close(all[0].details().number, String::new()));
+    assert!(!port.close(all[0].details().number, String::new()), "the connection is already closed");
+    assert!(!port.close(all[2].details().number, String::new()), "the connection is anonymous");
     assert_eq!(all.iter().map(is_evicted).collect::<Vec<_>>(), [true, false, false]);
     drop(all);
     assert_eq!((metrics.open.get(), metrics.evicted.get()), (0, 0));

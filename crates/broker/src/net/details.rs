@@ -1,19 +1,25 @@
 //! The details shown in the list of connections: where each connection comes from, its user and its consumers.
 
+use super::meter::Meter;
 use crate::config::ports::Protocol;
 use parking_lot::Mutex;
-use quorate_types::{ConsumerId, GroupId, NamespaceName, SubscriptionName};
+use quorate_amqp::ChannelTraffic;
+use quorate_machine::Publishes;
+use quorate_types::{ConsumerId, GroupId, NamespaceName, QueueName, subjects};
 use quorate_wire::sanitize_client_name;
-use quorate_wire::v1::AmqpChannel;
+use quorate_wire::v1::{AmqpChannel, MessageCount, PublishAddress};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::sync::SetOnce;
 use tokio::time::Instant;
 
 /// Where a connection comes from, and how.
 #[derive(Clone, Copy, Debug)]
 pub struct Origin {
-    /// The other end of the socket.
+    /// The other end of the socket, or the client that a proxy has named.
     pub remote: SocketAddr,
     pub(crate) protocol: Protocol,
     pub(crate) tls: bool,
@@ -32,6 +38,17 @@ pub struct ConnectionDetails {
     amqp: OnceLock<AmqpDetails>,
     /// By the number in their ID, which is unique on this node.
     consumers: Mutex<BTreeMap<u64, Arc<ConsumerDetails>>>,
+    /// `None` until the first publish.
+    publishing: Mutex<Option<Box<Publishing>>>,
+    /// Set when an operator closes an AMQP connection.
+    close_reason: SetOnce<String>,
+}
+
+#[derive(Default)]
+struct Publishing {
+    meter: Meter,
+    /// Renewed once per second, so that other publishes allocate nothing.
+    last_address: PublishAddress,
 }
 
 impl ConnectionDetails {
@@ -44,6 +61,8 @@ impl ConnectionDetails {
             client_name: OnceLock::new(),
             amqp: OnceLock::new(),
             consumers: Mutex::default(),
+            publishing: Mutex::default(),
+            close_reason: SetOnce::new(),
         }
     }
 
@@ -74,6 +93,7 @@ impl ConnectionDetails {
         self.amqp.get_or_init(|| AmqpDetails {
             virtual_host: virtual_host.to_owned(),
             relayed_for,
+            is_blocked: AtomicBool::new(false),
             channels: Mutex::default(),
         });
     }
@@ -83,9 +103,84 @@ impl ConnectionDetails {
         let Some(amqp) = self.amqp() else { return };
 
         match channel {
-            Some(channel) => amqp.channels.lock().insert(number, channel),
-            None => amqp.channels.lock().remove(&number),
-        };
+            Some(channel) => amqp.channels.lock().entry(number).or_default().description = channel,
+            None => drop(amqp.channels.lock().remove(&number)),
+        }
+    }
+
+    /// Adds to the counters of an open AMQP channel.
+    pub fn record_traffic(&self, number: u16, traffic: ChannelTraffic) {
+        let Some(amqp) = self.amqp() else { return };
+        let mut channels = amqp.channels.lock();
+        let Some(channel) = channels.get_mut(&number) else { return };
+
+        let age = self.opened_at.elapsed();
+        let meters = channel.meters.get_or_insert_default();
+        meters.published.add(traffic.published, age);
+        meters.delivered.add(traffic.delivered, age);
+        meters.acked.add(traffic.acked, age);
+    }
+
+    /// Counts the `count` messages in `publishes`.
+    pub(crate) fn record_published(&self, namespace: &NamespaceName, publishes: &Publishes, count: u64) {
+        if count == 0 {
+            return;
+        }
+
+        let mut publishing = self.publishing.lock();
+        let publishing = publishing.get_or_insert_default();
+
+        if publishing.meter.add(count, self.opened_at.elapsed())
+            && let Some(mut publish) = publishes.iter().next()
+        {
+            let subject = publish.runs.next().and_then(|run| subjects(run.subject).next());
+            publishing.last_address = PublishAddress {
+                namespace: namespace.to_string(),
+                topic: publish.topic.to_owned(),
+                subject: subject.unwrap_or_default().to_owned(),
+            };
+        }
+    }
+
+    /// The messages that the client has sent.
+    pub(crate) fn published(&self) -> MessageCount {
+        let meter = self.publishing.lock().as_ref().map(|publishing| publishing.meter);
+        meter.unwrap_or_default().read(self.opened_at.elapsed())
+    }
+
+    /// The address of a recent message. `None` until the first publish.
+    pub(crate) fn last_publish(&self) -> Option<PublishAddress> {
+        self.publishing.lock().as_ref().map(|publishing| publishing.last_address.clone())
+    }
+
+    /// The open AMQP channels, by number.
+    pub(crate) fn channels(&self) -> Vec<AmqpChannel> {
+        let Some(amqp) = self.amqp() else { return Vec::new() };
+        let age = self.opened_at.elapsed();
+
+        amqp.channels.lock().values().map(|channel| channel.describe(age)).collect()
+    }
+
+    /// Number of open AMQP channels.
+    pub(crate) fn channel_count(&self) -> u32 {
+        self.amqp().map_or(0, |amqp| u32::try_from(amqp.channels.lock().len()).unwrap_or(u32::MAX))
+    }
+
+    /// Asks the protocol to close the connection. Only the first reason counts.
+    pub(super) fn request_close(&self, reason: String) {
+        self.close_reason.set(reason).ok();
+    }
+
+    /// Completes with an operator's reason for closing an AMQP connection. The port closes the socket a few seconds later.
+    pub async fn close_requested(&self) -> &str {
+        self.close_reason.wait().await
+    }
+
+    /// Records whether the node holds the publishes of an AMQP client.
+    pub fn set_blocked(&self, is_blocked: bool) {
+        if let Some(amqp) = self.amqp() {
+            amqp.is_blocked.store(is_blocked, Ordering::Relaxed);
+        }
     }
 
     /// `None` until an AMQP client has opened a virtual host, and for other protocols.
@@ -111,13 +206,34 @@ pub(crate) struct AmqpDetails {
     pub(crate) virtual_host: String,
     /// The client's address, if another node relays the connection.
     pub(crate) relayed_for: Option<SocketAddr>,
-    channels: Mutex<BTreeMap<u16, AmqpChannel>>,
+    pub(crate) is_blocked: AtomicBool,
+    channels: Mutex<BTreeMap<u16, ChannelDetails>>,
 }
 
-impl AmqpDetails {
-    /// The open channels, by number.
-    pub(crate) fn channels(&self) -> Vec<AmqpChannel> {
-        self.channels.lock().values().cloned().collect()
+#[derive(Default)]
+struct ChannelDetails {
+    description: AmqpChannel,
+    /// `None` until the first message, because a client can open thousands of idle channels.
+    meters: Option<Box<ChannelMeters>>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct ChannelMeters {
+    published: Meter,
+    delivered: Meter,
+    acked: Meter,
+}
+
+impl ChannelDetails {
+    fn describe(&self, connection_age: Duration) -> AmqpChannel {
+        let meters = self.meters.as_deref().copied().unwrap_or_default();
+
+        AmqpChannel {
+            published: Some(meters.published.read(connection_age)),
+            delivered: Some(meters.delivered.read(connection_age)),
+            acked: Some(meters.acked.read(connection_age)),
+            ..self.description.clone()
+        }
     }
 }
 
@@ -125,7 +241,7 @@ impl AmqpDetails {
 pub(crate) struct ConsumerDetails {
     pub(crate) id: ConsumerId,
     pub(crate) namespace: NamespaceName,
-    pub(crate) subscription: SubscriptionName,
+    pub(crate) queue: QueueName,
     pub(crate) shard: u32,
     pub(crate) group: GroupId,
     /// `None` if authentication is off.

@@ -10,9 +10,11 @@ mod admission_tests;
 mod chunk;
 mod client;
 mod details;
+mod meter;
 mod port;
 #[cfg(test)]
 mod port_tests;
+mod proxy_protocol;
 mod server;
 mod socket;
 mod user_share;

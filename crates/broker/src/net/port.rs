@@ -1,7 +1,9 @@
-//! The accept loop of a port. It enters each connection in the port's [`ConnectionTable`], performs the TLS handshake,
-//! and passes the connection to the handler of the port's protocol.
+//! The accept loop of a port. It enters each connection in the port's [`ConnectionTable`], reads the header of a
+//! proxy, performs the TLS handshake, and passes the connection to the handler of the port's protocol.
 
+use super::proxy_protocol::{self, HeaderError};
 use super::{Admission, ConnectionTable, Origin};
+use crate::config::address_range::AddressRange;
 use crate::config::ports::Protocol;
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -16,6 +18,9 @@ use tokio_util::sync::CancellationToken;
 
 /// Time for the TLS handshake and the first request. Both together take three round trips.
 pub(super) const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The time in which a protocol can send its last confirms and an operator's reason for closing the connection.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The address that a node has bound for one of its settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,13 +44,15 @@ pub struct Port {
     pub(crate) protocol: Protocol,
     /// `None` for plain text.
     pub(crate) tls: Option<ServerTls>,
+    /// Connections from these addresses, and no others, start with a header of the PROXY protocol.
+    pub(crate) proxies: Vec<AddressRange>,
     pub(crate) connection_table: Arc<ConnectionTable>,
 }
 
 impl Port {
     /// A port without TLS, which counts its connections in `connection_table`.
     pub fn plain(listener: Listener, protocol: Protocol, connection_table: Arc<ConnectionTable>) -> Self {
-        Self { listener, protocol, tls: None, connection_table }
+        Self { listener, protocol, tls: None, proxies: Vec::new(), connection_table }
     }
 
     /// Runs `handler` in a task for each connection, after the TLS handshake. The task is cancelled if the connection
@@ -67,7 +74,7 @@ impl Port {
     }
 
     async fn accept(self, stop: CancellationToken, handler: Handler) {
-        let Self { listener: Listener { mut incoming, .. }, protocol, tls, connection_table } = self;
+        let Self { listener: Listener { mut incoming, .. }, protocol, tls, proxies, connection_table } = self;
         let mut tasks = JoinSet::new();
         loop {
             let socket = tokio::select! {
@@ -90,10 +97,48 @@ impl Port {
                 Origin { remote: info.remote, protocol, tls: tls.is_some() || info.certified.is_some() };
             stop.run_until_cancelled(connection_table.wait_for_logins()).await;
             let admission = connection_table.admit(info.source(), origin);
-            tasks.spawn(serve_connection(socket, admission, tls.clone(), handler.clone()));
+
+            if proxies.iter().any(|range| range.contains(origin.remote.ip())) {
+                tasks.spawn(serve_behind_proxy(socket, admission, tls.clone(), handler.clone()));
+            } else {
+                tasks.spawn(serve_connection(socket, admission, tls.clone(), handler.clone()));
+            }
         }
         drop(incoming);
         while tasks.join_next().await.is_some() {}
+    }
+}
+
+/// The connection counts against the proxy's address until its header has arrived, and then against the client's.
+async fn serve_behind_proxy(
+    socket: Connection,
+    admission: Arc<Admission>,
+    tls: Option<ServerTls>,
+    handler: Handler,
+) {
+    let table = Arc::clone(&admission.port);
+    let origin = admission.details().origin;
+
+    let accepted = tokio::select! {
+        biased;
+        () = admission.evicted() => return,
+        accepted = proxy_protocol::accept(socket) => accepted,
+    };
+    drop(admission);
+
+    match accepted {
+        Ok(socket) => {
+            let info = socket.info();
+            let admission = table.readmit(info.source(), Origin { remote: info.remote, ..origin });
+            serve_connection(socket, admission, tls, handler).await;
+        }
+        // A health check may connect and send nothing.
+        Err(HeaderError::Closed(_)) => {}
+        Err(error) => {
+            if let Some(skipped) = table.error_log.allow_from(origin.remote.ip().to_string()) {
+                tracing::warn!(remote = %origin.remote, %error, skipped, "closed a connection from an address in proxy_protocol_from");
+            }
+        }
     }
 }
 
@@ -121,6 +166,10 @@ async fn serve_connection(
             std::future::pending::<()>().await;
         }
     };
+    let close_timed_out = async {
+        admission.details().close_requested().await;
+        Box::pin(sleep(CLOSE_TIMEOUT)).await;
+    };
     tokio::select! {
         biased;
         () = admission.evicted() => if admission.is_established() {
@@ -129,6 +178,7 @@ async fn serve_connection(
         served = serve => if let Err(error) = served {
             tracing::debug!(%remote, %error, "a connection failed before its first request");
         },
+        () = close_timed_out => tracing::debug!(%remote, "a connection did not close when an operator asked for it"),
         () = timed_out => tracing::debug!(%remote, "closed a connection that sent no request"),
     }
 }

@@ -1,6 +1,6 @@
 //! Metrics, statistics and traces.
 
 pub(crate) mod metrics;
+pub(crate) mod queue_report;
 pub(crate) mod stats;
-pub(crate) mod subscription_report;
 pub(crate) mod traces;

@@ -1,13 +1,13 @@
 //! The statistics of a node at one moment, for the metrics page and for `Cluster.Stats`.
 
-use super::subscription_report::SubscriptionReport;
+use super::queue_report::QueueReport;
 use quorate_consensus::{GroupStatus, Role};
 use quorate_machine::ShardStats;
 use quorate_storage::StorageStats;
 use quorate_types::MemoryUse;
 use std::time::Duration;
 
-/// The maximum number of topics, and of subscriptions, with individual stats on one node. It keeps the metrics page
+/// The maximum number of topics, and of queues, with individual stats on one node. It keeps the metrics page
 /// small enough to be scraped every few seconds.
 pub(crate) const REPORTED_MAX: usize = 1_000;
 
@@ -47,9 +47,9 @@ pub(crate) struct GroupStats {
     pub(crate) pending_operations: usize,
     /// The estimated memory of the group's state.
     pub(crate) memory_bytes: u64,
-    /// The stats of the shard's topics and subscriptions. Empty for group 0.
+    /// The stats of the shard's topics and queues. Empty for group 0.
     pub(crate) shard: ShardStats,
-    pub(crate) subscriptions: SubscriptionReport,
+    pub(crate) queues: QueueReport,
 }
 
 impl GroupStats {

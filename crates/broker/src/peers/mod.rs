@@ -282,7 +282,7 @@ impl Peers for PeersService {
     ) -> RpcResult<peer::CloseConnectionResponse> {
         let request = request.into_inner();
         let (local, _) = self.admit(request.link.as_ref())?;
-        local.connections.close(&request.id).map_err(|r| status_of(&r))?;
+        local.connections.close(&request.id, &request.reason).map_err(|r| status_of(&r))?;
         Ok(Response::new(peer::CloseConnectionResponse {}))
     }
 

@@ -11,16 +11,19 @@ use tonic::codegen::http::uri::Authority;
 /// The response to a request for an unknown host.
 pub(super) const UNKNOWN_HOST: &str = "This node does not serve its dashboard under this host name. Open the dashboard by its IP address, or set advertise.dashboard to the URL that you use.\n";
 
-/// Whether the `Host` header is an IP address, a name that always means this machine (RFC 6761 §6.3), or one of the
-/// `advertised` names.
+/// The endings of names that nobody can register: this machine (RFC 6761 §6.3), and the services of Kubernetes.
+const PRIVATE_SUFFIXES: [&str; 3] = [".localhost", ".svc", ".svc.cluster.local"];
+
+/// Whether the `Host` header is an IP address, one of the `advertised` names, or a name that public DNS cannot answer. A name
+/// without a dot, such as that of a Compose service, is of the last kind.
 pub(super) fn is_known_host(headers: &HeaderMap, advertised: &[String]) -> bool {
     let Some(Ok(authority)) = headers.get(HOST).map(|host| Authority::try_from(host.as_bytes())) else {
         return false;
     };
     let host = authority.host().to_ascii_lowercase();
     host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>().is_ok()
-        || host == "localhost"
-        || host.ends_with(".localhost")
+        || (!host.is_empty() && !host.contains('.'))
+        || PRIVATE_SUFFIXES.iter().any(|suffix| host.ends_with(suffix))
         || advertised.iter().any(|name| name.eq_ignore_ascii_case(&host))
 }
 
@@ -29,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_addresses_localhost_and_advertised_names_are_known() {
+    fn only_addresses_private_names_and_advertised_names_are_known() {
         let is_known = |host: &str| {
             let headers = HeaderMap::from_iter([(HOST, host.parse().unwrap())]);
             is_known_host(&headers, &["One.internal".to_owned()])
@@ -39,7 +42,19 @@ mod tests {
         {
             assert!(is_known(host), "{host}");
         }
-        let lookalikes = ["localhost.evil.test", "evillocalhost", "127.0.0.1.evil.test", "a.one.internal"];
+        for host in
+            ["rabbitmq:15672", "my_broker", "quorate.shop.svc:15672", "quorate.shop.svc.cluster.local"]
+        {
+            assert!(is_known(host), "{host}");
+        }
+
+        let lookalikes = [
+            "localhost.evil.test",
+            "a.evillocalhost",
+            "a.svc.evil.test",
+            "127.0.0.1.evil.test",
+            "a.one.internal",
+        ];
         for host in lookalikes.into_iter().chain(["evil.test:7441", "", "a b"]) {
             assert!(!is_known(host), "{host}");
         }

@@ -1,11 +1,13 @@
-//! The HTTP endpoints for monitoring: `/metrics`, `/healthz`, `/startupz` and `/readyz`.
+//! The HTTP endpoints for monitoring: `/metrics` and the pages below it, `/healthz`, `/startupz` and `/readyz`.
 
 use crate::admin::node_status::NodeStatus;
+use crate::admin::rabbitmq_reporter::RabbitMqReporter;
 use crate::net::Port;
+use crate::observe::metrics::rabbitmq::Endpoint;
 use crate::observe::metrics::{DataMetrics, Scrape};
 use crate::observe::stats::REPORTED_MAX;
 use axum::Router;
-use axum::extract::State;
+use axum::extract::{RawQuery, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -16,7 +18,7 @@ use hyper_util::service::TowerToHyperService;
 use quorate_wire::ServerTls;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -27,6 +29,11 @@ const REQUEST_BYTES_MAX: usize = 8 << 10;
 /// Otherwise each slow client would hold its own copy, which can be several megabytes.
 const SHARE_METRICS_FOR: Duration = Duration::from_secs(1);
 
+/// The most pages with a series for each queue that wait for their clients. They depend on the request, so they cannot be shared.
+const QUEUE_PAGES_MAX: usize = 8;
+
+const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
 /// The data sources of the endpoints.
 #[derive(Clone)]
 pub(crate) struct Endpoints {
@@ -35,6 +42,7 @@ pub(crate) struct Endpoints {
     pub(crate) tls: Vec<(&'static str, ServerTls)>,
     /// Set once the node belongs to a cluster and has started its replica of group 0.
     pub(crate) status: Arc<OnceLock<Arc<NodeStatus>>>,
+    pub(crate) rabbitmq: Arc<RabbitMqReporter>,
     /// Whether the data directory already belonged to a cluster when this process started, so that there is state to
     /// recover.
     pub(crate) is_restart: bool,
@@ -44,8 +52,19 @@ pub(crate) struct Endpoints {
 /// treats every connection as anonymous and closes it after 10 s at the latest.
 pub(crate) async fn serve(port: Port, endpoints: Endpoints, stop: CancellationToken) {
     let latest = Arc::new(Mutex::new(LatestMetrics { text: Weak::new(), rendered: Instant::now() }));
+    let room = Arc::new(Semaphore::new(QUEUE_PAGES_MAX));
+    let per_object = {
+        let room = Arc::clone(&room);
+        move |State(endpoints): State<Endpoints>| queue_metrics(endpoints, Endpoint::PerObject, room)
+    };
+    let detailed = move |State(endpoints): State<Endpoints>, RawQuery(query): RawQuery| {
+        queue_metrics(endpoints, Endpoint::detailed(&query.unwrap_or_default()), room)
+    };
+
     let router = Router::new()
         .route("/metrics", get(move |State(endpoints): State<Endpoints>| metrics(endpoints, latest)))
+        .route("/metrics/per-object", get(per_object))
+        .route("/metrics/detailed", get(detailed))
         .route("/healthz", get(|| async { "ok\n" }))
         .route("/startupz", get(started))
         .route("/readyz", get(ready))
@@ -83,7 +102,9 @@ async fn metrics(endpoints: Endpoints, latest: Arc<Mutex<LatestMetrics>>) -> Res
         None => {
             let stats = endpoints.status.get().map(|status| status.stats(REPORTED_MAX));
             let certificates = endpoints.tls.iter().filter_map(|(port, tls)| Some((*port, tls.expiry()?)));
-            let scrape = Scrape { certificates: certificates.collect(), stats };
+            let rabbitmq =
+                endpoints.status.get().map(|status| endpoints.rabbitmq.scrape(status, Endpoint::Aggregated));
+            let scrape = Scrape { certificates: certificates.collect(), stats, rabbitmq };
             let text = match scrape.render(&endpoints.metrics) {
                 Ok(text) => Arc::new(text),
                 Err(error) => return (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
@@ -92,8 +113,36 @@ async fn metrics(endpoints: Endpoints, latest: Arc<Mutex<LatestMetrics>>) -> Res
             text
         }
     };
-    let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-    ([(header::CONTENT_TYPE, kind)], Bytes::from_owner(SharedText(text))).into_response()
+    ([(header::CONTENT_TYPE, OPEN_METRICS)], Bytes::from_owner(SharedText(text))).into_response()
+}
+
+/// A page that counts towards [`QUEUE_PAGES_MAX`] until it is sent.
+struct CountedText {
+    text: String,
+    _permit: Option<OwnedSemaphorePermit>,
+}
+
+impl AsRef<[u8]> for CountedText {
+    fn as_ref(&self) -> &[u8] {
+        self.text.as_bytes()
+    }
+}
+
+/// `/metrics/per-object` and `/metrics/detailed`.
+async fn queue_metrics(endpoints: Endpoints, endpoint: Endpoint, room: Arc<Semaphore>) -> Response {
+    let Some(status) = endpoints.status.get() else {
+        return (StatusCode::SERVICE_UNAVAILABLE, "the node does not belong to a cluster yet\n")
+            .into_response();
+    };
+    let permit = room.acquire_owned().await.ok();
+
+    match endpoints.rabbitmq.scrape(status, endpoint).render() {
+        Ok(text) => {
+            let body = Bytes::from_owner(CountedText { text, _permit: permit });
+            ([(header::CONTENT_TYPE, OPEN_METRICS)], body).into_response()
+        }
+        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+    }
 }
 
 /// `/startupz`: 200 once the node has recovered the data on its disk, otherwise 503 with the reason. Unless damaged log
@@ -128,6 +177,7 @@ fn probe_response(ok_text: &str, problem: Option<String>) -> Response {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::Config;
 
     /// The statuses of `/startupz` and `/readyz` on a node that has not joined its cluster yet.
     async fn statuses_before_joining(is_restart: bool) -> (StatusCode, StatusCode) {
@@ -135,6 +185,7 @@ mod tests {
             metrics: DataMetrics::default(),
             tls: Vec::new(),
             status: Arc::new(OnceLock::new()),
+            rabbitmq: Arc::new(RabbitMqReporter::new(&Config::default())),
             is_restart,
         };
         (started(State(endpoints.clone())).await.status(), ready(State(endpoints)).await.status())

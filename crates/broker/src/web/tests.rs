@@ -81,8 +81,7 @@ impl Browser {
             metrics.clone(),
         );
         let listener = Listener { address, incoming };
-        let port =
-            Port { listener, protocol: Protocol::WEB, tls: None, connection_table: Arc::clone(&table) };
+        let port = Port::plain(listener, Protocol::WEB, Arc::clone(&table));
 
         let (sender, receiver) = oneshot::channel();
         sender.send(router()).unwrap();

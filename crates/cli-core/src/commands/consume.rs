@@ -1,4 +1,4 @@
-//! `quorate consume`: prints the messages of a subscription and settles (acks, nacks or rejects) each one.
+//! `quorate consume`: prints the messages of a queue and settles (acks, nacks or rejects) each one.
 
 use crate::connect::clients::{ClientArgs, clients_by_shard};
 use crate::connect::peeker::{PAGE_MESSAGES_MAX, Peeker};
@@ -34,8 +34,8 @@ Examples:
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct ConsumeArgs {
-    /// Subscription to consume from.
-    subscription: String,
+    /// Queue to consume from.
+    queue: String,
     /// Stop after this many messages.
     ///
     /// The cluster sends no more than this number. In a namespace with several shards, each shard sends up to this
@@ -95,7 +95,7 @@ async fn execute(args: ConsumeArgs, output: Output) -> Result<(), Failure> {
         ..ConsumerOptions::default()
     };
     let attach =
-        async { Ok::<_, Failure>(args.client.connect().await?.consume(&args.subscription, options).await?) };
+        async { Ok::<_, Failure>(args.client.connect().await?.consume(&args.queue, options).await?) };
     let Some(mut consumer) = signals.cancel_on_signal(attach).await.transpose()? else { return Ok(()) };
     let (acks, settling) = mpsc::unbounded_channel();
     let unsettled_task = tokio::spawn(count_unsettled(settling));
@@ -123,7 +123,7 @@ pub(super) fn credit_for(credit: u32, count: Option<u64>) -> u32 {
 async fn peek_messages(args: &ConsumeArgs, signals: &Signals, output: Output) -> Result<(), Failure> {
     let (mut remaining, mut last_printed) = (args.count.unwrap_or(u64::MAX), Instant::now());
     let options = PeekOptions { states: vec![v1::PeekState::Ready], ..PeekOptions::default() };
-    let peeker = |(_, client)| Peeker::new(client, &args.subscription, options.clone(), remaining);
+    let peeker = |(_, client)| Peeker::new(client, &args.queue, options.clone(), remaining);
     let shards = clients_by_shard(&args.client.connect().await?).await?;
     let mut peekers: Vec<Peeker<'_>> = shards.into_iter().map(peeker).collect();
     while remaining > 0 {

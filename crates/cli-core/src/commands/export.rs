@@ -1,6 +1,5 @@
-//! `quorate export`: writes the messages of a topic or subscription as JSON lines.
+//! `quorate export`: writes the messages of a topic or queue as JSON lines.
 
-use super::copies::{TopicTtls, without_ended_ttl};
 use crate::connect::clients::{ClientArgs, clients_by_shard};
 use crate::connect::peeker::Peeker;
 use crate::output::failure::Failure;
@@ -8,7 +7,7 @@ use crate::output::{Output, counted, json_line, terminal, write_failure};
 use crate::process::output_file::PRIVATE_MODE;
 use crate::process::runtime::Work;
 use clap::Args;
-use quorate_client::{Client, PeekOptions, ReadFrom, ReadOptions, StoredMessage, syntax};
+use quorate_client::{Client, PeekOptions, ReadFrom, ReadOptions, StoredMessage, TopicTtls, syntax};
 use quorate_node::SystemClock;
 use quorate_types::{Clock, Millis};
 use serde_json::json;
@@ -25,7 +24,7 @@ base64. Only retained messages can be exported, and exporting changes nothing.
 Examples:
   quorate export orders --file orders.jsonl
   quorate export orders --offset 1000 >> orders.jsonl        continue an earlier export
-  quorate export --subscription packing | jq .payload        its unsettled messages
+  quorate export --queue packing | jq .payload               its unsettled messages
   quorate import orders --file orders.jsonl --producer monday";
 
 /// The arguments of `quorate export`.
@@ -33,11 +32,11 @@ Examples:
 #[command(after_help = EXAMPLES)]
 pub struct ExportArgs {
     /// Topic to export.
-    #[arg(required_unless_present = "subscription")]
+    #[arg(required_unless_present = "queue")]
     topic: Option<String>,
-    /// Export the unsettled messages of this subscription instead.
+    /// Export the unsettled messages of this queue instead.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["topic", "offset", "time"])]
-    subscription: Option<String>,
+    queue: Option<String>,
     /// Start at this offset, or the next retained one.
     ///
     /// Requires --shard if the topic is spread over several shards.
@@ -71,10 +70,10 @@ async fn execute(args: ExportArgs, output: Output) -> Result<(), Failure> {
         let file = OpenOptions::new().append(true).create(true).mode(PRIVATE_MODE).open(&args.file).await;
         Destination::new(file.map_err(Failure::cannot_use(&args.file))?)
     };
-    let next_offset = match (&args.topic, &args.subscription) {
+    let next_offset = match (&args.topic, &args.queue) {
         (Some(topic), _) => export_topic(&args, topic, &client, &mut out).await?,
-        (None, Some(name)) => export_subscription(&args, name, &client, &mut out).await.map(|()| None)?,
-        (None, None) => return Err(Failure::Usage("specify a topic or --subscription".to_owned())),
+        (None, Some(name)) => export_queue(&args, name, &client, &mut out).await.map(|()| None)?,
+        (None, None) => return Err(Failure::Usage("specify a topic or --queue".to_owned())),
     };
     out.writer.flush().await.map_err(write_failure)?;
     let next = next_offset.map(|next| format!("; the next offset is {next}")).unwrap_or_default();
@@ -91,8 +90,8 @@ async fn check_source_exists(args: &ExportArgs, client: &Client) -> Result<(), F
     if let Some(topic) = &args.topic {
         client.describe_topic(topic).await?;
     }
-    if let Some(subscription) = &args.subscription {
-        client.describe_subscription(subscription).await?;
+    if let Some(queue) = &args.queue {
+        client.describe_queue(queue).await?;
     }
     Ok(())
 }
@@ -118,7 +117,7 @@ async fn export_topic(
     Ok(next_offset.filter(|_| !reader.merges_shards()))
 }
 
-async fn export_subscription(
+async fn export_queue(
     args: &ExportArgs,
     name: &str,
     client: &Client,
@@ -134,7 +133,7 @@ async fn export_subscription(
         {
             let mut stored = peeked.stored;
             let message = ttls.apply(&peeked.topic, stored.message).await;
-            stored.message = without_ended_ttl(message, stored.timestamp, SystemClock.now());
+            stored.message = message.without_ended_ttl(stored.timestamp, SystemClock.now());
             out.write(&peeked.topic, stored).await?;
         }
     }

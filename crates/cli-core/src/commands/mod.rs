@@ -2,7 +2,6 @@
 
 pub mod bench;
 pub mod consume;
-mod copies;
 pub mod export;
 pub mod import;
 pub mod move_messages;

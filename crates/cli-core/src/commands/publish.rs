@@ -3,16 +3,16 @@
 use crate::connect::clients::ClientArgs;
 use crate::output::failure::Failure;
 use crate::output::line_ranges::LineRanges;
-use crate::output::message_text::parse_header;
 use crate::output::suggest::closest;
 use crate::output::{Output, counted};
 use crate::process::runtime::Work;
 use bytes::Bytes;
 use clap::Args;
 use futures::future::Either;
+use quorate_client::syntax::Metadata;
 use quorate_client::{
-    Client, Message, OsEntropy, Producer, ProducerOptions, PublishError, Publisher, PublisherOptions, Reason,
-    Receipt, Refusal, TraceParent, syntax,
+    Client, Destination, Message, OsEntropy, Producer, ProducerOptions, PublishError, Publisher,
+    PublisherOptions, Reason, Receipt, Refusal, TraceParent, syntax,
 };
 use quorate_types::{Entropy, Millis};
 use serde::Serialize;
@@ -32,6 +32,7 @@ Returns when a majority of nodes has the message on disk.
 Examples:
   quorate publish orders 'a book' --subject 7.paid
   quorate publish orders --file order.json --key customer-7 --header content-type=application/json
+  quorate publish --queue emails '{}' --property content_type=application/json --header retries:=3
   seq 1000 | quorate publish numbers                each line is a message
   quorate publish numbers --file numbers.txt --lines
   quorate publish payments '100' --message-id invoice-7     stored once if the topic has --message-id-window
@@ -46,11 +47,14 @@ the command. If two commands use the same producer, the earlier one fails with P
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct PublishArgs {
-    /// Topic to publish to.
+    /// Topic to publish to; with --queue, a queue.
     topic: String,
     /// Message content [default: one message per line of standard input].
     #[arg(conflicts_with = "file")]
     message: Option<String>,
+    /// Publish directly to a queue, through the default exchange.
+    #[arg(long = "queue", conflicts_with = "subject")]
+    is_queue: bool,
     /// Publish the content of this file as one message.
     #[arg(long, value_name = "PATH")]
     file: Option<PathBuf>,
@@ -58,17 +62,25 @@ pub struct PublishArgs {
     #[arg(long, requires = "file")]
     lines: bool,
     /// Routing key: words separated by dots.
-    #[arg(long, short, default_value = "")]
+    #[arg(long, short, visible_alias = "routing-key", default_value = "")]
     subject: String,
     /// Message key, used for ordering, sharding and compaction.
     ///
-    /// Messages with the same key stay in order in key-shared subscriptions, and replace each other in compacted
+    /// Messages with the same key stay in order in key-shared queues, and replace each other in compacted
     /// topics.
     #[arg(long, short, default_value = "")]
     key: String,
-    /// Header as NAME=VALUE; may be repeated.
-    #[arg(long = "header", value_name = "NAME=VALUE", value_parser = parse_header)]
-    headers: Vec<(String, String)>,
+    /// Header as NAME=TEXT or NAME:=JSON; may be repeated.
+    ///
+    /// With `:=`, AMQP consumers receive a number, a boolean, an array or a table.
+    #[arg(long = "header", value_name = "NAME=VALUE")]
+    headers: Vec<String>,
+    /// AMQP property as NAME=VALUE; may be repeated.
+    ///
+    /// The names are content_type, content_encoding, correlation_id, reply_to, expiration, message_id, type, user_id,
+    /// app_id, cluster_id, delivery_mode, priority and timestamp.
+    #[arg(long = "property", value_name = "NAME=VALUE")]
+    properties: Vec<String>,
     /// Id for detecting duplicates; only for a single message.
     ///
     /// A topic with --message-id-window stores a message with the same id only once.
@@ -85,7 +97,7 @@ pub struct PublishArgs {
     deliver_at: Option<Millis>,
     /// Priority from 0 to 255; higher priorities are delivered first.
     ///
-    /// Applies only to subscriptions that were created with --priority-max.
+    /// Applies only to queues that were created with --priority-max.
     #[arg(long, value_name = "N", default_value_t = 0)]
     priority: u8,
     /// Publish as this producer, which stores each sequence number once.
@@ -98,7 +110,7 @@ pub struct PublishArgs {
     #[arg(long, value_name = "DURATION", requires = "producer", default_value = "7d",
           value_parser = quorate_client::syntax::parse_duration)]
     expiry: Duration,
-    /// Fail with UNROUTABLE if no subscription would receive the message.
+    /// Fail with UNROUTABLE if no queue would receive the message.
     #[arg(long)]
     mandatory: bool,
     /// Start a trace for each message.
@@ -122,7 +134,12 @@ pub fn run(args: PublishArgs, output: Output) -> Work<'static> {
 }
 
 async fn execute(args: PublishArgs, output: Output) -> Result<(), Failure> {
+    // Wrong usage is reported even if no node is reachable.
+    args.message(Bytes::new())?;
+
     let client = args.client.connect().await?;
+    client.check_destination(&args.destination()).await?;
+
     match (&args.message, &args.file) {
         (Some(text), _) => publish_one(&args, &client, text.clone().into(), output).await,
         (None, Some(path)) if args.lines => {
@@ -140,7 +157,12 @@ async fn execute(args: PublishArgs, output: Output) -> Result<(), Failure> {
 }
 
 impl PublishArgs {
-    fn message(&self, payload: Bytes) -> Message {
+    fn destination(&self) -> Destination {
+        let name = self.topic.clone();
+        if self.is_queue { Destination::Queue(name) } else { Destination::Topic(name) }
+    }
+
+    fn message(&self, payload: Bytes) -> Result<Message, Failure> {
         let message = Message::new(payload)
             .subject(self.subject.clone())
             .key(self.key.clone())
@@ -149,14 +171,15 @@ impl PublishArgs {
             .delay(self.delay.unwrap_or_default())
             .deliver_at(self.deliver_at.unwrap_or_default())
             .priority(self.priority);
-        let message =
-            self.headers.iter().fold(message, |m, (name, value)| m.header(name.clone(), value.clone()));
-        if self.trace { message.trace(begin_trace()) } else { message }
+        let message = if self.trace { message.trace(begin_trace()) } else { message };
+
+        let metadata = Metadata { headers: self.headers.clone(), properties: self.properties.clone() };
+        metadata.apply(self.destination().address(message)).map_err(Failure::Usage)
     }
 
     async fn publisher(&self, client: &Client) -> Result<Sender, Failure> {
         let timeout = self.client.timeout;
-        let mandatory = self.mandatory;
+        let mandatory = self.mandatory || self.is_queue;
 
         let Some(name) = &self.producer else {
             let options = PublisherOptions { timeout, mandatory, ..PublisherOptions::default() };
@@ -215,8 +238,9 @@ async fn publish_one(
     payload: Bytes,
     output: Output,
 ) -> Result<(), Failure> {
-    let topic = &args.topic;
-    let sent = args.publisher(client).await?.send(topic, args.message(payload)).await?;
+    let destination = args.destination();
+    let topic = destination.topic();
+    let sent = args.publisher(client).await?.send(topic, args.message(payload)?).await?;
     let (sequence, receipt) = sent.await?;
     let Some(receipt) = receipt else {
         let text = "duplicate: this sequence number was already published; the message was not stored again";
@@ -226,12 +250,12 @@ async fn publish_one(
     let (outcome, text) = if receipt.duplicate {
         ("duplicate", format!("duplicate: already stored at {location}; the message was not stored again"))
     } else if receipt.discarded > 0 {
-        let reason = format!("no subscription matched, and topic {topic} has no retention");
+        let reason = format!("no queue matched, and topic {topic} has no retention");
         ("discarded", format!("discarded: {reason} (offset {offset})"))
     } else if receipt.routed == 0 {
-        ("stored", format!("stored at {location}, no subscription matched"))
+        ("stored", format!("stored at {location}, no queue matched"))
     } else {
-        ("stored", format!("stored at {location}, routed to {}", counted(receipt.routed, "subscription")))
+        ("stored", format!("stored at {location}, routed to {}", counted(receipt.routed, "queue")))
     };
     let document = json!({
         "sequence": sequence,
@@ -254,13 +278,12 @@ async fn publish_one(
 
 /// The error for messages that their topic has discarded. `subject` names them, with a verb.
 pub(super) fn not_stored(subject: &str, topic: &str) -> Failure {
-    let text =
-        format!("{subject} not stored, because no subscription matched and topic {topic} has no retention");
+    let text = format!("{subject} not stored, because no queue matched and topic {topic} has no retention");
     Failure::Refused(Refusal::new(Reason::Unroutable, text))
 }
 
 /// Suggests a similar topic after a message was discarded. With `auto_create_topics`, a mistyped name creates a topic
-/// without subscriptions instead of failing.
+/// without queues instead of failing.
 async fn suggest_similar_topic(client: &Client, topic: &str, output: Output) {
     let Ok(topics) = client.topics().await else { return };
     let others: Vec<String> =
@@ -277,6 +300,7 @@ async fn publish_lines(
     source: &Path,
     output: Output,
 ) -> Result<(), Failure> {
+    let destination = args.destination();
     let mut publisher = args.publisher(client).await?;
     let spinner = output.spinner("publishing");
     let mut lines = lines.split(b'\n');
@@ -293,7 +317,7 @@ async fn publish_lines(
             let text = "--message-id applies to a single message, but the input has several lines: publish each line separately";
             return Err(Failure::Usage(text.to_owned()));
         }
-        match publisher.send(&args.topic, args.message(line.into())).await {
+        match publisher.send(destination.topic(), args.message(line.into())?).await {
             Ok(confirmation) => unconfirmed.push_back(confirmation),
             Err(error) => totals.error = Some(error),
         }
@@ -311,7 +335,7 @@ async fn publish_lines(
         totals.add(confirmation.await);
     }
     spinner.finish_and_clear();
-    totals.finish(&args.topic, output)
+    totals.finish(destination.topic(), output)
 }
 
 /// The outcomes of the lines that have been confirmed. Also serialized as the JSON output.
@@ -389,8 +413,7 @@ impl Totals {
             text += &format!("; {duplicates} already published and not stored again");
         }
         if discarded > 0 {
-            text +=
-                &format!("; {discarded} discarded: no subscription matched, and the topic has no retention");
+            text += &format!("; {discarded} discarded: no queue matched, and the topic has no retention");
         }
         let mut document = json!(self);
         document["topic"] = topic.into();

@@ -10,7 +10,7 @@ use quorate_client::{ReadFrom, ReadOptions, syntax};
 use quorate_types::Millis;
 
 const EXAMPLES: &str = "\
-Reading changes nothing and needs no subscription. A message that all subscriptions have settled can be read
+Reading changes nothing and needs no queue. A message that all queues have settled can be read
 only if the topic has a retention limit (see `quorate topic create --help`).
 
 Examples:

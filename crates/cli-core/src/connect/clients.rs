@@ -6,8 +6,10 @@ use crate::output::failure::Failure;
 use crate::process::random::SplitMix64;
 use clap::{Args, Command};
 use parking_lot::Mutex;
+use quorate_amqp::topology::namespace_of;
 use quorate_client::{Client, ClientOptions};
-use quorate_types::Entropy;
+use quorate_types::{Entropy, NamespaceName};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,10 +20,13 @@ pub struct ClientArgs {
     #[arg(long, value_name = "HOST:PORT,…", env = "QUORATE_NODES", value_delimiter = ',')]
     #[arg(default_value = "127.0.0.1:7411,127.0.0.1:7412,127.0.0.1:7413", help_heading = COMMON_OPTIONS)]
     pub nodes: Vec<String>,
-    /// Namespace of the topics and subscriptions.
+    /// Namespace of the topics and queues; `/` also names `default`.
     #[arg(long, value_name = "NAME", env = "QUORATE_NAMESPACE", default_value = "default")]
-    #[arg(help_heading = COMMON_OPTIONS)]
-    pub namespace: String,
+    #[arg(value_parser = parse_namespace, help_heading = COMMON_OPTIONS)]
+    namespace: String,
+    /// The namespace by its name in AMQP; overrides --namespace.
+    #[arg(short = 'p', long, value_name = "NAME", help_heading = COMMON_OPTIONS)]
+    pub vhost: Option<String>,
     /// Use only this shard of the namespace, counted from 0 [default: all].
     #[arg(long, value_name = "N", help_heading = COMMON_OPTIONS)]
     pub shard: Option<u32>,
@@ -44,6 +49,11 @@ impl ClientArgs {
         subcommand.args(Self::augment_args(Command::default()).get_arguments())
     }
 
+    /// The namespace that the options select.
+    pub fn namespace(&self) -> &str {
+        self.vhost.as_deref().map_or(self.namespace.as_str(), namespace_of)
+    }
+
     /// Returns a client for one command, after a node has answered.
     pub async fn connect(&self) -> Result<Client, Failure> {
         let client = self.lazy_client()?;
@@ -54,7 +64,7 @@ impl ClientArgs {
     /// Returns a client that connects on first use.
     pub fn lazy_client(&self) -> Result<Client, Failure> {
         let options = ClientOptions {
-            namespace: self.namespace.clone(),
+            namespace: self.namespace().to_owned(),
             name: self.client_name.clone().unwrap_or_default(),
             call_timeout: self.timeout,
             attempt_timeout: self.timeout.min(ClientOptions::default().attempt_timeout),
@@ -63,6 +73,11 @@ impl ClientArgs {
         let client = Client::new(&self.nodes, options)?;
         Ok(self.shard.map_or_else(|| client.clone(), |shard| client.on_shard(shard)))
     }
+}
+
+/// Parses the name of a namespace. `/` is the default namespace, as in AMQP.
+pub fn parse_namespace(name: &str) -> Result<String, Infallible> {
+    Ok(if name == "/" { NamespaceName::DEFAULT } else { name }.to_owned())
 }
 
 /// Returns a client for each shard of the namespace, or only for the shard that `--shard` selected.

@@ -1,4 +1,4 @@
-//! Iterates over the unsettled messages or dead letters of a subscription without leasing them, so that consumers are
+//! Iterates over the unsettled messages or dead letters of a queue without leasing them, so that consumers are
 //! not affected.
 
 use crate::output::failure::Failure;
@@ -7,10 +7,10 @@ use quorate_client::{Client, PeekOptions, PeekedMessage};
 /// Maximum number of messages per peek request: the most that nodes allow.
 pub(crate) const PAGE_MESSAGES_MAX: u32 = 1_000;
 
-/// Peeks at a subscription on one shard, one page at a time.
+/// Peeks at a queue on one shard, one page at a time.
 pub struct Peeker<'a> {
     client: Client,
-    subscription: &'a str,
+    queue: &'a str,
     /// The request for the next page.
     options: PeekOptions,
     page: std::vec::IntoIter<PeekedMessage>,
@@ -20,15 +20,15 @@ pub struct Peeker<'a> {
 impl<'a> Peeker<'a> {
     /// Creates a peeker that requests pages of `page_size` messages, but at most [`PAGE_MESSAGES_MAX`]. It ignores
     /// `options.limit`, and does not limit the total number of messages.
-    pub fn new(client: Client, subscription: &'a str, mut options: PeekOptions, page_size: u64) -> Self {
+    pub fn new(client: Client, queue: &'a str, mut options: PeekOptions, page_size: u64) -> Self {
         options.limit = u32::try_from(page_size).unwrap_or(u32::MAX).min(PAGE_MESSAGES_MAX);
-        Self { client, subscription, options, page: Vec::new().into_iter(), is_last_page: false }
+        Self { client, queue, options, page: Vec::new().into_iter(), is_last_page: false }
     }
 
     /// Returns the next message, or `None` at the end. A call after the end looks for newer messages.
     pub async fn next(&mut self) -> Result<Option<PeekedMessage>, Failure> {
         while self.page.as_slice().is_empty() && !std::mem::take(&mut self.is_last_page) {
-            let page = self.client.peek(self.subscription, self.options.clone()).await?;
+            let page = self.client.peek(self.queue, self.options.clone()).await?;
             let after_page = page.messages.last().map(|last| last.position.saturating_add(1));
             self.options.position = page.next_position.or(after_page).unwrap_or(self.options.position);
             self.is_last_page = page.next_position.is_none();

@@ -39,7 +39,7 @@ pub fn message_document(topic: &str, stored: &StoredMessage) -> Value {
     document
 }
 
-/// Returns the subject, key, id, headers and payload of a message as a JSON object.
+/// Returns the subject, key, id, headers, AMQP properties and payload of a message as a JSON object.
 pub fn content_document(message: &Message) -> Value {
     let mut document = json!({ "subject": message.subject });
     insert_bytes_field(&mut document, "key", &message.key);
@@ -53,6 +53,9 @@ pub fn content_document(message: &Message) -> Value {
             header
         });
         document["headers"] = headers.collect();
+    }
+    if let Some(properties) = message.properties() {
+        document["properties"] = properties.to_json().into();
     }
     insert_bytes_field(&mut document, "payload", &message.payload);
     document

@@ -1,5 +1,5 @@
 //! Checks the state of the cluster at the end of `quorate prove`: the topic's messages as read through every node, the
-//! counters of the subscriptions, and the state hashes of the replicas of each Raft group.
+//! counters of the queues, and the state hashes of the replicas of each Raft group.
 
 use super::checker::Checker;
 use super::history::History;
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Time between two checks of a subscription or of the replicas.
+/// Time between two checks of a queue or of the replicas.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// How long to wait until all replicas have applied the same entries.
@@ -44,15 +44,15 @@ pub(super) async fn read_back(
     Ok(())
 }
 
-/// Waits until the subscription has no unsettled messages, or until their number has not changed for `stall_timeout`.
+/// Waits until the queue has no unsettled messages, or until their number has not changed for `stall_timeout`.
 pub(super) async fn wait_until_settled(
     client: &Client,
-    subscription: &str,
+    queue: &str,
     stall_timeout: Duration,
 ) -> Result<(), Failure> {
     let mut last_change = (u64::MAX, Instant::now());
     loop {
-        let unsettled = unsettled(&counters_of(&client.describe_subscription(subscription).await?));
+        let unsettled = unsettled(&counters_of(&client.describe_queue(queue).await?));
         if unsettled == 0 {
             return Ok(());
         }
@@ -66,17 +66,17 @@ pub(super) async fn wait_until_settled(
     }
 }
 
-/// Checks the subscriptions' counters and the replicas' state hashes, and adds any mismatch to `violations`.
+/// Checks the queues' counters and the replicas' state hashes, and adds any mismatch to `violations`.
 ///
 /// Only replicas at the same log index can be compared. A replica that is still behind or unreachable after
 /// [`CONVERGENCE_TIMEOUT`] is not a violation, so it may go unchecked. Returns whether all replicas were compared.
 pub(super) async fn check_consistency(
     client: &Client,
-    subscriptions: &[String],
+    queues: &[String],
     violations: &mut Violations,
 ) -> Result<bool, Failure> {
-    for subscription in subscriptions {
-        let counters = counters_of(&client.describe_subscription(subscription).await?);
+    for queue in queues {
+        let counters = counters_of(&client.describe_queue(queue).await?);
         violations.not_conserved += u64::from(!adds_up(&counters));
     }
     let started = Instant::now();
@@ -91,8 +91,8 @@ pub(super) async fn check_consistency(
 }
 
 /// Returns true if routed = ready + leased + delayed + dead + acked + expired + dead-lettered + dropped + purged.
-fn adds_up(counters: &v1::SubscriptionCounters) -> bool {
-    let v1::SubscriptionCounters { dead, acked, expired, dead_lettered, dropped, purged, .. } = *counters;
+fn adds_up(counters: &v1::QueueCounters) -> bool {
+    let v1::QueueCounters { dead, acked, expired, dead_lettered, dropped, purged, .. } = *counters;
     counters.routed == unsettled(counters) + dead + acked + expired + dead_lettered + dropped + purged
 }
 
@@ -141,9 +141,8 @@ mod tests {
 
     #[test]
     fn counters_must_add_up() {
-        let counters =
-            v1::SubscriptionCounters { routed: 10, ready: 2, leased: 3, acked: 5, ..Default::default() };
+        let counters = v1::QueueCounters { routed: 10, ready: 2, leased: 3, acked: 5, ..Default::default() };
         assert!(adds_up(&counters));
-        assert!(!adds_up(&v1::SubscriptionCounters { acked: 6, ..counters }));
+        assert!(!adds_up(&v1::QueueCounters { acked: 6, ..counters }));
     }
 }

@@ -69,10 +69,10 @@ enum State {
     Unknown,
 }
 
-/// The delivery state of one message in one subscription.
+/// The delivery state of one message in one queue.
 #[derive(Clone, Copy, Debug, Default)]
 struct DeliveryState {
-    /// The message's rank among the subscription's first deliveries, counted from 1; 0 if it was not delivered.
+    /// The message's rank among the queue's first deliveries, counted from 1; 0 if it was not delivered.
     rank: u32,
     /// The highest attempt that was delivered.
     attempt: u32,
@@ -96,22 +96,22 @@ pub(crate) struct AmqpAck {
 }
 
 #[derive(Debug)]
-struct Subscription {
-    /// True if the subscription never has more than one consumer, so that first deliveries must be in order.
+struct Queue {
+    /// True if the queue never has more than one consumer, so that first deliveries must be in order.
     exclusive: bool,
     first_deliveries: u32,
     /// Indexed by publisher, then by sequence number.
     delivered: Vec<Vec<DeliveryState>>,
-    /// Number of confirmed messages that this subscription has not delivered yet.
+    /// Number of confirmed messages that this queue has not delivered yet.
     confirmed_undelivered: u64,
 }
 
-/// The state of all messages of one trial. Publishers and subscriptions are numbered from 0.
+/// The state of all messages of one trial. Publishers and queues are numbered from 0.
 #[derive(Debug)]
 pub(crate) struct Checker {
     /// Indexed by publisher, then by sequence number.
     messages: Vec<Vec<Message>>,
-    subscriptions: Vec<Subscription>,
+    queues: Vec<Queue>,
     /// The message that was seen at each offset. A vector suffices, because only this trial uses the topic.
     offsets: Vec<Option<MessageId>>,
     /// How often the topic is read at the end. Each read must return every confirmed message.
@@ -128,10 +128,10 @@ const OFFSET_SLACK: u64 = 1 << 20;
 const OFFSETS_PER_MESSAGE: u64 = 4 * Shards::MAX as u64;
 
 impl Checker {
-    /// Creates an empty checker. `exclusive` has one flag per subscription, which is true if that subscription has one
+    /// Creates an empty checker. `exclusive` has one flag per queue, which is true if that queue has one
     /// consumer at a time.
     pub(crate) fn new(publishers: usize, exclusive: &[bool]) -> Self {
-        let subscription = |&exclusive: &bool| Subscription {
+        let queue = |&exclusive: &bool| Queue {
             exclusive,
             first_deliveries: 0,
             delivered: vec![Vec::new(); publishers],
@@ -139,7 +139,7 @@ impl Checker {
         };
         Self {
             messages: vec![Vec::new(); publishers],
-            subscriptions: exclusive.iter().map(subscription).collect(),
+            queues: exclusive.iter().map(queue).collect(),
             offsets: Vec::new(),
             final_reads: 1,
             counts: Counts::default(),
@@ -175,9 +175,9 @@ impl Checker {
                 if let Some(offset) = offset {
                     self.record_offset(id, offset);
                 }
-                for subscription in &mut self.subscriptions {
-                    if subscription.slot(id).is_some_and(|d| d.rank == 0) {
-                        subscription.confirmed_undelivered += 1;
+                for queue in &mut self.queues {
+                    if queue.slot(id).is_some_and(|d| d.rank == 0) {
+                        queue.confirmed_undelivered += 1;
                     }
                 }
             }
@@ -186,14 +186,14 @@ impl Checker {
         }
     }
 
-    /// Records a delivery to a consumer of `subscription`.
-    pub(crate) fn record_delivery(&mut self, subscription: usize, delivery: ObservedDelivery) {
-        if !self.count_delivery(subscription, delivery.id) {
+    /// Records a delivery to a consumer of `queue`.
+    pub(crate) fn record_delivery(&mut self, queue: usize, delivery: ObservedDelivery) {
+        if !self.count_delivery(queue, delivery.id) {
             return;
         }
         self.record_offset(delivery.id, delivery.offset);
 
-        let Some(slot) = self.subscriptions.get_mut(subscription).and_then(|s| s.slot(delivery.id)) else {
+        let Some(slot) = self.queues.get_mut(queue).and_then(|s| s.slot(delivery.id)) else {
             return;
         };
         if slot.attempt == delivery.attempt && slot.attachment != delivery.attachment {
@@ -213,13 +213,13 @@ impl Checker {
         }
     }
 
-    /// Records a delivery to an AMQP consumer of `subscription`.
-    pub(crate) fn record_amqp_delivery(&mut self, subscription: usize, delivery: AmqpDelivery) {
+    /// Records a delivery to an AMQP consumer of `queue`.
+    pub(crate) fn record_amqp_delivery(&mut self, queue: usize, delivery: AmqpDelivery) {
         let AmqpDelivery { id, is_redelivered, attachment } = delivery;
-        if !self.count_delivery(subscription, id) {
+        if !self.count_delivery(queue, id) {
             return;
         }
-        let Some(slot) = self.subscriptions.get_mut(subscription).and_then(|s| s.slot(id)) else { return };
+        let Some(slot) = self.queues.get_mut(queue).and_then(|s| s.slot(id)) else { return };
 
         if !is_redelivered {
             self.violations.leased_twice += u64::from(slot.attempt == 1);
@@ -237,8 +237,8 @@ impl Checker {
     }
 
     /// Records that the cluster has committed an ack of an AMQP consumer. It must not commit two for one message.
-    pub(crate) fn record_amqp_ack(&mut self, subscription: usize, id: MessageId, ack: AmqpAck) {
-        let Some(slot) = self.subscriptions.get_mut(subscription).and_then(|s| s.slot(id)) else { return };
+    pub(crate) fn record_amqp_ack(&mut self, queue: usize, id: MessageId, ack: AmqpAck) {
+        let Some(slot) = self.queues.get_mut(queue).and_then(|s| s.slot(id)) else { return };
 
         if slot.amqp_ack.replace(ack).is_none() {
             self.counts.acked += 1;
@@ -249,7 +249,7 @@ impl Checker {
     }
 
     /// Counts a delivery, and ranks it if it is the first. Returns false if no publisher has sent the message.
-    fn count_delivery(&mut self, subscription: usize, id: MessageId) -> bool {
+    fn count_delivery(&mut self, queue: usize, id: MessageId) -> bool {
         self.counts.delivered += 1;
         let Some(message) = self.message(id) else {
             self.violations.corrupt += 1;
@@ -257,14 +257,14 @@ impl Checker {
         };
         let is_confirmed = message.state == State::Confirmed;
 
-        let Some(subscription) = self.subscriptions.get_mut(subscription) else { return false };
-        let rank = subscription.first_deliveries + 1;
-        let Some(slot) = subscription.slot(id) else { return false };
+        let Some(queue) = self.queues.get_mut(queue) else { return false };
+        let rank = queue.first_deliveries + 1;
+        let Some(slot) = queue.slot(id) else { return false };
 
         if slot.rank == 0 {
             slot.rank = rank;
-            subscription.first_deliveries = rank;
-            subscription.confirmed_undelivered -= u64::from(is_confirmed);
+            queue.first_deliveries = rank;
+            queue.confirmed_undelivered -= u64::from(is_confirmed);
         } else {
             self.counts.redelivered += 1;
         }
@@ -272,8 +272,8 @@ impl Checker {
     }
 
     /// Records that the cluster has committed the ack of this attempt.
-    pub(crate) fn record_ack(&mut self, subscription: usize, id: MessageId, attempt: u32) {
-        let Some(slot) = self.subscriptions.get_mut(subscription).and_then(|s| s.slot(id)) else { return };
+    pub(crate) fn record_ack(&mut self, queue: usize, id: MessageId, attempt: u32) {
+        let Some(slot) = self.queues.get_mut(queue).and_then(|s| s.slot(id)) else { return };
         if slot.acked_attempt == 0 {
             self.counts.acked += 1;
         }
@@ -320,9 +320,9 @@ impl Checker {
         self.violations.corrupt += 1;
     }
 
-    /// Returns the number of confirmed messages that are not delivered yet, summed over all subscriptions.
+    /// Returns the number of confirmed messages that are not delivered yet, summed over all queues.
     pub(crate) fn outstanding(&self) -> u64 {
-        self.subscriptions.iter().map(|s| s.confirmed_undelivered).sum()
+        self.queues.iter().map(|s| s.confirmed_undelivered).sum()
     }
 
     /// Returns the counts so far.
@@ -331,7 +331,7 @@ impl Checker {
     }
 
     /// Runs the final checks after the topic was read back. A confirmed message counts as lost if a final read missed it,
-    /// if it was not delivered to every subscription, or if the workers did not move it.
+    /// if it was not delivered to every queue, or if the workers did not move it.
     ///
     /// `has_workers` is true if workers were to move all messages to a second topic, which was also read back.
     pub(crate) fn finish(&self, has_workers: bool) -> (Counts, Violations) {
@@ -350,10 +350,10 @@ impl Checker {
                 _ => {}
             }
         }
-        for subscription in &self.subscriptions {
-            violations.lost_undelivered += subscription.confirmed_undelivered;
-            if subscription.exclusive {
-                violations.out_of_order += count_out_of_order(&self.messages, subscription);
+        for queue in &self.queues {
+            violations.lost_undelivered += queue.confirmed_undelivered;
+            if queue.exclusive {
+                violations.out_of_order += count_out_of_order(&self.messages, queue);
             }
         }
         (self.counts.clone(), violations)
@@ -389,7 +389,7 @@ impl Checker {
     }
 }
 
-impl Subscription {
+impl Queue {
     fn slot(&mut self, id: MessageId) -> Option<&mut DeliveryState> {
         let slots = self.delivered.get_mut(usize::try_from(id.publisher).ok()?)?;
         let index = usize::try_from(id.sequence).ok()?;
@@ -403,9 +403,9 @@ impl Subscription {
 /// Counts the confirmed messages that were first delivered after a later confirmed message of the same publisher.
 ///
 /// Messages with an unknown outcome are ignored, because a publisher does not wait for a message that timed out.
-fn count_out_of_order(messages: &[Vec<Message>], subscription: &Subscription) -> u64 {
+fn count_out_of_order(messages: &[Vec<Message>], queue: &Queue) -> u64 {
     let mut count = 0;
-    for (messages, delivered) in messages.iter().zip(&subscription.delivered) {
+    for (messages, delivered) in messages.iter().zip(&queue.delivered) {
         let confirmed =
             messages.iter().zip(delivered).filter(|(m, d)| m.state == State::Confirmed && d.rank > 0);
         let mut newest = 0;

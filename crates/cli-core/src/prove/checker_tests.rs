@@ -10,7 +10,7 @@ fn seen(id: MessageId, offset: u64, attempt: u32, attachment: u32) -> ObservedDe
     ObservedDelivery { id, offset, attempt, attachment }
 }
 
-/// Returns a checker with one exclusive subscription and three messages of one publisher, confirmed at offsets 0 to 2.
+/// Returns a checker with one exclusive queue and three messages of one publisher, confirmed at offsets 0 to 2.
 fn three_confirmed() -> (Checker, Vec<MessageId>) {
     let mut checker = Checker::new(1, &[true]);
     let keys = sent(&mut checker, 0, 3);
@@ -146,7 +146,7 @@ fn first_deliveries_of_one_publisher_must_be_in_order() {
 }
 
 #[test]
-fn order_is_checked_only_for_exclusive_subscriptions_and_confirmed_messages() {
+fn order_is_checked_only_for_exclusive_queues_and_confirmed_messages() {
     let mut checker = Checker::new(2, &[false, true]);
     let a = sent(&mut checker, 0, 2);
     let b = sent(&mut checker, 1, 2);

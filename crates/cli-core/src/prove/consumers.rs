@@ -26,18 +26,18 @@ const ATTACH_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// trial.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Consumes the trial's subscription with the index `subscription` until `stop` is set, then waits for the results of
+/// Consumes the trial's queue with the index `queue` until `stop` is set, then waits for the results of
 /// the pending acks. With `exclusive`, the consumer attaches only when no other consumer is attached.
 pub(super) async fn consume(
     client: Client,
     trial: Arc<Trial>,
-    subscription: usize,
+    queue: usize,
     exclusive: Option<ExclusivityCheck>,
     mut stop: watch::Receiver<bool>,
 ) {
-    let name = &trial.subscriptions[subscription];
+    let name = &trial.queues[queue];
     let (acks, pending_acks) = mpsc::unbounded_channel();
-    let recorder = tokio::spawn(record_acks(pending_acks, Arc::clone(&trial), subscription));
+    let recorder = tokio::spawn(record_acks(pending_acks, Arc::clone(&trial), queue));
     loop {
         let mut consumer = tokio::select! {
             biased;
@@ -47,7 +47,7 @@ pub(super) async fn consume(
         tokio::select! {
             biased;
             () = wait_for_stop(&mut stop) => {}
-            () = settle_deliveries(&mut consumer, &trial.history, subscription, &acks) => {}
+            () = settle_deliveries(&mut consumer, &trial.history, queue, &acks) => {}
         }
         // Closing requeues the consumer's unsettled messages.
         let _ = timeout(CLOSE_TIMEOUT, consumer.close()).await;
@@ -62,13 +62,13 @@ pub(super) async fn wait_for_stop(stop: &mut watch::Receiver<bool>) {
 }
 
 /// Attaches a new consumer, and retries until that succeeds.
-async fn attach(client: &Client, subscription: &str, exclusive: Option<&ExclusivityCheck>) -> Consumer {
+async fn attach(client: &Client, queue: &str, exclusive: Option<&ExclusivityCheck>) -> Consumer {
     loop {
         if let Some(exclusive) = exclusive {
-            exclusive.wait(subscription).await;
+            exclusive.wait(queue).await;
         }
         let options = ConsumerOptions { credit: CREDIT.into(), ..ConsumerOptions::default() };
-        match client.consume(subscription, options).await {
+        match client.consume(queue, options).await {
             Ok(consumer) => return consumer,
             // Failures are expected while nodes are being killed.
             Err(_) => sleep(ATTACH_RETRY_DELAY).await,
@@ -79,7 +79,7 @@ async fn attach(client: &Client, subscription: &str, exclusive: Option<&Exclusiv
 async fn settle_deliveries(
     consumer: &mut Consumer,
     history: &History,
-    subscription: usize,
+    queue: usize,
     acks: &mpsc::UnboundedSender<PendingAck>,
 ) {
     // The consumer has one attachment (connection) per shard, whose generation increases when it reattaches. That shard
@@ -96,7 +96,7 @@ async fn settle_deliveries(
         let Some(id) = history.identify(&delivery.message.payload) else { continue };
         let (offset, attempt) = (history.global_offset(delivery.shard(), delivery.offset), delivery.attempt);
         let observed = ObservedDelivery { id, offset, attempt, attachment };
-        history.checker.lock().record_delivery(subscription, observed);
+        history.checker.lock().record_delivery(queue, observed);
         if attempt == 1 && is_nacked(history.trial_id, id) {
             drop(delivery.nack());
         } else {
@@ -117,11 +117,11 @@ struct PendingAck {
     settling: SettleFuture,
 }
 
-async fn record_acks(mut acks: mpsc::UnboundedReceiver<PendingAck>, trial: Arc<Trial>, subscription: usize) {
+async fn record_acks(mut acks: mpsc::UnboundedReceiver<PendingAck>, trial: Arc<Trial>, queue: usize) {
     while let Some(PendingAck { id, attempt, settling }) = acks.recv().await {
         // After an error, the outcome is unknown or the message will be redelivered.
         if settling.await.is_ok() {
-            trial.history.checker.lock().record_ack(subscription, id, attempt);
+            trial.history.checker.lock().record_ack(queue, id, attempt);
         }
     }
 }

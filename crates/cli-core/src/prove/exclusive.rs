@@ -1,4 +1,4 @@
-//! Waits until a subscription has no consumer, so that a trial (one run of `quorate prove`) never attaches two at once.
+//! Waits until a queue has no consumer, so that a trial (one run of `quorate prove`) never attaches two at once.
 //!
 //! A consumer that closed while its node was down stays attached until the cluster notices. Until then its messages are
 //! not redelivered, and a new consumer would receive later messages first. That is correct, but the trial could then no
@@ -19,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time to wait for one node before the next one is asked.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Checks that a subscription has no consumer. Has a separate client for each node.
+/// Checks that a queue has no consumer. Has a separate client for each node.
 #[derive(Clone, Debug)]
 pub(crate) struct ExclusivityCheck {
     nodes: Vec<Client>,
@@ -34,10 +34,10 @@ impl ExclusivityCheck {
     }
 
     /// Waits until a node with an up-to-date replica reports that no consumer is attached.
-    pub(crate) async fn wait(&self, subscription: &str) {
+    pub(crate) async fn wait(&self, queue: &str) {
         loop {
             for node in &self.nodes {
-                if let Ok(Ok(true)) = timeout(NODE_TIMEOUT, self.has_no_consumer(node, subscription)).await {
+                if let Ok(Ok(true)) = timeout(NODE_TIMEOUT, self.has_no_consumer(node, queue)).await {
                     return;
                 }
             }
@@ -45,12 +45,12 @@ impl ExclusivityCheck {
         }
     }
 
-    async fn has_no_consumer(&self, node: &Client, subscription: &str) -> Result<bool, CallError> {
+    async fn has_no_consumer(&self, node: &Client, queue: &str) -> Result<bool, CallError> {
         // A linearizable read makes the replica catch up first. A lagging replica would give an outdated answer.
         let newest = ReadOptions { from: ReadFrom::Newest(1), limit: Some(1), linearizable: true, key: None };
         node.read(&self.topic, newest).next().await.transpose()?;
-        let described = node.describe_subscription(subscription).await?;
-        let subscription = described.subscription.unwrap_or_default();
-        Ok(subscription.consumers == 0 && subscription.counters.unwrap_or_default().leased == 0)
+        let described = node.describe_queue(queue).await?;
+        let queue = described.queue.unwrap_or_default();
+        Ok(queue.consumers == 0 && queue.counters.unwrap_or_default().leased == 0)
     }
 }

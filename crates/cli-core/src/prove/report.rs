@@ -16,7 +16,7 @@ pub(crate) struct Report {
     pub(crate) seed: Option<u64>,
     pub(crate) seconds: f64,
     pub(crate) publishers: u32,
-    pub(crate) subscriptions: usize,
+    pub(crate) queues: usize,
     #[serde(flatten)]
     pub(crate) counts: Counts,
     pub(crate) lost: u64,
@@ -48,7 +48,7 @@ impl Report {
             seed: None,
             seconds: 0.0,
             publishers: 0,
-            subscriptions: 0,
+            queues: 0,
             counts,
             lost: violations.lost(),
             duplicates: violations.duplicates(),
@@ -86,15 +86,14 @@ impl Report {
     }
 
     fn message_lines(&self) -> Vec<String> {
-        let (counts, subscriptions) = (&self.counts, self.subscriptions as u64);
+        let (counts, queues) = (&self.counts, self.queues as u64);
         let first_deliveries = counts.delivered.saturating_sub(counts.redelivered);
-        let of_confirmed =
-            (subscriptions * counts.confirmed).saturating_sub(self.violations.lost_undelivered);
+        let of_confirmed = (queues * counts.confirmed).saturating_sub(self.violations.lost_undelivered);
         let of_unknown = first_deliveries.saturating_sub(of_confirmed);
         let unanswered = first_deliveries.saturating_sub(counts.acked);
         let expected = match self.violations.lost_undelivered {
-            0 => format!("{} confirmed x {subscriptions} subscriptions", counts.confirmed),
-            lost => format!("{} confirmed x {subscriptions} subscriptions - {lost} lost", counts.confirmed),
+            0 => format!("{} confirmed x {queues} queues", counts.confirmed),
+            lost => format!("{} confirmed x {queues} queues - {lost} lost", counts.confirmed),
         };
         let mut lines = vec![
             line("sent", counts.sent, &format!("messages from {} publishers", self.publishers)),
@@ -105,7 +104,7 @@ impl Report {
             line("  of confirmed", of_confirmed, &expected),
             line("  of unknown", of_unknown, "stored, although the confirm was lost"),
             line("  redelivered", counts.redelivered, "nacked on purpose, or interrupted by a fault"),
-            line("acks", first_deliveries, "one per message and subscription"),
+            line("acks", first_deliveries, "one per message and queue"),
             line("  answered", counts.acked, "the consumer learned that the ack is committed"),
             line("  unanswered", unanswered, "a fault cut off the ack or its answer"),
         ];
@@ -132,7 +131,7 @@ impl Report {
         let [lost, duplicates, out_of_order] = totals;
         let rows = [
             lost,
-            ("  undelivered", violations.lost_undelivered, "never delivered to a subscription"),
+            ("  undelivered", violations.lost_undelivered, "never delivered to a queue"),
             ("  not stored", violations.lost_stored, "missing when the topic was read back"),
             ("  not moved", violations.lost_unmoved, "never moved by a worker"),
             duplicates,
@@ -148,7 +147,7 @@ impl Report {
             ("offset clashes", violations.offset_clash, "two messages at one offset"),
             ("phantoms", violations.phantom, "refused, but stored"),
             ("corrupt", violations.corrupt, "content that no publisher sent"),
-            ("counters not adding up", violations.not_conserved, "subscriptions with inconsistent counters"),
+            ("counters not adding up", violations.not_conserved, "queues with inconsistent counters"),
             ("replicas that differ", violations.replicas_differ, "same log, but different state"),
             ("nodes that exited", violations.nodes_ended, "exited without being killed"),
             ("workers that crashed", violations.workers_crashed, "panicked or died of a signal"),
@@ -182,7 +181,7 @@ mod tests {
         let violations = Violations { lost_undelivered: 1, stored_twice: 2, ..Violations::default() };
         let faults = FaultCounts { kills: 5, full_stops: 1, ..FaultCounts::default() };
         let report = Report::new(counts, violations, Duration::ZERO, faults);
-        let text = Report { subscriptions: 2, worker_kills: Some(3), ..report }.text();
+        let text = Report { queues: 2, worker_kills: Some(3), ..report }.text();
         let mut totals: Vec<(u64, Vec<u64>)> = Vec::new();
         for line in text.lines().filter(|line| !line.is_empty() && !line.contains("outage")) {
             assert!(line.len() > 40, "no explanation: {line}");

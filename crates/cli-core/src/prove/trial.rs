@@ -1,4 +1,4 @@
-//! Runs one trial of `quorate prove`: creates a topic and subscriptions, applies load and optional faults, waits for
+//! Runs one trial of `quorate prove`: creates a topic and queues, applies load and optional faults, waits for
 //! the remaining deliveries, and audits the result.
 //!
 //! The [`Nemesis`] injects the faults. With `--exactly-once`, [`Workers`] also move every message to a second topic.
@@ -91,20 +91,20 @@ pub(crate) struct Trial {
     /// `default`, or a new namespace if the topics are spread over several shards.
     pub(super) namespace: String,
     pub(super) topic: String,
-    /// The checker identifies a subscription by its index in this list.
-    pub(super) subscriptions: [String; 2],
-    /// The subscription that workers consume, and the topic that they publish to.
+    /// The checker identifies a queue by its index in this list.
+    pub(super) queues: [String; 2],
+    /// The queue that workers consume, and the topic that they publish to.
     pub(super) worker_route: (String, String),
     pub(super) history: History,
     output: Output,
 }
 
-/// Whether each subscription is exclusive. The first has one consumer, so order can be checked. The second has one
+/// Whether each queue is exclusive. The first has one consumer, so order can be checked. The second has one
 /// consumer per node, like a work queue.
 const EXCLUSIVE: [bool; 2] = [true, false];
 
 impl Trial {
-    /// Creates a trial. Its random id is part of its payloads and of the names of its topics and subscriptions.
+    /// Creates a trial. Its random id is part of its payloads and of the names of its topics and queues.
     pub(crate) fn new(
         options: TrialOptions,
         cluster: ClusterTarget,
@@ -113,7 +113,7 @@ impl Trial {
     ) -> Arc<Self> {
         let trial_id = OsEntropy.next_u64();
         let topic = format!("prove-{trial_id:016x}");
-        let subscriptions = [format!("{topic}-one"), format!("{topic}-many")];
+        let queues = [format!("{topic}-one"), format!("{topic}-many")];
         let shards = Shards::new(options.shards).unwrap_or(Shards::ONE);
         let history = History::new(trial_id, &options, &EXCLUSIVE, shards);
         let namespace = if shards.is_sharded() { topic.clone() } else { NamespaceName::DEFAULT.to_owned() };
@@ -124,16 +124,16 @@ impl Trial {
             amqp_addresses,
             namespace,
             topic,
-            subscriptions,
+            queues,
             worker_route,
             history,
             output,
         })
     }
 
-    /// Whether the subscription with this index has one consumer at a time.
-    pub(super) fn is_exclusive(subscription: usize) -> bool {
-        EXCLUSIVE[subscription]
+    /// Whether the queue with this index has one consumer at a time.
+    pub(super) fn is_exclusive(queue: usize) -> bool {
+        EXCLUSIVE[queue]
     }
 
     /// Runs the trial, with faults if there is a nemesis, and returns its report.
@@ -186,8 +186,7 @@ impl Trial {
             audit::read_back(&clients, topic, &self.history, Checker::record_moved, &spinner).await?;
         }
         let (counts, mut violations) = self.history.checker.lock().finish(self.options.exactly_once);
-        let all_compared =
-            audit::check_consistency(first_client, &self.subscriptions, &mut violations).await?;
+        let all_compared = audit::check_consistency(first_client, &self.queues, &mut violations).await?;
         spinner.finish_and_clear();
         if !all_compared {
             self.output.note("some replicas were behind or unreachable, so their state was not compared");
@@ -197,7 +196,7 @@ impl Trial {
         let mut report = Report::new(counts, violations, self.history.longest_gap(), fault_counts);
         report.seconds = started.elapsed().as_secs_f64();
         report.publishers = self.options.publishers;
-        report.subscriptions = self.subscriptions.len();
+        report.queues = self.queues.len();
 
         let kills =
             workers.map_or(self.history.amqp_worker_kills.load(Ordering::Relaxed), |workers| workers.kills);
@@ -205,15 +204,15 @@ impl Trial {
         Ok(report)
     }
 
-    /// Deletes the trial's subscriptions and topics, and its namespace if it created one. Used after a run with
+    /// Deletes the trial's queues and topics, and its namespace if it created one. Used after a run with
     /// `--nodes`.
     pub(crate) async fn clean_up(&self) -> Result<(), Failure> {
         let client = self.client(0)?;
-        for subscription in &self.subscriptions {
-            client.delete_subscription(subscription).await?;
+        for queue in &self.queues {
+            client.delete_queue(queue).await?;
         }
         if self.options.exactly_once {
-            client.delete_subscription(&self.worker_route.0).await?;
+            client.delete_queue(&self.worker_route.0).await?;
             client.delete_topic(&self.worker_route.1).await?;
         }
         client.delete_topic(&self.topic).await?;
@@ -238,12 +237,12 @@ impl Trial {
         client.create_topic(&self.topic, topic_config.clone()).await?;
         if self.options.exactly_once {
             client.create_topic(&self.worker_route.1, topic_config).await?;
-            let config = v1::SubscriptionConfig::default();
-            client.create_subscription(&self.worker_route.0, config, &[(&self.topic, "#")]).await?;
+            let config = v1::QueueConfig::default();
+            client.create_queue(&self.worker_route.0, config, &[(&self.topic, "#")]).await?;
         }
-        for subscription in &self.subscriptions {
-            let config = v1::SubscriptionConfig::default();
-            client.create_subscription(subscription, config, &[(&self.topic, "#")]).await?;
+        for queue in &self.queues {
+            let config = v1::QueueConfig::default();
+            client.create_queue(queue, config, &[(&self.topic, "#")]).await?;
         }
         Ok(())
     }
@@ -263,7 +262,7 @@ impl Trial {
 
     fn start_consumers(self: &Arc<Self>, stop: &watch::Receiver<bool>) -> Result<JoinSet<()>, Failure> {
         let mut tasks = JoinSet::new();
-        for (subscription, is_exclusive) in EXCLUSIVE.into_iter().enumerate() {
+        for (queue, is_exclusive) in EXCLUSIVE.into_iter().enumerate() {
             let count = if is_exclusive { 1 } else { self.cluster.nodes.len() };
             for node in 0..count {
                 let (trial, stop) = (Arc::clone(self), stop.clone());
@@ -271,9 +270,9 @@ impl Trial {
                 match self.options.protocol {
                     Protocol::Grpc => {
                         let exclusive = is_exclusive.then(|| ExclusivityCheck::new(self)).transpose()?;
-                        tasks.spawn(consume(self.client(node)?, trial, subscription, exclusive, stop))
+                        tasks.spawn(consume(self.client(node)?, trial, queue, exclusive, stop))
                     }
-                    Protocol::Amqp => tasks.spawn(amqp::consume(trial, subscription, node, stop)),
+                    Protocol::Amqp => tasks.spawn(amqp::consume(trial, queue, node, stop)),
                 };
             }
         }

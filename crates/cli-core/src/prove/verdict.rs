@@ -15,9 +15,9 @@ pub(crate) struct Counts {
     pub(crate) refused: u64,
     /// Messages whose outcome is unknown.
     pub(crate) unknown: u64,
-    /// Deliveries in all subscriptions, including redeliveries.
+    /// Deliveries in all queues, including redeliveries.
     pub(crate) delivered: u64,
-    /// Deliveries of a message that the same subscription had delivered before.
+    /// Deliveries of a message that the same queue had delivered before.
     pub(crate) redelivered: u64,
     /// Acks that the cluster confirmed as committed.
     pub(crate) acked: u64,
@@ -28,7 +28,7 @@ pub(crate) struct Counts {
 /// Violations of the delivery guarantees. The trial fails if any count is above zero.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Violations {
-    /// Confirmed messages that a subscription never delivered, summed over all subscriptions.
+    /// Confirmed messages that a queue never delivered, summed over all queues.
     pub(crate) lost_undelivered: u64,
     /// Confirmed messages that were missing when the topic was read back.
     pub(crate) lost_stored: u64,
@@ -40,7 +40,7 @@ pub(crate) struct Violations {
     pub(crate) stored_twice: u64,
     /// Messages that were delivered again although their ack was committed.
     pub(crate) delivered_after_ack: u64,
-    /// Messages that a single-consumer subscription first delivered after a later message of the same publisher.
+    /// Messages that a single-consumer queue first delivered after a later message of the same publisher.
     pub(crate) out_of_order: u64,
     /// Cases in which two consumers received the same delivery attempt of a message.
     pub(crate) leased_twice: u64,
@@ -50,7 +50,7 @@ pub(crate) struct Violations {
     pub(crate) phantom: u64,
     /// Payloads that no publisher sent.
     pub(crate) corrupt: u64,
-    /// Subscriptions in which the number of routed messages differs from the sum of ready, leased, acked and so on.
+    /// Queues in which the number of routed messages differs from the sum of ready, leased, acked and so on.
     pub(crate) not_conserved: u64,
     /// Groups whose replicas applied the same entries but have different states.
     pub(crate) replicas_differ: u64,

@@ -35,7 +35,7 @@ pub(super) struct Workers {
 impl Workers {
     /// Starts the workers. They write their logs into `directory`; without one, their logs are discarded.
     pub(super) fn start(trial: &Trial, seed: u64, directory: Option<&Path>) -> Result<Self, Failure> {
-        let Trial { cluster, namespace, worker_route: (subscription, topic), .. } = trial;
+        let Trial { cluster, namespace, worker_route: (queue, topic), .. } = trial;
         let program = current_binary()?;
         let worker = |number: usize| {
             // Each worker lists a different node first.
@@ -44,7 +44,7 @@ impl Workers {
             let credit = format!("--credit={CREDIT}");
             let nodes = format!("--nodes={}", nodes.join(","));
             let namespace = format!("--namespace={namespace}");
-            let arguments = ["move", subscription, topic, &credit, &nodes, &namespace].map(str::to_owned);
+            let arguments = ["move", queue, "--topic", topic, &credit, &nodes, &namespace].map(str::to_owned);
             Process::new(Command {
                 name: format!("worker {number}"),
                 program: program.clone(),

@@ -1,11 +1,13 @@
 //! The list of commands, and the option `--output`. Each command declares its own arguments next to its code.
 
 use crate::commands::{
-    backup, cluster, completion, connection, dead_letters, definitions, dev, health, namespace, producer,
-    profile, quota, request, restore, role, serve, subscription, token, top, topic, user,
+    backup, binding, cluster, completion, connection, dead_letters, definitions, dev, health, namespace,
+    permission, policy, producer, profile, queue, quota, request, restore, role, search, serve, token, top,
+    topic, user, vhost,
 };
 use clap::{Parser, Subcommand};
 use quorate_cli_core::commands::{bench, consume, export, import, move_messages, prove, publish, read};
+use quorate_cli_core::connect::clients::ClientArgs;
 use quorate_cli_core::output::{COMMON_OPTIONS, Format};
 
 /// A clustered, durable publish/subscribe broker.
@@ -39,12 +41,23 @@ pub(crate) enum Command {
     /// Create, list, describe, configure and delete topics.
     #[command(subcommand, visible_alias = "exchange")]
     Topic(topic::TopicCommand),
-    /// Create, list, describe, bind, pause, purge and delete subscriptions.
-    #[command(subcommand, visible_alias = "queue")]
-    Subscription(subscription::SubscriptionCommand),
+    /// Create, list, describe, bind, pause, purge and delete queues.
+    #[command(subcommand, alias = "subscription")]
+    Queue(queue::QueueCommand),
     /// Create, list and delete namespaces.
     #[command(subcommand)]
     Namespace(namespace::NamespaceCommand),
+    /// Create, list and delete virtual hosts.
+    #[command(subcommand)]
+    Vhost(vhost::VhostCommand),
+    /// List the bindings of all topics.
+    #[command(subcommand)]
+    Binding(binding::BindingCommand),
+    /// Set, list and delete the policies of a virtual host.
+    #[command(subcommand)]
+    Policy(policy::PolicyCommand),
+    /// Find queues, streams and exchanges in all virtual hosts.
+    Search(search::SearchArgs),
     /// Limit the publish rate and streams of namespaces and users.
     #[command(subcommand)]
     Quota(quota::QuotaCommand),
@@ -57,6 +70,9 @@ pub(crate) enum Command {
     /// Create, change, list and delete users.
     #[command(subcommand)]
     User(user::UserCommand),
+    /// Set, list and delete the permissions of users in virtual hosts.
+    #[command(subcommand)]
+    Permission(permission::PermissionCommand),
     /// Create, list, show and delete roles, which grant permissions to users.
     #[command(subcommand)]
     Role(role::RoleCommand),
@@ -67,19 +83,21 @@ pub(crate) enum Command {
     Publish(publish::PublishArgs),
     /// Publish a message and print the consumer's reply.
     Request(request::RequestArgs),
-    /// Print and ack the messages of a subscription.
+    /// Print and ack the messages of a queue.
     Consume(consume::ConsumeArgs),
-    /// Move messages from a subscription to a topic, exactly once.
+    /// Move messages to another queue or a topic, exactly once.
     Move(move_messages::MoveArgs),
-    /// Deliver the dead letters of a subscription again.
+    /// Deliver the dead letters of a queue again.
     Redrive(dead_letters::RedriveArgs),
-    /// Delete the dead letters of a subscription.
+    /// Delete the dead letters of a queue.
     Discard(dead_letters::DiscardArgs),
     /// Print the retained messages of a topic without consuming them.
     Read(read::ReadArgs),
     /// Show the cluster's status, and add, drain or remove nodes.
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
+    /// The same as `cluster status`.
+    Status(ClientArgs),
     /// Save namespaces to a file while they are in use.
     Backup(backup::BackupArgs),
     /// Restore namespaces from a backup.
@@ -87,11 +105,11 @@ pub(crate) enum Command {
     /// Export and import queues, policies and users, also from RabbitMQ.
     #[command(subcommand)]
     Definitions(definitions::DefinitionsCommand),
-    /// Write the messages of a topic or subscription as JSON lines.
+    /// Write the messages of a topic or queue as JSON lines.
     Export(export::ExportArgs),
     /// Publish JSON lines, each exactly once.
     Import(import::ImportArgs),
-    /// Watch the rates of nodes, groups, topics and subscriptions.
+    /// Watch the rates of nodes, groups, topics and queues.
     Top(top::TopArgs),
     /// Measure throughput and latency.
     Bench(bench::BenchArgs),
@@ -107,6 +125,30 @@ mod tests {
     #[test]
     fn command_tree_is_consistent() {
         crate::app::help::command().debug_assert();
+    }
+
+    #[test]
+    fn subscription_is_a_hidden_alias_of_queue() {
+        let cli = Cli::try_parse_from(["quorate", "subscription", "list"]).unwrap();
+
+        assert!(matches!(cli.command, Command::Queue(_)));
+        assert!(!Cli::command().render_long_help().to_string().contains("subscription"));
+    }
+
+    #[test]
+    fn namespace_is_selected_by_either_of_its_names() {
+        for (option, value, expected) in [
+            ("--namespace", "/", "default"),
+            ("--namespace", "default", "default"),
+            ("--vhost", "/", "default"),
+            ("--vhost", "default", "/"),
+            ("-p", "shop", "shop"),
+        ] {
+            let cli = Cli::try_parse_from(["quorate", "status", option, value]).unwrap();
+            let Command::Status(client) = cli.command else { panic!("{cli:?}") };
+
+            assert_eq!(client.namespace(), expected, "{option} {value}");
+        }
     }
 
     #[test]

@@ -84,7 +84,22 @@ fn help_section(root: &Command, words: &[&str]) -> String {
     let help = root.clone().try_get_matches_from([words, &["--help"]].concat()).unwrap_err();
     assert_eq!(help.kind(), ErrorKind::DisplayHelp, "{help}");
     let level = if words.len() > 2 { "###" } else { "##" };
-    section(&format!("{level} {}", words.join(" ")), &help.to_string())
+    section(&format!("{level} {}", words.join(" ")), &without_common_options(&help.to_string()))
+}
+
+/// Removes the options that every command repeats, because the page describes them once.
+fn without_common_options(help: &str) -> String {
+    let without_help_option = help.split("\n\n").map(|paragraph| {
+        let lines = paragraph.lines().filter(|line| {
+            !line.trim_start().starts_with("-h, --help") && !line.trim_start().starts_with("Print help")
+        });
+        lines.collect::<Vec<_>>().join("\n")
+    });
+
+    let paragraphs: Vec<String> = without_help_option
+        .filter(|text| !text.is_empty() && text != "Options:" && !text.starts_with("Common options (see"))
+        .collect();
+    paragraphs.join("\n\n")
 }
 
 fn section(heading: &str, help: &str) -> String {

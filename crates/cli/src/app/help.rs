@@ -8,26 +8,29 @@ use quorate_cli_core::output::COMMON_OPTIONS;
 /// The commands in the overview, in 80 columns. The left half has the commands that a beginner needs first.
 const COMMANDS: &str = "\
 Start                                     Cluster
-  dev           Run a local cluster         serve    Run one node
-  profile       List saved clusters         cluster  Show status, manage nodes
-  completion    Set up tab completion       top      Watch live rates
-Messages                                    health   Check one node
-  publish       Publish messages            bench    Measure performance
-  consume       Print and ack messages      prove    Test for message loss
+  dev           Run a local cluster         serve        Run one node
+  search        Find a queue or exchange    cluster      Show status, add nodes
+  profile       List saved clusters         top          Watch live rates
+  completion    Set up tab completion       connection   List, close connections
+Messages                                    health       Check one node
+  publish       Publish messages            bench        Measure performance
+  consume       Print and ack messages      prove        Test for message loss
   read          Print without consuming   Access
-  request       Publish, await a reply      user     Manage users
-  move          Move messages to a topic    role     Manage permissions
-  redrive       Redeliver dead letters      token    Create keys and tokens
-  discard       Delete dead letters         quota    Limit rates and streams
-Topics and subscriptions                  Backup
-  topic         Manage topics               backup   Save namespaces to a file
-  subscription  Manage subscriptions        restore  Restore a backup
-  namespace     Manage namespaces           export   Write messages as JSON
-  producer      Manage named publishers     import   Publish messages from JSON
-  connection    List and close connections  definitions  Copy queues and users";
+  request       Publish, await a reply      user         Manage users
+  move          Move messages to a queue    permission   Permit users in vhosts
+  redrive       Redeliver dead letters      role         Manage roles
+  discard       Delete dead letters         token        Create keys and tokens
+Topics and queues                           quota        Limit rates and streams
+  topic         Manage topics (exchanges) Backup
+  queue         Manage queues               backup       Save namespaces
+  binding       List bindings               restore      Restore a backup
+  policy        Manage policies             export       Write messages as JSON
+  vhost         Manage virtual hosts        import       Publish JSON messages
+  namespace     Manage namespaces           definitions  Copy queues and users
+  producer      Manage named publishers";
 
 /// The headings in [`COMMANDS`], which are printed in bold.
-const HEADINGS: [&str; 6] = ["Start", "Messages", "Topics and subscriptions", "Cluster", "Access", "Backup"];
+const HEADINGS: [&str; 6] = ["Start", "Messages", "Topics and queues", "Cluster", "Access", "Backup"];
 
 /// clap removes these styles when the output is not a terminal.
 const BOLD: &str = "\x1b[1m";
@@ -73,11 +76,9 @@ fn overview() -> String {
         commands = commands.replace(heading, &format!("{BOLD}{heading}{RESET}"));
     }
     format!(
-        "Quorate is a clustered, durable publish/subscribe broker.\n\
-         {BOLD}Usage:{RESET} quorate <COMMAND> [OPTIONS]     New here? Start with `quorate dev`.\n\n\
+        "{BOLD}Usage:{RESET} quorate <COMMAND> [OPTIONS]     New here? Start with `quorate dev`.\n\
          {commands}\n\
-         {BOLD}Common options:{RESET} --nodes, --profile, --namespace, --output, --help, --version\n\
-         See `quorate options` for all of them, and for the exit statuses.\n"
+         {BOLD}Common options:{RESET} --nodes, --profile, --vhost, --output; see `quorate options`.\n"
     )
 }
 
@@ -86,7 +87,7 @@ fn collapse_common_options(command: Command) -> Command {
     let is_common = |argument: &Arg| argument.get_help_heading() == Some(COMMON_OPTIONS);
     let common = command.get_arguments().filter(|argument| is_common(argument)).filter_map(Arg::get_long);
     let names: Vec<String> = common.chain(["output"]).map(|name| format!("--{name}")).collect();
-    let lines: Vec<String> = names.chunks(7).map(|names| names.join(" ")).collect();
+    let lines: Vec<String> = names.chunks(8).map(|names| names.join(" ")).collect();
     let examples =
         command.get_after_help().map(|examples| reflow(&examples.to_string()) + "\n\n").unwrap_or_default();
     command
@@ -116,8 +117,8 @@ mod tests {
         let halves = COMMANDS.lines().flat_map(|line| <[&str; 2]>::from(line.split_at(line.len().min(42))));
         let mut listed: Vec<&str> =
             halves.filter_map(|half| half.strip_prefix("  ")?.split(' ').next()).collect();
-        // The last line of the overview names this command.
-        listed.push("options");
+        // The last line of the overview names the first, and the line of `cluster` stands for the second.
+        listed.extend(["options", "status"]);
         commands.sort_unstable();
         listed.sort_unstable();
         assert_eq!(listed, commands);

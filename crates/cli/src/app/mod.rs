@@ -9,6 +9,7 @@ mod generated_docs;
 mod help;
 mod not_found;
 mod parse;
+mod rabbitmq_checks;
 mod run;
 
 pub use run::main;

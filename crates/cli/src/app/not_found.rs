@@ -24,8 +24,8 @@ const COMMANDS_SUGGESTING_CREATE: &[&str] = &[
     "move",
     "topic create",
     "topic bind",
-    "subscription create",
-    "subscription bind",
+    "queue create",
+    "queue bind",
     "user add",
     "user roles",
 ];
@@ -47,13 +47,13 @@ const TOPIC_ARGUMENTS: &[&str] = &["topic", "from", "to", "alternate-topic", "de
 
 const KINDS: &[Kind] = &[
     Kind::new(Reason::TopicNotFound, "topic", TOPIC_ARGUMENTS, Some("topic create")),
-    Kind::new(Reason::SubscriptionNotFound, "subscription", &["subscription"], Some("subscription create")),
+    Kind::new(Reason::QueueNotFound, "queue", &["queue", "to", "topic"], Some("queue create")),
     Kind::new(Reason::ProducerNotFound, "producer", &["producer"], None),
     Kind::new(Reason::MarkNotFound, "mark", &["mark", "to"], None),
     Kind::new(
         Reason::NamespaceNotFound,
         "namespace",
-        &["namespace", "namespaces", "name"],
+        &["vhost", "namespace", "namespaces", "name"],
         Some("namespace create"),
     ),
     Kind::new(Reason::UserNotFound, "user", &["name"], None),
@@ -71,7 +71,7 @@ pub(crate) async fn explain(failure: Failure, invocation: &Invocation) -> Failur
         // The name was not typed, or it is listed: the object was just created, or is missing on only some shards.
         return failure;
     };
-    let mut message = kind.message(name, &invocation.command, &client.namespace, existing.as_deref());
+    let mut message = kind.message(name, &invocation.command, client.namespace(), existing.as_deref());
     if COMMANDS_REPORTING_PROGRESS.contains(&invocation.command.as_str()) {
         message = format!("{} (hint: {message})", refusal.message);
     }
@@ -105,10 +105,8 @@ impl Kind {
 
     /// Says that `name` does not exist, and what to do. `existing` is `None` if the names could not be listed.
     fn message(&self, name: &str, command: &str, namespace: &str, existing: Option<&[String]>) -> String {
-        let is_in_namespace = matches!(
-            self.reason,
-            Reason::TopicNotFound | Reason::SubscriptionNotFound | Reason::ProducerNotFound
-        );
+        let is_in_namespace =
+            matches!(self.reason, Reason::TopicNotFound | Reason::QueueNotFound | Reason::ProducerNotFound);
         let is_non_default_namespace = is_in_namespace && namespace != NamespaceName::DEFAULT;
         let namespace_suffix =
             if is_non_default_namespace { format!(" in namespace `{namespace}`") } else { String::new() };
@@ -120,11 +118,13 @@ impl Kind {
         {
             let mut create = Command::new(create).argument(name);
             match self.reason {
-                Reason::SubscriptionNotFound => create = create.argument("TOPIC"),
+                Reason::QueueNotFound => create = create.argument("TOPIC"),
                 Reason::RoleNotFound => create = create.argument("GRANT"),
                 _ => {}
             }
-            let create = create.options("namespace", is_non_default_namespace.then_some(namespace));
+            if is_non_default_namespace {
+                create = create.namespace(namespace);
+            }
             parts.push(format!("create it with `{create}`"));
         }
         parts.join("; ")
@@ -139,7 +139,7 @@ async fn list_existing_names(
     let client = args.lazy_client()?;
     Ok(match reason {
         Reason::TopicNotFound => client.topics().await?.into_iter().map(|topic| topic.name).collect(),
-        Reason::SubscriptionNotFound => client.subscriptions().await?.into_iter().map(|s| s.name).collect(),
+        Reason::QueueNotFound => client.queues().await?.into_iter().map(|s| s.name).collect(),
         Reason::ProducerNotFound => client.producers().await?.into_iter().map(|p| p.name).collect(),
         Reason::NamespaceNotFound => client.namespaces().await?.into_iter().map(|n| n.name).collect(),
         Reason::UserNotFound => client.users().await?.into_iter().map(|user| user.name).collect(),
@@ -149,8 +149,8 @@ async fn list_existing_names(
             std::iter::once("admin".to_owned()).chain(created).collect()
         }
         Reason::MarkNotFound => {
-            let subscription = invocation.values("subscription").next().unwrap_or_default();
-            client.describe_subscription(subscription).await?.marks.into_iter().map(|m| m.name).collect()
+            let queue = invocation.values("queue").next().unwrap_or_default();
+            client.describe_queue(queue).await?.marks.into_iter().map(|m| m.name).collect()
         }
         _ => Vec::new(),
     })

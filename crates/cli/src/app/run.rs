@@ -3,8 +3,11 @@
 use crate::app::args::{Cli, Command};
 use crate::app::environment::warn_about_unknown_variables;
 use crate::app::parse::{Invocation, parse};
+use crate::app::rabbitmq_checks;
 use crate::app::{help, not_found};
 use crate::commands;
+use crate::commands::binding::BindingCommand;
+use crate::commands::cluster::ClusterCommand;
 use crate::commands::profile::ProfileCommand;
 use clap::CommandFactory;
 use quorate_cli_core::commands::{bench, consume, export, import, move_messages, prove, publish, read};
@@ -15,7 +18,12 @@ use std::process::ExitCode;
 
 /// Parses the command line, runs the command and returns its exit status.
 pub fn main() -> ExitCode {
-    let (cli, invocation) = match parse(std::env::args_os().collect()) {
+    let Some(arguments) = rabbitmq_checks::translate(std::env::args_os().collect()) else {
+        eprintln!("{}", rabbitmq_checks::NOT_FOUND);
+        return rabbitmq_checks::NOT_FOUND_STATUS.into();
+    };
+
+    let (cli, invocation) = match parse(arguments) {
         Ok(parsed) => parsed,
         Err(exit) => return exit.into(),
     };
@@ -43,9 +51,15 @@ fn run(cli: Cli, invocation: &Invocation, output: Output) -> Result<(), Failure>
         Command::Health(args) => Box::pin(commands::health::run(args, output)),
         Command::Dev(args) => Box::pin(commands::dev::run(args, output)),
         Command::Topic(args) => Box::pin(commands::topic::run(args, client()?, output)),
-        Command::Subscription(args) => Box::pin(commands::subscription::run(args, client()?, output)),
+        Command::Queue(args) => Box::pin(commands::queue::run(args, client()?, output)),
         Command::Top(args) => Box::pin(commands::top::run(args, output)),
         Command::Namespace(args) => Box::pin(commands::namespace::run(args, client()?, output)),
+        Command::Vhost(args) => Box::pin(commands::vhost::run(args, client()?, output)),
+        Command::Binding(BindingCommand::List) => Box::pin(commands::binding::list(client()?, output)),
+        Command::Policy(args) => Box::pin(commands::policy::run(args, client()?, output)),
+        Command::Permission(args) => Box::pin(commands::permission::run(args, client()?, output)),
+        Command::Search(args) => Box::pin(commands::search::run(args, output)),
+        Command::Status(args) => Box::pin(commands::cluster::run(ClusterCommand::Status(args), output)),
         Command::Quota(args) => Box::pin(commands::quota::run(args, client()?, output)),
         Command::Producer(args) => Box::pin(commands::producer::run(args, client()?, output)),
         Command::Connection(args) => Box::pin(commands::connection::run(args, client()?, output)),

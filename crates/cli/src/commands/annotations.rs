@@ -1,4 +1,4 @@
-//! The options and the output for the annotations of topics and subscriptions.
+//! The options and the output for the annotations of topics and queues.
 
 use clap::Args;
 use quorate_amqp::topology::label_annotations;
@@ -39,6 +39,11 @@ pub(super) fn format_annotations(
     annotations: &BTreeMap<String, String>,
 ) -> impl Iterator<Item = (String, String)> {
     label_annotations(annotations).into_iter().map(|(label, text)| (label.to_lowercase(), escape_line(&text)))
+}
+
+/// The names of policies as a cell of a table.
+pub(super) fn policies_cell(names: &[String]) -> String {
+    if names.is_empty() { "-".to_owned() } else { escape_line(&names.join(",")) }
 }
 
 fn parse_annotation(text: &str) -> Result<Annotation, &'static str> {

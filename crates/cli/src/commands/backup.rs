@@ -23,7 +23,7 @@ use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 const PIPE_BYTES: usize = 1 << 20;
 
 const EXAMPLES: &str = "\
-A backup contains a namespace's topics, retained messages, subscriptions, counters, bindings, marks,
+A backup contains a namespace's topics, retained messages, queues, counters, bindings, marks,
 producers and message ids. Messages that consumers hold are delivered again after a restore. Each shard is
 copied at one point in time, while publishing and consuming continue.
 
@@ -163,7 +163,7 @@ async fn selected_namespaces(args: &BackupArgs, client: &Client) -> Result<Vec<S
     }
     let mut names = args.namespaces.clone();
     if names.is_empty() {
-        names.push(args.client.namespace.clone());
+        names.push(args.client.namespace().to_owned());
     }
     names.sort();
     names.dedup();

@@ -1,4 +1,4 @@
-//! Shared by `topic configure` and `subscription configure`: the confirmation of a change that deletes messages.
+//! Shared by `topic configure` and `queue configure`: the confirmation of a change that deletes messages.
 
 use clap::Args;
 use quorate_cli_core::output::failure::Failure;
@@ -26,7 +26,7 @@ impl Confirmation {
         }
     }
 
-    /// Prints the result of a change. `kind` is "topic" or "subscription".
+    /// Prints the result of a change. `kind` is "topic" or "queue".
     pub(super) fn report(
         self,
         (kind, name): (&str, &str),

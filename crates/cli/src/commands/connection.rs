@@ -1,31 +1,45 @@
 //! `quorate connection`: lists and closes client connections.
 
+use super::choices::{Choices, one_of};
 use super::time;
 use clap::Subcommand;
 use quorate_cli_core::connect::clients::ClientArgs;
 use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::output::{Column, Output};
+use quorate_client::syntax::format_address;
 use quorate_client::{CallError, Client, v1};
 use serde_json::{Value, json};
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 const EXAMPLES: &str = "\
 Examples:
   quorate connection list
-  quorate connection list --subscription mailer --output json
-  quorate connection close 2-19b59f6a2c4-17";
+  quorate connection list --sort publish-rate --contains emails      who floods emails?
+  quorate connection list --sort channels                            who leaks channels?
+  quorate connection list --queue mailer --output json
+  quorate connection close 2-19b59f6a2c4-17 --reason 'too many messages'";
 
-/// The table names this many subscriptions of a connection, so that its rows fit on a terminal.
-const SUBSCRIPTIONS_SHOWN_MAX: usize = 3;
+/// The table names this many queues of a connection, so that its rows fit on a terminal.
+const QUEUES_SHOWN_MAX: usize = 3;
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = EXAMPLES, mut_subcommands = ClientArgs::add_to)]
 pub(crate) enum ConnectionCommand {
     /// List the client connections of all nodes.
     List {
-        /// List only the connections that consume this subscription.
+        /// List only the connections that consume this queue.
         #[arg(long, value_name = "NAME")]
-        subscription: Option<String>,
+        queue: Option<String>,
+        /// List only the connections that show this text.
+        ///
+        /// The search covers the user, address, name and virtual host, the consumed queues, and the topic and routing key of
+        /// a recent publish.
+        #[arg(long, value_name = "TEXT", conflicts_with = "queue")]
+        contains: Option<String>,
+        /// Order of the list.
+        #[arg(long, value_name = "ORDER", default_value = "node", value_parser = one_of(ORDERS))]
+        sort: v1::ConnectionRanking,
     },
     /// Close a connection, and requeue the messages that it holds.
     ///
@@ -33,38 +47,58 @@ pub(crate) enum ConnectionCommand {
     Close {
         /// ID of the connection, as shown by `quorate connection list`.
         id: String,
+        /// Text that an AMQP client receives with the code 320.
+        #[arg(long, value_name = "TEXT")]
+        reason: Option<String>,
     },
 }
+
+const ORDERS: Choices<v1::ConnectionRanking> = &[
+    ("node", v1::ConnectionRanking::Unspecified, "By node, oldest first"),
+    ("publish-rate", v1::ConnectionRanking::PublishRate, "Most published messages per second first"),
+    ("channels", v1::ConnectionRanking::Channels, "Most AMQP channels first"),
+];
 
 pub(crate) async fn run(command: ConnectionCommand, args: ClientArgs, output: Output) -> Result<(), Failure> {
     let client = args.connect().await?;
     match command {
-        ConnectionCommand::List { subscription } => {
-            let (connections, unreachable) =
-                list_all(&client, subscription.as_deref().unwrap_or_default()).await?;
+        ConnectionCommand::List { queue, contains, sort } => {
+            let filter = v1::ListConnectionsRequest {
+                queue: queue.unwrap_or_default(),
+                contains: contains.unwrap_or_default(),
+                ..Default::default()
+            };
+            let (mut connections, unreachable) = list_all(&client, filter).await?;
+
+            match sort {
+                v1::ConnectionRanking::Unspecified => {}
+                v1::ConnectionRanking::PublishRate => {
+                    connections.sort_by(|a, b| publish_rate(b).total_cmp(&publish_rate(a)))
+                }
+                v1::ConnectionRanking::Channels => connections.sort_by_key(|one| Reverse(one.channels_total)),
+            }
+
             for node in unreachable {
                 output.note(format!("node {node} does not answer, so its connections are missing"));
             }
             output.list(&connections, COLUMNS, document)
         }
-        ConnectionCommand::Close { id } => {
-            client.close_connection(&id).await?;
+        ConnectionCommand::Close { id, reason } => {
+            client.close_connection(&id, &reason.unwrap_or_default()).await?;
             output.result(format!("closed connection {id}"), &json!({ "connection": id }))
         }
     }
 }
 
-/// Reads all pages. Returns the connections, and the nodes that did not answer. An empty `subscription` selects all
-/// connections.
+/// Reads all pages. Returns the connections, and the nodes that did not answer.
 pub(super) async fn list_all(
     client: &Client,
-    subscription: &str,
+    filter: v1::ListConnectionsRequest,
 ) -> Result<(Vec<v1::ClientConnection>, BTreeSet<u64>), CallError> {
     let (mut connections, mut unreachable) = (Vec::<v1::ClientConnection>::new(), BTreeSet::new());
     loop {
         let after = connections.last().map(|last| last.id.clone()).unwrap_or_default();
-        let request =
-            v1::ListConnectionsRequest { subscription: subscription.to_owned(), after, ..Default::default() };
+        let request = v1::ListConnectionsRequest { after, ..filter.clone() };
         let page = client.list_connections(request).await?;
         connections.extend(page.connections);
         unreachable.extend(page.unreachable_nodes);
@@ -83,19 +117,28 @@ const COLUMNS: &[Column<v1::ClientConnection>] = &[
     ("VHOST", |connection| or_dash(&connection.virtual_host)),
     ("NAME", |connection| or_dash(&connection.name)),
     ("CONNECTED", |connection| time::format_seconds(connection.connected_at_ms)),
+    ("CHANNELS", |connection| connection.channels_total.to_string()),
+    ("PUBLISH/S", |connection| format!("{:.1}", publish_rate(connection))),
+    ("PUBLISHES-TO", |connection| {
+        or_dash(&connection.last_publish.as_ref().map(format_address).unwrap_or_default())
+    }),
     ("CONSUMERS", |connection| connection.consumers_total.to_string()),
     ("UNSETTLED", |connection| connection.unsettled.to_string()),
-    ("SUBSCRIPTIONS", subscriptions_text),
+    ("QUEUES", queues_text),
 ];
+
+fn publish_rate(connection: &v1::ClientConnection) -> f64 {
+    connection.published.unwrap_or_default().per_second
+}
 
 fn or_dash(text: &str) -> String {
     if text.is_empty() { "-" } else { text }.to_owned()
 }
 
-fn subscriptions_text(connection: &v1::ClientConnection) -> String {
-    let names: BTreeSet<&str> = connection.consumers.iter().map(|one| one.subscription.as_str()).collect();
-    let more = (names.len() > SUBSCRIPTIONS_SHOWN_MAX).then_some("…");
-    names.into_iter().take(SUBSCRIPTIONS_SHOWN_MAX).chain(more).collect::<Vec<_>>().join(",")
+fn queues_text(connection: &v1::ClientConnection) -> String {
+    let names: BTreeSet<&str> = connection.consumers.iter().map(|one| one.queue.as_str()).collect();
+    let more = (names.len() > QUEUES_SHOWN_MAX).then_some("…");
+    names.into_iter().take(QUEUES_SHOWN_MAX).chain(more).collect::<Vec<_>>().join(",")
 }
 
 fn document(connection: &v1::ClientConnection) -> Value {
@@ -109,6 +152,12 @@ fn document(connection: &v1::ClientConnection) -> Value {
         "virtual_host": Some(&connection.virtual_host).filter(|host| !host.is_empty()),
         "name": Some(&connection.name).filter(|name| !name.is_empty()),
         "connected_at_ms": connection.connected_at_ms,
+        "channels": connection.channels_total,
+        "published": connection.published.unwrap_or_default().total,
+        "published_per_second": publish_rate(connection),
+        "last_publish": connection.last_publish.as_ref().map(|address| {
+            json!({ "namespace": address.namespace, "topic": address.topic, "subject": address.subject })
+        }),
         "consumers": connection.consumers.iter().map(consumer_document).collect::<Value>(),
         "consumers_total": connection.consumers_total,
         "unsettled": connection.unsettled,
@@ -119,7 +168,7 @@ fn consumer_document(consumer: &v1::ConnectedConsumer) -> Value {
     json!({
         "consumer": consumer.consumer,
         "namespace": consumer.namespace,
-        "subscription": consumer.subscription,
+        "queue": consumer.queue,
         "shard": consumer.shard,
         "user": Some(&consumer.user).filter(|user| !user.is_empty()),
         "address": consumer.address,

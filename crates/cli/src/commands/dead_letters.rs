@@ -1,6 +1,6 @@
 //! `quorate redrive` and `quorate discard`: redeliver or delete dead letters.
 //!
-//! A dead letter is a message that a subscription no longer delivers, for example because it was rejected. Each dead
+//! A dead letter is a message that a queue no longer delivers, for example because it was rejected. Each dead
 //! letter has a number within its shard, and the cluster selects only by ranges of these numbers. With `--reason`,
 //! `--topic`, `--subject`, `--limit` or `--dry-run`, the commands therefore peek at the dead letters and select them
 //! locally.
@@ -19,16 +19,16 @@ use serde_json::json;
 const RANGES_MAX: usize = 10_000;
 
 const REDRIVE_EXAMPLES: &str = "\
-A message that was rejected or has used its last attempt stays in its subscription as a dead letter. A
-redrive appends it to the queue exactly once. Other subscriptions do not receive it.
+A message that was rejected or has used its last attempt stays in its queue as a dead letter. A
+redrive appends it to the queue exactly once. Other queues do not receive it.
 
 Examples:
-  quorate subscription peek packing --state dead     show the dead letters
-  quorate redrive packing                            deliver all of them again
+  quorate queue peek packing --state dead            show the dead letters
+  quorate redrive packing --yes                      deliver all of them again
   quorate redrive packing --reason max_attempts --dry-run
   quorate redrive packing --subject '*.paid' --limit 10
   quorate redrive packing --number 17 --number 20-29
-  quorate redrive failed --to-origin                 failed is bound to the dead-letter topic of packing";
+  quorate redrive failed --to-origin --yes           failed is bound to the dead-letter topic of packing";
 
 const DISCARD_EXAMPLES: &str = "\
 Examples:
@@ -42,11 +42,16 @@ Examples:
 pub(crate) struct RedriveArgs {
     #[command(flatten)]
     selection: Selection,
-    /// Return messages from a dead-letter topic to their original subscriptions.
+    /// Return messages from a dead-letter topic to their original queues.
     ///
-    /// SUBSCRIPTION is a subscription of the dead-letter topic.
+    /// QUEUE is bound to the dead-letter topic.
     #[arg(long)]
     to_origin: bool,
+    /// Deliver the dead letters again, instead of only counting them.
+    ///
+    /// Not needed with --number or --limit.
+    #[arg(long, conflicts_with = "dry_run")]
+    yes: bool,
 }
 
 #[derive(Args, Debug)]
@@ -56,7 +61,7 @@ pub(crate) struct DiscardArgs {
     selection: Selection,
     /// Delete the dead letters that arrived from a dead-letter topic.
     ///
-    /// SUBSCRIPTION is a subscription of the dead-letter topic. Messages that are leased to consumers are not deleted.
+    /// QUEUE is bound to the dead-letter topic. Messages that are leased to consumers are not deleted.
     #[arg(long)]
     queued: bool,
     /// Delete the dead letters, instead of only counting them.
@@ -67,8 +72,8 @@ pub(crate) struct DiscardArgs {
 /// The options that select dead letters.
 #[derive(Args, Debug)]
 struct Selection {
-    /// Subscription that holds the dead letters.
-    subscription: String,
+    /// Queue that holds the dead letters.
+    queue: String,
     /// Only these dead letters, such as 17 or 20-29; may be repeated.
     ///
     /// Requires --shard if the namespace has several shards. With --to-origin or --queued, the numbers are positions.
@@ -80,7 +85,7 @@ struct Selection {
     /// Only messages from this topic.
     #[arg(long)]
     topic: Option<String>,
-    /// Only messages whose subject matches this filter.
+    /// Only messages whose routing key matches this filter.
     #[arg(long, value_name = "FILTER", value_parser = Filter::parse)]
     subject: Option<Filter>,
     /// At most N messages, oldest first.
@@ -160,7 +165,7 @@ impl Selection {
         let last = self.number.iter().map(|(_, last)| *last).max().unwrap_or(u64::MAX);
         // `Peeker` ignores `limit`. The page size `u64::MAX` requests the largest pages.
         let options = PeekOptions { position, limit: 0, states: action.states(), linearizable: true };
-        let mut peeker = Peeker::new(client.clone(), &self.subscription, options, u64::MAX);
+        let mut peeker = Peeker::new(client.clone(), &self.queue, options, u64::MAX);
         while count < limit
             && let Some(dead_letter) = peeker.next().await?.filter(|next| next.position <= last)
         {
@@ -244,27 +249,39 @@ impl Action {
     async fn run(
         self,
         client: &Client,
-        subscription: &str,
+        queue: &str,
         ranges: &[v1::DeadLetterRange],
     ) -> Result<RedriveResult, Failure> {
         let discarded = |messages| RedriveResult { messages, is_full: false };
         Ok(match self {
-            Self::Redrive => client.redrive(subscription, ranges).await?,
-            Self::RedriveToOrigin => client.redrive_to_origin(subscription, ranges).await?,
-            Self::Discard => discarded(client.discard(subscription, ranges).await?),
-            Self::DiscardQueued => discarded(client.discard_queued(subscription, ranges).await?),
+            Self::Redrive => client.redrive(queue, ranges).await?,
+            Self::RedriveToOrigin => client.redrive_to_origin(queue, ranges).await?,
+            Self::Discard => discarded(client.discard(queue, ranges).await?),
+            Self::DiscardQueued => discarded(client.discard_queued(queue, ranges).await?),
         })
     }
 }
 
 pub(crate) async fn redrive(args: RedriveArgs, output: Output) -> Result<(), Failure> {
-    let name = &args.selection.subscription;
+    let name = &args.selection.queue;
     let action = if args.to_origin { Action::RedriveToOrigin } else { Action::Redrive };
+
+    let selection = &args.selection;
+    if !args.yes && !selection.dry_run && selection.number.is_empty() && selection.limit.is_none() {
+        let count = selection.count(action, output).await?;
+        if count > 0 {
+            let selected = counted(count, "dead letter");
+            return Err(Failure::Usage(format!(
+                "this would deliver {selected} of {name} again: add --yes to deliver them"
+            )));
+        }
+    }
+
     let result = apply_to_selection(&args.selection, action, output).await?;
     let Some(RedriveResult { messages, is_full }) = result else { return Ok(()) };
     let amount = counted(messages, "dead letter");
     let mut text = if args.to_origin {
-        format!("returned {amount} from {name} to the original subscriptions")
+        format!("returned {amount} from {name} to the original queues")
     } else {
         format!("requeued {amount} in {name}")
     };
@@ -272,14 +289,13 @@ pub(crate) async fn redrive(args: RedriveArgs, output: Output) -> Result<(), Fai
         text += "; the rest did not fit because a backlog is full: retry after consumers have settled some messages";
     }
     if messages == 0 && !args.to_origin {
-        text +=
-            "; if this subscription is bound to a dead-letter topic, use --to-origin to redrive its messages";
+        text += "; if this queue is bound to a dead-letter topic, use --to-origin to redrive its messages";
     }
-    output.result(text, &json!({ "subscription": name, "redriven": messages, "backlog_full": is_full }))
+    output.result(text, &json!({ "queue": name, "redriven": messages, "backlog_full": is_full }))
 }
 
 pub(crate) async fn discard(args: DiscardArgs, output: Output) -> Result<(), Failure> {
-    let name = &args.selection.subscription;
+    let name = &args.selection.queue;
     let action = if args.queued { Action::DiscardQueued } else { Action::Discard };
     if !args.yes && !args.selection.dry_run {
         let selected = counted(args.selection.count(action, output).await?, "dead letter");
@@ -292,9 +308,9 @@ pub(crate) async fn discard(args: DiscardArgs, output: Output) -> Result<(), Fai
     let Some(RedriveResult { messages, .. }) = result else { return Ok(()) };
     let mut text = format!("deleted {} from {name}", counted(messages, "dead letter"));
     if messages == 0 && !args.queued {
-        text += "; if this subscription is bound to a dead-letter topic, use --queued to delete its messages";
+        text += "; if this queue is bound to a dead-letter topic, use --queued to delete its messages";
     }
-    output.result(text, &json!({ "subscription": name, "discarded": messages }))
+    output.result(text, &json!({ "queue": name, "discarded": messages }))
 }
 
 /// Applies `action` to the selected dead letters on all shards. Returns `None` for a dry run.
@@ -306,7 +322,7 @@ async fn apply_to_selection(
     let client = selection.client.connect().await?;
     if selection.number.is_empty() && !selection.needs_messages() {
         // An empty list of ranges selects all dead letters. The client visits the shards itself.
-        return action.run(&client, &selection.subscription, &[]).await.map(Some);
+        return action.run(&client, &selection.queue, &[]).await.map(Some);
     }
     let (mut result, mut remaining) = (RedriveResult::default(), selection.limit.unwrap_or(u64::MAX));
     let shards = clients_by_shard(&client).await?;
@@ -329,7 +345,7 @@ async fn apply_to_selection(
             remaining -= selected.iter().map(|range| range.last - range.first + 1).sum::<u64>();
         }
         for part in selected.chunks(RANGES_MAX).filter(|_| !selection.dry_run) {
-            let part = action.run(&client, &selection.subscription, part).await?;
+            let part = action.run(&client, &selection.queue, part).await?;
             result.messages += part.messages;
             result.is_full |= part.is_full;
         }

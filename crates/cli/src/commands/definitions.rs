@@ -24,8 +24,9 @@ const FILE_BYTES_MAX: usize = 19 << 20;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 const EXAMPLES: &str = "\
-Definitions are namespaces, topics, subscriptions, bindings, policies, users, roles and quotas. The import reads
-RabbitMQ's exports and Quorate's own. It deletes nothing, and lists what it skips.
+Definitions are namespaces, topics, queues, bindings, policies, users, roles and quotas. The import reads
+RabbitMQ's exports and Quorate's own. It deletes nothing, and lists what it skips. With --vhost, both commands
+apply to one virtual host, without users.
 
 Examples:
   quorate definitions import rabbitmq.json --dry-run
@@ -44,18 +45,12 @@ pub(crate) enum DefinitionsCommand {
         /// Replace the file if it exists.
         #[arg(long)]
         overwrite: bool,
-        /// Export only this virtual host, without users.
-        #[arg(long, value_name = "NAME")]
-        vhost: Option<String>,
     },
     /// Create and change objects until they match a file.
     Import {
         /// Definitions file, or `-` for standard input.
         #[arg(value_name = "PATH")]
         file: PathBuf,
-        /// Import into this virtual host, without users.
-        #[arg(long, value_name = "NAME")]
-        vhost: Option<String>,
         /// Only show what would change.
         #[arg(long)]
         dry_run: bool,
@@ -74,13 +69,14 @@ pub(crate) async fn run(
     output: Output,
 ) -> Result<(), Failure> {
     match command {
-        DefinitionsCommand::Export { file, overwrite, vhost } => {
-            let request = v1::ExportDefinitionsRequest { virtual_host: vhost, ..Default::default() };
+        DefinitionsCommand::Export { file, overwrite } => {
+            let request =
+                v1::ExportDefinitionsRequest { virtual_host: args.vhost.clone(), ..Default::default() };
 
             write_export(&args.connect().await?.export_definitions(request).await?, &file, overwrite, output)
                 .await
         }
-        DefinitionsCommand::Import { file, vhost, dry_run, yes, allow_skipped } => {
+        DefinitionsCommand::Import { file, dry_run, yes, allow_skipped } => {
             let mut text = Vec::new();
             input::open(&file).await?.read_to_end(&mut text).await.map_err(Failure::cannot_read(&file))?;
 
@@ -96,7 +92,7 @@ pub(crate) async fn run(
 
             let request = v1::ImportDefinitionsRequest {
                 file: text.into(),
-                virtual_host: vhost,
+                virtual_host: args.vhost.clone(),
                 dry_run,
                 allow_deletion: yes,
                 is_restore: false,

@@ -1,7 +1,7 @@
-//! `quorate subscription peek` and `quorate topic trace`: show the state of messages without changing it.
+//! `quorate queue peek` and `quorate topic trace`: show the state of messages without changing it.
 //!
-//! `peek` lists the unsettled messages of one subscription. `trace` follows one message of a topic: each *route*
-//! reports the state of that message in one subscription.
+//! `peek` lists the unsettled messages of one queue. `trace` follows one message of a topic: each *route*
+//! reports the state of that message in one queue.
 
 use super::choices::{Choices, one_of, word_for};
 use super::time;
@@ -12,14 +12,15 @@ use quorate_cli_core::output::Output;
 use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::output::message_text::{message_document, message_line};
 use quorate_client::{
-    Client, ClientNames, MessageTrace, PeekOptions, PeekedMessage, PeekedState, TraceRoute, v1,
+    Client, ClientNames, Message, MessageTrace, PeekOptions, PeekedMessage, PeekedState, TraceRoute, v1,
 };
+use quorate_types::message::is_death_header;
 use serde_json::{Value, json};
 
 #[derive(Args, Debug)]
 pub(crate) struct PeekArgs {
-    /// Subscription to inspect.
-    subscription: String,
+    /// Queue to inspect.
+    queue: String,
     /// Start at this position; each shard counts its own positions.
     #[arg(long, value_name = "N", default_value_t = 0)]
     position: u64,
@@ -29,6 +30,12 @@ pub(crate) struct PeekArgs {
     /// Only messages in this state; may be repeated.
     #[arg(long, value_parser = one_of(STATES))]
     state: Vec<v1::PeekState>,
+    /// Only messages with this text in their payload, headers or properties.
+    #[arg(long, value_name = "TEXT")]
+    contains: Option<String>,
+    /// Only messages with this header or property; may be repeated.
+    #[arg(long, value_name = "NAME[=VALUE]")]
+    header: Vec<String>,
     /// Include everything that was confirmed before this command started.
     #[arg(long)]
     linearizable: bool,
@@ -47,9 +54,21 @@ pub(crate) struct TraceArgs {
     linearizable: bool,
 }
 
+impl PeekArgs {
+    fn is_search(&self) -> bool {
+        self.contains.is_some() || !self.header.is_empty()
+    }
+
+    fn matches(&self, message: &Message) -> bool {
+        self.contains.as_ref().is_none_or(|text| message.contains_text(text))
+            && self.header.iter().all(|header| message.has_header(header))
+    }
+}
+
 const STATES: Choices<v1::PeekState> = &[
     ("ready", v1::PeekState::Ready, "Waiting for a consumer"),
-    ("leased", v1::PeekState::Leased, "Held by a consumer"),
+    ("unacked", v1::PeekState::Leased, "Held by a consumer"),
+    ("leased", v1::PeekState::Leased, "The same as unacked"),
     ("delayed", v1::PeekState::Delayed, "Waiting for its delivery time"),
     ("dead", v1::PeekState::Dead, "A dead letter; cannot be combined with other states"),
 ];
@@ -61,22 +80,33 @@ pub(super) async fn peek(client: &Client, args: PeekArgs, output: Output) -> Res
     let mut is_empty = true;
     for (shard, client) in &shards {
         let shard_prefix = shard.map(|shard| format!("{shard}/")).unwrap_or_default();
-        let mut peeker = Peeker::new(client.clone(), &args.subscription, options.clone(), args.limit);
+        let page_size = if args.is_search() { u64::MAX } else { args.limit };
+        let mut peeker = Peeker::new(client.clone(), &args.queue, options.clone(), page_size);
         let mut names = ClientNames::default();
 
-        for _ in 0..args.limit {
-            let Some(peeked) = peeker.next().await? else { break };
+        let mut shown = 0;
+        while shown < args.limit
+            && let Some(peeked) = peeker.next().await?
+        {
+            if !args.matches(&peeked.stored.message) {
+                continue;
+            }
+
+            shown += 1;
             is_empty = false;
             if output.is_json() {
                 output.document(&peeked_document(&peeked))?;
             } else {
                 if matches!(peeked.state, PeekedState::Leased { .. }) {
-                    names.look_up(client, &args.subscription, shard.unwrap_or_default()).await;
+                    names.look_up(client, &args.queue, shard.unwrap_or_default()).await;
                 }
 
                 let line = message_line(&peeked.topic, peeked.stored.offset, &peeked.stored.message);
                 let state = state_text(peeked.attempts, &peeked.state, &names);
                 output.line(format!("{shard_prefix}{}  {line}  ({state})", peeked.position))?;
+                amqp_lines(&peeked.stored.message)
+                    .iter()
+                    .try_for_each(|line| output.line(format!("    {line}")))?;
             }
         }
     }
@@ -88,6 +118,30 @@ pub(super) async fn peek(client: &Client, args: PeekArgs, output: Output) -> Res
         output.note(note);
     }
     Ok(())
+}
+
+/// One line for the AMQP properties of a message, one for its AMQP headers, and one for each death.
+fn amqp_lines(message: &Message) -> Vec<String> {
+    let Some(properties) = message.properties() else { return Vec::new() };
+
+    let values = properties.values().map(|(name, value)| format!("{name}={}", value.to_json()));
+    let headers =
+        properties.headers.unwrap_or_default().entries().filter(|entry| !is_death_header(entry.name));
+    let headers =
+        headers.map(|entry| format!("{}={}", String::from_utf8_lossy(entry.name), entry.value.to_json()));
+    let lists = [("properties", values.collect::<Vec<_>>()), ("headers", headers.collect())];
+
+    let deaths = message.deaths().into_iter().map(|death| {
+        let time = time::format_seconds(death.time.get());
+        let text = format!(
+            "{} in {}, count {}, at {time}, exchange {:?}, routing keys {:?}",
+            death.reason, death.queue, death.count, death.exchange, death.routing_keys
+        );
+        ("death", vec![text])
+    });
+
+    let lines = lists.into_iter().chain(deaths).filter(|(_, items)| !items.is_empty());
+    lines.map(|(label, items)| format!("{label:<14} {}", items.join(" "))).collect()
 }
 
 /// Says that a peek found no messages, and names the options that restricted the search.
@@ -103,15 +157,16 @@ fn no_messages_text(args: &PeekArgs, shard: Option<u32>) -> String {
     let shard = shard.map(|shard| format!(" in shard {shard}")).unwrap_or_default();
     let position =
         if args.position > 0 { format!(" from position {} on", args.position) } else { String::new() };
-    format!("subscription `{}` has no {messages}{shard}{position}", args.subscription)
+    let matching = if args.is_search() { "matching " } else { "" };
+    format!("queue `{}` has no {matching}{messages}{shard}{position}", args.queue)
 }
 
-/// Returns true if the subscription stores a dead letter on any of `shards`.
+/// Returns true if the queue stores a dead letter on any of `shards`.
 async fn has_dead_letters(args: &PeekArgs, shards: Vec<(Option<u32>, Client)>) -> Result<bool, Failure> {
     let states = vec![v1::PeekState::Dead];
     let options = PeekOptions { states, linearizable: args.linearizable, ..PeekOptions::default() };
     for (_, client) in shards {
-        if Peeker::new(client, &args.subscription, options.clone(), 1).next().await?.is_some() {
+        if Peeker::new(client, &args.queue, options.clone(), 1).next().await?.is_some() {
             return Ok(true);
         }
     }
@@ -147,11 +202,12 @@ fn trace_lines(topic: &str, offset: u64, trace: &MessageTrace, names: &ClientNam
         ],
         None => vec![format!("{topic}@{offset}  is no longer retained")],
     };
+    lines.extend(trace.message.iter().flat_map(|stored| amqp_lines(&stored.message)));
     lines.push(match trace.history_since.get() {
         0 => "history        complete".to_owned(),
         since => format!("history        only since {}", time::format_millis(since)),
     });
-    let route_line = |route: &TraceRoute| format!("{:<14} {}", route.subscription, route_text(route, names));
+    let route_line = |route: &TraceRoute| format!("{:<14} {}", route.queue, route_text(route, names));
     lines.extend(trace.routes.iter().map(route_line));
     lines
 }
@@ -184,7 +240,7 @@ fn route_text(route: &TraceRoute, names: &ClientNames) -> String {
     format!("{events}{backfill_note}{filters}")
 }
 
-/// Describes how and when a message left a subscription.
+/// Describes how and when a message left a queue.
 fn finish_text(record: &v1::FinishRecord, names: &ClientNames) -> String {
     let v1::FinishRecord { reason, dead_letter_topic: topic, dead_letter_offset: offset, .. } = record;
     let outcome = match record.outcome() {
@@ -246,7 +302,7 @@ fn trace_document(topic: &str, offset: u64, trace: &MessageTrace) -> Value {
         |(position, attempts, state): &(u64, u32, PeekedState)| status_document(*position, *attempts, state);
     let routes = trace.routes.iter().map(|route| {
         json!({
-            "subscription": route.subscription,
+            "queue": route.queue,
             "filters": route.filters,
             "outcome": outcome_name(route.outcome),
             "statuses": route.statuses.iter().map(status).collect::<Vec<_>>(),
@@ -305,7 +361,7 @@ fn state_text(attempts: u32, state: &PeekedState, names: &ClientNames) -> String
         PeekedState::Leased { consumer, node, until } => {
             let node = node.map(|node| format!(" on node {node}")).unwrap_or_default();
             let until = until.map(|until| format!(" until {}", time::format_millis(until.get())));
-            format!("leased to {}{node}{}", names.describe(consumer), until.unwrap_or_default())
+            format!("unacked, held by {}{node}{}", names.describe(consumer), until.unwrap_or_default())
         }
         PeekedState::Dead { reason, failure, dead_lettered_at, until } => {
             let at = time::format_millis(dead_lettered_at.get());
@@ -324,18 +380,18 @@ fn state_text(attempts: u32, state: &PeekedState, names: &ClientNames) -> String
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_client::{Message, StoredMessage};
+    use quorate_client::StoredMessage;
     use quorate_types::{Millis, NodeId};
 
     #[test]
-    fn trace_shows_the_state_in_each_subscription() {
+    fn trace_shows_the_state_in_each_queue() {
         let leased = PeekedState::Leased {
             consumer: "4.9".to_owned(),
             node: Some(NodeId::new(2)),
             until: Some(Millis::new(1_500)),
         };
-        let route = |subscription: &str, outcome, statuses| TraceRoute {
-            subscription: subscription.to_owned(),
+        let route = |queue: &str, outcome, statuses| TraceRoute {
+            queue: queue.to_owned(),
             filters: vec!["#".to_owned()],
             outcome,
             statuses,
@@ -377,7 +433,7 @@ mod tests {
              stored         1970-01-01T00:00:01.000Z\n\
              entry          8 of group 1\n\
              history        only since 1970-01-01T00:00:00.500Z\n\
-             packing        at position 5, leased to 4.9 on node 2 until 1970-01-01T00:00:01.500Z, attempts 2 (selected by #)\n\
+             packing        at position 5, unacked, held by 4.9 on node 2 until 1970-01-01T00:00:01.500Z, attempts 2 (selected by #)\n\
              audit          settled before the history begins, or never routed (selected by #)\n\
              billing        acked at 1970-01-01T00:00:01.200Z in attempt 2 by consumer 4.9; \
              dropped (backlog_full) at 1970-01-01T00:00:01.400Z (selected by #)"

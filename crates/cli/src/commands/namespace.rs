@@ -8,8 +8,8 @@ use quorate_client::v1;
 use serde_json::{Value, json};
 
 const EXAMPLES: &str = "\
-A namespace separates its topics and subscriptions from those of other namespaces. Commands use the
-namespace `default` unless --namespace is given.
+A namespace separates its topics and queues from those of other namespaces. Commands use the
+namespace `default` unless --namespace is given. `quorate vhost` manages the same namespaces as virtual hosts.
 
 Examples:
   quorate namespace create shop

@@ -1,7 +1,8 @@
 //! `quorate quota`: sets, lists and deletes the limits on the publish rate and streams of a namespace or user.
 
 use clap::{Args, Subcommand};
-use quorate_cli_core::connect::clients::ClientArgs;
+use quorate_amqp::topology::namespace_of;
+use quorate_cli_core::connect::clients::{ClientArgs, parse_namespace};
 use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::output::{Column, Output};
 use quorate_client::syntax::{format_size, parse_size};
@@ -47,8 +48,11 @@ pub(crate) enum QuotaCommand {
 #[group(required = true, multiple = false)]
 pub(crate) struct QuotaTarget {
     /// Namespace that the quota applies to.
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = parse_namespace)]
     of_namespace: Option<String>,
+    /// The same by its name in AMQP.
+    #[arg(long, value_name = "NAME")]
+    of_vhost: Option<String>,
     /// User that the quota applies to.
     #[arg(long, value_name = "NAME")]
     of_user: Option<String>,
@@ -56,7 +60,9 @@ pub(crate) struct QuotaTarget {
 
 impl QuotaTarget {
     fn into_scope(self) -> Option<Scope> {
-        self.of_namespace.map(Scope::Namespace).or(self.of_user.map(Scope::User))
+        let namespace = self.of_namespace.or(self.of_vhost.map(|name| namespace_of(&name).to_owned()));
+
+        namespace.map(Scope::Namespace).or(self.of_user.map(Scope::User))
     }
 }
 

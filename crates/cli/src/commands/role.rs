@@ -1,5 +1,5 @@
 //! `quorate role`: manages roles. A role is a named list of grants, each of which gives permissions on the topics and
-//! subscriptions that match a filter or a regular expression.
+//! queues that match a filter or a regular expression.
 
 use clap::Subcommand;
 use quorate_cli_core::connect::clients::ClientArgs;
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 const EXAMPLES: &str = "\
 A grant is PERMISSIONS@NAMESPACE:NAMES. PERMISSIONS is a comma-separated list of publish, consume, configure, administer
 and observe. The namespace * means all namespaces. NAMES is a filter over the names of topics and
-subscriptions: * matches one word between dots, and # any number of words. NAMESPACE defaults to `default`,
+queues: * matches one word between dots, and # any number of words. NAMESPACE defaults to `default`,
 and NAMES to all names.
 
 Write ~REGEX instead of :NAMES to select names with a regular expression, as in RabbitMQ.

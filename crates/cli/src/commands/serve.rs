@@ -1,18 +1,25 @@
 //! `quorate serve`: loads the configuration and runs one node until it is stopped or fails.
 
-use crate::config::{RawSettings, Settings, read};
+use crate::config::{LogFormat, RawSettings, Settings, default_user, read};
 use clap::Args;
 use quorate_cli_core::output::Output;
 use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::process::runtime::block_on;
 use quorate_cli_core::process::signals::Signals;
 use quorate_node::{Environment, Node, Protocol};
+use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 
 /// Time limit for a graceful shutdown. A node must exit within 10 s of a signal, and the remaining 500 ms are for the
 /// exit of the process itself.
 const STOP_WITHIN: Duration = Duration::from_millis(9_500);
+
+/// How often a starting node checks whether it is ready, to announce it.
+const READY_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Starts like RabbitMQ's line, for which Testcontainers and many scripts wait.
+const READY_LINE: &str = "Server startup complete; the node is ready";
 
 const EXAMPLES: &str = "\
 Options override environment variables, which override the configuration file. --print-config shows the
@@ -45,17 +52,19 @@ pub(crate) struct ServeArgs {
 
 pub(crate) fn run(args: ServeArgs, output: Output) -> Result<(), Failure> {
     let file = args.config.as_deref().map(read).transpose()?.unwrap_or_default();
-    let settings = Settings::resolve(args.settings.or(file))?;
+    let mut settings = Settings::resolve(args.settings.or(file))?;
     if args.print_config {
         return print(&settings.effective, output);
     }
     // Check this before any file is created or port is opened.
     settings.node.check_exposure()?;
     crate::config::logging::install(&settings.log, settings.node.node.get())?;
-    block_on(settings.worker_threads, Box::pin(serve(settings, args.exit_with_parent)))
+    default_user::apply(&mut settings.node.auth);
+
+    block_on(settings.worker_threads, Box::pin(serve(settings, args.exit_with_parent, output)))
 }
 
-async fn serve(settings: Settings, exit_with_parent: bool) -> Result<(), Failure> {
+async fn serve(settings: Settings, exit_with_parent: bool, output: Output) -> Result<(), Failure> {
     let signals = Signals::catch()?;
     let environment = Environment::production(&settings.data_dir, &settings.node)?;
     // Reading a long log takes time. The node has confirmed nothing until that is done, so a signal can stop it
@@ -82,17 +91,42 @@ async fn serve(settings: Settings, exit_with_parent: bool) -> Result<(), Failure
         data_dir = %settings.data_dir.display(),
         "listening"
     );
-    run_until_stopped(node, signals, exit_with_parent).await
+
+    let announce = || announce_ready(settings.log.format, output);
+    run_until_stopped(node, signals, exit_with_parent, announce).await
+}
+
+/// With logs as text, the line goes to standard output as in RabbitMQ, because some tools read only that stream.
+fn announce_ready(format: LogFormat, output: Output) {
+    if format == LogFormat::Json || output.text(READY_LINE).is_err() {
+        tracing::info!("{READY_LINE}");
+    }
+}
+
+/// Calls `on_ready` when the node is ready for the first time. Never returns.
+async fn watch_readiness(node: &Node, on_ready: impl FnOnce()) -> Infallible {
+    while node.unready().is_some() {
+        tokio::time::sleep(READY_CHECK_INTERVAL).await;
+    }
+
+    on_ready();
+    std::future::pending().await
 }
 
 /// Runs the node until a signal arrives, the parent process exits or the node fails.
-async fn run_until_stopped(node: Node, signals: Signals, exit_with_parent: bool) -> Result<(), Failure> {
+async fn run_until_stopped(
+    node: Node,
+    signals: Signals,
+    exit_with_parent: bool,
+    on_ready: impl FnOnce(),
+) -> Result<(), Failure> {
     let mut failed = node.failed();
     let stop_reason = tokio::select! {
         biased;
         failure = failed.wait_for(Option::is_some) => Err(failure.ok().and_then(|f| f.clone())),
         signal = signals.wait() => Ok(signal),
         () = wait_for_parent_exit(exit_with_parent) => Ok("parent process exited"),
+        never = watch_readiness(&node, on_ready) => match never {},
     };
     signals.exit_on_next();
     match stop_reason {

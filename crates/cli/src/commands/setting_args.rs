@@ -1,4 +1,4 @@
-//! Builds the options for the settings of a topic or a subscription from their [`SettingTable`].
+//! Builds the options for the settings of a topic or a queue from their [`SettingTable`].
 
 use clap::builder::PossibleValuesParser;
 use clap::error::ErrorKind;

@@ -1,24 +1,24 @@
 //! `quorate topic`: creates, describes, configures, binds and deletes topics, and cancels scheduled messages.
 
-use super::annotations::{AnnotationArgs, format_annotations};
+use super::annotations::{AnnotationArgs, format_annotations, policies_cell};
 use super::choices::{Choices, one_of, word_for};
 use super::configure::{Confirmation, nothing_to_change, suggest_yes};
+use super::declaration::{ExchangeDeclarationArgs, mixed_with_settings};
 use super::inspect::{self, TraceArgs};
+use super::queue::binding::{FilterArgs, HeaderArgs, bindings_document, filter_kind_word, with_headers};
 use super::setting_args::SettingArgs;
-use super::subscription::binding::{
-    FilterArgs, HeaderArgs, bindings_document, filter_kind_word, with_headers,
-};
 use clap::{Args, Subcommand};
 use quorate_cli_core::connect::clients::ClientArgs;
 use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::output::{Column, Output, counted};
 use quorate_client::syntax::{self, format_rounded_size};
-use quorate_client::{Client, TopicSettings, v1};
+use quorate_client::{Client, TopicContents, TopicSettings, v1};
 use serde_json::{Value, json};
 use std::time::Duration;
 
 const EXAMPLES: &str = "\
 Examples:
+  quorate exchange create events --type fanout                an exchange, as AMQP declares it
   quorate topic create orders
   quorate topic create audit --retention-age 7d --retention-bytes 10GB
   quorate topic create prices --compact                       keep the newest price of each key
@@ -31,13 +31,13 @@ Examples:
   quorate topic bind orders audit '*.paid'                    also send paid orders to audit
   quorate topic unbind orders audit '*.paid'";
 
-/// `describe` waits this long to learn which subscriptions are paused. That is enough for an election.
+/// `describe` waits this long to learn which queues are paused. That is enough for an election.
 const PAUSED_LIST_TIMEOUT: Duration = Duration::from_secs(3);
 
 const ROUTINGS: Choices<v1::Routing> = &[
-    ("filters", v1::Routing::Filters, "To each subscription that has a matching binding"),
-    ("name", v1::Routing::Name, "To the subscription whose name equals the subject"),
-    ("hash", v1::Routing::Hash, "To one binding, which a hash of the subject selects"),
+    ("filters", v1::Routing::Filters, "To each queue that has a matching binding"),
+    ("name", v1::Routing::Name, "To the queue whose name equals the routing key"),
+    ("hash", v1::Routing::Hash, "To one binding, which a hash of the routing key selects"),
 ];
 
 #[derive(Debug, Subcommand)]
@@ -45,7 +45,8 @@ const ROUTINGS: Choices<v1::Routing> = &[
 pub(crate) enum TopicCommand {
     /// Create a topic.
     ///
-    /// Does nothing if the topic already exists with the same settings.
+    /// Does nothing if the topic already exists with the same settings. For an AMQP exchange, give --type.
+    #[command(alias = "declare")]
     Create {
         /// Name of the topic.
         topic: String,
@@ -62,6 +63,8 @@ pub(crate) enum TopicCommand {
         /// One of subject (the default), header:NAME, message_id, correlation_id and timestamp.
         #[arg(long, value_name = "PART")]
         hash_input: Option<String>,
+        #[command(flatten)]
+        declaration: ExchangeDeclarationArgs,
     },
     /// List the topics of the namespace.
     List {
@@ -83,7 +86,7 @@ pub(crate) enum TopicCommand {
         #[command(flatten)]
         confirmation: Confirmation,
     },
-    /// Show the state of one message in each subscription.
+    /// Show the state of one message in each queue.
     Trace(TraceArgs),
     /// Forward matching messages to another topic.
     ///
@@ -93,13 +96,16 @@ pub(crate) enum TopicCommand {
     Unbind(TopicBinding),
     /// Delete a topic with its bindings and retained messages.
     ///
-    /// Messages that already wait in subscriptions stay there.
+    /// Messages that already wait in queues stay there.
     Delete {
         /// Name of the topic.
         topic: String,
         /// Delete the topic only if it has no bindings.
         #[arg(long)]
         if_unused: bool,
+        /// Delete the topic even if it has retained or delayed messages.
+        #[arg(long)]
+        yes: bool,
     },
     /// Cancel a scheduled message that has not been delivered yet.
     Cancel {
@@ -155,7 +161,7 @@ impl TopicBinding {
     }
 }
 
-fn forwarding_document(binding: &v1::TopicBinding) -> Value {
+pub(super) fn forwarding_document(binding: &v1::TopicBinding) -> Value {
     let document = json!({
         "from": binding.from,
         "to": binding.to,
@@ -183,7 +189,19 @@ pub(crate) async fn run(command: TopicCommand, args: ClientArgs, output: Output)
     }
     let client = args.connect().await?;
     match command {
-        TopicCommand::Create { topic, settings, spread, routing, hash_input } => {
+        TopicCommand::Create { topic, settings, spread, routing, hash_input, declaration }
+            if declaration.is_given() =>
+        {
+            if settings != Settings::default()
+                || spread
+                || routing != v1::Routing::Filters
+                || hash_input.is_some()
+            {
+                return Err(mixed_with_settings("topic"));
+            }
+            declaration.declare(&client, &topic, output).await
+        }
+        TopicCommand::Create { topic, settings, spread, routing, hash_input, .. } => {
             let config = v1::TopicConfig {
                 spread_by_key: spread,
                 routing: routing.into(),
@@ -214,7 +232,10 @@ pub(crate) async fn run(command: TopicCommand, args: ClientArgs, output: Output)
             client.remove_topic_binding(binding.clone()).await?;
             report_forwarding("removed", &binding, output)
         }
-        TopicCommand::Delete { topic, if_unused } => {
+        TopicCommand::Delete { topic, if_unused, yes } => {
+            if !yes {
+                check_empty(&client, &topic).await?;
+            }
             if if_unused {
                 client.delete_topic_if_unused(&topic).await?;
             } else {
@@ -223,12 +244,25 @@ pub(crate) async fn run(command: TopicCommand, args: ClientArgs, output: Output)
             output.result(format!("deleted topic {topic}"), &json!({ "topic": topic }))
         }
         TopicCommand::Cancel { topic, offset } => {
-            let subscriptions = client.cancel_scheduled(&topic, offset).await?;
-            let text =
-                format!("cancelled message {topic}@{offset} in {}", counted(subscriptions, "subscription"));
-            output.result(text, &json!({ "topic": topic, "offset": offset, "subscriptions": subscriptions }))
+            let queues = client.cancel_scheduled(&topic, offset).await?;
+            let text = format!("cancelled message {topic}@{offset} in {}", counted(queues, "queue"));
+            output.result(text, &json!({ "topic": topic, "offset": offset, "queues": queues }))
         }
     }
+}
+
+/// Refuses to delete a topic that has messages of its own.
+async fn check_empty(client: &Client, name: &str) -> Result<(), Failure> {
+    let contents = match TopicContents::of(&client.describe_topic(name).await?) {
+        TopicContents { retained: 0, delayed: 0 } => return Ok(()),
+        TopicContents { retained, delayed: 0 } => counted(retained, "retained message"),
+        // A topic with delays has no retention.
+        TopicContents { delayed, .. } => counted(delayed, "delayed message"),
+    };
+
+    Err(Failure::Usage(format!(
+        "topic {name} has {contents}, which would be deleted with it: add --yes to delete them"
+    )))
 }
 
 async fn list(client: &Client, contains: Option<String>, output: Output) -> Result<(), Failure> {
@@ -246,18 +280,17 @@ async fn list(client: &Client, contains: Option<String>, output: Output) -> Resu
     }
 }
 
-/// The names of up to 1,000 paused subscriptions. A failure is ignored, because the list needs all shards of the namespace,
+/// The names of up to 1,000 paused queues. A failure is ignored, because the list needs all shards of the namespace,
 /// and the description of a topic needs only its own.
-async fn paused_subscriptions(client: &Client) -> Vec<String> {
-    let request =
-        v1::ListSubscriptionsRequest { state: v1::SubscriptionState::Paused.into(), ..Default::default() };
-    let list = tokio::time::timeout(PAUSED_LIST_TIMEOUT, client.list_subscriptions(request)).await;
+async fn paused_queues(client: &Client) -> Vec<String> {
+    let request = v1::ListQueuesRequest { state: v1::QueueState::Paused.into(), ..Default::default() };
+    let list = tokio::time::timeout(PAUSED_LIST_TIMEOUT, client.list_queues(request)).await;
     let Ok(Ok(list)) = list else { return Vec::new() };
 
-    list.subscriptions.into_iter().map(|subscription| subscription.name).collect()
+    list.queues.into_iter().map(|queue| queue.name).collect()
 }
 
-async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Failure> {
+pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Failure> {
     let description = client.describe_topic(name).await?;
     let topic = description.topic.unwrap_or_default();
     let bindings = &description.bindings;
@@ -274,10 +307,10 @@ async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Fai
     text +=
         &format!("\ntime to live {}", config.ttl_ms.map_or("none".to_owned(), syntax::format_duration_ms));
     text += &format!("\ngroup        {}", format_groups(&topic));
-    let paused = paused_subscriptions(client).await;
+    let paused = paused_queues(client).await;
     for binding in bindings {
-        text += &format!("\nbinding      {} -> {}", syntax::format_binding(binding), binding.subscription);
-        if paused.contains(&binding.subscription) {
+        text += &format!("\nbinding      {} -> {}", syntax::format_binding(binding), binding.queue);
+        if paused.contains(&binding.queue) {
             text += " (paused)";
         }
     }
@@ -324,25 +357,27 @@ fn format_routing(name: &str, config: &v1::TopicConfig) -> String {
     let mut text = String::new();
 
     if config.routing() == v1::Routing::Name {
-        text += "\nrouting      to the subscription whose name equals the subject";
+        text += "\nrouting      to the queue whose name equals the routing key";
     }
     if config.routing() == v1::Routing::Hash {
-        let input = if config.hash_input.is_empty() { "the subject" } else { &config.hash_input };
+        let input = if config.hash_input.is_empty() { "the routing key" } else { &config.hash_input };
         text += &format!("\nrouting      to one binding, which a hash of {input} selects");
     }
     if config.internal {
         text += "\ninternal     refuses publishes";
     }
     if config.delayed {
-        text += &format!("\ndelayed      messages wait in the subscription amq.delayed.{name}");
+        text += &format!("\ndelayed      messages wait in the queue amq.delayed.{name}");
     }
     text
 }
 
 const COLUMNS: &[Column<v1::Topic>] = &[
     ("TOPIC", |topic| topic.name.clone()),
+    ("TYPE", |topic| topic.type_name.clone()),
+    ("POLICY", |topic| policies_cell(&topic.policies)),
     ("PUBLISHED", |topic| topic.next_offset.to_string()),
-    ("RETAINED", |topic| topic.messages.to_string()),
+    ("STORED", |topic| topic.messages.to_string()),
     ("SIZE", |topic| format_rounded_size(topic.bytes)),
     ("UNROUTED", |topic| topic.unrouted.to_string()),
     ("RETENTION", format_retention),
@@ -366,6 +401,8 @@ fn document(topic: &v1::Topic) -> Value {
     let config = topic.config.clone().unwrap_or_default();
     json!({
         "topic": topic.name,
+        "type": topic.type_name,
+        "policies": topic.policies,
         "first_offset": topic.first_offset,
         "next_offset": topic.next_offset,
         "messages": topic.messages,
@@ -387,7 +424,7 @@ fn document(topic: &v1::Topic) -> Value {
         "routing": word_for(ROUTINGS, config.routing()),
         "hash_input": Some(&config.hash_input).filter(|input| !input.is_empty()),
         "delete_when_unused": config.delete_when_unused,
-        "bound_subscriptions": topic.bound_subscriptions,
+        "bound_queues": topic.bound_queues,
         "bound_topics": topic.bound_topics,
         "group": topic.group,
         "shards": topic.shards.iter().map(shard_document).collect::<Vec<_>>(),

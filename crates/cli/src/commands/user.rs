@@ -2,7 +2,7 @@
 
 use super::role::{format_grant, grant_document};
 use clap::{Args, Subcommand};
-use quorate_cli_core::connect::clients::ClientArgs;
+use quorate_cli_core::connect::clients::{ClientArgs, parse_namespace};
 use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::output::{Column, Output};
 use quorate_cli_core::process::secrets;
@@ -18,6 +18,7 @@ Examples:
   quorate user add ann --role clerk --user admin --password-file admin.txt --ca ca.crt
   quorate user add robot --role clerk --new-password-file robot.txt
   quorate user add shop.example.com --role clerk --no-password      logs in with a certificate or a token
+  quorate user add shovel --tag impersonator      then see `quorate permission`
   quorate user password ann
   quorate user roles ann clerk reader
   quorate user tags ann monitoring
@@ -49,12 +50,16 @@ impl NewPassword {
 #[command(after_help = EXAMPLES, mut_subcommands = ClientArgs::add_to)]
 pub(crate) enum UserCommand {
     /// Create a user.
+    #[command(alias = "create")]
     Add {
         /// Name of the user.
         name: String,
         /// Role to assign; may be repeated.
         #[arg(long = "role", value_name = "ROLE")]
         roles: Vec<String>,
+        /// RabbitMQ tag, such as administrator; may be repeated.
+        #[arg(long = "tag", value_name = "TAG")]
+        tags: Vec<String>,
         #[command(flatten)]
         password: NewPassword,
     },
@@ -90,7 +95,7 @@ pub(crate) enum UserCommand {
         /// Name of the user.
         name: String,
         /// Namespaces of the grants, as `quorate user list` shows them.
-        #[arg(value_name = "NAMESPACE", required = true)]
+        #[arg(value_name = "NAMESPACE", required = true, value_parser = parse_namespace)]
         namespaces: Vec<String>,
     },
     /// List the users.
@@ -106,11 +111,14 @@ pub(crate) enum UserCommand {
 
 pub(crate) async fn run(command: UserCommand, args: ClientArgs, output: Output) -> Result<(), Failure> {
     match command {
-        UserCommand::Add { name, roles, password } => {
+        UserCommand::Add { name, roles, tags, password } => {
             let client = args.lazy_client()?;
             let password = password.read(&name, &client)?;
-            client.create_user(&name, password.as_deref(), &roles).await?;
-            output.result(format!("user {name} is ready"), &json!({ "user": name, "roles": roles }))
+            client.create_user_with_tags(&name, password.as_deref(), &roles, &tags).await?;
+            output.result(
+                format!("user {name} is ready"),
+                &json!({ "user": name, "roles": roles, "tags": tags }),
+            )
         }
         UserCommand::Password { name, password } => {
             let client = args.lazy_client()?;
@@ -144,7 +152,12 @@ pub(crate) async fn run(command: UserCommand, args: ClientArgs, output: Output) 
 ///
 /// The node ignores a namespace without grants, so that a request can be retried. This command refuses it, because a typing
 /// error would leave the user's access in place.
-async fn revoke(client: &Client, name: &str, namespaces: &[String], output: Output) -> Result<(), Failure> {
+pub(super) async fn revoke(
+    client: &Client,
+    name: &str,
+    namespaces: &[String],
+    output: Output,
+) -> Result<(), Failure> {
     if let Some(user) = find_user(client, name).await? {
         check_has_grants(&user, namespaces).map_err(Failure::Refused)?;
     }

@@ -6,6 +6,7 @@
 use super::settings::LogFormat;
 use super::units::{ByteSize, Milliseconds};
 use clap::Args;
+use quorate_node::AddressRange;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -62,6 +63,14 @@ section! {
         /// Replicas are spread over as many zones as possible.
         #[arg(long, value_name = "NAME", env = "QUORATE_ZONE")]
         zone: String,
+        /// Import this definitions file at each start, before the node is ready.
+        #[arg(long, value_name = "PATH", env = "QUORATE_DEFINITIONS_FILE")]
+        definitions_file: PathBuf,
+        /// Require the PROXY protocol from these addresses or networks.
+        ///
+        /// Applies to all ports for clients. Connections from other addresses must not send the header.
+        #[arg(long, value_name = "IP[/BITS],…", env = "QUORATE_PROXY_PROTOCOL_FROM", value_delimiter = ',')]
+        proxy_protocol_from: Vec<AddressRange>,
         /// Create topics on their first publish or bind.
         #[arg(long, value_name = "BOOL", env = "QUORATE_AUTO_CREATE_TOPICS", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         auto_create_topics: bool,
@@ -130,7 +139,7 @@ section! {
         amqps: String,
         /// Address for RabbitMQ's management API and the dashboard, or "off".
         ///
-        /// The usual port is 15672. It uses TLS like the client port, unless amqp.allow_plaintext is set. The dashboard's port
+        /// The usual port is 15672. It uses TLS like the client port, unless amqp.plaintext_management is set. The dashboard's port
         /// serves the API too.
         #[arg(id = "listen.management", long = "listen-management", value_name = "HOST:PORT", env = "QUORATE_LISTEN_MANAGEMENT")]
         management: String,
@@ -149,8 +158,8 @@ section! {
         peer: String,
         /// URL that browsers use for the dashboard [default: the listen address].
         ///
-        /// Without TLS, the dashboard answers only to IP addresses, localhost, and the hosts of this URL and of the
-        /// advertised client address.
+        /// Without TLS, the dashboard answers only to IP addresses, local and service names, and the hosts of this URL and
+        /// of the advertised client address.
         #[arg(id = "advertise.dashboard", long = "advertise-dashboard", value_name = "URL", env = "QUORATE_ADVERTISE_DASHBOARD")]
         dashboard: String,
     }
@@ -212,7 +221,8 @@ section! {
         jwt_audience: String,
         /// File with the password of the first user, `admin`.
         ///
-        /// It is read only while the cluster has no users.
+        /// It is read only while the cluster has no users. Without it, the environment variables RABBITMQ_DEFAULT_USER,
+        /// RABBITMQ_DEFAULT_PASS and RABBITMQ_DEFAULT_VHOST describe the first user.
         #[arg(id = "auth.admin_password_file", long = "auth-admin-password-file", value_name = "PATH", env = "QUORATE_AUTH_ADMIN_PASSWORD_FILE")]
         admin_password_file: PathBuf,
     }
@@ -227,6 +237,11 @@ section! {
         /// Passwords and messages are then not encrypted. Use this only in a private network.
         #[arg(id = "amqp.allow_plaintext", long = "amqp-allow-plaintext", value_name = "BOOL", env = "QUORATE_AMQP_ALLOW_PLAINTEXT", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         allow_plaintext: bool,
+        /// Serve the management port without TLS, also on the network.
+        ///
+        /// Passwords are then not encrypted. Use this only in a private network.
+        #[arg(id = "amqp.plaintext_management", long = "amqp-plaintext-management", value_name = "BOOL", env = "QUORATE_AMQP_PLAINTEXT_MANAGEMENT", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        plaintext_management: bool,
         /// Product name that the node reports to AMQP clients.
         ///
         /// Some clients choose their behaviour by the product and its version.

@@ -85,6 +85,8 @@ fn node_config(raw: &mut RawSettings) -> Result<Config, ConfigFailure> {
     apply(&mut raw.zone, &mut config.zone);
     apply(&mut raw.auto_create_topics, &mut config.auto_create_topics);
     apply(&mut raw.insecure, &mut config.insecure);
+    apply(&mut raw.proxy_protocol_from, &mut config.proxy_protocol_from);
+    config.definitions_file = raw.definitions_file.clone();
 
     let RawSettings { listen, advertise, limits, consensus, storage, trace, tls, auth, amqp, .. } = raw;
     apply(&mut listen.client, &mut config.listen.client);
@@ -104,9 +106,11 @@ fn node_config(raw: &mut RawSettings) -> Result<Config, ConfigFailure> {
     config.tls = TlsConfig { client_cert, client_key, client_ca, peer_cert, peer_key, peer_ca, peer_names };
     let enabled = *auth.enabled.get_or_insert(false);
     let Auth { jwks_file, jwt_issuer, jwt_audience, admin_password_file, .. } = auth.clone();
-    config.auth = AuthConfig { enabled, jwks_file, jwt_issuer, jwt_audience, admin_password_file };
+    config.auth =
+        AuthConfig { enabled, jwks_file, jwt_issuer, jwt_audience, admin_password_file, default_user: None };
 
     apply(&mut amqp.allow_plaintext, &mut config.amqp.allow_plaintext);
+    apply(&mut amqp.plaintext_management, &mut config.amqp.plaintext_management);
     apply(&mut amqp.product, &mut config.amqp.product);
     apply(&mut amqp.version, &mut config.amqp.version);
 

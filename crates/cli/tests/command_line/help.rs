@@ -8,7 +8,7 @@ fn overview_fits_on_a_terminal_of_80_by_24() {
         let help = stdout(&quorate(&[flag], &[]));
         assert!(help.lines().count() <= 23, "no room for the prompt:\n{help}");
         assert!(help.lines().all(|line| line.chars().count() <= 80), "{help}");
-        for group in ["Start", "Messages", "Topics and subscriptions", "Cluster", "Access", "Backup"] {
+        for group in ["Start", "Messages", "Topics and queues", "Cluster", "Access", "Backup"] {
             assert!(help.contains(group), "{group} is not in:\n{help}");
         }
     }
@@ -20,7 +20,7 @@ fn common_options_are_described_in_one_place() {
     for text in ["--profile", "--insecure", "QUORATE_NODES", "QUORATE_OUTPUT", "Exit status"] {
         assert!(options.contains(text), "{text} is not in:\n{options}");
     }
-    let help = stdout(&quorate(&["subscription", "delete", "--help"], &[]));
+    let help = stdout(&quorate(&["queue", "delete", "--help"], &[]));
     let (own, common) = help.split_once("Common options").unwrap();
     assert!(own.contains("--yes") && !own.contains("--nodes") && !own.contains("--output"), "{help}");
     assert!(common.contains("--nodes") && common.lines().count() <= 3, "{help}");

@@ -50,17 +50,7 @@ fn help_has_examples_and_exits_0() {
         assert!(stdout(&help).contains(expected), "{expected} is not in the help");
     }
     for command in [
-        "serve",
-        "health",
-        "dev",
-        "topic",
-        "subscription",
-        "publish",
-        "consume",
-        "read",
-        "cluster",
-        "bench",
-        "prove",
+        "serve", "health", "dev", "topic", "queue", "publish", "consume", "read", "cluster", "bench", "prove",
     ] {
         let help = quorate(&[command, "--help"], &[]);
         assert_eq!(help.status.code(), Some(0), "{command}");

@@ -7,8 +7,8 @@ use crate::stderr;
 fn missing_object_is_reported_with_existing_names_and_fitting_advice() {
     let dev = Dev::start(&["--nodes=1", "--auth"]);
     for setup in [
-        "subscription create packing orders",
-        "subscription mark packing release",
+        "queue create packing orders",
+        "queue mark packing release",
         "publish orders x --producer ingest",
         "namespace create shop",
         "role put clerk consume",
@@ -19,10 +19,10 @@ fn missing_object_is_reported_with_existing_names_and_fitting_advice() {
         ("topic describe odrers", "TOPIC_NOT_FOUND: topic `odrers` does not exist; did you mean `orders`?"),
         ("topic delete nope", "topic `nope` does not exist; existing topics: `orders`"),
         ("read orders --namespace shop", "does not exist in namespace `shop`; there are no topics"),
-        ("consume pakcing", "subscription `pakcing` does not exist; did you mean `packing`?"),
-        ("consume nope", "`packing`; create it with `quorate subscription create nope TOPIC`"),
-        ("subscription delete nope", "existing subscriptions: `packing`"),
-        ("subscription seek packing mark:relaese", "mark `relaese` does not exist; did you mean `release`?"),
+        ("consume pakcing", "queue `pakcing` does not exist; did you mean `packing`?"),
+        ("consume nope", "`packing`; create it with `quorate queue create nope TOPIC`"),
+        ("queue delete nope", "existing queues: `packing`"),
+        ("queue seek packing mark:relaese", "mark `relaese` does not exist; did you mean `release`?"),
         ("producer show ingets", "producer `ingets` does not exist; did you mean `ingest`?"),
         ("topic list --namespace shpo", "namespace `shpo` does not exist; did you mean `shop`?"),
         ("namespace delete nope", "existing namespaces: `default`, `shop`"),
@@ -39,7 +39,7 @@ fn missing_object_is_reported_with_existing_names_and_fitting_advice() {
 #[test]
 fn publish_to_a_mistyped_topic_that_is_created_automatically_suggests_the_right_one() {
     let dev = Dev::start(&["--nodes=1"]);
-    dev.run("subscription create packing orders");
+    dev.run("queue create packing orders");
     let output = dev.command("publish odrers book").output().unwrap();
     assert!(stderr(&output).contains("did you mean `orders`?"), "{}", stderr(&output));
 }
@@ -47,11 +47,11 @@ fn publish_to_a_mistyped_topic_that_is_created_automatically_suggests_the_right_
 #[test]
 fn text_output_shows_key_and_dead_letter_reason() {
     let dev = Dev::start(&["--nodes=1"]);
-    dev.run("subscription create repair failed");
-    dev.run("subscription create packing orders --dead-letter-topic failed");
+    dev.run("queue create repair failed");
+    dev.run("queue create packing orders --dead-letter-topic failed");
     dev.run("publish orders book --subject paid --key c7");
     assert_eq!(dev.run("consume packing --reject --count 1"), "orders@0  paid  key=c7  book\n");
-    for command in ["read failed", "subscription peek repair", "consume repair --count 1"] {
+    for command in ["read failed", "queue peek repair", "consume repair --count 1"] {
         let text = dev.run(command);
         assert!(text.contains("failed@0  paid  key=c7  dead-letter=rejected  book"), "{command}: {text}");
     }
@@ -63,29 +63,25 @@ fn text_output_shows_key_and_dead_letter_reason() {
 fn peek_without_messages_says_so_and_points_to_dead_letters() {
     let dev = Dev::start(&["--nodes=1"]);
     let note = |options: &str| {
-        let output =
-            dev.command(&format!("subscription peek packing --linearizable{options}")).output().unwrap();
+        let output = dev.command(&format!("queue peek packing --linearizable{options}")).output().unwrap();
         assert!(output.status.success() && output.stdout.is_empty(), "{options}: {output:?}");
         stderr(&output)
     };
-    dev.run("subscription create packing orders");
-    assert_eq!(note(""), "subscription `packing` has no unsettled messages\n");
-    assert_eq!(note(" --state dead"), "subscription `packing` has no dead letters\n");
+    dev.run("queue create packing orders");
+    assert_eq!(note(""), "queue `packing` has no unsettled messages\n");
+    assert_eq!(note(" --state dead"), "queue `packing` has no dead letters\n");
     dev.run("publish orders book");
     assert_eq!(
         note(" --state leased --state delayed"),
-        "subscription `packing` has no leased or delayed messages\n"
+        "queue `packing` has no unacked or delayed messages\n"
     );
-    assert_eq!(
-        note(" --position 9"),
-        "subscription `packing` has no unsettled messages from position 9 on\n"
-    );
-    let output = dev.command("subscription peek packing --linearizable").output().unwrap();
+    assert_eq!(note(" --position 9"), "queue `packing` has no unsettled messages from position 9 on\n");
+    let output = dev.command("queue peek packing --linearizable").output().unwrap();
     assert!(!output.stdout.is_empty() && output.stderr.is_empty(), "{output:?}");
     dev.run("consume packing --reject --count 1");
     assert_eq!(
         note(""),
-        "subscription `packing` has no unsettled messages; show its dead letters with `--state dead`\n"
+        "queue `packing` has no unsettled messages; show its dead letters with `--state dead`\n"
     );
     assert_eq!(note(" --output json"), "");
 }
@@ -93,20 +89,21 @@ fn peek_without_messages_says_so_and_points_to_dead_letters() {
 #[test]
 fn pause_holds_messages_and_purge_and_discard_delete_only_selected_ones() {
     let dev = Dev::start(&["--nodes=1", "--auth"]);
-    dev.run("subscription create repair failed");
-    dev.run("subscription create packing orders --dead-letter-topic failed");
-    dev.run("subscription pause packing");
+    dev.run("queue create repair failed");
+    dev.run("queue create packing orders --dead-letter-topic failed");
+    dev.run("queue pause packing");
     let lines = crate::write_file(dev.dir(), "lines", "a\nb\nc\nd\n");
     dev.run(&format!("publish orders --lines --file {lines}"));
-    let described = dev.run("subscription describe packing");
+    let described = dev.run("queue describe packing");
     assert!(described.contains("paused         by admin at "), "{described}");
     assert!(described.contains("next position  4\n"), "{described}");
-    let moved = dev.command("move packing archive --idle 100ms").output().unwrap();
-    assert!(stderr(&moved).contains("subscription packing is paused"), "{}", stderr(&moved));
+    let moved = dev.command("move packing --topic archive --idle 100ms").output().unwrap();
+    assert!(stderr(&moved).contains("queue packing is paused"), "{}", stderr(&moved));
 
-    assert_eq!(dev.run("subscription purge packing --before-position 2"), "purged 2 messages from packing\n");
-    dev.run("subscription resume packing");
-    assert!(!dev.run("subscription describe packing").contains("paused"));
+    dev.assert_refused("queue purge packing", "delete 4 messages from packing");
+    assert_eq!(dev.run("queue purge packing --before-position 2 --yes"), "purged 2 messages from packing\n");
+    dev.run("queue resume packing");
+    assert!(!dev.run("queue describe packing").contains("paused"));
     dev.run("consume packing --reject --count 2");
     assert_eq!(dev.run("discard repair --queued --number 0 --yes"), "deleted 1 dead letter from repair\n");
     assert_eq!(dev.run("consume repair --count 1 --raw"), "d\n");
@@ -116,23 +113,23 @@ fn pause_holds_messages_and_purge_and_discard_delete_only_selected_ones() {
 fn seek_returns_when_the_messages_are_ready() {
     let dev = Dev::start(&["--nodes=1"]);
     dev.run("topic create orders --retention-age 1h");
-    dev.run("subscription create packing orders paid");
+    dev.run("queue create packing orders paid");
     let lines = crate::write_file(dev.dir(), "lines", &"x\n".repeat(30_000));
     dev.run(&format!("publish orders --subject paid --lines --file {lines}"));
-    dev.run("subscription purge packing");
-    dev.run("subscription seek packing earliest");
-    for (line, count) in [
-        ("subscription seek packing offset:10", "10 unsettled"),
-        ("subscription delete packing", "30000 unsettled"),
-    ] {
+    dev.run("queue purge packing --yes");
+    dev.assert_refused("topic delete orders", "30000 retained messages");
+    dev.run("queue seek packing earliest");
+    for (line, count) in
+        [("queue seek packing offset:10", "10 unsettled"), ("queue delete packing", "30000 unsettled")]
+    {
         let error = stderr(&dev.command(line).output().unwrap());
         assert!(error.contains(count) && error.contains("--yes"), "{line}: {error}");
     }
 
     for (to, ready) in [("earliest", 30_000), ("offset:10", 29_990), ("latest", 0)] {
-        let text = dev.run(&format!("subscription seek packing {to} --yes"));
+        let text = dev.run(&format!("queue seek packing {to} --yes"));
         assert!(text.ends_with(&format!("it now has {ready}\n")), "{to}: {text}");
-        let described = dev.run("subscription describe packing --output json");
+        let described = dev.run("queue describe packing --output json");
         assert!(described.contains(&format!("\"ready\":{ready},")), "{to}: {described}");
     }
 }
@@ -146,7 +143,7 @@ fn discarded_lines_are_not_counted_as_stored() {
     assert_eq!(output.status.code(), Some(1));
     let text = crate::stdout(&output);
     assert!(text.starts_with("no messages stored; 2 discarded"), "{text}");
-    dev.run("subscription create packing orders");
+    dev.run("queue create packing orders");
     assert_eq!(dev.run(&publish), "2 messages stored, orders@2 to orders@3\n");
 }
 
@@ -172,7 +169,7 @@ fn built_in_role_can_be_shown() {
 #[test]
 fn backup_is_verified_and_a_dry_run_finds_a_damaged_file() {
     let dev = Dev::start(&["--nodes=1"]);
-    dev.run("subscription create packing orders");
+    dev.run("queue create packing orders");
     dev.run("publish orders book");
 
     let mut backup = dev.command("backup").output().unwrap().stdout;

@@ -9,12 +9,12 @@ use std::process::Command;
 #[test]
 fn repeated_commands_describe_the_state_that_exists() {
     let dev = Dev::start(&["--nodes=1"]);
-    dev.run("subscription create s t");
+    dev.run("queue create s t");
 
-    for line in ["subscription create s t created", "subscription create s"] {
-        assert_eq!(dev.run(line), "subscription s is ready and receives # from t, created from t\n");
+    for line in ["queue create s t created", "queue create s"] {
+        assert_eq!(dev.run(line), "queue s is ready and receives # from t, created from t\n");
     }
-    assert!(dev.run("subscription bind s t created").starts_with("kept the existing binding"));
+    assert!(dev.run("queue bind s t created").starts_with("kept the existing binding"));
 
     let add =
         format!("user add ann --new-password-file {}", write_file(dev.dir(), "secret", "the first password"));
@@ -28,18 +28,18 @@ fn repeated_commands_describe_the_state_that_exists() {
 #[test]
 fn refused_commands_change_nothing() {
     let dev = Dev::start(&["--nodes=1"]);
-    dev.run("subscription create s --backlog-messages-max 5");
-    let state = || ["topic list", "subscription list --output json"].map(|line| dev.run(line));
+    dev.run("queue create s --backlog-messages-max 5");
+    let state = || ["topic list", "queue list --output json"].map(|line| dev.run(line));
     let before = state();
 
     for (line, error) in [
-        ("subscription bind s new --start offset:5", "OFFSET_OUT_OF_RANGE"),
-        ("subscription bind s new --json-header a=b", "INVALID_ARGUMENT"),
-        ("subscription create other new --start offset:5", "OFFSET_OUT_OF_RANGE"),
-        ("subscription create s new --start offset:5 --backlog-messages-max 5", "OFFSET_OUT_OF_RANGE"),
-        ("subscription configure s --max-attempts 3 --topic new --filter a", "TOPIC_NOT_FOUND"),
-        ("subscription create other new orders.>", "'orders.*.#'"),
-        ("subscription bind s new orders/+/x", "'orders.*.x'"),
+        ("queue bind s new --start offset:5", "OFFSET_OUT_OF_RANGE"),
+        ("queue bind s new --json-header a=b", "INVALID_ARGUMENT"),
+        ("queue create other new --start offset:5", "OFFSET_OUT_OF_RANGE"),
+        ("queue create s new --start offset:5 --backlog-messages-max 5", "OFFSET_OUT_OF_RANGE"),
+        ("queue configure s --max-attempts 3 --topic new --filter a", "TOPIC_NOT_FOUND"),
+        ("queue create other new orders.>", "'orders.*.#'"),
+        ("queue bind s new orders/+/x", "'orders.*.x'"),
         ("redrive s --reason max-attempts", "max_attempts"),
         ("redrive s --topic new", "TOPIC_NOT_FOUND"),
     ] {
@@ -59,7 +59,7 @@ fn refused_restore_keeps_the_empty_namespaces() {
     for line in ["namespace create empty", "namespace create shop", "topic create t --namespace shop"] {
         dev.run(line);
     }
-    dev.run("subscription create s t --namespace shop");
+    dev.run("queue create s t --namespace shop");
     dev.run("publish t kept --namespace shop");
     dev.run(&format!("backup --all --file {}", file.display()));
 

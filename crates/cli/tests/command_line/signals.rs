@@ -15,7 +15,7 @@ const READ_TIME: Duration = Duration::from_millis(20);
 
 fn dev_with_backlog() -> Dev {
     let dev = Dev::start(&["--nodes=1"]);
-    dev.run("subscription create packing orders");
+    dev.run("queue create packing orders");
     let lines = ("x".repeat(MESSAGE_BYTES) + "\n").repeat(MESSAGES);
     dev.run(&format!("publish orders --lines --file {}", crate::write_file(dev.dir(), "lines", &lines)));
     dev
@@ -45,7 +45,7 @@ async fn first_signal_stops_consume_after_the_current_message() {
         }
         assert_eq!(child.wait().unwrap().code(), Some(0), "{line}");
         assert!(printed < 80, "{line} printed {printed} messages");
-        let described = dev.run("subscription describe packing --output json");
+        let described = dev.run("queue describe packing --output json");
         let acked = if acks { printed } else { 0 };
         assert!(described.contains(&format!("\"acked\":{acked},")), "{printed} printed: {described}");
     }
@@ -54,7 +54,7 @@ async fn first_signal_stops_consume_after_the_current_message() {
 #[tokio::test]
 async fn second_signal_exits_while_a_write_is_blocked() {
     let dev = Dev::start(&["--nodes=1"]);
-    dev.run("subscription create large files");
+    dev.run("queue create large files");
     // The write of this message cannot finish, because the test reads only its first line.
     let content = format!("first line\n{}", "x".repeat(900 << 10));
     dev.run(&format!("publish files --file {}", crate::write_file(dev.dir(), "large", &content)));
@@ -76,18 +76,18 @@ async fn second_signal_exits_while_a_write_is_blocked() {
 #[tokio::test]
 async fn interrupted_move_counts_every_message_that_it_moved() {
     let dev = Dev::start(&["--nodes=1"]);
-    // The messages return to their subscription, so commits are in flight whenever the signal arrives.
-    dev.run("subscription create loop t");
+    // The messages return to their queue, so commits are in flight whenever the signal arrives.
+    dev.run("queue create loop t");
     dev.run(&format!(
         "publish t --lines --file {}",
         crate::write_file(dev.dir(), "lines", &"x\n".repeat(50))
     ));
     let acked = || {
-        let described = dev.run("subscription describe loop --output json");
+        let described = dev.run("queue describe loop --output json");
         serde_json::from_str::<serde_json::Value>(&described).unwrap()["acked"].as_u64().unwrap()
     };
 
-    let child = dev.command("move loop t").stdout(Stdio::piped()).spawn().unwrap();
+    let child = dev.command("move loop --topic t").stdout(Stdio::piped()).spawn().unwrap();
     let started = timeout(Duration::from_secs(60), async {
         while acked() == 0 {
             sleep(READ_TIME).await;

@@ -19,17 +19,17 @@ fn prepare(commands: &[&str]) -> Dev {
 #[test]
 fn seek_after_a_change_of_the_filter_keeps_redriven_messages_and_asks_about_the_others() {
     let dev = prepare(&[
-        "subscription create s t old",
+        "queue create s t old",
         "publish t failed --subject old",
         "consume s --reject --count 1",
-        "redrive s",
+        "redrive s --yes",
         "publish t waiting --subject old",
-        "subscription configure s --topic t --filter new",
+        "queue configure s --topic t --filter new",
     ]);
 
-    dev.assert_refused("subscription seek s earliest", "1 unsettled message");
-    dev.run("subscription seek s earliest --yes");
-    assert!(dev.run("subscription peek s --state dead").contains("failed"));
+    dev.assert_refused("queue seek s earliest", "1 unsettled message");
+    dev.run("queue seek s earliest --yes");
+    assert!(dev.run("queue peek s --state dead").contains("failed"));
     dev.assert_refused("discard s", "1 dead letter");
 }
 
@@ -37,14 +37,14 @@ fn seek_after_a_change_of_the_filter_keeps_redriven_messages_and_asks_about_the_
 fn seek_asks_before_its_replay_overflows_the_backlog() {
     let dev = prepare(&[
         "topic create t --retention-age 1d",
-        "subscription create s t --backlog-messages-max 1 --when-full drop-oldest",
+        "queue create s t --backlog-messages-max 1 --when-full drop-oldest",
         "publish t failed",
         "consume s --reject --count 1",
         "publish t done",
         "consume s --count 1",
     ]);
 
-    dev.assert_refused("subscription seek s earliest", "--yes");
+    dev.assert_refused("queue seek s earliest", "--yes");
 }
 
 #[test]
@@ -52,10 +52,10 @@ fn seek_asks_before_its_replay_overflows_the_backlog() {
 fn time_to_live_follows_the_original_in_a_replay_and_an_export() {
     let dev = prepare(&[
         "topic create t --ttl 2s",
-        "subscription create s t",
+        "queue create s t",
         "publish t failed",
         "consume s --reject --count 1",
-        "subscription create other u",
+        "queue create other u",
         "publish u waiting",
         "topic configure u --ttl 2s",
     ]);
@@ -64,23 +64,23 @@ fn time_to_live_follows_the_original_in_a_replay_and_an_export() {
 
     // The first seek replays a dead letter, and the second a redriven message.
     for _ in 0..2 {
-        dev.run("subscription seek s earliest");
-        let exported = dev.run("export --subscription s");
+        dev.run("queue seek s earliest");
+        let exported = dev.run("export --queue s");
         assert!(exported.contains("failed") && !exported.contains("ttl_ms"), "{exported}");
     }
-    dev.assert_refused("subscription seek other earliest", "1 unsettled message");
+    dev.assert_refused("queue seek other earliest", "1 unsettled message");
 }
 
 #[test]
 fn cancelled_message_is_not_exported_and_takes_no_key_with_it() {
     let dev = prepare(&[
         "topic create t --retention-age 1d",
-        "subscription create s t",
+        "queue create s t",
         "publish t cancelled --delay 1h",
         "publish t kept",
         "topic cancel t 0",
         "topic create prices --compact",
-        "subscription create cache prices",
+        "queue create cache prices",
         "publish prices 20 --key book --delay 1h",
     ]);
 
@@ -91,7 +91,7 @@ fn cancelled_message_is_not_exported_and_takes_no_key_with_it() {
 
 #[test]
 fn message_that_no_header_filter_matches_is_not_reported_as_stored() {
-    let dev = prepare(&["topic create t", "subscription create s", "subscription bind s t --header a=1"]);
+    let dev = prepare(&["topic create t", "queue create s", "queue bind s t --header a=1"]);
     let lines = crate::write_file(dev.dir(), "lines", "{\"payload\":\"x\"}\n");
 
     dev.assert_refused("publish t x", "UNROUTABLE");

@@ -29,7 +29,7 @@ fn on_terminal(mut command: Command) -> String {
 #[test]
 fn control_characters_are_escaped_on_a_terminal_and_kept_in_a_pipe() {
     let dev = Dev::start(&["--nodes=1"]);
-    dev.run("subscription create packing orders");
+    dev.run("queue create packing orders");
     dev.run(&format!("publish orders {HOSTILE}\nforged --key {HOSTILE} --header name={HOSTILE}"));
     assert_eq!(dev.run("read orders --raw"), format!("{HOSTILE}\nforged\n"));
     assert!(dev.run("read orders").contains(&format!("key={HOSTILE}")));
@@ -39,7 +39,7 @@ fn control_characters_are_escaped_on_a_terminal_and_kept_in_a_pipe() {
         "read orders --raw",
         "read orders --output json",
         "export orders",
-        "subscription peek packing",
+        "queue peek packing",
         "topic trace orders 0",
         "consume packing --count 1",
         &format!("topic list --ca {HOSTILE}"),

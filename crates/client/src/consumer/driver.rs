@@ -1,7 +1,7 @@
 //! The background task of a consumer on one shard. It keeps a stream attached, puts deliveries into the prefetch queue,
 //! and sends settlements (acks, nacks and so on).
 //!
-//! To *attach* is to open a stream and register the consumer with the subscription. The *epoch* counts all
+//! To *attach* is to open a stream and register the consumer with the queue. The *epoch* counts all
 //! attempts to attach, and is sent to the cluster. The *generation* counts the successful ones, for the
 //! application.
 
@@ -72,13 +72,13 @@ impl Driver {
     /// Attaches for the first time, then spawns the background task and returns the handle to it.
     pub(super) async fn start(
         client: Client,
-        subscription: &str,
+        queue: &str,
         options: ConsumerOptions,
     ) -> Result<Source, CallError> {
         let shared = Arc::new(Shared {
             identity: client.random_identity(),
             client,
-            subscription: subscription.to_owned(),
+            queue: queue.to_owned(),
             settlements: Mutex::default(),
             wake: Notify::new(),
             credit: options.credit.into(),
@@ -178,7 +178,7 @@ impl Driver {
         let first_epoch = self.shared.settlements.lock().first_epoch();
         let attach = v1::Attach {
             namespace: self.shared.client.namespace_name(),
-            subscription: self.shared.subscription.clone(),
+            queue: self.shared.queue.clone(),
             credit: self.credit,
             identity: self.shared.identity.clone(),
             epoch: self.epoch,
@@ -186,6 +186,7 @@ impl Driver {
             messages_max: self.messages_remaining().unwrap_or_default(),
             shard: self.shared.client.shard(),
             keep_leases: self.options.keep_leases,
+            is_mover: self.options.is_mover,
             held: first_epoch.map(|epoch| self.held.ranges(epoch)).unwrap_or_default(),
         };
         let _ = requests.try_send(v1::ConsumeRequest { request: Some(Request::Attach(attach)) });

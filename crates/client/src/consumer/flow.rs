@@ -1,8 +1,8 @@
 //! Flow control: pauses and resumes deliveries to limit the size of the prefetch queue.
 //!
 //! The credit limits the number of leased messages, but not their size. The client cannot just stop reading the stream,
-//! because the responses to settlements queue behind the deliveries. So it sends `Stop` when its queue holds too many
-//! bytes. It sends `SetCredit`, which resumes deliveries, when the queue has shrunk to half of its limit.
+//! because the responses to settlements queue behind the deliveries. So it sends `Stop` when it has prefetched too many
+//! bytes. It sends `SetCredit`, which resumes deliveries, when the prefetch queue has shrunk to half of its limit.
 
 use super::prefetched::Fill;
 

@@ -30,7 +30,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot, watch};
 
-/// Deliveries of a subscription, as a stream.
+/// Deliveries of a queue, as a stream.
 ///
 /// When the connection breaks, the consumer attaches again through another node, with the same identity. Its unsettled
 /// messages are then redelivered immediately, in order and with the next attempt number. Settling an earlier delivery
@@ -76,11 +76,12 @@ pub struct Attachment {
 #[derive(Debug)]
 struct Shared {
     client: Client,
-    subscription: String,
+    queue: String,
     /// Identifies the consumer across reconnects, so that the cluster can requeue its messages when it attaches again.
     identity: Bytes,
     settlements: Mutex<SettlementQueue>,
-    /// Wakes the task: a settlement is queued, the credit has changed, the queue has room, or the consumer was closed.
+    /// Wakes the task: a settlement is queued, the credit has changed, the prefetch queue has room, or the
+    /// consumer was closed.
     wake: Notify,
     /// The credit that the application wants on this shard; 0 for the node's default.
     credit: AtomicU32,
@@ -169,12 +170,12 @@ impl Stream for Consumer {
 /// lease times out or the consumer detaches.
 #[derive(Clone, Debug)]
 pub struct Delivery {
-    /// Position of the message in the subscription.
+    /// Position of the message in the queue.
     pub position: u64,
     /// The delivery attempt, counted from 1.
     pub attempt: u32,
     /// Number of earlier attempts that were revoked because another message with the same key failed. They do not count
-    /// towards the subscription's maximum.
+    /// towards the queue's maximum.
     pub revocations: u32,
     /// The topic that the message belongs to.
     pub topic: Arc<str>,
@@ -218,7 +219,7 @@ impl Delivery {
     }
 
     /// Reports that processing failed. The message is requeued at its original position and redelivered after the
-    /// subscription's backoff. If this was its last attempt, it becomes a dead letter, as with [`Self::reject`].
+    /// queue's backoff. If this was its last attempt, it becomes a dead letter, as with [`Self::reject`].
     pub fn nack(&self) -> SettleFuture {
         self.settle(v1::Verdict::Nack, None)
     }
@@ -259,10 +260,15 @@ impl Delivery {
         self.shared.client.shard().unwrap_or_default()
     }
 
-    /// The subscription, the identity of its consumer, and the epoch of the attach that has the lease.
+    /// Whether both were delivered on the same stream.
+    pub(crate) fn has_attach_of(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.shared, &other.shared) && self.epoch == other.epoch
+    }
+
+    /// The queue, the identity of its consumer, and the epoch of the attach that has the lease.
     pub(crate) fn lease_holder(&self) -> (String, Bytes, u64) {
         let epoch = self.shared.settlements.lock().holder_epoch(self.epoch);
-        (self.shared.subscription.clone(), self.shared.identity.clone(), epoch)
+        (self.shared.queue.clone(), self.shared.identity.clone(), epoch)
     }
 
     /// The failure text to send with a verdict. Empty unless the verdict reports a failure.

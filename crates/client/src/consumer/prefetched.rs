@@ -16,12 +16,12 @@ use tokio::time::Instant;
 /// application therefore has about three quarters of the timeout to process the message that it takes.
 const EXTENSIONS_PER_TIMEOUT: u32 = 4;
 /// The cluster leases at most the credit, but a timeout or a backlog limit can end leases whose messages are still
-/// queued here. The queue therefore has room for twice the credit.
+/// queued here. The prefetch queue therefore has room for twice the credit.
 const CAPACITY_PER_CREDIT: usize = 2;
 
 type Item = Result<Delivery, ConsumeError>;
 
-/// The size of the queue in bytes, compared with its limit.
+/// The size of the prefetch queue in bytes, compared with its limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fill {
     /// At most half of the limit.
@@ -32,7 +32,7 @@ pub(super) enum Fill {
     Full,
 }
 
-/// The queue from a consumer's background task to the application, in order of arrival.
+/// The deliveries that wait between a consumer's background task and the application, in order of arrival.
 #[derive(Clone, Debug)]
 pub(super) struct PrefetchQueue(Arc<Mutex<State>>);
 
@@ -75,13 +75,13 @@ impl PrefetchQueue {
         self.0.lock().credit
     }
 
-    /// Whether the queue holds at most as many items as the credit.
+    /// Whether the prefetch queue holds at most as many items as the credit.
     pub(super) fn has_room(&self) -> bool {
         let state = self.0.lock();
         state.items.len() <= state.credit as usize
     }
 
-    /// How full the queue is.
+    /// How full the prefetch queue is.
     pub(super) fn fill(&self) -> Fill {
         self.0.lock().fill()
     }
@@ -101,7 +101,7 @@ impl PrefetchQueue {
     }
 
     /// Releases all deliveries, which requeues them without using up an attempt. If the consumer has detached, their
-    /// leases are already invalid and no release is sent. Returns false if the queue was empty.
+    /// leases are already invalid and no release is sent. Returns false if nothing was prefetched.
     pub(super) fn release_all(&self) -> bool {
         self.0.lock().release_beyond(0) > 0
     }
@@ -113,8 +113,8 @@ impl PrefetchQueue {
         wake(state);
     }
 
-    /// Takes the oldest item. Returns `None` once the queue has ended and is empty. Notifies the background `task` when
-    /// [`Self::has_room`] becomes true or [`Self::fill`] becomes [`Fill::Low`].
+    /// Takes the oldest item. Returns `None` once the prefetch queue has ended and is empty. Notifies the background
+    /// `task` when [`Self::has_room`] becomes true or [`Self::fill`] becomes [`Fill::Low`].
     ///
     /// Leases are extended here and not by a timer, so that the messages of a hung application are redelivered to other
     /// consumers.

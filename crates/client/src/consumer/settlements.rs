@@ -24,7 +24,7 @@ pub(super) struct PendingSettlement {
     pub(super) position: u64,
     pub(super) attempt: u32,
     pub(super) verdict: v1::Verdict,
-    /// Redelivery delay of a nack. `None`: the subscription's backoff.
+    /// Redelivery delay of a nack. `None`: the queue's backoff.
     pub(super) delay_ms: Option<u64>,
     /// The text of a nack or reject. May be empty.
     pub(super) failure: String,
@@ -73,8 +73,8 @@ pub(super) struct SettlementQueue {
 }
 
 impl SettlementQueue {
-    /// Queues a settlement, or fails it immediately if its attachment has ended. Returns true if the settlement was
-    /// added to an empty queue, so that the task must be woken.
+    /// Queues a settlement, or fails it immediately if its attachment has ended. Returns true if no other settlement
+    /// was waiting, so that the task must be woken.
     pub(super) fn push(&mut self, pending: PendingSettlement) -> bool {
         if !self.epochs.as_ref().is_some_and(|epochs| epochs.contains(&pending.epoch)) {
             pending.complete(Err(SettleError::Detached { sent: false }));

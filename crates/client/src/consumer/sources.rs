@@ -42,27 +42,23 @@ impl Drop for Source {
 }
 
 impl Client {
-    /// Attaches a consumer to a subscription: on the selected shard, or else on all shards of the namespace.
+    /// Attaches a consumer to a queue: on the selected shard, or else on all shards of the namespace.
     ///
     /// Cancel safe: dropping the future detaches from every shard that was already attached.
     ///
     /// # Errors
-    /// [`ConsumeError`] if the attach is refused (`SUBSCRIPTION_NOT_FOUND`, `LIMIT_REACHED`), or does not succeed
+    /// [`ConsumeError`] if the attach is refused (`QUEUE_NOT_FOUND`, `LIMIT_REACHED`), or does not succeed
     /// within the call timeout.
-    pub async fn consume(
-        &self,
-        subscription: &str,
-        options: ConsumerOptions,
-    ) -> Result<Consumer, ConsumeError> {
+    pub async fn consume(&self, queue: &str, options: ConsumerOptions) -> Result<Consumer, ConsumeError> {
         if self.may_be_single_shard() {
-            let attached = attach(vec![self.clone()], subscription, &options).await;
+            let attached = attach(vec![self.clone()], queue, &options).await;
             // `WRONG_SHARD` means that the namespace has several shards.
             if self.shard.is_some() || !is_refused(&attached, Reason::WrongShard) {
                 return attached.map_err(consume_error);
             }
         }
         let clients = self.shard_clients().await.map_err(consume_error)?;
-        attach(clients, subscription, &options).await.map_err(consume_error)
+        attach(clients, queue, &options).await.map_err(consume_error)
     }
 }
 
@@ -74,18 +70,14 @@ fn consume_error(error: CallError) -> ConsumeError {
 }
 
 /// Attaches to the shards one by one, in order. The fixed order keeps two consumers that compete for an exclusive
-/// subscription from each getting only some of the shards.
-async fn attach(
-    clients: Vec<Client>,
-    subscription: &str,
-    options: &ConsumerOptions,
-) -> Result<Consumer, CallError> {
+/// queue from each getting only some of the shards.
+async fn attach(clients: Vec<Client>, queue: &str, options: &ConsumerOptions) -> Result<Consumer, CallError> {
     let shares = split_credit(options.credit, clients.len());
     let prefetch_bytes = options.prefetch_bytes / clients.len().max(1);
     let mut consumer = Consumer { next_source: 0, sources: Vec::new(), has_failed: false };
     for (client, credit) in clients.into_iter().zip(shares) {
         let options = ConsumerOptions { credit, prefetch_bytes, ..options.clone() };
-        match Driver::start(client, subscription, options).await {
+        match Driver::start(client, queue, options).await {
             Ok(source) => consumer.sources.push(source),
             Err(error) => {
                 consumer.close().await;

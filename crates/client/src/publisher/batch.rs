@@ -102,7 +102,7 @@ pub(super) struct Batch {
     pub(super) commit: Option<v1::Commit>,
     /// A producer's sequence number. A batch that has one is always sent, to avoid a gap.
     pub(super) sequence: Option<u64>,
-    /// Refuse messages that match no subscription. Except in a commit, each publish call then has its own run, so that
+    /// Refuse messages that match no queue. Except in a commit, each publish call then has its own run, so that
     /// it fails alone.
     mandatory: bool,
 }

@@ -1,4 +1,4 @@
-//! The queue of messages that have not been sent yet, grouped into batches. Each batch becomes one request.
+//! The send queue: messages that have not been sent yet, grouped into batches. Each batch becomes one request.
 //!
 //! Publish calls add to the queue, and the background task in `driver.rs` takes from it. A [`Waiter`]
 //! receives the result of one publish call.
@@ -27,7 +27,7 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    /// Creates an empty queue. With `mandatory`, messages that match no subscription are refused.
+    /// Creates an empty send queue. With `mandatory`, the cluster refuses messages that match no binding.
     pub(super) fn new(mandatory: bool) -> Self {
         Self { mandatory, ..Self::default() }
     }

@@ -74,13 +74,13 @@ impl Window {
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) queue: Mutex<Queue>,
-    /// Wakes the task when the queue becomes non-empty or is closed.
+    /// Wakes the task when the send queue becomes non-empty or is closed.
     pub(super) wake: Notify,
     pub(super) window: Arc<Window>,
     pub(super) flush_tracker: Arc<FlushTracker>,
 }
 
-/// Publishes to one shard, in one session and in order. Dropping it closes the queue.
+/// Publishes to one shard, in one session and in order. Dropping it closes the send queue.
 #[derive(Debug)]
 pub(super) struct ShardPublisher {
     shared: Arc<Shared>,
@@ -136,7 +136,7 @@ impl ShardPublisher {
         let waiter = Waiter::new(messages, bytes, Instant::now() + window.timeout, confirm(sender));
         let mut queue = self.shared.queue.lock();
         let was_empty = queue.is_empty();
-        // A closed window means that the task was dropped with its runtime, and would never process the queue.
+        // A closed window means that the task was dropped with its runtime, and would never process the send queue.
         let sequence = if window.messages.is_closed() {
             Err(PublishError::Closed)
         } else {

@@ -1,4 +1,4 @@
-//! [`Reader`] reads the retained messages of a topic without a subscription.
+//! [`Reader`] reads the retained messages of a topic without a queue.
 
 mod shard_reader;
 

@@ -1,10 +1,10 @@
-//! Changes the settings of topics and subscriptions that are in use.
+//! Changes the settings of topics and queues that are in use.
 
-mod subscription;
+mod queue;
 mod table;
 mod topic;
 
-pub use subscription::SubscriptionSettings;
+pub use queue::QueueSettings;
 pub use table::{Setting, SettingTable, ValueForm};
 pub use topic::TopicSettings;
 
@@ -53,32 +53,32 @@ impl Client {
         check_then_change(&format!("topic {topic}"), mode, change).await
     }
 
-    /// Changes the given settings of a subscription and keeps all others. Returns how many messages the change deletes.
+    /// Changes the given settings of a queue and keeps all others. Returns how many messages the change deletes.
     ///
     /// Consumers stay attached. Leases and delays that have begun keep their deadlines.
     ///
     /// # Errors
-    /// [`CallError`]: `WOULD_DELETE_MESSAGES`, `SUBSCRIPTION_NOT_FOUND`, `INVALID_ARGUMENT`, or no answer.
-    pub async fn configure_subscription(
+    /// [`CallError`]: `WOULD_DELETE_MESSAGES`, `QUEUE_NOT_FOUND`, `INVALID_ARGUMENT`, or no answer.
+    pub async fn configure_queue(
         &self,
-        subscription: &str,
-        settings: &SubscriptionSettings,
+        queue: &str,
+        settings: &QueueSettings,
         mode: ConfigureMode,
     ) -> Result<v1::Deletion, CallError> {
         let change = |dry_run| async move {
-            let request = v1::ConfigureSubscriptionRequest {
+            let request = v1::ConfigureQueueRequest {
                 namespace: self.namespace_name(),
-                subscription: subscription.to_owned(),
+                queue: queue.to_owned(),
                 config: Some(settings.config.clone()),
                 update_mask: Some(v1::FieldMask { paths: settings.paths.clone() }),
                 allow_deletion: mode == ConfigureMode::AllowDeletion,
                 dry_run,
                 ..Default::default()
             };
-            let changed = self.change(request, async |node, r| node.admin().configure_subscription(r).await);
+            let changed = self.change(request, async |node, r| node.admin().configure_queue(r).await);
             Ok(changed.await?.deleted.unwrap_or_default())
         };
-        check_then_change(&format!("subscription {subscription}"), mode, change).await
+        check_then_change(&format!("queue {queue}"), mode, change).await
     }
 }
 

@@ -16,7 +16,7 @@ pub trait SettingTable: Default + 'static {
     const ALL: &'static [Setting<Self>];
 }
 
-/// One setting of a topic or a subscription.
+/// One setting of a topic or a queue.
 #[derive(Debug)]
 pub struct Setting<S: SettingTable> {
     /// The name of the option on the command line, without `--`.
@@ -29,7 +29,7 @@ pub struct Setting<S: SettingTable> {
     pub details: &'static str,
     /// The values that the setting accepts.
     pub form: ValueForm,
-    /// The value that a new topic or subscription gets if none is given.
+    /// The value that a new topic or queue gets if none is given.
     pub initial: &'static str,
     /// Returns `None` if the setting is switched off.
     pub(super) format: fn(&S::Config) -> Option<String>,
@@ -77,7 +77,7 @@ pub(super) fn or_none<'a, T>(
 mod tests {
     use super::*;
     use crate::syntax::parse_backoff;
-    use crate::{SubscriptionSettings, TopicSettings, v1};
+    use crate::{QueueSettings, TopicSettings, v1};
 
     fn read_back<S: SettingTable>(config: &S::Config) -> S {
         let mut settings = S::default();
@@ -98,7 +98,7 @@ mod tests {
         };
         assert_eq!(v1::TopicConfig::from(read_back::<TopicSettings>(&topic)), topic);
 
-        let subscription = v1::SubscriptionConfig {
+        let queue = v1::QueueConfig {
             lease_timeout_ms: Some(1_800_000),
             isolate_last_attempt: Some(false),
             max_attempts: Some(5),
@@ -121,9 +121,6 @@ mod tests {
             expires_after_ms: Some(90_000),
             ..Default::default()
         };
-        assert_eq!(
-            v1::SubscriptionConfig::from(read_back::<SubscriptionSettings>(&subscription)),
-            subscription
-        );
+        assert_eq!(v1::QueueConfig::from(read_back::<QueueSettings>(&queue)), queue);
     }
 }

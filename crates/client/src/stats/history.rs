@@ -14,6 +14,8 @@ const RECENT_MAX: usize = 4;
 const RATE_WINDOW: Duration = Duration::from_secs(3);
 /// By default, no rate is computed for a time shorter than this.
 const RATE_WINDOW_MIN: Duration = Duration::from_millis(900);
+/// The most counters of one key. A queue has this many.
+const COUNTERS_MAX: usize = 5;
 
 /// Values over time, oldest first. Each time is in milliseconds since 1970.
 pub type Series = Vec<(u64, f64)>;
@@ -25,8 +27,8 @@ pub enum Key<'a> {
     Traffic(&'a str),
     /// Waiting messages and dead letters of a namespace. These are current values, not counters.
     Amounts(&'a str),
-    /// Messages routed, acked and redelivered in a subscription, by namespace and name.
-    Subscription(&'a str, &'a str),
+    /// Messages routed, acked, redelivered and failed in a queue, and its consumers, by namespace and name.
+    Queue(&'a str, &'a str),
     /// Messages published and unrouted in a topic, by namespace and name.
     Topic(&'a str, &'a str),
     /// Messages published through a node.
@@ -36,12 +38,16 @@ pub enum Key<'a> {
 /// One of the counters of a [`Key`].
 #[derive(Clone, Copy, Debug)]
 pub enum Counter {
-    /// Messages that arrived in a subscription.
+    /// Messages that arrived in a queue.
     Routed,
     /// Messages that consumers acked.
     Acked,
     /// Deliveries after the first attempt.
     Redelivered,
+    /// Messages that left a queue because they were rejected, expired or did not fit.
+    Failed,
+    /// The current number of consumers.
+    Consumers,
     /// Messages that were published.
     Published,
     /// Deliveries to consumers.
@@ -61,13 +67,15 @@ impl Counter {
             Self::Routed | Self::Published | Self::Waiting => 0,
             Self::Acked | Self::Delivered | Self::Unrouted | Self::DeadLetters => 1,
             Self::Redelivered => 2,
+            Self::Failed => 3,
+            Self::Consumers => 4,
         }
     }
 }
 
 /// The increase per second of each counter of a [`Key`].
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Rates(pub(super) [f64; 3]);
+pub struct Rates(pub(super) [f64; COUNTERS_MAX]);
 
 impl std::ops::Index<Counter> for Rates {
     type Output = f64;
@@ -85,11 +93,13 @@ pub(super) struct Counters {
     /// Number of shards that the values are a sum of. No rate is computed between sums over different numbers of
     /// shards.
     parts: u32,
-    values: [u64; 3],
+    values: [u64; COUNTERS_MAX],
 }
 
 impl Counters {
-    pub(super) fn new(key: Key<'_>, parts: u32, values: [u64; 3]) -> Self {
+    pub(super) fn new<const N: usize>(key: Key<'_>, parts: u32, values: [u64; N]) -> Self {
+        let values = std::array::from_fn(|index| values.get(index).copied().unwrap_or_default());
+
         Self { id: id_of(key), parts, values }
     }
 }
@@ -123,7 +133,8 @@ impl Point {
         let rate = |index: usize| {
             now.values[index].saturating_sub(before.values[index]) as f64 / elapsed.as_secs_f64()
         };
-        (!is_reset && now.parts == before.parts && !elapsed.is_zero()).then(|| Rates([0, 1, 2].map(rate)))
+        (!is_reset && now.parts == before.parts && !elapsed.is_zero())
+            .then(|| Rates(std::array::from_fn(rate)))
     }
 }
 
@@ -225,13 +236,13 @@ impl History {
 mod tests {
     use super::*;
 
-    const KEY: Key<'static> = Key::Subscription("shop", "billing");
+    const KEY: Key<'static> = Key::Queue("shop", "billing");
 
     /// A history with one sample for each (second, number of shards, counter).
     fn history(samples: impl IntoIterator<Item = (u64, u32, u64)>) -> History {
         let (start, mut history) = (Instant::now(), History::default());
         for (second, parts, value) in samples {
-            let counters = vec![Counters::new(KEY, parts, [value, 0, 0])];
+            let counters = vec![Counters::new(KEY, parts, [value])];
             history.push(start + Duration::from_secs(second), second * 1_000, counters);
         }
         history
@@ -240,8 +251,8 @@ mod tests {
     #[tokio::test]
     async fn current_rate_follows_a_change_that_a_longer_window_averages() {
         let history = history((0..=100).map(|second| (second, 1, 10 * second.min(70))));
-        assert_eq!(history.rates(KEY), Some(Rates([0.0; 3])));
-        assert_eq!(history.rates_over(KEY, Duration::from_secs(60)), Some(Rates([5.0, 0.0, 0.0])));
+        assert_eq!(history.rates(KEY), Some(Rates([0.0; COUNTERS_MAX])));
+        assert_eq!(history.rates_over(KEY, Duration::from_secs(60)), Some(Rates([5.0, 0.0, 0.0, 0.0, 0.0])));
         assert_eq!(history.rate_series(KEY, Counter::Routed)[6..8], [(70_000, 10.0), (80_000, 0.0)]);
         assert_eq!(history.unchanged_since_ms(KEY, Counter::Routed), Some(70_000));
     }
@@ -251,14 +262,17 @@ mod tests {
         assert_eq!(history([(0, 1, 5)]).rates(KEY), None);
         assert_eq!(history([(0, 1, 500), (10, 1, 5)]).rates(KEY), None);
         assert_eq!(history([(0, 1, 5), (10, 2, 500)]).rates(KEY), None);
-        assert_eq!(history([(0, 1, 500), (10, 1, 5), (11, 1, 7)]).rates(KEY), Some(Rates([2.0, 0.0, 0.0])));
+        assert_eq!(
+            history([(0, 1, 500), (10, 1, 5), (11, 1, 7)]).rates(KEY),
+            Some(Rates([2.0, 0.0, 0.0, 0.0, 0.0]))
+        );
     }
 
     #[tokio::test]
-    async fn history_stays_below_8_mb() {
+    async fn history_stays_below_12_mb() {
         let history = history((0..10_000).map(|second| (second, 1, second)));
         assert_eq!(history.value_series(KEY, Counter::Routed).first(), Some(&(9_400_000, 9_400.0)));
-        // A point has up to 1,000 counters each for subscriptions, topics and namespaces, and a few for nodes.
-        assert!((history.ring.len() + history.recent.len()) * 3_100 * size_of::<Counters>() < 8_000_000);
+        // A point has up to 1,000 counters each for queues, topics and namespaces, and a few for nodes.
+        assert!((history.ring.len() + history.recent.len()) * 3_100 * size_of::<Counters>() < 12_000_000);
     }
 }

@@ -1,4 +1,4 @@
-//! The statistics of a cluster: sums over shards, rates, and the judgement whether a subscription keeps up.
+//! The statistics of a cluster: sums over shards, rates, and the judgement whether a queue keeps up.
 //!
 //! The dashboard and `quorate top` both show these results, so they agree. Start with [`ClusterSample::take`].
 

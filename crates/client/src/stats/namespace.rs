@@ -10,14 +10,14 @@ pub struct NamespaceSample {
     pub shards: u32,
     /// If this is not 0, the other fields are incomplete.
     pub shards_without_leader: u32,
-    /// Sums over all topics and subscriptions. `behind` is the maximum over the shards.
+    /// Sums over all topics and queues. `behind` is the maximum over the shards.
     pub totals: v1::GroupTotals,
     /// The highest number of topics in one shard.
     pub topics_total: u64,
-    /// The highest number of subscriptions in one shard.
-    pub subscriptions_total: u64,
-    /// The tracked subscriptions, furthest behind first.
-    pub subscriptions: Vec<v1::SubscriptionStats>,
+    /// The highest number of queues in one shard.
+    pub queues_total: u64,
+    /// The tracked queues, furthest behind first.
+    pub queues: Vec<v1::QueueStats>,
     /// The tracked topics, by name.
     pub topics: Vec<v1::TopicStats>,
 }
@@ -35,18 +35,18 @@ impl NamespaceSample {
         self.totals.delivered += totals.delivered;
         self.totals.waiting += totals.waiting;
         self.totals.dead_letters += totals.dead_letters;
-        // Subscriptions and spread topics exist on all shards, so a sum would count them repeatedly. The maximum is a
+        // Queues and spread topics exist on all shards, so a sum would count them repeatedly. The maximum is a
         // lower bound.
         self.totals.behind = self.totals.behind.max(totals.behind);
         self.topics_total = self.topics_total.max(stats.topics_total);
-        self.subscriptions_total = self.subscriptions_total.max(stats.subscriptions_total);
+        self.queues_total = self.queues_total.max(stats.queues_total);
     }
 }
 
-/// The topics and subscriptions that the shards of one namespace have reported, by name.
+/// The topics and queues that the shards of one namespace have reported, by name.
 #[derive(Default)]
 pub(super) struct Reported {
-    pub(super) subscriptions: BTreeMap<String, Sum<v1::SubscriptionStats>>,
+    pub(super) queues: BTreeMap<String, Sum<v1::QueueStats>>,
     pub(super) topics: BTreeMap<String, Sum<v1::TopicStats>>,
 }
 
@@ -57,10 +57,10 @@ pub(super) struct Sum<T> {
 }
 
 impl Reported {
-    /// Moves the topics and subscriptions out of the report of a shard's leader.
+    /// Moves the topics and queues out of the report of a shard's leader.
     pub(super) fn take_from(&mut self, shard: &mut v1::GroupStats) {
-        for part in std::mem::take(&mut shard.subscriptions) {
-            add(&mut self.subscriptions, part.name.clone(), part, add_subscription);
+        for part in std::mem::take(&mut shard.queues) {
+            add(&mut self.queues, part.name.clone(), part, add_queue);
         }
         for part in std::mem::take(&mut shard.topics) {
             add(&mut self.topics, part.name.clone(), part, add_topic);
@@ -77,7 +77,7 @@ fn add<T>(sums: &mut BTreeMap<String, Sum<T>>, name: String, part: T, add_part: 
     }
 }
 
-fn add_subscription(sum: &mut v1::SubscriptionStats, part: v1::SubscriptionStats) {
+fn add_queue(sum: &mut v1::QueueStats, part: v1::QueueStats) {
     sum.routed += part.routed;
     sum.acked += part.acked;
     sum.redelivered += part.redelivered;
@@ -88,7 +88,9 @@ fn add_subscription(sum: &mut v1::SubscriptionStats, part: v1::SubscriptionStats
     sum.credit += part.credit;
     sum.consumers = sum.consumers.max(part.consumers);
     sum.oldest_due_ms = sum.oldest_due_ms.into_iter().chain(part.oldest_due_ms).min();
-    sum.holds_dead_letters &= part.holds_dead_letters;
+    if let Some(health) = part.health {
+        sum.health.get_or_insert_default().add_shard(health);
+    }
     sum.pause = sum.pause.take().or(part.pause);
 }
 
@@ -99,12 +101,12 @@ fn add_topic(sum: &mut v1::TopicStats, part: v1::TopicStats) {
     sum.bytes += part.bytes;
 }
 
-/// Converts a subscription from a list or a description to the form that samples use.
-pub fn stats_of(subscription: &v1::Subscription) -> v1::SubscriptionStats {
-    let counters = subscription.counters.unwrap_or_default();
-    v1::SubscriptionStats {
-        name: subscription.name.clone(),
-        consumers: subscription.consumers,
+/// Converts a queue from a list or a description to the form that samples use.
+pub fn stats_of(queue: &v1::Queue) -> v1::QueueStats {
+    let counters = queue.counters.unwrap_or_default();
+    v1::QueueStats {
+        name: queue.name.clone(),
+        consumers: queue.consumers,
         routed: counters.routed,
         acked: counters.acked,
         redelivered: counters.redelivered,
@@ -112,9 +114,9 @@ pub fn stats_of(subscription: &v1::Subscription) -> v1::SubscriptionStats {
         leased: counters.leased,
         delayed: counters.delayed,
         dead: counters.dead,
-        oldest_due_ms: subscription.oldest_due_ms,
-        holds_dead_letters: subscription.holds_dead_letters,
-        credit: subscription.credit,
-        pause: subscription.pause.clone(),
+        oldest_due_ms: queue.oldest_due_ms,
+        health: queue.health,
+        credit: queue.credit,
+        pause: queue.pause.clone(),
     }
 }

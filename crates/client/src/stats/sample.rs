@@ -10,14 +10,14 @@ use quorate_wire::v1;
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 
-/// The number of tracked subscriptions, and of tracked topics: the most that a node reports. The history also covers up
+/// The number of tracked queues, and of tracked topics: the most that a node reports. The history also covers up
 /// to half as many namespaces.
 const TRACKED_MAX: u16 = 1_000;
 
 /// The status and the statistics of the cluster at one moment, with the history up to that moment.
 ///
-/// A sample *tracks* up to 1,000 subscriptions and as many topics. Each namespace has an equal claim to these places, and
-/// fills its share with the subscriptions that are furthest behind.
+/// A sample *tracks* up to 1,000 queues and as many topics. Each namespace has an equal claim to these places, and
+/// fills its share with the queues that are furthest behind.
 #[derive(Debug)]
 pub struct ClusterSample {
     /// When the sample was requested.
@@ -26,7 +26,7 @@ pub struct ClusterSample {
     pub clock_ms: u64,
     /// The answering node's view of the cluster.
     pub status: v1::StatusResponse,
-    /// The statistics of all nodes. Their topics and subscriptions have been moved to `namespaces`.
+    /// The statistics of all nodes. Their topics and queues have been moved to `namespaces`.
     pub nodes: Vec<v1::NodeStats>,
     /// The ID of the leading node, for each group that has a leader and a majority.
     pub leaders: BTreeMap<u64, u64>,
@@ -85,27 +85,29 @@ impl ClusterSample {
         sample
     }
 
-    /// Keeps each namespace's share of the subscriptions and topics, and returns their counters.
+    /// Keeps each namespace's share of the queues and topics, and returns their counters.
     fn track(&mut self, reported: BTreeMap<String, Reported>) -> Vec<Counters> {
         let places = usize::from(TRACKED_MAX);
-        let subscription_shares = fair_shares(reported.values().map(|all| all.subscriptions.len()), places);
+        let queue_shares = fair_shares(reported.values().map(|all| all.queues.len()), places);
         let topic_shares = fair_shares(reported.values().map(|all| all.topics.len()), places);
 
         let mut counters = Vec::new();
         for (index, (name, all)) in reported.into_iter().enumerate() {
             let namespace = self.namespaces.entry(name.clone()).or_default();
 
-            let mut subscriptions: Vec<_> = all.subscriptions.into_values().collect();
-            subscriptions
-                .sort_by_key(|sum| (Backlog::sort_key(&sum.stats, self.clock_ms), sum.stats.dead == 0));
-            for Sum { stats, shards } in subscriptions.into_iter().take(subscription_shares[index]) {
-                let values = [stats.routed, stats.acked, stats.redelivered];
-                counters.push(Counters::new(Key::Subscription(&name, &stats.name), shards, values));
-                namespace.subscriptions.push(stats);
+            let mut queues: Vec<_> = all.queues.into_values().collect();
+            queues.sort_by_key(|sum| {
+                (Backlog::sort_key(&sum.stats, self.clock_ms), Backlog::dead_letters(&sum.stats) == 0)
+            });
+            for Sum { stats, shards } in queues.into_iter().take(queue_shares[index]) {
+                let failed = stats.health.unwrap_or_default().failed;
+                let values = [stats.routed, stats.acked, stats.redelivered, failed, stats.consumers.into()];
+                counters.push(Counters::new(Key::Queue(&name, &stats.name), shards, values));
+                namespace.queues.push(stats);
             }
 
             for Sum { stats, shards } in all.topics.into_values().take(topic_shares[index]) {
-                let values = [stats.published, stats.unrouted, 0];
+                let values = [stats.published, stats.unrouted];
                 counters.push(Counters::new(Key::Topic(&name, &stats.name), shards, values));
                 namespace.topics.push(stats);
             }
@@ -120,12 +122,12 @@ impl ClusterSample {
 
         let complete = self.namespaces.iter().filter(|(_, namespace)| namespace.shards_without_leader == 0);
         for (name, NamespaceSample { totals, .. }) in complete.take(usize::from(TRACKED_MAX) / 2) {
-            counters.push(Counters::new(Key::Traffic(name), 1, [totals.published, totals.delivered, 0]));
-            counters.push(Counters::new(Key::Amounts(name), 1, [totals.waiting, totals.dead_letters, 0]));
+            counters.push(Counters::new(Key::Traffic(name), 1, [totals.published, totals.delivered]));
+            counters.push(Counters::new(Key::Amounts(name), 1, [totals.waiting, totals.dead_letters]));
         }
 
         for node in self.nodes.iter().filter(|node| node.reachable) {
-            counters.push(Counters::new(Key::Node(node.node), 1, [node.published_messages, 0, 0]));
+            counters.push(Counters::new(Key::Node(node.node), 1, [node.published_messages]));
         }
 
         counters
@@ -167,12 +169,12 @@ fn leader_reports(nodes: &mut [v1::NodeStats]) -> BTreeMap<u64, (u64, &mut v1::G
 mod tests {
     use super::*;
 
-    fn shard(group: u64, term: u64, subscriptions: Vec<v1::SubscriptionStats>) -> v1::GroupStats {
-        v1::GroupStats { group, term, role: v1::Role::Leader.into(), subscriptions, ..Default::default() }
+    fn shard(group: u64, term: u64, queues: Vec<v1::QueueStats>) -> v1::GroupStats {
+        v1::GroupStats { group, term, role: v1::Role::Leader.into(), queues, ..Default::default() }
     }
 
-    fn subscription(name: &str, ready: u64, oldest_due_ms: u64) -> v1::SubscriptionStats {
-        v1::SubscriptionStats {
+    fn queue(name: &str, ready: u64, oldest_due_ms: u64) -> v1::QueueStats {
+        v1::QueueStats {
             name: name.to_owned(),
             ready,
             oldest_due_ms: Some(oldest_due_ms),
@@ -206,31 +208,31 @@ mod tests {
             topics: (0..count)
                 .map(|n| v1::TopicStats { name: format!("t{n}"), ..Default::default() })
                 .collect(),
-            ..shard(group, 1, (0..count).map(|n| subscription(&format!("s{n}"), 1, due_ms)).collect())
+            ..shard(group, 1, (0..count).map(|n| queue(&format!("s{n}"), 1, due_ms)).collect())
         };
 
         let sample = sample(vec![filled(1, 1_000, 1), filled(3, 10, 9_999)]);
 
-        let tracked = sample.namespaces.values().map(|found| (found.topics.len(), found.subscriptions.len()));
+        let tracked = sample.namespaces.values().map(|found| (found.topics.len(), found.queues.len()));
         assert_eq!(tracked.collect::<Vec<_>>(), [(990, 990), (10, 10)]);
     }
 
     #[tokio::test]
     async fn shards_are_summed_and_a_deposed_leader_is_ignored() {
         let shop = shop(vec![
-            shard(1, 5, vec![subscription("a", 1, 30), subscription("b", 2, 20)]),
-            shard(1, 4, vec![subscription("a", 100, 1)]),
-            shard(2, 1, vec![subscription("a", 4, 10)]),
+            shard(1, 5, vec![queue("a", 1, 30), queue("b", 2, 20)]),
+            shard(1, 4, vec![queue("a", 100, 1)]),
+            shard(2, 1, vec![queue("a", 4, 10)]),
         ]);
-        assert_eq!(shop.subscriptions, [subscription("a", 5, 10), subscription("b", 2, 20)]);
+        assert_eq!(shop.queues, [queue("a", 5, 10), queue("b", 2, 20)]);
         assert_eq!((shop.shards, shop.shards_without_leader), (2, 0));
     }
 
     #[tokio::test]
-    async fn only_the_subscriptions_furthest_behind_are_kept() {
-        let many = (0..1_500).map(|n| subscription(&format!("s{n}"), 1, 2_000 - n)).collect();
+    async fn only_the_queues_furthest_behind_are_kept() {
+        let many = (0..1_500).map(|n| queue(&format!("s{n}"), 1, 2_000 - n)).collect();
         let shop = shop(vec![shard(1, 1, many)]);
-        assert_eq!((shop.subscriptions.len(), shop.subscriptions[0].name.as_str()), (1_000, "s1499"));
+        assert_eq!((shop.queues.len(), shop.queues[0].name.as_str()), (1_000, "s1499"));
         assert_eq!(shop.shards_without_leader, 1);
     }
 }

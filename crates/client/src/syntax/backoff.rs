@@ -1,4 +1,4 @@
-//! Parses and formats a subscription's redelivery backoff: `fixed:5s`, `linear:1s:1m`, `exponential:1s:10m`.
+//! Parses and formats a queue's redelivery backoff: `fixed:5s`, `linear:1s:1m`, `exponential:1s:10m`.
 
 use super::{format_duration_ms, parse_duration};
 use quorate_wire::v1::{Backoff, ExponentialBackoff, LinearBackoff, backoff::Kind};

@@ -12,7 +12,7 @@ pub struct Command {
 }
 
 impl Command {
-    /// `subcommand` is the part after `quorate`, such as `subscription purge`. It is not quoted.
+    /// `subcommand` is the part after `quorate`, such as `queue purge`. It is not quoted.
     pub fn new(subcommand: &str) -> Self {
         Self { subcommand: subcommand.to_owned(), arguments: Vec::new(), options: Vec::new() }
     }
@@ -32,6 +32,13 @@ impl Command {
         let needs_equals_sign = value.starts_with('-') || ["true", "false"].contains(&value.as_str());
         self.options.push(format!("--{name}{}{}", if needs_equals_sign { '=' } else { ' ' }, quote(&value)));
         self
+    }
+
+    /// Appends the option that selects a namespace. `--namespace /` means `default`, so the namespace `/` goes by the name
+    /// of its virtual host.
+    #[must_use]
+    pub fn namespace(self, namespace: &str) -> Self {
+        if namespace == "/" { self.option("vhost", "default") } else { self.option("namespace", namespace) }
     }
 
     /// Appends `--name value` once for each value. An `Option` appends it only if it is `Some`.

@@ -1,17 +1,14 @@
-//! The conditions under which a subscription is deleted automatically.
+//! The conditions under which a queue is deleted automatically.
 
 use super::format_duration_ms;
 use quorate_wire::v1;
 
-/// Describes each condition that deletes the subscription, such as `when its last consumer leaves`. Empty if the
-/// subscription stays until a user deletes it.
-pub fn format_lifetime(
-    config: &v1::SubscriptionConfig,
-    owner: Option<&v1::SubscriptionOwner>,
-) -> Vec<String> {
+/// Describes each condition that deletes the queue, such as `when its last consumer leaves`. Empty if the
+/// queue stays until a user deletes it.
+pub fn format_lifetime(config: &v1::QueueConfig, owner: Option<&v1::QueueOwner>) -> Vec<String> {
     let mut conditions = Vec::new();
 
-    if let Some(v1::SubscriptionOwner { node, connection }) = owner {
+    if let Some(v1::QueueOwner { node, connection }) = owner {
         conditions.push(format!("when its owner, connection {connection} of node {node}, closes"));
     }
     if config.delete_when_unused {
@@ -29,14 +26,14 @@ mod tests {
 
     #[test]
     fn each_condition_that_is_set_is_described() {
-        assert!(format_lifetime(&v1::SubscriptionConfig::default(), None).is_empty());
+        assert!(format_lifetime(&v1::QueueConfig::default(), None).is_empty());
 
-        let config = v1::SubscriptionConfig {
+        let config = v1::QueueConfig {
             delete_when_unused: true,
             expires_after_ms: Some(60_000),
             ..Default::default()
         };
-        let owner = v1::SubscriptionOwner { node: 2, connection: 7 };
+        let owner = v1::QueueOwner { node: 2, connection: 7 };
         let expected = [
             "when its owner, connection 7 of node 2, closes",
             "when its last consumer leaves",

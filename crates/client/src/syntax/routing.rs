@@ -1,8 +1,8 @@
-//! Formats the conditions under which a binding routes a message to a subscription: its subject filter and its headers.
+//! Formats the conditions under which a binding routes a message to a queue: its filter for routing keys, and its headers.
 
 use quorate_wire::v1;
 
-/// Formats a subject filter, followed by its kind unless it is a pattern: `orders.*`, `eu (exact)` or `"" (all)`.
+/// Formats a filter, followed by its kind unless it is a pattern: `orders.*`, `eu (exact)` or `all messages`.
 pub fn format_filter(filter: &str, kind: v1::FilterKind) -> String {
     let text = if filter.is_empty() { "\"\"" } else { filter };
 
@@ -10,22 +10,22 @@ pub fn format_filter(filter: &str, kind: v1::FilterKind) -> String {
         v1::FilterKind::Unspecified if filter.is_empty() => "#".to_owned(),
         v1::FilterKind::Unspecified | v1::FilterKind::Pattern => text.to_owned(),
         v1::FilterKind::Exact => format!("{text} (exact)"),
+        v1::FilterKind::All if filter.is_empty() => "all messages".to_owned(),
         v1::FilterKind::All => format!("{text} (all)"),
     }
 }
 
-/// Formats the subject filter and the required headers of a binding, such as `*.paid with all of tier=gold`.
+/// Formats the filter and the required headers of a binding, such as `*.paid with all of tier=gold`. The binding of a headers
+/// exchange has no filter: `format=pdf and size=a4`.
 pub fn format_binding(binding: &v1::Binding) -> String {
-    let condition =
-        with_headers(format_filter(&binding.filter, binding.filter_kind()), binding.headers.as_ref());
+    let condition = with_headers(&binding.filter, binding.filter_kind(), binding.headers.as_ref());
 
     with_arguments(condition, &binding.arguments)
 }
 
 /// Like [`format_binding`], for a binding between topics.
 pub fn format_topic_binding(binding: &v1::TopicBinding) -> String {
-    let condition =
-        with_headers(format_filter(&binding.filter, binding.filter_kind()), binding.headers.as_ref());
+    let condition = with_headers(&binding.filter, binding.filter_kind(), binding.headers.as_ref());
 
     with_arguments(condition, &binding.arguments)
 }
@@ -34,10 +34,10 @@ fn with_arguments(condition: String, arguments: &str) -> String {
     if arguments.is_empty() { condition } else { format!("{condition} (arguments {arguments})") }
 }
 
-fn with_headers(filter: String, required: Option<&v1::HeaderMatch>) -> String {
-    let Some(required) = required else { return filter };
+fn with_headers(filter: &str, kind: v1::FilterKind, required: Option<&v1::HeaderMatch>) -> String {
+    let Some(required) = required else { return format_filter(filter, kind) };
 
-    let rule = if required.rule() == v1::MatchRule::Any { "any" } else { "all" };
+    let is_any = required.rule() == v1::MatchRule::Any;
     let strings =
         required.headers.iter().map(|header| format!("{}={}", header.name, header.value.escape_ascii()));
     let others = required
@@ -46,5 +46,18 @@ fn with_headers(filter: String, required: Option<&v1::HeaderMatch>) -> String {
         .map(|header| format!("{}:={}", header.name, header.value.escape_ascii()));
 
     let headers: Vec<String> = strings.chain(others).chain(required.names.iter().cloned()).collect();
-    format!("{filter} with {rule} of {}", headers.join(" "))
+    if filter.is_empty() && kind == v1::FilterKind::All && !headers.is_empty() {
+        return headers.join(if is_any { " or " } else { " and " });
+    }
+
+    let rule = if is_any { "any" } else { "all" };
+    format!("{} with {rule} of {}", format_filter(filter, kind), headers.join(" "))
+}
+
+/// Where a client publishes to: `TOPIC`, `TOPIC:SUBJECT`, or the name of the queue for the default exchange.
+pub fn format_address(address: &v1::PublishAddress) -> String {
+    match (address.topic.as_str(), address.subject.as_str()) {
+        (name, "") | (quorate_types::DEFAULT_EXCHANGE, name) => name.to_owned(),
+        (topic, subject) => format!("{topic}:{subject}"),
+    }
 }

@@ -1,4 +1,4 @@
-//! Parses sizes such as `10GB`, and formats a subscription's policy for a full backlog.
+//! Parses sizes such as `10GB`, and formats a queue's policy for a full backlog.
 
 use quorate_types::units::SIZE_UNITS;
 use quorate_wire::v1;

@@ -237,7 +237,7 @@ async fn closing_sends_the_last_settles_first() {
 }
 
 #[tokio::test]
-async fn consumer_of_deleted_subscription_closes_with_prefetched_messages() {
+async fn consumer_of_deleted_queue_closes_with_prefetched_messages() {
     let fake = FakeNode::default();
     fake.state().deliveries.push_back(deliveries(0, 1, 1));
     let options = ConsumerOptions { credit: 1, ..ConsumerOptions::default() };
@@ -245,7 +245,7 @@ async fn consumer_of_deleted_subscription_closes_with_prefetched_messages() {
     fake.state().before_settled = vec![deliveries(1, 1, 1)];
     assert_eq!(next_delivery(&mut consumer).await.ack().await, Ok(()));
     let mut attachment = consumer.attachment();
-    fake.state().refuse_attach = Some(Reason::SubscriptionNotFound);
+    fake.state().refuse_attach = Some(Reason::QueueNotFound);
     fake.disconnect.notify_one();
     // The task ends without attaching again.
     assert!(timeout(TIMEOUT, attachment.wait_for(|a| a.generation == 2)).await.unwrap().is_err());
@@ -253,16 +253,16 @@ async fn consumer_of_deleted_subscription_closes_with_prefetched_messages() {
 }
 
 #[tokio::test]
-async fn missing_subscription_fails_attach_and_ends_the_stream() {
+async fn missing_queue_fails_attach_and_ends_the_stream() {
     let fake = FakeNode::default();
     let client = client_of(&fake).await;
     let mut consumer = client.consume("s", ConsumerOptions::default()).await.unwrap();
-    fake.state().refuse_attach = Some(Reason::SubscriptionNotFound);
+    fake.state().refuse_attach = Some(Reason::QueueNotFound);
     let missing = client.consume("s", ConsumerOptions::default()).await.err();
-    assert!(matches!(missing, Some(ConsumeError::Refused(r)) if r.reason == Reason::SubscriptionNotFound));
+    assert!(matches!(missing, Some(ConsumeError::Refused(r)) if r.reason == Reason::QueueNotFound));
     fake.disconnect.notify_one();
     let ended = timeout(TIMEOUT, consumer.next()).await.unwrap();
-    assert!(matches!(ended, Some(Err(ConsumeError::Refused(r))) if r.reason == Reason::SubscriptionNotFound));
+    assert!(matches!(ended, Some(Err(ConsumeError::Refused(r))) if r.reason == Reason::QueueNotFound));
     assert!(timeout(TIMEOUT, consumer.next()).await.unwrap().is_none());
 }
 

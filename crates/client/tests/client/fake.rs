@@ -288,7 +288,7 @@ impl Consumer for FakeNode {
         requests: Request<Streaming<v1::ConsumeRequest>>,
     ) -> Result<Response<Self::ConsumeStream>, Status> {
         if let Some(reason) = self.state().refuse_attach {
-            return Err(status_of(&Refusal::new(reason, "the subscription \"s\" does not exist")));
+            return Err(status_of(&Refusal::new(reason, "the queue \"s\" does not exist")));
         }
         let (sender, receiver) = mpsc::channel(16);
         let fake = self.clone();

@@ -183,10 +183,10 @@ fn report_leases(group: GroupId, effects: &[Effect]) {
 
 /// Reports to the simulator the messages that were removed because a backlog was full.
 fn report_evictions(group: GroupId, finished: &[FinishedRun]) {
-    for FinishedRun { subscription, topic, offset, count, outcome, .. } in finished.iter().copied() {
+    for FinishedRun { queue, topic, offset, count, outcome, .. } in finished.iter().copied() {
         let (Outcome::Dropped { reason } | Outcome::DeadLettered { reason, .. }) = outcome else { continue };
         if reason == DeathReason::BacklogFull {
-            simulation::record(|| Fact::Evicted { group, subscription, topic, offset, count });
+            simulation::record(|| Fact::Evicted { group, queue, topic, offset, count });
         }
     }
 }

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 /// applied while the rows are collected, and writing them competes with the log for the disk, on all nodes at about the
 /// same time.
 const EARLY_CHECKPOINT_ROWS: usize = 512;
-/// An early checkpoint also needs this many bytes of log. A single message to many subscriptions changes thousands of rows, but the
+/// An early checkpoint also needs this many bytes of log. A single message to many queues changes thousands of rows, but the
 /// next message changes the same rows again.
 const EARLY_CHECKPOINT_BYTES: u64 = 256 << 10;
 /// An early checkpoint waits until the oldest unwritten change is this many times as old as the previous checkpoint

@@ -14,11 +14,11 @@ use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use parking_lot::Mutex;
 use quorate_machine::{
     Annotations, Answer, Batch, Envelope, KeyHash, Machine, MessageOptions, Op, Origin, Publish, PublishRun,
-    Reply, SessionOp, SessionOwner, ShardOp, Start, SubscriptionConfig, TopicConfig, block, entry,
+    QueueConfig, Reply, SessionOp, SessionOwner, ShardOp, Start, TopicConfig, block, entry,
 };
 use quorate_storage::{Checkpoint, Record, SimDisk, SimStore, Storage, StorageError, StorageOptions};
 use quorate_types::{
-    Filter, GroupId, LogId, Millis, NodeId, SessionId, Subject, SubscriptionName, TopicName, Voter,
+    Filter, GroupId, LogId, Millis, NodeId, QueueName, SessionId, Subject, TopicName, Voter,
 };
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -61,7 +61,7 @@ async fn recover(disk: &SimDisk, store: &SimStore) -> (Storage, Arc<Events>, Arc
 }
 
 impl Fixture {
-    /// Creates a shard with one topic and one subscription that receives all its messages.
+    /// Creates a shard with one topic and one queue that receives all its messages.
     async fn new() -> Self {
         let (disk, store) = (SimDisk::new(5), SimStore::new(5));
         let (storage, events, replica) = recover(&disk, &store).await;
@@ -83,10 +83,10 @@ impl Fixture {
             })
             .await
             .unwrap();
-        let config = SubscriptionConfig::default();
+        let config = QueueConfig::default();
         fixture
-            .execute(ShardOp::CreateSubscription {
-                subscription: subscription(),
+            .execute(ShardOp::CreateQueue {
+                queue: queue(),
                 config: Box::new(config),
                 create_topic: false,
                 annotations: Annotations::new(),
@@ -97,7 +97,7 @@ impl Fixture {
         fixture
             .execute(ShardOp::Bind {
                 topic: topic(),
-                subscription: subscription(),
+                queue: queue(),
                 selectors: vec![filter.into()],
                 start: Start::Latest,
                 create_topic: false,
@@ -150,7 +150,7 @@ impl Fixture {
         self.publish_op_with(&[body], |_| MessageOptions::default())
     }
 
-    /// Publishes messages with different TTLs, so that the subscription cannot store them as one run.
+    /// Publishes messages with different TTLs, so that the queue cannot store them as one run.
     async fn publish_distinct(&mut self, count: usize) {
         let options = |n| MessageOptions { ttl_ms: 1_000_000 + n, ..MessageOptions::default() };
         let (op, block) = self.publish_op_with(&vec![b"x".as_slice(); count], options);
@@ -201,8 +201,8 @@ fn topic() -> TopicName {
     TopicName::parse("orders").unwrap()
 }
 
-fn subscription() -> SubscriptionName {
-    SubscriptionName::parse("packer").unwrap()
+fn queue() -> QueueName {
+    QueueName::parse("packer").unwrap()
 }
 
 async fn transfer(replica: &Arc<Replica>) -> (SnapshotMeta, Arc<Image>) {
@@ -216,7 +216,7 @@ async fn blocks_are_retained_during_a_snapshot_transfer() {
     let index = fixture.publish(b"x").await;
     let (_, image) = transfer(&fixture.replica).await;
     assert_eq!(image.live_blocks, [index]);
-    fixture.execute(ShardOp::Purge { subscription: subscription(), before: None }).await.unwrap();
+    fixture.execute(ShardOp::Purge { queue: queue(), before: None }).await.unwrap();
     fixture.purge_log().await;
     assert!(fixture.has_block(index).await, "the transfer needs the block");
     drop(image);
@@ -231,7 +231,7 @@ async fn blocks_are_released_after_the_transfer_timeout() {
     let mut fixture = Fixture::new().await;
     let index = fixture.publish(b"x").await;
     let (_, image) = transfer(&fixture.replica).await;
-    fixture.execute(ShardOp::Purge { subscription: subscription(), before: None }).await.unwrap();
+    fixture.execute(ShardOp::Purge { queue: queue(), before: None }).await.unwrap();
     fixture.purge_log().await;
     assert!(fixture.has_block(index).await);
     tokio::time::advance(TRANSFER_TIMEOUT).await;
@@ -245,7 +245,7 @@ async fn no_block_is_released_while_receiving_a_snapshot() {
     let mut fixture = Fixture::new().await;
     let index = fixture.publish(b"x").await;
     let held = fixture.replica.prevent_block_drops();
-    fixture.execute(ShardOp::Purge { subscription: subscription(), before: None }).await.unwrap();
+    fixture.execute(ShardOp::Purge { queue: queue(), before: None }).await.unwrap();
     fixture.purge_log().await;
     assert!(fixture.has_block(index).await, "the block was reported to the leader as held");
     drop(held);
@@ -259,7 +259,7 @@ async fn orphaned_blocks_are_released_after_a_restart() {
     let index = fixture.publish(b"x").await;
     let kept = fixture.publish(b"y").await;
     let held = fixture.replica.prevent_block_drops();
-    fixture.execute(ShardOp::Purge { subscription: subscription(), before: None }).await.unwrap();
+    fixture.execute(ShardOp::Purge { queue: queue(), before: None }).await.unwrap();
     let live = fixture.publish(b"z").await;
     fixture.purge_log().await;
     fixture.disk.crash();
@@ -317,24 +317,19 @@ async fn state_is_not_checkpointed_after_a_panic() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_message_to_many_subscriptions_causes_no_early_checkpoint() {
+async fn one_message_to_many_queues_causes_no_early_checkpoint() {
     let mut fixture = Fixture::new().await;
     for number in 0..600 {
-        let subscription = SubscriptionName::parse(&format!("s{number}")).unwrap();
-        let create = ShardOp::CreateSubscription {
-            subscription: subscription.clone(),
+        let queue = QueueName::parse(&format!("s{number}")).unwrap();
+        let create = ShardOp::CreateQueue {
+            queue: queue.clone(),
             config: Box::default(),
             create_topic: false,
             annotations: Annotations::new(),
         };
         let selectors = vec![Filter::parse("#").unwrap().into()];
-        let bind = ShardOp::Bind {
-            topic: topic(),
-            subscription,
-            selectors,
-            start: Start::Latest,
-            create_topic: false,
-        };
+        let bind =
+            ShardOp::Bind { topic: topic(), queue, selectors, start: Start::Latest, create_topic: false };
 
         fixture.execute(create).await.unwrap();
         fixture.execute(bind).await.unwrap();

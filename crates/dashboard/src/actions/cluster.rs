@@ -152,12 +152,16 @@ pub(super) async fn close_dialog(visit: &Visit) -> Result<Dialog, Failure> {
             ),
         )
         .fact("Undo", "The client can connect again, and most clients do so at once.")
+        .field(
+            Field::new(visit, "reason", "Reason", "")
+                .hint("An AMQP client receives this text with the code 320."),
+        )
         .dangerous(visit, "ID of the connection", "Close the connection")
         .command(Command::new("connection close").argument(&connection.id)))
 }
 
 pub(super) async fn close(visit: &Visit) -> Result<Done, Failure> {
     require_typed_name(visit)?;
-    visit.client.close_connection(visit.name()).await?;
+    visit.client.close_connection(visit.name(), visit.params.get("reason").trim()).await?;
     Ok(Done::new(visit.link("/connections"), "The connection is closed."))
 }

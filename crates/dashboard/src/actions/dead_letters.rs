@@ -1,7 +1,7 @@
 //! Retries and discards dead letters.
 
 use super::dialog::Dialog;
-use super::{Done, require_typed_name, subscription_to_change};
+use super::{Done, queue_to_change, require_typed_name};
 use crate::pages::{Tab, added_header};
 use crate::view::{Count, shorten};
 use crate::visit::{Failure, Selection, Visit, scan};
@@ -22,10 +22,10 @@ struct Tally {
 impl Tally {
     /// Reads the messages, because the ranges of a selection can have gaps where messages were retried or discarded.
     async fn of(visit: &Visit, selection: &Selection) -> Result<Self, Failure> {
-        let (subscription, _) = subscription_to_change(visit).await?;
+        let (queue, _) = queue_to_change(visit).await?;
 
         let mut tally = Self::default();
-        for (shard, part) in visit.parts_of(&subscription).await? {
+        for (shard, part) in visit.parts_of(&queue).await? {
             tally.add_shard(visit, selection, shard, &part).await?;
         }
         Ok(tally)
@@ -36,7 +36,7 @@ impl Tally {
         visit: &Visit,
         selection: &Selection,
         shard: u32,
-        part: &v1::Subscription,
+        part: &v1::Queue,
     ) -> Result<(), Failure> {
         let Some(ranges) = selection.shards.get(&shard) else { return Ok(()) };
         let last = ranges.last().map_or(0, |range| range.last);
@@ -86,23 +86,20 @@ fn contains(ranges: &[DeadLetterRange], number: u64) -> bool {
     ranges.get(ranges.partition_point(|range| range.last < number)).is_some_and(|range| range.first <= number)
 }
 
-/// A queued message is no dead letter if it was published directly, or has returned to the subscription where it failed.
-fn is_dead_letter(peeked: &PeekedMessage, subscription: &str) -> bool {
+/// A queued message is no dead letter if it was published directly, or has returned to the queue where it failed.
+fn is_dead_letter(peeked: &PeekedMessage, queue: &str) -> bool {
     matches!(peeked.state, PeekedState::Dead { .. })
-        || added_header(&peeked.stored.message, "dead-letter-subscription")
-            .is_some_and(|origin| origin != subscription)
+        || added_header(&peeked.stored.message, "dead-letter-queue").is_some_and(|origin| origin != queue)
 }
 
 pub(super) async fn retry_dialog(visit: &Visit) -> Result<Dialog, Failure> {
     let selection = Selection::of(visit)?;
-    visit.require_that(
-        selection.may_retry(visit),
-        "configure for the subscriptions in which the messages failed",
-    )?;
+    visit
+        .require_that(selection.may_retry(visit), "configure for the queues in which the messages failed")?;
     let question =
         format!("Retry {} of {}?", Tally::of(visit, &selection).await?.describe(), shorten(visit.name()));
     let mut dialog = Dialog::new(visit, Tab::DeadLetters, "Retry")
-        .asking(question, "Each goes only to the subscription where it failed.");
+        .asking(question, "Each goes only to the queue where it failed.");
     (dialog.target, dialog.commands) =
         (selection.url(visit, "/actions/retry"), selection.retry_commands(visit));
     Ok(dialog)
@@ -130,7 +127,7 @@ pub(super) async fn retry(visit: &Visit) -> Result<Done, Failure> {
     let text = match (count, is_full) {
         (_, true) => back + " The others did not fit, because the backlog is at its limit. Retry them later.",
         (0, false) if selection.is_queued => {
-            "No message was retried. They are gone, or their subscription no longer exists.".to_owned()
+            "No message was retried. They are gone, their queue no longer exists, or they expired in a queue that has no consumer.".to_owned()
         }
         (0, false) => "No message was retried. They have already been retried or discarded.".to_owned(),
         (_, false) => back,
@@ -154,7 +151,7 @@ pub(super) async fn discard_dialog(visit: &Visit) -> Result<Dialog, Failure> {
         .fact("Deleted", format!("{counted}{}", visit.oldest_from(tally.oldest_ms)))
         .fact("Kept", "all other dead letters, including new ones")
         .fact("Undo", "This cannot be undone.")
-        .dangerous(visit, "name of the subscription", format!("Delete {counted}"));
+        .dangerous(visit, "name of the queue", format!("Delete {counted}"));
     (dialog.target, dialog.commands) =
         (selection.url(visit, "/actions/discard"), selection.discard_commands(visit));
     Ok(dialog)

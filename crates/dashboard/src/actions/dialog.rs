@@ -37,6 +37,7 @@ pub(super) struct Field {
 pub(super) enum Input {
     Line,
     Lines,
+    Password,
     /// The options, each as its value and its text.
     Choice(Vec<(String, String)>),
     /// Sends `value` if it is checked. It starts checked if the field has a value.
@@ -72,12 +73,16 @@ impl Dialog {
         }
     }
 
-    pub(super) fn of_subscription(visit: &Visit, action: &str) -> Self {
-        Self::of_object(visit, (Tab::Subscriptions, "/subscription"), action)
+    pub(super) fn of_queue(visit: &Visit, action: &str) -> Self {
+        Self::of_object(visit, (Tab::Queues, "/queue"), action)
     }
 
     pub(super) fn of_topic(visit: &Visit, action: &str) -> Self {
         Self::of_object(visit, (Tab::Topics, "/topic"), action)
+    }
+
+    pub(super) fn of_user(visit: &Visit, action: &str) -> Self {
+        Self::of_object(visit, (Tab::Access, "/user"), action)
     }
 
     fn of_object(visit: &Visit, (tab, path): (Tab, &str), action: &str) -> Self {
@@ -137,6 +142,11 @@ impl Field {
             hint: String::new(),
             input: Input::Line,
         }
+    }
+
+    /// The field `password`. It is always empty, so that no page contains a password.
+    pub(super) fn password(hint: &str) -> Self {
+        Self::with_value("password", "Password", "").input(Input::Password).hint(hint)
     }
 
     pub(super) fn hint(self, hint: impl Into<String>) -> Self {

@@ -7,14 +7,19 @@
 mod cluster;
 mod create;
 mod dead_letters;
+mod declare;
 mod delete_topic;
 mod dialog;
+mod move_messages;
+mod policies;
 mod publish;
 mod purge;
+mod queue;
 mod seek;
 mod settings;
-mod subscription;
 mod unbind;
+mod users;
+mod virtual_hosts;
 
 use crate::pages::{Notice, Page};
 use crate::view::{Command, Sentence, Url};
@@ -44,23 +49,38 @@ macro_rules! actions {
 
 /// All actions.
 pub(crate) const ACTIONS: &[Action] = actions! {
-    "pause": subscription::pause_dialog, subscription::pause;
-    "resume": subscription::resume_dialog, subscription::resume;
-    "mark": subscription::mark_dialog, subscription::mark;
-    "delete-subscription": subscription::delete_dialog, subscription::delete;
+    "pause": queue::pause_dialog, queue::pause;
+    "resume": queue::resume_dialog, queue::resume;
+    "mark": queue::mark_dialog, queue::mark;
+    "delete-queue": queue::delete_dialog, queue::delete;
     "seek": seek::dialog, seek::seek;
     "purge": purge::dialog, purge::purge;
     "retry": dead_letters::retry_dialog, dead_letters::retry;
     "discard": dead_letters::discard_dialog, dead_letters::discard;
-    "create-subscription": create::subscription_dialog, create::subscription;
+    "create-queue": create::queue_dialog, create::queue;
     "create-topic": create::topic_dialog, create::topic;
+    "declare-queue": declare::queue_dialog, declare::queue;
+    "declare-exchange": declare::exchange_dialog, declare::exchange;
     "bind": create::bind_dialog, create::bind;
     "unbind": unbind::dialog, unbind::unbind;
     "delete-topic": delete_topic::dialog, delete_topic::delete;
-    "configure-subscription": settings::subscription_dialog, settings::configure_subscription;
+    "configure-queue": settings::queue_dialog, settings::configure_queue;
     "configure-topic": settings::topic_dialog, settings::configure_topic;
     "publish": publish::dialog, publish::publish;
+    "publish-to-queue": publish::queue_dialog, publish::publish_to_queue;
+    "publish-copy": publish::copy_dialog, publish::publish_copy;
+    "move": move_messages::dialog, move_messages::move_messages;
     "cancel": publish::cancel_dialog, publish::cancel;
+    "add-virtual-host": virtual_hosts::add_dialog, virtual_hosts::add;
+    "edit-virtual-host": virtual_hosts::edit_dialog, virtual_hosts::edit;
+    "delete-virtual-host": virtual_hosts::delete_dialog, virtual_hosts::delete;
+    "set-policy": policies::set_dialog, policies::set;
+    "delete-policy": policies::delete_dialog, policies::delete;
+    "add-user": users::add_dialog, users::add;
+    "edit-user": users::edit_dialog, users::edit;
+    "delete-user": users::delete_dialog, users::delete;
+    "set-permissions": users::permit_dialog, users::permit;
+    "remove-permissions": users::revoke_dialog, users::revoke;
     "drain": cluster::drain_dialog, cluster::drain;
     "undrain": cluster::undrain_dialog, cluster::undrain;
     "move-leader": cluster::move_leader_dialog, cluster::move_leader;
@@ -136,12 +156,10 @@ fn require_typed_name(visit: &Visit) -> Result<(), Failure> {
     }
 }
 
-/// Fetches the subscription for a dialog. Fails if the viewer may not configure it, or if a shard has no leader.
-async fn subscription_to_change(
-    visit: &Visit,
-) -> Result<(v1::Subscription, v1::DescribeSubscriptionResponse), Failure> {
+/// Fetches the queue for a dialog. Fails if the viewer may not configure it, or if a shard has no leader.
+async fn queue_to_change(visit: &Visit) -> Result<(v1::Queue, v1::DescribeQueueResponse), Failure> {
     visit.require(quorate_types::Permission::Configure, visit.name())?;
     visit.require_shard_leaders()?;
-    let mut details = visit.client.describe_subscription(visit.name()).await?;
-    Ok((details.subscription.take().unwrap_or_default(), details))
+    let mut details = visit.client.describe_queue(visit.name()).await?;
+    Ok((details.queue.take().unwrap_or_default(), details))
 }

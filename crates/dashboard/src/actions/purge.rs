@@ -1,7 +1,7 @@
-//! Purges the ready and delayed messages of a subscription. Messages that arrive after the dialog was shown are kept.
+//! Purges the ready and delayed messages of a queue. Messages that arrive after the dialog was shown are kept.
 
 use super::dialog::{Dialog, Field, Input};
-use super::{Done, require_typed_name, subscription_to_change};
+use super::{Done, queue_to_change, require_typed_name};
 use crate::diagnosis::describe_retention;
 use crate::view::{Count, shorten};
 use crate::visit::{Failure, Visit};
@@ -20,28 +20,38 @@ enum Undo {
 }
 
 pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
-    let (subscription, details) = subscription_to_change(visit).await?;
-    let (name, parts) = (visit.name(), visit.parts_of(&subscription).await?);
+    let (queue, details) = queue_to_change(visit).await?;
+    let (name, parts) = (visit.name(), visit.parts_of(&queue).await?);
     let counters = || parts.iter().map(|(_, part)| part.counters.unwrap_or_default());
     let (count, leased) = (
         counters().map(|part| part.ready + part.delayed).sum::<u64>(),
         counters().map(|part| part.leased).sum::<u64>(),
     );
-    let oldest_ms =
-        oldest_waiting_ms(visit, &parts).await.or(subscription.oldest_stored_ms).filter(|_| count > 0);
+    let oldest_ms = oldest_waiting_ms(visit, &parts).await.or(queue.oldest_stored_ms).filter(|_| count > 0);
     let oldest = visit.oldest_from(oldest_ms);
     let held = if leased == 0 {
         String::new()
     } else {
         format!("the {} that consumers hold, and ", leased.counted_exactly("message"))
     };
-    let consequence =
-        format!("{} will never process them. Other subscriptions keep their copies.", shorten(name));
-    let mut dialog = Dialog::of_subscription(visit, "Purge")
+    let dead = match counters().map(|part| part.dead).sum::<u64>() {
+        0 => String::new(),
+        // The messages of a delayed exchange count as dead letters from when they are due until they are routed.
+        dead if queue
+            .config
+            .as_ref()
+            .is_some_and(|config| config.queue_type() == v1::QueueType::Internal) =>
+        {
+            format!("the {} that {} due, and ", dead.counted_exactly("message"), dead.choose("is", "are"))
+        }
+        dead => format!("its {}, and ", dead.counted_exactly("dead letter")),
+    };
+    let consequence = format!("{} will never process them. Other queues keep their copies.", shorten(name));
+    let mut dialog = Dialog::of_queue(visit, "Purge")
         .asking(format!("Delete {} from {}?", count.counted_exactly("message"), shorten(name)), consequence)
         .fact("Deleted", format!("all ready and delayed messages: {} now{oldest}", count.grouped()))
-        .fact("Kept", format!("{held}every message that arrives from now on"))
-        .dangerous(visit, "name of the subscription", format!("Delete {}", count.counted_exactly("message")));
+        .fact("Kept", format!("{held}{dead}every message that arrives from now on"))
+        .dangerous(visit, "name of the queue", format!("Delete {}", count.counted_exactly("message")));
 
     if !details.backfills.is_empty() {
         dialog = dialog
@@ -58,7 +68,7 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
             let hint = format!(
                 "Seek to this mark to bring the messages back. {how}. The seek also repeats later messages that were acknowledged."
             );
-            let command = visit.command("subscription mark", name).argument(&mark);
+            let command = visit.command("queue mark", name).argument(&mark);
             dialog.field(Field::with_value("mark", "Undo", &mark).input(checkbox).hint(hint)).command(command)
         }
     };
@@ -72,9 +82,10 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
         .with_all("before", ends.iter().map(|(shard, end)| format!("{shard}:{end}")));
     dialog.commands.extend(ends.iter().map(|(shard, end)| {
         visit
-            .command("subscription purge", name)
+            .command("queue purge", name)
             .option("before-position", end)
             .options("shard", visit.named_shard(*shard))
+            .flag("yes", true)
     }));
     Ok(dialog)
 }
@@ -87,8 +98,8 @@ pub(super) async fn purge(visit: &Visit) -> Result<Done, Failure> {
     };
     let ends: Option<Vec<_>> = visit.params.all("before").map(parse).collect();
     let ends = ends.filter(|ends| !ends.is_empty()).ok_or(Failure::Unconfirmed)?;
-    let details = visit.client.describe_subscription(name).await?;
-    let parts = visit.parts_of(&details.subscription.unwrap_or_default()).await?;
+    let details = visit.client.describe_queue(name).await?;
+    let parts = visit.parts_of(&details.queue.unwrap_or_default()).await?;
     if waiting_before(&parts, &ends) > visit.params.number("counted").unwrap_or_default() {
         return Err(Failure::invalid(
             "nothing was changed: consumers have returned messages that were not counted. Check the new number",
@@ -96,11 +107,11 @@ pub(super) async fn purge(visit: &Visit) -> Result<Done, Failure> {
     }
     // If the form is sent twice, the mark must stay in front of the messages that the first purge has deleted.
     if !mark.is_empty() && !details.marks.iter().any(|set| set.name == mark) {
-        visit.client.mark_subscription(name, mark).await?;
+        visit.client.mark_queue(name, mark).await?;
     }
     let mut count = 0;
     for (shard, end) in ends {
-        let purged = visit.client.on_shard(shard).purge_subscription_before(name, end).await;
+        let purged = visit.client.on_shard(shard).purge_queue_before(name, end).await;
         count += purged.map_err(|error| Failure::after_progress(error, count))?;
     }
     let text = format!(
@@ -109,7 +120,7 @@ pub(super) async fn purge(visit: &Visit) -> Result<Done, Failure> {
         count.choose("was", "were"),
         shorten(name)
     );
-    let mut done = Done::new(visit.link_to("/subscription", name), text);
+    let mut done = Done::new(visit.link_to("/queue", name), text);
     if !mark.is_empty() {
         done.notice.undo =
             visit.link_to("/actions/seek", name).with("to", format!("mark:{mark}")).to_string();
@@ -120,8 +131,8 @@ pub(super) async fn purge(visit: &Visit) -> Result<Done, Failure> {
 /// Counts the ready and delayed messages before `ends`, which holds pairs of a shard and a position.
 ///
 /// The result is a lower bound, because it assumes that all later messages are still ready or delayed.
-fn waiting_before(parts: &[(u32, v1::Subscription)], ends: &[(u32, u64)]) -> u64 {
-    let in_shard = |(shard, part): &(u32, v1::Subscription)| {
+fn waiting_before(parts: &[(u32, v1::Queue)], ends: &[(u32, u64)]) -> u64 {
+    let in_shard = |(shard, part): &(u32, v1::Queue)| {
         let (_, end) = ends.iter().find(|(other, _)| other == shard)?;
         let counters = part.counters?;
         Some((counters.ready + counters.delayed).saturating_sub(part.next_position().saturating_sub(*end)))
@@ -131,7 +142,7 @@ fn waiting_before(parts: &[(u32, v1::Subscription)], ends: &[(u32, u64)]) -> u64
 
 /// When the first ready or delayed message was stored. `None` if there is none, or if the messages cannot be peeked,
 /// for example for lack of permission.
-async fn oldest_waiting_ms(visit: &Visit, parts: &[(u32, v1::Subscription)]) -> Option<u64> {
+async fn oldest_waiting_ms(visit: &Visit, parts: &[(u32, v1::Queue)]) -> Option<u64> {
     let first_of = async |shard: u32| {
         let options = PeekOptions {
             limit: 1,
@@ -145,11 +156,11 @@ async fn oldest_waiting_ms(visit: &Visit, parts: &[(u32, v1::Subscription)]) -> 
     join_all(shards.into_iter().map(first_of)).await.into_iter().flatten().min()
 }
 
-/// The topics that a subscription is bound to, each with its description. The description is `None` if the viewer may
+/// The topics that a queue is bound to, each with its description. The description is `None` if the viewer may
 /// not see it, if the call fails, and after the first [`TOPICS_CHECKED_MAX`] topics.
 pub(super) async fn bound_topics(
     visit: &Visit,
-    details: &v1::DescribeSubscriptionResponse,
+    details: &v1::DescribeQueueResponse,
 ) -> Vec<(String, Option<v1::Topic>)> {
     let names: BTreeSet<String> = details.bindings.iter().map(|binding| binding.topic.clone()).collect();
     let describe = async |(index, name): (usize, String)| {
@@ -183,7 +194,7 @@ fn undo(topics: &[(String, Option<v1::Topic>)], age_ms: u64) -> Undo {
         }
     }
     match (retaining.first(), losses.first()) {
-        (None, None) => Undo::Impossible("the subscription is not bound to a topic".to_owned()),
+        (None, None) => Undo::Impossible("the queue is not bound to a topic".to_owned()),
         (None, Some(loss)) => Undo::Impossible(loss.clone()),
         (Some(_), Some(loss)) => Undo::Possible(format!("Only some can be restored: {loss}")),
         (Some(_), None) => Undo::Possible(retaining.join("; ")),
@@ -202,8 +213,8 @@ mod tests {
     #[test]
     fn returned_messages_count_as_waiting_and_new_ones_do_not() {
         let part = |ready, next_position| {
-            let counters = Some(v1::SubscriptionCounters { ready, ..Default::default() });
-            [(0, v1::Subscription { counters, next_position: Some(next_position), ..Default::default() })]
+            let counters = Some(v1::QueueCounters { ready, ..Default::default() });
+            [(0, v1::Queue { counters, next_position: Some(next_position), ..Default::default() })]
         };
         // The dialog has shown no ready and 57 leased messages.
         assert_eq!(waiting_before(&part(10, 67), &[(0, 57)]), 0);

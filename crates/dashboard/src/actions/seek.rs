@@ -1,8 +1,8 @@
-//! Moves a subscription to another position. The first dialog asks for the position, and the second for a confirmation.
+//! Moves a queue to another position. The first dialog asks for the position, and the second for a confirmation.
 
 use super::dialog::{Dialog, Field, Input};
 use super::purge::bound_topics;
-use super::{Done, require_typed_name, subscription_to_change};
+use super::{Done, queue_to_change, require_typed_name};
 use crate::diagnosis::describe_retention;
 use crate::view::{Count, shorten};
 use crate::visit::{Failure, Visit};
@@ -19,7 +19,13 @@ fn position(visit: &Visit) -> String {
 }
 
 pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
-    let (subscription, details) = subscription_to_change(visit).await?;
+    let (queue, details) = queue_to_change(visit).await?;
+    if !queue.can_replay {
+        return Err(Failure::invalid(
+            "no topic of this queue retains messages, so a seek could only delete them",
+        ));
+    }
+
     let (name, position) = (visit.name(), position(visit));
     let destination = match parse_seek_target(&position) {
         Ok(SeekTo::Latest) => "the end".to_owned(),
@@ -31,18 +37,25 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
             return Ok(ask_for_position(visit, &details, Some(error).filter(|_| !position.is_empty())));
         }
     };
-    let counters = subscription.counters.unwrap_or_default();
+    let counters = queue.counters.unwrap_or_default();
     let unsettled =
         (counters.ready + counters.leased + counters.delayed).counted_exactly("unsettled message");
-    let oldest = visit.oldest_from(subscription.oldest_stored_ms);
+    let oldest = visit.oldest_from(queue.oldest_stored_ms);
     let consequence = if position == "latest" {
         "It then receives only new messages."
     } else {
         "It then receives the retained messages from there on, even if it has already acknowledged them."
     };
-    let mut dialog = Dialog::of_subscription(visit, "Seek")
+    let target = parse_seek_target(&position).map_err(Failure::invalid)?;
+    let lost = match visit.client.preview_seek(name, target).await? {
+        0 => "none of them".to_owned(),
+        count => format!("up to {} of them", count.grouped()),
+    };
+
+    let mut dialog = Dialog::of_queue(visit, "Seek")
         .asking(format!("Move {} to {destination}?", shorten(name)), consequence)
-        .fact("Removed", format!("{unsettled}{}, and any that arrive before you confirm", oldest));
+        .fact("Removed", format!("{unsettled}{}, and any that arrive before you confirm", oldest))
+        .fact("Deleted for good", lost);
     for (topic, details) in bound_topics(visit, &details).await.iter().take(TOPICS_DESCRIBED_MAX) {
         let config = details.as_ref().and_then(|details| details.config.as_ref());
         let retention = config.map_or("has a retention that you may not see".to_owned(), describe_retention);
@@ -58,15 +71,11 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
             "older messages, including older dead letters that were retried and are still unsettled",
         )
         .fact("Undo", "Set a mark first if you may want to return.")
-        .dangerous(visit, "name of the subscription", "Move the subscription")
-        .command(visit.command("subscription seek", name).argument(position).flag("yes", true)))
+        .dangerous(visit, "name of the queue", "Move the queue")
+        .command(visit.command("queue seek", name).argument(position).flag("yes", true)))
 }
 
-fn ask_for_position(
-    visit: &Visit,
-    details: &v1::DescribeSubscriptionResponse,
-    error: Option<String>,
-) -> Dialog {
+fn ask_for_position(visit: &Visit, details: &v1::DescribeQueueResponse, error: Option<String>) -> Dialog {
     let mark = |mark: &v1::Mark| (format!("mark:{}", mark.name), format!("the mark {}", shorten(&mark.name)));
     let others = [
         ("time:", "a time"),
@@ -79,14 +88,14 @@ fn ask_for_position(
     let choices =
         details.marks.iter().map(mark).chain(others.map(|(value, text)| (value.to_owned(), text.to_owned())));
     let hint = error.unwrap_or_else(|| "A time is in UTC, such as 2026-01-31 12:00:00.".to_owned());
-    let mut dialog = Dialog::of_subscription(visit, "Seek")
+    let mut dialog = Dialog::of_queue(visit, "Seek")
         .asking(
             format!("Where should {} continue?", shorten(visit.name())),
             "The next page says what will happen, and asks you to confirm.",
         )
         .field(Field::new(visit, "to", "Continue at", "").input(Input::Choice(choices.collect())))
         .field(Field::new(visit, "at", "Time or offset", "").hint(hint))
-        .command(visit.command("subscription seek", visit.name()).argument("WHERE"));
+        .command(visit.command("queue seek", visit.name()).argument("WHERE"));
     (dialog.is_first_step, dialog.button) = (true, "Continue".to_owned());
     dialog.target = visit.link_to("/actions/seek", visit.name());
     dialog
@@ -95,8 +104,7 @@ fn ask_for_position(
 pub(super) async fn seek(visit: &Visit) -> Result<Done, Failure> {
     require_typed_name(visit)?;
     let to = parse_seek_target(&position(visit)).map_err(Failure::invalid)?;
-    let removed =
-        visit.client.seek_subscription(visit.name(), to).await?.counted_exactly("unsettled message");
+    let removed = visit.client.seek_queue(visit.name(), to).await?.counted_exactly("unsettled message");
     let text = format!("{} was moved. The seek removed {removed}.", shorten(visit.name()));
-    Ok(Done::new(visit.link_to("/subscription", visit.name()), text))
+    Ok(Done::new(visit.link_to("/queue", visit.name()), text))
 }

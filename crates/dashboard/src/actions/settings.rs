@@ -1,15 +1,13 @@
-//! Changes the settings of a subscription or a topic.
+//! Changes the settings of a queue or a topic.
 //!
 //! Only the fields that the viewer has edited are changed, so a form that was open for a while does not revert the changes
 //! of other users. If the edits would delete messages, a second dialog asks for a confirmation.
 
 use super::dialog::{Dialog, Field};
-use super::{Done, require_typed_name, subscription_to_change};
+use super::{Done, queue_to_change, require_typed_name};
 use crate::view::{Command, Count, shorten};
 use crate::visit::{Failure, Visit};
-use quorate_client::{
-    ConfigureMode, Setting, SettingTable, SubscriptionSettings, TopicSettings, ValueForm, v1,
-};
+use quorate_client::{ConfigureMode, QueueSettings, Setting, SettingTable, TopicSettings, ValueForm, v1};
 use quorate_types::Permission::Configure;
 
 /// The settings that the viewer has edited.
@@ -117,26 +115,25 @@ fn done(visit: &Visit, path: &str, command: &Command, deleted: v1::Deletion) -> 
     Done::new(visit.link_to(path, visit.name()), text).with_command(command)
 }
 
-pub(super) async fn subscription_dialog(visit: &Visit) -> Result<Dialog, Failure> {
-    let config = subscription_to_change(visit).await?.0.config.unwrap_or_default();
-    let (name, dialog) = (visit.name(), Dialog::of_subscription(visit, "Change settings"));
-    let command = visit.command("subscription configure", name);
-    if let Ok(edits) = Edits::<SubscriptionSettings>::of(visit)
-        && let Ok(deleted) =
-            visit.client.configure_subscription(name, &edits.settings, ConfigureMode::DryRun).await
+pub(super) async fn queue_dialog(visit: &Visit) -> Result<Dialog, Failure> {
+    let config = queue_to_change(visit).await?.0.config.unwrap_or_default();
+    let (name, dialog) = (visit.name(), Dialog::of_queue(visit, "Change settings"));
+    let command = visit.command("queue configure", name);
+    if let Ok(edits) = Edits::<QueueSettings>::of(visit)
+        && let Ok(deleted) = visit.client.configure_queue(name, &edits.settings, ConfigureMode::DryRun).await
         && deleted.messages > 0
     {
         return Ok(edits.confirmation(visit, dialog, command, deleted));
     }
-    Ok(form::<SubscriptionSettings>(visit, dialog, &config).command(command.option("max-attempts", "N")))
+    Ok(form::<QueueSettings>(visit, dialog, &config).command(command.option("max-attempts", "N")))
 }
 
-pub(super) async fn configure_subscription(visit: &Visit) -> Result<Done, Failure> {
-    let edits = Edits::<SubscriptionSettings>::of(visit)?;
-    let configure = |mode| visit.client.configure_subscription(visit.name(), &edits.settings, mode);
+pub(super) async fn configure_queue(visit: &Visit) -> Result<Done, Failure> {
+    let edits = Edits::<QueueSettings>::of(visit)?;
+    let configure = |mode| visit.client.configure_queue(visit.name(), &edits.settings, mode);
     let deleted = configure(permitted_mode(visit, configure(ConfigureMode::DryRun).await?)?).await?;
-    let command = edits.command(visit.command("subscription configure", visit.name()), deleted);
-    Ok(done(visit, "/subscription", &command, deleted))
+    let command = edits.command(visit.command("queue configure", visit.name()), deleted);
+    Ok(done(visit, "/queue", &command, deleted))
 }
 
 pub(super) async fn topic_dialog(visit: &Visit) -> Result<Dialog, Failure> {

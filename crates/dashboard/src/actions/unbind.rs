@@ -13,12 +13,12 @@ use quorate_types::HIDDEN_NAME;
 use quorate_types::Permission::Configure;
 use ring::digest::{SHA256, digest};
 
-/// A longer list would be of no use. The page of a subscription links to its own bindings.
+/// A longer list would be of no use. The page of a queue links to its own bindings.
 const CHOICES_MAX: usize = 1_000;
 
 #[derive(Debug)]
 enum Binding {
-    ToSubscription(v1::Binding),
+    ToQueue(v1::Binding),
     ToTopic(v1::TopicBinding),
 }
 
@@ -28,7 +28,7 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
 
     let mut bindings = selected(visit, &details)?;
     bindings.retain(|binding| visit.may(Configure, binding.owner()) && binding.target() != HIDDEN_NAME);
-    visit.require_that(!bindings.is_empty(), "configure for the bound subscription")?;
+    visit.require_that(!bindings.is_empty(), "configure for the bound queue")?;
     let [binding] = bindings.as_slice() else { return Ok(choice_dialog(visit, &bindings)) };
 
     let topic = shorten(visit.name());
@@ -58,7 +58,7 @@ pub(super) async fn unbind(visit: &Visit) -> Result<Done, Failure> {
     let [binding] = bindings.as_slice() else { return Err(Failure::Unconfirmed) };
 
     match binding {
-        Binding::ToSubscription(binding) => visit.client.remove_binding(binding.clone()).await?,
+        Binding::ToQueue(binding) => visit.client.remove_binding(binding.clone()).await?,
         Binding::ToTopic(binding) => visit.client.remove_topic_binding(binding.clone()).await?,
     }
 
@@ -87,9 +87,9 @@ fn choice_dialog(visit: &Visit, bindings: &[Binding]) -> Dialog {
 
 /// The bindings that match the parameters. Fails if no binding matches.
 fn selected(visit: &Visit, details: &v1::DescribeTopicResponse) -> Result<Vec<Binding>, Failure> {
-    let to_subscriptions = details.bindings.iter().cloned().map(Binding::ToSubscription);
+    let to_queues = details.bindings.iter().cloned().map(Binding::ToQueue);
     let to_topics = details.topic_bindings.iter().cloned().map(Binding::ToTopic);
-    let bindings: Vec<Binding> = to_subscriptions
+    let bindings: Vec<Binding> = to_queues
         .chain(to_topics)
         .filter(|binding| visit.params.given("target").is_none_or(|target| target == binding.target()))
         .filter(|binding| visit.params.given("binding").is_none_or(|id| id == binding.id()))
@@ -109,7 +109,7 @@ impl Binding {
 
     fn target(&self) -> &str {
         match self {
-            Self::ToSubscription(binding) => &binding.subscription,
+            Self::ToQueue(binding) => &binding.queue,
             Self::ToTopic(binding) => &binding.to,
         }
     }
@@ -117,7 +117,7 @@ impl Binding {
     /// The name that a user must be permitted to configure in order to remove the binding.
     fn owner(&self) -> &str {
         match self {
-            Self::ToSubscription(binding) => &binding.subscription,
+            Self::ToQueue(binding) => &binding.queue,
             Self::ToTopic(binding) => &binding.from,
         }
     }
@@ -125,7 +125,7 @@ impl Binding {
     fn describe(&self) -> String {
         let target = shorten(self.target());
         match self {
-            Self::ToSubscription(binding) => format!("subscription {target}: {}", format_binding(binding)),
+            Self::ToQueue(binding) => format!("queue {target}: {}", format_binding(binding)),
             Self::ToTopic(binding) => {
                 format!("topic {target}: {}", format_topic_binding(binding))
             }
@@ -135,9 +135,8 @@ impl Binding {
     /// `None` if the command line cannot express the binding's headers.
     fn command(&self, visit: &Visit) -> Option<Command> {
         match self {
-            Self::ToSubscription(binding) => {
-                let command =
-                    visit.command("subscription unbind", &binding.subscription).argument(&binding.topic);
+            Self::ToQueue(binding) => {
+                let command = visit.command("queue unbind", &binding.queue).argument(&binding.topic);
                 with_headers(
                     with_filter(command, &binding.filter, binding.filter_kind()),
                     binding.headers.as_ref(),

@@ -1,4 +1,4 @@
-//! Puts the [`Condition`] of a subscription into words.
+//! Puts the [`Condition`] of a queue into words.
 
 use crate::view::{
     Count, Level, Now, UNKNOWN, format_rate, format_rough_duration, format_rounded_ms, shorten,
@@ -7,15 +7,15 @@ use quorate_client::stats::{Backlog, Condition, Counter};
 
 /// The texts and the colour of a [`Backlog`]. They are methods, so that templates can call them.
 pub(crate) trait Explain {
-    /// How urgent the condition is. A subscription that is catching up needs no action, so it is only a warning.
+    /// How urgent the condition is. A queue that is catching up needs no action, so it is only a warning.
     fn level(&self) -> Level;
-    /// Formats the age of the oldest ready or leased message.
+    /// Formats the age of the oldest ready or unacked message.
     fn oldest(&self) -> String;
     /// Formats the current rate of a counter.
     fn rate(&self, counter: Counter) -> String;
     /// The condition as a clause that can follow "because".
     fn reason(&self, now: Now) -> String;
-    /// The rest of a sentence that starts with the subscription's name, and says whether it is behind and why.
+    /// The rest of a sentence that starts with the queue's name, and says whether it is behind and why.
     fn verdict(&self, now: Now) -> String;
 }
 
@@ -24,6 +24,7 @@ impl Explain for Backlog {
         match self.condition {
             Condition::CatchingUp { .. } => Level::Warning,
             _ if self.is_behind() => Level::Bad,
+            Condition::HoldsDeadLetters => Level::Warning,
             _ => Level::Warning.when(self.is_at_risk()),
         }
     }
@@ -43,7 +44,14 @@ impl Explain for Backlog {
                 pause if pause.user.is_empty() => format!("it was paused at {}", now.time(pause.at_ms)),
                 pause => format!("{} paused it at {}", shorten(&pause.user), now.time(pause.at_ms)),
             },
-            Condition::HoldsDeadLetters => "it holds the messages of a dead-letter topic".to_owned(),
+            Condition::HoldsDeadLetters => {
+                format!("it holds {}", Self::dead_letters(&self.stats).counted("dead letter"))
+            }
+            Condition::Delays => "it delays its messages".to_owned(),
+            Condition::ReadsStream => "it reads a stream".to_owned(),
+            Condition::Losing { failed } => {
+                format!("{}/s of its messages are rejected, expire or overflow", format_rate(Some(failed)))
+            }
             Condition::NoConsumer => "it has no consumer".to_owned(),
             Condition::KeepsUp => "it keeps up".to_owned(),
             Condition::Measuring => "its rates are being measured".to_owned(),
@@ -51,7 +59,7 @@ impl Explain for Backlog {
             Condition::Stuck => {
                 format!("all {} are stuck", u64::from(self.stats.consumers).counted("consumer"))
             }
-            Condition::HoldsOldMessage => "a consumer holds a message and does not settle it".to_owned(),
+            Condition::HoldsOldMessage => "a consumer holds a message and does not ack it".to_owned(),
             Condition::Unserved => "no consumer takes its ready messages".to_owned(),
             Condition::Failing { retried } => {
                 format!("its messages fail: {}/s are retried", format_rate(Some(retried)))
@@ -75,6 +83,12 @@ impl Explain for Backlog {
             (false, Condition::HoldsDeadLetters) => {
                 format!(" holds {}.", Self::dead_letters(&self.stats).counted("dead letter"))
             }
+            (false, Condition::Delays) => " delays its messages.".to_owned(),
+            (false, Condition::ReadsStream) => " is the position of a consumer in a stream.".to_owned(),
+            (false, Condition::NoConsumer) if self.unsettled() == 0 => {
+                " is empty, and has no consumer.".to_owned()
+            }
+            (false, Condition::Losing { .. }) => format!(" is failing: {}.", self.reason(now)),
             (false, Condition::TooSlow { .. }) => format!(" is falling behind because {}.", self.reason(now)),
             (false, Condition::Measuring) => " is not behind. Its rates are being measured.".to_owned(),
             (false, _) => format!(" is not behind, but {}.", self.reason(now)),
@@ -94,14 +108,15 @@ mod tests {
 
     fn verdict(age_ms: u64, condition: Condition) -> String {
         let pause = Some(v1::Pause { user: "ops".to_owned(), at_ms: 50_520_000 });
-        let stats = v1::SubscriptionStats { consumers: 3, dead: 17_950, pause, ..Default::default() };
+        let health = Some(v1::QueueHealth { queued_dead_letters: 17_950, ..Default::default() });
+        let stats = v1::QueueStats { consumers: 3, ready: 17_950, health, pause, ..Default::default() };
 
         Backlog { stats, rates: None, age_ms: Some(age_ms), no_ack_since_ms: None, condition }
             .verdict(Now(50_700_000))
     }
 
     #[test]
-    fn verdict_says_why_a_subscription_is_behind() {
+    fn verdict_says_why_a_queue_is_behind() {
         let verdicts = [
             (Condition::Measuring, " is 4 minutes behind."),
             (Condition::Stuck, " is behind because all 3 consumers are stuck."),
@@ -119,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn verdict_warns_before_a_subscription_is_behind() {
+    fn verdict_warns_before_a_queue_is_behind() {
         let verdicts = [
             (Condition::KeepsUp, " keeps up."),
             (Condition::HoldsDeadLetters, " holds 17,950 dead letters."),

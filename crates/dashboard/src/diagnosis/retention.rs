@@ -5,11 +5,14 @@ use quorate_client::v1;
 
 /// Says which settled messages a topic keeps. The text follows the topic's name.
 pub(crate) fn describe_retention(config: &v1::TopicConfig) -> String {
-    match (config.retention_ms.map(format_duration_ms), config.retention_bytes.map(u64::size)) {
+    let size_max = config.retention_bytes.filter(|bytes| *bytes < u64::MAX);
+
+    match (config.retention_ms.map(format_duration_ms), size_max.map(u64::size)) {
         (Some(age), Some(size)) => format!("retains messages for {age}, up to {size}"),
         (Some(age), None) => format!("retains messages for {age}"),
         (None, Some(size)) => format!("retains the newest {size} of messages"),
+        (None, None) if config.retention_bytes.is_some() => "retains all messages".to_owned(),
         (None, None) if config.compacted => "retains only the newest message of each key".to_owned(),
-        (None, None) => "keeps a message only until its subscriptions have settled it".to_owned(),
+        (None, None) => "keeps a message only until its queues have settled it".to_owned(),
     }
 }

@@ -1,16 +1,16 @@
 //! Users, roles and quotas: "Who may do what?"
-//!
-//! The page is read-only, so that no new password passes through a browser. It shows the CLI commands for changes.
 
 use super::Page;
-use crate::view::{Count, Pager, UNKNOWN, Verdict, join_with_and};
-use crate::visit::{Failure, Visit};
+use super::user::format_pattern;
+use crate::view::{Button, Count, Pager, UNKNOWN, Verdict, join_with_and};
+use crate::visit::{Failure, Viewer, Visit};
 use askama::Template;
+use quorate_amqp::topology::virtual_host_of;
 use quorate_client::v1;
-use quorate_types::RoleName;
+use quorate_types::{NamespaceName, RoleName};
 
-/// Maximum number of grants shown in a user's row. The table of roles shows all grants.
-const GRANTS_PER_USER_MAX: usize = 3;
+/// Maximum number of lines in a user's row. The user's page and the table of roles show the others.
+const LINES_PER_USER_MAX: usize = 4;
 
 #[derive(Template)]
 #[template(path = "pages/access.html")]
@@ -42,8 +42,8 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     let (mut users, roles, quotas) =
         tokio::try_join!(visit.client.users(), visit.client.roles(), visit.client.quotas())?;
     let total = users.len() as u64;
-    let admins = users.iter().filter(|user| is_admin(user)).count() as u64;
-    let verdict = if viewer.user.is_empty() {
+    let admins = users.iter().filter(|user| is_administrator(user, &roles)).count() as u64;
+    let mut verdict = if viewer.user.is_empty() {
         Verdict::new(
             question,
             "Everybody who can reach a node may do everything.",
@@ -51,12 +51,14 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
         )
     } else {
         let answer = format!(
-            "{admins} of {} {} the role admin, which permits everything.",
+            "{admins} of {} {}.",
             total.counted("user"),
-            admins.choose("has", "have")
+            admins.choose("is an administrator", "are administrators")
         );
-        Verdict::new(question, answer, "The others may do only what their roles and their own grants permit.")
+        Verdict::new(question, answer, "The others may do only what their permissions, tags and roles allow.")
     };
+    verdict.buttons.push(Button::link("Add a user", visit.link("/actions/add-user")));
+
     users.retain(|user| user.name.as_str() > visit.params.get("after"));
     let skipped = total - users.len() as u64;
     users.truncate(Pager::ROWS as usize);
@@ -72,13 +74,17 @@ impl Lists {
         if is_admin(user) {
             return vec!["do everything".to_owned()];
         }
-        let roles = self.roles.iter().filter(|role| user.roles.contains(&role.name));
-        let mut grants = roles.flat_map(|role| &role.grants).chain(&user.grants);
-        let mut lines: Vec<String> = grants.by_ref().take(GRANTS_PER_USER_MAX).map(describe).collect();
+
+        // The user's own grants with a regular expression are its permissions. The others come from its tags.
+        let of_tags = user.grants.iter().filter(|grant| grant.name_regex.is_none());
+        let others = of_tags.chain(grants_of_roles(user, &self.roles)).map(describe);
+        let mut grants = user.permissions.iter().map(describe_permissions).chain(others);
+
+        let mut lines: Vec<String> = grants.by_ref().take(LINES_PER_USER_MAX).collect();
         match grants.count() as u64 {
             _ if lines.is_empty() => lines.push("do nothing".to_owned()),
             0 => {}
-            others => lines.push(format!("and {}", others.counted("more grant"))),
+            others => lines.push(format!("and {} more", others.grouped())),
         }
         lines
     }
@@ -86,6 +92,36 @@ impl Lists {
 
 fn is_admin(user: &v1::User) -> bool {
     user.roles.iter().any(|role| role == RoleName::ADMIN)
+}
+
+/// Whether a tag or a role lets the user administer the cluster.
+fn is_administrator(user: &v1::User, roles: &[v1::UserRole]) -> bool {
+    let identity = v1::WhoAmIResponse {
+        grants: user
+            .grants
+            .iter()
+            .chain(grants_of_roles(user, roles))
+            .filter(|grant| grant.namespace == NamespaceName::EVERY)
+            .cloned()
+            .collect(),
+        ..Default::default()
+    };
+
+    is_admin(user) || Viewer::new(identity).is_administrator()
+}
+
+fn grants_of_roles<'a>(user: &'a v1::User, roles: &'a [v1::UserRole]) -> impl Iterator<Item = &'a v1::Grant> {
+    roles.iter().filter(|role| user.roles.contains(&role.name)).flat_map(|role| &role.grants)
+}
+
+fn describe_permissions(permissions: &v1::Permissions) -> String {
+    let [configure, write, read] = [&permissions.configure, &permissions.write, &permissions.read]
+        .map(|pattern| format_pattern(pattern));
+
+    format!(
+        "in {}: configure {configure}, write {write}, read {read}",
+        virtual_host_of(&permissions.namespace)
+    )
 }
 
 /// Describes a grant, such as "publish and consume orders.# in shop".

@@ -1,14 +1,24 @@
 //! The client connections of all nodes: "Who is connected, and what do they hold?"
 
 use super::Page;
-use crate::view::{Button, Count, Pager, UNKNOWN, Url, Verdict, join_with_and, shorten};
+use crate::view::{
+    Button, Command, Count, Pager, UNKNOWN, Url, Verdict, format_rate, join_with_and, shorten,
+};
 use crate::visit::{Failure, Visit};
 use askama::Template;
-use quorate_client::v1;
+use quorate_client::syntax::format_address;
+use quorate_client::v1::{self, ConnectionRanking};
 use std::collections::BTreeSet;
 
-/// A row names at most this many of a connection's subscriptions, and of its proxied consumers.
+/// A row names at most this many of a connection's queues, and of its proxied consumers.
 const NAMED_MAX: usize = 3;
+
+/// The values of the parameter `sort`, each with its ranking and the text of its link.
+const ORDERS: [(&str, ConnectionRanking, &str); 3] = [
+    ("", ConnectionRanking::Unspecified, "By node"),
+    ("publish-rate", ConnectionRanking::PublishRate, "Highest publish rate"),
+    ("channels", ConnectionRanking::Channels, "Most channels"),
+];
 
 #[derive(Template)]
 #[template(path = "pages/connections.html")]
@@ -20,11 +30,15 @@ struct Connections<'a> {
 pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     let question = "Who is connected, and what do they hold?";
     if !visit.viewer.observes_cluster() {
-        let evidence =
-            "That needs the permission observe. The page of a subscription shows its own consumers.";
+        let evidence = "That needs the permission observe. The page of a queue shows its own consumers.";
         return Ok(Page::without_body(Verdict::new(question, "You may not see all connections.", evidence)));
     }
+
+    let order = ORDERS.iter().find(|(value, ..)| *value == visit.params.get("sort"));
+    let contains = visit.params.get("contains").trim();
     let request = v1::ListConnectionsRequest {
+        contains: contains.to_owned(),
+        ranking: order.map_or(ConnectionRanking::Unspecified, |(_, ranking, _)| *ranking).into(),
         after: visit.params.get("after").to_owned(),
         limit: Pager::ROWS,
         ..Default::default()
@@ -33,11 +47,11 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     let held = if list.unsettled == 0 {
         "no messages".to_owned()
     } else {
-        list.unsettled.counted("unsettled message")
+        list.unsettled.counted("unacked message")
     };
     let answer = format!(
         "{} {} {held}.",
-        list.total.counted("connection"),
+        list.total.counted(if contains.is_empty() { "connection" } else { "matching connection" }),
         list.total.choose("is open, and holds", "are open, and hold")
     );
     let evidence = match list.unreachable_nodes.as_slice() {
@@ -59,16 +73,16 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
 }
 
 impl Connections<'_> {
-    /// The names of some subscriptions that a connection consumes, each with the link to its page.
-    fn subscriptions(&self, connection: &v1::ClientConnection) -> Vec<(String, Url)> {
+    /// The names of some queues that a connection consumes, each with the link to its page.
+    fn queues(&self, connection: &v1::ClientConnection) -> Vec<(String, Url)> {
         let names: BTreeSet<_> = connection
             .consumers
             .iter()
-            .map(|consumer| (&consumer.namespace, consumer.subscription.as_str()))
+            .map(|consumer| (&consumer.namespace, consumer.queue.as_str()))
             .collect();
         let link = |(namespace, name): (&String, &str)| {
             let label = format!("{name}{}", self.visit.pause_mark(namespace, name));
-            (label, self.visit.link_to("/subscription", name).with("namespace", namespace))
+            (label, self.visit.link_to("/queue", name).with("namespace", namespace))
         };
         names.into_iter().take(NAMED_MAX).map(link).collect()
     }
@@ -83,6 +97,38 @@ impl Connections<'_> {
             .take(NAMED_MAX)
             .cloned()
             .collect()
+    }
+
+    fn publish_rate(&self, connection: &v1::ClientConnection) -> String {
+        format_rate(Some(connection.published.unwrap_or_default().per_second))
+    }
+
+    /// The address of a recent message, with a link to its queue or topic.
+    fn publishes_to(&self, connection: &v1::ClientConnection) -> Option<(String, Url)> {
+        let address = connection.last_publish.as_ref()?;
+        let url = if address.topic == quorate_types::DEFAULT_EXCHANGE {
+            self.visit.link_to("/queue", &address.subject)
+        } else {
+            self.visit.link_to("/topic", &address.topic)
+        };
+
+        Some((shorten(&format_address(address)), url.with("namespace", &address.namespace)))
+    }
+
+    /// The text of each order, with its link unless it is the current one.
+    fn orders(&self) -> Vec<(&'static str, Option<Url>)> {
+        let links = ORDERS.into_iter().map(|(value, _, text)| {
+            let url = self.visit.url.clone().with("after", "").with("sort", value);
+            (text, (value != self.visit.params.get("sort")).then_some(url))
+        });
+        links.collect()
+    }
+
+    fn command(&self) -> Command {
+        let params = &self.visit.params;
+        Command::new("connection list")
+            .options("contains", params.given("contains"))
+            .options("sort", params.given("sort"))
     }
 
     fn last_ack(&self, connection: &v1::ClientConnection) -> String {

@@ -1,9 +1,9 @@
-//! The dead letters of all subscriptions: "What failed, and how do I get it going again?"
+//! The dead letters of all queues: "What failed, and how do I get it going again?"
 //!
-//! A subscription either keeps its dead letters or sends them to a dead-letter topic. In the second case, they are
-//! *queued* in a subscription of that topic, and their *origin* is the subscription in which they failed.
+//! A queue either keeps its dead letters or sends them to a dead-letter topic. In the second case, they are
+//! *queued*: they wait in a queue that is bound to that topic, and their *origin* is the queue in which they failed.
 //!
-//! The live page reads only the dead letters that it lists. On request, the page of one subscription scans many more, in order
+//! The live page reads only the dead letters that it lists. On request, the page of one queue scans many more, in order
 //! to search them or to group them by cause. That page is not updated.
 
 use super::Page;
@@ -22,8 +22,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-const SUBSCRIPTIONS_LISTED_MAX: u32 = 5;
-/// The number of dead letters that are listed per [`Source`]: on the page of all subscriptions, and on the page of one.
+const QUEUES_LISTED_MAX: u32 = 5;
+/// The number of dead letters that are listed per [`Source`]: on the page of all queues, and on the page of one.
 /// With several shards, it is rounded up to an equal share for each.
 const ROWS_MAX: u32 = 20;
 const ROWS_OF_ONE_MAX: u32 = 100;
@@ -36,16 +36,16 @@ const RANGES_MAX: usize = 200;
 #[template(path = "pages/dead_letters.html")]
 struct DeadLetters<'a> {
     visit: &'a Visit,
-    /// The listed subscriptions whose messages the viewer may read.
+    /// The listed queues whose messages the viewer may read.
     searchable: Vec<&'a str>,
-    /// Dead-letter topics that have messages but no subscription.
+    /// Dead-letter topics that have messages but no queue.
     unread_topics: Vec<Advice>,
     sections: Vec<Section>,
     pager: Pager,
     first_expiry: Option<String>,
 }
 
-/// Dead letters with the same origin and reason, or the summary of a subscription that has more than are listed.
+/// Dead letters with the same origin and reason, or the summary of a queue that has more than are listed.
 #[derive(Default)]
 struct Section {
     /// Identifies the section from one update of the page to the next.
@@ -69,7 +69,7 @@ struct Row {
     failed_at: String,
 }
 
-/// One kind of dead letters of one subscription: either its own or the queued ones.
+/// One kind of dead letters of one queue: either its own or the queued ones.
 struct Source<'a> {
     visit: &'a Visit,
     name: &'a str,
@@ -77,7 +77,7 @@ struct Source<'a> {
     count: u64,
 }
 
-/// Whether the request asks for a search, or to group all dead letters of a subscription.
+/// Whether the request asks for a search, or to group all dead letters of a queue.
 fn is_scan(visit: &Visit) -> bool {
     let is_wanted = visit.params.given("all").is_some() || !Search::of(&visit.params).is_empty();
     is_wanted && !visit.name().is_empty() && visit.may(Consume, visit.name())
@@ -85,49 +85,45 @@ fn is_scan(visit: &Visit) -> bool {
 
 pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     visit.require_shard_leaders()?;
-    let request = v1::ListSubscriptionsRequest {
-        state: v1::SubscriptionState::DeadLetters.into(),
+    let request = v1::ListQueuesRequest {
+        state: v1::QueueState::DeadLetters.into(),
         names: visit.params.find("name").map(str::to_owned).into_iter().collect(),
         after: visit.params.get("after").to_owned(),
-        limit: SUBSCRIPTIONS_LISTED_MAX,
+        limit: QUEUES_LISTED_MAX,
         ..Default::default()
     };
     let topics =
         v1::ListTopicsRequest { dead_letter_topics_only: true, limit: Pager::ROWS, ..Default::default() };
     let (list, mut topics) =
-        tokio::try_join!(visit.client.list_subscriptions(request), visit.client.list_topics(topics))?;
-    topics
-        .topics
-        .retain(|topic| topic.bound_subscriptions == 0 && topic.messages > 0 && visit.name().is_empty());
-    let sections =
-        try_join_all(list.subscriptions.iter().map(|subscription| sections(visit, subscription))).await?;
+        tokio::try_join!(visit.client.list_queues(request), visit.client.list_topics(topics))?;
+    topics.topics.retain(|topic| topic.dead_letters > 0 && visit.name().is_empty());
+    let sections = try_join_all(list.queues.iter().map(|queue| sections(visit, queue))).await?;
 
-    let of_subscriptions =
-        list.subscriptions.iter().map(|found| (Backlog::dead_letters(&stats_of(found)), found.name.as_str()));
-    let counts: Vec<_> = of_subscriptions
-        .chain(topics.topics.iter().map(|topic| (topic.messages, topic.name.as_str())))
+    let of_queues =
+        list.queues.iter().map(|found| (Backlog::dead_letters(&stats_of(found)), found.name.as_str()));
+    let counts: Vec<_> = of_queues
+        .chain(topics.topics.iter().map(|topic| (topic.dead_letters, topic.name.as_str())))
         .collect();
-    let names = list.subscriptions.iter().map(|subscription| subscription.name.as_str());
-    let expiries =
-        list.subscriptions.iter().filter_map(|subscription| subscription.dead_letters?.oldest_expires_at_ms);
+    let names = list.queues.iter().map(|queue| queue.name.as_str());
+    let expiries = list.queues.iter().filter_map(|queue| queue.dead_letters?.oldest_expires_at_ms);
     let body = DeadLetters {
         visit,
         searchable: names.clone().filter(|name| visit.may(Consume, name)).collect(),
         unread_topics: topics.topics.iter().map(|topic| unread_topic(visit, topic)).collect(),
         sections: sections.into_iter().flatten().collect(),
-        pager: Pager::new(visit.url.clone(), names, (list.skipped, list.total), "subscription"),
+        pager: Pager::new(visit.url.clone(), names, (list.skipped, list.total), "queue"),
         first_expiry: expiries.min().map(|at| visit.now().time(at)),
     };
     Ok(Page { is_live: !is_scan(visit), ..Page::new(verdict(visit, &counts, list.total), &body)? })
 }
 
-/// `counts` has the number of dead letters in each subscription or topic on this page. `subscriptions` is the number of
-/// subscriptions with dead letters on all pages.
-fn verdict(visit: &Visit, counts: &[(u64, &str)], subscriptions: u64) -> Verdict {
+/// `counts` has the number of dead letters in each queue or topic on this page. `queues` is the number of
+/// queues with dead letters on all pages.
+fn verdict(visit: &Visit, counts: &[(u64, &str)], queues: u64) -> Verdict {
     let question = "What failed, and how do I get it going again?";
     let listed: u64 = counts.iter().map(|(count, _)| count).sum();
     let answer = match counts {
-        [] if subscriptions == 0 => {
+        [] if queues == 0 => {
             let scope = if visit.name().is_empty() {
                 String::new()
             } else {
@@ -137,9 +133,9 @@ fn verdict(visit: &Visit, counts: &[(u64, &str)], subscriptions: u64) -> Verdict
                 "A message becomes a dead letter when a consumer rejects it, or when its last attempt fails.";
             return Verdict::new(question, format!("There are no dead letters{scope}."), evidence);
         }
-        _ if subscriptions > SUBSCRIPTIONS_LISTED_MAX.into() || visit.params.given("after").is_some() => {
+        _ if queues > QUEUES_LISTED_MAX.into() || visit.params.given("after").is_some() => {
             let total = visit.problem_counts(&visit.namespace).dead_letters.max(listed);
-            format!("{} failed, in {}.", total.counted("message"), subscriptions.counted("subscription"))
+            format!("{} failed, in {}.", total.counted("message"), queues.counted("queue"))
         }
         [(count, name)] => format!(
             "{} failed, and {} in {}.",
@@ -155,7 +151,7 @@ fn verdict(visit: &Visit, counts: &[(u64, &str)], subscriptions: u64) -> Verdict
         _ => format!("{} failed.", listed.counted("message")),
     };
     let evidence = if counts.iter().any(|(_, name)| visit.may(Configure, name)) {
-        "Repair the consumer first, then retry. A retried message goes only to the subscription where it failed."
+        "Repair the consumer first, then retry. A retried message goes only to the queue where it failed."
     } else if visit.viewer.is_on_drained_node {
         "To retry or discard them, open the dashboard of another node."
     } else {
@@ -167,24 +163,25 @@ fn verdict(visit: &Visit, counts: &[(u64, &str)], subscriptions: u64) -> Verdict
 fn unread_topic(visit: &Visit, topic: &v1::Topic) -> Advice {
     let fact =
         Sentence::from("The dead-letter topic ").link(&topic.name, visit.link_to("/topic", &topic.name));
-    let fact = fact.text(format!(" retains {}.", topic.messages.counted("message")));
+    let fact = fact.text(format!(" retains {}.", topic.dead_letters.counted("dead letter")));
     let create = visit
-        .link_to("/actions/create-subscription", &topic.name)
+        .link_to("/actions/create-queue", &topic.name)
         .with("topic", &topic.name)
         .with("start", "earliest");
     let button = visit
         .may(Configure, &topic.name)
-        .then(|| Button::link("Create a subscription", create).about(format!("for {}", topic.name)));
-    let explanation = "It has no subscription. Create one that starts at the earliest message, and you can retry them here.";
+        .then(|| Button::link("Create a queue", create).about(format!("for {}", topic.name)));
+    let explanation =
+        "It has no queue. Create one that starts at the earliest message, and you can retry them here.";
     Advice::new(fact, explanation).level(Level::Warning).button(button)
 }
 
-async fn sections(visit: &Visit, subscription: &v1::Subscription) -> Result<Vec<Section>, Failure> {
-    let parts = visit.parts_of(subscription).await?;
+async fn sections(visit: &Visit, queue: &v1::Queue) -> Result<Vec<Section>, Failure> {
+    let parts = visit.parts_of(queue).await?;
     let mut sections = Vec::new();
     for is_queued in [false, true] {
         let count = parts.iter().map(|(_, part)| Selection::available(part, is_queued)).sum();
-        sections.extend(Source { visit, name: &subscription.name, is_queued, count }.sections(&parts).await?);
+        sections.extend(Source { visit, name: &queue.name, is_queued, count }.sections(&parts).await?);
     }
     Ok(sections)
 }
@@ -195,7 +192,7 @@ impl Source<'_> {
     }
 
     /// One section for each origin and reason. If not all dead letters are listed, a summary precedes them.
-    async fn sections(&self, parts: &[(u32, v1::Subscription)]) -> Result<Vec<Section>, Failure> {
+    async fn sections(&self, parts: &[(u32, v1::Queue)]) -> Result<Vec<Section>, Failure> {
         let parts: Vec<_> =
             parts.iter().filter(|(_, part)| Selection::available(part, self.is_queued) > 0).collect();
         let (mut all, mut next_pages) = (self.selection(), Vec::new());
@@ -203,7 +200,12 @@ impl Source<'_> {
         for (shard, part) in &parts {
             let end = if self.is_queued { part.next_position() } else { part.next_dead_letter() };
             let last = end.saturating_sub(1);
-            let PeekPage { messages, next_position } = self.peek(*shard, parts.len()).await?;
+            let PeekPage { mut messages, next_position } = self.peek(*shard, parts.len()).await?;
+            if self.is_queued {
+                // Ordinary messages can follow the dead letters.
+                messages.truncate(usize::try_from(Selection::available(part, true)).unwrap_or(usize::MAX));
+            }
+
             let oldest = messages.first().filter(|_| self.visit.params.find("from").is_none());
             all.push(*shard, oldest.map_or(0, |oldest| oldest.position.min(last)), last);
             next_pages.extend(next_position.map(|position| (*shard, position)));
@@ -274,7 +276,7 @@ impl Source<'_> {
             |name| preview(added_header(&peeked.stored.message, name).unwrap_or_default().as_bytes());
         match &peeked.state {
             PeekedState::Dead { reason, .. } => (self.name.to_owned(), reason.clone()),
-            _ => (header("dead-letter-subscription"), header("dead-letter-reason")),
+            _ => (header("dead-letter-queue"), header("dead-letter-reason")),
         }
     }
 
@@ -283,7 +285,7 @@ impl Source<'_> {
         let (visit, empty) = (self.visit, self.selection());
         let (may_retry, may_discard) = (selection.may_retry(visit), visit.may(Configure, self.name));
         let object = format!("in {}", self.name);
-        let retry = Button::post(format!("Retry {amount}"), selection.url(visit, "/actions/retry"))
+        let retry = Button::link(format!("Retry {amount}"), selection.url(visit, "/actions/retry"))
             .primary()
             .about(&object);
         let discard = Button::link(format!("Discard {amount}"), selection.url(visit, "/actions/discard"))
@@ -342,7 +344,7 @@ impl Source<'_> {
         }
     }
 
-    /// The name of a subscription in a heading.
+    /// The name of a queue in a heading.
     fn label(&self, name: &str) -> String {
         shorten(name) + self.visit.pause_mark(&self.visit.namespace, name)
     }
@@ -431,13 +433,18 @@ impl Source<'_> {
     }
 }
 
-/// Names the subject and the headers that all messages have, because these often point to the cause.
+/// Names the routing key and the headers that all messages have, because these often point to the cause.
 fn shared_properties(messages: &[&Message]) -> Sentence {
     let [first, others @ ..] = messages else { return Sentence::default() };
     let is_shared = !first.subject.is_empty() && others.iter().all(|other| other.subject == first.subject);
-    let subject = is_shared.then(|| ("the subject ", first.subject.clone()));
+    let subject = is_shared.then(|| ("the routing key ", first.subject.clone()));
     // Only the first few headers are compared, because a message can have a thousand.
-    let headers = first.headers.iter().take(16).filter(|(name, _)| !name.starts_with(HEADER_PREFIX));
+    let is_added = |name: &str| {
+        [HEADER_PREFIX, "x-death", "x-first-death", "x-last-death"]
+            .iter()
+            .any(|start| name.starts_with(start))
+    };
+    let headers = first.headers.iter().take(16).filter(|(name, _)| !is_added(name));
     let headers = headers.filter(|header| others.iter().all(|other| other.headers.contains(header)));
     let headers = headers
         .map(|(name, value)| ("the header ", format!("{}={}", preview(name.as_bytes()), preview(value))));

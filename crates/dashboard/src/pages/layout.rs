@@ -7,32 +7,37 @@ use crate::view::{
 use crate::visit::{Failure, ProblemCounts, Visit};
 use askama::Template;
 use axum::http::StatusCode;
+use quorate_amqp::topology::virtual_host_of;
 use quorate_client::Reason;
 
-/// The menu lists at most this many namespaces. When it is full, it also has a field for typing a name.
+/// The menu lists at most this many namespaces. When it is full, it links to the list of all of them.
 const NAMESPACES_LISTED_MAX: usize = 50;
 
 /// An entry of the navigation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tab {
     Overview,
-    Subscriptions,
+    Queues,
     DeadLetters,
     Topics,
+    Policies,
+    VirtualHosts,
     Nodes,
     Connections,
     Access,
 }
 
 /// The label and the path of each tab, in the order of [`Tab`].
-const TABS: [(Tab, &str, &str); 7] = [
+const TABS: [(Tab, &str, &str); 9] = [
     (Tab::Overview, "Overview", "/"),
-    (Tab::Subscriptions, "Subscriptions", "/subscriptions"),
+    (Tab::Queues, "Queues", "/queues"),
     (Tab::DeadLetters, "Dead letters", "/dead-letters"),
     (Tab::Topics, "Topics", "/topics"),
+    (Tab::Policies, "Policies", "/policies"),
+    (Tab::VirtualHosts, "Virtual hosts", "/virtual-hosts"),
     (Tab::Nodes, "Nodes", "/nodes"),
     (Tab::Connections, "Connections", "/connections"),
-    (Tab::Access, "Access", "/access"),
+    (Tab::Access, "Users", "/access"),
 ];
 
 impl Tab {
@@ -141,7 +146,7 @@ struct Layout<'a> {
 
 impl Layout<'_> {
     /// The label and the path of each tab, and whether it is the current one.
-    fn tabs(&self) -> [(&'static str, &'static str, bool); 7] {
+    fn tabs(&self) -> [(&'static str, &'static str, bool); 9] {
         TABS.map(|(tab, label, path)| (label, path, self.page.tab == Some(tab)))
     }
 

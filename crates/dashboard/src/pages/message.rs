@@ -2,19 +2,22 @@
 
 use super::Page;
 use super::message_history::{Event, MessageHistory};
-use super::message_row::{HEADER_PREFIX, scheduled_for_ms};
+use super::message_row::scheduled_for_ms;
 use crate::view::{
-    Button, Command, Count, Fact, Sentence, Url, Verdict, format_duration_ms, indent_json, preview,
-    printable, shorten,
+    Button, Command, Count, Fact, Sentence, Url, Verdict, indent_json, preview, printable, shorten,
 };
 use crate::visit::{Failure, Visit};
 use askama::Template;
-use quorate_client::{Message, StoredMessage};
-use quorate_types::Permission::Configure;
+use quorate_client::syntax::{Metadata, format_duration};
+use quorate_client::{Death, Message, StoredMessage};
+use quorate_types::DEFAULT_EXCHANGE;
+use quorate_types::Permission::{Configure, Publish};
+use quorate_types::message::{Value, is_death_header};
 
 /// The page shows at most this many characters of a payload. It is also the limit in bytes for an argument of the
 /// command that publishes a copy: shells accept longer arguments, but they are unreadable.
 const PAYLOAD_CHARS_MAX: usize = 16 << 10;
+/// The page lists at most this many headers, and this many deaths.
 const HEADERS_LISTED_MAX: usize = 100;
 
 #[derive(Template)]
@@ -30,12 +33,18 @@ struct MessagePage {
 
 struct Content {
     facts: Vec<Fact>,
+    deaths: Vec<DeathRow>,
     payload: String,
     download: Url,
     /// The command that publishes a copy. `None` if the key or the headers are binary, too long or otherwise unfit for
     /// a command line.
     copy: Option<Command>,
     copy_needs_file: bool,
+}
+
+struct DeathRow {
+    death: Death,
+    time: String,
 }
 
 pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
@@ -51,6 +60,10 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     if is_scheduled && history.is_unsettled && visit.may(Configure, topic) {
         buttons.push(Button::link("Cancel", action("/actions/cancel")));
     }
+    if history.message.is_some() && (visit.may(Publish, topic) || visit.may(Publish, DEFAULT_EXCHANGE)) {
+        buttons.push(Button::link("Publish a copy", action("/actions/publish-copy")));
+    }
+
     let question = Sentence::default().link(topic, visit.link_to("/topic", topic));
     let question = question.text(format!(" / {offset}: what happened to this message?"));
     let (answer, evidence) = history.verdict();
@@ -66,45 +79,69 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
 impl Content {
     fn new(visit: &Visit, stored: &StoredMessage, download: Url) -> Self {
         let message = &stored.message;
-        let ttl_ms = u64::try_from(message.ttl.as_millis()).unwrap_or(u64::MAX);
-        let properties = [
-            ("Subject", message.subject.clone()),
-            ("Key", preview(&message.key)),
-            ("Message ID", preview(message.message_id.as_bytes())),
-            (
-                "Priority",
-                Some(message.priority)
-                    .filter(|priority| *priority > 0)
-                    .map(|priority| priority.to_string())
-                    .unwrap_or_default(),
-            ),
-            ("Time to live", if ttl_ms > 0 { format_duration_ms(ttl_ms) } else { String::new() }),
-            ("Size", (message.payload.len() as u64).size()),
-        ];
-        let properties = properties
-            .into_iter()
-            .filter(|(_, value)| !value.is_empty())
-            .map(|(name, value)| Fact::new(name, value));
-        let headers = message.headers.iter().take(HEADERS_LISTED_MAX);
-        let headers = headers.map(|(name, value)| {
+        let deaths = message.deaths().into_iter().take(HEADERS_LISTED_MAX);
+        let deaths: Vec<_> =
+            deaths.map(|death| DeathRow { time: visit.now().time(death.time.get()), death }).collect();
+
+        let headers = message.headers.iter().filter(|(name, _)| deaths.is_empty() || !describes_death(name));
+        let headers = headers.take(HEADERS_LISTED_MAX).map(|(name, value)| {
             Fact::new(format!("Header {}", preview(name.as_bytes())), printable(value, 1_000))
         });
+        let facts = option_facts(message).chain(property_facts(visit, message)).chain(headers).collect();
+
         let text = as_argument(&message.payload);
         let command = visit.command("publish", visit.name());
         let command = match text {
             Some(text) => command.argument(text),
             None => command.option("file", "payload.bin"),
         };
+
         Self {
-            facts: properties.chain(headers).collect(),
+            facts,
+            deaths,
             payload: text
                 .and_then(indent_json)
                 .unwrap_or_else(|| printable(&message.payload, PAYLOAD_CHARS_MAX)),
             download,
-            copy: with_properties(command, message, ttl_ms),
+            copy: with_properties(command, &message.fresh_copy()),
             copy_needs_file: text.is_none(),
         }
     }
+}
+
+/// Whether a header repeats what the table of deaths and the history show.
+fn describes_death(header: &str) -> bool {
+    is_death_header(header.as_bytes()) || header.starts_with("quorate-dead-letter-")
+}
+
+fn option_facts(message: &Message) -> impl Iterator<Item = Fact> {
+    // The AMQP properties have their own priority and expiration.
+    let is_native = message.amqp_properties.is_empty();
+    let priority = (is_native && message.priority > 0).then(|| message.priority.to_string());
+    let ttl = (is_native && !message.ttl.is_zero()).then(|| format_duration(message.ttl));
+
+    let options = [
+        ("Routing key", message.subject.clone()),
+        ("Key", preview(&message.key)),
+        ("Message ID", preview(message.message_id.as_bytes())),
+        ("Priority", priority.unwrap_or_default()),
+        ("Time to live", ttl.unwrap_or_default()),
+        ("Size", (message.payload.len() as u64).size()),
+    ];
+    options.into_iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| Fact::new(name, value))
+}
+
+fn property_facts(visit: &Visit, message: &Message) -> Vec<Fact> {
+    let values = message.properties().unwrap_or_default().values();
+
+    let facts = values.map(|(name, value)| {
+        let fact = Fact::new(name, printable(&value.to_text().unwrap_or_default(), 1_000));
+        match value {
+            Value::Timestamp(seconds) => fact.note(visit.now().time(seconds.saturating_mul(1_000))),
+            _ => fact,
+        }
+    });
+    facts.collect()
 }
 
 /// Returns the bytes as text, if they can be an argument of a command.
@@ -112,25 +149,23 @@ fn as_argument(bytes: &[u8]) -> Option<&str> {
     std::str::from_utf8(bytes).ok().filter(|text| text.len() <= PAYLOAD_CHARS_MAX && !text.contains('\0'))
 }
 
-/// Adds the options that give a copy the same properties. The copy gets no delay, and no message ID, because the topic
-/// could then drop it as a duplicate.
-fn with_properties(command: Command, message: &Message, ttl_ms: u64) -> Option<Command> {
-    let own_headers = message.headers.iter().filter(|(name, _)| !name.starts_with(HEADER_PREFIX));
-    let header = |(name, value): &(String, quorate_client::Bytes)| {
-        Some(format!(
-            "{}={}",
-            as_argument(name.as_bytes()).filter(|name| !name.contains('='))?,
-            as_argument(value)?
-        ))
-    };
-    let headers: Vec<String> = own_headers.map(header).collect::<Option<_>>()?;
-    let command = command
-        .options("subject", Some(&message.subject).filter(|subject| !subject.is_empty()))
-        .options("key", Some(as_argument(&message.key)?).filter(|key| !key.is_empty()))
-        .options("priority", Some(message.priority).filter(|priority| *priority > 0))
-        .options("ttl", (ttl_ms > 0).then(|| format_duration_ms(ttl_ms)));
-    (headers.iter().map(String::len).sum::<usize>() <= PAYLOAD_CHARS_MAX)
-        .then(|| command.options("header", headers))
+/// Adds the options that publish a message with the subject, key, headers and properties of `copy`.
+fn with_properties(command: Command, copy: &Message) -> Option<Command> {
+    let Metadata { headers, properties } = Metadata::of(copy)?;
+    if headers.iter().map(String::len).sum::<usize>() > PAYLOAD_CHARS_MAX {
+        return None;
+    }
+
+    let is_native = properties.is_empty();
+    Some(
+        command
+            .options("subject", Some(&copy.subject).filter(|subject| !subject.is_empty()))
+            .options("key", Some(as_argument(&copy.key)?).filter(|key| !key.is_empty()))
+            .options("priority", (is_native && copy.priority > 0).then_some(copy.priority))
+            .options("ttl", (is_native && !copy.ttl.is_zero()).then(|| format_duration(copy.ttl)))
+            .options("header", headers)
+            .options("property", properties),
+    )
 }
 
 #[cfg(test)]
@@ -144,7 +179,8 @@ mod tests {
             .key("k 1")
             .header("a", "b=c")
             .header("quorate-origin-topic", "t");
-        let command = with_properties(Command::new("publish"), &message.message_id("7"), 0).unwrap();
+        let command =
+            with_properties(Command::new("publish"), &message.message_id("7").fresh_copy()).unwrap();
         assert_eq!(command.to_string(), "quorate publish --subject 7.paid --key 'k 1' --header a=b=c");
     }
 
@@ -155,8 +191,6 @@ mod tests {
             Message::new("").header("a=b", "c"),
             Message::new("").header("a", "\0"),
         ];
-        assert!(
-            messages.iter().all(|message| with_properties(Command::new("publish"), message, 0).is_none())
-        );
+        assert!(messages.iter().all(|message| with_properties(Command::new("publish"), message).is_none()));
     }
 }

@@ -1,4 +1,4 @@
-//! The history of one message in all subscriptions, and in the dead-letter topics to which it was moved.
+//! The history of one message in all queues, and in the dead-letter topics to which it was moved.
 
 use super::message_row::added_header;
 use crate::view::{Button, Count, Level, Sentence, join_with_and, shorten};
@@ -10,7 +10,7 @@ use quorate_types::Permission::Configure;
 
 /// The history follows at most this many moves to dead-letter topics. The last event links to the next topic.
 const HOPS_MAX: usize = 4;
-/// A topic can have thousands of subscriptions. The history keeps the most urgent events.
+/// A topic can have thousands of queues. The history keeps the most urgent events.
 const EVENTS_MAX: usize = 50;
 
 /// One line of the history.
@@ -37,9 +37,9 @@ pub(super) struct MessageHistory<'a> {
     /// Retry and discard, if it is a dead letter.
     pub(super) buttons: Vec<Button>,
     pub(super) is_unsettled: bool,
-    /// The subscriptions that have acknowledged it.
+    /// The queues that have acknowledged it.
     acked_by: Vec<String>,
-    /// Whether the subscription in which the message had failed has acknowledged it after a retry from a dead-letter
+    /// Whether the queue in which the message had failed has acknowledged it after a retry from a dead-letter
     /// topic.
     is_repaired: bool,
     /// The most urgent fact, with its rank.
@@ -50,14 +50,14 @@ pub(super) struct MessageHistory<'a> {
 struct Hop {
     topic: String,
     offset: u64,
-    /// The subscription in which the message failed.
+    /// The queue in which the message failed.
     origin: String,
 }
 
 /// Which fact becomes the answer of the page, if several apply. The last is the most urgent.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
-    /// It left a subscription without an ack.
+    /// It left a queue without an ack.
     Removed,
     /// It was moved to a dead-letter topic.
     Moved,
@@ -116,7 +116,7 @@ impl<'a> MessageHistory<'a> {
         let acked = match self.acked_by.len() {
             0 => String::new(),
             1..=3 => format!("{} acknowledged it.", join_with_and(&self.acked_by)),
-            count => format!("{} acknowledged it.", (count as u64).counted("subscription")),
+            count => format!("{} acknowledged it.", (count as u64).counted("queue")),
         };
         let (answer, evidence) = match (&self.answer, self.known_since) {
             (Some((Rank::Moved, moved)), _) if self.is_repaired => (acked.as_str(), moved.as_str()),
@@ -124,20 +124,19 @@ impl<'a> MessageHistory<'a> {
             (Some((Rank::DeadLetter, answer)), _) => {
                 return (
                     answer.clone(),
-                    format!("{acked} A retry sends it only to the subscription where it failed."),
+                    format!("{acked} A retry sends it only to the queue where it failed."),
                 );
             }
             (Some((_, answer)), _) => (answer.as_str(), acked.as_str()),
             (None, _) if !acked.is_empty() => {
-                (acked.as_str(), "No subscription of this topic still has to process it.")
+                (acked.as_str(), "No queue of this topic still has to process it.")
             }
-            (None, Some(_)) => (
-                "No subscription of this topic has it any more.",
-                "This node has no record of how it was settled.",
-            ),
+            (None, Some(_)) => {
+                ("No queue of this topic has it any more.", "This node has no record of how it was settled.")
+            }
             (None, None) => (
-                "No subscription of this topic received it.",
-                "No binding to a subscription matched it. The topic may have forwarded it to other topics.",
+                "No queue of this topic received it.",
+                "No binding to a queue matched it. The topic may have forwarded it to other topics.",
             ),
         };
         (answer.to_owned(), evidence.to_owned())
@@ -171,24 +170,24 @@ impl<'a> MessageHistory<'a> {
 
     /// Adds the events of one topic. Returns the moves to dead-letter topics.
     ///
-    /// `origin` is the subscription from which the message came to this topic, if the caller knows it. The message's header says
+    /// `origin` is the queue from which the message came to this topic, if the caller knows it. The message's header says
     /// the same, but only while the message is retained.
     fn add(&mut self, trace: &MessageTrace, origin: Option<&str>) -> Vec<Hop> {
         let origin = trace
             .message
             .as_ref()
-            .and_then(|stored| added_header(&stored.message, "dead-letter-subscription"))
+            .and_then(|stored| added_header(&stored.message, "dead-letter-queue"))
             .or(origin);
         let mut hops = Vec::new();
         for route in &trace.routes {
             for record in &route.history {
                 self.is_repaired |=
-                    origin == Some(route.subscription.as_str()) && record.outcome() == FinishOutcome::Acked;
-                self.add_settlement(&route.subscription, record, origin.is_some());
+                    origin == Some(route.queue.as_str()) && record.outcome() == FinishOutcome::Acked;
+                self.add_settlement(&route.queue, record, origin.is_some());
                 hops.extend((!record.dead_letter_topic.is_empty()).then(|| Hop {
                     topic: record.dead_letter_topic.clone(),
                     offset: record.dead_letter_offset,
-                    origin: route.subscription.clone(),
+                    origin: route.queue.clone(),
                 }));
             }
             for (position, attempts, state) in &route.statuses {
@@ -200,8 +199,8 @@ impl<'a> MessageHistory<'a> {
                 } else {
                     " has too many messages to search"
                 };
-                self.push(None, Level::Fine, self.link(&route.subscription).text(text), String::new());
-                self.propose(Rank::Unsettled, format!("{}{text}.", shorten(&route.subscription)));
+                self.push(None, Level::Fine, self.link(&route.queue).text(text), String::new());
+                self.propose(Rank::Unsettled, format!("{}{text}.", shorten(&route.queue)));
             }
         }
         hops
@@ -222,6 +221,11 @@ impl<'a> MessageHistory<'a> {
             ),
             FinishOutcome::Redriven => return self.add_retry(name, record),
             FinishOutcome::Dropped => (Level::Warning, self.link(name).text(" dropped it")),
+            FinishOutcome::DeadLettered
+                if self.visit.health_of(name).purpose() == v1::QueuePurpose::Delay =>
+            {
+                (Level::Fine, Sentence::from("It waited in ").then(self.link(name)))
+            }
             FinishOutcome::DeadLettered | FinishOutcome::Unspecified => {
                 (Level::Warning, self.failure(name, &record.reason, record.attempts))
             }
@@ -265,14 +269,14 @@ impl<'a> MessageHistory<'a> {
         self.push(Some(record.at_ms), Level::Fine, retry, String::new());
     }
 
-    /// `origin` is the subscription in which the message failed, if it is in a dead-letter topic now.
+    /// `origin` is the queue in which the message failed, if it is in a dead-letter topic now.
     fn add_state(
         &mut self,
         route: &TraceRoute,
         (position, attempts, state): (u64, u32, &PeekedState),
         origin: Option<&str>,
     ) {
-        let (name, now) = (route.subscription.as_str(), self.visit.now());
+        let (name, now) = (route.queue.as_str(), self.visit.now());
         let (start, note) = match (state, origin) {
             (PeekedState::Dead { reason, failure: text, dead_lettered_at, until }, _) => {
                 let failure = self.failure(name, reason, attempts);
@@ -285,7 +289,9 @@ impl<'a> MessageHistory<'a> {
                 ("Dead letter in ", kept.unwrap_or_else(|| "waiting for its destination".to_owned()))
             }
             // A retried dead letter keeps its offset in the dead-letter topic, but is back in its origin.
-            (PeekedState::Ready | PeekedState::Delayed { .. }, Some(origin)) if origin != name => {
+            (PeekedState::Ready | PeekedState::Delayed { .. }, Some(origin))
+                if origin != name && self.visit.health_of(name).queued_dead_letters > 0 =>
+            {
                 self.propose(
                     Rank::DeadLetter,
                     format!(
@@ -299,11 +305,10 @@ impl<'a> MessageHistory<'a> {
             }
             (PeekedState::Leased { consumer, until, .. }, _) => {
                 let consumer = self.client_names.describe(consumer);
-                let until = until.map_or("it is settled".to_owned(), |until| now.time(until.get()));
-                (
-                    "Being processed in ",
-                    format!("attempt {attempts}, consumer {consumer}, leased until {until}"),
-                )
+                let until = until
+                    .map(|until| format!(", until {} at most", now.time(until.get())))
+                    .unwrap_or_default();
+                ("Being processed in ", format!("attempt {attempts}, unacked by consumer {consumer}{until}"))
             }
             (PeekedState::Delayed { until }, _) => {
                 ("Delayed in ", format!("until {}", now.time(until.get())))
@@ -326,7 +331,7 @@ impl<'a> MessageHistory<'a> {
     /// the permission.
     fn offer_actions(&mut self, mut selection: Selection, number: u64) {
         selection.push(self.shard, number, number);
-        if self.buttons.is_empty() && self.visit.may(Configure, selection.subscription()) {
+        if self.buttons.is_empty() && self.visit.may(Configure, selection.queue()) {
             let retry = Button::post("Retry", selection.url(self.visit, "/actions/retry")).primary();
             self.buttons.extend(selection.may_retry(self.visit).then_some(retry));
             self.buttons.push(Button::link("Discard", selection.url(self.visit, "/actions/discard")));
@@ -343,8 +348,8 @@ impl<'a> MessageHistory<'a> {
         }
     }
 
-    fn link(&self, subscription: &str) -> Sentence {
-        Sentence::default().link(subscription, self.visit.link_to("/subscription", subscription))
+    fn link(&self, queue: &str) -> Sentence {
+        Sentence::default().link(queue, self.visit.link_to("/queue", queue))
     }
 
     fn push(&mut self, at_ms: Option<u64>, level: Level, text: Sentence, note: String) {

@@ -10,17 +10,23 @@ mod message_history;
 mod message_row;
 mod nodes;
 mod overview;
+mod policies;
 mod problems;
+mod queue;
+mod queue_messages;
+mod queues;
 mod remedies;
-mod subscription;
-mod subscription_messages;
-mod subscriptions;
+mod routes;
+mod search;
 mod topic;
 mod topic_messages;
 mod topics;
+mod user;
+mod virtual_hosts;
 
 pub(crate) use layout::{Notice, Page, Tab};
 pub(crate) use message_row::added_header;
+pub(crate) use user::find_user;
 
 use crate::visit::{Failure, Visit};
 use futures::future::BoxFuture;
@@ -34,18 +40,10 @@ pub(crate) struct Route {
 }
 
 /// All pages.
-pub(crate) const ROUTES: [Route; 10] = [
+pub(crate) const ROUTES: [Route; 14] = [
     Route { path: "/", tab: Tab::Overview, load: |visit| Box::pin(async { overview::page(visit) }) },
-    Route {
-        path: "/subscriptions",
-        tab: Tab::Subscriptions,
-        load: |visit| Box::pin(subscriptions::page(visit)),
-    },
-    Route {
-        path: "/subscription",
-        tab: Tab::Subscriptions,
-        load: |visit| Box::pin(subscription::page(visit)),
-    },
+    Route { path: "/queues", tab: Tab::Queues, load: |visit| Box::pin(queues::page(visit)) },
+    Route { path: "/queue", tab: Tab::Queues, load: |visit| Box::pin(queue::page(visit)) },
     Route { path: "/dead-letters", tab: Tab::DeadLetters, load: |visit| Box::pin(dead_letters::page(visit)) },
     Route { path: "/topics", tab: Tab::Topics, load: |visit| Box::pin(topics::page(visit)) },
     Route { path: "/topic", tab: Tab::Topics, load: |visit| Box::pin(topic::page(visit)) },
@@ -53,6 +51,14 @@ pub(crate) const ROUTES: [Route; 10] = [
     Route { path: "/nodes", tab: Tab::Nodes, load: |visit| Box::pin(async { nodes::page(visit) }) },
     Route { path: "/connections", tab: Tab::Connections, load: |visit| Box::pin(connections::page(visit)) },
     Route { path: "/access", tab: Tab::Access, load: |visit| Box::pin(access::page(visit)) },
+    Route { path: "/user", tab: Tab::Access, load: |visit| Box::pin(user::page(visit)) },
+    Route { path: "/policies", tab: Tab::Policies, load: |visit| Box::pin(policies::page(visit)) },
+    Route {
+        path: "/virtual-hosts",
+        tab: Tab::VirtualHosts,
+        load: |visit| Box::pin(async { virtual_hosts::page(visit) }),
+    },
+    Route { path: "/search", tab: Tab::VirtualHosts, load: |visit| Box::pin(search::page(visit)) },
 ];
 
 impl Route {

@@ -2,6 +2,7 @@
 //!
 //! It reads only the latest sample and makes no calls of its own, so it stays fast while the cluster is in trouble.
 
+use super::virtual_hosts::{self, HostTable};
 use super::{Page, problems};
 use crate::diagnosis::{Explain, NodeState, Safety};
 use crate::view::{
@@ -11,8 +12,9 @@ use crate::view::{
 use crate::visit::{Failure, ProblemCounts, Visit};
 use askama::Template;
 use quorate_client::stats::{Backlog, Counter, Key, NamespaceSample};
+use quorate_client::v1;
 
-/// The number of problems, and of subscriptions, that the page lists.
+/// The number of problems, and of queues, that the page lists.
 const LISTED_MAX: usize = 5;
 
 #[derive(Template)]
@@ -25,12 +27,20 @@ struct Overview<'a> {
     first_steps: Vec<Command>,
     figures: Vec<Figure>,
     furthest_behind: Vec<Backlog>,
+    hosts: Option<HostTable<'a>>,
 }
 
 pub(super) fn page(visit: &Visit) -> Result<Page, Failure> {
     let namespace = visit.namespace_sample().filter(|found| found.shards_without_leader == 0);
-    let tracked =
-        visit.tracked(&visit.namespace).filter(|stats| namespace.is_some() && !stats.holds_dead_letters);
+    let is_work_queue = |stats: &&v1::QueueStats| {
+        let purpose = stats.health.unwrap_or_default().purpose();
+        // The temporary queues of replies are listed only if they are behind.
+        let is_ordinary =
+            purpose == v1::QueuePurpose::Unspecified && !quorate_amqp::topology::is_reserved(&stats.name);
+
+        is_ordinary || Backlog::is_behind_at(stats, visit.sample.clock_ms)
+    };
+    let tracked = visit.tracked(&visit.namespace).filter(|_| namespace.is_some()).filter(is_work_queue);
     let furthest_behind: Vec<_> =
         tracked.take(LISTED_MAX).map(|stats| visit.backlog(stats.clone())).collect();
     let mut problems = problems::all(visit);
@@ -53,7 +63,12 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Failure> {
         .filter(|_| visit.viewer.sees_all(&visit.namespace))
         .map(|found| figures(visit, found, furthest_behind.first()))
         .unwrap_or_default();
-    Page::new(verdict, &Overview { visit, problems, more_problems, first_steps, figures, furthest_behind })
+    let hosts = virtual_hosts::most_urgent(visit);
+
+    Page::new(
+        verdict,
+        &Overview { visit, hosts, problems, more_problems, first_steps, figures, furthest_behind },
+    )
 }
 
 /// The second halves of the answer and of the evidence, which say whether the messages flow.
@@ -69,44 +84,44 @@ fn flow(visit: &Visit, namespace: Option<&NamespaceSample>, worst: Option<&Backl
         );
     };
     let ProblemCounts { behind, dead_letters } = visit.problem_counts(&visit.namespace);
-    let total = subscriptions_total(visit);
+    let total = queues_total(visit);
     let evidence = match (behind, total.saturating_sub(behind)) {
         (0, _) | (_, 0) => String::new(),
-        (_, 1) => " The other subscription is not behind.".to_owned(),
-        (_, others) => format!(" The other {} are not behind.", others.counted("subscription")),
+        (_, 1) => " The other queue is not behind.".to_owned(),
+        (_, others) => format!(" The other {} are not behind.", others.counted("queue")),
     };
     let start = Sentence::from(" ");
     if behind == 0
-        && let Some(Backlog { stats, .. }) = visit.first_at_risk()
+        && let Some(Backlog { stats, .. }) = visit.at_risk().next()
     {
-        let name = start.link(&stats.name, visit.link_to("/subscription", &stats.name));
+        let name = start.link(&stats.name, visit.link_to("/queue", &stats.name));
         return (name.text(" does not keep up."), evidence);
     }
 
     let delivery_rate = visit.sample.history.rate(Key::Traffic(&visit.namespace), Counter::Delivered);
     let answer = match worst.filter(|worst| worst.is_behind()) {
         Some(worst) if behind == 1 => start
-            .link(&worst.stats.name, visit.link_to("/subscription", &worst.stats.name))
+            .link(&worst.stats.name, visit.link_to("/queue", &worst.stats.name))
             .text(format!(" is {} behind.", format_rough_duration(worst.age_ms.unwrap_or_default()))),
         _ if behind > 0 => start
-            .link(&behind.counted("subscription"), visit.link("/subscriptions"))
+            .link(&behind.counted("queue"), visit.link("/queues"))
             .text(behind.choose(" is behind.", " are behind.")),
         _ if dead_letters > 0 => {
             start.link(&dead_letters.counted("message"), visit.link("/dead-letters")).text(" failed.")
         }
         _ if namespace.totals.published == 0 => start.text("There are no messages yet."),
-        _ if total == 0 => start.text("There is no subscription yet."),
+        _ if total == 0 => start.text("There is no queue yet."),
         _ if delivery_rate.is_some_and(|rate| rate > 0.0) => start.text("Messages flow."),
-        _ => start.text("No subscription is behind."),
+        _ => start.text("No queue is behind."),
     };
     (answer, evidence)
 }
 
-/// The number of subscriptions that the viewer may see. For a viewer who sees only some names, it counts only the
+/// The number of queues that the viewer may see. For a viewer who sees only some names, it counts only the
 /// tracked ones.
-fn subscriptions_total(visit: &Visit) -> u64 {
+fn queues_total(visit: &Visit) -> u64 {
     match visit.namespace_sample().filter(|_| visit.viewer.sees_all(&visit.namespace)) {
-        Some(namespace) => namespace.subscriptions_total,
+        Some(namespace) => namespace.queues_total,
         None => visit.tracked(&visit.namespace).count() as u64,
     }
 }
@@ -114,7 +129,7 @@ fn subscriptions_total(visit: &Visit) -> u64 {
 fn first_steps(visit: &Visit) -> Vec<Command> {
     vec![
         visit.command("topic create", "orders"),
-        visit.command("subscription create", "packing").argument("orders"),
+        visit.command("queue create", "packing").argument("orders"),
         visit.command("publish", "orders").argument("a book"),
     ]
 }
@@ -140,12 +155,12 @@ fn figures(visit: &Visit, namespace: &NamespaceSample, worst: Option<&Backlog>) 
     let oldest = worst.filter(|worst| worst.age_ms.is_some());
     let waiting = Figure {
         note: oldest.map_or_else(
-            || "no message is ready".to_owned(),
+            || "none waits for a consumer".to_owned(),
             |oldest| format!("oldest: {}, in {}", oldest.oldest(), shorten(&oldest.stats.name)),
         ),
         alert: oldest
             .filter(|oldest| oldest.is_behind())
-            .map(|oldest| (oldest.level(), visit.link("/subscriptions"))),
+            .map(|oldest| (oldest.level(), visit.link("/queues"))),
         ..amount("Waiting", Counter::Waiting, namespace.totals.waiting)
     };
     let count = namespace.totals.dead_letters;
@@ -162,7 +177,7 @@ fn figures(visit: &Visit, namespace: &NamespaceSample, worst: Option<&Backlog>) 
     let published = rate("Published", Counter::Published, namespace.topics_total.counted("topic"));
     vec![
         published,
-        rate("Delivered", Counter::Delivered, namespace.subscriptions_total.counted("subscription")),
+        rate("Delivered", Counter::Delivered, namespace.queues_total.counted("queue")),
         waiting,
         dead_letters,
     ]
@@ -170,7 +185,7 @@ fn figures(visit: &Visit, namespace: &NamespaceSample, worst: Option<&Backlog>) 
 
 impl Overview<'_> {
     /// The publish rate of a node. Like `quorate top`, it needs the permission to administer the cluster.
-    fn publish_rate(&self, node: &quorate_client::v1::Node) -> String {
+    fn publish_rate(&self, node: &v1::Node) -> String {
         let rate = self.visit.sample.history.rate(Key::Node(node.id), Counter::Published);
         format_rate(rate.filter(|_| self.visit.viewer.observes_cluster()))
     }

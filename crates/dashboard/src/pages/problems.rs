@@ -2,15 +2,16 @@
 
 use super::remedies;
 use crate::diagnosis::{Explain, Outage};
-use crate::view::{Advice, Button, Count, Level, Sentence, shorten};
+use crate::view::{Advice, Button, Count, Level, Sentence, join_with_and, shorten};
 use crate::visit::{ProblemCounts, Viewer, Visit};
 use quorate_client::stats::Backlog;
 use quorate_client::v1::{self, Severity};
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
-/// The overview names this many subscriptions that are behind. They often share one cause.
+/// The overview names this many queues that are behind, and as many that are at risk. They often share one cause.
 const BEHIND_NAMED_MAX: usize = 2;
-/// The sentence about dead letters names at most this many subscriptions.
+/// The sentence about dead letters names at most this many queues.
 const DEAD_LETTERS_NAMED_MAX: usize = 3;
 
 /// The problems that the nodes report, most severe first. Of several with the same code, only the first is listed.
@@ -25,7 +26,11 @@ pub(super) fn of_cluster(status: &v1::StatusResponse, viewer: &Viewer) -> Vec<Ad
     };
 
     let mut problems: Vec<(&v1::Problem, u64)> = Vec::new();
-    for problem in status.problems.iter().filter(|problem| !follows_from_other(&problem.code)) {
+    for problem in status
+        .problems
+        .iter()
+        .filter(|problem| problem.code != "SHARE_USED_UP" && !follows_from_other(&problem.code))
+    {
         match problems.iter_mut().find(|(first, _)| first.code == problem.code) {
             Some((_, others)) => *others += 1,
             None => problems.push((problem, 0)),
@@ -41,16 +46,41 @@ pub(super) fn of_cluster(status: &v1::StatusResponse, viewer: &Viewer) -> Vec<Ad
         let advice = Sentence::from_message(&problem.advice).text(more.unwrap_or_default());
         Advice::new(Sentence::from_message(text_for(viewer, problem, status)), advice).level(level)
     };
-    problems.into_iter().map(advise).collect()
+    let mut advice: Vec<Advice> =
+        problems.into_iter().map(advise).chain(over_share(status, viewer)).collect();
+
+    advice.sort_by_key(|advice| Reverse(advice.level));
+    advice
 }
 
-/// The text of a problem. All viewers share the status, so it can name subscriptions that this viewer may not see.
+/// The namespaces that have used up their share of a node's memory. A viewer learns only of its own.
+fn over_share(status: &v1::StatusResponse, viewer: &Viewer) -> Vec<Advice> {
+    let mut nodes_by_namespace: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
+    for node in &status.nodes {
+        for namespace in node.namespaces_over_share.iter().filter(|name| viewer.sees_namespace(name)) {
+            nodes_by_namespace.entry(namespace).or_default().push(node.id);
+        }
+    }
+
+    let advise = |(namespace, nodes): (&str, Vec<u64>)| {
+        let nodes = format!("{} {}", (nodes.len() as u64).choose("node", "nodes"), join_with_and(nodes));
+        let fact =
+            format!("The namespace {} has used up its share of the memory of {nodes}.", shorten(namespace));
+        let remedy = format!(
+            "Its publishes through {nodes} are refused. Consume or purge its messages, delete queues or bindings, or add memory."
+        );
+        Advice::new(fact, remedy).level(Level::Bad)
+    };
+    nodes_by_namespace.into_iter().map(advise).collect()
+}
+
+/// The text of a problem. All viewers share the status, so it can name queues that this viewer may not see.
 fn text_for<'a>(viewer: &Viewer, problem: &'a v1::Problem, status: &v1::StatusResponse) -> &'a str {
     let is_visible =
         |group: &v1::Group| group.dead_letters_full.iter().all(|name| viewer.sees(&group.namespace, name));
 
     if problem.code == "DEAD_LETTERS_FULL" && !status.groups.iter().all(is_visible) {
-        "the dead letters of a subscription are at their limit, so publishes that reach it are refused"
+        "the dead letters of a queue are at their limit, so publishes that reach it are refused"
     } else {
         &problem.text
     }
@@ -62,7 +92,7 @@ pub(super) fn all(visit: &Visit) -> Vec<Advice> {
     let mut problems: Vec<Advice> =
         of_cluster(&visit.sample.status, &visit.viewer).into_iter().map(to_nodes).collect();
     problems.extend(behind(visit));
-    problems.extend(visit.first_at_risk().map(|backlog| of_subscription(visit, &backlog)));
+    problems.extend(visit.at_risk().take(BEHIND_NAMED_MAX).map(|backlog| of_queue(visit, &backlog)));
     problems.extend(dead_letters(visit));
     problems.extend(unrouted(visit));
     let others = visit.sample.namespaces.keys().filter(|name| **name != visit.namespace);
@@ -74,26 +104,25 @@ pub(super) fn all(visit: &Visit) -> Vec<Advice> {
     problems
 }
 
-/// Names the subscriptions that are furthest behind, and counts the others.
+/// Names the queues that are furthest behind, and counts the others.
 fn behind(visit: &Visit) -> Vec<Advice> {
     let backlogs = visit.tracked(&visit.namespace).map(|stats| visit.backlog(stats.clone()));
-    // The subscriptions are sorted furthest behind first.
+    // The queues are sorted furthest behind first.
     let named = backlogs.take_while(Backlog::is_behind).take(BEHIND_NAMED_MAX);
-    let mut problems: Vec<Advice> = named.map(|backlog| of_subscription(visit, &backlog)).collect();
+    let mut problems: Vec<Advice> = named.map(|backlog| of_queue(visit, &backlog)).collect();
     if let others @ 1.. = visit.problem_counts(&visit.namespace).behind.saturating_sub(problems.len() as u64)
     {
-        let fact = format!("{} {} behind.", others.counted("more subscription"), others.choose("is", "are"));
-        let problem = Advice::new(fact, "The list of subscriptions gives the reason for each.");
-        problems.push(
-            problem.level(Level::Warning).button(Button::link("See the list", visit.link("/subscriptions"))),
-        );
+        let fact = format!("{} {} behind.", others.counted("more queue"), others.choose("is", "are"));
+        let problem = Advice::new(fact, "The list of queues gives the reason for each.");
+        problems
+            .push(problem.level(Level::Warning).button(Button::link("See the list", visit.link("/queues"))));
     }
     problems
 }
 
-fn of_subscription(visit: &Visit, backlog: &Backlog) -> Advice {
+fn of_queue(visit: &Visit, backlog: &Backlog) -> Advice {
     let name = &backlog.stats.name;
-    let button = Button::link("See how to fix it", visit.link_to("/subscription", name));
+    let button = Button::link("See how to fix it", visit.link_to("/queue", name));
     Advice::new(shorten(name) + &backlog.verdict(visit.now()), remedies::evidence(backlog, visit.now()))
         .level(backlog.level())
         .button(button.about(format!("in {name}")))
@@ -141,7 +170,7 @@ fn unrouted(visit: &Visit) -> Option<Advice> {
 fn in_other_namespace(visit: &Visit, namespace: &str) -> Option<Advice> {
     let ProblemCounts { behind, dead_letters } = visit.problem_counts(namespace);
     let facts = [
-        (behind, format!("{} {} behind.", behind.counted("subscription"), behind.choose("is", "are"))),
+        (behind, format!("{} {} behind.", behind.counted("queue"), behind.choose("is", "are"))),
         (dead_letters, format!("It has {}.", dead_letters.counted("dead letter"))),
     ];
     let facts: Vec<String> =
@@ -158,7 +187,41 @@ mod tests {
     use super::*;
 
     #[test]
-    fn problem_names_only_subscriptions_that_the_viewer_may_see() {
+    fn namespace_over_its_share_is_named_only_to_its_own_users() {
+        let node = |id| v1::Node {
+            id,
+            reachable: true,
+            namespaces_over_share: vec!["shop".into()],
+            ..Default::default()
+        };
+        let problem =
+            v1::Problem { code: "SHARE_USED_UP".into(), text: "namespace shop".into(), ..Default::default() };
+        let status = v1::StatusResponse {
+            nodes: vec![node(1), node(3)],
+            problems: vec![problem],
+            ..Default::default()
+        };
+
+        let facts = |namespace: &str| -> Vec<String> {
+            let grant = v1::Grant {
+                permissions: vec!["consume".into()],
+                namespace: namespace.into(),
+                name_filter: "#".into(),
+                name_regex: None,
+            };
+            let viewer = Viewer::new(v1::WhoAmIResponse { grants: vec![grant], ..Default::default() });
+            of_cluster(&status, &viewer).iter().map(|advice| advice.fact.plain()).collect()
+        };
+
+        assert_eq!(
+            facts("shop"),
+            ["The namespace shop has used up its share of the memory of nodes 1 and 3."]
+        );
+        assert!(facts("web").is_empty());
+    }
+
+    #[test]
+    fn problem_names_only_queues_that_the_viewer_may_see() {
         let group = v1::Group {
             namespace: "shop".into(),
             dead_letters_full: vec!["payroll".into()],

@@ -1,14 +1,20 @@
-//! The evidence for the condition of a subscription, and what an operator can do about it.
+//! The evidence for the condition of a queue, and what an operator can do about it.
 
-use crate::view::{Advice, Button, Count, Now, format_rough_duration};
+use crate::view::{Advice, Button, Count, Now, format_duration_ms, format_rough_duration};
 use crate::visit::Visit;
 use quorate_client::stats::{Backlog, Condition};
 use quorate_client::v1;
 use quorate_types::Permission::Configure;
 
-/// The figures that support the verdict of a subscription: the leased messages, the waiting ones, and the oldest.
+/// The figures that support the verdict of a queue: the unacked messages, the waiting ones, and the oldest.
 pub(super) fn evidence(backlog: &Backlog, now: Now) -> String {
-    let v1::SubscriptionStats { ready, leased, delayed, consumers, oldest_due_ms, .. } = backlog.stats;
+    let v1::QueueStats { ready, leased, delayed, consumers, oldest_due_ms, .. } = backlog.stats;
+    if backlog.condition == Condition::Delays {
+        let next = backlog.stats.health.and_then(|health| health.next_release_ms);
+        let next = next.map(|at| format!(" The next leaves at {}.", now.time(at))).unwrap_or_default();
+        return format!("It holds {}.{next}", backlog.unsettled().counted("message"));
+    }
+
     let (consumers, held) = (u64::from(consumers), leased.counted("message"));
     let (holders, have) =
         (consumers.choose("Its consumer holds", "Its consumers hold"), consumers.choose("has", "have"));
@@ -29,16 +35,15 @@ pub(super) fn evidence(backlog: &Backlog, now: Now) -> String {
     held + &waiting + &oldest.map(|due| format!(" The oldest is from {}.", now.time(due))).unwrap_or_default()
 }
 
-/// The remedies for a subscription, best first. `holder` is the connection that holds the most messages, if it is known.
+/// The remedies for a queue, best first. `holder` is the connection that holds the most messages, if it is known.
 pub(super) fn remedies(
     visit: &Visit,
     backlog: &Backlog,
-    config: &v1::SubscriptionConfig,
+    config: &v1::QueueConfig,
     holder: Option<&v1::ClientConnection>,
 ) -> Vec<Advice> {
     let name = &backlog.stats.name;
-    let has_one_active =
-        matches!(config.kind(), v1::SubscriptionKind::Exclusive | v1::SubscriptionKind::Failover);
+    let has_one_active = matches!(config.kind(), v1::QueueKind::Exclusive | v1::QueueKind::Failover);
     let mut remedies = match backlog.condition {
         Condition::Paused => {
             let button = Button::post("Resume", visit.link_to("/actions/resume", name)).primary();
@@ -46,11 +51,15 @@ pub(super) fn remedies(
                 Advice::new("Resume it.", "Its consumers then receive the ready messages immediately.");
             vec![advice.button(visit.may(Configure, name).then_some(button))]
         }
-        Condition::NoConsumer => {
+        Condition::NoConsumer if backlog.unsettled() == 0 => Vec::new(),
+        Condition::Losing { .. } if backlog.stats.consumers > 0 => {
             vec![Advice::new(
-                "Start a consumer.",
-                "The messages wait until a consumer attaches, on any node.",
+                "Check the log of its consumers.",
+                "They reject the messages, or do not take them in time.",
             )]
+        }
+        Condition::NoConsumer | Condition::Losing { .. } => {
+            vec![Advice::new("Start a consumer.", "It receives the waiting messages at once, on any node.")]
         }
         Condition::Unserved => {
             vec![Advice::new(
@@ -58,17 +67,17 @@ pub(super) fn remedies(
                 "The attached ones have stopped their deliveries, or serve only other shards.",
             )]
         }
-        Condition::Stuck => for_stuck_consumers(visit, has_one_active, holder),
+        Condition::Stuck => for_stuck_consumers(visit, config, has_one_active, holder),
         Condition::HoldsOldMessage => {
-            let explanation = "The first message below names the consumer. The message is delivered again when its lease ends.";
+            let explanation = format!(
+                "The first message below names the consumer. It is delivered again {}.",
+                end_of_lease(config)
+            );
             vec![Advice::new("Check whether that consumer is still working on it.", explanation)]
         }
         Condition::Failing { .. } => for_failing_messages(visit, name, config),
         Condition::TooSlow { .. } if has_one_active => {
-            vec![Advice::new(
-                "Make the consumer faster.",
-                "This kind of subscription has only one active consumer.",
-            )]
+            vec![Advice::new("Make the consumer faster.", "This kind of queue has only one active consumer.")]
         }
         Condition::TooSlow { .. } => {
             vec![Advice::new(
@@ -82,9 +91,12 @@ pub(super) fn remedies(
                 "Its consumers acknowledge messages faster than new ones arrive.",
             )]
         }
-        Condition::NoLeader | Condition::HoldsDeadLetters | Condition::KeepsUp | Condition::Measuring => {
-            Vec::new()
-        }
+        Condition::NoLeader
+        | Condition::HoldsDeadLetters
+        | Condition::Delays
+        | Condition::ReadsStream
+        | Condition::KeepsUp
+        | Condition::Measuring => Vec::new(),
     };
     if let count @ 1.. = Backlog::dead_letters(&backlog.stats) {
         let advice = Advice::new(
@@ -96,6 +108,14 @@ pub(super) fn remedies(
     remedies
 }
 
+/// Says when a consumer loses a message that it does not ack.
+fn end_of_lease(config: &v1::QueueConfig) -> String {
+    match config.lease_timeout_ms.filter(|ms| *ms > 0) {
+        Some(ms) => format!("after the ack timeout of {}", format_duration_ms(ms)),
+        None => "when the channel or connection of that consumer closes".to_owned(),
+    }
+}
+
 fn describe_client(consumer: &v1::ConnectedConsumer) -> String {
     let name = if consumer.client_name.is_empty() { "It" } else { &consumer.client_name };
     let user = if consumer.user.is_empty() { String::new() } else { format!(" as {}", consumer.user) };
@@ -105,6 +125,7 @@ fn describe_client(consumer: &v1::ConnectedConsumer) -> String {
 
 fn for_stuck_consumers(
     visit: &Visit,
+    config: &v1::QueueConfig,
     has_one_active: bool,
     holder: Option<&v1::ClientConnection>,
 ) -> Vec<Advice> {
@@ -120,7 +141,10 @@ fn for_stuck_consumers(
     let second = (!has_one_active).then(|| {
         Advice::new(
             "Or start another consumer.",
-            "It receives the ready messages immediately, and the others when their lease ends.",
+            format!(
+                "It receives the ready messages immediately, and those of a stuck consumer {}.",
+                end_of_lease(config)
+            ),
         )
     });
     let close = holder.filter(|_| visit.viewer.is_administrator()).map(|holder| {
@@ -134,7 +158,7 @@ fn for_stuck_consumers(
     [Some(restart), second, close].into_iter().flatten().collect()
 }
 
-fn for_failing_messages(visit: &Visit, name: &str, config: &v1::SubscriptionConfig) -> Vec<Advice> {
+fn for_failing_messages(visit: &Visit, name: &str, config: &v1::QueueConfig) -> Vec<Advice> {
     let look = Advice::new(
         "Look at the messages below.",
         "Messages with many attempts are failing. The consumer's log should say why.",
@@ -142,7 +166,7 @@ fn for_failing_messages(visit: &Visit, name: &str, config: &v1::SubscriptionConf
     let limit = config.max_attempts.is_none().then(|| {
         let advice =
             Advice::new("Or limit the attempts.", "A message that keeps failing then becomes a dead letter.");
-        advice.button(visit.configure_button("Set max attempts", "/actions/configure-subscription", name))
+        advice.button(visit.configure_button("Set max attempts", "/actions/configure-queue", name))
     });
     [Some(look), limit].into_iter().flatten().collect()
 }

@@ -1,5 +1,6 @@
 //! The page of one topic: "What arrives, and who receives it?"
 
+use super::routes::topic_label;
 use super::topic_messages::Messages;
 use super::topics::{is_discarding, publish_rate, receivers};
 use super::{Page, Tab};
@@ -9,8 +10,9 @@ use crate::view::{
 };
 use crate::visit::{Failure, Visit};
 use askama::Template;
+use quorate_amqp::topology::is_stream_topic;
 use quorate_client::stats::{Counter, Key};
-use quorate_client::syntax::{format_binding, format_topic_binding};
+use quorate_client::syntax::{format_binding, format_queue_type, format_topic_binding};
 use quorate_client::v1;
 use quorate_types::Permission::{Configure, Publish};
 
@@ -24,6 +26,8 @@ const LABEL_CHARS_MAX: usize = 20;
 struct Topic<'a> {
     visit: &'a Visit,
     name: String,
+    /// Such as "fanout exchange", or "stream".
+    kind: String,
     figures: Vec<Figure>,
     arrows: Vec<Arrow>,
     /// The number of bindings that do not fit into the drawing.
@@ -47,12 +51,13 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     let mut details = visit.client.describe_topic(visit.name()).await?;
     let topic = details.topic.take().unwrap_or_default();
     let config = topic.config.clone().unwrap_or_default();
-    let mut arrows = arrows(visit, &details, &config);
+    let mut arrows = arrows(visit, &details, &config, &bound_queues(visit, &details).await);
     let more_arrows = arrows.split_off(arrows.len().min(DRAWN_MAX)).len() as u64;
     let messages = Messages::load(visit, &topic).await;
     let body = Topic {
         visit,
-        name: shorten(&topic.name),
+        name: shorten(topic_label(&topic.name)),
+        kind: kind_of(&topic),
         figures: figures(visit, &topic),
         arrows,
         more_arrows,
@@ -63,8 +68,28 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     Ok(Page { is_live: !Messages::is_search(visit), ..Page::new(verdict(visit, &topic, &config), &body)? })
 }
 
+fn kind_of(topic: &v1::Topic) -> String {
+    if is_stream_topic(&topic.name) {
+        topic.type_name.clone()
+    } else {
+        format!("{} exchange", topic.type_name)
+    }
+}
+
+/// The queues in the drawing. It is useful without their types, so a failure is ignored.
+async fn bound_queues(visit: &Visit, details: &v1::DescribeTopicResponse) -> Vec<v1::Queue> {
+    let names: Vec<String> =
+        details.bindings.iter().take(DRAWN_MAX).map(|binding| binding.queue.clone()).collect();
+    if names.is_empty() {
+        return Vec::new();
+    }
+
+    let list = visit.client.list_queues(v1::ListQueuesRequest { names, ..Default::default() }).await;
+    list.map(|list| list.queues).unwrap_or_default()
+}
+
 fn verdict(visit: &Visit, topic: &v1::Topic, config: &v1::TopicConfig) -> Verdict {
-    let name = shorten(&topic.name);
+    let name = shorten(topic_label(&topic.name));
     let answer = match publish_rate(visit, &topic.name) {
         _ if is_discarding(visit, &topic.name) => {
             format!("{name} discards messages because no binding matches them.")
@@ -81,7 +106,8 @@ fn verdict(visit: &Visit, topic: &v1::Topic, config: &v1::TopicConfig) -> Verdic
         None => format!("Its messages go to {}.", receivers(topic)),
     };
     let evidence = format!(
-        "{name} {}.{}",
+        "This {} {}.{}",
+        kind_of(topic),
         describe_retention(config),
         visit.read_only_note(visit.may(Configure, &topic.name))
     );
@@ -93,7 +119,7 @@ fn verdict(visit: &Visit, topic: &v1::Topic, config: &v1::TopicConfig) -> Verdic
     let buttons = [
         visit.may(Publish, &topic.name).then_some(publish),
         may_bind.then_some(bind),
-        (may_bind && topic.bound_subscriptions + topic.bound_topics > 0).then_some(unbind),
+        (may_bind && topic.bound_queues + topic.bound_topics > 0).then_some(unbind),
         visit.configure_button("Change settings", "/actions/configure-topic", &topic.name),
         visit.configure_button("Delete", "/actions/delete-topic", &topic.name),
     ];
@@ -127,7 +153,7 @@ fn figures(visit: &Visit, topic: &v1::Topic) -> Vec<Figure> {
             unit: "",
         },
         Figure {
-            name: "Retained",
+            name: "Stored",
             value: topic.messages.shortened(),
             note: topic.bytes.size(),
             ..Figure::default()
@@ -135,46 +161,58 @@ fn figures(visit: &Visit, topic: &v1::Topic) -> Vec<Figure> {
     ]
 }
 
-fn arrows(visit: &Visit, details: &v1::DescribeTopicResponse, config: &v1::TopicConfig) -> Vec<Arrow> {
+fn arrows(
+    visit: &Visit,
+    details: &v1::DescribeTopicResponse,
+    config: &v1::TopicConfig,
+    bound: &[v1::Queue],
+) -> Vec<Arrow> {
     let arrow = |filter: String, target: &str, kind: &str, path| Arrow {
         filter,
         target: target.to_owned(),
         kind: kind.to_owned(),
         url: visit.link_to(path, target),
     };
-    let subscriptions = details.bindings.iter().map(|binding| {
-        let kind = format!("subscription{}", visit.pause_mark(&visit.namespace, &binding.subscription));
-        arrow(format_binding(binding), &binding.subscription, &kind, "/subscription")
+    let queues = details.bindings.iter().map(|binding| {
+        let queue = bound.iter().find(|queue| queue.name == binding.queue);
+        let queue_type = queue.map(|queue| format!("{} ", format_queue_type(queue))).unwrap_or_default();
+        let kind = format!("{queue_type}queue{}", visit.pause_mark(&visit.namespace, &binding.queue));
+        arrow(format_binding(binding), &binding.queue, &kind, "/queue")
     });
-    let topics = details
-        .topic_bindings
-        .iter()
-        .map(|binding| arrow(format_topic_binding(binding), &binding.to, "topic", "/topic"));
+    let topics = details.topic_bindings.iter().map(|binding| {
+        let kind = if is_stream_topic(&binding.to) { "stream" } else { "exchange" };
+        arrow(format_topic_binding(binding), &binding.to, kind, "/topic")
+    });
     let alternate = Some(&config.alternate_topic).filter(|name| !name.is_empty());
-    let alternate = alternate.map(|name| arrow("all others".to_owned(), name, "alternate topic", "/topic"));
-    subscriptions.chain(topics).chain(alternate).collect()
+    let alternate =
+        alternate.map(|name| arrow("all others".to_owned(), name, "alternate exchange", "/topic"));
+    queues.chain(topics).chain(alternate).collect()
 }
 
+/// The declaration, and the settings that differ from their defaults.
 fn facts(config: &v1::TopicConfig) -> Vec<Fact> {
-    let duration = |ms: Option<u64>| ms.map_or("not set".to_owned(), format_duration_ms);
-    let size = |bytes: u64| if bytes == u64::MAX { "unlimited".to_owned() } else { bytes.size() };
-    let yes_or_no = |is_set| if is_set { "yes" } else { "no" };
-
-    let mut facts = vec![
-        Fact::new("Retention age", duration(config.retention_ms)),
-        Fact::new("Retention size", config.retention_bytes.map_or("not set".to_owned(), size)),
-        Fact::new("Time to live", duration(config.ttl_ms)),
-        Fact::new("Message ID window", duration(config.message_id_window_ms)),
-        Fact::new("Compacted", yes_or_no(config.compacted)),
-        Fact::new("Spread by key", yes_or_no(config.spread_by_key)),
-        Fact::new("Routes by subscription name", yes_or_no(config.routing() == v1::Routing::Name)),
-        Fact::new("Deleted when unused", yes_or_no(config.delete_when_unused)),
+    let values = [
+        ("Retention age", config.retention_ms.map(format_duration_ms)),
+        ("Retention size", config.retention_bytes.filter(|bytes| *bytes < u64::MAX).map(u64::size)),
+        ("Time to live", config.ttl_ms.map(format_duration_ms)),
+        ("Message ID window", config.message_id_window_ms.map(format_duration_ms)),
     ];
+    let flags = [
+        ("Compacted", config.compacted),
+        ("Spread by key", config.spread_by_key),
+        ("Deleted when unused", config.delete_when_unused),
+    ];
+
+    let mut facts: Vec<Fact> = Fact::annotations(&config.annotations).collect();
+    facts.extend(values.into_iter().filter_map(|(name, value)| Some(Fact::new(name, value?))));
+    facts.extend(flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| Fact::new(name, "yes")));
     facts.extend(config.internal.then(|| Fact::new("Internal", "yes")));
     facts.extend(config.delayed.then(|| Fact::new("Holds delayed messages", "yes")));
     facts.extend(config.message_ids_max.map(|max| Fact::new("Most message IDs", max.to_string())));
-    facts.extend((!config.hash_input.is_empty()).then(|| Fact::new("Hash input", config.hash_input.clone())));
-    facts.extend(Fact::annotations(&config.annotations));
+    if config.routing() == v1::Routing::Hash {
+        let is_routing_key = ["", "subject"].contains(&config.hash_input.as_str());
+        facts.push(Fact::new("Hash input", if is_routing_key { "routing key" } else { &config.hash_input }));
+    }
     facts
 }
 

@@ -1,6 +1,6 @@
-//! The retained messages of a topic, newest first, and the search by offset, time, key and subject.
+//! The retained messages of a topic, newest first, and the search by offset, time, key, subject and text.
 //!
-//! A topic has no index by key or subject. Each page therefore reads one window of offsets, and links to the window
+//! A topic has no index by content. Each page therefore reads one window of offsets, and links to the window
 //! before it.
 
 use super::message_row::{MessageRow, scheduled_for_ms};
@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 const ROWS_MAX: u64 = 20;
 /// A list reads about this many bytes. It is read again every second, so it has fewer rows if the messages are large.
 const LIST_BYTES_MAX: u64 = 1 << 20;
-/// A search by key or subject reads at most this many messages, and about this many bytes, for one page.
+/// A search by content reads at most this many messages, and about this many bytes, for one page.
 const SEARCH_MESSAGES_MAX: u64 = 20_000;
 const SEARCH_BYTES_MAX: u64 = 16 << 20;
 
@@ -24,7 +24,7 @@ pub(super) struct Messages {
     pub(super) shard: u32,
     pub(super) shards: u32,
     pub(super) rows: Vec<Row>,
-    /// The first and the last offset that a search by key or subject has read. `None` if there was no such search, or
+    /// The first and the last offset that a search by content has read. `None` if there was no such search, or
     /// it read no message.
     pub(super) searched: Option<(u64, u64)>,
     pub(super) older: Option<Url>,
@@ -42,7 +42,7 @@ pub(super) struct Row {
 
 impl Messages {
     pub(super) fn is_search(visit: &Visit) -> bool {
-        ["offset", "time", "key", "subject"].iter().any(|name| !visit.params.get(name).is_empty())
+        ["offset", "time", "key", "subject", "text"].iter().any(|name| !visit.params.get(name).is_empty())
     }
 
     pub(super) async fn load(visit: &Visit, topic: &v1::Topic) -> Result<Self, Failure> {
@@ -50,7 +50,8 @@ impl Messages {
         let given = |name| visit.params.given(name);
         let subject = given("subject").map(Filter::parse).transpose().map_err(Failure::invalid)?;
         let key = given("key").map(|key| key.to_owned().into());
-        let is_filtered = subject.is_some() || key.is_some();
+        let text = given("text").map(str::trim);
+        let is_filtered = subject.is_some() || key.is_some() || text.is_some();
         let part = shard_to_read(visit, topic);
         let message_bytes = (part.bytes / part.messages.max(1)).max(1);
         let window = if is_filtered {
@@ -84,7 +85,11 @@ impl Messages {
         while let Some(stored) = reader.next().await.transpose()?.filter(|stored| stored.offset < end) {
             searched = Some((searched.map_or(stored.offset, |(first, _)| first), stored.offset));
             let has_key = key.as_ref().is_none_or(|key: &quorate_client::Bytes| *key == stored.message.key);
-            if has_key && subject.as_ref().is_none_or(|filter| filter.matches(&stored.message.subject)) {
+            let has_text = text.is_none_or(|text| stored.message.contains_text(text));
+            if has_key
+                && has_text
+                && subject.as_ref().is_none_or(|filter| filter.matches(&stored.message.subject))
+            {
                 rows.push_front(Row::new(visit, topic, part.shard, &stored));
             }
             if rows.len() as u64 > ROWS_MAX {

@@ -1,9 +1,11 @@
 //! The list of topics: "What arrives, and who receives it?"
 
 use super::Page;
+use super::routes::topic_label;
 use crate::view::{Button, Count, Level, Pager, Sentence, Verdict, format_rate};
 use crate::visit::{Failure, Visit};
 use askama::Template;
+use quorate_amqp::topology::is_stream_topic;
 use quorate_client::stats::{Counter, Key};
 use quorate_client::v1;
 use quorate_types::Permission::Configure;
@@ -42,18 +44,19 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
 
 fn verdict(visit: &Visit, is_empty: bool) -> Verdict {
     let question = "What arrives, and who receives it?";
-    let link =
-        |topic: &v1::TopicStats| Sentence::default().link(&topic.name, visit.link_to("/topic", &topic.name));
+    let link = |topic: &v1::TopicStats| {
+        Sentence::default().link(topic_label(&topic.name), visit.link_to("/topic", &topic.name))
+    };
     if is_empty {
         return Verdict::new(
             question,
             "There is no topic yet.",
-            "Publishers send messages to a topic, and its subscriptions receive them.",
+            "Publishers send messages to a topic, and its queues receive them.",
         );
     }
     if let Some(topic) = discarding(visit).next() {
         let answer = link(topic).text(" discards messages because no binding matches them.");
-        return Verdict::new(question, answer, "Bind a subscription to it, or let it retain its messages.");
+        return Verdict::new(question, answer, "Bind a queue to it, or let it retain its messages.");
     }
     let rates: Vec<_> =
         tracked(visit).filter_map(|topic| Some((publish_rate(visit, &topic.name)?, topic))).collect();
@@ -98,22 +101,23 @@ pub(super) fn publish_rate(visit: &Visit, topic: &str) -> Option<f64> {
     visit.sample.history.rate(Key::Topic(&visit.namespace, topic), Counter::Published)
 }
 
-/// Says who receives the messages of a topic, such as "2 subscriptions and 1 topic".
+/// Says who receives the messages of a topic, such as "2 queues and 1 topic".
 pub(super) fn receivers(topic: &v1::Topic) -> String {
     let has_alternate = topic.config.as_ref().is_some_and(|config| !config.alternate_topic.is_empty());
-    let (subscriptions, topics) =
-        (u64::from(topic.bound_subscriptions), u64::from(topic.bound_topics) + u64::from(has_alternate));
+    let (queues, topics) =
+        (u64::from(topic.bound_queues), u64::from(topic.bound_topics) + u64::from(has_alternate));
     let routes_by_name = topic.config.as_ref().is_some_and(|config| config.routing() == v1::Routing::Name);
 
-    match (subscriptions, topics) {
-        (_, 0) if routes_by_name => "the subscription that the subject names".to_owned(),
+    match (queues, topics) {
+        _ if is_stream_topic(&topic.name) => queues.counted("consumer"),
+        (_, 0) if routes_by_name => "the queue that the routing key names".to_owned(),
         _ if routes_by_name => {
-            format!("the subscription that the subject names, and {}", topics.counted("topic"))
+            format!("the queue that the routing key names, and {}", topics.counted("topic"))
         }
-        (0, 0) => "no subscription".to_owned(),
-        (_, 0) => subscriptions.counted("subscription"),
+        (0, 0) => "no queue".to_owned(),
+        (_, 0) => queues.counted("queue"),
         (0, _) => topics.counted("topic"),
-        _ => format!("{} and {}", subscriptions.counted("subscription"), topics.counted("topic")),
+        _ => format!("{} and {}", queues.counted("queue"), topics.counted("topic")),
     }
 }
 

@@ -33,13 +33,13 @@ impl Sparkline {
     }
 }
 
-/// The rates at which the messages of a subscription arrive and are acknowledged.
+/// The rates at which the messages of a queue arrive and are acknowledged.
 #[derive(Debug, Template)]
 #[template(path = "parts/throughput.html")]
 pub(crate) struct ThroughputChart {
     routed_line: String,
     acked_line: String,
-    /// The area in which more messages arrived than were acknowledged. Empty unless the subscription is behind.
+    /// The area in which more messages arrived than were acknowledged. Empty unless the queue is behind.
     shortfall: String,
     routed_rate: String,
     acked_rate: String,

@@ -140,7 +140,7 @@ impl Fact {
         Self { name: name.into(), value: value.into(), note: String::new() }
     }
 
-    /// The facts in the annotations of a topic or subscription, such as the type of an exchange.
+    /// The facts in the annotations of a topic or queue, such as the type of an exchange.
     pub(crate) fn annotations(annotations: &BTreeMap<String, String>) -> impl Iterator<Item = Self> {
         label_annotations(annotations)
             .into_iter()

@@ -49,7 +49,7 @@ impl Params {
     }
 }
 
-/// A path with a query string. The names of topics and subscriptions go into the query string, never into the path,
+/// A path with a query string. The names of topics and queues go into the query string, never into the path,
 /// where a browser would interpret `/` and `..`.
 #[derive(Clone, Debug)]
 pub(crate) struct Url {

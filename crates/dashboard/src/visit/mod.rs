@@ -33,7 +33,7 @@ pub(crate) struct Visit {
     pub(crate) is_submitted: bool,
 }
 
-/// The numbers of subscriptions that are behind, and of dead letters.
+/// The numbers of queues that are behind, and of dead letters.
 pub(crate) struct ProblemCounts {
     pub(crate) behind: u64,
     pub(crate) dead_letters: u64,
@@ -41,7 +41,7 @@ pub(crate) struct ProblemCounts {
 
 impl Visit {
     /// Without the parameter `namespace`, the visit shows one of the namespaces that the viewer may see. It prefers
-    /// those with topics, and among them `default`.
+    /// one with a queue that is behind, then one with messages, then one with topics, and then `default`.
     pub(crate) fn new(
         client: &Client,
         mut viewer: Viewer,
@@ -54,8 +54,15 @@ impl Visit {
         // A confirmation counts only if the viewer has typed it into a form. Anybody can put one into a link.
         let query = query.without("confirm");
         let visible = sample.namespaces.iter().filter(|(name, _)| viewer.sees_namespace(name));
-        let first =
-            visible.min_by_key(|(name, found)| (found.topics_total == 0, *name != NamespaceName::DEFAULT));
+        let first = visible.min_by_key(|(name, found)| {
+            let is_behind = found.totals.behind > 0 && viewer.sees_all(name);
+            (
+                !is_behind,
+                found.totals.published == 0,
+                found.topics_total == 0,
+                *name != NamespaceName::DEFAULT,
+            )
+        });
         let namespace = match query.get("namespace") {
             "" => first.map_or(NamespaceName::DEFAULT, |(name, _)| name.as_str()).to_owned(),
             named => named.to_owned(),
@@ -80,7 +87,7 @@ impl Visit {
         Now(self.sample.clock_ms)
     }
 
-    /// The parameter `name`: the topic, subscription, node or connection that the request is about.
+    /// The parameter `name`: the topic, queue, node or connection that the request is about.
     pub(crate) fn name(&self) -> &str {
         self.params.get("name")
     }
@@ -137,55 +144,56 @@ impl Visit {
         self.params.number("shard").unwrap_or(home.unwrap_or_default())
     }
 
-    /// The description of a subscription on each of its shards, with the number of the shard. Each shard counts its own
+    /// The description of a queue on each of its shards, with the number of the shard. Each shard counts its own
     /// positions, so the merged description `whole` cannot give them.
-    pub(crate) async fn parts_of(
-        &self,
-        whole: &v1::Subscription,
-    ) -> Result<Vec<(u32, v1::Subscription)>, Failure> {
+    pub(crate) async fn parts_of(&self, whole: &v1::Queue) -> Result<Vec<(u32, v1::Queue)>, Failure> {
         if whole.shards.is_empty() {
             return Ok(vec![(0, whole.clone())]);
         }
         let describe = async |shard: u32| {
-            let part = self.client.on_shard(shard).describe_subscription(&whole.name).await?;
-            Ok((shard, part.subscription.unwrap_or_default()))
+            let part = self.client.on_shard(shard).describe_queue(&whole.name).await?;
+            Ok((shard, part.queue.unwrap_or_default()))
         };
         let shards: Vec<u32> = whole.shards.iter().map(|part| part.shard).collect();
         futures::future::try_join_all(shards.into_iter().map(describe)).await
     }
 
-    /// The tracked subscriptions of a namespace that the viewer may see, furthest behind first.
+    /// The tracked queues of a namespace that the viewer may see, furthest behind first.
     /// See [`ClusterSample`].
-    pub(crate) fn tracked<'a>(
-        &'a self,
-        namespace: &'a str,
-    ) -> impl Iterator<Item = &'a v1::SubscriptionStats> {
-        let all = self.sample.namespaces.get(namespace).into_iter().flat_map(|found| &found.subscriptions);
+    pub(crate) fn tracked<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a v1::QueueStats> {
+        let all = self.sample.namespaces.get(namespace).into_iter().flat_map(|found| &found.queues);
         all.filter(move |stats| self.viewer.sees(namespace, &stats.name))
     }
 
-    /// The mark that follows the name of a tracked subscription if it is paused. Otherwise empty.
+    /// The mark that follows the name of a tracked queue if it is paused. Otherwise empty.
     pub(crate) fn pause_mark(&self, namespace: &str, name: &str) -> &'static str {
-        let mut all =
-            self.sample.namespaces.get(namespace).into_iter().flat_map(|found| &found.subscriptions);
+        let mut all = self.sample.namespaces.get(namespace).into_iter().flat_map(|found| &found.queues);
         let is_paused = all.any(|stats| stats.pause.is_some() && stats.name == name);
 
         if is_paused && self.viewer.sees(namespace, name) { " (paused)" } else { "" }
     }
 
-    /// The first tracked subscription whose consumers fail or are too slow, although it is not behind yet.
-    pub(crate) fn first_at_risk(&self) -> Option<Backlog> {
-        let busy =
-            self.tracked(&self.namespace).filter(|stats| stats.ready + stats.leased + stats.delayed > 0);
-        busy.map(|stats| self.backlog(stats.clone())).find(Backlog::is_at_risk)
+    /// The health of a tracked queue of the namespace. Any other queue counts as a work queue without dead letters.
+    pub(crate) fn health_of(&self, name: &str) -> v1::QueueHealth {
+        self.tracked(&self.namespace)
+            .find(|stats| stats.name == name)
+            .and_then(|stats| stats.health)
+            .unwrap_or_default()
     }
 
-    /// Counts the problems in a namespace, among the subscriptions that the viewer may see.
+    /// The tracked queues whose consumers fail or are too slow, although they are not behind yet.
+    pub(crate) fn at_risk(&self) -> impl Iterator<Item = Backlog> {
+        let used = self.tracked(&self.namespace).filter(|stats| stats.routed > stats.acked);
+
+        used.map(|stats| self.backlog(stats.clone())).filter(Backlog::is_at_risk)
+    }
+
+    /// Counts the problems in a namespace, among the queues that the viewer may see.
     pub(crate) fn problem_counts(&self, namespace: &str) -> ProblemCounts {
-        let is_behind = |stats: &&v1::SubscriptionStats| Backlog::is_behind_at(stats, self.sample.clock_ms);
+        let is_behind = |stats: &&v1::QueueStats| Backlog::is_behind_at(stats, self.sample.clock_ms);
         let behind = self.tracked(namespace).take_while(is_behind).count() as u64;
         match self.sample.namespaces.get(namespace).filter(|_| self.viewer.sees_all(namespace)) {
-            // The totals also cover the subscriptions that are not tracked.
+            // The totals also cover the queues that are not tracked.
             Some(found) => ProblemCounts {
                 behind: behind.max(found.totals.behind),
                 dead_letters: found.totals.dead_letters,
@@ -197,11 +205,11 @@ impl Visit {
         }
     }
 
-    pub(crate) fn backlog(&self, stats: v1::SubscriptionStats) -> Backlog {
+    pub(crate) fn backlog(&self, stats: v1::QueueStats) -> Backlog {
         Backlog::new(stats, &self.namespace, &self.sample)
     }
 
-    /// Whether the viewer has a permission for a topic or subscription of the namespace.
+    /// Whether the viewer has a permission for a topic or queue of the namespace.
     pub(crate) fn may(&self, permission: Permission, name: &str) -> bool {
         self.viewer.may(permission, &self.namespace, name)
     }
@@ -247,8 +255,8 @@ impl Visit {
         self.may(Permission::Configure, name).then(|| Button::link(label, self.link_to(path, name)))
     }
 
-    /// A command for a topic or subscription of the namespace.
+    /// A command for a topic or queue of the namespace.
     pub(crate) fn command(&self, subcommand: &str, name: &str) -> Command {
-        Command::new(subcommand).argument(name).option("namespace", &self.namespace)
+        Command::new(subcommand).argument(name).namespace(&self.namespace)
     }
 }

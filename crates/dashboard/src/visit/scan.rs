@@ -1,4 +1,4 @@
-//! Reads many messages of a subscription within a fixed budget. A subscription has no index by content or cause.
+//! Reads many messages of a queue within a fixed budget. A queue has no index by content or cause.
 
 use super::Failure;
 use quorate_client::{Client, Message, PeekOptions, PeekedMessage};
@@ -15,10 +15,10 @@ const CALLS_MAX: usize = 32;
 /// Passes the messages of one shard to `inspect`, from `options.position` on, until it breaks or the budget is used up.
 /// The budget is divided among `shards` scans.
 ///
-/// Returns the position of the first message that was not inspected, or `None` at the end of the subscription.
+/// Returns the position of the first message that was not inspected, or `None` at the end of the queue.
 pub(crate) async fn scan(
     client: &Client,
-    subscription: &str,
+    queue: &str,
     mut options: PeekOptions,
     shards: usize,
     mut inspect: impl FnMut(PeekedMessage) -> ControlFlow<()>,
@@ -28,7 +28,7 @@ pub(crate) async fn scan(
 
     for _ in 0..CALLS_MAX.div_ceil(shards) {
         options.limit = u32::try_from(messages_left).unwrap_or(u32::MAX).min(CALL_MESSAGES_MAX);
-        let page = client.peek(subscription, options.clone()).await?;
+        let page = client.peek(queue, options.clone()).await?;
 
         let mut messages = page.messages.into_iter();
         while let Some(peeked) = messages.next() {

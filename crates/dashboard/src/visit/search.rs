@@ -1,4 +1,4 @@
-//! The conditions of a search among the messages of a subscription.
+//! The conditions of a search among the messages of a queue.
 
 use crate::view::Params;
 use quorate_client::{Message, PeekedState};
@@ -6,9 +6,9 @@ use quorate_client::{Message, PeekedState};
 /// The parameters `text` and `header`. A message must match both, and an absent one matches every message.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Search<'a> {
-    /// A part of the payload, subject, key or message ID, of the value of a header, or of a dead letter's failure text.
+    /// A part of the payload, subject, key or message ID, of the value of a header or property, or of a dead letter's failure text.
     text: Option<&'a str>,
-    /// `NAME` or `NAME=VALUE`.
+    /// `NAME` or `NAME=VALUE`, of a header or property.
     header: Option<&'a str>,
 }
 
@@ -27,26 +27,9 @@ impl<'a> Search<'a> {
             _ => "",
         };
 
-        self.header.is_none_or(|header| has_header(message, header))
-            && self.text.is_none_or(|text| failure.contains(text) || has_text(message, text))
+        self.header.is_none_or(|header| message.has_header(header))
+            && self.text.is_none_or(|text| failure.contains(text) || message.contains_text(text))
     }
-}
-
-fn has_header(message: &Message, wanted: &str) -> bool {
-    message.headers.iter().any(|(name, value)| match wanted.strip_prefix(name.as_str()) {
-        None => false,
-        Some("") => true,
-        Some(rest) => rest.strip_prefix('=').is_some_and(|wanted| value == wanted.as_bytes()),
-    })
-}
-
-fn has_text(message: &Message, text: &str) -> bool {
-    let fields =
-        [&message.payload[..], &message.key[..], message.subject.as_bytes(), message.message_id.as_bytes()];
-    let values = message.headers.iter().map(|(_, value)| &value[..]);
-
-    // Binary formats contain text too. `str::contains` takes linear time, whatever the text.
-    fields.into_iter().chain(values).flat_map(<[u8]>::utf8_chunks).any(|chunk| chunk.valid().contains(text))
 }
 
 #[cfg(test)]

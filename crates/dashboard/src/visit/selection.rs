@@ -1,4 +1,4 @@
-//! A set of dead letters of one subscription. A page encodes it in a URL or a form, and the actions retry and discard
+//! A set of dead letters of one queue. A page encodes it in a URL or a form, and the actions retry and discard
 //! decode it.
 
 use super::{Failure, Visit};
@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 /// after the page was shown.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Selection {
-    subscription: String,
-    /// The messages are in the queue of a subscription of a dead-letter topic. The numbers are then positions.
+    queue: String,
+    /// The messages wait in a queue that is bound to a dead-letter topic. The numbers are then positions.
     pub(crate) is_queued: bool,
     /// The ranges of each shard, in ascending order. No list is empty, because the node treats an empty list as "all".
     pub(crate) shards: BTreeMap<u32, Vec<DeadLetterRange>>,
@@ -20,8 +20,8 @@ pub(crate) struct Selection {
 
 impl Selection {
     /// An empty selection.
-    pub(crate) fn new(subscription: &str, is_queued: bool) -> Self {
-        Self { subscription: subscription.to_owned(), is_queued, shards: BTreeMap::new() }
+    pub(crate) fn new(queue: &str, is_queued: bool) -> Self {
+        Self { queue: queue.to_owned(), is_queued, shards: BTreeMap::new() }
     }
 
     /// Reads the parameters that [`Selection::url`] writes, and the checkboxes of a list.
@@ -66,20 +66,15 @@ impl Selection {
         self.shards.values().map(Vec::len).sum()
     }
 
-    pub(crate) fn subscription(&self) -> &str {
-        &self.subscription
+    pub(crate) fn queue(&self) -> &str {
+        &self.queue
     }
 
-    /// The number of dead letters that a subscription keeps, or that are queued in it.
-    pub(crate) fn available(subscription: &v1::Subscription, is_queued: bool) -> u64 {
-        let counters = subscription.counters.unwrap_or_default();
-        if !is_queued {
-            counters.dead
-        } else if subscription.holds_dead_letters {
-            counters.ready + counters.delayed
-        } else {
-            0
-        }
+    /// The number of dead letters that a queue keeps, or that are queued in it.
+    pub(crate) fn available(queue: &v1::Queue, is_queued: bool) -> u64 {
+        let health = queue.health.unwrap_or_default();
+
+        if is_queued { health.queued_dead_letters } else { health.kept_dead_letters }
     }
 
     /// The states in which the node lists these dead letters.
@@ -91,12 +86,12 @@ impl Selection {
         }
     }
 
-    /// Queued dead letters can return to any subscription, so retrying them needs the permission for all names.
+    /// Queued dead letters can return to any queue, so retrying them needs the permission for all names.
     pub(crate) fn may_retry(&self, visit: &Visit) -> bool {
         if self.is_queued {
             visit.viewer.may_all(Configure, &visit.namespace)
         } else {
-            visit.may(Configure, &self.subscription)
+            visit.may(Configure, &self.queue)
         }
     }
 
@@ -106,17 +101,17 @@ impl Selection {
             ranges.iter().map(move |range| format!("{shard}:{}-{}", range.first, range.last))
         });
         visit
-            .link_to(path, &self.subscription)
+            .link_to(path, &self.queue)
             .with_all("queued", self.is_queued.then_some(true))
             .with_all("range", ranges)
     }
 
     pub(crate) fn retry_commands(&self, visit: &Visit) -> Vec<Command> {
-        self.commands(visit, &visit.command("redrive", &self.subscription).flag("to-origin", self.is_queued))
+        self.commands(visit, &visit.command("redrive", &self.queue).flag("to-origin", self.is_queued))
     }
 
     pub(crate) fn discard_commands(&self, visit: &Visit) -> Vec<Command> {
-        let command = visit.command("discard", &self.subscription).flag("queued", self.is_queued);
+        let command = visit.command("discard", &self.queue).flag("queued", self.is_queued);
         self.commands(visit, &command.flag("yes", true))
     }
 

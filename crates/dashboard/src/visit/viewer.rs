@@ -33,7 +33,7 @@ impl Viewer {
         self.grants.iter().map(|(grant, _)| grant)
     }
 
-    /// Whether the user has a permission for a topic or subscription.
+    /// Whether the user has a permission for a topic or queue.
     pub(crate) fn may(&self, permission: Permission, namespace: &str, name: &str) -> bool {
         self.matchers(Some(permission), namespace).any(|names| names.matches(name))
     }
@@ -53,6 +53,11 @@ impl Viewer {
         self.may_all(Permission::Administer, "*")
     }
 
+    /// Whether the user may administer a namespace.
+    pub(crate) fn administers(&self, namespace: &str) -> bool {
+        self.may_all(Permission::Administer, namespace)
+    }
+
     /// Whether the user may see the statistics and connections of the whole cluster.
     pub(crate) fn observes_cluster(&self) -> bool {
         self.may_all(Permission::Observe, "*") || self.is_administrator()
@@ -63,12 +68,12 @@ impl Viewer {
         self.matchers(None, namespace).next().is_some()
     }
 
-    /// Whether the user has any permission for a topic or subscription.
+    /// Whether the user has any permission for a topic or queue.
     pub(crate) fn sees(&self, namespace: &str, name: &str) -> bool {
         self.matchers(None, namespace).any(|names| names.matches(name))
     }
 
-    /// Whether the user sees all topics and subscriptions of a namespace.
+    /// Whether the user sees all topics and queues of a namespace.
     pub(crate) fn sees_all(&self, namespace: &str) -> bool {
         self.matchers(None, namespace).any(|names| names.pattern().matches_all())
     }

@@ -1,4 +1,4 @@
-//! Handles the first request of a `Consume` stream, which attaches a consumer to a subscription, and then
+//! Handles the first request of a `Consume` stream, which attaches a consumer to a queue, and then
 //! runs the connection.
 
 use super::connection::Connection;
@@ -62,7 +62,7 @@ async fn attach(broker: &Broker, client: &Client, request: &v1::Attach) -> Resul
     let location = namespace.shards().given_or_only(request.shard)?;
     let shard = namespace.open(location, STREAM).await?;
 
-    let subscription = wire::subscription(&request.subscription)?;
+    let queue = wire::queue(&request.queue)?;
     let credit = validate_credit(request.credit, shard.limits())?;
     // Do not lease more messages than will be sent, so that other consumers can have the rest.
     let credit_cap = u32::try_from(request.messages_max).unwrap_or(u32::MAX);
@@ -71,12 +71,12 @@ async fn attach(broker: &Broker, client: &Client, request: &v1::Attach) -> Resul
     let held = held_leases(request)?;
 
     let attach = AttachRequest {
-        permission_name: Some(subscription.clone()),
-        subscription,
+        permission_name: Some(queue.clone()),
+        queue,
         credit,
         priority: request.priority,
         identity,
-        mode: ConsumerMode::Normal,
+        mode: if request.is_mover { ConsumerMode::Mover } else { ConsumerMode::Normal },
         held,
     };
     Ok(Attached { consumer: shard.attach(attach).await?, credit })

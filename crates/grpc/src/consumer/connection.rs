@@ -98,7 +98,7 @@ impl Connection {
     pub(super) async fn serve(mut self, requests: Streaming<v1::ConsumeRequest>) {
         let end = self.run(requests).await;
 
-        // A connected client will read everything that is queued. A disconnected one has at most what left the queue.
+        // A connected client will read everything that is queued. A disconnected one has at most what left the outbox.
         if self.outbox.tx.is_closed() {
             self.consumer.set_sent(self.outbox.written());
         }

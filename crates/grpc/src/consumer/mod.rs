@@ -1,5 +1,5 @@
 //! `quorate.v1.Consumer`: the bidirectional stream on which a consumer receives and settles the messages of a
-//! subscription. `attach` handles the first request, and `connection` is the event loop that serves the rest.
+//! queue. `attach` handles the first request, and `connection` is the event loop that serves the rest.
 
 mod attach;
 mod connection;

@@ -1,4 +1,5 @@
-//! The queue of responses from a consumer's task to its gRPC stream. It tracks how many messages the stream has taken.
+//! The *outbox* carries responses from a consumer's task to its gRPC stream. It tracks how many messages the stream
+//! has taken.
 
 use crate::call::Responses;
 use quorate_broker::{Admission, Charge};
@@ -9,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::mpsc;
 use tonic::Status;
 
-/// Capacity of the queue: one response being written and one ready. A longer queue would only hide a slow reader.
+/// Capacity of the outbox: one response being written and one ready. A larger one would only hide a slow reader.
 const QUEUE_CAPACITY: usize = 2;
 /// Roughly the memory of a run of messages in a response, apart from the messages. Most of it is the topic's name.
 const RUN_BYTES: usize = 256;
@@ -24,7 +25,7 @@ pub(super) struct Outgoing {
     charge: Charge,
 }
 
-/// The sending end of the queue.
+/// The sending end of the outbox.
 pub(super) struct Outbox {
     pub(super) tx: mpsc::Sender<Outgoing>,
     /// The limits of the client's connection.
@@ -34,18 +35,18 @@ pub(super) struct Outbox {
 
 impl Outbox {
     /// How many of the messages leased to the consumer, counted from the first, the gRPC stream has taken from the
-    /// queue.
+    /// outbox.
     pub(super) fn written(&self) -> u64 {
         self.written.load(Ordering::Relaxed)
     }
 
-    /// Prepares a response for the queue, and counts its memory from now on. See [`Outgoing::written`].
+    /// Prepares a response for the outbox, and counts its memory from now on. See [`Outgoing::written`].
     pub(super) fn outgoing(&self, response: Response, written: u64) -> Outgoing {
         let charge = self.admission.charge_output(memory_bytes(&response));
         Outgoing { response: Ok(v1::ConsumeResponse { response: Some(response) }), written, charge }
     }
 
-    /// Queues a response without messages, and waits if the queue is full.
+    /// Queues a response without messages, and waits if the outbox is full.
     pub(super) async fn send(&self, response: Response) {
         // If the client has disconnected, the loop that reads its requests notices.
         drop(self.tx.send(self.outgoing(response, 0)).await);

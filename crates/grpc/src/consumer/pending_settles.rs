@@ -6,7 +6,7 @@ use quorate_wire::v1;
 use std::collections::VecDeque;
 
 /// Maximum total number of messages that unanswered settle requests may cover. A request of a few bytes can extend ten
-/// thousand leases, so without the limit one consumer could fill the leader's queue with seconds of work and delay all
+/// thousand leases, so without the limit one consumer could occupy the leader with seconds of work and delay all
 /// other clients.
 const MESSAGES_MAX: u64 = 20_000;
 

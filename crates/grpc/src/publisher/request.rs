@@ -22,7 +22,7 @@ pub(super) fn has_publishes(request: &v1::PublishRequest) -> bool {
     !request.topic.is_empty() || !request.messages.is_empty() || !request.extra_topics.is_empty()
 }
 
-/// Number of settlements in the request's commit, over all subscriptions.
+/// Number of settlements in the request's commit, over all queues.
 pub(super) fn settlement_count(request: &v1::PublishRequest) -> usize {
     let settles = request.commit.iter().flat_map(|commit| &commit.settles);
     settles.map(|settle| settle.settlements.len()).sum()

@@ -62,7 +62,7 @@ async fn find_shard(namespace: &Namespace, request: &v1::PublishRequest) -> Resu
         return namespace_shards.given_or_only(request.shard);
     }
     if request::settlement_count(request) > 0 {
-        // The commit settles messages by their position in a subscription. Each shard has its own positions, so refuse
+        // The commit settles messages by their position in a queue. Each shard has its own positions, so refuse
         // the request because it names no shard.
         return namespace_shards.given_or_only(None);
     }

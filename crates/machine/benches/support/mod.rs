@@ -7,12 +7,11 @@ use criterion::Criterion;
 use quorate_machine::block;
 use quorate_machine::{
     Annotations, Answer, Applied, Batch, ConsumerMode, Deliver, Effect, Envelope, LeaseRun, Machine,
-    MessageOptions, Op, Origin, Publish, PublishRun, Publishes, SessionOp, Settlement, ShardOp, Start,
-    SubscriptionConfig, TopicConfig, Verdict,
+    MessageOptions, Op, Origin, Publish, PublishRun, Publishes, QueueConfig, SessionOp, Settlement, ShardOp,
+    Start, TopicConfig, Verdict,
 };
 use quorate_types::{
-    BootId, ConsumerId, Filter, GroupId, LogId, Millis, NodeId, SessionId, Subject, SubscriptionName,
-    TopicName,
+    BootId, ConsumerId, Filter, GroupId, LogId, Millis, NodeId, QueueName, SessionId, Subject, TopicName,
 };
 use std::time::Duration;
 
@@ -122,36 +121,36 @@ impl BenchShard {
         topic
     }
 
-    pub(crate) fn subscription(&mut self, number: usize) -> SubscriptionName {
-        let subscription = SubscriptionName::parse(&format!("s{number}")).unwrap();
-        let config = SubscriptionConfig::default();
-        self.execute(ShardOp::CreateSubscription {
-            subscription: subscription.clone(),
+    pub(crate) fn queue(&mut self, number: usize) -> QueueName {
+        let queue = QueueName::parse(&format!("s{number}")).unwrap();
+        let config = QueueConfig::default();
+        self.execute(ShardOp::CreateQueue {
+            queue: queue.clone(),
             config: Box::new(config),
             create_topic: false,
             annotations: Annotations::new(),
         });
-        subscription
+        queue
     }
 
-    pub(crate) fn bind(&mut self, topic: &TopicName, subscription: &SubscriptionName, filter: &str) {
-        let (topic, subscription) = (topic.clone(), subscription.clone());
+    pub(crate) fn bind(&mut self, topic: &TopicName, queue: &QueueName, filter: &str) {
+        let (topic, queue) = (topic.clone(), queue.clone());
         let filter = Filter::parse(filter).unwrap();
         self.execute(ShardOp::Bind {
             topic,
-            subscription,
+            queue,
             selectors: vec![filter.into()],
             start: Start::Latest,
             create_topic: false,
         });
     }
 
-    pub(crate) fn attach(&mut self, subscription: &SubscriptionName, credit: u32) {
+    pub(crate) fn attach(&mut self, queue: &QueueName, credit: u32) {
         self.consumers += 1;
         let consumer = ConsumerId { session: self.session, number: self.consumers };
         self.execute(ShardOp::Attach {
             consumer,
-            subscription: subscription.clone(),
+            queue: queue.clone(),
             credit,
             priority: 0,
             identity: None,

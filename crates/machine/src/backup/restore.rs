@@ -72,16 +72,16 @@ impl Machine {
         ctx: &mut Context,
     ) -> Result<(), OpError> {
         refuse_if!(header.producers > u64::from(ctx.limits.producers_max), RestoreError::TooManyProducers);
-        let numbers = [header.now.get(), header.last_topic, header.last_subscription, header.last_binding];
+        let numbers = [header.now.get(), header.last_topic, header.last_queue, header.last_binding];
         codec::check_counters(&numbers).map_err(|_| RestoreError::CounterTooLarge)?;
 
         let last_session_before = self.sessions.last_id;
         let shard = self.require_shard()?;
-        refuse_if!(!shard.topics.is_empty() || !shard.subscriptions.is_empty(), RestoreError::ShardNotEmpty);
+        refuse_if!(!shard.topics.is_empty() || !shard.queues.is_empty(), RestoreError::ShardNotEmpty);
         refuse_if!(shard.place != header.place, RestoreError::OtherShard);
 
         shard.last_topic_id = header.last_topic;
-        shard.last_subscription_id = header.last_subscription;
+        shard.last_queue_id = header.last_queue;
         shard.last_binding = header.last_binding;
 
         let producers = header.producers;
@@ -134,13 +134,13 @@ impl Machine {
             | RowKey::KeyIndex(..)
             | RowKey::Superseded(..)
             | RowKey::Cancelled(..)
-            | RowKey::Subscription(_)
+            | RowKey::Queue(_)
             | RowKey::ReadyPage(..)
             | RowKey::DelayedPage(..)
             | RowKey::DeadLetters(..)
             | RowKey::TopicAnnotations(_)
-            | RowKey::SubscriptionAnnotations(_)
-            | RowKey::SubscriptionMessageIds(..)
+            | RowKey::QueueAnnotations(_)
+            | RowKey::QueueMessageIds(..)
             | RowKey::NamespaceProperties
             | RowKey::Policy(_)
             | RowKey::Mark(..) => self.restore_row_verbatim(key, &row.value)?,

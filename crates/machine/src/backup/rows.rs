@@ -26,7 +26,7 @@ pub struct ShardBackup {
     pub log_id: LogId,
     /// The data for the first step of a restore.
     pub header: ShardHeader,
-    /// The rows of each producer, then the rows of topics and subscriptions and their dependent rows in key order.
+    /// The rows of each producer, then the rows of topics and queues and their dependent rows in key order.
     pub rows: Vec<EncodedRow>,
     /// Rows that describe blocks, and so must be restored after them: the key index, cancelled messages, and which blocks
     /// have superseded messages.
@@ -44,7 +44,7 @@ impl Machine {
     /// Converts this shard into a backup. Returns `None` for the system group, during a restore, and before the first
     /// log entry.
     ///
-    /// Leased messages are requeued and keep their attempt counts. Subscriptions that have an owner are left out.
+    /// Leased messages are requeued and keep their attempt counts. Queues that have an owner are left out.
     ///
     /// The backup shares the pages of the state. Its time grows with the number of rows, so call this on a state
     /// machine that was loaded from a copy of the rows, not on a live replica.
@@ -54,7 +54,7 @@ impl Machine {
         let now = self.now();
         let producers = self.numbered_producers();
 
-        // No tick follows, so the messages of deleted subscriptions must be removed at once.
+        // No tick follows, so the messages of deleted queues must be removed at once.
         let limits = Limits { transitions_max: u32::MAX, ..self.limits().clone() };
         let mut ctx = Context::new(log_id, now, limits, DirtyRows::default());
         let shard = self.shard_mut().filter(|shard| !shard.is_restoring())?;
@@ -65,7 +65,7 @@ impl Machine {
             place: shard.place,
             now,
             last_topic: shard.last_topic_id,
-            last_subscription: shard.last_subscription_id,
+            last_queue: shard.last_queue_id,
             last_binding: shard.last_binding,
             producers: producers.len() as u64,
         };

@@ -1,6 +1,6 @@
-//! Adds and removes the bindings from a topic to subscriptions and to other topics.
+//! Adds and removes the bindings from a topic to queues and to other topics.
 //!
-//! Each [`Selector`] (a subject filter with optional header conditions) becomes one binding of a subscription. If its
+//! Each [`Selector`] (a subject filter with optional header conditions) becomes one binding of a queue. If its
 //! start is in the past, a *backfill* routes the messages that the topic has already stored.
 
 use crate::config::TopicConfig;
@@ -10,22 +10,22 @@ use crate::op::Start;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Entity, Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
-use crate::shard::{Binding, RemovedBinding, STEPS_PER_BINDING, Shard, Subscription, Topic};
-use quorate_types::{Selector, SubscriptionId, SubscriptionName, TopicId, TopicName, simulation};
+use crate::shard::{Binding, Queue, RemovedBinding, STEPS_PER_BINDING, Shard, Topic};
+use quorate_types::{QueueId, QueueName, Selector, TopicId, TopicName, simulation};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Shard {
-    /// Binds a subscription to a topic, so that matching messages are routed to it, beginning at `start`. Skips
+    /// Binds a queue to a topic, so that matching messages are routed to it, beginning at `start`. Skips
     /// selectors that are already bound. With `create_topic`, a missing topic is created with default settings.
     pub(crate) fn bind(
         &mut self,
-        (topic, name): (&TopicName, &SubscriptionName),
+        (topic, name): (&TopicName, &QueueName),
         selectors: &[Selector],
         start: Start,
         create_topic: bool,
         ctx: &mut Context,
     ) -> Reply {
-        let id = self.subscription_id(name)?;
+        let id = self.queue_id(name)?;
         self.check_binding_cost(self.unbound_selectors(topic, name, selectors), ctx)?;
         if create_topic && self.find_topic(topic.as_str()).is_none() {
             self.check_binding_to_new_topic(topic, id, selectors, start, ctx)?;
@@ -34,7 +34,7 @@ impl Shard {
         let default = TopicConfig::default();
         let topic = self.get_or_create_topic(topic.as_str(), create_topic.then_some(&default), ctx)?;
         let (Some(topic), Some(state)) =
-            (self.topics.get_mut(&topic).expected(), self.subscriptions.get_mut(&id).expected())
+            (self.topics.get_mut(&topic).expected(), self.queues.get_mut(&id).expected())
         else {
             return Ok(Answer::Done);
         };
@@ -58,7 +58,7 @@ impl Shard {
 
         let count = check_binding_limit(state, new_selectors.len(), ctx)?;
         if start != Start::Latest && existing.is_some() {
-            return Err(OpError::AlreadyBound { subscription: name.clone(), topic: topic.name.clone() });
+            return Err(OpError::AlreadyBound { queue: name.clone(), topic: topic.name.clone() });
         }
         let from = start_offset(topic, start)?;
         for selector in new_selectors {
@@ -74,14 +74,14 @@ impl Shard {
         Ok(Answer::Done)
     }
 
-    /// The selectors that do not bind this topic to this subscription yet.
+    /// The selectors that do not bind this topic to this queue yet.
     pub(crate) fn unbound_selectors<'a>(
         &self,
         topic: &TopicName,
-        subscription: &SubscriptionName,
+        queue: &QueueName,
         selectors: &'a [Selector],
     ) -> impl Iterator<Item = &'a Selector> {
-        let ends = self.find_topic(topic.as_str()).zip(self.subscription_names.get(subscription));
+        let ends = self.find_topic(topic.as_str()).zip(self.queue_names.get(queue));
         let bound = ends.and_then(|(topic, id)| topic.bindings.get(id));
 
         selectors.iter().filter(move |selector| bound.is_none_or(|bound| !bound.contains_key(*selector)))
@@ -91,14 +91,14 @@ impl Shard {
     fn check_binding_to_new_topic(
         &self,
         topic: &TopicName,
-        id: SubscriptionId,
+        id: QueueId,
         selectors: &[Selector],
         start: Start,
         ctx: &Context,
     ) -> Result<(), OpError> {
-        let Some(subscription) = self.subscriptions.get(&id).expected() else { return Ok(()) };
+        let Some(queue) = self.queues.get(&id).expected() else { return Ok(()) };
 
-        check_binding_limit(subscription, selectors.iter().collect::<BTreeSet<_>>().len(), ctx)?;
+        check_binding_limit(queue, selectors.iter().collect::<BTreeSet<_>>().len(), ctx)?;
 
         match start {
             Start::Offset(offset @ 1..) => {
@@ -108,19 +108,19 @@ impl Shard {
         }
     }
 
-    /// Removes a binding. The subscription still receives all matching messages that were published before.
+    /// Removes a binding. The queue still receives all matching messages that were published before.
     pub(crate) fn unbind(
         &mut self,
         topic: &TopicName,
-        subscription: &SubscriptionName,
+        queue: &QueueName,
         selector: &Selector,
         ctx: &mut Context,
     ) -> Reply {
-        let id = self.subscription_id(subscription)?;
+        let id = self.queue_id(queue)?;
         let topic_id = self.topic_id(topic.as_str())?;
         let binding = self.topics.get_mut(&topic_id).and_then(|topic| topic.unbind(id, selector));
         let binding = binding.ok_or_else(|| OpError::BindingNotFound {
-            subscription: subscription.clone(),
+            queue: queue.clone(),
             topic: topic.clone(),
             selector: Box::new(selector.clone()),
         })?;
@@ -130,18 +130,13 @@ impl Shard {
         Ok(Answer::Done)
     }
 
-    /// Removes all bindings from a topic to a subscription. Returns whether there were any.
-    pub(crate) fn unbind_all(
-        &mut self,
-        topic: TopicId,
-        subscription: SubscriptionId,
-        ctx: &mut Context,
-    ) -> bool {
-        let removed = self.topics.get_mut(&topic).map(|state| state.unbind_all(subscription));
+    /// Removes all bindings from a topic to a queue. Returns whether there were any.
+    pub(crate) fn unbind_all(&mut self, topic: TopicId, queue: QueueId, ctx: &mut Context) -> bool {
+        let removed = self.topics.get_mut(&topic).map(|state| state.unbind_all(queue));
         let Some(removed) = removed.filter(|removed| !removed.is_empty()) else { return false };
 
         ctx.count_steps(removed.len() as u64 * STEPS_PER_BINDING);
-        self.end_bindings(topic, subscription, removed, ctx);
+        self.end_bindings(topic, queue, removed, ctx);
         true
     }
 
@@ -149,18 +144,18 @@ impl Shard {
     fn end_bindings(
         &mut self,
         topic_id: TopicId,
-        id: SubscriptionId,
+        id: QueueId,
         bindings: impl IntoIterator<Item = (Selector, Binding)>,
         ctx: &mut Context,
     ) {
         let Some(topic) = self.topics.get_mut(&topic_id).expected() else { return };
-        let Some(subscription) = self.subscriptions.get_mut(&id).expected() else { return };
+        let Some(queue) = self.queues.get_mut(&id).expected() else { return };
         let cursor = topic.backfills.get(&id).map_or(topic.next_offset, |backfill| backfill.cursor);
 
         for (selector, Binding { number, from }) in bindings {
             let offsets = from.max(cursor)..topic.next_offset;
             if offsets.is_empty() || simulation::bug_enabled("a removed binding ends at once") {
-                subscription.forget_binding(ctx);
+                queue.forget_binding(ctx);
             } else {
                 topic.removed_bindings.insert((id, number), RemovedBinding { selector, offsets });
             }
@@ -273,14 +268,14 @@ fn compares_headers(selectors: &[Selector]) -> bool {
     selectors.iter().any(|selector| selector.headers.is_some())
 }
 
-/// Checks that a subscription has room for `count` more bindings, and returns that number.
-fn check_binding_limit(subscription: &Subscription, count: usize, ctx: &Context) -> Result<u32, OpError> {
+/// Checks that a queue has room for `count` more bindings, and returns that number.
+fn check_binding_limit(queue: &Queue, count: usize, ctx: &Context) -> Result<u32, OpError> {
     let count = u32::try_from(count).unwrap_or(u32::MAX);
     let max = ctx.limits.bindings_max;
 
     refuse_if!(
-        count > max.saturating_sub(subscription.binding_count),
-        Limit::Bindings { subscription: subscription.name.clone(), max }
+        count > max.saturating_sub(queue.binding_count),
+        Limit::Bindings { queue: queue.name.clone(), max }
     );
     Ok(count)
 }

@@ -18,14 +18,14 @@ use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::shard::NewIds;
 use crate::shard::{ClaimedKeys, Projection, RoutingPlan, Shard};
 use quorate_types::Millis;
-use quorate_types::{ConsumerId, SubscriptionId, SubscriptionName, TopicId, TopicName, simulation};
+use quorate_types::{ConsumerId, QueueId, QueueName, TopicId, TopicName, simulation};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One settlement of a commit, with its consumer and subscription resolved.
+/// One settlement of a commit, with its consumer and queue resolved.
 struct PendingSettlement<'a> {
     consumer: ConsumerId,
-    subscription: SubscriptionId,
-    name: &'a SubscriptionName,
+    queue: QueueId,
+    name: &'a QueueName,
     settlement: &'a Settlement,
 }
 
@@ -51,7 +51,7 @@ impl Shard {
     pub(crate) fn commit(&mut self, commit: &Commit, mut fragment: u32, ctx: &mut Context) -> Reply {
         refuse_if!(commit.settles.is_empty() && commit.publishes.count() == 0, Invalid::EmptyCommit);
         for settle in &commit.settles {
-            if let Ok(id) = self.subscription_id(&settle.subscription) {
+            if let Ok(id) = self.queue_id(&settle.queue) {
                 self.revoke_out_of_order_leases(id, ctx);
             }
         }
@@ -93,16 +93,16 @@ impl Shard {
     /// and that of an AMQP queue evicts no leased message.
     fn settles_last(&self, pending: &PendingSettlement<'_>) -> bool {
         pending.settlement.verdict != Verdict::Ack
-            && self.subscription_config(pending.subscription).is_some_and(|config| {
+            && self.queue_config(pending.queue).is_some_and(|config| {
                 config.queue_type != QueueType::Native && config.backlog.excludes_leased
             })
     }
 
     fn apply_settlements(&mut self, pending: &[PendingSettlement<'_>], ctx: &mut Context) {
-        for &PendingSettlement { consumer, subscription, settlement, .. } in pending {
-            let result = self.settle_range(consumer, subscription, settlement, ctx);
+        for &PendingSettlement { consumer, queue, settlement, .. } in pending {
+            let result = self.settle_range(consumer, queue, settlement, ctx);
             debug_assert_eq!(result.stale, 0, "all leases of the commit were checked beforehand");
-            ctx.touch_subscription(subscription);
+            ctx.touch_queue(queue);
         }
     }
 
@@ -122,32 +122,31 @@ impl Shard {
         ctx: &mut Context,
     ) -> Result<Vec<PendingSettlement<'a>>, OpError> {
         let mut pending = Vec::new();
-        for CommitSettle { subscription: name, token, epoch, settlements } in settles {
-            let subscription = self.subscription_id(name)?;
+        for CommitSettle { queue: name, token, epoch, settlements } in settles {
+            let queue = self.queue_id(name)?;
             let consumer = self
-                .consumer_by_token(subscription, token)
+                .consumer_by_token(queue, token)
                 .ok_or_else(|| OpError::CommitConsumerDetached(name.clone()))?;
             let identity = self.consumers.get(&consumer).and_then(|consumer| consumer.identity);
             if *epoch != 0 && identity.is_some_and(|identity| identity.epoch != *epoch) {
                 return Err(OpError::CommitConsumerReattached(name.clone()));
             }
             for settlement in settlements {
-                pending.push(PendingSettlement { consumer, subscription, name, settlement });
+                pending.push(PendingSettlement { consumer, queue, name, settlement });
             }
         }
         let lease_count = |id: ConsumerId| self.consumers.get(&id).map_or(0, |c| c.lease_starts.len() as u64);
         ctx.count_steps(settle::validate(pending.iter().map(|e| (e.settlement, lease_count(e.consumer))))?);
         for one in &pending {
-            let lease_check = self.check_leased(one.consumer, one.subscription, one.settlement);
+            let lease_check = self.check_leased(one.consumer, one.queue, one.settlement);
             lease_check.map_err(|position| stale_lease(one, position))?;
         }
         // Each range is leased now, but a message that is settled twice would be stale the second time.
         let mut ranges: Vec<&PendingSettlement<'_>> = pending.iter().collect();
-        ranges.sort_unstable_by_key(|e| (e.subscription, e.settlement.first));
+        ranges.sort_unstable_by_key(|e| (e.queue, e.settlement.first));
         for pair in ranges.windows(2) {
             let [previous, next] = pair else { continue };
-            if previous.subscription == next.subscription && next.settlement.first <= previous.settlement.last
-            {
+            if previous.queue == next.queue && next.settlement.first <= previous.settlement.last {
                 return Err(stale_lease(next, next.settlement.first));
             }
         }
@@ -157,25 +156,25 @@ impl Shard {
 
     /// Refuses a commit that requeues a message and then finishes a later message with the same key.
     fn check_key_order(&self, settlements: &[PendingSettlement<'_>]) -> Result<(), OpError> {
-        let mut first_requeued: BTreeMap<(SubscriptionId, ShortKey), u64> = BTreeMap::new();
+        let mut first_requeued: BTreeMap<(QueueId, ShortKey), u64> = BTreeMap::new();
         for pending in settlements {
-            let subscription = self.subscriptions.get(&pending.subscription);
-            let Some(subscription) = subscription.filter(|s| s.config.kind.has_sticky_keys()) else {
+            let queue = self.queues.get(&pending.queue);
+            let Some(queue) = queue.filter(|s| s.config.kind.has_sticky_keys()) else {
                 continue;
             };
             let Settlement { first, last, attempt, verdict, .. } = *pending.settlement;
             for begin in self.candidate_leases(pending.consumer, first, last) {
-                let lease = subscription.leases.get(&begin).filter(|lease| begin + lease.count > first);
+                let lease = queue.leases.get(&begin).filter(|lease| begin + lease.count > first);
                 let Some(lease) = lease.filter(|lease| lease.label.key.is_some()) else { continue };
-                let (key, position) = ((subscription.id, lease.label.key), begin.max(first));
+                let (key, position) = ((queue.id, lease.label.key), begin.max(first));
                 if first_requeued.get(&key).is_some_and(|requeued| *requeued < position) {
                     if !verdict.requeues_message() {
-                        let subscription = pending.name.clone();
-                        return Err(OpError::CommitOutOfKeyOrder { subscription, position });
+                        let queue = pending.name.clone();
+                        return Err(OpError::CommitOutOfKeyOrder { queue, position });
                     }
                 } else if verdict == Verdict::Release
                     || (verdict.requeues_message()
-                        && !subscription.config.is_last_attempt(lease.label.attempts_used(attempt)))
+                        && !queue.config.is_last_attempt(lease.label.attempts_used(attempt)))
                 {
                     first_requeued.insert(key, position);
                 }
@@ -184,7 +183,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Checks that no subscription that rejects publishes when it is full would exceed its backlog limit. Messages that
+    /// Checks that no queue that rejects publishes when it is full would exceed its backlog limit. Messages that
     /// the commit settles are subtracted first.
     fn check_commit_backlogs(
         &self,
@@ -194,6 +193,7 @@ impl Shard {
         now: Millis,
     ) -> Result<(), OpError> {
         let mut projection = Projection::default();
+        projection.forbids_eviction = pending.iter().any(|one| self.is_mover(one.consumer));
 
         if self.config_counts.limited > 0 {
             for &PendingSettlement { consumer, settlement, .. } in pending {
@@ -211,12 +211,8 @@ impl Shard {
 
     /// The attached consumer with this identity token. A consumer that is being detached is ignored, because it has
     /// lost its leases.
-    pub(crate) fn consumer_by_token(
-        &self,
-        subscription: SubscriptionId,
-        token: &ConsumerToken,
-    ) -> Option<ConsumerId> {
-        let state = self.subscriptions.get(&subscription)?;
+    pub(crate) fn consumer_by_token(&self, queue: QueueId, token: &ConsumerToken) -> Option<ConsumerId> {
+        let state = self.queues.get(&queue)?;
         state.identities.get(token).copied().filter(|id| state.is_attached(*id))
     }
 
@@ -283,5 +279,5 @@ impl Shard {
 
 fn stale_lease(pending: &PendingSettlement<'_>, position: u64) -> OpError {
     simulation::reached("commit refused for a stale lease");
-    OpError::StaleLease { subscription: pending.name.clone(), position, attempt: pending.settlement.attempt }
+    OpError::StaleLease { queue: pending.name.clone(), position, attempt: pending.settlement.attempt }
 }

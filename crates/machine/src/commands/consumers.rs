@@ -6,15 +6,15 @@
 
 use super::kept_leases::KeptLeases;
 use crate::QueueType;
-use crate::config::SubscriptionKind;
+use crate::config::QueueKind;
 use crate::context::{Context, STEPS_PER_LEASE};
 use crate::expected::Expected;
 use crate::op::applied::{Answer, Effect, Reply};
 use crate::op::settlement::LeaseRange;
 use crate::op::{ConsumerIdentity, ConsumerMode};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
-use crate::shard::{Consumer, Shard, Subscription};
-use quorate_types::{ConsumerId, NodeId, SubscriptionId, SubscriptionName, simulation};
+use crate::shard::{Consumer, Queue, Shard};
+use quorate_types::{ConsumerId, NodeId, QueueId, QueueName, simulation};
 
 /// A consumer that asks to be attached. [`crate::ShardOp::Attach`] describes the fields.
 #[derive(Clone, Copy)]
@@ -32,41 +32,36 @@ pub(crate) struct NewConsumer<'a> {
 }
 
 impl Shard {
-    /// Attaches a consumer to a subscription. A refused attach changes nothing; in particular, it takes over no
+    /// Attaches a consumer to a queue. A refused attach changes nothing; in particular, it takes over no
     /// consumer.
-    pub(crate) fn attach(
-        &mut self,
-        new: NewConsumer<'_>,
-        name: &SubscriptionName,
-        ctx: &mut Context,
-    ) -> Reply {
+    pub(crate) fn attach(&mut self, new: NewConsumer<'_>, name: &QueueName, ctx: &mut Context) -> Reply {
         let NewConsumer { id, node, credit, priority, identity, mode, held, suspended_after } = new;
         let max = ctx.limits.credit_max;
         let has_valid_credit = mode == ConsumerMode::Passive || (1..=max).contains(&credit);
         refuse_if!(!has_valid_credit, Invalid::Credit { credit, max });
 
-        let subscription = self.subscription_id(name)?;
+        let queue = self.queue_id(name)?;
         refuse_if!(self.consumers.contains_key(&id), Invalid::ConsumerAttached(id));
         let identity =
             identity.filter(|_| !simulation::bug_enabled("ignore the identity of a reattaching consumer"));
-        let former = self.consumer_with_identity(subscription, identity)?;
+        let former = self.consumer_with_identity(queue, identity)?;
 
-        let state = self.named_subscription(name)?;
+        let state = self.named_queue(name)?;
         self.check_exclusivity(state, mode, former)?;
         let replaced = usize::from(former.is_some_and(|former| state.is_attached(former)));
         let others = state.attached_count() - replaced;
         let max = ctx.limits.consumers_max;
-        refuse_if!(others >= max as usize, Limit::Consumers { subscription: name.clone(), max });
+        refuse_if!(others >= max as usize, Limit::Consumers { queue: name.clone(), max });
 
         self.check_held_ranges(former, held, ctx)?;
 
         let former_order = former.and_then(|former| Some(self.consumers.get(&former)?.attach_order));
         let kept = former.map(|former| self.take_over(former, id, held, ctx)).unwrap_or_default();
 
-        let Some(state) = self.subscriptions.get_mut(&subscription).expected() else {
+        let Some(state) = self.queues.get_mut(&queue).expected() else {
             return Ok(Answer::Done);
         };
-        state.attach_count += 1;
+        state.attach_count += u64::from(matches!(mode, ConsumerMode::Normal | ConsumerMode::Exclusive));
         let attach_order = former_order.unwrap_or(state.attach_count);
         let ignores_priority =
             state.config.queue_type == QueueType::Classic && state.config.kind.has_single_active_consumer();
@@ -74,7 +69,7 @@ impl Shard {
         let mut consumer = Consumer {
             id,
             node,
-            subscription,
+            queue,
             credit,
             priority,
             attach_order,
@@ -93,16 +88,16 @@ impl Shard {
         }
         self.lifetimes.update(state);
         ctx.touch(consumer.row_key());
-        ctx.touch_subscription(subscription);
+        ctx.touch_queue(queue);
         self.consumers.insert(id, consumer);
         Ok(if kept == 0 { Answer::Done } else { Answer::Resumed { kept } })
     }
 
-    /// Refuses a second consumer if the subscription, the new consumer or the attached one is exclusive. `former` is
+    /// Refuses a second consumer if the queue, the new consumer or the attached one is exclusive. `former` is
     /// the consumer that the new one replaces.
     fn check_exclusivity(
         &self,
-        subscription: &Subscription,
+        queue: &Queue,
         mode: ConsumerMode,
         former: Option<ConsumerId>,
     ) -> Result<(), OpError> {
@@ -111,27 +106,27 @@ impl Shard {
         }
 
         // An exclusive consumer is alone, so it is enough to look at one other consumer.
-        let other = subscription.consumers.iter().find(|id| Some(**id) != former);
+        let other = queue.consumers.iter().find(|id| Some(**id) != former);
         let Some(other) = other.and_then(|id| self.consumers.get(id)) else { return Ok(()) };
-        let name = &subscription.name;
+        let name = &queue.name;
 
-        if subscription.config.kind == SubscriptionKind::Exclusive {
-            return Err(OpError::SubscriptionExclusive { subscription: name.clone(), consumer: other.id });
+        if queue.config.kind == QueueKind::Exclusive {
+            return Err(OpError::QueueExclusive { queue: name.clone(), consumer: other.id });
         }
         if mode == ConsumerMode::Exclusive || other.mode == ConsumerMode::Exclusive {
-            return Err(OpError::ConsumerExclusive { subscription: name.clone(), consumer: other.id });
+            return Err(OpError::ConsumerExclusive { queue: name.clone(), consumer: other.id });
         }
         Ok(())
     }
 
-    /// The consumer of the subscription that has the same identity, if any. Refuses an identity with an outdated epoch.
+    /// The consumer of the queue that has the same identity, if any. Refuses an identity with an outdated epoch.
     fn consumer_with_identity(
         &self,
-        subscription: SubscriptionId,
+        queue: QueueId,
         identity: Option<ConsumerIdentity>,
     ) -> Result<Option<ConsumerId>, OpError> {
         let Some(ConsumerIdentity { token, epoch }) = identity else { return Ok(None) };
-        let former = self.subscriptions.get(&subscription).and_then(|s| s.identities.get(&token)).copied();
+        let former = self.queues.get(&queue).and_then(|s| s.identities.get(&token)).copied();
         let current = former.and_then(|id| self.consumers.get(&id)?.identity).map_or(0, |known| known.epoch);
         refuse_if!(epoch < current, Invalid::StaleEpoch { epoch, current });
         Ok(former)
@@ -150,8 +145,8 @@ impl Shard {
         ctx: &mut Context,
     ) -> KeptLeases {
         let Some(consumer) = self.consumers.get(&former).expected() else { return KeptLeases::default() };
-        let subscription = self.subscriptions.get(&consumer.subscription);
-        if subscription.is_some_and(|s| s.is_attached(former)) {
+        let queue = self.queues.get(&consumer.queue);
+        if queue.is_some_and(|s| s.is_attached(former)) {
             simulation::reached("attached consumer taken over");
             let refusal = OpError::ConsumerReplaced(id);
             ctx.effects.push(Effect::CloseConsumer { node: consumer.node, consumer: former, refusal });
@@ -184,20 +179,20 @@ impl Shard {
         Ok(Answer::Done)
     }
 
-    /// Makes a consumer passive. It keeps its leases, and leaves the subscription in all other respects.
+    /// Makes a consumer passive. It keeps its leases, and leaves the queue in all other respects.
     pub(crate) fn make_passive(&mut self, id: ConsumerId, ctx: &mut Context) -> Reply {
         let consumer = self.consumers.get_mut(&id).ok_or(OpError::ConsumerNotFound(id))?;
-        let Some(subscription) = self.subscriptions.get_mut(&consumer.subscription).expected() else {
+        let Some(queue) = self.queues.get_mut(&consumer.queue).expected() else {
             return Err(OpError::ConsumerNotFound(id));
         };
 
-        subscription.remove_consumer(consumer, ctx.now);
+        queue.remove_consumer(consumer, ctx.now);
         consumer.mode = ConsumerMode::Passive;
-        subscription.add_consumer(consumer);
+        queue.add_consumer(consumer);
 
-        self.lifetimes.update(subscription);
+        self.lifetimes.update(queue);
         ctx.touch(consumer.row_key());
-        ctx.touch_subscription(subscription.id);
+        ctx.touch_queue(queue.id);
         Ok(Answer::Done)
     }
 
@@ -210,9 +205,9 @@ impl Shard {
         let consumer = self.consumers.get_mut(&id).ok_or(OpError::ConsumerNotFound(id))?;
         consumer.credit = credit;
         ctx.touch(consumer.row_key());
-        if let Some(subscription) = self.subscriptions.get_mut(&consumer.subscription) {
-            subscription.update_credit_of(consumer);
-            ctx.touch_subscription(subscription.id);
+        if let Some(queue) = self.queues.get_mut(&consumer.queue) {
+            queue.update_credit_of(consumer);
+            ctx.touch_queue(queue.id);
         }
         Ok(Answer::Done)
     }

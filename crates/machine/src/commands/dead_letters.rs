@@ -1,9 +1,8 @@
 //! Redrives and discards dead letters.
 //!
-//! A dead letter is a message that a subscription has given up on; that subscription is its *origin*. The
+//! A dead letter is a message that a queue has given up on; that queue is its *origin*. The
 //! origin either keeps the dead letter, numbered and in runs of consecutive numbers, or sends it to a
-//! dead-letter topic. There it waits in the queue of another subscription. To *redrive* a dead letter is to
-//! queue it in its origin again.
+//! dead-letter topic. It then waits in another queue. To *redrive* a dead letter is to return it to its origin.
 
 use crate::context::Context;
 use crate::expected::Expected;
@@ -15,19 +14,19 @@ use crate::op::{DeadLetterAction, DeadLetterRange, DeadLetterSource};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::shard::{DeadRun, ReadyRun, Shard};
 use crate::shard::{MoveState, Room};
-use quorate_types::{SubscriptionId, SubscriptionName, simulation};
+use quorate_types::{QueueId, QueueName, simulation};
 
 impl Shard {
     /// Redrives or discards dead letters. If the operation stops early, the reply says which remain.
     pub(crate) fn resolve_dead_letters(
         &mut self,
-        name: &SubscriptionName,
+        name: &QueueName,
         source: DeadLetterSource,
         action: DeadLetterAction,
         ranges: &[DeadLetterRange],
         ctx: &mut Context,
     ) -> Reply {
-        let id = self.subscription_id(name)?;
+        let id = self.queue_id(name)?;
         validate_ranges(ranges)?;
 
         match (source, action) {
@@ -41,7 +40,7 @@ impl Shard {
         }
     }
 
-    /// Redrives dead letters that the subscription itself retains. `ranges` are dead-letter numbers.
+    /// Redrives dead letters that the queue itself retains. `ranges` are dead-letter numbers.
     ///
     /// Appends them to the end of the queue, with an attempt count of 0 and no time to live. They get new positions,
     /// because a running purge or a late ack could remove them at their old positions.
@@ -49,8 +48,8 @@ impl Shard {
     /// A dead letter is skipped if a backfill is about to route the same message again.
     fn redrive_retained(
         &mut self,
-        id: SubscriptionId,
-        name: &SubscriptionName,
+        id: QueueId,
+        name: &QueueName,
         ranges: &[DeadLetterRange],
         ctx: &mut Context,
     ) -> Reply {
@@ -89,28 +88,26 @@ impl Shard {
     }
 
     /// The unprocessed range `first..=last`, shortened to exclude messages that are dead-lettered after this request.
-    fn remaining_dead_letters(&self, id: SubscriptionId, first: u64, last: u64) -> Option<DeadLetterRange> {
-        let newest = self.subscriptions.get(&id)?.dead_letters.next_number.saturating_sub(1);
+    fn remaining_dead_letters(&self, id: QueueId, first: u64, last: u64) -> Option<DeadLetterRange> {
+        let newest = self.queues.get(&id)?.dead_letters.next_number.saturating_sub(1);
         Some(DeadLetterRange { first, last: last.min(newest) })
     }
 
     /// The first run of dead letters in an inclusive range of numbers, with the number of its first message.
-    fn dead_letters_in(&self, id: SubscriptionId, (first, last): (u64, u64)) -> Option<(u64, DeadRun)> {
-        self.subscriptions.get(&id)?.dead_letters.next_in(first, last)
+    fn dead_letters_in(&self, id: QueueId, (first, last): (u64, u64)) -> Option<(u64, DeadRun)> {
+        self.queues.get(&id)?.dead_letters.next_in(first, last)
     }
 
     /// How many of the leading messages of the run can be redriven. Excludes messages that a backfill will route again.
-    fn redrivable_count(&self, id: SubscriptionId, dead_run: &DeadRun) -> u64 {
+    fn redrivable_count(&self, id: QueueId, dead_run: &DeadRun) -> u64 {
         let Some(topic) = self.topics.get(&dead_run.run.topic).expected() else { return 0 };
         let cursor = topic.backfills.get(&id).map_or(u64::MAX, |backfill| backfill.cursor);
         cursor.saturating_sub(dead_run.run.offset).min(dead_run.run.count)
     }
 
-    /// Sends the dead letters of a delay queue to its dead-letter topic again. Returns `false` for any other subscription.
-    fn move_again(&mut self, id: SubscriptionId, number: u64, dead_run: &DeadRun, ctx: &mut Context) -> bool {
-        let Some(queue) =
-            self.subscriptions.get_mut(&id).filter(|queue| queue.is_delay_queue(dead_run.reason))
-        else {
+    /// Sends the dead letters of a delay queue to its dead-letter topic again. Returns `false` for any other queue.
+    fn move_again(&mut self, id: QueueId, number: u64, dead_run: &DeadRun, ctx: &mut Context) -> bool {
+        let Some(queue) = self.queues.get_mut(&id).filter(|queue| queue.would_strand(dead_run.reason)) else {
             return false;
         };
 
@@ -118,40 +115,34 @@ impl Shard {
             queue.set_move_state(number, dead_run.run.count, MoveState::Pending, ctx);
         }
         queue.dead_letters.start_retry();
-        ctx.touch_subscription(id);
+        ctx.touch_queue(id);
         true
     }
 
-    /// The first messages of a run that fit into a subscription, as they are after a redrive. A redrive never evicts a message.
-    fn fitting_part(
-        &self,
-        id: SubscriptionId,
-        run: ReadyRun,
-        reason: DeathReason,
-        ctx: &Context,
-    ) -> ReadyRun {
-        let Some(subscription) = self.subscriptions.get(&id).expected() else { return run.part(0, 0) };
+    /// The first messages of a run that fit into a queue, as they are after a redrive. A redrive never evicts a message.
+    fn fitting_part(&self, id: QueueId, run: ReadyRun, reason: DeathReason, ctx: &Context) -> ReadyRun {
+        let Some(queue) = self.queues.get(&id).expected() else { return run.part(0, 0) };
         let topic = self.topics.get(&run.topic);
         let run = run.redriven(reason, topic, ctx.now);
 
         let payload_bytes =
             run.label.payload_bytes.or_else(|| Some(topic?.block_at(run.offset)?.1.average_bytes()));
-        let label = subscription.relevant_label(Label { payload_bytes, ..run.label });
-        ReadyRun { count: Room::of(subscription).take(run.count, payload_bytes), label, ..run }
+        let label = queue.relevant_label(Label { payload_bytes, ..run.label });
+        ReadyRun { count: Room::of(queue).take(run.count, payload_bytes), label, ..run }
     }
 
-    /// Redrives or discards dead letters that wait in a subscription of a dead-letter topic. `ranges` are positions in
-    /// that subscription. Messages that are leased or are not dead letters are skipped.
+    /// Redrives or discards dead letters that wait in a queue of a dead-letter topic. `ranges` are positions in
+    /// that queue. Messages that are leased or are not dead letters are skipped.
     fn resolve_queued(
         &mut self,
-        id: SubscriptionId,
-        name: &SubscriptionName,
+        id: QueueId,
+        name: &QueueName,
         ranges: &[DeadLetterRange],
         action: DeadLetterAction,
         ctx: &mut Context,
     ) -> Reply {
         // Exclude messages that are added to the queue after this point.
-        let newest = self.subscriptions.get(&id).map_or(0, |s| s.next_position.saturating_sub(1));
+        let newest = self.queues.get(&id).map_or(0, |s| s.next_position.saturating_sub(1));
         let mut messages = 0;
         for DeadLetterRange { first, last } in ranges {
             let (mut from, last) = (*first, newest.min(*last));
@@ -162,17 +153,19 @@ impl Shard {
                 }
                 from = position + run.count;
                 // A message that has returned to its origin is no longer a dead letter.
-                let Some(death) = death.filter(|death| death.subscription != *name) else { continue };
+                let Some(death) = death.filter(|death| death.queue != *name) else { continue };
                 if action == DeadLetterAction::Discard {
+                    if !self.is_failure(&death) {
+                        continue;
+                    }
                     self.purge_unleased(id, position, run, ctx);
                     messages += run.count;
                     continue;
                 }
-                let origin_name = death.subscription.clone();
+                let origin_name = death.queue.clone();
                 let reason = death.reason;
-                let origin = self
-                    .find_subscription(origin_name.as_str())
-                    .filter(|origin| !origin.is_delay_queue(reason));
+                let origin =
+                    self.find_queue(origin_name.as_str()).filter(|origin| !origin.would_strand(reason));
                 let Some(origin) = origin.map(|origin| origin.id) else { continue };
 
                 let block = self.topics.get(&run.topic).and_then(|topic| topic.block_at(run.offset));
@@ -180,7 +173,7 @@ impl Shard {
                 let redriven = self.fitting_part(origin, ReadyRun { label, ..run }, reason, ctx);
                 let count = redriven.count;
                 if count > 0 {
-                    simulation::reached("dead letter returned to the subscription that gave it up");
+                    simulation::reached("dead letter returned to the queue that gave it up");
                     self.enqueue_in_origin(origin, redriven, ctx);
                     self.purge_unleased(id, position, ReadyRun { count, ..run }, ctx);
                     messages += count;
@@ -198,22 +191,22 @@ impl Shard {
     /// position, and the record of their last dead-lettering.
     fn next_unleased_run(
         &self,
-        id: SubscriptionId,
+        id: QueueId,
         (first, last): (u64, u64),
     ) -> Option<(u64, ReadyRun, Option<Death>)> {
-        let subscription = self.subscriptions.get(&id)?;
+        let queue = self.queues.get(&id)?;
         // Skip messages that a running purge will remove.
-        let first = first.max(subscription.purge_below);
-        let (position, run) = subscription.next_unleased(first).filter(|(position, _)| *position <= last)?;
+        let first = first.max(queue.purge_below);
+        let (position, run) = queue.next_unleased(first).filter(|(position, _)| *position <= last)?;
         let count = run.count.min(last - position + 1);
         let part = self.topics.get(&run.topic)?.split_by_block(run.offset, count).next()?;
         Some((position, ReadyRun { count: part.count, ..run }, part.block.death().cloned()))
     }
 
-    /// Appends messages of one block to the queue of their origin. Call this before the other subscription releases
+    /// Appends messages of one block to their origin. Call this before the other queue releases
     /// them, so that their block is not dropped.
-    fn enqueue_in_origin(&mut self, origin: SubscriptionId, run: ReadyRun, ctx: &mut Context) {
-        let Some(target) = self.subscriptions.get_mut(&origin).expected() else { return };
+    fn enqueue_in_origin(&mut self, origin: QueueId, run: ReadyRun, ctx: &mut Context) {
+        let Some(target) = self.queues.get_mut(&origin).expected() else { return };
         if let Some(topic) = self.topics.get_mut(&run.topic) {
             topic.add_unsettled(topic.block_start(run.offset), run.count, ctx);
         }
@@ -224,21 +217,16 @@ impl Shard {
     }
 
     /// Removes messages that [`Self::next_unleased_run`] returned, and counts them as purged.
-    fn purge_unleased(&mut self, id: SubscriptionId, position: u64, run: ReadyRun, ctx: &mut Context) {
-        if let Some(subscription) = self.subscriptions.get_mut(&id) {
-            subscription.take_unleased((position, run.count), ctx);
-            ctx.touch_subscription(id);
+    fn purge_unleased(&mut self, id: QueueId, position: u64, run: ReadyRun, ctx: &mut Context) {
+        if let Some(queue) = self.queues.get_mut(&id) {
+            queue.take_unleased((position, run.count), ctx);
+            ctx.touch_queue(id);
         }
         self.finish_messages(id, &run, Outcome::Purged, ctx);
     }
 
-    /// Deletes dead letters of a subscription. If the log entry's work budget runs out, the reply says which remain.
-    fn discard_retained(
-        &mut self,
-        id: SubscriptionId,
-        ranges: &[DeadLetterRange],
-        ctx: &mut Context,
-    ) -> Answer {
+    /// Deletes dead letters of a queue. If the log entry's work budget runs out, the reply says which remain.
+    fn discard_retained(&mut self, id: QueueId, ranges: &[DeadLetterRange], ctx: &mut Context) -> Answer {
         let mut messages = 0;
         for DeadLetterRange { first, last } in ranges {
             while let Some((number, dead_run)) = self.dead_letters_in(id, (*first, *last)) {

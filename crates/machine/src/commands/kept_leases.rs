@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::expected::Expected;
 use crate::op::settlement::{LeaseRange, Settlement, Verdict};
 use crate::op_error::OpError;
-use crate::shard::{Consumer, Holding, Lease, LeasePart, QueuedRun, Shard, Subscription};
+use crate::shard::{Consumer, Holding, Lease, LeasePart, Queue, QueuedRun, Shard};
 use quorate_types::ConsumerId;
 
 /// Leases that were taken from a consumer, and belong to nobody until [`KeptLeases::give_to`] is called.
@@ -46,14 +46,13 @@ impl Shard {
         ctx: &mut Context,
     ) -> KeptLeases {
         let Some(consumer) = self.consumers.get(&former).expected() else { return KeptLeases::default() };
-        let id = consumer.subscription;
+        let id = consumer.queue;
         let mut kept = KeptLeases { parts: Vec::new(), holding: consumer.holding };
 
         for range in held {
             for position in self.candidate_leases(former, range.first, range.last) {
-                let subscription = self.subscriptions.get_mut(&id);
-                let Some(part) = subscription.and_then(|state| take_if_held(state, position, range, ctx))
-                else {
+                let queue = self.queues.get_mut(&id);
+                let Some(part) = queue.and_then(|state| take_if_held(state, position, range, ctx)) else {
                     continue;
                 };
                 self.restore_credit(id, &part);
@@ -65,23 +64,23 @@ impl Shard {
 }
 
 fn take_if_held(
-    subscription: &mut Subscription,
+    queue: &mut Queue,
     position: u64,
     range: &LeaseRange,
     ctx: &mut Context,
 ) -> Option<LeasePart> {
-    if subscription.leases_revoked || subscription.leases.get(&position)?.attempt != range.attempt {
+    if queue.leases_revoked || queue.leases.get(&position)?.attempt != range.attempt {
         return None;
     }
-    subscription.take_lease_part(position, (range.first, range.last), ctx)
+    queue.take_lease_part(position, (range.first, range.last), ctx)
 }
 
 impl KeptLeases {
     /// Makes these the first leases of a new consumer. They keep their attempts and their deadlines.
-    pub(super) fn give_to(self, consumer: &mut Consumer, subscription: &mut Subscription, ctx: &mut Context) {
+    pub(super) fn give_to(self, consumer: &mut Consumer, queue: &mut Queue, ctx: &mut Context) {
         for LeasePart { position, lease, .. } in self.parts {
             let lease = Lease { consumer: consumer.id, granted_before: consumer.granted, ..lease };
-            subscription.put(position, QueuedRun::Leased(lease), ctx);
+            queue.put(position, QueuedRun::Leased(lease), ctx);
 
             consumer.granted += lease.count;
             consumer.outstanding += lease.count;

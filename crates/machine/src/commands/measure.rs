@@ -1,25 +1,25 @@
-//! Measures the messages that a subscription with a limit in bytes has received without their sizes: the messages that are older
+//! Measures the messages that a queue with a limit in bytes has received without their sizes: the messages that are older
 //! than the limit, and replayed ones.
 //!
 //! An unmeasured message counts as empty. So a message is evicted only if the newer ones are known to exceed the limit.
 
-use quorate_types::SubscriptionId;
+use quorate_types::QueueId;
 
 use crate::context::Context;
-use crate::shard::{DelayedRun, QueuedRun, ReadyRun, Subscription};
+use crate::shard::{DelayedRun, Queue, QueuedRun, ReadyRun};
 use crate::{Answer, MeasuredRun, Reply, Shard};
 
 impl Shard {
     /// Records sizes from the first unmeasured message on, within the entry's budget. The leader proposes the rest again.
-    pub(crate) fn measure(&mut self, id: SubscriptionId, sizes: &[MeasuredRun], ctx: &mut Context) -> Reply {
-        let Some(subscription) = self.subscriptions.get_mut(&id) else { return Ok(Answer::Done) };
-        ctx.touch_subscription(id);
+    pub(crate) fn measure(&mut self, id: QueueId, sizes: &[MeasuredRun], ctx: &mut Context) -> Reply {
+        let Some(queue) = self.queues.get_mut(&id) else { return Ok(Answer::Done) };
+        ctx.touch_queue(id);
 
-        while let Some(from) = subscription.unmeasured_from
+        while let Some(from) = queue.unmeasured_from
             && ctx.spend()
         {
-            let Some((position, mut run)) = subscription.next_unleased(from) else {
-                subscription.unmeasured_from = None;
+            let Some((position, mut run)) = queue.next_unleased(from) else {
+                queue.unmeasured_from = None;
                 break;
             };
 
@@ -27,9 +27,9 @@ impl Shard {
                 let Some(size) = size_at(sizes, position) else { break };
                 run.count = run.count.min(size.count);
                 run.label.payload_bytes = Some(size.payload_bytes);
-                subscription.replace_unleased(position, run, ctx);
+                queue.replace_unleased(position, run, ctx);
             }
-            subscription.unmeasured_from = Some(position + run.count);
+            queue.unmeasured_from = Some(position + run.count);
         }
         Ok(Answer::Done)
     }
@@ -43,7 +43,7 @@ fn size_at(sizes: &[MeasuredRun], position: u64) -> Option<MeasuredRun> {
     (count > 0).then_some(MeasuredRun { position, count, ..*run })
 }
 
-impl Subscription {
+impl Queue {
     fn replace_unleased(&mut self, position: u64, run: ReadyRun, ctx: &mut Context) {
         let due = self.delayed.containing(position).map(|(_, delayed)| delayed.due);
         self.take_unleased((position, run.count), ctx);

@@ -1,4 +1,4 @@
-//! Moves pending dead letters to their subscription's dead-letter topic, by the subjects and headers that the leader has read.
+//! Moves pending dead letters to their queue's dead-letter topic, by the subjects and headers that the leader has read.
 //!
 //! The topic gets blocks that refer to the original payloads. Payloads are not copied.
 
@@ -12,13 +12,13 @@ use crate::message::provenance::Death;
 use crate::op::DeadLetterRun;
 use crate::op::applied::{Answer, Reply};
 use crate::op::publishes::{RunView, Runs};
-use crate::shard::{Admission, Messages, MoveState, Room, RoutingPlan, Subscription, Target, Topic};
+use crate::shard::{Admission, Messages, MoveState, Queue, Room, RoutingPlan, Target, Topic};
 use crate::shard::{Block, Content, DeadRun, Shard};
-use quorate_types::{SubscriptionId, TopicId, simulation};
+use quorate_types::{QueueId, TopicId, simulation};
 
 /// Pending dead letters that are in one block, and have the same subject and options.
 struct Part {
-    subscription: SubscriptionId,
+    queue: QueueId,
     number: u64,
     dead_run: DeadRun,
 }
@@ -28,7 +28,7 @@ impl Part {
         self.number + self.dead_run.run.count
     }
 
-    /// The topics and subscriptions that an earlier attempt has reached.
+    /// The topics and queues that an earlier attempt has reached.
     fn received_by(&self) -> &[Target] {
         match &self.dead_run.state {
             MoveState::Waiting(targets) => targets,
@@ -57,7 +57,7 @@ impl Shard {
     /// pending. The leader proposes the rest again.
     pub(crate) fn move_dead_letters(
         &mut self,
-        id: SubscriptionId,
+        id: QueueId,
         runs: &[DeadLetterRun],
         ctx: &mut Context,
     ) -> Reply {
@@ -81,17 +81,17 @@ impl Shard {
             }
         }
 
-        // A deleted subscription waits for its last pending dead letter.
-        if self.subscriptions.get(&id).is_some_and(|subscription| subscription.deleting) {
+        // A deleted queue waits for its last pending dead letter.
+        if self.queues.get(&id).is_some_and(|queue| queue.deleting) {
             self.start_purge(id, ctx);
         }
 
         Ok(Answer::Done)
     }
 
-    /// The oldest pending dead letters of a subscription, if they belong to `run`.
-    fn first_pending_part(&self, id: SubscriptionId, run: &DeadLetterRun) -> Option<Part> {
-        let (number, dead_run) = self.subscriptions.get(&id)?.dead_letters.pending_runs().next()?;
+    /// The oldest pending dead letters of a queue, if they belong to `run`.
+    fn first_pending_part(&self, id: QueueId, run: &DeadLetterRun) -> Option<Part> {
+        let (number, dead_run) = self.queues.get(&id)?.dead_letters.pending_runs().next()?;
         let numbers = run.first..run.first.saturating_add(run.count);
         if !numbers.contains(&number) {
             return None;
@@ -103,17 +103,16 @@ impl Shard {
         let in_block =
             self.topics.get(&dead_run.run.topic)?.split_by_block(dead_run.run.offset, count).next()?;
 
-        Some(Part { subscription: id, number, dead_run: dead_run.part(0, in_block.count) })
+        Some(Part { queue: id, number, dead_run: dead_run.part(0, in_block.count) })
     }
 
     /// Tries to move the first dead letters of a part, so that they are no longer pending.
     fn move_part(&mut self, part: &Part, read: &DeadLetterRun, ctx: &mut Context) -> Result<(), Obstacle> {
-        let Some(subscription) = self.subscriptions.get(&part.subscription).expected() else { return Ok(()) };
-        let was_delayed = subscription.config.queue_type == QueueType::Delay;
-        let must_arrive = (subscription.retains_dead_letters()
-            || subscription.config.dead_letter_at_least_once)
-            && !subscription.deleting;
-        let unrouted_state = state_without_destination(subscription, part);
+        let Some(queue) = self.queues.get(&part.queue).expected() else { return Ok(()) };
+        let was_delayed = queue.config.queue_type == QueueType::Delay;
+        let must_arrive =
+            (queue.retains_dead_letters() || queue.config.dead_letter_at_least_once) && !queue.deleting;
+        let unrouted_state = state_without_destination(queue, part);
         let reason = part.dead_run.reason;
 
         let Some((topic, block)) = self.dead_letter_block(part, ctx) else {
@@ -143,7 +142,7 @@ impl Shard {
         }
 
         let received_by = part.received_by();
-        routing.leave_out(&self.with_later_subscriptions(&routing, received_by));
+        routing.leave_out(&self.with_later_queues(&routing, received_by));
         let Capacity { count, full } = if must_arrive {
             self.capacity(part, &routing, &block, read, ctx)
         } else {
@@ -180,9 +179,8 @@ impl Shard {
         read: &DeadLetterRun,
         ctx: &mut Context,
     ) -> Result<RoutingPlan, Obstacle> {
-        let was_delayed = self
-            .subscription_config(part.subscription)
-            .is_some_and(|config| config.queue_type == QueueType::Delay);
+        let was_delayed =
+            self.queue_config(part.queue).is_some_and(|config| config.queue_type == QueueType::Delay);
         let content = Content::Shared {
             message: read.content.as_deref().unwrap_or_default(),
             payload_bytes: read.payload_bytes,
@@ -202,10 +200,9 @@ impl Shard {
         Ok(routing)
     }
 
-    /// Adds the subscriptions that were bound to a retaining topic after it had stored the messages. It must not store them again.
-    fn with_later_subscriptions(&self, routing: &RoutingPlan, received_by: &[Target]) -> Vec<Target> {
-        let has_one_topic =
-            |id: &SubscriptionId| self.subscriptions.get(id).is_some_and(|queue| queue.topics.len() == 1);
+    /// Adds the queues that were bound to a retaining topic after it had stored the messages. It must not store them again.
+    fn with_later_queues(&self, routing: &RoutingPlan, received_by: &[Target]) -> Vec<Target> {
+        let has_one_topic = |id: &QueueId| self.queues.get(id).is_some_and(|queue| queue.topics.len() == 1);
         let later = routing
             .topics
             .iter()
@@ -214,12 +211,10 @@ impl Shard {
                     && received_by.binary_search(&Target::Topic(reached.topic)).is_ok()
             })
             .flat_map(|reached| &reached.routes)
-            .map(|route| route.subscription)
+            .map(|route| route.queue)
             .filter(has_one_topic);
 
-        BTreeSet::from_iter(later.map(Target::Subscription).chain(received_by.iter().copied()))
-            .into_iter()
-            .collect()
+        BTreeSet::from_iter(later.map(Target::Queue).chain(received_by.iter().copied())).into_iter().collect()
     }
 
     fn retains(&self, topic: TopicId) -> bool {
@@ -230,8 +225,8 @@ impl Shard {
         let received_by = BTreeSet::from_iter(part.received_by().iter().copied().chain(routing.targets()));
         self.hold_part(part, MoveState::Waiting(received_by.into_iter().collect()), ctx);
 
-        if let Some(subscription) = self.subscriptions.get_mut(&part.subscription) {
-            subscription.dead_letters.record_full(full);
+        if let Some(queue) = self.queues.get_mut(&part.queue) {
+            queue.dead_letters.record_full(full);
         }
     }
 
@@ -247,36 +242,32 @@ impl Shard {
         let mut capacity = Capacity { count: block.count.into(), full: Vec::new() };
 
         for route in routing.topics.iter().flat_map(|reached| &reached.routes) {
-            let id = route.subscription;
-            if self
-                .subscriptions
-                .get(&part.subscription)
-                .is_some_and(|source| source.dead_letters.waits_for(id))
-            {
-                capacity.full.push(Target::Subscription(id));
+            let id = route.queue;
+            if self.queues.get(&part.queue).is_some_and(|source| source.dead_letters.waits_for(id)) {
+                capacity.full.push(Target::Queue(id));
                 continue;
             }
 
             let limit =
-                self.subscriptions.get(&id).map(|destination| destination.config.backlog).unwrap_or_default();
+                self.queues.get(&id).map(|destination| destination.config.backlog).unwrap_or_default();
             if !limit.rejects_publishes() || self.is_cycle(Some(block), id) {
                 continue;
             }
 
             self.make_room(id, ctx);
             match self
-                .subscriptions
+                .queues
                 .get(&id)
                 .map_or(0, |destination| Room::of(destination).take(capacity.count, read.payload_bytes))
             {
-                0 => capacity.full.push(Target::Subscription(id)),
+                0 => capacity.full.push(Target::Queue(id)),
                 count => capacity.count = count,
             }
         }
         capacity
     }
 
-    /// The targets that an attempt leaves out: the `full` subscriptions, and the topics that need not store the messages now.
+    /// The targets that an attempt leaves out: the `full` queues, and the topics that need not store the messages now.
     fn with_passed_topics(
         &self,
         routing: &RoutingPlan,
@@ -286,12 +277,12 @@ impl Shard {
         let mut targets = BTreeSet::from_iter(full.iter().chain(received_by).copied());
 
         for reached in &routing.topics {
-            let queues = reached.routes.iter().map(|route| Target::Subscription(route.subscription));
+            let queues = reached.routes.iter().map(|route| Target::Queue(route.queue));
 
             if !self.retains(reached.topic) {
                 targets.insert(Target::Topic(reached.topic));
             } else if queues.clone().any(|queue| targets.contains(&queue)) {
-                // A replay would deliver each stored copy, so the topic waits until all of its subscriptions have room.
+                // A replay would deliver each stored copy, so the topic waits until all of its queues have room.
                 targets.extend(queues.chain([Target::Topic(reached.topic)]));
             }
         }
@@ -301,14 +292,14 @@ impl Shard {
     /// The dead-letter topic, and the block to append to it. `None` if there is no such topic.
     fn dead_letter_block(&self, part: &Part, ctx: &Context) -> Option<(TopicId, Block)> {
         let run = part.dead_run.run;
-        let subscription = self.subscriptions.get(&part.subscription).expected()?;
+        let queue = self.queues.get(&part.queue).expected()?;
         let source = self.topics.get(&run.topic).expected()?;
-        let target = self.dead_letter_topic(subscription.id)?;
-        let death = Death { at: ctx.now, ..self.death_of(subscription, &part.dead_run)? };
+        let target = self.dead_letter_topic(queue.id)?;
+        let death = Death { at: ctx.now, ..self.death_of(queue, &part.dead_run)? };
 
         let mut block =
             source.split_by_block(run.offset, run.count).next()?.reference(&source.name, ctx.now)?;
-        if subscription.config.queue_type != QueueType::Delay {
+        if queue.config.queue_type != QueueType::Delay {
             block.add_death(death, run.label);
         }
 
@@ -316,32 +307,32 @@ impl Shard {
     }
 
     fn hold_part(&mut self, part: &Part, state: MoveState, ctx: &mut Context) {
-        let Some(subscription) = self.subscriptions.get_mut(&part.subscription).expected() else { return };
+        let Some(queue) = self.queues.get_mut(&part.queue).expected() else { return };
 
-        subscription.dead_letters.record_attempt(part.end(), false, ctx.now);
-        subscription.set_move_state(part.number, part.dead_run.run.count, state, ctx);
+        queue.dead_letters.record_attempt(part.end(), false, ctx.now);
+        queue.set_move_state(part.number, part.dead_run.run.count, state, ctx);
     }
 
     fn finish_part(&mut self, part: &Part, outcome: Outcome, ctx: &mut Context) {
-        let Some(subscription) = self.subscriptions.get_mut(&part.subscription).expected() else { return };
-        subscription.dead_letters.record_attempt(part.end(), true, ctx.now);
-        subscription.take_dead_letters(part.number, part.dead_run.run.count, ctx);
+        let Some(queue) = self.queues.get_mut(&part.queue).expected() else { return };
+        queue.dead_letters.record_attempt(part.end(), true, ctx.now);
+        queue.take_dead_letters(part.number, part.dead_run.run.count, ctx);
 
-        self.release_messages((part.subscription, (&part.dead_run.run).into()), outcome, u32::MAX, ctx);
+        self.release_messages((part.queue, (&part.dead_run.run).into()), outcome, u32::MAX, ctx);
     }
 }
 
 /// The next state of dead letters that match no binding. `None` if they are dropped.
-fn state_without_destination(subscription: &Subscription, part: &Part) -> Option<MoveState> {
-    let config = &subscription.config;
+fn state_without_destination(queue: &Queue, part: &Part) -> Option<MoveState> {
+    let config = &queue.config;
 
-    if subscription.deleting || config.queue_type == QueueType::Delay {
+    if queue.deleting || config.queue_type == QueueType::Delay {
         None
     } else if config.dead_letter_at_least_once && config.dead_letter_topic.is_some() {
         Some(MoveState::Waiting(part.received_by().into()))
     } else {
         // A message that was waiting is kept even if the policy that promised its arrival has been deleted.
         let was_waiting = part.dead_run.state != MoveState::Pending;
-        (subscription.retains_dead_letters() || was_waiting).then_some(MoveState::Kept)
+        (queue.retains_dead_letters() || was_waiting).then_some(MoveState::Kept)
     }
 }

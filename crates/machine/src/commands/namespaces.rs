@@ -1,6 +1,6 @@
 //! Creates and deletes namespaces in the system group, and opens and closes their shards.
 //!
-//! A shard is closed before its namespace is deleted, and then accepts no new topics or subscriptions.
+//! A shard is closed before its namespace is deleted, and then accepts no new topics or queues.
 //! Creating an existing namespace raises its [revision](crate::shard::closing), which makes a deletion in
 //! progress fail.
 
@@ -55,7 +55,7 @@ impl System {
         group
     }
 
-    /// Deletes a namespace whose shards are all closed: they are empty and accept no new topics or subscriptions.
+    /// Deletes a namespace whose shards are all closed: they are empty and accept no new topics or queues.
     ///
     /// An unchanged revision proves that the shards are still closed, because the revision is always raised before they
     /// are opened again.
@@ -119,7 +119,7 @@ impl Shard {
         Ok(Answer::Done)
     }
 
-    /// Closes an empty shard before its namespace is deleted. A closed shard accepts no new topics or subscriptions.
+    /// Closes an empty shard before its namespace is deleted. A closed shard accepts no new topics or queues.
     ///
     /// Idempotent. If the shard was opened at a later revision, the request is outdated and the shard stays open.
     pub(crate) fn close(&mut self, revision: u64, ctx: &mut Context) -> Reply {
@@ -129,17 +129,17 @@ impl Shard {
         let standard: Vec<_> =
             STANDARD_EXCHANGES.iter().filter_map(|name| self.topic_names.get(name)).collect();
         let topics = self.topic_names.len() - standard.len();
-        let subscriptions = self.subscription_names.len();
-        refuse_if!(topics > 0 || subscriptions > 0, OpError::NamespaceNotEmpty { topics, subscriptions });
+        let queues = self.queue_names.len();
+        refuse_if!(topics > 0 || queues > 0, OpError::NamespaceNotEmpty { topics, queues });
 
         for id in standard {
             self.delete_with_unused_sources(id, ctx);
             self.prune(id, ctx);
         }
 
-        // Deleted topics and subscriptions are still being removed. Later ticks finish that, so the refusal is
+        // Deleted topics and queues are still being removed. Later ticks finish that, so the refusal is
         // retryable.
-        if !self.topics.is_empty() || !self.subscriptions.is_empty() {
+        if !self.topics.is_empty() || !self.queues.is_empty() {
             return Err(OpError::NamespaceCleanupPending);
         }
         self.closing = Closing { revision, is_closed: true };

@@ -1,31 +1,31 @@
-//! Pauses and resumes subscriptions.
+//! Pauses and resumes queues.
 //!
 //! A pause only stops new leases. Routing, settlements, timeouts and backlog limits work as before.
 
 use crate::context::Context;
 use crate::op::applied::{Answer, Reply};
 use crate::shard::{Pause, Shard};
-use quorate_types::{SubscriptionName, UserName};
+use quorate_types::{QueueName, UserName};
 
 impl Shard {
-    /// Pauses or resumes a subscription.
+    /// Pauses or resumes a queue.
     ///
-    /// A subscription that is already paused keeps the user and the time of its first pause. After a resume, the ready
+    /// A queue that is already paused keeps the user and the time of its first pause. After a resume, the ready
     /// messages are granted at the end of this log entry, and in later ticks if they exceed the entry's grant budget.
     pub(crate) fn set_paused(
         &mut self,
-        name: &SubscriptionName,
+        name: &QueueName,
         paused: bool,
         user: Option<&UserName>,
         ctx: &mut Context,
     ) -> Reply {
-        let id = self.subscription_id(name)?;
+        let id = self.queue_id(name)?;
 
-        if let Some(subscription) = self.subscriptions.get_mut(&id)
-            && subscription.pause.is_some() != paused
+        if let Some(queue) = self.queues.get_mut(&id)
+            && queue.pause.is_some() != paused
         {
-            subscription.pause = paused.then(|| Pause { user: user.cloned(), at: ctx.now });
-            ctx.touch_subscription(id);
+            queue.pause = paused.then(|| Pause { user: user.cloned(), at: ctx.now });
+            ctx.touch_queue(id);
         }
         Ok(Answer::Done)
     }

@@ -1,7 +1,7 @@
-//! The publish operation, which appends messages to topics and routes them to subscriptions.
+//! The publish operation, which appends messages to topics and routes them to queues.
 //!
 //! A publish is checked first (limits, duplicate message id, routing, backlog limits) and is then stored
-//! completely or not at all, unless it allows each subscription to refuse messages.
+//! completely or not at all, unless it allows each queue to refuse messages.
 //! Its payloads are one fragment of the log entry (see [`crate::block`]), to which
 //! the topic refers with a [`Block`].
 

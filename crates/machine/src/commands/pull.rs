@@ -8,7 +8,7 @@ use crate::shard::Shard;
 use quorate_types::ConsumerId;
 
 impl Shard {
-    /// Leases the first ready message to a passive consumer, and renews the subscription.
+    /// Leases the first ready message to a passive consumer, and renews the queue.
     pub(crate) fn pull(&mut self, id: ConsumerId, ctx: &mut Context) -> Reply {
         let consumer = self.consumers.get(&id).ok_or(OpError::ConsumerNotFound(id))?;
         refuse_if!(!consumer.is_passive(), Invalid::PullWithCredit(id));
@@ -18,15 +18,15 @@ impl Shard {
         refuse_if!(consumer.outstanding >= max, Limit::PulledMessages { max });
 
         // Earlier operations of this entry may have requeued messages, and the time has advanced.
-        let subscription = consumer.subscription;
-        self.revoke_out_of_order_leases(subscription, ctx);
-        self.expire_messages(subscription, ctx);
-        self.renew(subscription, ctx);
+        let queue = consumer.queue;
+        self.revoke_out_of_order_leases(queue, ctx);
+        self.expire_messages(queue, ctx);
+        self.renew(queue, ctx);
 
         let Some(run) = self.lease_next_message(id, ctx) else {
             return Ok(Answer::Pulled { run: None, remaining: 0 });
         };
-        let remaining = self.subscriptions.get(&subscription).map_or(0, |state| state.counters.ready);
+        let remaining = self.queues.get(&queue).map_or(0, |state| state.counters.ready);
         Ok(Answer::Pulled { run: Some(run), remaining })
     }
 }

@@ -102,7 +102,7 @@ impl Machine {
         if failure.is_some_and(|failure| failure.has_exited) {
             simulation::reached("clients of an exited node removed");
             shard.close_consumers(session, Consumer::ends_with_connection, &OpError::NodeExpired(node), ctx);
-            shard.abandon_subscriptions_of(session, ctx);
+            shard.abandon_queues_of(session, ctx);
         }
         Ok(Answer::Done)
     }

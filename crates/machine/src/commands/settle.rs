@@ -1,7 +1,7 @@
 //! The settle operation: a consumer acks, nacks, rejects or releases messages that are leased to it, or extends their
 //! leases.
 //!
-//! Every message of a subscription has a position. A lease covers consecutive positions that were delivered to one
+//! Every message of a queue has a position. A lease covers consecutive positions that were delivered to one
 //! consumer in the same attempt. A settlement names a range of positions, which can include several leases or parts of
 //! leases. Messages in the range that the consumer does not hold are counted as stale and left unchanged.
 
@@ -15,8 +15,8 @@ use crate::op::applied::{Answer, Reply, SettleResult};
 use crate::op::settlement::{Settlement, Verdict};
 use crate::op::{ConsumerIdentity, ShardOp};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
-use crate::shard::{Lease, LeaseEndReason, LeasePart, QueuedRun, Shard, Subscription};
-use quorate_types::{ConsumerId, Millis, SubscriptionId, simulation};
+use crate::shard::{Lease, LeaseEndReason, LeasePart, Queue, QueuedRun, Shard};
+use quorate_types::{ConsumerId, Millis, QueueId, simulation};
 use std::ops::Bound::{Excluded, Included};
 use std::time::Duration;
 
@@ -43,11 +43,10 @@ impl Shard {
         settlements: &[Settlement],
         ctx: &mut Context,
     ) -> Reply {
-        let subscription_id =
-            self.consumers.get(&consumer_id).ok_or(OpError::ConsumerNotFound(consumer_id))?.subscription;
+        let queue_id = self.consumers.get(&consumer_id).ok_or(OpError::ConsumerNotFound(consumer_id))?.queue;
         // An earlier operation in the same log entry may have requeued a message. Later messages with the same key are
         // redelivered after it, so the consumer can no longer settle them.
-        self.revoke_out_of_order_leases(subscription_id, ctx);
+        self.revoke_out_of_order_leases(queue_id, ctx);
         let lease_count =
             self.consumers.get(&consumer_id).map_or(0, |consumer| consumer.lease_starts.len() as u64);
         ctx.count_steps(validate(settlements.iter().map(|s| (s, lease_count)))?);
@@ -56,11 +55,11 @@ impl Shard {
             // An earlier settlement may have requeued a message. Later messages with its key must not be finished
             // before it.
             if !settlement.verdict.requeues_message() {
-                self.revoke_out_of_order_leases(subscription_id, ctx);
+                self.revoke_out_of_order_leases(queue_id, ctx);
             }
-            results.push(self.settle_range(consumer_id, subscription_id, settlement, ctx));
+            results.push(self.settle_range(consumer_id, queue_id, settlement, ctx));
         }
-        ctx.touch_subscription(subscription_id);
+        ctx.touch_queue(queue_id);
         Ok(Answer::Settled { results })
     }
 
@@ -68,14 +67,14 @@ impl Shard {
     pub(super) fn settle_range(
         &mut self,
         consumer_id: ConsumerId,
-        subscription_id: SubscriptionId,
+        queue_id: QueueId,
         settlement: &Settlement,
         ctx: &mut Context,
     ) -> SettleResult {
         let requested = (settlement.last - settlement.first).saturating_add(1);
         let mut settled = 0;
         for position in self.candidate_leases(consumer_id, settlement.first, settlement.last) {
-            settled += self.settle_lease(subscription_id, position, settlement, ctx);
+            settled += self.settle_lease(queue_id, position, settlement, ctx);
         }
         SettleResult { settled, stale: requested - settled }
     }
@@ -88,13 +87,13 @@ impl Shard {
     pub(super) fn check_leased(
         &self,
         consumer_id: ConsumerId,
-        subscription_id: SubscriptionId,
+        queue_id: QueueId,
         settlement: &Settlement,
     ) -> Result<(), u64> {
         let mut next = settlement.first;
         for position in self.candidate_leases(consumer_id, settlement.first, settlement.last) {
-            let subscription = self.subscriptions.get(&subscription_id).filter(|s| !s.leases_revoked);
-            let Some(lease) = subscription.and_then(|s| s.leases.get(&position)) else { break };
+            let queue = self.queues.get(&queue_id).filter(|s| !s.leases_revoked);
+            let Some(lease) = queue.and_then(|s| s.leases.get(&position)) else { break };
             let end = position + lease.count;
             if end <= next {
                 continue;
@@ -122,44 +121,43 @@ impl Shard {
     /// Settles the part of one lease that lies in the settlement's range, and returns the number of messages settled.
     ///
     /// Returns 0 if the settlement is stale: the lease belongs to another delivery attempt, or a seek
-    /// moved the subscription.
+    /// moved the queue.
     fn settle_lease(
         &mut self,
-        subscription_id: SubscriptionId,
+        queue_id: QueueId,
         position: u64,
         settlement: &Settlement,
         ctx: &mut Context,
     ) -> u64 {
-        let subscription = self.subscriptions.get(&subscription_id).filter(|s| !s.leases_revoked);
-        let lease = subscription.and_then(|s| s.leases.get(&position));
+        let queue = self.queues.get(&queue_id).filter(|s| !s.leases_revoked);
+        let lease = queue.and_then(|s| s.leases.get(&position));
         let ignore_attempt = simulation::bug_enabled("ignore the attempt number of a settlement");
         let is_stale = |lease: &Lease| lease.attempt != settlement.attempt && !ignore_attempt;
         if lease.is_none_or(is_stale) {
             simulation::reached("stale lease refused");
             return 0;
         }
-        let Some(subscription) = self.subscriptions.get_mut(&subscription_id).expected() else { return 0 };
+        let Some(queue) = self.queues.get_mut(&queue_id).expected() else { return 0 };
         if settlement.verdict == Verdict::Extend
-            && let Some(count) = subscription.already_extended_count(position, settlement, ctx.now)
+            && let Some(count) = queue.already_extended_count(position, settlement, ctx.now)
         {
             return count;
         }
-        let Some(part) = subscription.take_lease_part(position, (settlement.first, settlement.last), ctx)
-        else {
+        let Some(part) = queue.take_lease_part(position, (settlement.first, settlement.last), ctx) else {
             return 0;
         };
         let lease = part.lease;
-        let location = (subscription_id, part.position);
+        let location = (queue_id, part.position);
 
         let failure = settlement.failure.as_ref();
         match settlement.verdict {
-            Verdict::Ack => self.finish_messages(subscription_id, &lease, Outcome::Acked, ctx),
+            Verdict::Ack => self.finish_messages(queue_id, &lease, Outcome::Acked, ctx),
             // The messages stay in their stream, and the consumer reads on.
-            Verdict::Nack if self.is_stream_reader(subscription_id) => {
-                self.finish_messages(subscription_id, &lease, Outcome::Acked, ctx)
+            Verdict::Nack if self.is_stream_reader(queue_id) => {
+                self.finish_messages(queue_id, &lease, Outcome::Acked, ctx)
             }
             Verdict::Nack if simulation::bug_enabled("treat a nack as an ack") => {
-                self.subscriptions.entry(subscription_id).and_modify(|s| s.counters.acked += lease.count);
+                self.queues.entry(queue_id).and_modify(|s| s.counters.acked += lease.count);
             }
             Verdict::Nack => {
                 let reason = LeaseEndReason::Nacked { delay: None, failure };
@@ -176,20 +174,20 @@ impl Shard {
             }
             Verdict::Reject => {
                 let cause = DeathCause { reason: DeathReason::Rejected, failure: failure.cloned() };
-                self.dead_letter_or_drop(subscription_id, &lease, cause, ctx);
+                self.dead_letter_or_drop(queue_id, &lease, cause, ctx);
             }
             // The consumer keeps the messages, so it gets no credit back.
-            Verdict::Extend => return self.extend_lease(subscription_id, &part, ctx),
+            Verdict::Extend => return self.extend_lease(queue_id, &part, ctx),
         }
-        self.restore_credit(subscription_id, &part);
+        self.restore_credit(queue_id, &part);
         lease.count
     }
 
     /// Leases the messages to the same consumer again, for a full lease timeout from now.
-    fn extend_lease(&mut self, id: SubscriptionId, part: &LeasePart, ctx: &mut Context) -> u64 {
-        let Some(subscription) = self.subscriptions.get_mut(&id).expected() else { return 0 };
-        let lease = Lease { deadline: subscription.config.lease_deadline(ctx.now), ..part.lease };
-        subscription.put(part.position, QueuedRun::Leased(lease), ctx);
+    fn extend_lease(&mut self, id: QueueId, part: &LeasePart, ctx: &mut Context) -> u64 {
+        let Some(queue) = self.queues.get_mut(&id).expected() else { return 0 };
+        let lease = Lease { deadline: queue.config.lease_deadline(ctx.now), ..part.lease };
+        queue.put(part.position, QueuedRun::Leased(lease), ctx);
         if let Some(consumer) = self.consumers.get_mut(&lease.consumer) {
             consumer.lease_starts.insert(part.position);
             consumer.lease_starts.extend(part.remainder_start);
@@ -199,7 +197,7 @@ impl Shard {
     }
 }
 
-impl Subscription {
+impl Queue {
     /// The number of messages of the lease that the settlement covers, if the lease already has the extended deadline.
     /// A repeated extension at the same log time then does not split or rewrite the lease.
     fn already_extended_count(&self, position: u64, settlement: &Settlement, now: Millis) -> Option<u64> {

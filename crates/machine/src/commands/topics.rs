@@ -10,7 +10,7 @@ use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Entity, Invalid, Limit, OpError, refuse_if};
 use crate::shard::Target;
 use crate::shard::{Annotated, Block, Shard, Topic};
-use quorate_types::{Limits, Millis, SubscriptionId, TopicId, TopicName};
+use quorate_types::{Limits, Millis, QueueId, TopicId, TopicName};
 use std::time::Duration;
 
 impl Shard {
@@ -63,7 +63,7 @@ impl Shard {
         self.check_home(name, config)?;
         self.check_alternate(name, &config.effective())?;
         if config.has_delays {
-            self.add_delay_subscription(name, ctx)?;
+            self.add_delay_queue(name, ctx)?;
         }
         Ok(self.insert_topic(name, config, ctx))
     }
@@ -160,8 +160,8 @@ impl Shard {
 
     /// Deletes a topic with its bindings and its retained messages, and frees its name.
     ///
-    /// Messages that were already routed stay in their subscriptions, and backfills still route the others. With
-    /// `if_unused`, a topic that has bindings to subscriptions or to other topics is refused.
+    /// Messages that were already routed stay in their queues, and backfills still route the others. With
+    /// `if_unused`, a topic that has bindings to queues or to other topics is refused.
     pub(crate) fn delete_topic(&mut self, name: &TopicName, if_unused: bool, ctx: &mut Context) -> Reply {
         let id = self.topic_id(name.as_str())?;
         let has_bindings = self.topics.get(&id).is_some_and(Topic::has_bindings);
@@ -186,24 +186,23 @@ impl Shard {
             let Some(topic) = self.topics.get_mut(&id) else { continue };
             let sources = topic.sources.clone();
             let targets: Vec<TopicId> = topic.topic_bindings.keys().copied().collect();
-            let subscriptions: Vec<SubscriptionId> = topic.bindings.keys().copied().collect();
+            let queues: Vec<QueueId> = topic.bindings.keys().copied().collect();
 
-            let delay_subscription =
-                topic.delay_subscription().and_then(|name| self.subscription_names.get(&name).copied());
+            let delay_queue = topic.delay_queue().and_then(|name| self.queue_names.get(&name).copied());
             topic.is_deleted = true;
             self.topic_names.remove(&topic.name);
             self.annotations.remove(Annotated::Topic(id), ctx);
             // The default settings retain only unsettled messages. The topic is removed with the last of them.
             self.replace_topic_config(id, TopicConfig::default(), ctx);
 
-            for subscription in subscriptions {
-                self.unbind_all(id, subscription, ctx);
-                if self.is_stream_reader(subscription) {
-                    self.start_subscription_deletion(subscription, ctx);
+            for queue in queues {
+                self.unbind_all(id, queue, ctx);
+                if self.is_stream_reader(queue) {
+                    self.start_queue_deletion(queue, ctx);
                 }
             }
-            if let Some(subscription) = delay_subscription {
-                self.start_subscription_deletion(subscription, ctx);
+            if let Some(queue) = delay_queue {
+                self.start_queue_deletion(queue, ctx);
             }
             for target in targets {
                 self.unbind_topic_all(id, target, ctx);
@@ -217,20 +216,20 @@ impl Shard {
         }
     }
 
-    /// Checks that an existing topic is neither the dead-letter topic of a subscription nor the alternate topic of
+    /// Checks that an existing topic is neither the dead-letter topic of a queue nor the alternate topic of
     /// another topic. The state machine deletes such a topic, but the gRPC services protect it.
     ///
     /// # Errors
-    /// `TOPIC_IN_USE`, naming the subscription or topic that uses it.
+    /// `TOPIC_IN_USE`, naming the queue or topic that uses it.
     pub fn check_unreferenced(&self, name: &TopicName) -> Result<(), OpError> {
         if self.find_topic(name.as_str()).is_none() {
             return Ok(());
         }
 
-        let mut subscriptions = self.config_counts.dead_letter_users.of(name);
-        if let Some(user) = subscriptions.find_map(|id| self.subscriptions.get(&id)) {
-            let subscription = user.name.clone();
-            return Err(OpError::UsedAsDeadLetterTopic { topic: name.clone(), subscription });
+        let mut queues = self.config_counts.dead_letter_users.of(name);
+        if let Some(user) = queues.find_map(|id| self.queues.get(&id)) {
+            let queue = user.name.clone();
+            return Err(OpError::UsedAsDeadLetterTopic { topic: name.clone(), queue });
         }
 
         match self

@@ -1,9 +1,9 @@
-//! [`Annotations`]: text that users attach to a topic or a subscription.
+//! [`Annotations`]: text that users attach to a topic or a queue.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A map of text that the state machine stores with a topic or a subscription, and never interprets.
+/// A map of text that the state machine stores with a topic or a queue, and never interprets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Annotations(BTreeMap<String, String>);
 
@@ -17,7 +17,7 @@ pub struct AnnotationChange {
 }
 
 impl Annotations {
-    /// Maximum of [`Self::bytes`] for one topic or subscription. The map is one row, and rows should stay this small.
+    /// Maximum of [`Self::bytes`] for one topic or queue. The map is one row, and rows should stay this small.
     pub const BYTES_MAX: u64 = 64 << 10;
 
     /// The bytes that each annotation counts in addition to its text, so that the limits also bound the memory of tiny ones.

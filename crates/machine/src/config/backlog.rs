@@ -1,9 +1,9 @@
-//! Limits on the backlog of a subscription: its unsettled messages, whether ready, leased or delayed.
+//! Limits on the backlog of a queue: its unsettled messages, whether ready, leased or delayed.
 
 use crate::op_error::{InvalidSetting, refuse_if};
 use serde::{Deserialize, Serialize};
 
-/// The backlog limit of a subscription. The default sets no limit.
+/// The backlog limit of a queue. The default sets no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BacklogLimit {
     /// The most messages, at least 1. `None` means no limit.

@@ -1,28 +1,28 @@
-//! The lifetime of a subscription: the conditions under which the state machine deletes it without a request.
+//! The lifetime of a queue: the conditions under which the state machine deletes it without a request.
 
 use crate::op_error::{InvalidSetting, refuse_if};
 use quorate_types::{SessionId, Shards};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The conditions under which a subscription is deleted automatically, together with its messages. One condition is
+/// The conditions under which a queue is deleted automatically, together with its messages. One condition is
 /// enough. The default has no condition.
 ///
 /// A [passive](crate::ConsumerMode::Passive) consumer does not count as a consumer here.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lifetime {
-    /// The subscription is deleted when the node session of this owner ends. Cannot be changed after creation.
+    /// The queue is deleted when the node session of this owner ends. Cannot be changed after creation.
     pub owner: Option<Owner>,
-    /// Whether the subscription is deleted when its last consumer leaves. It stays until it has had a consumer.
+    /// Whether the queue is deleted when its last consumer leaves. It stays until it has had a consumer.
     pub delete_when_unused: bool,
-    /// The subscription is deleted when it has had no consumer for this long, at least 1 ms. Pulling from it, renewing
+    /// The queue is deleted when it has had no consumer for this long, at least 1 ms. Pulling from it, renewing
     /// it and creating it again each restart the time.
     pub expires_after: Option<Duration>,
 }
 
-/// The client connection that owns a subscription.
+/// The client connection that owns a queue.
 ///
-/// The state machine knows only the node's session. If just the connection ends, the node deletes the subscription.
+/// The state machine knows only the node's session. If just the connection ends, the node deletes the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Owner {
     /// The session of the node that serves the connection.
@@ -37,7 +37,7 @@ impl Lifetime {
         let is_zero = self.expires_after.is_some_and(|time| time.as_millis() == 0);
         refuse_if!(is_zero, InvalidSetting::ZeroExpiry);
 
-        // Each shard would decide alone, so the subscription could remain on some of them.
+        // Each shard would decide alone, so the queue could remain on some of them.
         refuse_if!(shards.is_sharded() && *self != Self::default(), InvalidSetting::LifetimeWithShards);
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Settings of topics and subscriptions.
+//! Settings of topics and queues.
 
 pub(crate) mod annotations;
 pub(crate) mod backlog;
@@ -11,7 +11,7 @@ pub(crate) mod queue_type;
 pub(crate) mod settings;
 
 use crate::op_error::{InvalidSetting, refuse_if};
-use crate::{QueueType, SubscriptionPolicy, TopicPolicy};
+use crate::{QueuePolicy, QueueType, TopicPolicy};
 use backlog::BacklogLimit;
 use backoff::Backoff;
 pub use hash_input::{HashInput, InvalidHashInput};
@@ -23,7 +23,7 @@ use std::time::Duration;
 /// The settings of a topic.
 ///
 /// A settled message is retained until it exceeds either retention limit. If neither limit is set, it is removed once
-/// all subscriptions have settled it. Retention never removes a message that is unsettled, that a backfill still has to
+/// all queues have settled it. Retention never removes a message that is unsettled, that a backfill still has to
 /// route, or that is the newest of its key in a compacted topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicConfig {
@@ -33,10 +33,10 @@ pub struct TopicConfig {
     pub retention_bytes: Option<u64>,
     /// The time to live of messages, at least 1 ms. A message can set a shorter one. `None` means no limit.
     pub ttl: Option<Duration>,
-    /// The topic that receives the messages that match no binding to a subscription or a topic. The alternate topic is looked up by name for each
+    /// The topic that receives the messages that match no binding to a queue or a topic. The alternate topic is looked up by name for each
     /// publish. While it does not exist, those messages are unrouted.
     pub alternate_topic: Option<TopicName>,
-    /// Whether the newest message of each key is retained regardless of its age, for readers and later subscriptions.
+    /// Whether the newest message of each key is retained regardless of its age, for readers and later queues.
     ///
     /// Older messages of a key are removed once they are settled and outside the retention. Messages without a key are
     /// subject to retention only. An empty message with a key (a tombstone) deletes the key, and is itself retained at
@@ -49,11 +49,11 @@ pub struct TopicConfig {
     /// Whether the messages are distributed over all shards of the namespace by their keys. Otherwise the entire topic
     /// is on one shard, which its name determines. Cannot be changed after creation.
     pub spread_by_key: bool,
-    /// How the topic selects the subscriptions for a message. Cannot be changed after creation.
+    /// How the topic selects the queues for a message. Cannot be changed after creation.
     pub routing: Routing,
     /// The part of a message that [`Routing::Hash`] uses. It cannot be changed later.
     pub hash_input: HashInput,
-    /// Whether the topic is deleted when its last binding to a subscription or a topic is removed. A binding is also
+    /// Whether the topic is deleted when its last binding to a queue or a topic is removed. A binding is also
     /// removed when its destination is deleted. A topic that never had a binding stays.
     pub delete_when_unused: bool,
     /// The most message ids to remember, at least 1. The oldest is forgotten to make room. With `None`, the topic refuses
@@ -62,21 +62,21 @@ pub struct TopicConfig {
     /// Whether the topic refuses publishes. It still receives forwarded messages and dead letters. Cannot be changed.
     pub is_internal: bool,
     /// Whether the topic holds a message with the header `x-delay` for that many milliseconds, and routes it only then. The
-    /// messages wait in [a subscription](crate::delay_subscription). Excludes retention and compaction, and cannot be changed.
+    /// messages wait in [a queue](crate::delay_queue). Excludes retention and compaction, and cannot be changed.
     pub has_delays: bool,
     /// The settings from policies. `None` in [effective](Self::effective) settings.
     pub policy: Option<Box<TopicPolicy>>,
 }
 
-/// How a topic selects the subscriptions for a message.
+/// How a topic selects the queues for a message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Routing {
-    /// A message goes to each subscription that has a matching binding.
+    /// A message goes to each queue that has a matching binding.
     #[default]
     Filters,
-    /// A message goes to the subscription or stream whose name equals its subject, as in AMQP's default exchange.
+    /// A message goes to the queue or stream whose name equals its subject, as in AMQP's default exchange.
     ///
-    /// Subscriptions cannot be bound to the topic, because a backfill would miss or repeat the messages that are routed
+    /// Queues cannot be bound to the topic, because a backfill would miss or repeat the messages that are routed
     /// by name. The topic still forwards messages to other topics.
     Name,
     /// A hash of the [`HashInput`] selects one of the bindings, so equal inputs reach the same destination. A binding whose
@@ -94,9 +94,9 @@ impl TopicConfig {
     }
 }
 
-/// The settings of a subscription.
+/// The settings of a queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SubscriptionConfig {
+pub struct QueueConfig {
     /// A lease that is not settled within this time expires, and its messages are redelivered. With `None`, a
     /// lease lasts until it is settled or its consumer leaves.
     ///
@@ -117,46 +117,46 @@ pub struct SubscriptionConfig {
     /// configured, messages that expired or overflowed the backlog.
     ///
     /// Dead letters keep their subject, key and priority. The leader moves them to the topic, which is looked up by name,
-    /// in a later log entry. They stay in the subscription if the topic is missing or is not certain to store them, unless
-    /// the subscription keeps no dead letters.
+    /// in a later log entry. They stay in the queue if the topic is missing or is not certain to store them, unless
+    /// the queue keeps no dead letters.
     pub dead_letter_topic: Option<TopicName>,
     /// Replaces the subject of the messages that are moved to the dead-letter topic.
     pub dead_letter_subject: Option<Subject>,
     /// The time to live of messages that are routed from now on, at least 1 ms. The shortest of this one, the topic's and the
     /// message's own applies.
     pub ttl: Option<Duration>,
-    /// How many dead letters stay in the subscription, and for how long.
+    /// How many dead letters stay in the queue, and for how long.
     pub dead_letters: DeadLetterLimits,
     /// Whether a waiting message becomes a dead letter when its time to live ends. Otherwise it is dropped and counted
     /// as expired.
     pub dead_letter_expired: bool,
     /// The limit on unsettled messages.
     pub backlog: BacklogLimit,
-    /// The highest priority that the subscription distinguishes. Messages with a higher priority are delivered first, and
+    /// The highest priority that the queue distinguishes. Messages with a higher priority are delivered first, and
     /// priorities above this one count as this one. 0 switches priorities off. It must be 0 in a key-shared
-    /// subscription, which preserves the order of each key.
+    /// queue, which preserves the order of each key.
     pub priority_max: u8,
     /// How messages are distributed among the consumers.
-    pub kind: SubscriptionKind,
-    /// When the subscription is deleted automatically.
+    pub kind: QueueKind,
+    /// When the queue is deleted automatically.
     pub lifetime: Lifetime,
     /// Whether a dead letter without a destination is tried again until it has one. It does not expire, and counts towards a
     /// backlog limit that refuses publishes. Has no effect without a dead-letter topic.
     pub dead_letter_at_least_once: bool,
     /// Whether a message that a consumer or the backlog limit rejects is dropped, instead of becoming a dead letter.
     pub drop_rejected: bool,
-    /// The deduplication window, at least 1 ms. For this long after the subscription has received a published message with an id,
+    /// The deduplication window, at least 1 ms. For this long after the queue has received a published message with an id,
     /// it skips other messages with that id. Dead letters, redrives and replays are never skipped.
     pub message_id_window: Option<Duration>,
     /// The most message ids to remember, at least 1. `None` means the shard's limit. The oldest is forgotten to make room.
     pub message_ids_max: Option<u32>,
-    /// The type with which the subscription was created. Cannot be changed.
+    /// The type with which the queue was created. Cannot be changed.
     pub queue_type: QueueType,
     /// The settings from policies. `None` in [effective](Self::effective) settings.
-    pub policy: Option<Box<SubscriptionPolicy>>,
+    pub policy: Option<Box<QueuePolicy>>,
 }
 
-impl Default for SubscriptionConfig {
+impl Default for QueueConfig {
     fn default() -> Self {
         Self {
             lease_timeout: Some(Duration::from_secs(30 * 60)),
@@ -170,7 +170,7 @@ impl Default for SubscriptionConfig {
             dead_letter_expired: false,
             backlog: BacklogLimit::default(),
             priority_max: 0,
-            kind: SubscriptionKind::default(),
+            kind: QueueKind::default(),
             lifetime: Lifetime::default(),
             dead_letter_at_least_once: false,
             drop_rejected: false,
@@ -182,9 +182,9 @@ impl Default for SubscriptionConfig {
     }
 }
 
-/// How many dead letters stay in a subscription, and for how long.
+/// How many dead letters stay in a queue, and for how long.
 ///
-/// Reaching a size limit drops nothing: the subscription keeps further dead letters too, and refuses publishes. Dead letters
+/// Reaching a size limit drops nothing: the queue keeps further dead letters too, and refuses publishes. Dead letters
 /// that are on their way to the dead-letter topic do not count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLetterLimits {
@@ -213,9 +213,9 @@ impl DeadLetterLimits {
     }
 }
 
-/// How a subscription distributes messages among its consumers.
+/// How a queue distributes messages among its consumers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum SubscriptionKind {
+pub enum QueueKind {
     /// Each message goes to one consumer that has credit. Consumers with a higher priority are served first, and equal
     /// ones in round-robin order.
     #[default]
@@ -230,7 +230,7 @@ pub enum SubscriptionKind {
     KeyShared,
 }
 
-impl SubscriptionConfig {
+impl QueueConfig {
     /// Whether `attempt` is the last delivery attempt that a message is allowed.
     pub(crate) fn is_last_attempt(&self, attempt: u32) -> bool {
         self.max_attempts.is_some_and(|max| attempt >= max)
@@ -256,7 +256,7 @@ impl SubscriptionConfig {
         self.priority_max > 0 || self.has_quorum_priorities()
     }
 
-    /// Whether the subscription has the two priorities of a quorum queue.
+    /// Whether the queue has the two priorities of a quorum queue.
     pub(crate) fn has_quorum_priorities(&self) -> bool {
         self.queue_type == QueueType::Quorum && self.priority_max == 0 && !self.kind.has_sticky_keys()
     }
@@ -273,7 +273,7 @@ impl SubscriptionConfig {
     }
 }
 
-impl SubscriptionKind {
+impl QueueKind {
     /// Whether only one consumer at a time holds messages, so that they are processed in order. Another consumer is
     /// granted leases only after the previous one holds none.
     #[must_use]

@@ -19,7 +19,7 @@ pub struct NamespaceConfig {
 /// The limits and the description of a namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamespaceProperties {
-    /// The most subscriptions and streams, without [internal](QueueType::is_internal) ones. A negative number means no limit.
+    /// The most queues and streams, without [internal](QueueType::is_internal) ones. A negative number means no limit.
     pub queues_max: Option<i64>,
     /// The most connections to each node. A negative number means no limit.
     pub connections_max: Option<i64>,

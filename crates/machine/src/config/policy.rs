@@ -1,4 +1,4 @@
-//! Derives the *effective* settings of a topic or subscription from its *declared* settings and its policies.
+//! Derives the *effective* settings of a topic or queue from its *declared* settings and its policies.
 //!
 //! The leader matches the patterns of the policies, and stores the result as one of the declared settings. So no change of
 //! another setting can lift a limit, and the declared values apply again when a policy is deleted.
@@ -8,20 +8,20 @@ use std::time::Duration;
 use quorate_types::{Subject, TopicName};
 use serde::{Deserialize, Serialize};
 
-use crate::{BacklogLimit, Backoff, DeadLetterLimits, QueueType, SubscriptionConfig, TopicConfig, WhenFull};
+use crate::{BacklogLimit, Backoff, DeadLetterLimits, QueueConfig, QueueType, TopicConfig, WhenFull};
 
 /// The first delivery, and RabbitMQ's default limit of 20 redeliveries.
 const QUORUM_ATTEMPTS_DEFAULT: u32 = 21;
 
-/// The settings that policies give to a subscription. Of two limits, the lower one applies. Every other setting applies only if the
-/// subscription has none of its own.
+/// The settings that policies give to a queue. Of two limits, the lower one applies. Every other setting applies only if the
+/// queue has none of its own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SubscriptionPolicy {
-    /// A limit for [`SubscriptionConfig::max_attempts`].
+pub struct QueuePolicy {
+    /// A limit for [`QueueConfig::max_attempts`].
     pub max_attempts: Option<u32>,
     /// A limit for [`crate::Lifetime::expires_after`].
     pub expires_after: Option<Duration>,
-    /// A limit for [`SubscriptionConfig::ttl`].
+    /// A limit for [`QueueConfig::ttl`].
     pub ttl: Option<Duration>,
     /// A limit for [`crate::BacklogLimit::messages_max`].
     pub messages_max: Option<u64>,
@@ -29,17 +29,17 @@ pub struct SubscriptionPolicy {
     pub bytes_max: Option<u64>,
     /// Replaces AMQP's default, which removes the oldest messages.
     pub when_full: Option<WhenFull>,
-    /// See [`SubscriptionConfig::dead_letter_topic`].
+    /// See [`QueueConfig::dead_letter_topic`].
     pub dead_letter_topic: Option<TopicName>,
-    /// See [`SubscriptionConfig::dead_letter_subject`].
+    /// See [`QueueConfig::dead_letter_subject`].
     pub dead_letter_subject: Option<Subject>,
-    /// See [`SubscriptionConfig::dead_letter_at_least_once`].
+    /// See [`QueueConfig::dead_letter_at_least_once`].
     pub dead_letter_at_least_once: bool,
-    /// Whether the subscription keeps dead letters, within the default limits.
+    /// Whether the queue keeps dead letters, within the default limits.
     pub keeps_dead_letters: bool,
-    /// See [`SubscriptionConfig::backoff`].
+    /// See [`QueueConfig::backoff`].
     pub backoff: Option<Backoff>,
-    /// See [`SubscriptionConfig::message_id_window`].
+    /// See [`QueueConfig::message_id_window`].
     pub message_id_window: Option<Duration>,
 }
 
@@ -72,11 +72,11 @@ impl TopicConfig {
     }
 }
 
-impl SubscriptionConfig {
+impl QueueConfig {
     /// The value of [`Self::max_attempts`] that switches off the default of a quorum queue.
     pub const UNLIMITED_ATTEMPTS: u32 = u32::MAX;
 
-    /// The settings that are in effect for a subscription that has declared these.
+    /// The settings that are in effect for a queue that has declared these.
     #[must_use]
     pub fn effective(&self) -> Self {
         let mut config = self.clone();
@@ -105,7 +105,7 @@ impl SubscriptionConfig {
         config
     }
 
-    fn apply_dead_letter_policy(&mut self, policy: &SubscriptionPolicy) {
+    fn apply_dead_letter_policy(&mut self, policy: &QueuePolicy) {
         let adds_topic = self.dead_letter_topic.is_none() && policy.dead_letter_topic.is_some();
         if adds_topic {
             self.dead_letter_topic.clone_from(&policy.dead_letter_topic);
@@ -121,7 +121,7 @@ impl SubscriptionConfig {
         self.dead_letter_expired |= adds_topic || policy.keeps_dead_letters;
     }
 
-    fn apply_backlog_policy(&mut self, policy: &SubscriptionPolicy) {
+    fn apply_backlog_policy(&mut self, policy: &QueuePolicy) {
         let limit = &mut self.backlog;
         let had_limit = limit.is_set();
         limit.messages_max = lower(limit.messages_max, policy.messages_max);

@@ -1,14 +1,14 @@
-//! [`QueueType`]: what a subscription was created as.
+//! [`QueueType`]: what a queue was created as.
 
 use serde::{Deserialize, Serialize};
 
 /// The priority of the urgent messages in a quorum queue. All lower priorities count as 0.
 pub(crate) const QUORUM_HIGH_PRIORITY: u8 = 5;
 
-/// The type of a subscription. All types are stored and replicated alike.
+/// The type of a queue. All types are stored and replicated alike.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QueueType {
-    /// The subscription was created without an AMQP type.
+    /// The queue was created without an AMQP type.
     #[default]
     Native,
     /// RabbitMQ's classic queue. Its single active consumer does not depend on the priorities of the consumers.
@@ -25,7 +25,7 @@ pub enum QueueType {
 }
 
 impl QueueType {
-    /// Whether the broker has created the subscription for itself. It then has no policy, and counts towards no limit of a user.
+    /// Whether the broker has created the queue for itself. It then has no policy, and counts towards no limit of a user.
     pub fn is_internal(self) -> bool {
         matches!(self, Self::Reply | Self::StreamReader | Self::Delay)
     }

@@ -1,13 +1,13 @@
-//! Changes to individual settings of topics and subscriptions.
+//! Changes to individual settings of topics and queues.
 //!
 //! An operation names only the settings that change, so that concurrent changes of different settings do not undo each other.
 
 use super::backlog::WhenFull;
 use super::backoff::Backoff;
-use crate::config::{SubscriptionConfig, TopicConfig};
+use crate::config::{QueueConfig, TopicConfig};
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Entity, OpError};
-use crate::{SubscriptionPolicy, TopicPolicy};
+use crate::{QueuePolicy, TopicPolicy};
 use quorate_types::{Subject, TopicName};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -77,20 +77,20 @@ settings! {
 }
 
 settings! {
-    /// A new value for one setting of a subscription.
-    SubscriptionSetting for SubscriptionConfig:
+    /// A new value for one setting of a queue.
+    QueueSetting for QueueConfig:
 
-    /// Sets [`SubscriptionConfig::lease_timeout`].
+    /// Sets [`QueueConfig::lease_timeout`].
     LeaseTimeout(Option<Duration>) => lease_timeout,
-    /// Sets [`SubscriptionConfig::max_attempts`].
+    /// Sets [`QueueConfig::max_attempts`].
     MaxAttempts(Option<u32>) => max_attempts,
-    /// Sets [`SubscriptionConfig::isolate_last_attempt`].
+    /// Sets [`QueueConfig::isolate_last_attempt`].
     IsolateLastAttempt(bool) => isolate_last_attempt,
-    /// Sets [`SubscriptionConfig::backoff`].
+    /// Sets [`QueueConfig::backoff`].
     Backoff(Backoff) => backoff,
-    /// Sets [`SubscriptionConfig::dead_letter_topic`].
+    /// Sets [`QueueConfig::dead_letter_topic`].
     DeadLetterTopic(Option<TopicName>) => dead_letter_topic,
-    /// Sets [`SubscriptionConfig::dead_letter_expired`].
+    /// Sets [`QueueConfig::dead_letter_expired`].
     DeadLetterExpired(bool) => dead_letter_expired,
     /// Sets [`crate::DeadLetterLimits::age`].
     DeadLetterAge(Duration) => dead_letters.age,
@@ -108,22 +108,22 @@ settings! {
     DeleteWhenUnused(bool) => lifetime.delete_when_unused,
     /// Sets [`crate::Lifetime::expires_after`]. A new value restarts the time.
     ExpiresAfter(Option<Duration>) => lifetime.expires_after,
-    /// Sets [`SubscriptionConfig::dead_letter_subject`].
+    /// Sets [`QueueConfig::dead_letter_subject`].
     DeadLetterSubject(Option<Subject>) => dead_letter_subject,
-    /// Sets [`SubscriptionConfig::ttl`].
+    /// Sets [`QueueConfig::ttl`].
     Ttl(Option<Duration>) => ttl,
     /// Sets [`crate::BacklogLimit::excludes_leased`].
     BacklogExcludesLeased(bool) => backlog.excludes_leased,
-    /// Sets [`SubscriptionConfig::dead_letter_at_least_once`].
+    /// Sets [`QueueConfig::dead_letter_at_least_once`].
     DeadLetterAtLeastOnce(bool) => dead_letter_at_least_once,
-    /// Sets [`SubscriptionConfig::drop_rejected`].
+    /// Sets [`QueueConfig::drop_rejected`].
     DropRejected(bool) => drop_rejected,
-    /// Sets [`SubscriptionConfig::message_id_window`].
+    /// Sets [`QueueConfig::message_id_window`].
     MessageIdWindow(Option<Duration>) => message_id_window,
-    /// Sets [`SubscriptionConfig::message_ids_max`].
+    /// Sets [`QueueConfig::message_ids_max`].
     MessageIdsMax(Option<u32>) => message_ids_max,
-    /// Sets [`SubscriptionConfig::policy`].
-    Policy(Option<Box<SubscriptionPolicy>>) => policy,
+    /// Sets [`QueueConfig::policy`].
+    Policy(Option<Box<QueuePolicy>>) => policy,
 }
 
 /// How a change of settings treats messages that the new settings no longer retain.

@@ -80,7 +80,7 @@ fn restore(source: &mut Source<'_>, driver: &mut Driver, corrupt: bool) -> bool 
     let mut head = backup.header.clone();
     if corrupt && source.one_in(4) {
         head.last_topic = source.number();
-        head.last_subscription = source.number();
+        head.last_queue = source.number();
         head.last_binding = source.number();
         head.now = quorate_types::Millis::new(source.number());
     }

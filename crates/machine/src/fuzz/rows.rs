@@ -23,15 +23,15 @@ macro_rules! with_row_type {
             RowKey::Topic(_) => $function::<rows::topic::TopicRow>($($argument),*),
             RowKey::Binding(..) => $function::<rows::topic::BindingRow>($($argument),*),
             RowKey::Block(..) => $function::<crate::shard::Block>($($argument),*),
-            RowKey::Subscription(_) => $function::<crate::shard::Subscription>($($argument),*),
-            RowKey::Leases(..) => $function::<rows::subscription::LeasePage>($($argument),*),
+            RowKey::Queue(_) => $function::<crate::shard::Queue>($($argument),*),
+            RowKey::Leases(..) => $function::<rows::queue::LeasePage>($($argument),*),
             RowKey::Consumer(_) => $function::<crate::shard::Consumer>($($argument),*),
             RowKey::Node(_) => $function::<crate::NodeRecord>($($argument),*),
             RowKey::Namespace(_) => $function::<crate::NamespaceView>($($argument),*),
             RowKey::Placement(_) => $function::<crate::Placement>($($argument),*),
             RowKey::Backfill(..) => $function::<crate::shard::Backfill>($($argument),*),
             RowKey::ShardStatus => $function::<(crate::shard::Closing, quorate_types::ShardPlace)>($($argument),*),
-            RowKey::Mark(..) => $function::<rows::subscription::MarkRow>($($argument),*),
+            RowKey::Mark(..) => $function::<rows::queue::MarkRow>($($argument),*),
             RowKey::ExpiredProducers => {
                 $function::<std::collections::BTreeSet<quorate_types::SessionId>>($($argument),*)
             }
@@ -41,15 +41,15 @@ macro_rules! with_row_type {
             RowKey::TopicBinding(..) => $function::<quorate_types::Selector>($($argument),*),
             RowKey::NamespaceProperties => $function::<crate::NamespaceProperties>($($argument),*),
             RowKey::Policy(_) => $function::<crate::Policy>($($argument),*),
-            RowKey::MessageIds(..) | RowKey::SubscriptionMessageIds(..) => $function::<rows::topic::IdPage>($($argument),*),
+            RowKey::MessageIds(..) | RowKey::QueueMessageIds(..) => $function::<rows::topic::IdPage>($($argument),*),
             RowKey::KeyIndex(..) => $function::<rows::topic::KeyPage>($($argument),*),
             RowKey::BlockPage(..) | RowKey::ReadyPage(..) | RowKey::DelayedPage(..) | RowKey::EntryPage(_) => {
                 $function::<Vec<u8>>($($argument),*)
             }
             RowKey::Cancelled(..) => $function::<()>($($argument),*),
             RowKey::Superseded(..) => $function::<u64>($($argument),*),
-            RowKey::DeadLetters(..) => $function::<rows::subscription::DeadLetterPage>($($argument),*),
-            RowKey::TopicAnnotations(_) | RowKey::SubscriptionAnnotations(_) => $function::<crate::Annotations>($($argument),*),
+            RowKey::DeadLetters(..) => $function::<rows::queue::DeadLetterPage>($($argument),*),
+            RowKey::TopicAnnotations(_) | RowKey::QueueAnnotations(_) => $function::<crate::Annotations>($($argument),*),
             RowKey::Restore => $function::<crate::op::restore::RestoreProgress>($($argument),*),
             RowKey::RestoredNamespace(_) => $function::<crate::RestoreToken>($($argument),*),
             RowKey::User(_) => $function::<crate::UserRecord>($($argument),*),

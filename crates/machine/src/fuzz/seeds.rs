@@ -2,13 +2,13 @@
 
 use crate::{
     Annotations, Answer, Batch, ConsumerMode, DeleteConditions, Envelope, Machine, MessageOptions,
-    NodeRecord, Op, Origin, Publish, PublishRun, Reply, SeekTo, SessionOp, SessionOwner, Settlement, ShardOp,
-    Start, SubscriptionConfig, SubscriptionKind, SystemOp, TopicConfig, Verdict, block,
+    NodeRecord, Op, Origin, Publish, PublishRun, QueueConfig, QueueKind, Reply, SeekTo, SessionOp,
+    SessionOwner, Settlement, ShardOp, Start, SystemOp, TopicConfig, Verdict, block,
 };
 use bytes::Bytes;
 use quorate_types::{
     BootId, ConsumerId, Filter, GroupId, Incarnation, LogId, MarkName, Millis, NamespaceName, NodeId,
-    ProducerName, Selector, SessionId, Subject, SubscriptionName, TopicName,
+    ProducerName, QueueName, Selector, SessionId, Subject, TopicName,
 };
 use std::time::Duration;
 
@@ -28,8 +28,8 @@ pub(super) fn topic(name: &str) -> TopicName {
     TopicName::parse(name).unwrap()
 }
 
-pub(super) fn subscription(name: &str) -> SubscriptionName {
-    SubscriptionName::parse(name).unwrap()
+pub(super) fn queue(name: &str) -> QueueName {
+    QueueName::parse(name).unwrap()
 }
 
 pub(super) fn publish(to: &str, key: &[u8], count: u32) -> (Op, Bytes) {
@@ -86,11 +86,11 @@ impl Driver {
     pub(super) fn attach(&mut self, to: &str) -> Reply {
         let consumer = ConsumerId { session: self.session, number: self.sequence };
         let (credit, priority, identity) = (2, 0, None);
-        let subscription = subscription(to);
+        let queue = queue(to);
         self.apply_in_session((
             Op::Shard(ShardOp::Attach {
                 consumer,
-                subscription,
+                queue,
                 credit,
                 priority,
                 identity,
@@ -113,7 +113,7 @@ impl Driver {
     }
 }
 
-/// A shard with topics, subscriptions, bindings, blocks, leases, marks and a producer.
+/// A shard with topics, queues, bindings, blocks, leases, marks and a producer.
 pub(super) fn shard() -> Driver {
     let mut driver = Driver::new(Machine::new(SHARD));
     driver.open_node_session(1);
@@ -131,15 +131,15 @@ pub(super) fn shard() -> Driver {
         });
     }
     driver.apply_in_session(publish("orders", b"", 3)).unwrap();
-    let plain = SubscriptionConfig::default();
-    let with_dead_letters = SubscriptionConfig {
-        kind: SubscriptionKind::Failover,
+    let plain = QueueConfig::default();
+    let with_dead_letters = QueueConfig {
+        kind: QueueKind::Failover,
         dead_letter_topic: Some(topic("dead")),
-        ..SubscriptionConfig::default()
+        ..QueueConfig::default()
     };
     for (name, config) in [("s-1", plain), ("s-2", with_dead_letters)] {
-        driver.op(ShardOp::CreateSubscription {
-            subscription: subscription(name),
+        driver.op(ShardOp::CreateQueue {
+            queue: queue(name),
             config: Box::new(config),
             create_topic: false,
             annotations: Annotations::from_iter([("owner", name)]),
@@ -152,9 +152,9 @@ pub(super) fn shard() -> Driver {
         ("orders", "s-2", Start::Offset(0)),
         ("keys", "s-1", Start::Latest),
     ] {
-        let (topic, subscription) = (topic(from), subscription(to));
+        let (topic, queue) = (topic(from), queue(to));
         let selectors = vec![selector.clone()];
-        driver.op(ShardOp::Bind { topic, subscription, selectors, start, create_topic: false });
+        driver.op(ShardOp::Bind { topic, queue, selectors, start, create_topic: false });
     }
     let selectors = vec![Filter::parse("#").unwrap().into()];
     driver.op(ShardOp::BindTopic { from: topic("keys"), to: topic("ids"), selectors });
@@ -176,7 +176,7 @@ pub(super) fn shard() -> Driver {
     let settlements =
         vec![Settlement { first: 0, last: 0, attempt: 1, verdict: Verdict::Ack, failure: None }];
     driver.op(ShardOp::Settle { consumer, settlements });
-    driver.op(ShardOp::Mark { subscription: subscription("s-1"), mark: MarkName::parse("x.y").unwrap() });
+    driver.op(ShardOp::Mark { queue: queue("s-1"), mark: MarkName::parse("x.y").unwrap() });
     driver
 }
 
@@ -200,16 +200,14 @@ pub(super) fn system() -> Driver {
 
 /// Operations that create, seek and publish, to be applied to a restored shard.
 pub(super) fn follow_up_ops() -> Vec<(Op, Bytes)> {
-    let seek = Op::Shard(ShardOp::Seek {
-        subscription: subscription("s-1"),
-        to: SeekTo::Start(Start::Time(Millis::new(0))),
-    });
-    let (topic_9, subscription_9) = (topic("t9"), subscription("s9"));
+    let seek =
+        Op::Shard(ShardOp::Seek { queue: queue("s-1"), to: SeekTo::Start(Start::Time(Millis::new(0))) });
+    let (topic_9, queue_9) = (topic("t9"), queue("s9"));
     let (topic, config) = (topic_9.clone(), TopicConfig::default());
     let create_topic = Op::Shard(ShardOp::CreateTopic { topic, config, annotations: Annotations::new() });
-    let (subscription, config) = (subscription_9.clone(), SubscriptionConfig::default());
-    let create = Op::Shard(ShardOp::CreateSubscription {
-        subscription,
+    let (queue, config) = (queue_9.clone(), QueueConfig::default());
+    let create = Op::Shard(ShardOp::CreateQueue {
+        queue,
         config: Box::new(config),
         create_topic: false,
         annotations: Annotations::new(),
@@ -217,13 +215,8 @@ pub(super) fn follow_up_ops() -> Vec<(Op, Bytes)> {
     let selectors =
         vec![Selector { filter: Filter::parse("#").unwrap(), headers: None, arguments: Box::default() }];
     let start = Start::Latest;
-    let bind = Op::Shard(ShardOp::Bind {
-        topic: topic_9,
-        subscription: subscription_9,
-        selectors,
-        start,
-        create_topic: false,
-    });
+    let bind =
+        Op::Shard(ShardOp::Bind { topic: topic_9, queue: queue_9, selectors, start, create_topic: false });
     let plain = [create_topic, create, bind, seek].map(|op| (op, Bytes::new()));
     let publishes = ["orders", "keys", "ids", "dead", "t9"].map(|name| publish(name, b"k", 2));
     plain.into_iter().chain(publishes).collect()
@@ -231,14 +224,10 @@ pub(super) fn follow_up_ops() -> Vec<(Op, Bytes)> {
 
 /// Operations that purge and delete, to be applied last.
 pub(super) fn cleanup_ops() -> Vec<(Op, Bytes)> {
-    let purge = Op::Shard(ShardOp::Purge { subscription: subscription("s-2"), before: None });
-    let (delete_topic, subscription) =
-        (Op::Shard(ShardOp::DeleteTopic { topic: topic("keys"), if_unused: false }), subscription("s-1"));
-    [
-        purge,
-        delete_topic,
-        Op::Shard(ShardOp::DeleteSubscription { subscription, conditions: DeleteConditions::default() }),
-    ]
-    .map(|op| (op, Bytes::new()))
-    .into()
+    let purge = Op::Shard(ShardOp::Purge { queue: queue("s-2"), before: None });
+    let (delete_topic, queue) =
+        (Op::Shard(ShardOp::DeleteTopic { topic: topic("keys"), if_unused: false }), queue("s-1"));
+    [purge, delete_topic, Op::Shard(ShardOp::DeleteQueue { queue, conditions: DeleteConditions::default() })]
+        .map(|op| (op, Bytes::new()))
+        .into()
 }

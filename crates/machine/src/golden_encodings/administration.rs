@@ -69,7 +69,7 @@ fn restore_steps() -> [RestoreStep; 4] {
         place: ShardPlace { shard: 2, shards: Shards::new(3).unwrap() },
         now: Millis::new(1 << 41),
         last_topic: 300,
-        last_subscription: 301,
+        last_queue: 301,
         last_binding: 302,
         producers: 7,
     };

@@ -4,7 +4,7 @@ use super::Example;
 use crate::op_error::{
     Entity, Invalid, InvalidMessage, InvalidSetting, Limit, OpError, RestoreError, WrongShard,
 };
-use quorate_types::{SubscriptionName, TopicName};
+use quorate_types::{QueueName, TopicName};
 use serde::de::DeserializeOwned;
 use serde::de::value::{Error, StrDeserializer};
 use std::fmt::Debug;
@@ -20,15 +20,15 @@ fn positions<T: DeserializeOwned + Debug>(kind: &'static str) -> Vec<Example> {
 
 pub(super) fn examples() -> Vec<Example> {
     let topic = || TopicName::parse("orders").unwrap();
-    let subscription = || SubscriptionName::parse("billing").unwrap();
+    let queue = || QueueName::parse("billing").unwrap();
     let problem = InvalidSetting::BackoffCapTooLow { cap_ms: 1, first_ms: 300 };
     let errors: [(&str, OpError); 6] = [
-        ("invalid", Invalid::Setting { subscription: subscription(), problem }.into()),
+        ("invalid", Invalid::Setting { queue: queue(), problem }.into()),
         ("limit", Limit::Keys { topic: topic(), max: 70_000 }.into()),
         ("wrong_shard", WrongShard::Key { topic: topic(), shard: 1, home: 2, shards: 4 }.into()),
         ("restore", RestoreError::UnreadableRow(vec![5, 1]).into()),
-        ("entity", OpError::NamespaceClosed(Entity::Subscription(subscription()))),
-        ("stale_lease", OpError::StaleLease { subscription: subscription(), position: 300, attempt: 2 }),
+        ("entity", OpError::NamespaceClosed(Entity::Queue(queue()))),
+        ("stale_lease", OpError::StaleLease { queue: queue(), position: 300, attempt: 2 }),
     ];
     let kinds = [
         errors.map(|(name, error)| Example::value("error", name, error)).into(),

@@ -1,12 +1,11 @@
-//! Examples of the rows for sessions, topics, subscriptions and namespaces.
+//! Examples of the rows for sessions, topics, queues and namespaces.
 
 use super::Example;
 use super::values::{
-    annotations, consumer, label, namespace, node_record, selector, subscription, subscription_config, topic,
-    topic_config,
+    annotations, consumer, label, namespace, node_record, queue, queue_config, selector, topic, topic_config,
 };
 use crate::codec::{decode_row, encode_row};
-use crate::config::{SubscriptionConfig, TopicConfig};
+use crate::config::{QueueConfig, TopicConfig};
 use crate::context::Context;
 use crate::message::counters::MessageCounters;
 use crate::message::options::{KeyHash, Label};
@@ -21,21 +20,21 @@ use crate::sessions::reply_cache::{ReplyCache, ReplyPage};
 use crate::sessions::{Session, SessionKind};
 use crate::shard::{
     Abandonment, Backfill, Block, Closing, Consumer, Copies, DeadLetters, DeadRun, DelayedRun, KeyIndex,
-    LatestEntry, Lease, Mark, MarkedOffset, MessageIdRecord, MessageIds, Origin, Pause, ReadyRun,
-    RetainedEntry, SharedCopy, Subscription, Topic,
+    LatestEntry, Lease, Mark, MarkedOffset, MessageIdRecord, MessageIds, Origin, Pause, Queue, ReadyRun,
+    RetainedEntry, SharedCopy, Topic,
 };
 use crate::system::{NamespaceView, Placement};
 use bytes::Bytes;
 use quorate_types::{
     BootId, GroupId, Incarnation, Limits, LogId, MarkName, Millis, NamespaceId, NodeId, ProducerName,
-    SessionId, ShardPlace, Shards, SubscriptionId, TopicId, UserName, Voter,
+    QueueId, SessionId, ShardPlace, Shards, TopicId, UserName, Voter,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::time::Duration;
 
 const TOPIC: TopicId = TopicId::new(4);
-const SUBSCRIPTION: SubscriptionId = SubscriptionId::new(300);
+const QUEUE: QueueId = QueueId::new(300);
 
 fn group_rows() -> Vec<Example> {
     let meta = Meta {
@@ -45,7 +44,7 @@ fn group_rows() -> Vec<Example> {
         version: 1,
         last_session: 301,
         last_topic: 302,
-        last_subscription: 303,
+        last_queue: 303,
         last_binding: 304,
         first_position: 70_000,
         last_namespace: 305,
@@ -55,6 +54,7 @@ fn group_rows() -> Vec<Example> {
     let session = |kind| Session {
         kind,
         last_sequence: 70_000,
+        is_interrupted: false,
         last_active: Millis::new(1 << 41),
         replies: ReplyCache::default(),
     };
@@ -137,7 +137,7 @@ fn origins() -> [(&'static str, Option<Origin>); 3] {
         attempts: 5,
         count: 2,
         at: Millis::new(1 << 41),
-        ..Death::new(subscription(), DeathReason::MaxAttempts, topic("orders"), topic("dead"))
+        ..Death::new(queue(), DeathReason::MaxAttempts, topic("orders"), topic("dead"))
     };
     death.next_address.subject = quorate_types::Subject::parse("failed").ok();
     [("own", None), ("passed_on", Some(origin(vec![]))), ("dead", Some(origin(vec![death])))]
@@ -183,7 +183,7 @@ fn topic_rows() -> Vec<Example> {
     let (key, since) = (RowKey::Superseded(TOPIC, 70_000), 1 << 40);
     all.extend(Example::row((key, ""), since, encode_row(&since), rows::topic::decode_superseding_offset));
     let binding = rows::topic::BindingRow { selector: selector(), from: 1 << 40, until: Some(1 << 41) };
-    all.extend(Example::plain_row((RowKey::Binding(TOPIC, SUBSCRIPTION, 7), ""), binding));
+    all.extend(Example::plain_row((RowKey::Binding(TOPIC, QUEUE, 7), ""), binding));
     let key = RowKey::TopicBinding(TOPIC, TopicId::new(5), 7);
     all.extend(Example::plain_row((key, ""), selector()));
     let copies = Copies {
@@ -191,7 +191,7 @@ fn topic_rows() -> Vec<Example> {
         shared: [((1 << 42, TopicId::new(5)), SharedCopy { count: 2, other_offset: 300 })].into(),
     };
     let catch_up = Backfill { cursor: 1 << 40, version: 7, ready_runs_max: 300, copies };
-    all.extend(Example::plain_row((RowKey::Backfill(TOPIC, SUBSCRIPTION), ""), catch_up));
+    all.extend(Example::plain_row((RowKey::Backfill(TOPIC, QUEUE), ""), catch_up));
     let mut ids = MessageIds::with_numbers((70_000, 70_000));
     ids.push(MessageIdRecord {
         id: KeyHash::of(b"order 1"),
@@ -219,18 +219,18 @@ fn topic_rows() -> Vec<Example> {
     all
 }
 
-fn subscription_rows() -> Vec<Example> {
+fn queue_rows() -> Vec<Example> {
     let mut all = Vec::new();
-    let mut full = Subscription::new(SUBSCRIPTION, subscription(), subscription_config());
+    let mut full = Queue::new(QUEUE, queue(), queue_config());
     full.pause = Some(Pause { user: UserName::parse("ann").ok(), at: Millis::new(1 << 41) });
     full.abandonment = Some(Abandonment::OwnerEnded);
     full.expires_at = Some(Millis::new(1 << 42));
     full.keys_indexed_below = 300;
-    let plain = Subscription::new(SUBSCRIPTION, subscription(), SubscriptionConfig::default());
-    for (name, mut subscription) in [("plain", plain), ("full", full)] {
-        subscription.attach_count = 1 << 40;
-        subscription.unmeasured_from = Some(1 << 50);
-        subscription.counters = MessageCounters {
+    let plain = Queue::new(QUEUE, queue(), QueueConfig::default());
+    for (name, mut queue) in [("plain", plain), ("full", full)] {
+        queue.attach_count = 1 << 40;
+        queue.unmeasured_from = Some(1 << 50);
+        queue.counters = MessageCounters {
             routed: 1_000,
             acked: 301,
             expired: 302,
@@ -240,15 +240,15 @@ fn subscription_rows() -> Vec<Example> {
             redelivered: 7,
             ..MessageCounters::default()
         };
-        (subscription.next_position, subscription.deleting, subscription.purge_below) = (1_000, true, 5);
-        (subscription.leases_revoked, subscription.last_rewind_position) = (true, 300);
-        subscription.dead_letters.next_number = 70_000;
-        subscription.last_served = Some(consumer());
-        let bytes = encode_row(&subscription);
-        let decode = |bytes: &[u8]| rows::subscription::decode(SUBSCRIPTION, bytes);
-        all.extend(Example::row((RowKey::Subscription(SUBSCRIPTION), name), subscription, bytes, decode));
+        (queue.next_position, queue.deleting, queue.purge_below) = (1_000, true, 5);
+        (queue.leases_revoked, queue.last_rewind_position) = (true, 300);
+        queue.dead_letters.next_number = 70_000;
+        queue.last_served = Some(consumer());
+        let bytes = encode_row(&queue);
+        let decode = |bytes: &[u8]| rows::queue::decode(QUEUE, bytes);
+        all.extend(Example::row((RowKey::Queue(QUEUE), name), queue, bytes, decode));
     }
-    let mut unsettled = Subscription::new(SUBSCRIPTION, subscription(), SubscriptionConfig::default());
+    let mut unsettled = Queue::new(QUEUE, queue(), QueueConfig::default());
     let run = ReadyRun { topic: TOPIC, offset: 300, count: 1 << 33, attempts: 2, label: label() };
     let lease = Lease {
         topic: TOPIC,
@@ -262,10 +262,10 @@ fn subscription_rows() -> Vec<Example> {
         label: label(),
     };
     let delayed = DelayedRun { run, due: Millis::new(1 << 41) };
-    let first = rows::subscription::positions_per_page();
-    all.extend(page(SUBSCRIPTION.get(), [(3, run), (1 << 40, ReadyRun { count: 1, ..run })]));
+    let first = rows::queue::positions_per_page();
+    all.extend(page(QUEUE.get(), [(3, run), (1 << 40, ReadyRun { count: 1, ..run })]));
     unsettled.leases.insert(first, lease);
-    all.extend(page(SUBSCRIPTION.get(), [(300, delayed)]));
+    all.extend(page(QUEUE.get(), [(300, delayed)]));
     let lasting = ReadyRun { label: Label { expires: Millis::default(), ..label() }, ..run };
     let dead = DeadRun {
         run: lasting,
@@ -276,21 +276,16 @@ fn subscription_rows() -> Vec<Example> {
         bytes: 1 << 40,
     };
     let mut dead_letters = DeadLetters::default();
-    dead_letters.insert(rows::subscription::numbers_per_page() + 100, dead.clone());
-    let bytes = rows::subscription::encode_dead_letter_page(&dead_letters, 1).unwrap();
-    let key = RowKey::DeadLetters(SUBSCRIPTION, 1);
+    dead_letters.insert(rows::queue::numbers_per_page() + 100, dead.clone());
+    let bytes = rows::queue::encode_dead_letter_page(&dead_letters, 1).unwrap();
+    let key = RowKey::DeadLetters(QUEUE, 1);
+    all.extend(Example::row((key, ""), vec![(100, dead)], bytes, decode_row::<rows::queue::DeadLetterPage>));
+    let bytes = rows::queue::encode_lease_page(&unsettled, 1).unwrap();
     all.extend(Example::row(
-        (key, ""),
-        vec![(100, dead)],
-        bytes,
-        decode_row::<rows::subscription::DeadLetterPage>,
-    ));
-    let bytes = rows::subscription::encode_lease_page(&unsettled, 1).unwrap();
-    all.extend(Example::row(
-        (RowKey::Leases(SUBSCRIPTION, 1), ""),
+        (RowKey::Leases(QUEUE, 1), ""),
         vec![(0, lease)],
         bytes,
-        decode_row::<rows::subscription::LeasePage>,
+        decode_row::<rows::queue::LeasePage>,
     ));
     let identity = Some(ConsumerIdentity { token: [7; 16], epoch: 1 << 50 });
     for (name, identity) in [("nameless", None), ("known", identity)] {
@@ -298,7 +293,7 @@ fn subscription_rows() -> Vec<Example> {
         let mut consumer = Consumer {
             id,
             node: NodeId::new(3),
-            subscription: SUBSCRIPTION,
+            queue: QUEUE,
             credit: 1_000,
             priority: -7,
             attach_order: 1 << 40,
@@ -321,7 +316,7 @@ fn subscription_rows() -> Vec<Example> {
     let bytes = encode_row(&(&name, &mark));
     let decode = |bytes: &[u8]| decode_row(bytes).map(|(name, stored)| (name, Mark { number: 7, ..stored }));
     all.extend(Example::plain_row((RowKey::TopicAnnotations(TOPIC), ""), annotations()));
-    all.extend(Example::plain_row((RowKey::SubscriptionAnnotations(SUBSCRIPTION), ""), annotations()));
+    all.extend(Example::plain_row((RowKey::QueueAnnotations(QUEUE), ""), annotations()));
     all.extend(Example::plain_row(
         (RowKey::NamespaceProperties, ""),
         super::administration::namespace_properties(),
@@ -331,10 +326,10 @@ fn subscription_rows() -> Vec<Example> {
         super::administration::policy(),
     ));
     all.extend(Example::plain_row(
-        (RowKey::SubscriptionMessageIds(SUBSCRIPTION, 1), ""),
+        (RowKey::QueueMessageIds(QUEUE, 1), ""),
         rows::topic::IdPage { first: 512, ids: Vec::new() },
     ));
-    all.extend(Example::row((RowKey::Mark(SUBSCRIPTION, 7), ""), (name, mark), bytes, decode));
+    all.extend(Example::row((RowKey::Mark(QUEUE, 7), ""), (name, mark), bytes, decode));
     all
 }
 
@@ -365,5 +360,5 @@ fn system_rows() -> Vec<Example> {
 }
 
 pub(super) fn examples() -> Vec<Example> {
-    [group_rows(), topic_rows(), subscription_rows(), system_rows()].into_iter().flatten().collect()
+    [group_rows(), topic_rows(), queue_rows(), system_rows()].into_iter().flatten().collect()
 }

@@ -6,8 +6,8 @@ use crate::config::annotations::{AnnotationChange, Annotations};
 use crate::config::backlog::{BacklogLimit, WhenFull};
 use crate::config::backoff::Backoff;
 use crate::config::lifetime::{Lifetime, Owner};
-use crate::config::settings::{ConfigureMode, Deletion, SubscriptionSetting, TopicSetting};
-use crate::config::{DeadLetterLimits, Routing, SubscriptionConfig, SubscriptionKind, TopicConfig};
+use crate::config::settings::{ConfigureMode, Deletion, QueueSetting, TopicSetting};
+use crate::config::{DeadLetterLimits, QueueConfig, QueueKind, Routing, TopicConfig};
 use crate::message::options::{KeyHash, Label, MessageOptions};
 use crate::message::provenance::DeathReason;
 use crate::op::applied::{Answer, Appended, Deliver, Discarded, Effect, LeaseRun, SettleResult};
@@ -29,8 +29,8 @@ use bytes::Bytes;
 use quorate_types::message::{Header, Value};
 use quorate_types::{
     BootId, ConsumerId, Filter, FilterKind, GroupId, HeaderMatch, Incarnation, Kind, LogId, MarkName,
-    MatchRule, Millis, NamespaceId, NamespaceName, NodeId, ProducerName, Reason, Refusal, Selector,
-    SessionId, ShardPlace, Shards, Subject, SubscriptionId, SubscriptionName, TopicId, TopicName, UserName,
+    MatchRule, Millis, NamespaceId, NamespaceName, NodeId, ProducerName, QueueId, QueueName, Reason, Refusal,
+    Selector, SessionId, ShardPlace, Shards, Subject, TopicId, TopicName, UserName,
 };
 use std::time::Duration;
 
@@ -38,8 +38,8 @@ pub(super) fn topic(name: &str) -> TopicName {
     TopicName::parse(name).unwrap()
 }
 
-pub(super) fn subscription() -> SubscriptionName {
-    SubscriptionName::parse("billing").unwrap()
+pub(super) fn queue() -> QueueName {
+    QueueName::parse("billing").unwrap()
 }
 
 pub(super) fn namespace() -> NamespaceName {
@@ -91,8 +91,8 @@ pub(super) fn topic_config() -> TopicConfig {
     }
 }
 
-pub(super) fn subscription_config() -> SubscriptionConfig {
-    SubscriptionConfig {
+pub(super) fn queue_config() -> QueueConfig {
+    QueueConfig {
         lease_timeout: Some(Duration::from_secs(30)),
         max_attempts: Some(5),
         backoff: Backoff::Exponential { first: Duration::from_millis(10), max: Duration::from_secs(60) },
@@ -113,7 +113,7 @@ pub(super) fn subscription_config() -> SubscriptionConfig {
         },
         priority_max: 9,
         isolate_last_attempt: true,
-        kind: SubscriptionKind::KeyShared,
+        kind: QueueKind::KeyShared,
         lifetime: Lifetime {
             owner: Some(owner()),
             delete_when_unused: true,
@@ -223,47 +223,47 @@ fn metadata_ops() -> Vec<ShardOp> {
             mode: ConfigureMode::DryRun,
             annotations: annotation_changes(),
         },
-        ShardOp::ConfigureSubscription {
-            subscription: subscription(),
-            settings: vec![SubscriptionSetting::MaxAttempts(Some(5))],
+        ShardOp::ConfigureQueue {
+            queue: queue(),
+            settings: vec![QueueSetting::MaxAttempts(Some(5))],
             mode: ConfigureMode::AllowDeletion,
             annotations: annotation_changes(),
         },
         ShardOp::DeleteTopic { topic: topic("orders"), if_unused: true },
-        ShardOp::CreateSubscription {
-            subscription: subscription(),
-            config: Box::new(subscription_config()),
+        ShardOp::CreateQueue {
+            queue: queue(),
+            config: Box::new(queue_config()),
             create_topic: true,
             annotations: annotations(),
         },
-        ShardOp::DeleteSubscription {
-            subscription: subscription(),
+        ShardOp::DeleteQueue {
+            queue: queue(),
             conditions: DeleteConditions { if_unused: true, if_empty: false, owner: Some(owner()) },
         },
-        ShardOp::RenewSubscription { subscription: subscription() },
+        ShardOp::RenewQueue { queue: queue() },
         ShardOp::Bind {
             topic: topic("orders"),
-            subscription: subscription(),
+            queue: queue(),
             selectors: vec![selector(), Selector::from(filter.clone())],
             start: Start::Time(Millis::new(1 << 41)),
             create_topic: true,
         },
-        ShardOp::Unbind { topic: topic("orders"), subscription: subscription(), selector: selector() },
+        ShardOp::Unbind { topic: topic("orders"), queue: queue(), selector: selector() },
         ShardOp::BindTopic { from: topic("orders"), to: topic("archive"), selectors: vec![filter.into()] },
         ShardOp::UnbindTopic { from: topic("orders"), to: topic("archive"), selector: selector() },
-        ShardOp::Purge { subscription: subscription(), before: Some(70_000) },
+        ShardOp::Purge { queue: queue(), before: Some(70_000) },
         ShardOp::Cancel { topic: topic("orders"), offset: 70_000 },
-        ShardOp::Seek { subscription: subscription(), to: SeekTo::Start(Start::Offset(7)) },
-        ShardOp::PreviewSeek { subscription: subscription(), to: SeekTo::Start(Start::Offset(7)) },
-        ShardOp::Mark { subscription: subscription(), mark: mark.clone() },
-        ShardOp::DeleteMark { subscription: subscription(), mark },
+        ShardOp::Seek { queue: queue(), to: SeekTo::Start(Start::Offset(7)) },
+        ShardOp::PreviewSeek { queue: queue(), to: SeekTo::Start(Start::Offset(7)) },
+        ShardOp::Mark { queue: queue(), mark: mark.clone() },
+        ShardOp::DeleteMark { queue: queue(), mark },
         ShardOp::ResolveDeadLetters {
-            subscription: subscription(),
+            queue: queue(),
             source: DeadLetterSource::Queued,
             action: DeadLetterAction::Redrive,
             ranges: vec![DeadLetterRange { first: 300, last: 70_000 }],
         },
-        ShardOp::SetPaused { subscription: subscription(), paused: true, user: UserName::parse("ann").ok() },
+        ShardOp::SetPaused { queue: queue(), paused: true, user: UserName::parse("ann").ok() },
         ShardOp::CloseShard { revision: 300 },
         ShardOp::CloseForRestore { revision: 300, dry_run: true },
         ShardOp::OpenShard { revision: 301, place: ShardPlace { shard: 2, shards: Shards::new(3).unwrap() } },
@@ -275,7 +275,7 @@ fn message_ops() -> Vec<ShardOp> {
         || Publishes::new(&[publish("orders", options()), publish("rest", MessageOptions::default())]);
     let identity = ConsumerIdentity { token: [9; 16], epoch: 1 << 40 };
     let settle = CommitSettle {
-        subscription: subscription(),
+        queue: queue(),
         token: [9; 16],
         epoch: 1 << 40,
         settlements: vec![settlement(Verdict::Ack)],
@@ -285,7 +285,7 @@ fn message_ops() -> Vec<ShardOp> {
         ShardOp::Commit(Box::new(Commit { settles: vec![settle], publishes: publishes(), must_store: true })),
         ShardOp::Attach {
             consumer: consumer(),
-            subscription: subscription(),
+            queue: queue(),
             credit: 1_000,
             priority: -7,
             identity: Some(identity),
@@ -306,7 +306,7 @@ fn message_ops() -> Vec<ShardOp> {
         },
         ShardOp::Backfill {
             topic: TopicId::new(4),
-            subscription: SubscriptionId::new(5),
+            queue: QueueId::new(5),
             version: 6,
             from: 300,
             to: 70_000,
@@ -314,11 +314,11 @@ fn message_ops() -> Vec<ShardOp> {
         },
         ShardOp::ConfigureNamespace(super::administration::namespace_settings()),
         ShardOp::Measure {
-            subscription: SubscriptionId::new(3),
+            queue: QueueId::new(3),
             runs: vec![crate::MeasuredRun { position: 1, count: 2, payload_bytes: 300 }],
         },
         ShardOp::MoveDeadLetters {
-            subscription: SubscriptionId::new(5),
+            queue: QueueId::new(5),
             runs: vec![crate::DeadLetterRun {
                 content: Some(Bytes::from_static(b"message")),
                 first: 300,
@@ -334,10 +334,7 @@ fn message_ops() -> Vec<ShardOp> {
                 first: 300,
                 index: 70_000,
                 runs: vec![RetainedRun { offset: 301, count: 2, fragment_bytes: 600 }],
-                unsettled: vec![RunRef {
-                    subscription: SubscriptionId::new(5),
-                    location: RunLocation::Dead(7),
-                }],
+                unsettled: vec![RunRef { queue: QueueId::new(5), location: RunLocation::Dead(7) }],
             }),
             Rewrite::Move(MovedFragments {
                 index: 70_000,
@@ -392,7 +389,7 @@ fn answers() -> Vec<Answer> {
         Answer::Created { is_new: true },
         Answer::Pulled { run: Some(lease_run()), remaining: 300 },
         Answer::Resumed { kept: 300 },
-        Answer::Cancelled { subscriptions: 2 },
+        Answer::Cancelled { queues: 2 },
         Answer::NamespaceCreated {
             id: NamespaceId::new(2),
             groups: vec![GroupId::new(3), GroupId::new(300)],
@@ -454,12 +451,7 @@ fn nested_values() -> Vec<Example> {
         WhenFull::DeadLetterOldest,
         WhenFull::DeadLetterNewest,
     ];
-    let kinds = [
-        SubscriptionKind::Shared,
-        SubscriptionKind::Exclusive,
-        SubscriptionKind::Failover,
-        SubscriptionKind::KeyShared,
-    ];
+    let kinds = [QueueKind::Shared, QueueKind::Exclusive, QueueKind::Failover, QueueKind::KeyShared];
     let deaths =
         [DeathReason::Rejected, DeathReason::MaxAttempts, DeathReason::Expired, DeathReason::BacklogFull];
     let producer = Producer {
@@ -483,7 +475,7 @@ fn nested_values() -> Vec<Example> {
     all.extend(verdicts.map(|verdict| Example::variant("verdict", verdict)));
     all.extend(backoffs.map(|backoff| Example::variant("backoff", backoff)));
     all.extend(full.map(|when| Example::variant("when_full", when)));
-    all.extend(kinds.map(|kind| Example::variant("subscription_kind", kind)));
+    all.extend(kinds.map(|kind| Example::variant("queue_kind", kind)));
     all.extend([MatchRule::All, MatchRule::Any].map(|rule| Example::variant("match_rule", rule)));
     all.extend(
         [Routing::Filters, Routing::Name, Routing::Hash].map(|routing| Example::variant("routing", routing)),
@@ -502,7 +494,7 @@ fn nested_values() -> Vec<Example> {
     all.extend(sources.map(|source| Example::variant("dead_letter_source", source)));
     let actions = [DeadLetterAction::Redrive, DeadLetterAction::Discard];
     all.extend(actions.map(|action| Example::variant("dead_letter_action", action)));
-    let modes = [ConsumerMode::Normal, ConsumerMode::Exclusive, ConsumerMode::Passive];
+    let modes = [ConsumerMode::Normal, ConsumerMode::Exclusive, ConsumerMode::Passive, ConsumerMode::Mover];
     all.extend(modes.map(|mode| Example::variant("consumer_mode", mode)));
     let abandonments = [Abandonment::LastConsumerLeft, Abandonment::OwnerEnded];
     all.extend(abandonments.map(|reason| Example::variant("abandonment", reason)));
@@ -519,8 +511,8 @@ fn settings() -> Vec<Example> {
     let mut all = Vec::from(modes.map(|mode| Example::variant("configure_mode", mode)));
     let of_topic = topic_config().into_settings().into_iter();
     all.extend(of_topic.map(|setting| Example::variant("topic_setting", setting)));
-    let of_subscription = subscription_config().into_settings().into_iter();
-    all.extend(of_subscription.map(|setting| Example::variant("subscription_setting", setting)));
+    let of_queue = queue_config().into_settings().into_iter();
+    all.extend(of_queue.map(|setting| Example::variant("queue_setting", setting)));
     all
 }
 

@@ -5,8 +5,8 @@ use crate::op::restore::RestoreStep;
 
 use crate::config::backlog::WhenFull;
 use crate::config::backoff::Backoff;
-use crate::config::settings::{ConfigureMode, SubscriptionSetting, TopicSetting};
-use crate::config::{Routing, SubscriptionKind};
+use crate::config::settings::{ConfigureMode, QueueSetting, TopicSetting};
+use crate::config::{QueueKind, Routing};
 use crate::message::provenance::DeathReason;
 use crate::op::applied::{Answer, Effect};
 use crate::op::batch::Origin;
@@ -55,7 +55,7 @@ variants! {
     "op" Op { Session Shard System Tick RaiseVersion }
     "session_op" SessionOp { OpenNodeSession OpenSession OpenProducer DeleteProducer CloseSession ExpireNode SetNodeFailure }
     "shard_op" ShardOp {
-        CreateTopic ConfigureTopic DeleteTopic CreateSubscription ConfigureSubscription DeleteSubscription RenewSubscription Bind Unbind
+        CreateTopic ConfigureTopic DeleteTopic CreateQueue ConfigureQueue DeleteQueue RenewQueue Bind Unbind
         BindTopic UnbindTopic Publish Commit Cancel Attach Detach SetCredit MakePassive Pull Settle SetPaused Purge Seek PreviewSeek Mark DeleteMark
         ResolveDeadLetters Backfill Rewrite MoveDeadLetters CloseShard CloseForRestore OpenShard Restore
         ConfigureNamespace Measure
@@ -70,11 +70,11 @@ variants! {
         Configured Created Pulled Resumed
     }
     "key" RowKey {
-        Meta Limits Session ReplyPage Topic Binding Block Subscription Leases Consumer Node Namespace Placement Backfill ShardStatus Mark
+        Meta Limits Session ReplyPage Topic Binding Block Queue Leases Consumer Node Namespace Placement Backfill ShardStatus Mark
         ExpiredProducers TopicBinding MessageIds KeyIndex BlockPage Restore RestoredNamespace User Role Quota NodeStatus GroupMove RemovedNode Drain
-        FencedProducers Superseded DeadLetters TopicAnnotations SubscriptionAnnotations Cancelled
+        FencedProducers Superseded DeadLetters TopicAnnotations QueueAnnotations Cancelled
         ReadyPage DelayedPage EntryPage
-        SubscriptionMessageIds NamespaceProperties Policy
+        QueueMessageIds NamespaceProperties Policy
     }
     "effect" Effect { Deliver CloseConsumer DropBlock PlacementChanged RecordAck }
     "origin" Origin { Session Unnumbered }
@@ -84,21 +84,21 @@ variants! {
     "dead_letter_source" DeadLetterSource { Retained Queued }
     "dead_letter_action" DeadLetterAction { Redrive Discard }
     "holding" Holding { One Isolated Several }
-    "consumer_mode" ConsumerMode { Normal Exclusive Passive }
+    "consumer_mode" ConsumerMode { Normal Exclusive Passive Mover }
     "abandonment" Abandonment { LastConsumerLeft OwnerEnded }
     "run_place" RunLocation { Queued Dead }
     "configure_mode" ConfigureMode { KeepMessages AllowDeletion DryRun }
     "topic_setting" TopicSetting { RetentionAge RetentionBytes Ttl AlternateTopic Compacted MessageIdWindow DeleteWhenUnused MessageIdsMax Policy }
     "routing" Routing { Filters Name Hash }
     "filter_kind" FilterKind { Pattern Exact All }
-    "subscription_setting" SubscriptionSetting {
+    "queue_setting" QueueSetting {
         LeaseTimeout MaxAttempts IsolateLastAttempt Backoff DeadLetterTopic DeadLetterExpired DeadLetterAge DeadLetterMessagesMax DeadLetterBytesMax
         BacklogMessagesMax BacklogBytesMax WhenFull DeleteWhenUnused ExpiresAfter DeadLetterSubject Ttl BacklogExcludesLeased
         DeadLetterAtLeastOnce DropRejected MessageIdWindow MessageIdsMax Policy
     }
     "backoff" Backoff { None Fixed Linear Exponential }
     "when_full" WhenFull { RejectPublish DropOldest DeadLetterOldest DeadLetterNewest }
-    "subscription_kind" SubscriptionKind { Shared Exclusive Failover KeyShared }
+    "queue_kind" QueueKind { Shared Exclusive Failover KeyShared }
     "match_rule" MatchRule { All Any }
     "death" DeathReason { Rejected MaxAttempts Expired BacklogFull }
     "party" SessionKind { Client Node Producer }

@@ -9,7 +9,7 @@ use crate::op::{Op, SessionOp, ShardOp, SystemOp};
 use crate::op_error::{Invalid, OpError, refuse_if};
 use crate::sessions::Sessions;
 use crate::shard::Shard;
-use quorate_types::{ConsumerId, NodeId, SessionId, SubscriptionName};
+use quorate_types::{ConsumerId, NodeId, QueueName, SessionId};
 
 impl Machine {
     /// Executes an operation that has passed the sequence number check.
@@ -82,31 +82,23 @@ impl Machine {
                 self.require_shard()?.delete_topic(topic, *if_unused, ctx)
             }
 
-            ShardOp::CreateSubscription { subscription, config, annotations, create_topic } => {
-                check_owner(subscription, config.lifetime, &self.sessions)?;
-                self.require_shard()?.create_subscription(
-                    subscription,
-                    config,
-                    annotations,
-                    *create_topic,
-                    ctx,
-                )
+            ShardOp::CreateQueue { queue, config, annotations, create_topic } => {
+                check_owner(queue, config.lifetime, &self.sessions)?;
+                self.require_shard()?.create_queue(queue, config, annotations, *create_topic, ctx)
             }
-            ShardOp::ConfigureSubscription { subscription, settings, annotations, mode } => {
-                self.require_shard()?.configure_subscription(subscription, settings, annotations, *mode, ctx)
+            ShardOp::ConfigureQueue { queue, settings, annotations, mode } => {
+                self.require_shard()?.configure_queue(queue, settings, annotations, *mode, ctx)
             }
-            ShardOp::DeleteSubscription { subscription, conditions } => {
-                self.require_shard()?.delete_subscription(subscription, *conditions, ctx)
+            ShardOp::DeleteQueue { queue, conditions } => {
+                self.require_shard()?.delete_queue(queue, *conditions, ctx)
             }
-            ShardOp::RenewSubscription { subscription } => {
-                self.require_shard()?.renew_subscription(subscription, ctx)
-            }
+            ShardOp::RenewQueue { queue } => self.require_shard()?.renew_queue(queue, ctx),
 
-            ShardOp::Bind { topic, subscription, selectors, start, create_topic } => {
-                self.require_shard()?.bind((topic, subscription), selectors, *start, *create_topic, ctx)
+            ShardOp::Bind { topic, queue, selectors, start, create_topic } => {
+                self.require_shard()?.bind((topic, queue), selectors, *start, *create_topic, ctx)
             }
-            ShardOp::Unbind { topic, subscription, selector } => {
-                self.require_shard()?.unbind(topic, subscription, selector, ctx)
+            ShardOp::Unbind { topic, queue, selector } => {
+                self.require_shard()?.unbind(topic, queue, selector, ctx)
             }
             ShardOp::BindTopic { from, to, selectors } => {
                 self.require_shard()?.bind_topic(from, to, selectors, ctx)
@@ -119,21 +111,13 @@ impl Machine {
             ShardOp::Commit(commit) => self.require_shard()?.commit(commit, payloads(fragment)?, ctx),
             ShardOp::Cancel { topic, offset } => self.require_shard()?.cancel(topic, *offset, ctx),
 
-            &ShardOp::Attach {
-                consumer: id,
-                ref subscription,
-                credit,
-                priority,
-                identity,
-                mode,
-                ref held,
-            } => {
+            &ShardOp::Attach { consumer: id, ref queue, credit, priority, identity, mode, ref held } => {
                 let node = node_of_consumer(id, origin, &self.sessions)?;
                 let suspended_after =
                     self.sessions.node_session(node).and_then(|session| Some(session.failure?.last_index));
                 self.require_shard()?.attach(
                     NewConsumer { id, node, credit, priority, identity, mode, held, suspended_after },
-                    subscription,
+                    queue,
                     ctx,
                 )
             }
@@ -149,30 +133,24 @@ impl Machine {
                 self.require_shard()?.settle(*consumer, settlements, ctx)
             }
 
-            ShardOp::SetPaused { subscription, paused, user } => {
-                self.require_shard()?.set_paused(subscription, *paused, user.as_ref(), ctx)
+            ShardOp::SetPaused { queue, paused, user } => {
+                self.require_shard()?.set_paused(queue, *paused, user.as_ref(), ctx)
             }
-            ShardOp::Purge { subscription, before } => {
-                self.require_shard()?.purge(subscription, *before, ctx)
-            }
-            ShardOp::Seek { subscription, to } => self.require_shard()?.seek(subscription, to, ctx),
-            ShardOp::PreviewSeek { subscription, to } => {
-                self.require_shard()?.preview_seek(subscription, to, ctx)
-            }
-            ShardOp::Mark { subscription, mark } => self.require_shard()?.mark(subscription, mark, ctx),
-            ShardOp::DeleteMark { subscription, mark } => {
-                self.require_shard()?.delete_mark(subscription, mark, ctx)
-            }
-            ShardOp::ResolveDeadLetters { subscription, source, action, ranges } => {
-                self.require_shard()?.resolve_dead_letters(subscription, *source, *action, ranges, ctx)
+            ShardOp::Purge { queue, before } => self.require_shard()?.purge(queue, *before, ctx),
+            ShardOp::Seek { queue, to } => self.require_shard()?.seek(queue, to, ctx),
+            ShardOp::PreviewSeek { queue, to } => self.require_shard()?.preview_seek(queue, to, ctx),
+            ShardOp::Mark { queue, mark } => self.require_shard()?.mark(queue, mark, ctx),
+            ShardOp::DeleteMark { queue, mark } => self.require_shard()?.delete_mark(queue, mark, ctx),
+            ShardOp::ResolveDeadLetters { queue, source, action, ranges } => {
+                self.require_shard()?.resolve_dead_letters(queue, *source, *action, ranges, ctx)
             }
 
-            ShardOp::Backfill { topic, subscription, version, from, to, matches } => self
-                .require_shard()?
-                .backfill_matches((*topic, *subscription), *version, (*from, *to), matches, ctx),
+            ShardOp::Backfill { topic, queue, version, from, to, matches } => {
+                self.require_shard()?.backfill_matches((*topic, *queue), *version, (*from, *to), matches, ctx)
+            }
             ShardOp::Rewrite(rewrites) => self.require_shard()?.rewrite(rewrites, payloads(fragment)?, ctx),
-            ShardOp::MoveDeadLetters { subscription, runs } => {
-                self.require_shard()?.move_dead_letters(*subscription, runs, ctx)
+            ShardOp::MoveDeadLetters { queue, runs } => {
+                self.require_shard()?.move_dead_letters(*queue, runs, ctx)
             }
             ShardOp::CloseShard { revision } => self.require_shard()?.close(*revision, ctx),
             ShardOp::CloseForRestore { revision, dry_run } => {
@@ -180,9 +158,7 @@ impl Machine {
             }
             ShardOp::OpenShard { revision, place } => self.require_shard()?.open(*revision, *place, ctx),
             ShardOp::ConfigureNamespace(settings) => self.require_shard()?.configure_namespace(settings, ctx),
-            ShardOp::Measure { subscription, runs } => {
-                self.require_shard()?.measure(*subscription, runs, ctx)
-            }
+            ShardOp::Measure { queue, runs } => self.require_shard()?.measure(*queue, runs, ctx),
             ShardOp::Restore(restore) => self.restore(restore, fragment, ctx),
         }
     }
@@ -256,10 +232,10 @@ fn check_shard_origin(op: &ShardOp, origin: Option<SessionId>, sessions: &Sessio
         ShardOp::CreateTopic { .. }
         | ShardOp::ConfigureTopic { .. }
         | ShardOp::DeleteTopic { .. }
-        | ShardOp::CreateSubscription { .. }
-        | ShardOp::ConfigureSubscription { .. }
-        | ShardOp::DeleteSubscription { .. }
-        | ShardOp::RenewSubscription { .. }
+        | ShardOp::CreateQueue { .. }
+        | ShardOp::ConfigureQueue { .. }
+        | ShardOp::DeleteQueue { .. }
+        | ShardOp::RenewQueue { .. }
         | ShardOp::Bind { .. }
         | ShardOp::Unbind { .. }
         | ShardOp::BindTopic { .. }
@@ -288,13 +264,10 @@ fn node_of_consumer(
     node.ok_or(OpError::ConsumerOfOtherSession(id))
 }
 
-/// Refuses an owner without an open node session, because its subscription would never be deleted.
-fn check_owner(name: &SubscriptionName, lifetime: Lifetime, sessions: &Sessions) -> Result<(), OpError> {
+/// Refuses an owner without an open node session, because its queue would never be deleted.
+fn check_owner(name: &QueueName, lifetime: Lifetime, sessions: &Sessions) -> Result<(), OpError> {
     let Some(Owner { session, .. }) = lifetime.owner else { return Ok(()) };
-    refuse_if!(
-        sessions.node(session).is_none(),
-        OpError::OwnerNotFound { subscription: name.clone(), session }
-    );
+    refuse_if!(sessions.node(session).is_none(), OpError::OwnerNotFound { queue: name.clone(), session });
     Ok(())
 }
 

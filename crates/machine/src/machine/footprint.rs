@@ -4,7 +4,7 @@
 //! an operation.
 
 use crate::sessions::Sessions;
-use crate::shard::{BindingCost, Shard, Subscription, Topic};
+use crate::shard::{BindingCost, Queue, Shard, Topic};
 use crate::{
     AnnotationChange, Machine, NamespaceSetting, Op, QueueType, SessionOp, ShardOp, SystemOp, codec,
 };
@@ -13,7 +13,7 @@ use quorate_types::{Selector, TopicName};
 
 // The sizes include the indexes, the allocator's overhead, and the copy that a checkpoint makes.
 const TOPIC_BYTES: u64 = 3 << 10;
-const SUBSCRIPTION_BYTES: u64 = 5 << 10;
+const QUEUE_BYTES: u64 = 5 << 10;
 const POLICY_BYTES: u64 = 2 << 10;
 const CONSUMER_BYTES: u64 = 1 << 10;
 const BOUND_PAIR_BYTES: u64 = 1 << 10;
@@ -27,13 +27,13 @@ const SUBJECT_WORDS: u64 = 16;
 /// The estimated memory of a group's state, and what one more message can cost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Footprint {
-    /// Topics, subscriptions, bindings, marks and policies.
+    /// Topics, queues, bindings, marks and policies.
     pub object_bytes: u64,
     /// The records of messages, and the consumers and sessions that move them. Payloads are on disk.
     pub message_bytes: u64,
-    /// The number of messages in all subscriptions, including dead letters.
+    /// The number of messages in all queues, including dead letters.
     pub messages: u64,
-    /// About the most subscriptions that one message can reach.
+    /// About the most queues that one message can reach.
     pub fan_out: u64,
     /// About the most steps that routing one message can take.
     pub routing_steps: u64,
@@ -48,7 +48,7 @@ pub enum Growth {
     Messages,
     /// It adds objects of about this many bytes.
     Objects(u64),
-    /// The same, for the subscription that the broker creates for one consumer of a stream or of direct replies.
+    /// The same, for the queue that the broker creates for one consumer of a stream or of direct replies.
     ConsumerObjects(u64),
 }
 
@@ -64,7 +64,7 @@ impl Growth {
 }
 
 impl Machine {
-    /// Takes time for each topic and subscription.
+    /// Takes time for each topic and queue.
     pub fn footprint(&self) -> Footprint {
         let mut footprint = Footprint { message_bytes: self.sessions.memory_bytes(), ..Footprint::default() };
         let Some(shard) = self.shard() else { return footprint };
@@ -81,7 +81,7 @@ impl Machine {
         });
 
         shard.topics.values().for_each(|topic| footprint.add_topic(topic));
-        shard.subscriptions.values().for_each(|subscription| footprint.add_subscription(subscription));
+        shard.queues.values().for_each(|queue| footprint.add_queue(queue));
         footprint
     }
 
@@ -129,10 +129,9 @@ impl Machine {
 }
 
 impl Shard {
-    /// The number of runs that wait in a subscription. Leasing one takes [`Footprint::LEASE_BYTES`].
-    pub fn waiting_runs(&self, subscription: &str) -> u64 {
-        self.find_subscription(subscription)
-            .map_or(0, |found| (found.ready.len() + found.delayed.len()) as u64)
+    /// The number of runs that wait in a queue. Leasing one takes [`Footprint::LEASE_BYTES`].
+    pub fn waiting_runs(&self, queue: &str) -> u64 {
+        self.find_queue(queue).map_or(0, |found| (found.ready.len() + found.delayed.len()) as u64)
     }
 
     /// The match has no wildcard, so that each new operation needs a decision.
@@ -148,28 +147,24 @@ impl Shard {
                 Some(_) => Growth::None,
                 None => objects(TOPIC_BYTES + 2 * annotations.bytes()),
             },
-            ShardOp::CreateSubscription { subscription, config, annotations, .. } => {
-                match self.find_subscription(subscription.as_str()) {
+            ShardOp::CreateQueue { queue, config, annotations, .. } => {
+                match self.find_queue(queue.as_str()) {
                     Some(_) => Growth::None,
-                    None => objects(SUBSCRIPTION_BYTES + 2 * annotations.bytes()).of_queue(config.queue_type),
+                    None => objects(QUEUE_BYTES + 2 * annotations.bytes()).of_queue(config.queue_type),
                 }
             }
-            ShardOp::ConfigureTopic { annotations, .. }
-            | ShardOp::ConfigureSubscription { annotations, .. } => {
+            ShardOp::ConfigureTopic { annotations, .. } | ShardOp::ConfigureQueue { annotations, .. } => {
                 objects(annotations.iter().map(annotation_bytes).sum())
             }
-            ShardOp::Bind { topic, subscription, selectors, .. } => {
-                let queue_type =
-                    self.find_subscription(subscription.as_str()).map(|found| found.config.queue_type);
-                bindings(self.unbound_selectors(topic, subscription, selectors))
+            ShardOp::Bind { topic, queue, selectors, .. } => {
+                let queue_type = self.find_queue(queue.as_str()).map(|found| found.config.queue_type);
+                bindings(self.unbound_selectors(topic, queue, selectors))
                     .of_queue(queue_type.unwrap_or_default())
             }
             ShardOp::BindTopic { from, to, selectors } => {
                 bindings(selectors.iter().filter(|selector| !self.forwards_by(from, to, selector)))
             }
-            ShardOp::Mark { subscription, .. } => {
-                objects(self.find_subscription(subscription.as_str()).map_or(0, mark_bytes))
-            }
+            ShardOp::Mark { queue, .. } => objects(self.find_queue(queue.as_str()).map_or(0, mark_bytes)),
             ShardOp::ConfigureNamespace(settings) => objects(settings.iter().map(setting_bytes).sum()),
 
             // A consumer counts against the memory of its connection, and gets less credit instead of a refusal.
@@ -184,8 +179,8 @@ impl Shard {
             | ShardOp::PreviewSeek { .. }
             | ShardOp::ResolveDeadLetters { .. }
             | ShardOp::DeleteTopic { .. }
-            | ShardOp::DeleteSubscription { .. }
-            | ShardOp::RenewSubscription { .. }
+            | ShardOp::DeleteQueue { .. }
+            | ShardOp::RenewQueue { .. }
             | ShardOp::Unbind { .. }
             | ShardOp::UnbindTopic { .. }
             | ShardOp::Cancel { .. }
@@ -233,15 +228,14 @@ impl Footprint {
         self.message_bytes += topic.blocks.memory_bytes() + keys * KEY_BYTES;
     }
 
-    fn add_subscription(&mut self, subscription: &Subscription) {
-        let Subscription { ready, delayed, leases, dead_letters, keys, message_ids, marks, counters, .. } =
-            subscription;
+    fn add_queue(&mut self, queue: &Queue) {
+        let Queue { ready, delayed, leases, dead_letters, keys, message_ids, marks, counters, .. } = queue;
         let unpacked_runs = leases.len() + dead_letters.run_count() + keys.ready_count();
 
-        self.object_bytes += SUBSCRIPTION_BYTES + marks.len() as u64 * mark_bytes(subscription);
+        self.object_bytes += QUEUE_BYTES + marks.len() as u64 * mark_bytes(queue);
         self.message_bytes += ready.memory_bytes() + delayed.memory_bytes();
         self.message_bytes += unpacked_runs as u64 * RUN_BYTES + message_ids.count() * KEY_BYTES;
-        self.messages += subscription.backlog() + counters.dead;
+        self.messages += queue.backlog() + counters.dead;
     }
 }
 
@@ -253,8 +247,8 @@ fn bindings<'a>(new: impl Iterator<Item = &'a Selector>) -> Growth {
     objects(new.map(|selector| BindingCost::of(selector).memory_bytes).sum())
 }
 
-fn mark_bytes(subscription: &Subscription) -> u64 {
-    (1 + subscription.topics.len() as u64) * KEY_BYTES
+fn mark_bytes(queue: &Queue) -> u64 {
+    (1 + queue.topics.len() as u64) * KEY_BYTES
 }
 
 fn annotation_bytes(change: &AnnotationChange) -> u64 {

@@ -158,7 +158,7 @@ impl Machine {
         match &self.state {
             GroupState::Shard(s) => Meta {
                 last_topic: s.last_topic_id,
-                last_subscription: s.last_subscription_id,
+                last_queue: s.last_queue_id,
                 last_binding: s.last_binding,
                 first_position: s.first_position,
                 ..meta
@@ -212,7 +212,7 @@ impl Machine {
         self.sessions.last_id = meta.last_session;
         match &mut self.state {
             GroupState::Shard(s) => {
-                (s.last_topic_id, s.last_subscription_id) = (meta.last_topic, meta.last_subscription);
+                (s.last_topic_id, s.last_queue_id) = (meta.last_topic, meta.last_queue);
                 s.last_binding = meta.last_binding;
                 s.first_position = meta.first_position;
             }

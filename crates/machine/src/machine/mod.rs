@@ -105,7 +105,7 @@ impl Machine {
         let mut replies = Vec::with_capacity(batch.ops.len());
         for envelope in &batch.ops {
             if let Some(shard) = self.shard_mut() {
-                shard.update_limited_subscriptions(&mut ctx);
+                shard.update_limited_queues(&mut ctx);
             }
             replies.push(self.apply_operation(envelope, fragment, &mut ctx));
             let bytes = u32::try_from(envelope.op.fragment_bytes()).ok();
@@ -290,6 +290,10 @@ impl Machine {
         if let Some(session) = session_to_update {
             let encoded = EncodedReply { reply: &reply, bytes: &ctx.replies[begin..] };
             self.sessions.record_reply(session, encoded, ctx.now, &ctx.limits, &mut ctx.dirty);
+
+            if is_interrupted(&envelope.op, &reply) {
+                self.sessions.interrupt(session);
+            }
         }
         reply
     }
@@ -327,16 +331,22 @@ impl Machine {
             return Err(OpError::NamespaceRestoring);
         }
 
+        // A single message cannot be split. Its work is proportional to the bindings, which the memory limit bounds.
+        ctx.has_step_limit = !op.publishes_one_subject();
+
         ctx.count_steps(self.base_steps(op));
-        self.execute(op, origin, fragment, ctx)
+        let reply = self.execute(op, origin, fragment, ctx);
+
+        ctx.has_step_limit = true;
+        reply
     }
 
-    /// Ends a node's session, detaches its consumers and abandons the subscriptions that it owns.
+    /// Ends a node's session, detaches its consumers and abandons the queues that it owns.
     pub(crate) fn end_node_session(&mut self, session: SessionId, reason: &OpError, ctx: &mut Context) {
         self.sessions.end(session, &mut ctx.dirty);
         if let Some(shard) = self.shard_mut() {
             shard.close_consumers(session, |_| true, reason, ctx);
-            shard.abandon_subscriptions_of(session, ctx);
+            shard.abandon_queues_of(session, ctx);
         }
     }
 
@@ -353,6 +363,16 @@ fn is_refusal(reply: &Reply) -> bool {
     match reply {
         Ok(Answer::Published { outcomes, .. }) => outcomes.iter().all(Result::is_err),
         reply => reply.is_err(),
+    }
+}
+
+/// Whether the node will send the rest of a batch again. See [`crate::SplitPublish`].
+fn is_interrupted(op: &Op, reply: &Reply) -> bool {
+    match (op, reply) {
+        (Op::Shard(ShardOp::Publish(publishes)), Ok(Answer::Published { outcomes, .. })) => {
+            publishes.is_interrupted(outcomes)
+        }
+        _ => false,
     }
 }
 

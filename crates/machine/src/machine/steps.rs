@@ -9,9 +9,7 @@ use crate::context::STEPS_PER_LEASE;
 use crate::op::publishes::PublishView;
 use crate::op::settlement::Settlement;
 use crate::op::{CommitSettle, ConsumerIdentity, ConsumerMode, Op, ShardOp};
-use crate::shard::{
-    Content, Messages, STEPS_PER_BINDING, STEPS_PER_CONTENT, STEPS_PER_ROUTE, Shard, Subscription,
-};
+use crate::shard::{Content, Messages, Queue, STEPS_PER_BINDING, STEPS_PER_CONTENT, STEPS_PER_ROUTE, Shard};
 use quorate_types::{ConsumerId, TopicId};
 
 /// How the steps of routing are estimated.
@@ -60,15 +58,15 @@ impl Machine {
                 add(&|_| shard.steps_of_settle(*consumer, settlements));
             }
             Op::Shard(ShardOp::Commit(commit)) => {
-                for CommitSettle { subscription, token, settlements, .. } in &commit.settles {
-                    let subscription = shard.subscription_names.get(subscription);
-                    let holder = subscription.and_then(|id| shard.consumer_by_token(*id, token));
+                for CommitSettle { queue, token, settlements, .. } in &commit.settles {
+                    let queue = shard.queue_names.get(queue);
+                    let holder = queue.and_then(|id| shard.consumer_by_token(*id, token));
                     let Some(consumer) = holder else { continue };
                     add(&|_| shard.steps_of_settle(consumer, settlements));
                 }
             }
-            Op::Shard(ShardOp::MoveDeadLetters { subscription, runs }) => {
-                let topic = shard.dead_letter_topic(*subscription);
+            Op::Shard(ShardOp::MoveDeadLetters { queue, runs }) => {
+                let topic = shard.dead_letter_topic(*queue);
 
                 // Dead letters that are not neighbours in their topic are routed one by one.
                 let count = runs.iter().fold(0, |count: u64, run| count.saturating_add(run.count));
@@ -94,20 +92,17 @@ impl Machine {
         match op {
             ShardOp::Bind { selectors, .. } => 1 + selectors.len() as u64 * STEPS_PER_BINDING,
             // The leases are granted at the end of the entry.
-            ShardOp::Attach { subscription, credit, identity, mode, held, .. } => {
+            ShardOp::Attach { queue, credit, identity, mode, held, .. } => {
                 let credit = if *mode == ConsumerMode::Passive { 0 } else { *credit };
-                let subscription = shard.find_subscription(subscription.as_str());
-                let steps = subscription
-                    .map_or(0, |subscription| shard.steps_of_attach(subscription, credit, *identity));
+                let queue = shard.find_queue(queue.as_str());
+                let steps = queue.map_or(0, |queue| shard.steps_of_attach(queue, credit, *identity));
                 1 + steps + held.len() as u64 * STEPS_PER_LEASE
             }
             ShardOp::SetCredit { consumer, credit } => {
-                1 + shard
-                    .subscription_of(*consumer)
-                    .map_or(0, |subscription| steps_of_grants(subscription, *credit))
+                1 + shard.queue_of(*consumer).map_or(0, |queue| steps_of_grants(queue, *credit))
             }
-            ShardOp::SetPaused { subscription, paused: false, .. } => {
-                let leases = shard.find_subscription(subscription.as_str()).map_or(0, |s| {
+            ShardOp::SetPaused { queue, paused: false, .. } => {
+                let leases = shard.find_queue(queue.as_str()).map_or(0, |s| {
                     // Each new lease takes the rest of a ready run or completes a consumer's share, and needs credit.
                     let consumers = s.consumers.len() as u64;
                     (s.ready.len() as u64 + consumers).min(consumers * u64::from(self.limits.credit_max))
@@ -119,8 +114,8 @@ impl Machine {
             }
             ShardOp::MakePassive { consumer } => 1 + shard.steps_of_leaving(*consumer),
             ShardOp::Pull { .. } => 1 + STEPS_PER_LEASE,
-            ShardOp::DeleteSubscription { subscription, .. } => {
-                1 + shard.find_subscription(subscription.as_str()).map_or(0, Subscription::deletion_steps)
+            ShardOp::DeleteQueue { queue, .. } => {
+                1 + shard.find_queue(queue.as_str()).map_or(0, Queue::deletion_steps)
             }
             _ => 1,
         }
@@ -128,25 +123,20 @@ impl Machine {
 }
 
 /// The steps of granting ready messages to one consumer. Each lease takes a ready run or a part of it, and needs credit.
-fn steps_of_grants(subscription: &Subscription, credit: u32) -> u64 {
-    (subscription.ready.len() as u64).min(credit.into()) * STEPS_PER_LEASE
+fn steps_of_grants(queue: &Queue, credit: u32) -> u64 {
+    (queue.ready.len() as u64).min(credit.into()) * STEPS_PER_LEASE
 }
 
 impl Shard {
-    fn subscription_of(&self, consumer: ConsumerId) -> Option<&Subscription> {
-        self.subscriptions.get(&self.consumers.get(&consumer)?.subscription)
+    fn queue_of(&self, consumer: ConsumerId) -> Option<&Queue> {
+        self.queues.get(&self.consumers.get(&consumer)?.queue)
     }
 
     /// The steps of granting messages to a new consumer. A takeover requeues leases first, which are granted again.
-    fn steps_of_attach(
-        &self,
-        subscription: &Subscription,
-        credit: u32,
-        identity: Option<ConsumerIdentity>,
-    ) -> u64 {
-        let former = identity.and_then(|identity| subscription.identities.get(&identity.token));
+    fn steps_of_attach(&self, queue: &Queue, credit: u32, identity: Option<ConsumerIdentity>) -> u64 {
+        let former = identity.and_then(|identity| queue.identities.get(&identity.token));
         let takeover = former.map_or(0, |former| 2 * self.steps_of_requeue(*former));
-        takeover + steps_of_grants(subscription, credit)
+        takeover + steps_of_grants(queue, credit)
     }
 
     /// The steps of requeuing all leases of a consumer.
@@ -154,17 +144,13 @@ impl Shard {
         self.consumers.get(&id).map_or(0, |consumer| consumer.lease_starts.len() as u64 * STEPS_PER_LEASE)
     }
 
-    /// The steps of deleting the consumer's subscription, if the consumer's departure causes that. Counting them ensures
+    /// The steps of deleting the consumer's queue, if the consumer's departure causes that. Counting them ensures
     /// that the end of the entry has room for the deletion.
     fn steps_of_leaving(&self, id: ConsumerId) -> u64 {
-        let Some(subscription) = self.subscription_of(id) else { return 0 };
-        let is_last = subscription.consumers.len() == 1 && subscription.consumers.contains(&id);
+        let Some(queue) = self.queue_of(id) else { return 0 };
+        let is_last = queue.consumers.len() == 1 && queue.consumers.contains(&id);
 
-        if is_last && subscription.config.lifetime.delete_when_unused {
-            subscription.deletion_steps()
-        } else {
-            0
-        }
+        if is_last && queue.config.lifetime.delete_when_unused { queue.deletion_steps() } else { 0 }
     }
 
     fn steps_of_routing(

@@ -1,12 +1,12 @@
-//! The message counters of a subscription, which account for every message that was ever routed to it.
+//! The message counters of a queue, which account for every message that was ever routed to it.
 
 use serde::{Deserialize, Serialize};
 
-/// Exact message counts of one subscription. After every log entry, each routed message is counted in exactly one state
+/// Exact message counts of one queue. After every log entry, each routed message is counted in exactly one state
 /// (see [`Self::is_conserved`]).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MessageCounters {
-    /// All messages that were ever routed to the subscription.
+    /// All messages that were ever routed to the queue.
     pub routed: u64,
     /// Messages that are waiting for a consumer.
     pub ready: u64,
@@ -14,7 +14,7 @@ pub struct MessageCounters {
     pub leased: u64,
     /// Messages that are waiting for their scheduled time, or for redelivery after a failed attempt.
     pub delayed: u64,
-    /// Dead letters that the subscription retains until they are redriven, are discarded or reach their maximum age.
+    /// Dead letters that the queue retains until they are redriven, are discarded or reach their maximum age.
     pub dead: u64,
     /// Messages that a consumer acked.
     pub acked: u64,
@@ -39,6 +39,11 @@ impl MessageCounters {
     /// messages from messages that were never delivered. It therefore decreases when a lease ends in one of these ways.
     pub fn delivered(&self) -> u64 {
         self.leased + self.acked + self.redelivered
+    }
+
+    /// Number of messages that the queue still holds, including its dead letters.
+    pub fn held(&self) -> u64 {
+        self.ready + self.leased + self.delayed + self.dead
     }
 
     /// Whether the counts of all states add up to `routed`.

@@ -1,21 +1,21 @@
-//! Reports of *finished* messages, which have left their subscription permanently. The state keeps no record of
+//! Reports of *finished* messages, which have left their queue permanently. The state keeps no record of
 //! individual finished messages, so `apply` returns these reports separately.
 
 use super::provenance::DeathReason;
-use quorate_types::{ConsumerId, Millis, SubscriptionId, TopicId};
+use quorate_types::{ConsumerId, Millis, QueueId, TopicId};
 
-/// Consecutive messages of a topic that left a subscription permanently, all with the same outcome.
+/// Consecutive messages of a topic that left a queue permanently, all with the same outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FinishedRun {
-    /// The subscription that the messages left.
-    pub subscription: SubscriptionId,
+    /// The queue that the messages left.
+    pub queue: QueueId,
     /// The topic of the messages.
     pub topic: TopicId,
     /// The offset of the first message.
     pub offset: u64,
     /// Number of messages.
     pub count: u64,
-    /// How the messages left the subscription.
+    /// How the messages left the queue.
     pub outcome: Outcome,
     /// Number of delivery attempts.
     pub attempts: u32,
@@ -25,7 +25,7 @@ pub struct FinishedRun {
     pub at: Millis,
 }
 
-/// How messages left a subscription permanently.
+/// How messages left a queue permanently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// A consumer acked the messages.
@@ -44,11 +44,11 @@ pub enum Outcome {
     /// The messages failed or overflowed the backlog without becoming dead letters, or were dead letters that reached
     /// their maximum age.
     Dropped {
-        /// Why the subscription gave up on the messages.
+        /// Why the queue gave up on the messages.
         reason: DeathReason,
     },
     /// The messages were removed by a purge, a seek or a cancel, were discarded as dead letters, or were deleted with
-    /// their topic or subscription.
+    /// their topic or queue.
     Purged,
     /// The messages were dead letters, and returned to the queue. This outcome alone is not final. It is reported because
     /// a redrive removes the failure from the state.
@@ -65,7 +65,7 @@ impl FinishedRun {
     /// were merged.
     pub(crate) fn try_merge(&mut self, next: &Self) -> bool {
         let is_continuation = self.offset.checked_add(self.count) == Some(next.offset)
-            && (self.subscription, self.topic) == (next.subscription, next.topic)
+            && (self.queue, self.topic) == (next.queue, next.topic)
             && (self.attempts, self.consumer, self.at) == (next.attempts, next.consumer, next.at)
             && self.outcome.advanced_by(self.count) == Some(next.outcome);
         if is_continuation {
@@ -82,7 +82,7 @@ impl FinishedRun {
 }
 
 impl Outcome {
-    /// The outcome of messages that a subscription gave up on, and that are not kept as dead letters.
+    /// The outcome of messages that a queue gave up on, and that are not kept as dead letters.
     pub(crate) fn dropped(reason: DeathReason) -> Self {
         if reason == DeathReason::Expired { Self::Expired } else { Self::Dropped { reason } }
     }
@@ -105,7 +105,7 @@ mod tests {
 
     fn finished(offset: u64, count: u64, outcome: Outcome) -> FinishedRun {
         FinishedRun {
-            subscription: SubscriptionId::new(1),
+            queue: QueueId::new(1),
             topic: TopicId::new(2),
             offset,
             count,
@@ -129,7 +129,7 @@ mod tests {
             FinishedRun { consumer: None, ..next },
             FinishedRun { at: Millis::new(6), ..next },
             FinishedRun { topic: TopicId::new(1), ..next },
-            FinishedRun { subscription: SubscriptionId::new(2), ..next },
+            FinishedRun { queue: QueueId::new(2), ..next },
         ];
         assert!(others.iter().all(|other| !run.try_merge(other)));
         assert_eq!(run, finished(0, 5, Outcome::Acked));

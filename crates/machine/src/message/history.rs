@@ -1,7 +1,7 @@
 //! A bounded history of the messages that were finished (acked, expired, dead-lettered, dropped or purged) most
 //! recently.
 //!
-//! The history stores runs of messages that left a subscription with the same outcome.
+//! The history stores runs of messages that left a queue with the same outcome.
 
 use super::finished::FinishedRun;
 use quorate_types::{Millis, TopicId};
@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 /// interleave.
 const MERGE_LOOKBACK: usize = 8;
 
-/// The most recently finished runs of all subscriptions of a shard.
+/// The most recently finished runs of all queues of a shard.
 ///
 /// The history is not replicated state: each replica keeps its own, from the time at which it started recording.
 /// Replicating a record of every message would cost too much for the few messages that are ever traced.
@@ -50,7 +50,7 @@ impl History {
         }
     }
 
-    /// The recorded outcomes of one message in all subscriptions, oldest first. A subscription occurs several times if
+    /// The recorded outcomes of one message in all queues, oldest first. A queue occurs several times if
     /// the message was routed to it again.
     pub fn outcomes_of(&self, topic: TopicId, offset: u64) -> Vec<FinishedRun> {
         self.runs.iter().filter(|run| run.topic == topic).filter_map(|run| run.message_at(offset)).collect()
@@ -61,11 +61,11 @@ impl History {
 mod tests {
     use super::*;
     use crate::message::finished::Outcome;
-    use quorate_types::SubscriptionId;
+    use quorate_types::QueueId;
 
     fn acked(topic: u64, offset: u64, at: u64) -> FinishedRun {
         FinishedRun {
-            subscription: SubscriptionId::new(1),
+            queue: QueueId::new(1),
             topic: TopicId::new(topic),
             offset,
             count: 1,

@@ -1,4 +1,4 @@
-//! Data about messages: their options, their provenance, and how they left their subscriptions.
+//! Data about messages: their options, their provenance, and how they left their queues.
 
 pub(crate) mod counters;
 pub(crate) mod finished;

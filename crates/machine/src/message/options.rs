@@ -1,4 +1,4 @@
-//! Per-message options that a publisher can set (key, id, priority, times), and the subset that a subscription stores.
+//! Per-message options that a publisher can set (key, id, priority, times), and the subset that a queue stores.
 //!
 //! Consecutive messages with the same options share one copy of them.
 
@@ -21,7 +21,7 @@ pub struct MessageOptions {
     /// Whether the message has a key and an empty payload. In a compacted topic such a message deletes its key.
     pub tombstone: bool,
 
-    /// The priority, from 0 to [`Self::PRIORITY_MAX`]. See [`crate::SubscriptionConfig::priority_max`].
+    /// The priority, from 0 to [`Self::PRIORITY_MAX`]. See [`crate::QueueConfig::priority_max`].
     pub priority: u8,
     /// The time to live in milliseconds, counted from the earliest delivery time. 0 means no limit.
     pub ttl_ms: u64,
@@ -37,8 +37,8 @@ pub struct MessageOptions {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct KeyHash(u64, u64);
 
-/// 48 bits of a [`KeyHash`], which a key-shared subscription stores with each run; 0 if there is no key. A collision only
-/// makes the subscription order two keys as one.
+/// 48 bits of a [`KeyHash`], which a key-shared queue stores with each run; 0 if there is no key. A collision only
+/// makes the queue order two keys as one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct ShortKey(u64);
 
@@ -64,13 +64,13 @@ impl From<KeyHash> for ShortKey {
     }
 }
 
-/// The options that a subscription stores with each run of messages. Options that the subscription does not use are
+/// The options that a queue stores with each run of messages. Options that the queue does not use are
 /// left at their defaults.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Label {
-    /// The key, in key-shared subscriptions.
+    /// The key, in key-shared queues.
     pub(crate) key: ShortKey,
-    /// The priority, in subscriptions with priorities.
+    /// The priority, in queues with priorities.
     pub(crate) priority: u8,
     /// The log time at which the messages expire. 0 means never.
     pub(crate) expires: Millis,
@@ -85,7 +85,7 @@ pub(crate) struct Label {
     pub(crate) revocations: u32,
     /// Why the messages were dead letters, if they were redriven.
     pub(crate) redriven: Option<DeathReason>,
-    /// The size of each payload, in subscriptions with a limit in bytes. `None` until the messages are measured.
+    /// The size of each payload, in queues with a limit in bytes. `None` until the messages are measured.
     pub(crate) payload_bytes: Option<u32>,
 }
 

@@ -1,8 +1,8 @@
 //! The provenance of messages that a topic received from another topic, by forwarding or as dead letters.
 //!
-//! A *death* records that a subscription dead-lettered a message, like RabbitMQ's `x-death` header.
+//! A *death* records that a queue dead-lettered a message, like RabbitMQ's `x-death` header.
 
-use quorate_types::{FailureText, Millis, Subject, SubscriptionName, TopicName};
+use quorate_types::{FailureText, Millis, QueueName, Subject, TopicName};
 use serde::{Deserialize, Serialize};
 
 /// Where consecutive messages were first stored, before they were forwarded or dead-lettered to another topic.
@@ -14,27 +14,27 @@ pub struct Provenance {
     pub offset: u64,
     /// The log time at which the messages were stored in that topic.
     pub stored: Millis,
-    /// The deaths of dead letters, newest first: one per subscription and reason, and at most [`Self::DEATHS_MAX`].
+    /// The deaths of dead letters, newest first: one per queue and reason, and at most [`Self::DEATHS_MAX`].
     /// Empty if the messages were only forwarded.
     pub deaths: Vec<Death>,
 }
 
-/// A record that a subscription dead-lettered a message.
+/// A record that a queue dead-lettered a message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Death {
-    /// The subscription that dead-lettered the message.
-    pub subscription: SubscriptionName,
+    /// The queue that dead-lettered the message.
+    pub queue: QueueName,
     /// Why the message was dead-lettered.
     pub reason: DeathReason,
     /// Number of delivery attempts before the most recent death.
     pub attempts: u32,
-    /// Number of times that this subscription dead-lettered the message for this reason.
+    /// Number of times that this queue dead-lettered the message for this reason.
     pub count: u32,
     /// The log time of the most recent death.
     pub at: Millis,
-    /// The topic from which the subscription received the message.
+    /// The topic from which the queue received the message.
     pub topic: TopicName,
-    /// The address under which the message reached the subscription before the first of these deaths.
+    /// The address under which the message reached the queue before the first of these deaths.
     pub first_address: Address,
     /// The same before the most recent death.
     pub address: Address,
@@ -58,7 +58,7 @@ pub struct Address {
 impl Death {
     /// A single death of a message that was published to `topic`, and that keeps its subject in `dead_letter_topic`.
     pub fn new(
-        subscription: SubscriptionName,
+        queue: QueueName,
         reason: DeathReason,
         topic: TopicName,
         dead_letter_topic: TopicName,
@@ -66,7 +66,7 @@ impl Death {
         let address = Address { topic: topic.clone(), subject: None };
 
         Self {
-            subscription,
+            queue,
             reason,
             attempts: 0,
             count: 1,
@@ -98,7 +98,7 @@ impl Provenance {
         }
     }
 
-    /// The subject that replaces the published one, if a subscription has set it for its dead letters.
+    /// The subject that replaces the published one, if a queue has set it for its dead letters.
     pub fn replaced_subject(&self) -> Option<&Subject> {
         self.death()?.next_address.subject.as_ref()
     }
@@ -110,8 +110,7 @@ impl Provenance {
         death.first_address = self.address();
         death.next_address.subject = death.next_address.subject.or_else(|| self.replaced_subject().cloned());
 
-        let is_same =
-            |other: &Death| other.subscription == death.subscription && other.reason == death.reason;
+        let is_same = |other: &Death| other.queue == death.queue && other.reason == death.reason;
         if let Some(index) = self.deaths.iter().position(is_same) {
             let previous = self.deaths.remove(index);
             death.count = death.count.saturating_add(previous.count);
@@ -127,26 +126,26 @@ impl Provenance {
         self.deaths.truncate(Self::DEATHS_MAX);
     }
 
-    /// Whether routing the message to `subscription` would continue an automatic dead-letter cycle: the message died
+    /// Whether routing the message to `queue` would continue an automatic dead-letter cycle: the message died
     /// there before, and neither that death nor a later one was a rejection by a consumer. RabbitMQ ends cycles by the
     /// same rule.
-    pub(crate) fn is_cycle(&self, subscription: &SubscriptionName) -> bool {
-        let index = self.deaths.iter().position(|death| death.subscription == *subscription);
+    pub(crate) fn is_cycle(&self, queue: &QueueName) -> bool {
+        let index = self.deaths.iter().position(|death| death.queue == *queue);
         let recent = index.and_then(|index| self.deaths.get(..=index));
         recent.is_some_and(|recent| recent.iter().all(|death| death.reason != DeathReason::Rejected))
     }
 }
 
-/// Why a subscription dead-lettered a message.
+/// Why a queue dead-lettered a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DeathReason {
     /// A consumer rejected the message.
     Rejected,
-    /// The message used up the subscription's maximum number of delivery attempts.
+    /// The message used up the queue's maximum number of delivery attempts.
     MaxAttempts,
     /// The message's time to live ended, and it was not leased to a consumer.
     Expired,
-    /// The subscription exceeded its backlog limit, and evicted or refused the message.
+    /// The queue exceeded its backlog limit, and evicted or refused the message.
     BacklogFull,
 }
 
@@ -179,14 +178,10 @@ impl From<DeathReason> for DeathCause {
 mod tests {
     use super::*;
 
-    fn add_death(provenance: &mut Provenance, subscription: &str, reason: DeathReason) {
-        let subscription = SubscriptionName::parse(subscription).unwrap();
+    fn add_death(provenance: &mut Provenance, queue: &str, reason: DeathReason) {
+        let queue = QueueName::parse(queue).unwrap();
         let (topic, at) = (provenance.topic.clone(), Millis::new(1));
-        provenance.add_death(Death {
-            attempts: 1,
-            at,
-            ..Death::new(subscription, reason, topic.clone(), topic)
-        });
+        provenance.add_death(Death { attempts: 1, at, ..Death::new(queue, reason, topic.clone(), topic) });
     }
 
     fn without_deaths() -> Provenance {
@@ -197,12 +192,12 @@ mod tests {
     #[test]
     fn repeated_death_is_counted_and_becomes_the_newest() {
         let mut provenance = without_deaths();
-        for subscription in ["a", "b", "a"] {
-            add_death(&mut provenance, subscription, DeathReason::Expired);
+        for queue in ["a", "b", "a"] {
+            add_death(&mut provenance, queue, DeathReason::Expired);
         }
         add_death(&mut provenance, "b", DeathReason::Rejected);
         let deaths: Vec<_> =
-            provenance.deaths.iter().map(|d| (d.subscription.as_str(), d.reason, d.count)).collect();
+            provenance.deaths.iter().map(|d| (d.queue.as_str(), d.reason, d.count)).collect();
         let expected =
             [("b", DeathReason::Rejected, 1), ("a", DeathReason::Expired, 2), ("b", DeathReason::Expired, 1)];
         assert_eq!(deaths, expected);
@@ -212,8 +207,7 @@ mod tests {
 
     #[test]
     fn cycle_without_a_rejection_is_detected() {
-        let is_cycle =
-            |provenance: &Provenance, name| provenance.is_cycle(&SubscriptionName::parse(name).unwrap());
+        let is_cycle = |provenance: &Provenance, name| provenance.is_cycle(&QueueName::parse(name).unwrap());
         let mut provenance = without_deaths();
         assert!(!is_cycle(&provenance, "work"));
         add_death(&mut provenance, "work", DeathReason::Rejected);

@@ -17,7 +17,7 @@ pub struct Applied {
     /// Actions for the nodes, in order. Effects are only hints: a node that missed some compares the replicated state
     /// with its connections instead.
     pub effects: Vec<Effect>,
-    /// The messages that left their subscriptions permanently, in order. Informational only, and not part of the hash
+    /// The messages that left their queues permanently, in order. Informational only, and not part of the hash
     /// chain.
     pub finished: Vec<FinishedRun>,
     /// Whether routing has read the entry's messages. Without them, the entry could have another result.
@@ -70,7 +70,7 @@ pub enum Answer {
         /// One result per settlement, in order.
         results: Vec<SettleResult>,
     },
-    /// The answer to `Purge`, `Seek` and `DeleteSubscription`.
+    /// The answer to `Purge`, `Seek` and `DeleteQueue`.
     Purged {
         /// Number of purged messages: the ready and delayed messages that the operation covers, and for a seek also the
         /// leased ones. If they span more blocks than one entry may process, later ticks remove the rest, but none of
@@ -79,8 +79,8 @@ pub enum Answer {
     },
     /// The answer to `Cancel`.
     Cancelled {
-        /// Number of subscriptions that the message was removed from. They count it as purged.
-        subscriptions: u32,
+        /// Number of queues that the message was removed from. They count it as purged.
+        queues: u32,
     },
     /// The answer to `CreateNamespace`, to `CancelNamespaceDeletion` and to the start of a restore.
     NamespaceCreated {
@@ -106,12 +106,12 @@ pub enum Answer {
         /// unprocessed too. Excludes messages that are dead-lettered after this request.
         remaining: Option<DeadLetterRange>,
     },
-    /// The answer to `ConfigureTopic` and `ConfigureSubscription`: the messages that the change deletes, or would
+    /// The answer to `ConfigureTopic` and `ConfigureQueue`: the messages that the change deletes, or would
     /// delete in a dry run.
     Configured(Deletion),
-    /// The answer to `CreateTopic` and `CreateSubscription`.
+    /// The answer to `CreateTopic` and `CreateQueue`.
     Created {
-        /// `false` if the topic or subscription already existed with the same settings.
+        /// `false` if the topic or queue already existed with the same settings.
         is_new: bool,
     },
     /// The answer to `Pull`.
@@ -142,19 +142,19 @@ pub struct Discarded {
 /// The result of one publish.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Appended {
-    /// The offset of the first message. The other messages have consecutive offsets.
+    /// The offset of the first message. The other messages have consecutive offsets, except in a [`crate::SplitPublish`].
     pub first_offset: u64,
     /// Number of messages.
     pub count: u32,
-    /// Number of this topic's subscriptions that received at least one message. Excludes subscriptions that are reached
+    /// Number of this topic's queues that received at least one message. Excludes queues that are reached
     /// only by forwarding, and those that receive their messages later through a backfill or a match on headers.
     pub routed: u32,
     /// The log entry that first published this message id, if the publish is a duplicate. The other fields then repeat
     /// the original result.
     pub duplicate_of: Option<LogId>,
-    /// Messages that no subscription has matched and no topic retains, in order.
+    /// Messages that no queue has matched and no topic retains, in order.
     pub discarded: Vec<Discarded>,
-    /// Messages that at least one subscription has refused, in order. Empty for an all-or-nothing publish.
+    /// Messages that at least one queue has refused, in order. Empty for an all-or-nothing publish.
     pub refused: Vec<Discarded>,
 }
 
@@ -181,7 +181,7 @@ pub enum Effect {
         /// The reason to send to the consumer.
         refusal: OpError,
     },
-    /// Release the payloads of a log entry (its block): no subscription or topic needs them any more.
+    /// Release the payloads of a log entry (its block): no queue or topic needs them any more.
     DropBlock {
         /// The index of the log entry.
         index: u64,
@@ -213,12 +213,12 @@ pub struct Deliver {
 /// Consecutive messages of one topic, leased together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseRun {
-    /// The position of the first message. Positions number the messages of a subscription, across all its topics, in
+    /// The position of the first message. Positions number the messages of a queue, across all its topics, in
     /// the order in which they were routed or redriven to it. They need not start at 0.
     pub position: u64,
     /// The topic of the messages.
     pub topic: TopicId,
-    /// The offset of the first message in the topic. The other messages have consecutive offsets.
+    /// The offset of the first message in the topic. The other messages have consecutive offsets, except in a [`crate::SplitPublish`].
     pub offset: u64,
     /// Number of messages.
     pub count: u64,
@@ -228,7 +228,7 @@ pub struct LeaseRun {
     pub revocations: u32,
     /// Number of messages that were granted to the consumer before this run, since it attached (see `Detach::written`).
     pub granted_before: u64,
-    /// Whether a redrive has returned the messages to the subscription.
+    /// Whether a redrive has returned the messages to the queue.
     pub is_redriven: bool,
 }
 

@@ -4,7 +4,7 @@
 //! The [entry block](crate::block) meant here is that of the entry that carries the operation.
 
 use crate::message::options::MessageOptions;
-use quorate_types::{SubscriptionId, TopicId};
+use quorate_types::{QueueId, TopicId};
 use serde::{Deserialize, Serialize};
 
 /// One part of [`crate::ShardOp::Rewrite`].
@@ -47,20 +47,20 @@ pub struct CompactedBlock {
     pub index: u64,
     /// The runs that are still needed, in ascending order.
     pub runs: Vec<RetainedRun>,
-    /// All runs of subscriptions that contain messages of the block, in ascending order.
+    /// All runs of queues that contain messages of the block, in ascending order.
     pub unsettled: Vec<RunRef>,
 }
 
-/// Identifies a run of consecutive messages in a subscription.
+/// Identifies a run of consecutive messages in a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RunRef {
-    /// The subscription.
-    pub subscription: SubscriptionId,
+    /// The queue.
+    pub queue: QueueId,
     /// The first message of the run.
     pub location: RunLocation,
 }
 
-/// The location of a message in a subscription.
+/// The location of a message in a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum RunLocation {
     /// Ready, leased or delayed at this position.
@@ -115,7 +115,7 @@ pub struct Match {
     pub options: MessageOptions,
 }
 
-/// Consecutive messages of a subscription whose payloads have the same size.
+/// Consecutive messages of a queue whose payloads have the same size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MeasuredRun {
     /// The position of the first message.

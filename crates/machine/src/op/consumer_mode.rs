@@ -1,19 +1,22 @@
-//! The ways in which a consumer can be attached to a subscription.
+//! The ways in which a consumer can be attached to a queue.
 
 use serde::{Deserialize, Serialize};
 
-/// Whether a consumer is granted messages, and whether it shares its subscription with other consumers.
+/// Whether a consumer is granted messages, and whether it shares its queue with other consumers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConsumerMode {
     /// The consumer is granted messages up to its credit.
     #[default]
     Normal,
-    /// Like `Normal`, but the consumer is refused if the subscription has another consumer, and later consumers are
+    /// Like `Normal`, but the consumer is refused if the queue has another consumer, and later consumers are
     /// refused until it leaves.
     Exclusive,
     /// The consumer holds and settles leases, but receives a message only by pulling it. Its credit is ignored.
     ///
-    /// It does not count as a consumer for exclusivity, for failover, for the subscription's [`crate::Lifetime`] or in
-    /// statistics. In a key-shared subscription, a key stays with it until it has settled the key's messages.
+    /// It does not count as a consumer for exclusivity, for failover, for the queue's [`crate::Lifetime`] or in
+    /// statistics. In a key-shared queue, a key stays with it until it has settled the key's messages.
     Passive,
+    /// Like `Normal`, for an operator's move of messages to another queue. It is no application, so it must cost no message: its
+    /// deliveries use up no attempt, and a full queue refuses its commits instead of evicting messages.
+    Mover,
 }

@@ -4,10 +4,10 @@ use crate::message::options::MessageOptions;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Where dead letters are in a subscription.
+/// Where dead letters are in a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DeadLetterSource {
-    /// The subscription gave up on the messages, and retains them itself. They are selected by their numbers.
+    /// The queue gave up on the messages, and retains them itself. They are selected by their numbers.
     Retained,
     /// The messages came from a dead-letter topic, and wait in the queue. They are selected by their positions.
     Queued,
@@ -16,11 +16,11 @@ pub enum DeadLetterSource {
 /// An action on dead letters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DeadLetterAction {
-    /// Moves each message to the end of the queue of the subscription that gave up on it, with an attempt count of 0
-    /// and no time to live. Skips the message if that subscription no longer exists, or is a *delay queue*: it lets
+    /// Moves each message to the end of the queue that gave up on it, with an attempt count of 0
+    /// and no time to live. Skips the message if that queue no longer exists, or is a *delay queue*: it lets
     /// messages expire into a dead-letter topic, and has no consumer.
     Redrive,
-    /// Deletes the messages.
+    /// Deletes the messages. Skips messages that have only passed through a delay queue.
     Discard,
 }
 
@@ -55,6 +55,6 @@ pub struct DeadLetterRun {
     /// The encoded message without its payload, and with the headers of its death. If routing needs it and it is missing, the
     /// dead letters stay pending.
     pub content: Option<Bytes>,
-    /// The size of each payload. The leader leaves it out unless a subscription has a limit in bytes.
+    /// The size of each payload. The leader leaves it out unless a queue has a limit in bytes.
     pub payload_bytes: Option<u32>,
 }

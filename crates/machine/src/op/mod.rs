@@ -19,6 +19,7 @@ pub(crate) mod restore;
 mod session;
 pub(crate) mod settlement;
 mod shard;
+pub(crate) mod split_publish;
 mod start;
 mod system;
 
@@ -38,6 +39,7 @@ pub use system::SystemOp;
 
 use crate::codec;
 use publishes::{PublishView, Publishes};
+use quorate_types::SUBJECT_SEPARATOR;
 use serde::{Deserialize, Serialize};
 use settlement::Settlement;
 
@@ -85,6 +87,14 @@ impl Op {
         publishes.into_iter().flat_map(Publishes::iter)
     }
 
+    /// Whether the operation publishes exactly one message, with one subject.
+    pub(crate) fn publishes_one_subject(&self) -> bool {
+        let mut runs = self.publishes().flat_map(|publish| publish.runs);
+
+        runs.next().is_some_and(|run| run.count == 1 && !run.subject.contains(SUBJECT_SEPARATOR))
+            && runs.next().is_none()
+    }
+
     /// Number of bytes of the entry block (see [`crate::block`]) that belong to this operation.
     pub fn fragment_bytes(&self) -> u64 {
         let Self::Shard(op) = self else { return 0 };
@@ -108,7 +118,7 @@ impl Op {
             ShardOp::Publish(publishes) => publishes.bytes(),
             ShardOp::Commit(commit) => {
                 let settle = |s: &CommitSettle| {
-                    size_of_val(s) + s.subscription.as_str().len() + Settlement::total_bytes(&s.settlements)
+                    size_of_val(s) + s.queue.as_str().len() + Settlement::total_bytes(&s.settlements)
                 };
                 let settles: usize = commit.settles.iter().map(settle).sum();
                 size_of::<Commit>() + settles + commit.publishes.bytes()
@@ -134,7 +144,7 @@ impl Op {
 mod tests {
     use super::*;
     use crate::op::settlement::Verdict;
-    use quorate_types::{FailureText, SubscriptionName};
+    use quorate_types::{FailureText, QueueName};
 
     #[test]
     fn heap_bytes_of_a_commit_is_at_least_its_encoded_length() {
@@ -142,7 +152,7 @@ mod tests {
         let settlement =
             Settlement { first: u64::MAX, last: u64::MAX, attempt: 1, verdict: Verdict::Reject, failure };
         let settle = CommitSettle {
-            subscription: SubscriptionName::parse(&"s".repeat(200)).unwrap(),
+            queue: QueueName::parse(&"s".repeat(200)).unwrap(),
             token: [255; ConsumerIdentity::TOKEN_BYTES],
             epoch: u64::MAX,
             settlements: vec![settlement],

@@ -4,7 +4,7 @@ use super::publishes::{PublishView, Publishes, PublishesBuilder, RunView, Runs};
 use super::settlement::Settlement;
 use super::{ConsumerToken, Op, ShardOp};
 use crate::message::options::MessageOptions;
-use quorate_types::{Subject, SubscriptionName, TopicName};
+use quorate_types::{QueueName, Subject, TopicName};
 use serde::{Deserialize, Serialize};
 
 /// An owned [`PublishView`], from which tests build [`Publishes`]. Nodes use [`PublishesBuilder`], which does not
@@ -51,8 +51,8 @@ pub struct Commit {
 /// The settlements of one consumer in a commit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommitSettle {
-    /// The subscription of the leases.
-    pub subscription: SubscriptionName,
+    /// The queue of the leases.
+    pub queue: QueueName,
     /// The identity token of the consumer that holds the leases. Only that consumer knows the token.
     pub token: ConsumerToken,
     /// The epoch of the attach that received the messages (see [`crate::ConsumerIdentity::epoch`]); 0 if the client

@@ -69,10 +69,10 @@ pub struct PublishView<'a> {
     /// Whether to create the topic with default settings if it does not exist (the gateway's `auto_create_topics`
     /// setting).
     pub create_topic: bool,
-    /// Whether to refuse the entire publish (`UNROUTABLE`) if one of its messages reaches no subscription, either
+    /// Whether to refuse the entire publish (`UNROUTABLE`) if one of its messages reaches no queue, either
     /// directly or through forwarding.
     pub mandatory: bool,
-    /// Whether each message is stored wherever it fits ([`crate::Appended::refused`]). Otherwise one full subscription refuses the
+    /// Whether each message is stored wherever it fits ([`crate::Appended::refused`]). Otherwise one full queue refuses the
     /// whole publish, as it always does in a commit.
     pub allow_partial: bool,
 }

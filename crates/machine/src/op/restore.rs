@@ -43,8 +43,8 @@ pub struct ShardHeader {
     pub now: Millis,
     /// The last topic id that was assigned.
     pub last_topic: u64,
-    /// The last subscription id that was assigned.
-    pub last_subscription: u64,
+    /// The last queue id that was assigned.
+    pub last_queue: u64,
     /// The last binding number that was assigned.
     pub last_binding: u64,
     /// Number of producers in the backup.

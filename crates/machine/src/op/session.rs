@@ -72,7 +72,7 @@ pub enum SessionOp {
 pub struct NodeFailure {
     /// Index of the last log entry that the node is known to have received. A lease from a later entry costs no attempt.
     pub last_index: u64,
-    /// The node's process has ended. This ends the subscriptions that it owns, and the consumers that cannot attach again.
+    /// The node's process has ended. This ends the queues that it owns, and the consumers that cannot attach again.
     pub has_exited: bool,
 }
 

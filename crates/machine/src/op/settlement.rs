@@ -3,7 +3,7 @@
 use quorate_types::FailureText;
 use serde::{Deserialize, Serialize};
 
-/// Applies a verdict to the leased messages at positions `first..=last` of the consumer's subscription.
+/// Applies a verdict to the leased messages at positions `first..=last` of the consumer's queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "EncodedSettlement", into = "EncodedSettlement")]
 pub struct Settlement {
@@ -45,7 +45,7 @@ impl Settlement {
 }
 
 /// The encoding of a settlement in the log. It stores a length instead of the last position to save space: many
-/// subscriptions settle each message, mostly in short ranges.
+/// queues settle each message, mostly in short ranges.
 #[derive(Serialize, Deserialize)]
 struct EncodedSettlement {
     first: u64,
@@ -105,13 +105,13 @@ impl From<EncodedSettlement> for Settlement {
 pub enum Verdict {
     /// The message was processed and is delivered again only after a seek.
     Ack,
-    /// The message was not processed. It is requeued at its old position and redelivered after the subscription's
+    /// The message was not processed. It is requeued at its old position and redelivered after the queue's
     /// backoff. After its last attempt it is treated as by `Reject`.
     Nack,
     /// The message cannot be processed and becomes a dead letter. [`crate::DeadLetterLimits`] says when it is dropped
     /// or requeued instead.
     Reject,
-    /// Like `Nack`, but with an explicit delay instead of the subscription's backoff.
+    /// Like `Nack`, but with an explicit delay instead of the queue's backoff.
     NackAfter {
         /// The delay in milliseconds, at most [`crate::Backoff::DELAY_MAX`]. With 0 the message is ready immediately.
         delay_ms: u32,

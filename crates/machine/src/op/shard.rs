@@ -9,20 +9,19 @@ use super::{
     DeadLetterSource, DeleteConditions, Match, Op, Rewrite, SeekTo, Start,
 };
 use crate::config::annotations::{AnnotationChange, Annotations};
-use crate::config::settings::{ConfigureMode, SubscriptionSetting, TopicSetting};
-use crate::config::{SubscriptionConfig, TopicConfig};
+use crate::config::settings::{ConfigureMode, QueueSetting, TopicSetting};
+use crate::config::{QueueConfig, TopicConfig};
 use crate::op::restore::Restore;
 use crate::{MeasuredRun, NamespaceSetting};
 use quorate_types::{
-    ConsumerId, MarkName, Selector, ShardPlace, SubscriptionId, SubscriptionName, TopicId, TopicName,
-    UserName,
+    ConsumerId, MarkName, QueueId, QueueName, Selector, ShardPlace, TopicId, TopicName, UserName,
 };
 use serde::{Deserialize, Serialize};
 
 /// An operation of a shard. The system group refuses it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ShardOp {
-    // Topics, subscriptions and bindings.
+    // Topics, queues and bindings.
     /// Creates a topic. Does nothing if the topic already exists with the same settings. Its alternate topic, if any,
     /// must exist.
     ///
@@ -47,62 +46,62 @@ pub enum ShardOp {
         mode: ConfigureMode,
     },
     /// Deletes a topic with its bindings and its retained messages. Messages that were already routed stay in their
-    /// subscriptions, and keep the name of this topic.
+    /// queues, and keep the name of this topic.
     DeleteTopic {
         /// The topic to delete.
         topic: TopicName,
-        /// Refuse (`TOPIC_HAS_BINDINGS`) if the topic has a binding to a subscription or to another topic.
+        /// Refuse (`TOPIC_HAS_BINDINGS`) if the topic has a binding to a queue or to another topic.
         if_unused: bool,
     },
-    /// Creates a subscription without bindings. Its dead-letter topic need not exist.
+    /// Creates a queue without bindings. Its dead-letter topic need not exist.
     ///
-    /// A subscription that already exists with the same settings is only renewed. Refused (`OWNER_NOT_FOUND`) if the
+    /// A queue that already exists with the same settings is only renewed. Refused (`OWNER_NOT_FOUND`) if the
     /// session of its owner is not an open node session. Answer: [`crate::Answer::Created`].
-    CreateSubscription {
-        /// The name of the subscription.
-        subscription: SubscriptionName,
-        /// The settings of the subscription.
-        config: Box<SubscriptionConfig>,
-        /// The annotations of a new subscription. An existing one keeps its own, and they need not be equal.
+    CreateQueue {
+        /// The name of the queue.
+        queue: QueueName,
+        /// The settings of the queue.
+        config: Box<QueueConfig>,
+        /// The annotations of a new queue. An existing one keeps its own, and they need not be equal.
         annotations: Annotations,
         /// Whether to create the dead-letter topic if it does not exist (the gateway's `auto_create_topics` setting).
         create_topic: bool,
     },
-    /// Changes some settings of a subscription. Its consumers stay attached. Answer: [`crate::Answer::Configured`].
-    ConfigureSubscription {
-        /// The subscription to change.
-        subscription: SubscriptionName,
+    /// Changes some settings of a queue. Its consumers stay attached. Answer: [`crate::Answer::Configured`].
+    ConfigureQueue {
+        /// The queue to change.
+        queue: QueueName,
         /// The settings that change.
-        settings: Vec<SubscriptionSetting>,
+        settings: Vec<QueueSetting>,
         /// The annotations that change.
         annotations: Vec<AnnotationChange>,
         /// Whether messages and dead letters beyond the new limits may be deleted.
         mode: ConfigureMode,
     },
-    /// Deletes a subscription; its consumers are closed with `SUBSCRIPTION_NOT_FOUND`. Answer:
+    /// Deletes a queue; its consumers are closed with `QUEUE_NOT_FOUND`. Answer:
     /// [`crate::Answer::Purged`].
-    DeleteSubscription {
-        /// The subscription to delete.
-        subscription: SubscriptionName,
-        /// The conditions that the subscription must meet.
+    DeleteQueue {
+        /// The queue to delete.
+        queue: QueueName,
+        /// The conditions that the queue must meet.
         conditions: DeleteConditions,
     },
-    /// Restarts the time after which an unused subscription is deleted ([`crate::Lifetime::expires_after`]).
-    RenewSubscription {
-        /// The subscription to renew.
-        subscription: SubscriptionName,
+    /// Restarts the time after which an unused queue is deleted ([`crate::Lifetime::expires_after`]).
+    RenewQueue {
+        /// The queue to renew.
+        queue: QueueName,
     },
-    /// Binds a subscription to a topic. The subscription receives the matching messages that the topic retains from
+    /// Binds a queue to a topic. The queue receives the matching messages that the topic retains from
     /// `start` on, and then all new matching messages. A selector that is already bound is ignored, even if its start
     /// was different.
     ///
-    /// Only the first bind between a topic and a subscription may start in the past (`BINDING_EXISTS`). Otherwise
+    /// Only the first bind between a topic and a queue may start in the past (`BINDING_EXISTS`). Otherwise
     /// messages that an existing selector has routed could be routed again.
     Bind {
         /// The topic that the messages come from.
         topic: TopicName,
-        /// The subscription that receives the messages.
-        subscription: SubscriptionName,
+        /// The queue that receives the messages.
+        queue: QueueName,
         /// A message is routed if it matches any of these selectors.
         selectors: Vec<Selector>,
         /// The point in the topic at which routing starts.
@@ -111,12 +110,12 @@ pub enum ShardOp {
         /// setting).
         create_topic: bool,
     },
-    /// Removes a binding. Messages that were already routed stay in the subscription.
+    /// Removes a binding. Messages that were already routed stay in the queue.
     Unbind {
         /// The topic of the binding.
         topic: TopicName,
-        /// The subscription of the binding.
-        subscription: SubscriptionName,
+        /// The queue of the binding.
+        queue: QueueName,
         /// The selector of the binding.
         selector: Selector,
     },
@@ -151,8 +150,8 @@ pub enum ShardOp {
     /// Any session may send it, because the commit names the identity of the consumer that holds the leases. Answer:
     /// [`crate::Answer::Committed`].
     Commit(Box<Commit>),
-    /// Cancels a scheduled message: removes it from every subscription in which it is waiting for its first delivery
-    /// time. Refused (`NOT_SCHEDULED`) if there is no such subscription. Answer: [`crate::Answer::Cancelled`].
+    /// Cancels a scheduled message: removes it from every queue in which it is waiting for its first delivery
+    /// time. Refused (`NOT_SCHEDULED`) if there is no such queue. Answer: [`crate::Answer::Cancelled`].
     Cancel {
         /// The topic that the message was published to.
         topic: TopicName,
@@ -161,23 +160,23 @@ pub enum ShardOp {
     },
 
     // Consuming.
-    /// Attaches a consumer to a subscription. The origin must be the node session in `consumer`.
+    /// Attaches a consumer to a queue. The origin must be the node session in `consumer`.
     ///
-    /// If the subscription has a consumer with the same identity, that consumer is taken over: it is detached first and
+    /// If the queue has a consumer with the same identity, that consumer is taken over: it is detached first and
     /// its messages are requeued, as if its node had failed. Only the leases in `held` pass to the new consumer. Answer:
     /// [`crate::Answer::Resumed`] if there are any.
     Attach {
         /// The new consumer.
         consumer: ConsumerId,
-        /// The subscription to consume from.
-        subscription: SubscriptionName,
+        /// The queue to consume from.
+        queue: QueueName,
         /// The most unsettled messages that the consumer may hold.
         credit: u32,
         /// Consumers with a higher priority are served first.
         priority: i32,
         /// The identity by which the consumer is recognized when it attaches again after losing its connection.
         identity: Option<ConsumerIdentity>,
-        /// Whether the consumer is exclusive or passive. Exclusivity refuses with `SUBSCRIPTION_EXCLUSIVE`.
+        /// Whether the consumer is exclusive or passive. Exclusivity refuses with `QUEUE_EXCLUSIVE`.
         mode: ConsumerMode,
         /// The leases of its former attachment that the consumer still holds. Limited like the ranges of a settle.
         held: Vec<LeaseRange>,
@@ -202,7 +201,7 @@ pub enum ShardOp {
         /// The consumer to change.
         consumer: ConsumerId,
     },
-    /// Leases the first ready message to a passive consumer, and renews its subscription. Refused (`LIMIT_REACHED`) if
+    /// Leases the first ready message to a passive consumer, and renews its queue. Refused (`LIMIT_REACHED`) if
     /// the consumer holds as many messages as one operation can requeue. Answer: [`crate::Answer::Pulled`].
     Pull {
         /// The consumer that receives the message.
@@ -216,67 +215,67 @@ pub enum ShardOp {
         settlements: Vec<Settlement>,
     },
 
-    // The messages of a subscription.
-    /// Pauses or resumes a subscription. A paused subscription grants no leases. Does nothing if the subscription is
+    // The messages of a queue.
+    /// Pauses or resumes a queue. A paused queue grants no leases. Does nothing if the queue is
     /// already in the requested state.
     SetPaused {
-        /// The subscription to pause or resume.
-        subscription: SubscriptionName,
-        /// Whether the subscription is paused afterwards.
+        /// The queue to pause or resume.
+        queue: QueueName,
+        /// Whether the queue is paused afterwards.
         paused: bool,
         /// The user who is recorded with a pause; `None` if authentication is disabled.
         user: Option<UserName>,
     },
-    /// Removes the ready and delayed messages of a subscription. Leased messages stay with their consumers. Answer:
+    /// Removes the ready and delayed messages of a queue. Leased messages stay with their consumers. Answer:
     /// [`crate::Answer::Purged`].
     ///
     /// A large purge is completed by later ticks. Until then no leases are granted, and requeued messages are purged
     /// too.
     Purge {
-        /// The subscription to purge.
-        subscription: SubscriptionName,
+        /// The queue to purge.
+        queue: QueueName,
         /// The first position that stays. `None` purges all positions.
         before: Option<u64>,
     },
-    /// Moves a subscription to another point in its topics. Answer: [`crate::Answer::Purged`].
+    /// Moves a queue to another point in its topics. Answer: [`crate::Answer::Purged`].
     ///
     /// All unsettled messages, including leased ones, are removed and counted as purged. Each bound topic is then
     /// routed from its new start on, including messages that were settled or dead-lettered before. No leases are
     /// granted until the removal is complete, and settlements of earlier leases are stale.
     Seek {
-        /// The subscription to move.
-        subscription: SubscriptionName,
+        /// The queue to move.
+        queue: QueueName,
         /// The new start.
         to: SeekTo,
     },
     /// Counts the unsettled messages that [`Self::Seek`] would remove and not deliver again. Answer: [`crate::Answer::Purged`].
     PreviewSeek {
-        /// The subscription.
-        subscription: SubscriptionName,
+        /// The queue.
+        queue: QueueName,
         /// The target of the seek.
         to: SeekTo,
     },
-    /// Saves a mark: for each topic bound to a subscription, the offset of the oldest unsettled message. A mark does
+    /// Saves a mark: for each topic bound to a queue, the offset of the oldest unsettled message. A mark does
     /// not retain messages.
     Mark {
-        /// The subscription to mark.
-        subscription: SubscriptionName,
+        /// The queue to mark.
+        queue: QueueName,
         /// The name of the mark. An existing mark with this name is replaced.
         mark: MarkName,
     },
     /// Deletes a mark.
     DeleteMark {
-        /// The subscription that has the mark.
-        subscription: SubscriptionName,
+        /// The queue that has the mark.
+        queue: QueueName,
         /// The mark to delete.
         mark: MarkName,
     },
     /// Redrives or discards dead letters. Stops when the entry's work budget is used up. A redrive also stops when a
     /// backlog is full (`BACKLOG_FULL` if no message could be moved). Answer: [`crate::Answer::DeadLetters`].
     ResolveDeadLetters {
-        /// The subscription that holds the dead letters.
-        subscription: SubscriptionName,
-        /// Where in that subscription the dead letters are.
+        /// The queue that holds the dead letters.
+        queue: QueueName,
+        /// Where in that queue the dead letters are.
         source: DeadLetterSource,
         /// The action on the dead letters.
         action: DeadLetterAction,
@@ -285,7 +284,7 @@ pub enum ShardOp {
     },
 
     // Work for which the leader has read payloads.
-    /// Advances the backfill of a subscription, which routes messages that a topic stored before the binding or seek.
+    /// Advances the backfill of a queue, which routes messages that a topic stored before the binding or seek.
     ///
     /// Needed when routing depends on subjects or headers: `apply` does not read blocks, so the leader scans them
     /// ([`crate::Scan`]) and proposes the matches. Refused if the backfill's cursor or selectors have changed since the
@@ -293,8 +292,8 @@ pub enum ShardOp {
     Backfill {
         /// The topic that was scanned.
         topic: TopicId,
-        /// The subscription that is being backfilled.
-        subscription: SubscriptionId,
+        /// The queue that is being backfilled.
+        queue: QueueId,
         /// The version of the selectors that the scan used.
         version: u64,
         /// The first offset that was scanned.
@@ -308,17 +307,17 @@ pub enum ShardOp {
     /// deleted. The entry's block contains the copies, in the same order. A block that has changed since it was read is
     /// left as it is.
     Rewrite(Vec<Rewrite>),
-    /// Moves a subscription's oldest pending dead letters ([`crate::PendingDeadLetters`]) to its dead-letter topic. Dead
+    /// Moves a queue's oldest pending dead letters ([`crate::PendingDeadLetters`]) to its dead-letter topic. Dead
     /// letters that are no longer pending are ignored.
     MoveDeadLetters {
-        /// The subscription that gave up on the messages.
-        subscription: SubscriptionId,
+        /// The queue that gave up on the messages.
+        queue: QueueId,
         /// The dead letters, in ascending order.
         runs: Vec<DeadLetterRun>,
     },
 
     // The shard as a whole.
-    /// Closes an empty shard before its namespace is deleted. A closed shard accepts no new topics or subscriptions.
+    /// Closes an empty shard before its namespace is deleted. A closed shard accepts no new topics or queues.
     ///
     /// Refused if the shard is not empty (`NAMESPACE_NOT_EMPTY`) or was opened at a later revision
     /// (`NAMESPACE_CHANGED`).
@@ -326,10 +325,10 @@ pub enum ShardOp {
         /// The revision of the namespace that is to be deleted.
         revision: u64,
     },
-    /// Like [`Self::CloseShard`], before a restore replaces the namespace. The shard may have the topics and subscriptions that
+    /// Like [`Self::CloseShard`], before a restore replaces the namespace. The shard may have the topics and queues that
     /// reconnecting applications declare. It then refuses publishes too.
     ///
-    /// Refused (`NAMESPACE_NOT_EMPTY`) if the shard holds a message, or a permanent subscription has had an ack.
+    /// Refused (`NAMESPACE_NOT_EMPTY`) if the shard holds a message, or a permanent queue has had an ack.
     CloseForRestore {
         /// The revision of the namespace that is to be replaced.
         revision: u64,
@@ -337,7 +336,7 @@ pub enum ShardOp {
         dry_run: bool,
     },
     /// Opens a shard because its namespace was created, or its deletion was cancelled. The shard then accepts topics
-    /// and subscriptions, and refuses a [`Self::CloseShard`] with an earlier revision. Refused (`NAMESPACE_CHANGED`) if
+    /// and queues, and refuses a [`Self::CloseShard`] with an earlier revision. Refused (`NAMESPACE_CHANGED`) if
     /// the shard was closed at this revision or a later one.
     OpenShard {
         /// The revision to which the namespace was raised.
@@ -352,8 +351,8 @@ pub enum ShardOp {
     ConfigureNamespace(Vec<NamespaceSetting>),
     /// Records the sizes of [unmeasured](crate::Unmeasured) messages, which the leader has read.
     Measure {
-        /// The subscription with a limit in bytes.
-        subscription: SubscriptionId,
+        /// The queue with a limit in bytes.
+        queue: QueueId,
         /// The sizes, in order of position.
         runs: Vec<MeasuredRun>,
     },

@@ -3,7 +3,7 @@
 //! Variants are encoded by their position, so add new ones at the end.
 
 use quorate_types::{
-    ConsumerId, GroupId, NodeId, ProducerName, SessionId, ShardsError, SubscriptionName, TopicName,
+    ConsumerId, GroupId, NodeId, ProducerName, QueueName, SessionId, ShardsError, TopicName,
 };
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -38,7 +38,7 @@ pub enum Invalid {
     #[error("session {0} belongs to a client, not to a node: close it instead")]
     ExpireClientSession(SessionId),
 
-    // Namespaces, topics and subscriptions.
+    // Namespaces, topics and queues.
     #[error("{}", ShardsError(*.0))]
     ShardCount(u32),
     #[error("the default namespace has one shard, but the backup has {0}: restore it under another name")]
@@ -53,8 +53,8 @@ pub enum Invalid {
         "the message id window of topic {0} is less than 1 ms or holds no id: choose a larger one, or none"
     )]
     ZeroMessageIdWindow(TopicName),
-    #[error("invalid settings for subscription {subscription}: {problem}")]
-    Setting { subscription: SubscriptionName, problem: InvalidSetting },
+    #[error("invalid settings for queue {queue}: {problem}")]
+    Setting { queue: QueueName, problem: InvalidSetting },
     #[error(
         "topic {0} routes by hash, so it cannot be replayed and its bindings cannot compare headers: bind from the latest message, without headers"
     )]
@@ -70,7 +70,7 @@ pub enum Invalid {
     #[error("{0} cannot be both a queue and a stream: choose another name")]
     QueueAndStream(String),
     #[error(
-        "no subscription can be bound to topic {0}, because it routes by name: publish with the name of the subscription as the subject, or forward the messages to another topic"
+        "no queue can be bound to topic {0}, because it routes by name: publish with the name of the queue as the subject, or forward the messages to another topic"
     )]
     BindingWithNameRouting(TopicName),
 
@@ -79,9 +79,9 @@ pub enum Invalid {
     )]
     BackfillMatches { from: u64, to: u64, end: u64 },
     #[error(
-        "subscription {subscription} is bound to {topics} topics, and a seek to an offset needs exactly one: seek to a time or a mark"
+        "queue {queue} is bound to {topics} topics, and a seek to an offset needs exactly one: seek to a time or a mark"
     )]
-    SeekOffset { subscription: SubscriptionName, topics: usize },
+    SeekOffset { queue: QueueName, topics: usize },
     #[error("dead letters cannot be listed together with other messages: list them separately")]
     PeekDeadWithOthers,
     #[error("ranges of dead letters must be in ascending order and must not overlap")]
@@ -164,14 +164,14 @@ pub enum Invalid {
     CancelInCompactedTopic(TopicName),
 }
 
-/// An invalid setting of a subscription, or an invalid combination of settings.
+/// An invalid setting of a queue, or an invalid combination of settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
 pub enum InvalidSetting {
     #[error("the lease timeout is less than 1 ms; choose a longer one")]
     ZeroLeaseTimeout,
     #[error("the limit of attempts is 0; allow at least 1, or set no limit")]
     ZeroAttempts,
-    #[error("priorities would break the key order of a key-shared subscription; choose one of the two")]
+    #[error("priorities would break the key order of a key-shared queue; choose one of the two")]
     PrioritiesWithKeyOrder,
     #[error(
         "dead letters would be kept for less than 1 ms; choose a longer time, or allow 0 dead letters to drop them"
@@ -199,12 +199,12 @@ pub enum InvalidSetting {
     BackoffTooLong { cap_ms: u64, max_ms: u64 },
     #[error("the time to live is less than 1 ms; choose a longer one, or none")]
     ZeroTtl,
-    #[error("the subscription would expire after less than 1 ms; choose a longer time, or none")]
+    #[error("the queue would expire after less than 1 ms; choose a longer time, or none")]
     ZeroExpiry,
     #[error("the message id window is less than 1 ms or holds no id; choose a larger one, or none")]
     ZeroMessageIdWindow,
     #[error(
-        "a subscription cannot be deleted automatically in a namespace with several shards; use a namespace with one shard"
+        "a queue cannot be deleted automatically in a namespace with several shards; use a namespace with one shard"
     )]
     LifetimeWithShards,
 }

@@ -2,7 +2,7 @@
 //!
 //! Variants are encoded by their position, so add new ones at the end.
 
-use quorate_types::{ProducerName, SubscriptionName, TopicName};
+use quorate_types::{ProducerName, QueueName, TopicName};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -44,16 +44,16 @@ pub enum Limit {
     ProducersOfOwner { producer: ProducerName, max: u32 },
     #[error("the shard has reached its limit of {max} topics: delete unused topics")]
     Topics { max: u32 },
-    #[error("the shard has reached its limit of {max} subscriptions: delete unused subscriptions")]
-    Subscriptions { max: u32 },
+    #[error("the shard has reached its limit of {max} queues: delete unused queues")]
+    Queues { max: u32 },
 
-    // Limits of a topic or a subscription.
-    #[error("subscription {subscription} has reached its limit of {max} consumers: stop a consumer first")]
-    Consumers { subscription: SubscriptionName, max: u32 },
-    #[error("subscription {subscription} has reached its limit of {max} marks: delete unused marks")]
-    Marks { subscription: SubscriptionName, max: u32 },
-    #[error("subscription {subscription} would have more than {max} bindings: remove unused bindings")]
-    Bindings { subscription: SubscriptionName, max: u32 },
+    // Limits of a topic or a queue.
+    #[error("queue {queue} has reached its limit of {max} consumers: stop a consumer first")]
+    Consumers { queue: QueueName, max: u32 },
+    #[error("queue {queue} has reached its limit of {max} marks: delete unused marks")]
+    Marks { queue: QueueName, max: u32 },
+    #[error("queue {queue} would have more than {max} bindings: remove unused bindings")]
+    Bindings { queue: QueueName, max: u32 },
     #[error("topic {topic} would have more than {max} bindings to other topics: remove unused bindings")]
     BindingsFromTopic { topic: TopicName, max: u32 },
     #[error("topic {topic} would have more than {max} bindings from other topics: remove unused bindings")]
@@ -70,7 +70,7 @@ pub enum Limit {
 
     // Limits of a namespace.
     #[error("the queue limit ({max}) is reached: delete a queue, or raise max-queues")]
-    Queues { max: i64 },
+    NamespaceQueues { max: i64 },
     #[error("the policies of the namespace would have more than {max} bytes: delete unused policies")]
     PolicyBytes { max: usize },
     #[error("a policy, a description or a list of tags has more than {max} bytes: shorten it")]
@@ -79,16 +79,14 @@ pub enum Limit {
     // Limits of annotations.
     #[error("the annotations would have {bytes} bytes, and the limit is {max}: shorten them, or remove some")]
     Annotations { bytes: u64, max: u64 },
-    #[error(
-        "the shard has reached its limit of {max} bytes of annotations: delete unused topics and subscriptions"
-    )]
+    #[error("the shard has reached its limit of {max} bytes of annotations: delete unused topics and queues")]
     ShardAnnotations { max: u32 },
 
     // Limits of one request.
     #[error("the publish has more than {max} messages: send it in parts")]
     PublishMessages { max: u32 },
     #[error(
-        "nothing was stored, because routing {count} messages of topic {topic} to their subscriptions is too much work for one request: publish fewer messages at a time, or bind fewer subscriptions"
+        "nothing was stored, because routing {count} messages of topic {topic} to their queues is too much work for one request: publish fewer messages at a time, or bind fewer queues"
     )]
     PublishWork { topic: String, count: u64 },
     #[error("the commit has more than {max} messages: commit fewer at a time")]
@@ -100,13 +98,13 @@ pub enum Limit {
     #[error("the request selects {ranges} ranges of dead letters, and the limit is {max}: send it in parts")]
     DeadLetterRanges { ranges: usize, max: usize },
     #[error(
-        "the backlog of subscription {0} is too large to apply the new limit at once: reduce the backlog first, or lower the limit of messages in several steps"
+        "the backlog of queue {0} is too large to apply the new limit at once: reduce the backlog first, or lower the limit of messages in several steps"
     )]
-    BacklogChange(SubscriptionName),
+    BacklogChange(QueueName),
     #[error(
-        "nothing was purged, because subscription {0} has too many messages to count in one request: purge before a lower position first, or purge all messages"
+        "nothing was purged, because queue {0} has too many messages to count in one request: purge before a lower position first, or purge all messages"
     )]
-    PurgeWork(SubscriptionName),
+    PurgeWork(QueueName),
     #[error(
         "the consumer cannot pull, because it holds {max} messages, which is the limit: settle some first"
     )]

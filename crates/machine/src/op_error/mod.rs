@@ -15,8 +15,8 @@ pub use limit::Limit;
 pub use version::UnsupportedVersion;
 
 use quorate_types::{
-    BootId, ConsumerId, GroupId, MarkName, NamespaceName, NodeId, ProducerName, Reason, Refusal, RoleName,
-    Selector, SessionId, SubscriptionId, SubscriptionName, TopicId, TopicName, UserName,
+    BootId, ConsumerId, GroupId, MarkName, NamespaceName, NodeId, ProducerName, QueueId, QueueName, Reason,
+    Refusal, RoleName, Selector, SessionId, TopicId, TopicName, UserName,
 };
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -93,15 +93,11 @@ pub enum OpError {
         "namespace {namespace} already exists with a shard count of {shards}, which cannot be changed: choose another name"
     )]
     NamespaceExists { namespace: NamespaceName, shards: usize },
-    #[error(
-        "the namespace is not empty (topics: {topics}, subscriptions: {subscriptions}): delete them first"
-    )]
-    NamespaceNotEmpty { topics: usize, subscriptions: usize },
+    #[error("the namespace is not empty (topics: {topics}, queues: {queues}): delete them first")]
+    NamespaceNotEmpty { topics: usize, queues: usize },
     #[error("the default namespace cannot be deleted")]
     DefaultNamespace,
-    #[error(
-        "deleted topics or subscriptions of the namespace are still being removed: try again in a moment"
-    )]
+    #[error("deleted topics or queues of the namespace are still being removed: try again in a moment")]
     NamespaceCleanupPending,
     #[error(
         "the namespace was created again (revision {created}) after its deletion began (revision {deleted}): repeat the deletion if you still want it"
@@ -124,15 +120,13 @@ pub enum OpError {
     )]
     RestoreComplete,
 
-    // Topics, subscriptions and bindings.
+    // Topics, queues and bindings.
     #[error("topic {0} does not exist")]
     TopicNotFound(String),
     #[error("topic {0} already exists with other settings: configure it, or choose another name")]
     TopicExists(TopicName),
-    #[error(
-        "topic {topic} is the dead-letter topic of subscription {subscription}: reconfigure or delete the subscription first"
-    )]
-    UsedAsDeadLetterTopic { topic: TopicName, subscription: SubscriptionName },
+    #[error("topic {topic} is the dead-letter topic of queue {queue}: reconfigure or delete the queue first")]
+    UsedAsDeadLetterTopic { topic: TopicName, queue: QueueName },
     #[error("topic {topic} is the alternate topic of topic {of}: reconfigure or delete topic {of} first")]
     UsedAsAlternateTopic { topic: TopicName, of: TopicName },
     #[error("topic {0} was not deleted, because it has bindings: remove them first")]
@@ -141,35 +135,35 @@ pub enum OpError {
         "{from} would forward messages to topic {to} on every shard, but topic {to} is on one shard only: use a topic that is spread by key"
     )]
     TargetNotSpread { from: Entity, to: TopicName },
-    #[error("subscription {0} does not exist")]
-    SubscriptionNotFound(SubscriptionName),
-    #[error("subscription {0} was deleted")]
-    SubscriptionDeleted(SubscriptionName),
-    #[error("subscription {0} already exists with other settings: configure it, or choose another name")]
-    SubscriptionExists(SubscriptionName),
+    #[error("queue {0} does not exist")]
+    QueueNotFound(QueueName),
+    #[error("queue {0} was deleted")]
+    QueueDeleted(QueueName),
+    #[error("queue {0} already exists with other settings: configure it, or choose another name")]
+    QueueExists(QueueName),
     #[error(
         "the new settings of {of} would delete {messages} messages ({bytes} bytes): allow the deletion, or choose higher limits"
     )]
     WouldDeleteMessages { of: Entity, messages: u64, bytes: u64 },
-    #[error("mark {mark} of subscription {subscription} does not exist")]
-    MarkNotFound { subscription: SubscriptionName, mark: MarkName },
-    #[error("subscription {subscription} is not bound to topic {topic} with the filter \"{selector}\"")]
-    BindingNotFound { subscription: SubscriptionName, topic: TopicName, selector: Box<Selector> },
+    #[error("mark {mark} of queue {queue} does not exist")]
+    MarkNotFound { queue: QueueName, mark: MarkName },
+    #[error("queue {queue} is not bound to topic {topic} with the filter \"{selector}\"")]
+    BindingNotFound { queue: QueueName, topic: TopicName, selector: Box<Selector> },
     #[error("topic {to} is not bound to topic {from} with the filter \"{selector}\"")]
     TopicBindingNotFound { from: TopicName, to: TopicName, selector: Box<Selector> },
     #[error(
-        "subscription {subscription} is already bound to topic {topic}, and only the first binding may start in the past: bind without a start, or create another subscription"
+        "queue {queue} is already bound to topic {topic}, and only the first binding may start in the past: bind without a start, or create another queue"
     )]
-    AlreadyBound { subscription: SubscriptionName, topic: TopicName },
+    AlreadyBound { queue: QueueName, topic: TopicName },
 
     #[error("offset {offset} is beyond the end of topic {topic}: the offset of its next message is {next}")]
     OffsetBeyondEnd { topic: TopicName, offset: u64, next: u64 },
-    #[error("subscription {subscription} is not backfilling topic {topic}")]
-    NoBackfill { subscription: SubscriptionId, topic: TopicId },
+    #[error("queue {queue} is not backfilling topic {topic}")]
+    NoBackfill { queue: QueueId, topic: TopicId },
     #[error(
-        "the scan is out of date, because the backfill of subscription {subscription} from topic {topic} is at offset {offset} with version {version} of its bindings: scan again"
+        "the scan is out of date, because the backfill of queue {queue} from topic {topic} is at offset {offset} with version {version} of its bindings: scan again"
     )]
-    StaleBackfill { subscription: SubscriptionId, topic: TopicId, offset: u64, version: u64 },
+    StaleBackfill { queue: QueueId, topic: TopicId, offset: u64, version: u64 },
 
     // Publishing.
     #[error(
@@ -177,37 +171,37 @@ pub enum OpError {
     )]
     MessageTooLarge { topic: String, bytes: u32, max: u32 },
     #[error(
-        "nothing was stored, because message {index} of the mandatory publish to topic {topic} (subject {subject:?}) matches no subscription: bind a subscription, or do not publish as mandatory"
+        "nothing was stored, because message {index} of the mandatory publish to topic {topic} (subject {subject:?}) matches no queue: bind a queue, or do not publish as mandatory"
     )]
     Unroutable { topic: String, index: u64, subject: String },
     #[error(
-        "topic {topic} would discard message {index} (subject {subject:?}), because no binding matches it and the topic has no retention: bind a subscription, or set a retention"
+        "topic {topic} would discard message {index} (subject {subject:?}), because no binding matches it and the topic has no retention: bind a queue, or set a retention"
     )]
     WouldDiscard { topic: String, index: u64, subject: String },
     #[error(
-        "nothing was stored, because the backlog of subscription {subscription} would go from {before} to {after} messages, and its limit is {max}: {}",
+        "nothing was stored, because the backlog of queue {queue} would go from {before} to {after} messages, and its limit is {max}: {}",
         backlog_advice(after.saturating_sub(*before), *max)
     )]
-    BacklogMessagesFull { subscription: SubscriptionName, before: u64, after: u64, max: u64 },
+    BacklogMessagesFull { queue: QueueName, before: u64, after: u64, max: u64 },
     #[error(
-        "nothing was stored, because the backlog of subscription {subscription} would go from {before} to {after} bytes, and its limit is {max}: {}",
+        "nothing was stored, because the backlog of queue {queue} would go from {before} to {after} bytes, and its limit is {max}: {}",
         backlog_advice(after.saturating_sub(*before), *max)
     )]
-    BacklogBytesFull { subscription: SubscriptionName, before: u64, after: u64, max: u64 },
+    BacklogBytesFull { queue: QueueName, before: u64, after: u64, max: u64 },
     #[error(
-        "nothing was stored, because the dead letters of subscription {0} are at their limit: redrive or discard them, or raise the limit"
+        "nothing was stored, because the dead letters of queue {0} are at their limit: redrive or discard them, or raise the limit"
     )]
-    DeadLettersFull(SubscriptionName),
+    DeadLettersFull(QueueName),
     #[error(
-        "the dead letters of subscription {0} cannot be redriven, because its backlog is full: try again when consumers have settled some messages"
+        "the dead letters of queue {0} cannot be redriven, because its backlog is full: try again when consumers have settled some messages"
     )]
-    RedriveBacklogFull(SubscriptionName),
+    RedriveBacklogFull(QueueName),
     #[error(
-        "message {offset} of topic {topic} is not scheduled in any subscription: it is already due or cancelled; if it was forwarded to another topic, cancel it there"
+        "message {offset} of topic {topic} is not scheduled in any queue: it is already due or cancelled; if it was forwarded to another topic, cancel it there"
     )]
     NotScheduled { topic: TopicName, offset: u64 },
     #[error(
-        "message {offset} of topic {topic} cannot be cancelled yet, because a subscription's backfill has not reached it: try again in a moment"
+        "message {offset} of topic {topic} cannot be cancelled yet, because a queue's backfill has not reached it: try again in a moment"
     )]
     BackfillPending { topic: TopicName, offset: u64 },
 
@@ -221,21 +215,21 @@ pub enum OpError {
     )]
     CommitAcrossShards(WrongShard),
     #[error(
-        "the commit was not applied, because the consumer is no longer attached to subscription {0}: its messages are delivered again"
+        "the commit was not applied, because the consumer is no longer attached to queue {0}: its messages are delivered again"
     )]
-    CommitConsumerDetached(SubscriptionName),
+    CommitConsumerDetached(QueueName),
     #[error(
-        "the commit was not applied, because the consumer has attached to subscription {0} again since it received the messages"
+        "the commit was not applied, because the consumer has attached to queue {0} again since it received the messages"
     )]
-    CommitConsumerReattached(SubscriptionName),
+    CommitConsumerReattached(QueueName),
     #[error(
-        "the commit was not applied, because position {position} of subscription {subscription} is not leased to the consumer in attempt {attempt}, or is listed twice"
+        "the commit was not applied, because position {position} of queue {queue} is not leased to the consumer in attempt {attempt}, or is listed twice"
     )]
-    StaleLease { subscription: SubscriptionName, position: u64, attempt: u32 },
+    StaleLease { queue: QueueName, position: u64, attempt: u32 },
     #[error(
-        "the commit was not applied, because it completes position {position} of subscription {subscription} but returns an earlier message with the same key: return both messages"
+        "the commit was not applied, because it completes position {position} of queue {queue} but returns an earlier message with the same key: return both messages"
     )]
-    CommitOutOfKeyOrder { subscription: SubscriptionName, position: u64 },
+    CommitOutOfKeyOrder { queue: QueueName, position: u64 },
 
     // Consumers.
     #[error(
@@ -247,9 +241,9 @@ pub enum OpError {
     #[error("the consumer was replaced by consumer {0}, which attached with the same identity")]
     ConsumerReplaced(ConsumerId),
     #[error(
-        "subscription {subscription} is exclusive, and consumer {consumer} is already attached: wait until it detaches, or use another kind of subscription"
+        "queue {queue} is exclusive, and consumer {consumer} is already attached: wait until it detaches, or use another kind of queue"
     )]
-    SubscriptionExclusive { subscription: SubscriptionName, consumer: ConsumerId },
+    QueueExclusive { queue: QueueName, consumer: ConsumerId },
     #[error("the session of node {0} expired, because the leader could not reach the node: attach again")]
     NodeExpired(NodeId),
     #[error("node {0} restarted: attach again")]
@@ -287,11 +281,11 @@ pub enum OpError {
 
     // Lifetimes and consumer modes.
     #[error(
-        "subscription {subscription} cannot be created, because session {session} of its owner is not an open node session: connect again"
+        "queue {queue} cannot be created, because session {session} of its owner is not an open node session: connect again"
     )]
-    OwnerNotFound { subscription: SubscriptionName, session: SessionId },
-    #[error("subscription {0} does not belong to this connection")]
-    WrongOwner(SubscriptionName),
+    OwnerNotFound { queue: QueueName, session: SessionId },
+    #[error("queue {0} does not belong to this connection")]
+    WrongOwner(QueueName),
     #[error("topic {0} is internal: publish to a topic that forwards to it")]
     InternalTopic(TopicName),
     #[error(
@@ -299,17 +293,17 @@ pub enum OpError {
     )]
     NamespaceProtected,
     #[error(
-        "subscription {subscription} was not deleted, because it is not empty (messages: {messages}): consume or purge the messages first"
+        "queue {queue} was not deleted, because it is not empty (messages: {messages}): consume or purge the messages first"
     )]
-    SubscriptionNotEmpty { subscription: SubscriptionName, messages: u64 },
+    QueueNotEmpty { queue: QueueName, messages: u64 },
     #[error(
-        "subscription {subscription} was not deleted, because it is in use (consumers: {consumers}): stop the consumers first"
+        "queue {queue} was not deleted, because it is in use (consumers: {consumers}): stop the consumers first"
     )]
-    SubscriptionInUse { subscription: SubscriptionName, consumers: usize },
+    QueueInUse { queue: QueueName, consumers: usize },
     #[error(
-        "an exclusive consumer cannot share subscription {subscription}, and consumer {consumer} is already attached: wait until it detaches"
+        "an exclusive consumer cannot share queue {queue}, and consumer {consumer} is already attached: wait until it detaches"
     )]
-    ConsumerExclusive { subscription: SubscriptionName, consumer: ConsumerId },
+    ConsumerExclusive { queue: QueueName, consumer: ConsumerId },
     #[error("producer {0} belongs to another user: choose another name")]
     ProducerOfAnotherUser(ProducerName),
     #[error(
@@ -317,7 +311,7 @@ pub enum OpError {
     )]
     PasswordNotAllowed(UserName),
     #[error(
-        "it holds messages, or its consumers have processed some. Find them with `quorate subscription list`, and delete those subscriptions and their topics. Or restore under another name"
+        "it holds messages, or its consumers have processed some. Find them with `quorate queue list`, and delete those queues and their topics. Or restore under another name"
     )]
     RestoreTargetInUse,
 }
@@ -337,11 +331,11 @@ pub enum WrongShard {
     ExistingTopic { topic: TopicName, shard: u32 },
 }
 
-/// The topic or subscription that an error refers to.
+/// The topic or queue that an error refers to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Entity {
     Topic(TopicName),
-    Subscription(SubscriptionName),
+    Queue(QueueName),
 }
 
 impl OpError {
@@ -381,8 +375,8 @@ impl OpError {
             Self::UsedAsDeadLetterTopic { .. } | Self::UsedAsAlternateTopic { .. } => Reason::TopicInUse,
             Self::TopicHasBindings(_) => Reason::TopicHasBindings,
             Self::TargetNotSpread { .. } | Self::CommitAcrossShards(_) => Reason::CrossShard,
-            Self::SubscriptionNotFound(_) | Self::SubscriptionDeleted(_) => Reason::SubscriptionNotFound,
-            Self::SubscriptionExists(_) => Reason::SubscriptionExists,
+            Self::QueueNotFound(_) | Self::QueueDeleted(_) => Reason::QueueNotFound,
+            Self::QueueExists(_) => Reason::QueueExists,
             Self::WouldDeleteMessages { .. } => Reason::WouldDeleteMessages,
             Self::MarkNotFound { .. } => Reason::MarkNotFound,
             Self::BindingNotFound { .. } | Self::TopicBindingNotFound { .. } | Self::NoBackfill { .. } => {
@@ -405,15 +399,13 @@ impl OpError {
             Self::ConsumerNotFound(_) | Self::ConsumerOfOtherSession(_) | Self::ConsumerReplaced(_) => {
                 Reason::ConsumerNotFound
             }
-            Self::SubscriptionExclusive { .. } | Self::ConsumerExclusive { .. } => {
-                Reason::SubscriptionExclusive
-            }
+            Self::QueueExclusive { .. } | Self::ConsumerExclusive { .. } => Reason::QueueExclusive,
             Self::OwnerNotFound { .. } => Reason::OwnerNotFound,
             Self::WrongOwner(_) => Reason::WrongOwner,
             Self::InternalTopic(_) => Reason::PermissionDenied,
             Self::NamespaceProtected => Reason::NamespaceProtected,
-            Self::SubscriptionNotEmpty { .. } => Reason::SubscriptionNotEmpty,
-            Self::SubscriptionInUse { .. } => Reason::SubscriptionInUse,
+            Self::QueueNotEmpty { .. } => Reason::QueueNotEmpty,
+            Self::QueueInUse { .. } => Reason::QueueInUse,
             Self::NodeExpired(_) | Self::NodeRestarted(_) => Reason::Unavailable,
             Self::NodeNotFound(_) => Reason::NodeNotFound,
             Self::NodeRemoved(_) => Reason::NodeRemoved,
@@ -446,7 +438,7 @@ impl fmt::Display for Entity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Topic(name) => write!(f, "topic {name}"),
-            Self::Subscription(name) => write!(f, "subscription {name}"),
+            Self::Queue(name) => write!(f, "queue {name}"),
         }
     }
 }

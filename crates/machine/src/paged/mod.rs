@@ -54,7 +54,7 @@ impl<R> Default for PagedMap<R> {
 }
 
 impl<R> PagedMap<R> {
-    /// Creates an empty map. `owner` is the ID of its topic or subscription.
+    /// Creates an empty map. `owner` is the ID of its topic or queue.
     pub(crate) fn new(owner: u64) -> Self {
         Self {
             pages: BTreeMap::new(),

@@ -28,7 +28,7 @@ pub(crate) type Ranks = [Option<u64>; ORDER_COUNT];
 
 /// A value of a [`PagedMap`](super::PagedMap).
 pub(crate) trait Record: Clone + PartialEq {
-    /// The key of the row that stores a page. `owner` is the ID of the topic or subscription.
+    /// The key of the row that stores a page. `owner` is the ID of the topic or queue.
     fn row_key(owner: u64, bound: u64) -> RowKey;
 
     /// Number of consecutive keys that the record covers, at least 1. The records of a map do not overlap.

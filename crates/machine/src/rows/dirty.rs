@@ -1,7 +1,7 @@
 //! The set of rows (key-value records of the state) that have changed since the last checkpoint.
 
 use crate::rows::RowKey;
-use quorate_types::{SubscriptionId, TopicId};
+use quorate_types::{QueueId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Number of IDs in one word of the bitmap.
@@ -9,12 +9,12 @@ const IDS_PER_WORD: u64 = u64::BITS as u64;
 
 /// A set of row keys.
 ///
-/// Every message changes the rows of its topic and its subscriptions, so those rows are tracked in bitmaps. With thousands of
+/// Every message changes the rows of its topic and its queues, so those rows are tracked in bitmaps. With thousands of
 /// them, that is much cheaper than a search in a set of keys.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DirtyRows {
     topics: Bitmap,
-    subscriptions: Bitmap,
+    queues: Bitmap,
     others: BTreeSet<RowKey>,
     len: usize,
 }
@@ -23,7 +23,7 @@ impl DirtyRows {
     pub(crate) fn insert(&mut self, key: RowKey) {
         let is_new = match key {
             RowKey::Topic(id) => self.topics.insert(id.get()),
-            RowKey::Subscription(id) => self.subscriptions.insert(id.get()),
+            RowKey::Queue(id) => self.queues.insert(id.get()),
             key => self.others.insert(key),
         };
         self.len += usize::from(is_new);
@@ -37,7 +37,7 @@ impl DirtyRows {
     pub(crate) fn into_keys(self) -> BTreeSet<RowKey> {
         let mut keys = self.others;
         keys.extend(self.topics.into_ids().map(|id| RowKey::Topic(TopicId::new(id))));
-        keys.extend(self.subscriptions.into_ids().map(|id| RowKey::Subscription(SubscriptionId::new(id))));
+        keys.extend(self.queues.into_ids().map(|id| RowKey::Queue(QueueId::new(id))));
         keys
     }
 }

@@ -15,12 +15,12 @@ pub(crate) struct Meta {
     /// The version of the state machine.
     pub(crate) version: u32,
     /// The last session id that was assigned. Each other `last_` field is the last id of its kind. A shard has no
-    /// namespaces or groups, and the system group has no topics, subscriptions or bindings; those fields are 0.
+    /// namespaces or groups, and the system group has no topics, queues or bindings; those fields are 0.
     pub(crate) last_session: u64,
     pub(crate) last_topic: u64,
-    pub(crate) last_subscription: u64,
+    pub(crate) last_queue: u64,
     pub(crate) last_binding: u64,
-    /// The position at which a new subscription starts: above all positions of deleted subscriptions.
+    /// The position at which a new queue starts: above all positions of deleted queues.
     pub(crate) first_position: u64,
     pub(crate) last_namespace: u64,
     pub(crate) last_group: u64,
@@ -77,6 +77,7 @@ mod tests {
             let session = Session {
                 kind,
                 last_sequence: 70_000,
+                is_interrupted: true,
                 last_active: Millis::new(5),
                 replies: ReplyCache::default(),
             };

@@ -8,14 +8,14 @@
 
 pub(crate) mod dirty;
 pub(crate) mod group;
-pub(crate) mod subscription;
+pub(crate) mod queue;
 pub(crate) mod topic;
 
 use crate::KeyHash;
 use crate::codec::{DecodeError, decode_key, decode_row, encode_key};
 use crate::op_error::UnsupportedVersion;
 
-use quorate_types::{ConsumerId, GroupId, NamespaceId, NodeId, SessionId, SubscriptionId, TopicId};
+use quorate_types::{ConsumerId, GroupId, NamespaceId, NodeId, QueueId, SessionId, TopicId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -81,13 +81,13 @@ pub(crate) enum RowKey {
     /// The settings and counters of a topic.
     Topic(TopicId),
     /// A binding, by its number.
-    Binding(TopicId, SubscriptionId, u64),
+    Binding(TopicId, QueueId, u64),
     /// A block of a topic, by its first offset. Only a backup has this row; a replica has [`Self::BlockPage`].
     Block(TopicId, u64),
-    /// The settings and counters of a subscription.
-    Subscription(SubscriptionId),
-    /// The leases of a subscription that begin in one range of positions.
-    Leases(SubscriptionId, u64),
+    /// The settings and counters of a queue.
+    Queue(QueueId),
+    /// The leases of a queue that begin in one range of positions.
+    Leases(QueueId, u64),
     /// A consumer.
     Consumer(ConsumerId),
     /// A node of the cluster.
@@ -96,13 +96,13 @@ pub(crate) enum RowKey {
     Namespace(NamespaceId),
     /// The placement of a group.
     Placement(GroupId),
-    /// The progress of a subscription's backfill from a topic.
-    Backfill(TopicId, SubscriptionId),
+    /// The progress of a queue's backfill from a topic.
+    Backfill(TopicId, QueueId),
     /// Whether the shard is open or closed, and its place in the namespace. Absent until the shard is first opened or
     /// closed.
     ShardStatus,
-    /// A mark of a subscription, by its number.
-    Mark(SubscriptionId, u64),
+    /// A mark of a queue, by its number.
+    Mark(QueueId, u64),
     /// The last sessions of expired or deleted producers. Absent if there are none.
     ExpiredProducers,
     /// A binding from a topic to another one, by its number.
@@ -136,22 +136,22 @@ pub(crate) enum RowKey {
     /// In a compacted topic, the offset of the first newer message that replaced a message of a block, by the block's
     /// first offset.
     Superseded(TopicId, u64),
-    /// A page of the dead letters of a subscription.
-    DeadLetters(SubscriptionId, u64),
+    /// A page of the dead letters of a queue.
+    DeadLetters(QueueId, u64),
     /// The annotations of a topic. Absent if it has none.
     TopicAnnotations(TopicId),
-    /// The annotations of a subscription. Absent if it has none.
-    SubscriptionAnnotations(SubscriptionId),
+    /// The annotations of a queue. Absent if it has none.
+    QueueAnnotations(QueueId),
     /// A scheduled message that was cancelled, by its offset. The value is empty.
     Cancelled(TopicId, u64),
-    /// A page of the ready runs of a subscription, by its lowest position.
-    ReadyPage(SubscriptionId, u64),
-    /// A page of the delayed runs of a subscription, by its lowest position.
-    DelayedPage(SubscriptionId, u64),
+    /// A page of the ready runs of a queue, by its lowest position.
+    ReadyPage(QueueId, u64),
+    /// A page of the delayed runs of a queue, by its lowest position.
+    DelayedPage(QueueId, u64),
     /// A page of the log entries whose payloads are needed, by its lowest index.
     EntryPage(u64),
-    /// A page of the message ids in a subscription's deduplication window.
-    SubscriptionMessageIds(SubscriptionId, u64),
+    /// A page of the message ids in a queue's deduplication window.
+    QueueMessageIds(QueueId, u64),
     /// The limits and the description of a shard's namespace. Absent if it has none.
     NamespaceProperties,
     /// A policy, by the hash of its kind and name.
@@ -203,18 +203,18 @@ mod tests {
             RowKey::Session(SessionId::new(2)),
             RowKey::ReplyPage(SessionId::new(2), 7),
             RowKey::Topic(TopicId::new(1)),
-            RowKey::Binding(TopicId::new(1), SubscriptionId::new(9), 4),
+            RowKey::Binding(TopicId::new(1), QueueId::new(9), 4),
             RowKey::Block(TopicId::new(1), 255),
             RowKey::Block(TopicId::new(1), 256),
-            RowKey::Subscription(SubscriptionId::new(1)),
-            RowKey::Leases(SubscriptionId::new(1), 0),
+            RowKey::Queue(QueueId::new(1)),
+            RowKey::Leases(QueueId::new(1), 0),
             RowKey::Consumer(consumer),
             RowKey::Node(NodeId::new(1)),
             RowKey::Namespace(NamespaceId::new(1)),
             RowKey::Placement(GroupId::new(1)),
-            RowKey::Backfill(TopicId::new(1), SubscriptionId::new(9)),
+            RowKey::Backfill(TopicId::new(1), QueueId::new(9)),
             RowKey::ShardStatus,
-            RowKey::Mark(SubscriptionId::new(1), 99),
+            RowKey::Mark(QueueId::new(1), 99),
             RowKey::ExpiredProducers,
             RowKey::TopicBinding(TopicId::new(2), TopicId::new(1), 5),
             RowKey::MessageIds(TopicId::new(1), 9),
@@ -231,11 +231,11 @@ mod tests {
             RowKey::Drain,
             RowKey::FencedProducers,
             RowKey::Superseded(TopicId::new(1), 255),
-            RowKey::DeadLetters(SubscriptionId::new(1), 7),
+            RowKey::DeadLetters(QueueId::new(1), 7),
             RowKey::TopicAnnotations(TopicId::new(1)),
-            RowKey::SubscriptionAnnotations(SubscriptionId::new(1)),
-            RowKey::ReadyPage(SubscriptionId::new(1), 7),
-            RowKey::DelayedPage(SubscriptionId::new(1), 7),
+            RowKey::QueueAnnotations(QueueId::new(1)),
+            RowKey::ReadyPage(QueueId::new(1), 7),
+            RowKey::DelayedPage(QueueId::new(1), 7),
             RowKey::EntryPage(7),
         ];
         let bytes: Vec<Vec<u8>> = keys.iter().map(|k| k.encode()).collect();

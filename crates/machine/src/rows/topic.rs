@@ -23,7 +23,7 @@ pub(crate) fn ids_per_page() -> u64 {
     simulation::page_size(512)
 }
 
-/// The row of a binding. Each binding has its own, because a subscription may have ten thousand, each with a 255-byte
+/// The row of a binding. Each binding has its own, because a queue may have ten thousand, each with a 255-byte
 /// filter and sixteen headers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BindingRow {

@@ -26,6 +26,10 @@ use std::time::Duration;
 /// The leader proposes a tick as soon as a session expires. If the tick is later than this, the group was not running.
 const TICK_DELAY_MAX: Duration = Duration::from_secs(5);
 
+/// How many sequence numbers a session skips when it is interrupted (see [`crate::SplitPublish`]). A node has far fewer operations
+/// in flight, so none of them is applied.
+pub const SEQUENCES_SKIPPED: u64 = 1 << 24;
+
 /// The kind of participant that a session belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum SessionKind {
@@ -48,6 +52,8 @@ pub(crate) struct Session {
     pub(crate) kind: SessionKind,
     /// The last sequence number that was accepted.
     pub(crate) last_sequence: u64,
+    /// Whether the next operation must skip [`SEQUENCES_SKIPPED`] numbers.
+    pub(crate) is_interrupted: bool,
     /// The log time of the last activity.
     pub(crate) last_active: Millis,
     /// Stored in rows of its own.
@@ -56,6 +62,12 @@ pub(crate) struct Session {
 }
 
 impl Session {
+    fn next_sequence(&self) -> u64 {
+        let skipped = if self.is_interrupted { SEQUENCES_SKIPPED } else { 0 };
+
+        self.last_sequence.saturating_add(1 + skipped)
+    }
+
     /// The log time at which the session expires if it stays idle. `None` for a node, whose session has no idle
     /// timeout.
     fn expires_at(&self) -> Option<Millis> {
@@ -148,7 +160,9 @@ impl Sessions {
     }
 
     pub(crate) fn open(&mut self, kind: SessionKind, now: Millis, dirty: &mut DirtyRows) -> SessionId {
-        self.add(Session { kind, last_sequence: 0, last_active: now, replies: ReplyCache::default() }, dirty)
+        let replies = ReplyCache::default();
+
+        self.add(Session { kind, last_sequence: 0, is_interrupted: false, last_active: now, replies }, dirty)
     }
 
     /// Inserts a session under the next id.
@@ -271,11 +285,11 @@ impl Sessions {
             simulation::reached("session not found");
             return Some(Err(OpError::SessionNotFound(id)));
         };
-        let next = session.last_sequence.saturating_add(1);
+        let next = session.next_sequence();
         if sequence == next {
             return None;
         }
-        if sequence > next {
+        if sequence > session.last_sequence {
             simulation::reached("sequence gap refused");
             return Some(Err(OpError::SequenceGap { session: id, sequence, next }));
         }
@@ -316,7 +330,8 @@ impl Sessions {
             }
             _ => usize::MAX,
         };
-        session.last_sequence = session.last_sequence.saturating_add(1);
+        session.last_sequence = session.next_sequence();
+        session.is_interrupted = false;
         session.last_active = now;
         dirty.insert(RowKey::Session(id));
         let (rows_id, old_bytes) = (session.reply_rows_id(id), session.replies.bytes());
@@ -328,6 +343,13 @@ impl Sessions {
             self.reply_bytes = self.reply_bytes - old_bytes + session.replies.bytes();
         }
         self.expiries.set(id, session.expires_at());
+    }
+
+    /// Refuses the operations that a node has sent behind its last one. Call this after [`Self::record_reply`].
+    pub(crate) fn interrupt(&mut self, id: SessionId) {
+        if let Some(session) = self.open.get_mut(&id) {
+            session.is_interrupted = matches!(session.kind, SessionKind::Node { .. });
+        }
     }
 
     pub(crate) fn get(&self, id: SessionId) -> Option<&Session> {

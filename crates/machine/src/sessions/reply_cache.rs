@@ -103,9 +103,10 @@ impl ReplyCache {
         (window, share_bytes): (u32, usize),
         mut touch: impl FnMut(u64),
     ) {
-        let open_page =
-            self.pages.last_key_value().filter(|(_, page)| !page.is_full()).map(|(first, _)| *first);
-        let first = open_page.unwrap_or(sequence);
+        let first = match self.pages.last_key_value() {
+            Some((first, page)) if !page.is_full() && first + u64::from(page.count) == sequence => *first,
+            _ => sequence,
+        };
         let page = self.pages.entry(first).or_default();
         let old_len = page.bytes.len();
         page.push(encoded.bytes);

@@ -1,6 +1,6 @@
-//! The [`Annotations`] of a shard's topics and subscriptions.
+//! The [`Annotations`] of a shard's topics and queues.
 //!
-//! They have rows of their own, because the row of a topic or subscription is written again after every message.
+//! They have rows of their own, because the row of a topic or queue is written again after every message.
 
 use super::Shard;
 use crate::codec::encode_row;
@@ -8,16 +8,16 @@ use crate::config::annotations::{AnnotationChange, Annotations};
 use crate::context::Context;
 use crate::op_error::{Limit, refuse_if};
 use crate::rows::{self, LoadError, RowKey};
-use quorate_types::{Limits, SubscriptionId, TopicId};
+use quorate_types::{Limits, QueueId, TopicId};
 use std::collections::BTreeMap;
 
 static NO_ANNOTATIONS: Annotations = Annotations::new();
 
-/// The topic or subscription that annotations belong to.
+/// The topic or queue that annotations belong to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Annotated {
     Topic(TopicId),
-    Subscription(SubscriptionId),
+    Queue(QueueId),
 }
 
 /// All annotations of a shard.
@@ -33,7 +33,7 @@ impl Annotated {
     fn row_key(self) -> RowKey {
         match self {
             Self::Topic(id) => RowKey::TopicAnnotations(id),
-            Self::Subscription(id) => RowKey::SubscriptionAnnotations(id),
+            Self::Queue(id) => RowKey::QueueAnnotations(id),
         }
     }
 }
@@ -47,7 +47,7 @@ impl AnnotationStore {
         self.by_owner.get(&owner).unwrap_or(&NO_ANNOTATIONS)
     }
 
-    /// Checks that `new` may be stored in place of `old`, which is `None` for a new topic or subscription.
+    /// Checks that `new` may be stored in place of `old`, which is `None` for a new topic or queue.
     pub(crate) fn check_room(
         &self,
         old: Option<&Annotations>,
@@ -64,7 +64,7 @@ impl AnnotationStore {
         Ok(())
     }
 
-    /// The annotations that a topic or subscription would have after the changes, if there is room for them.
+    /// The annotations that a topic or queue would have after the changes, if there is room for them.
     pub(crate) fn changed(
         &self,
         owner: Annotated,
@@ -77,7 +77,7 @@ impl AnnotationStore {
         Ok(new)
     }
 
-    /// Replaces the annotations of a topic or subscription. [`Self::check_room`] must have passed.
+    /// Replaces the annotations of a topic or queue. [`Self::check_room`] must have passed.
     pub(crate) fn set(&mut self, owner: Annotated, annotations: Annotations, ctx: &mut Context) {
         if *self.get(owner) == annotations {
             return;
@@ -90,7 +90,7 @@ impl AnnotationStore {
         }
     }
 
-    /// Removes the annotations of a topic or subscription, if it has any.
+    /// Removes the annotations of a topic or queue, if it has any.
     pub(crate) fn remove(&mut self, owner: Annotated, ctx: &mut Context) {
         if let Some(removed) = self.by_owner.remove(&owner) {
             self.bytes -= removed.bytes();
@@ -103,7 +103,7 @@ impl AnnotationStore {
         self.by_owner.insert(owner, annotations);
     }
 
-    /// Encodes the row of a topic or subscription. `None` if it has no annotations.
+    /// Encodes the row of a topic or queue. `None` if it has no annotations.
     pub(super) fn row(&self, owner: Annotated) -> Option<Vec<u8>> {
         self.by_owner.get(&owner).map(encode_row)
     }
@@ -120,13 +120,13 @@ impl Shard {
         Some(self.annotations.get(Annotated::Topic(id)))
     }
 
-    /// The annotations of a subscription. `None` if the subscription does not exist.
-    pub fn subscription_annotations(&self, name: &str) -> Option<&Annotations> {
-        let id = *self.subscription_names.get(name)?;
-        Some(self.annotations.get(Annotated::Subscription(id)))
+    /// The annotations of a queue. `None` if the queue does not exist.
+    pub fn queue_annotations(&self, name: &str) -> Option<&Annotations> {
+        let id = *self.queue_names.get(name)?;
+        Some(self.annotations.get(Annotated::Queue(id)))
     }
 
-    /// Loads the annotations of a topic or subscription whose own row is loaded already.
+    /// Loads the annotations of a topic or queue whose own row is loaded already.
     pub(super) fn load_annotations(&mut self, owner: Annotated, bytes: &[u8]) -> Result<(), LoadError> {
         let key = owner.row_key();
         refuse_if!(!self.is_live(owner), LoadError::dangling(key));
@@ -139,21 +139,19 @@ impl Shard {
         Ok(())
     }
 
-    /// The deleted topics and subscriptions that still have annotations. There must be none.
+    /// The deleted topics and queues that still have annotations. There must be none.
     pub(super) fn dangling_annotations(&self) -> impl Iterator<Item = Annotated> {
         self.annotations.by_owner.keys().copied().filter(|owner| !self.is_live(*owner))
     }
 
-    /// Whether the topic or subscription exists and is not deleted.
+    /// Whether the topic or queue exists and is not deleted.
     fn is_live(&self, owner: Annotated) -> bool {
         match owner {
             Annotated::Topic(id) => self
                 .topics
                 .get(&id)
                 .is_some_and(|topic| self.topic_names.get(topic.name.as_str()) == Some(id)),
-            Annotated::Subscription(id) => {
-                self.subscriptions.get(&id).is_some_and(|subscription| !subscription.deleting)
-            }
+            Annotated::Queue(id) => self.queues.get(&id).is_some_and(|queue| !queue.deleting),
         }
     }
 }

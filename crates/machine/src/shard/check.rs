@@ -3,9 +3,9 @@
 //!
 //! Most checks compute a counter or an index again and compare it with the recorded one.
 
-use super::subscription::packed_runs::MESSAGES;
-use super::{ConfigCounts, Consumer, Shard, Subscription, Topic};
-use crate::config::SubscriptionKind;
+use super::queue::packed_runs::MESSAGES;
+use super::{ConfigCounts, Consumer, Queue, Shard, Topic};
+use crate::config::QueueKind;
 use crate::message::counters::MessageCounters;
 use crate::op::ConsumerMode;
 use quorate_types::{ConsumerId, Limits, Millis};
@@ -20,8 +20,8 @@ use thiserror::Error;
 pub struct Violation(pub(crate) String);
 
 impl Violation {
-    fn in_subscription(subscription: &Subscription, problem: impl Display) -> Self {
-        Self(format!("subscription {}: {problem}", subscription.name))
+    fn in_queue(queue: &Queue, problem: impl Display) -> Self {
+        Self(format!("queue {}: {problem}", queue.name))
     }
 
     fn in_topic(topic: impl Display, problem: impl Display) -> Self {
@@ -30,8 +30,8 @@ impl Violation {
 }
 
 impl Shard {
-    /// Checks the invariants that are cheap to check: counters add up, evicting subscriptions are within their backlog
-    /// limit, a closed shard is empty, and single-consumer subscriptions have at most one active consumer. Checks
+    /// Checks the invariants that are cheap to check: counters add up, evicting queues are within their backlog
+    /// limit, a closed shard is empty, and single-consumer queues have at most one active consumer. Checks
     /// nothing during a restore.
     ///
     /// One report can be a false alarm: after an entry has used up its eviction budget, a backlog exceeds its limit
@@ -45,17 +45,16 @@ impl Shard {
         if self.is_closed() && self.holds_messages() {
             violations.push(Violation("the shard is closed but has messages".to_owned()));
         }
-        for subscription in self.subscriptions.values() {
-            let mut report =
-                |problem: &str| violations.push(Violation::in_subscription(subscription, problem));
-            if !subscription.counters.is_conserved() {
-                report(&format!("message counters do not add up: {:?}", subscription.counters));
+        for queue in self.queues.values() {
+            let mut report = |problem: &str| violations.push(Violation::in_queue(queue, problem));
+            if !queue.counters.is_conserved() {
+                report(&format!("message counters do not add up: {:?}", queue.counters));
             }
-            if self.has_several_active(subscription) {
+            if self.has_several_active(queue) {
                 report("more than one consumer is active");
             }
-            if subscription.excess().is_some() {
-                let (messages, bytes) = (subscription.backlog(), subscription.backlog_bytes());
+            if queue.excess().is_some() {
+                let (messages, bytes) = (queue.backlog(), queue.backlog_bytes());
                 report(&format!("backlog of {messages} messages and {bytes} bytes exceeds its limit"));
             }
         }
@@ -72,16 +71,15 @@ impl Shard {
             self.dangling_annotations()
                 .map(|owner| Violation(format!("{owner:?} is deleted but has annotations"))),
         );
-        for subscription in self.subscriptions.values() {
-            let mut report =
-                |problem: &str| violations.push(Violation::in_subscription(subscription, problem));
-            check_runs(subscription, &mut report);
-            self.check_consumers(subscription, &mut report);
-            self.check_consumer_modes(subscription, &mut report);
-            check_lifetime(subscription, &mut report);
-            check_backlog_bytes(subscription, &mut report);
-            let is_blocked = subscription.grants_are_blocked(now) || subscription.has_deferred_grants;
-            if self.can_grant(subscription, limits) && !is_blocked {
+        for queue in self.queues.values() {
+            let mut report = |problem: &str| violations.push(Violation::in_queue(queue, problem));
+            check_runs(queue, &mut report);
+            self.check_consumers(queue, &mut report);
+            self.check_consumer_modes(queue, &mut report);
+            check_lifetime(queue, &mut report);
+            check_backlog_bytes(queue, &mut report);
+            let is_blocked = queue.grants_are_blocked(now) || queue.has_deferred_grants;
+            if self.can_grant(queue, limits) && !is_blocked {
                 report("messages are ready although a consumer has credit");
             }
         }
@@ -95,78 +93,75 @@ impl Shard {
         violations
     }
 
-    fn check_consumers(&self, subscription: &Subscription, report: &mut impl FnMut(&str)) {
-        let attached = subscription.consumers.iter().chain(&subscription.passive_consumers);
+    fn check_consumers(&self, queue: &Queue, report: &mut impl FnMut(&str)) {
+        let attached = queue.consumers.iter().chain(&queue.passive_consumers);
         let mut holders: BTreeMap<ConsumerId, u64> = attached.map(|id| (*id, 0)).collect();
-        for lease in subscription.leases.values() {
+        for lease in queue.leases.values() {
             *holders.entry(lease.consumer).or_default() += lease.count;
         }
         for (consumer, held) in holders {
-            let attached = self.consumers.get(&consumer).filter(|c| c.subscription == subscription.id);
-            if attached.map(|c| c.outstanding) != Some(held) && !(subscription.deleting && attached.is_none())
-            {
+            let attached = self.consumers.get(&consumer).filter(|c| c.queue == queue.id);
+            if attached.map(|c| c.outstanding) != Some(held) && !(queue.deleting && attached.is_none()) {
                 report(&format!(
                     "consumer {consumer} holds {held} messages, which differs from its recorded count"
                 ));
             }
         }
-        let consumers = self.consumers.values().filter(|c| c.subscription == subscription.id);
+        let consumers = self.consumers.values().filter(|c| c.queue == queue.id);
         let identified: Vec<_> = consumers.filter_map(|c| c.identity.map(|i| (i.token, c.id))).collect();
-        if identified.len() != subscription.identities.len()
-            || identified.iter().any(|(token, id)| subscription.identities.get(token) != Some(id))
+        if identified.len() != queue.identities.len()
+            || identified.iter().any(|(token, id)| queue.identities.get(token) != Some(id))
         {
             report("the identity index does not match its consumers");
         }
-        if subscription.config.kind.has_single_active_consumer() && !subscription.deleting {
-            let attached = subscription.consumers.iter().filter_map(|id| self.consumers.get(id));
-            if attached.map(Consumer::rank).collect::<BTreeSet<_>>() != subscription.standby_order {
+        if queue.config.kind.has_single_active_consumer() && !queue.deleting {
+            let attached = queue.consumers.iter().filter_map(|id| self.consumers.get(id));
+            if attached.map(Consumer::rank).collect::<BTreeSet<_>>() != queue.standby_order {
                 report("the standby order does not match its consumers");
             }
         }
     }
 
     /// Checks that each consumer is in the set for its mode, and that an exclusive consumer is alone.
-    fn check_consumer_modes(&self, subscription: &Subscription, report: &mut impl FnMut(&str)) {
+    fn check_consumer_modes(&self, queue: &Queue, report: &mut impl FnMut(&str)) {
         let consumers: Vec<&Consumer> =
-            self.consumers.values().filter(|consumer| consumer.subscription == subscription.id).collect();
-        if consumers.len() != subscription.attached_count() + subscription.closed_consumers.len() {
+            self.consumers.values().filter(|consumer| consumer.queue == queue.id).collect();
+        if consumers.len() != queue.attached_count() + queue.closed_consumers.len() {
             report("the sets of consumers do not add up to its consumers");
         }
 
         for consumer in consumers {
             let set = if consumer.is_closed {
-                &subscription.closed_consumers
+                &queue.closed_consumers
             } else if consumer.is_passive() {
-                &subscription.passive_consumers
+                &queue.passive_consumers
             } else {
-                &subscription.consumers
+                &queue.consumers
             };
             if !set.contains(&consumer.id) {
                 report(&format!("consumer {} is not in the set for its mode", consumer.id));
             }
 
-            let has_company =
-                subscription.consumers.contains(&consumer.id) && subscription.consumers.len() > 1;
+            let has_company = queue.consumers.contains(&consumer.id) && queue.consumers.len() > 1;
             if consumer.mode == ConsumerMode::Exclusive && has_company {
                 report(&format!("consumer {} is exclusive, but not alone", consumer.id));
             }
         }
     }
 
-    /// Whether several consumers hold messages of an exclusive or failover subscription, or several are attached to an
+    /// Whether several consumers hold messages of an exclusive or failover queue, or several are attached to an
     /// exclusive one. Passive consumers do not count.
-    fn has_several_active(&self, subscription: &Subscription) -> bool {
-        if !subscription.config.kind.has_single_active_consumer() || subscription.deleting {
+    fn has_several_active(&self, queue: &Queue) -> bool {
+        if !queue.config.kind.has_single_active_consumer() || queue.deleting {
             return false;
         }
 
         let is_passive = |id: &ConsumerId| self.consumers.get(id).is_some_and(Consumer::is_passive);
-        let mut holders =
-            subscription.leases.values().map(|lease| lease.consumer).filter(|id| !is_passive(id));
+        let mut holders = queue.leases.values().map(|lease| lease.consumer).filter(|id| !is_passive(id));
         let has_several_holders = holders.next().is_some_and(|first| holders.any(|other| other != first));
 
-        let is_exclusive = subscription.config.kind == SubscriptionKind::Exclusive;
-        has_several_holders || (is_exclusive && subscription.consumers.len() > 1)
+        let is_exclusive = queue.config.kind == QueueKind::Exclusive;
+        has_several_holders || (is_exclusive && queue.consumers.len() > 1)
     }
 
     fn check_topic(&self, topic: &Topic, report: &mut impl FnMut(&str)) {
@@ -193,9 +188,9 @@ impl Shard {
         }
 
         for (id, backfill) in &topic.backfills {
-            let is_linked = self.subscriptions.get(id).is_some_and(|s| s.topics.contains(&topic.id));
+            let is_linked = self.queues.get(id).is_some_and(|s| s.topics.contains(&topic.id));
             if !is_linked || backfill.cursor > topic.next_offset {
-                report(&format!("the backfill cursor of subscription {id} is invalid"));
+                report(&format!("the backfill cursor of queue {id} is invalid"));
             }
         }
         for ((id, number), binding) in &topic.removed_bindings {
@@ -212,11 +207,10 @@ impl Shard {
         }
     }
 
-    /// Checks the shard's references, counts and indexes that span several topics or subscriptions.
+    /// Checks the shard's references, counts and indexes that span several topics or queues.
     fn check_derived_state(&self, report: &mut impl FnMut(&str)) {
-        for consumer in self.consumers.values().filter(|c| !self.subscriptions.contains_key(&c.subscription))
-        {
-            report(&format!("consumer {} belongs to a subscription that does not exist", consumer.id));
+        for consumer in self.consumers.values().filter(|c| !self.queues.contains_key(&c.queue)) {
+            report(&format!("consumer {} belongs to a queue that does not exist", consumer.id));
         }
         if !self.entries.is_consistent() || !self.entries_match_blocks() {
             report("the retained entries do not match the blocks");
@@ -225,25 +219,20 @@ impl Shard {
         let scans: BTreeSet<_> =
             backfills.filter(|(topic, id)| self.scan_for(*topic, *id).is_some()).collect();
         for (topic, id) in scans.symmetric_difference(&self.pending_scans) {
-            report(&format!(
-                "the pending scans do not match the backfill of subscription {id} from topic {topic}"
-            ));
+            report(&format!("the pending scans do not match the backfill of queue {id} from topic {topic}"));
         }
-        let with_pending = self.subscriptions.values().filter(|s| s.dead_letters.has_pending());
+        let with_pending = self.queues.values().filter(|s| s.dead_letters.has_pending());
         if !with_pending.map(|s| &s.id).eq(&self.with_pending_dead_letters) {
-            report("the index of pending dead letters does not match the subscriptions");
+            report("the index of pending dead letters does not match the queues");
         }
 
         let mut counts = ConfigCounts::default();
-        self.live_subscriptions().for_each(|subscription| counts.add(subscription.id, &subscription.config));
+        self.live_queues().for_each(|queue| counts.add(queue.id, &queue.config));
         if counts != self.config_counts {
-            report(&format!(
-                "the subscriptions have {counts:?}, but the shard records {:?}",
-                self.config_counts
-            ));
+            report(&format!("the queues have {counts:?}, but the shard records {:?}", self.config_counts));
         }
         if self.lifetimes != self.rebuild_lifetime_index() {
-            report("the index of lifetimes does not match the subscriptions");
+            report("the index of lifetimes does not match the queues");
         }
         if self.compaction != self.rebuild_compaction_index() {
             report("the compaction index does not match the blocks");
@@ -262,14 +251,14 @@ impl Shard {
         self.entries.iter().map(|(index, entry)| (index, [entry.blocks, entry.messages])).eq(counts)
     }
 
-    /// Counts the unsettled messages and dead letters in each block of a topic, once for each subscription.
+    /// Counts the unsettled messages and dead letters in each block of a topic, once for each queue.
     fn count_unsettled(&self, topic: &Topic) -> Vec<u64> {
         let blocks: Vec<Range<u64>> =
             topic.blocks.iter().map(|(first, block)| first..first + u64::from(block.count)).collect();
         let mut counts = vec![0; blocks.len()];
 
         let runs = self
-            .subscriptions
+            .queues
             .values()
             .flat_map(|s| s.runs().chain(s.dead_letters.runs().map(|(_, dead_run)| dead_run.run)));
         for run in runs.filter(|run| run.topic == topic.id) {
@@ -287,41 +276,40 @@ impl Shard {
     }
 }
 
-/// Checks that a subscription has an expiry time exactly while it can expire.
-fn check_lifetime(subscription: &Subscription, report: &mut impl FnMut(&str)) {
-    let can_expire =
-        subscription.config.lifetime.expires_after.is_some() && subscription.consumers.is_empty();
-    if !subscription.deleting && subscription.expires_at.is_some() != can_expire {
+/// Checks that a queue has an expiry time exactly while it can expire.
+fn check_lifetime(queue: &Queue, report: &mut impl FnMut(&str)) {
+    let can_expire = queue.config.lifetime.expires_after.is_some() && queue.consumers.is_empty();
+    if !queue.deleting && queue.expires_at.is_some() != can_expire {
         report("its expiry time does not match its settings and consumers");
     }
 }
 
 /// Checks that the runs add up to the counters and do not overlap, and that the indexes equal those rebuilt from the runs.
-fn check_runs(subscription: &Subscription, report: &mut impl FnMut(&str)) {
-    let Subscription { id, name, config, counters, dead_letters, keys_indexed_below, .. } = subscription;
-    if !subscription.ready.is_consistent() || !subscription.delayed.is_consistent() {
+fn check_runs(queue: &Queue, report: &mut impl FnMut(&str)) {
+    let Queue { id, name, config, counters, dead_letters, keys_indexed_below, .. } = queue;
+    if !queue.ready.is_consistent() || !queue.delayed.is_consistent() {
         report("the pages of its runs do not match their summaries");
     }
-    if !subscription.has_separate_runs() {
+    if !queue.has_separate_runs() {
         report("a position is in two runs, or was never routed");
     }
 
-    let mut rebuilt = Subscription {
-        ready: subscription.ready.clone(),
-        delayed: subscription.delayed.clone(),
+    let mut rebuilt = Queue {
+        ready: queue.ready.clone(),
+        delayed: queue.delayed.clone(),
         keys_indexed_below: *keys_indexed_below,
-        ..Subscription::new(*id, name.clone(), config.clone())
+        ..Queue::new(*id, name.clone(), config.clone())
     };
-    subscription.leases.iter().for_each(|(position, lease)| rebuilt.load_lease(*position, *lease));
+    queue.leases.iter().for_each(|(position, lease)| rebuilt.load_lease(*position, *lease));
     rebuilt.index_loaded_keys();
     rebuilt.dead_letters.next_number = dead_letters.next_number;
     rebuilt.dead_letters.retry = dead_letters.retry.clone();
     dead_letters.runs().for_each(|(number, dead_run)| rebuilt.dead_letters.insert(number, dead_run.clone()));
 
     let found = MessageCounters {
-        ready: subscription.ready.total(MESSAGES),
+        ready: queue.ready.total(MESSAGES),
         leased: rebuilt.counters.leased,
-        delayed: subscription.delayed.total(MESSAGES),
+        delayed: queue.delayed.total(MESSAGES),
         dead: dead_letters.runs().map(|(_, dead_run)| dead_run.run.count).sum(),
         ..*counters
     };
@@ -329,26 +317,22 @@ fn check_runs(subscription: &Subscription, report: &mut impl FnMut(&str)) {
         report(&format!("its messages add up to {found:?}, but the counters are {counters:?}"));
     }
 
-    let has_same_indexes =
-        subscription.keys == rebuilt.keys && subscription.lease_deadlines == rebuilt.lease_deadlines;
+    let has_same_indexes = queue.keys == rebuilt.keys && queue.lease_deadlines == rebuilt.lease_deadlines;
     if !has_same_indexes || *dead_letters != rebuilt.dead_letters {
         report("an index does not match its messages");
     }
 }
 
-fn check_backlog_bytes(subscription: &Subscription, report: &mut impl FnMut(&str)) {
-    let bytes = subscription.runs().map(|run| run.label.bytes_of(run.count)).fold(0, u64::saturating_add);
-    let recorded = subscription.backlog_bytes();
+fn check_backlog_bytes(queue: &Queue, report: &mut impl FnMut(&str)) {
+    let bytes = queue.runs().map(|run| run.label.bytes_of(run.count)).fold(0, u64::saturating_add);
+    let recorded = queue.backlog_bytes();
     if bytes != recorded {
-        report(&format!("{bytes} bytes are unsettled, but the subscription records {recorded}"));
+        report(&format!("{bytes} bytes are unsettled, but the queue records {recorded}"));
     }
 
-    let end = subscription.unmeasured_from.unwrap_or(u64::MAX);
-    let mut passed =
-        subscription.runs_from(0).filter(|(position, queued)| *position < end && !queued.is_leased());
-    if subscription.tracks_bytes()
-        && passed.any(|(_, queued)| queued.messages().label.payload_bytes.is_none())
-    {
+    let end = queue.unmeasured_from.unwrap_or(u64::MAX);
+    let mut passed = queue.runs_from(0).filter(|(position, queued)| *position < end && !queued.is_leased());
+    if queue.tracks_bytes() && passed.any(|(_, queued)| queued.messages().label.payload_bytes.is_none()) {
         report("a waiting message will never be measured");
     }
 }

@@ -16,17 +16,17 @@ use crate::config::lifetime::Lifetime;
 use crate::op_error::{Entity, OpError};
 use serde::{Deserialize, Serialize};
 
-/// Whether a shard accepts new topics and subscriptions.
+/// Whether a shard accepts new topics and queues.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Closing {
     /// The highest revision at which the shard was closed or opened; 0 if neither has happened.
     pub(crate) revision: u64,
-    /// The shard has no messages, and refuses to create topics and subscriptions.
+    /// The shard has no messages, and refuses to create topics and queues.
     pub(crate) is_closed: bool,
 }
 
 impl Shard {
-    /// Whether the shard refuses new topics and subscriptions because its namespace is being deleted.
+    /// Whether the shard refuses new topics and queues because its namespace is being deleted.
     pub fn is_closed(&self) -> bool {
         self.closing.is_closed
     }
@@ -40,16 +40,16 @@ impl Shard {
         self.topics.values().any(|topic| !topic.blocks.is_empty())
     }
 
-    /// Tells a working shard whose consumers keep up from a new one. Subscriptions that end with their clients do not
+    /// Tells a working shard whose consumers keep up from a new one. Queues that end with their clients do not
     /// count, because idle workers use them to greet each other.
     pub(crate) fn has_processed_messages(&self) -> bool {
-        self.live_subscriptions().any(|subscription| {
-            let Lifetime { owner, delete_when_unused, .. } = subscription.config.lifetime;
-            subscription.counters.acked > 0 && owner.is_none() && !delete_when_unused
+        self.live_queues().any(|queue| {
+            let Lifetime { owner, delete_when_unused, .. } = queue.config.lifetime;
+            queue.counters.acked > 0 && owner.is_none() && !delete_when_unused
         })
     }
 
-    /// Refuses to create a topic or subscription if the shard is closed.
+    /// Refuses to create a topic or queue if the shard is closed.
     pub(crate) fn check_open(&self, entity: Entity) -> Result<(), OpError> {
         if self.is_closed() { Err(OpError::NamespaceClosed(entity)) } else { Ok(()) }
     }

@@ -13,14 +13,14 @@ impl Shard {
     /// Sets [`Consumer::suspended_after`] for all consumers of a session.
     pub(crate) fn suspend_consumers(&mut self, session: SessionId, after: Option<u64>, ctx: &mut Context) {
         for (_, consumer) in self.consumers.range_mut(consumer_ids(session, 0)) {
-            let Some(subscription) = self.subscriptions.get_mut(&consumer.subscription).expected() else {
+            let Some(queue) = self.queues.get_mut(&consumer.queue).expected() else {
                 continue;
             };
 
             consumer.suspended_after = after;
-            subscription.update_credit_of(consumer);
+            queue.update_credit_of(consumer);
             ctx.touch(consumer.row_key());
-            ctx.touch_subscription(subscription.id);
+            ctx.touch_queue(queue.id);
         }
     }
 
@@ -38,12 +38,12 @@ impl Shard {
                 continue;
             }
 
-            if let Some(subscription) = self.subscriptions.get_mut(&consumer.subscription) {
-                subscription.remove_consumer(consumer, ctx.now);
-                subscription.closed_consumers.insert(id);
-                self.lifetimes.update(subscription);
+            if let Some(queue) = self.queues.get_mut(&consumer.queue) {
+                queue.remove_consumer(consumer, ctx.now);
+                queue.closed_consumers.insert(id);
+                self.lifetimes.update(queue);
                 // Another consumer may now be granted the ready messages.
-                ctx.touch_subscription(subscription.id);
+                ctx.touch_queue(queue.id);
             }
 
             consumer.is_closed = true;
@@ -64,23 +64,17 @@ impl Shard {
     /// Like [`Self::detach`], but ticks requeue the messages that the client has received.
     pub(crate) fn detach_in_steps(&mut self, id: ConsumerId, written: u64, ctx: &mut Context) {
         let Some(consumer) = self.consumers.get(&id).filter(|consumer| !consumer.is_closed) else { return };
-        let subscription = consumer.subscription;
+        let queue = consumer.queue;
 
         for run in self.leases_of(id).into_iter().filter(|run| run.granted_before + run.count > written) {
-            let state = self.subscriptions.get_mut(&subscription);
+            let state = self.queues.get_mut(&queue);
             let Some(part) = state.and_then(|state| state.take_lease(run.position, ctx)).expected() else {
                 continue;
             };
 
             let sent_count = written.saturating_sub(run.granted_before);
-            self.requeue(
-                (subscription, run.position),
-                &part.lease,
-                sent_count,
-                LeaseEndReason::Detached,
-                ctx,
-            );
-            self.restore_credit(subscription, &part);
+            self.requeue((queue, run.position), &part.lease, sent_count, LeaseEndReason::Detached, ctx);
+            self.restore_credit(queue, &part);
         }
 
         self.close_consumers(id.session, |consumer| consumer.id == id, &OpError::ConsumerNotFound(id), ctx);
@@ -105,9 +99,7 @@ impl Shard {
 
             number = consumer.id.number;
             match consumer.lease_starts.first() {
-                Some(&position) => {
-                    self.end_lease(consumer.subscription, position, LeaseEndReason::Detached, ctx)
-                }
+                Some(&position) => self.end_lease(consumer.queue, position, LeaseEndReason::Detached, ctx),
                 None => self.detach(consumer.id, u64::MAX, ctx),
             }
         }

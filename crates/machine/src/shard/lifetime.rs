@@ -1,27 +1,27 @@
-//! Deletes subscriptions: on request, or because their [`Lifetime`](crate::Lifetime) has ended.
+//! Deletes queues: on request, or because their [`Lifetime`](crate::Lifetime) has ended.
 //!
-//! Every log entry ends by deleting the subscriptions that are due. A subscription is therefore gone before the reply to
+//! Every log entry ends by deleting the queues that are due. A queue is therefore gone before the reply to
 //! the operation that removed its last consumer. If more are due than one entry can delete, the leader proposes ticks.
 //!
 //! Consumers cannot attach during an outage, so it must not count towards an expiry for lack of use. While such an expiry is
 //! pending, the shard asks for ticks at shrinking intervals. An entry that comes much later than the next tick reveals an outage.
 
 use super::sets::set_member;
-use super::{Annotated, Shard, Subscription};
+use super::{Annotated, Queue, Shard};
 use crate::context::{Context, STEPS_PER_LEASE};
 use crate::op::applied::Effect;
 use crate::op_error::OpError;
 use crate::rows::RowKey;
 use crate::timer_queue::TimerQueue;
-use quorate_types::{Millis, SessionId, SubscriptionId};
+use quorate_types::{Millis, QueueId, SessionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Steps for deleting a subscription without bindings and consumers. It changes about ten rows and indexes.
+/// Steps for deleting a queue without bindings and consumers. It changes about ten rows and indexes.
 const STEPS_PER_DELETION: u64 = 10 * STEPS_PER_LEASE;
 
-/// Steps for each binding, mark or consumer of a deleted subscription. Each has a row and entries in indexes.
+/// Steps for each binding, mark or consumer of a deleted queue. Each has a row and entries in indexes.
 const STEPS_PER_DELETED_PART: u64 = 2 * STEPS_PER_LEASE;
 
 /// The time until the next expiry is divided by this number to get the time until the next tick. An outage
@@ -34,10 +34,10 @@ const TICK_INTERVAL_MS_MIN: u64 = 250;
 /// A running leader proposes a tick within this time after it is due.
 const TICK_DELAY_MAX: Duration = Duration::from_millis(500);
 
-/// The time until an expired subscription with waiting dead letters is examined again. It matches their retries.
+/// The time until an expired queue with waiting dead letters is examined again. It matches their retries.
 const EXPIRY_POSTPONEMENT: Duration = Duration::from_secs(30);
 
-/// Why a subscription is deleted as soon as possible.
+/// Why a queue is deleted as soon as possible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Abandonment {
     /// The last consumer has left. A consumer that attaches before the deletion prevents it.
@@ -46,23 +46,23 @@ pub(crate) enum Abandonment {
     OwnerEnded,
 }
 
-/// The subscriptions that have a limited lifetime.
+/// The queues that have a limited lifetime.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LifetimeIndex {
-    /// The subscriptions that each open node session owns.
-    owned: BTreeSet<(SessionId, SubscriptionId)>,
-    /// When each subscription is due to be deleted.
-    deletions: TimerQueue<SubscriptionId>,
+    /// The queues that each open node session owns.
+    owned: BTreeSet<(SessionId, QueueId)>,
+    /// When each queue is due to be deleted.
+    deletions: TimerQueue<QueueId>,
 }
 
 impl LifetimeIndex {
-    /// Must be called whenever a subscription is created or deleted, or its abandonment or expiry time changes.
-    pub(crate) fn update(&mut self, subscription: &Subscription) {
-        self.deletions.set(subscription.id, subscription.deletion_time());
+    /// Must be called whenever a queue is created or deleted, or its abandonment or expiry time changes.
+    pub(crate) fn update(&mut self, queue: &Queue) {
+        self.deletions.set(queue.id, queue.deletion_time());
 
-        if let Some(owner) = subscription.config.lifetime.owner {
-            let is_owned = subscription.owning_session().is_some();
-            set_member(&mut self.owned, (owner.session, subscription.id), is_owned);
+        if let Some(owner) = queue.config.lifetime.owner {
+            let is_owned = queue.owning_session().is_some();
+            set_member(&mut self.owned, (owner.session, queue.id), is_owned);
         }
     }
 
@@ -74,15 +74,15 @@ impl LifetimeIndex {
         Some(now.after(Duration::from_millis(interval_ms.min(remaining_ms))))
     }
 
-    fn owned_by(&self, session: SessionId) -> Vec<SubscriptionId> {
-        let first = (session, SubscriptionId::new(0));
-        let last = (session, SubscriptionId::new(u64::MAX));
+    fn owned_by(&self, session: SessionId) -> Vec<QueueId> {
+        let first = (session, QueueId::new(0));
+        let last = (session, QueueId::new(u64::MAX));
         self.owned.range(first..=last).map(|(_, id)| *id).collect()
     }
 }
 
-impl Subscription {
-    /// Starts the time of `expires_after` again, or stops it if the subscription has a consumer.
+impl Queue {
+    /// Starts the time of `expires_after` again, or stops it if the queue has a consumer.
     pub(crate) fn restart_expiry(&mut self, now: Millis) {
         let expires_after = self.config.lifetime.expires_after.filter(|_| self.consumers.is_empty());
         self.expires_at = expires_after.map(|time| now.after(time));
@@ -102,13 +102,13 @@ impl Subscription {
         }
     }
 
-    /// The node session that must be open for as long as the subscription is in its current state.
+    /// The node session that must be open for as long as the queue is in its current state.
     pub(super) fn owning_session(&self) -> Option<SessionId> {
         let has_ended = self.deleting || self.abandonment == Some(Abandonment::OwnerEnded);
         self.config.lifetime.owner.filter(|_| !has_ended).map(|owner| owner.session)
     }
 
-    /// The steps of deleting the subscription. Its messages are removed within the entry's budget instead.
+    /// The steps of deleting the queue. Its messages are removed within the entry's budget instead.
     pub(crate) fn deletion_steps(&self) -> u64 {
         let consumers = self.attached_count() + self.closed_consumers.len();
         let parts = u64::from(self.binding_count) + (consumers + self.marks.len()) as u64;
@@ -124,15 +124,15 @@ impl Subscription {
 }
 
 impl Shard {
-    /// Restarts the time after which an unused subscription expires.
-    pub(crate) fn renew(&mut self, id: SubscriptionId, ctx: &mut Context) {
-        let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
-        let previous = subscription.expires_at;
+    /// Restarts the time after which an unused queue expires.
+    pub(crate) fn renew(&mut self, id: QueueId, ctx: &mut Context) {
+        let Some(queue) = self.queues.get_mut(&id) else { return };
+        let previous = queue.expires_at;
 
-        subscription.restart_expiry(ctx.now);
-        if subscription.expires_at != previous {
-            self.lifetimes.update(subscription);
-            ctx.touch(RowKey::Subscription(id));
+        queue.restart_expiry(ctx.now);
+        if queue.expires_at != previous {
+            self.lifetimes.update(queue);
+            ctx.touch(RowKey::Queue(id));
         }
     }
 
@@ -146,49 +146,49 @@ impl Shard {
         }
 
         for id in Vec::from_iter(self.lifetimes.deletions.keys()) {
-            if let Some(subscription) = self.subscriptions.get_mut(&id)
-                && let Some(expires_at) = &mut subscription.expires_at
+            if let Some(queue) = self.queues.get_mut(&id)
+                && let Some(expires_at) = &mut queue.expires_at
             {
                 *expires_at = expires_at.after(outage);
-                self.lifetimes.update(subscription);
-                ctx.touch(RowKey::Subscription(id));
+                self.lifetimes.update(queue);
+                ctx.touch(RowKey::Queue(id));
             }
         }
     }
 
-    /// Renews all subscriptions after a restore, so that their consumers have the full time to return.
+    /// Renews all queues after a restore, so that their consumers have the full time to return.
     pub(crate) fn renew_all(&mut self, ctx: &mut Context) {
-        let ids: Vec<SubscriptionId> = self.subscription_names.values().copied().collect();
+        let ids: Vec<QueueId> = self.queue_names.values().copied().collect();
         for id in ids {
             self.renew(id, ctx);
         }
     }
 
-    /// Schedules the deletion of the subscriptions that an ended node session owns.
-    pub(crate) fn abandon_subscriptions_of(&mut self, session: SessionId, ctx: &mut Context) {
+    /// Schedules the deletion of the queues that an ended node session owns.
+    pub(crate) fn abandon_queues_of(&mut self, session: SessionId, ctx: &mut Context) {
         for id in self.lifetimes.owned_by(session) {
-            let Some(subscription) = self.subscriptions.get_mut(&id) else { continue };
-            subscription.abandonment = Some(Abandonment::OwnerEnded);
-            self.lifetimes.update(subscription);
-            ctx.touch(RowKey::Subscription(id));
+            let Some(queue) = self.queues.get_mut(&id) else { continue };
+            queue.abandonment = Some(Abandonment::OwnerEnded);
+            self.lifetimes.update(queue);
+            ctx.touch(RowKey::Queue(id));
         }
     }
 
-    /// Whether any subscription ends with the connection of its owner.
-    pub fn has_owned_subscriptions(&self) -> bool {
+    /// Whether any queue ends with the connection of its owner.
+    pub fn has_owned_queues(&self) -> bool {
         !self.lifetimes.owned.is_empty()
     }
 
     /// Prepares the shard for a backup, which contains no node sessions. Deletes the owned and the abandoned
-    /// subscriptions, and stops the expiry of the others until [`Self::renew_all`].
+    /// queues, and stops the expiry of the others until [`Self::renew_all`].
     pub(crate) fn reset_lifetimes(&mut self, ctx: &mut Context) {
-        let ids: Vec<SubscriptionId> = self.subscription_names.values().copied().collect();
+        let ids: Vec<QueueId> = self.queue_names.values().copied().collect();
 
         for id in ids {
-            let Some(subscription) = self.subscriptions.get_mut(&id) else { continue };
-            subscription.expires_at = None;
-            if subscription.config.lifetime.owner.is_some() || subscription.abandonment.is_some() {
-                self.start_subscription_deletion(id, ctx);
+            let Some(queue) = self.queues.get_mut(&id) else { continue };
+            queue.expires_at = None;
+            if queue.config.lifetime.owner.is_some() || queue.abandonment.is_some() {
+                self.start_queue_deletion(id, ctx);
             }
         }
 
@@ -197,54 +197,54 @@ impl Shard {
         }
     }
 
-    /// Deletes the subscriptions whose lifetime has ended. This takes about as many steps as one operation may.
-    pub(super) fn delete_due_subscriptions(&mut self, ctx: &mut Context) {
+    /// Deletes the queues whose lifetime has ended. This takes about as many steps as one operation may.
+    pub(super) fn delete_due_queues(&mut self, ctx: &mut Context) {
         let mut steps = 0;
 
         while let Some(id) = self.lifetimes.deletions.first_due(ctx.now)
-            && let Some(subscription) = self.subscriptions.get_mut(&id)
+            && let Some(queue) = self.queues.get_mut(&id)
             && steps <= u64::from(ctx.limits.steps_max)
         {
-            // Applications use expiring subscriptions as timers, and wait for the dead letters of expired messages. A
+            // Applications use expiring queues as timers, and wait for the dead letters of expired messages. A
             // tick is due for those messages.
-            if subscription.abandonment.is_none() && subscription.has_expired_messages(ctx.now) {
+            if queue.abandonment.is_none() && queue.has_expired_messages(ctx.now) {
                 return;
             }
 
-            // Dead letters that wait for their destination keep the subscription in use.
-            if subscription.abandonment.is_none() && subscription.must_move_dead_letters() {
+            // Dead letters that wait for their destination keep the queue in use.
+            if queue.abandonment.is_none() && queue.must_move_dead_letters() {
                 steps += 1;
-                subscription.expires_at = Some(ctx.now.after(EXPIRY_POSTPONEMENT));
-                self.lifetimes.update(subscription);
-                ctx.touch(RowKey::Subscription(id));
+                queue.expires_at = Some(ctx.now.after(EXPIRY_POSTPONEMENT));
+                self.lifetimes.update(queue);
+                ctx.touch(RowKey::Queue(id));
                 continue;
             }
 
-            steps += subscription.deletion_steps();
-            self.start_subscription_deletion(id, ctx);
+            steps += queue.deletion_steps();
+            self.start_queue_deletion(id, ctx);
         }
     }
 
-    /// Frees the name of a subscription, removes its bindings, marks and annotations, and closes its consumers. Its
+    /// Frees the name of a queue, removes its bindings, marks and annotations, and closes its consumers. Its
     /// messages are removed within the budget of this log entry and of later ticks.
-    pub(crate) fn start_subscription_deletion(&mut self, id: SubscriptionId, ctx: &mut Context) {
-        let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
+    pub(crate) fn start_queue_deletion(&mut self, id: QueueId, ctx: &mut Context) {
+        let Some(queue) = self.queues.get_mut(&id) else { return };
 
-        subscription.deleting = true;
-        self.subscription_names.remove(&subscription.name);
-        self.annotations.remove(Annotated::Subscription(id), ctx);
-        self.first_position = self.first_position.max(subscription.next_position);
-        self.config_counts.remove(id, &subscription.config);
-        self.lifetimes.update(subscription);
+        queue.deleting = true;
+        self.queue_names.remove(&queue.name);
+        self.annotations.remove(Annotated::Queue(id), ctx);
+        self.first_position = self.first_position.max(queue.next_position);
+        self.config_counts.remove(id, &queue.config);
+        self.lifetimes.update(queue);
 
-        for page in std::mem::take(&mut subscription.message_ids).pages() {
-            ctx.touch(RowKey::SubscriptionMessageIds(id, page));
+        for page in std::mem::take(&mut queue.message_ids).pages() {
+            ctx.touch(RowKey::QueueMessageIds(id, page));
         }
-        subscription.dead_letters.start_retry();
-        for mark in std::mem::take(&mut subscription.marks).into_values() {
+        queue.dead_letters.start_retry();
+        for mark in std::mem::take(&mut queue.marks).into_values() {
             ctx.touch(RowKey::Mark(id, mark.number));
         }
-        for topic in subscription.topics.clone() {
+        for topic in queue.topics.clone() {
             // Without the backfill, no binding is kept for it.
             self.end_backfill((topic, id), ctx);
             if self.unbind_all(topic, id, ctx) {
@@ -256,18 +256,18 @@ impl Shard {
         self.start_purge(id, ctx);
     }
 
-    /// Removes the consumers of a deleted subscription, and closes the attached ones. Their leases stay until the
+    /// Removes the consumers of a deleted queue, and closes the attached ones. Their leases stay until the
     /// purge reaches them.
-    fn remove_all_consumers(&mut self, id: SubscriptionId, ctx: &mut Context) {
-        let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
-        let refusal = OpError::SubscriptionDeleted(subscription.name.clone());
+    fn remove_all_consumers(&mut self, id: QueueId, ctx: &mut Context) {
+        let Some(queue) = self.queues.get_mut(&id) else { return };
+        let refusal = OpError::QueueDeleted(queue.name.clone());
 
-        subscription.with_credit.clear();
-        subscription.standby_order.clear();
-        subscription.identities.clear();
-        let mut attached = std::mem::take(&mut subscription.consumers);
-        attached.append(&mut subscription.passive_consumers);
-        let closed = std::mem::take(&mut subscription.closed_consumers);
+        queue.with_credit.clear();
+        queue.standby_order.clear();
+        queue.identities.clear();
+        let mut attached = std::mem::take(&mut queue.consumers);
+        attached.append(&mut queue.passive_consumers);
+        let closed = std::mem::take(&mut queue.closed_consumers);
 
         for consumer in attached {
             let Some(removed) = self.consumers.remove(&consumer) else { continue };
@@ -289,7 +289,7 @@ impl Shard {
 
     pub(super) fn rebuild_lifetime_index(&self) -> LifetimeIndex {
         let mut index = LifetimeIndex::default();
-        self.subscriptions.values().for_each(|subscription| index.update(subscription));
+        self.queues.values().for_each(|queue| index.update(queue));
         index
     }
 }

@@ -6,9 +6,9 @@ use super::{Annotated, Closing, Consumer, Mark, ReadyRun, Shard};
 use crate::codec::encode_row;
 use crate::config::TopicConfig;
 use crate::op_error::refuse_if;
-use crate::rows::subscription::{DeadLetterPage, LeasePage, MarkRow, numbers_per_page, positions_per_page};
+use crate::rows::queue::{DeadLetterPage, LeasePage, MarkRow, numbers_per_page, positions_per_page};
 use crate::rows::{self, LoadError, RowKey};
-use quorate_types::{SessionId, SubscriptionId, TopicId};
+use quorate_types::{QueueId, SessionId, TopicId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ impl Shard {
     /// Encodes a row. `None` if the row does not exist or is not of a kind that shards have.
     pub(crate) fn row(&self, key: RowKey) -> Option<Vec<u8>> {
         let topic = |id| self.topics.get(&id);
-        let subscription = |id| self.subscriptions.get(&id);
+        let queue = |id| self.queues.get(&id);
         match key {
             RowKey::Topic(id) => topic(id).map(rows::topic::encode),
             RowKey::Binding(t, s, number) => topic(t)?.binding_row(s, number).as_ref().map(encode_row),
@@ -29,21 +29,19 @@ impl Shard {
             RowKey::Backfill(t, s) => topic(t)?.backfills.get(&s).map(encode_row),
             RowKey::KeyIndex(id, page) => rows::topic::encode_key_page(&topic(id)?.key_index, page),
             RowKey::MessageIds(id, page) => rows::topic::encode_id_page(&topic(id)?.message_ids, page),
-            RowKey::Subscription(id) => subscription(id).map(encode_row),
-            RowKey::Leases(id, page) => rows::subscription::encode_lease_page(subscription(id)?, page),
+            RowKey::Queue(id) => queue(id).map(encode_row),
+            RowKey::Leases(id, page) => rows::queue::encode_lease_page(queue(id)?, page),
             RowKey::DeadLetters(id, page) => {
-                rows::subscription::encode_dead_letter_page(&subscription(id)?.dead_letters, page)
+                rows::queue::encode_dead_letter_page(&queue(id)?.dead_letters, page)
             }
             RowKey::Consumer(id) => self.consumers.get(&id).map(encode_row),
             RowKey::Mark(id, number) => {
-                let name_and_mark = subscription(id)?.marks.iter().find(|(_, mark)| mark.number == number);
+                let name_and_mark = queue(id)?.marks.iter().find(|(_, mark)| mark.number == number);
                 name_and_mark.as_ref().map(encode_row)
             }
             RowKey::TopicAnnotations(id) => self.annotations.row(Annotated::Topic(id)),
-            RowKey::SubscriptionAnnotations(id) => self.annotations.row(Annotated::Subscription(id)),
-            RowKey::SubscriptionMessageIds(id, page) => {
-                rows::topic::encode_id_page(&subscription(id)?.message_ids, page)
-            }
+            RowKey::QueueAnnotations(id) => self.annotations.row(Annotated::Queue(id)),
+            RowKey::QueueMessageIds(id, page) => rows::topic::encode_id_page(&queue(id)?.message_ids, page),
             RowKey::NamespaceProperties => self.properties_row(),
             RowKey::Policy(key) => self.namespace.policies.get(&key).map(encode_row),
             RowKey::Restore => self.restoring.as_ref().map(encode_row),
@@ -74,19 +72,14 @@ impl Shard {
             keys.extend(topic.key_index.pages().into_iter().map(|page| RowKey::KeyIndex(topic.id, page)));
             keys.extend(topic.message_ids.pages().map(|page| RowKey::MessageIds(topic.id, page)));
         }
-        for subscription in self.subscriptions.values() {
-            keys.insert(RowKey::Subscription(subscription.id));
-            keys.extend(subscription.ready.row_keys().chain(subscription.delayed.row_keys()));
-            keys.extend(subscription.leases.keys().map(|position| subscription.lease_page_key(*position)));
-            keys.extend(subscription.marks.values().map(|mark| RowKey::Mark(subscription.id, mark.number)));
-            keys.extend(
-                subscription
-                    .message_ids
-                    .pages()
-                    .map(|page| RowKey::SubscriptionMessageIds(subscription.id, page)),
-            );
-            let dead = subscription.dead_letters.runs();
-            keys.extend(dead.map(|(number, _)| subscription.dead_letter_page_key(number)));
+        for queue in self.queues.values() {
+            keys.insert(RowKey::Queue(queue.id));
+            keys.extend(queue.ready.row_keys().chain(queue.delayed.row_keys()));
+            keys.extend(queue.leases.keys().map(|position| queue.lease_page_key(*position)));
+            keys.extend(queue.marks.values().map(|mark| RowKey::Mark(queue.id, mark.number)));
+            keys.extend(queue.message_ids.pages().map(|page| RowKey::QueueMessageIds(queue.id, page)));
+            let dead = queue.dead_letters.runs();
+            keys.extend(dead.map(|(number, _)| queue.dead_letter_page_key(number)));
         }
         keys.extend(self.entries.row_keys());
         keys.extend(self.properties_row().map(|_| RowKey::NamespaceProperties));
@@ -98,7 +91,7 @@ impl Shard {
         keys
     }
 
-    /// Loads a row that is not a packed page. Rows must be loaded in key order, so that a consumer follows its subscription.
+    /// Loads a row that is not a packed page. Rows must be loaded in key order, so that a consumer follows its queue.
     pub(crate) fn load_row(&mut self, key: RowKey, bytes: &[u8]) -> Result<(), LoadError> {
         let invalid_row = |source| LoadError::value(key, source);
         let dangling = || LoadError::dangling(key);
@@ -115,10 +108,10 @@ impl Shard {
                 }
                 self.topics.insert(id, topic);
             }
-            RowKey::Binding(topic, subscription, number) => {
+            RowKey::Binding(topic, queue, number) => {
                 let row = rows::decode(key, bytes)?;
                 let topic = self.topics.get_mut(&topic).ok_or_else(dangling)?;
-                refuse_if!(!topic.load_binding(subscription, number, row), LoadError::contradiction(key));
+                refuse_if!(!topic.load_binding(queue, number, row), LoadError::contradiction(key));
             }
             RowKey::TopicBinding(from, to, number) => {
                 let selector = rows::decode(key, bytes)?;
@@ -128,40 +121,35 @@ impl Shard {
                 self.topics.get_mut(&to).ok_or_else(dangling)?.sources.insert(from);
             }
 
-            RowKey::Subscription(id) => {
-                let subscription = rows::subscription::decode(id, bytes).map_err(invalid_row)?;
-                if !subscription.deleting {
-                    refuse_if!(
-                        self.subscription_names.contains_key(&subscription.name),
-                        LoadError::contradiction(key)
-                    );
-                    self.subscription_names.insert(subscription.name.clone(), id);
+            RowKey::Queue(id) => {
+                let queue = rows::queue::decode(id, bytes).map_err(invalid_row)?;
+                if !queue.deleting {
+                    refuse_if!(self.queue_names.contains_key(&queue.name), LoadError::contradiction(key));
+                    self.queue_names.insert(queue.name.clone(), id);
                 }
-                self.subscriptions.insert(id, subscription);
+                self.queues.insert(id, queue);
             }
             RowKey::Leases(id, page) => self.load_leases(id, page, bytes)?,
             RowKey::DeadLetters(id, page) => self.load_dead_letters(id, page, bytes)?,
             RowKey::Consumer(id) => {
                 let consumer = Consumer { id, ..rows::decode(key, bytes)? };
-                refuse_if!(!self.subscriptions.contains_key(&consumer.subscription), dangling());
+                refuse_if!(!self.queues.contains_key(&consumer.queue), dangling());
                 self.consumers.insert(id, consumer);
             }
-            RowKey::Backfill(topic, subscription) => {
+            RowKey::Backfill(topic, queue) => {
                 let backfill = rows::decode(key, bytes)?;
                 let topic = self.topics.get_mut(&topic).ok_or_else(dangling)?;
-                topic.backfills.insert(subscription, backfill);
+                topic.backfills.insert(queue, backfill);
             }
             RowKey::Mark(id, number) => {
                 let (name, mark): MarkRow = rows::decode(key, bytes)?;
-                let subscription = self.subscriptions.get_mut(&id).filter(|s| !s.deleting);
-                let marks = &mut subscription.ok_or_else(dangling)?.marks;
+                let queue = self.queues.get_mut(&id).filter(|s| !s.deleting);
+                let marks = &mut queue.ok_or_else(dangling)?.marks;
                 let previous = marks.insert(name, Mark { number, ..mark });
                 refuse_if!(previous.is_some(), LoadError::contradiction(key));
             }
             RowKey::TopicAnnotations(id) => self.load_annotations(Annotated::Topic(id), bytes)?,
-            RowKey::SubscriptionAnnotations(id) => {
-                self.load_annotations(Annotated::Subscription(id), bytes)?
-            }
+            RowKey::QueueAnnotations(id) => self.load_annotations(Annotated::Queue(id), bytes)?,
             RowKey::ShardStatus => (self.closing, self.place) = rows::decode(key, bytes)?,
             RowKey::Restore => self.restoring = Some(rows::decode(key, bytes)?),
             RowKey::NamespaceProperties => {
@@ -197,46 +185,46 @@ impl Shard {
                 let topic = self.topics.get_mut(&topic).ok_or_else(dangling)?;
                 topic.message_ids.load(page, rows::decode(key, bytes)?)
             }
-            RowKey::SubscriptionMessageIds(id, page) => {
-                let subscription = self.subscriptions.get_mut(&id).ok_or_else(dangling)?;
-                subscription.message_ids.load(page, rows::decode(key, bytes)?)
+            RowKey::QueueMessageIds(id, page) => {
+                let queue = self.queues.get_mut(&id).ok_or_else(dangling)?;
+                queue.message_ids.load(page, rows::decode(key, bytes)?)
             }
             _ => return Err(LoadError::Key(key.encode())),
         };
         if is_valid { Ok(()) } else { Err(LoadError::contradiction(key)) }
     }
 
-    fn load_leases(&mut self, id: SubscriptionId, page: u64, bytes: &[u8]) -> Result<(), LoadError> {
+    fn load_leases(&mut self, id: QueueId, page: u64, bytes: &[u8]) -> Result<(), LoadError> {
         let key = RowKey::Leases(id, page);
         let page_start =
             page.checked_mul(positions_per_page()).ok_or_else(|| LoadError::contradiction(key))?;
         let page: LeasePage = rows::decode(key, bytes)?;
-        let subscription = self.subscriptions.get_mut(&id).ok_or_else(|| LoadError::dangling(key))?;
+        let queue = self.queues.get_mut(&id).ok_or_else(|| LoadError::dangling(key))?;
 
         for (index_in_page, lease) in page {
             let position = page_start.saturating_add(u64::from(index_in_page));
-            let is_valid = !subscription.leases.contains_key(&position)
-                && fits(position, lease.to_ready(lease.attempt), subscription.next_position);
+            let is_valid = !queue.leases.contains_key(&position)
+                && fits(position, lease.to_ready(lease.attempt), queue.next_position);
             refuse_if!(!is_valid, LoadError::contradiction(key));
 
-            subscription.load_lease(position, lease);
+            queue.load_lease(position, lease);
         }
 
         Ok(())
     }
 
-    fn load_dead_letters(&mut self, id: SubscriptionId, page: u64, bytes: &[u8]) -> Result<(), LoadError> {
+    fn load_dead_letters(&mut self, id: QueueId, page: u64, bytes: &[u8]) -> Result<(), LoadError> {
         let key = RowKey::DeadLetters(id, page);
         let page_start = page.checked_mul(numbers_per_page()).ok_or_else(|| LoadError::contradiction(key))?;
         let page: DeadLetterPage = rows::decode(key, bytes)?;
-        let subscription = self.subscriptions.get_mut(&id).ok_or_else(|| LoadError::dangling(key))?;
+        let queue = self.queues.get_mut(&id).ok_or_else(|| LoadError::dangling(key))?;
         for (index_in_page, dead_run) in page {
             let (number, count) = (page_start.saturating_add(u64::from(index_in_page)), dead_run.run.count);
-            let is_valid = fits(number, dead_run.run, subscription.dead_letters.next_number)
-                && subscription.dead_letters.next_in(number, number + (count - 1)).is_none();
+            let is_valid = fits(number, dead_run.run, queue.dead_letters.next_number)
+                && queue.dead_letters.next_in(number, number + (count - 1)).is_none();
             refuse_if!(!is_valid, LoadError::contradiction(key));
-            subscription.counters.dead = subscription.counters.dead.saturating_add(count);
-            subscription.dead_letters.insert(number, dead_run);
+            queue.counters.dead = queue.counters.dead.saturating_add(count);
+            queue.dead_letters.insert(number, dead_run);
         }
         Ok(())
     }
@@ -250,25 +238,25 @@ impl Shard {
         }
         self.link_bindings()?;
 
-        for subscription in self.subscriptions.values_mut() {
-            if !subscription.deleting {
-                self.config_counts.add(subscription.id, &subscription.config);
+        for queue in self.queues.values_mut() {
+            if !queue.deleting {
+                self.config_counts.add(queue.id, &queue.config);
             }
-            let key = RowKey::Subscription(subscription.id);
-            refuse_if!(!subscription.counters.is_conserved(), LoadError::contradiction(key));
-            refuse_if!(!subscription.message_ids.is_complete(), LoadError::contradiction(key));
-            let lacks_owner = subscription.owning_session().is_some_and(|session| !is_open(session));
+            let key = RowKey::Queue(queue.id);
+            refuse_if!(!queue.counters.is_conserved(), LoadError::contradiction(key));
+            refuse_if!(!queue.message_ids.is_complete(), LoadError::contradiction(key));
+            let lacks_owner = queue.owning_session().is_some_and(|session| !is_open(session));
             refuse_if!(lacks_owner, LoadError::dangling(key));
-            subscription.index_loaded_keys();
+            queue.index_loaded_keys();
 
-            for (position, lease) in &subscription.leases {
+            for (position, lease) in &queue.leases {
                 match self.consumers.get_mut(&lease.consumer) {
-                    Some(holder) if holder.subscription == subscription.id => {
+                    Some(holder) if holder.queue == queue.id => {
                         holder.outstanding = holder.outstanding.saturating_add(lease.count);
                         holder.lease_starts.insert(*position);
                     }
-                    _ if subscription.deleting => {}
-                    _ => return Err(LoadError::dangling(subscription.lease_page_key(*position))),
+                    _ if queue.deleting => {}
+                    _ => return Err(LoadError::dangling(queue.lease_page_key(*position))),
                 }
             }
         }
@@ -282,8 +270,8 @@ impl Shard {
     /// Checks what depends on the records of several pages. This decodes all pages, so it is only for rows from a backup
     /// or another node.
     pub(crate) fn check_foreign_rows(&self) -> Result<(), LoadError> {
-        if let Some(subscription) = self.subscriptions.values().find(|s| !s.has_separate_runs()) {
-            return Err(LoadError::contradiction(RowKey::Subscription(subscription.id)));
+        if let Some(queue) = self.queues.values().find(|s| !s.has_separate_runs()) {
+            return Err(LoadError::contradiction(RowKey::Queue(queue.id)));
         }
         if let Some(topic) = self.topics.values().find(|topic| !topic.key_index_matches_blocks()) {
             return Err(LoadError::contradiction(RowKey::Topic(topic.id)));
@@ -292,55 +280,53 @@ impl Shard {
         Ok(())
     }
 
-    /// Records in each subscription which topics route messages to it, and by how many bindings.
+    /// Records in each queue which topics route messages to it, and by how many bindings.
     fn link_bindings(&mut self) -> Result<(), LoadError> {
         for topic in self.topics.values() {
             for (id, filters) in &topic.bindings {
                 let dangling = || LoadError::dangling(RowKey::Topic(topic.id));
-                let subscription = self.subscriptions.get_mut(id).ok_or_else(dangling)?;
-                subscription.topics.insert(topic.id);
-                subscription.binding_count += u32::try_from(filters.len()).unwrap_or(u32::MAX);
+                let queue = self.queues.get_mut(id).ok_or_else(dangling)?;
+                queue.topics.insert(topic.id);
+                queue.binding_count += u32::try_from(filters.len()).unwrap_or(u32::MAX);
             }
 
             for id in topic.backfills.keys() {
                 let dangling = || LoadError::dangling(RowKey::Backfill(topic.id, *id));
-                let subscription =
-                    self.subscriptions.get_mut(id).filter(|s| !s.deleting).ok_or_else(dangling)?;
-                subscription.topics.insert(topic.id);
+                let queue = self.queues.get_mut(id).filter(|s| !s.deleting).ok_or_else(dangling)?;
+                queue.topics.insert(topic.id);
             }
 
             for ((id, number), binding) in &topic.removed_bindings {
                 let is_needed = topic.backfills.get(id).is_some_and(|b| b.cursor < binding.offsets.end);
                 let dangling = || LoadError::dangling(RowKey::Binding(topic.id, *id, *number));
-                self.subscriptions.get_mut(id).filter(|_| is_needed).ok_or_else(dangling)?.binding_count += 1;
+                self.queues.get_mut(id).filter(|_| is_needed).ok_or_else(dangling)?.binding_count += 1;
             }
         }
         Ok(())
     }
 
-    /// Records the consumers and their identity tokens in their subscriptions, and finds the ended sessions.
+    /// Records the consumers and their identity tokens in their queues, and finds the ended sessions.
     fn link_consumers(&mut self, is_open: impl Fn(SessionId) -> bool) -> Result<(), LoadError> {
         for consumer in self.consumers.values() {
-            // `load_row` has checked that the subscription exists.
-            let Some(subscription) = self.subscriptions.get_mut(&consumer.subscription) else { continue };
-            let previous =
-                consumer.identity.and_then(|i| subscription.identities.insert(i.token, consumer.id));
+            // `load_row` has checked that the queue exists.
+            let Some(queue) = self.queues.get_mut(&consumer.queue) else { continue };
+            let previous = consumer.identity.and_then(|i| queue.identities.insert(i.token, consumer.id));
             refuse_if!(previous.is_some(), LoadError::contradiction(consumer.row_key()));
 
             if consumer.is_closed {
-                subscription.closed_consumers.insert(consumer.id);
+                queue.closed_consumers.insert(consumer.id);
                 self.ending_sessions.insert(consumer.id.session);
             } else {
                 refuse_if!(!is_open(consumer.id.session), LoadError::contradiction(consumer.row_key()));
-                subscription.add_consumer(consumer);
+                queue.add_consumer(consumer);
             }
         }
         Ok(())
     }
 
     fn schedule_all(&mut self) {
-        let subscriptions: Vec<SubscriptionId> = self.subscriptions.keys().copied().collect();
-        subscriptions.into_iter().for_each(|id| self.schedule_subscription(id));
+        let queues: Vec<QueueId> = self.queues.keys().copied().collect();
+        queues.into_iter().for_each(|id| self.schedule_queue(id));
         let topics: Vec<TopicId> = self.topics.keys().copied().collect();
         topics.into_iter().for_each(|id| self.schedule_topic(id));
         let sessions: Vec<SessionId> = self.ending_sessions.iter().copied().collect();

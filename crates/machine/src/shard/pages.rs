@@ -2,7 +2,7 @@
 
 use super::Shard;
 use super::entries::RetainedEntry;
-use super::subscription::packed_runs::MESSAGES;
+use super::queue::packed_runs::MESSAGES;
 use crate::paged::{RowSource, keys_in_row};
 use crate::rows::{LoadError, RowKey};
 use bytes::Bytes;
@@ -12,8 +12,8 @@ impl Shard {
     pub(crate) fn page(&self, key: RowKey) -> Option<Bytes> {
         match key {
             RowKey::BlockPage(id, bound) => self.topics.get(&id)?.blocks.row(bound),
-            RowKey::ReadyPage(id, bound) => self.subscriptions.get(&id)?.ready.row(bound),
-            RowKey::DelayedPage(id, bound) => self.subscriptions.get(&id)?.delayed.row(bound),
+            RowKey::ReadyPage(id, bound) => self.queues.get(&id)?.ready.row(bound),
+            RowKey::DelayedPage(id, bound) => self.queues.get(&id)?.delayed.row(bound),
             RowKey::EntryPage(bound) => self.entries.row(bound),
             _ => None,
         }
@@ -22,8 +22,8 @@ impl Shard {
     /// The rows of all pages, in key order.
     pub(crate) fn pages(&self) -> impl Iterator<Item = (RowKey, Bytes)> {
         let blocks = self.topics.values().flat_map(|topic| topic.blocks.rows());
-        let ready = self.subscriptions.values().flat_map(|subscription| subscription.ready.rows());
-        let delayed = self.subscriptions.values().flat_map(|subscription| subscription.delayed.rows());
+        let ready = self.queues.values().flat_map(|queue| queue.ready.rows());
+        let delayed = self.queues.values().flat_map(|queue| queue.delayed.rows());
 
         blocks.chain(ready).chain(delayed).chain(self.entries.rows())
     }
@@ -32,8 +32,8 @@ impl Shard {
     pub(crate) fn pack(&mut self, key: RowKey) -> Option<()> {
         match key {
             RowKey::BlockPage(id, bound) => self.topics.get_mut(&id)?.blocks.pack(bound),
-            RowKey::ReadyPage(id, bound) => self.subscriptions.get_mut(&id)?.ready.pack(bound),
-            RowKey::DelayedPage(id, bound) => self.subscriptions.get_mut(&id)?.delayed.pack(bound),
+            RowKey::ReadyPage(id, bound) => self.queues.get_mut(&id)?.ready.pack(bound),
+            RowKey::DelayedPage(id, bound) => self.queues.get_mut(&id)?.delayed.pack(bound),
             RowKey::EntryPage(bound) => self.entries.pack(bound),
             _ => return None,
         }
@@ -41,7 +41,7 @@ impl Shard {
         Some(())
     }
 
-    /// Loads a page after the row of its topic or subscription. The page shares the memory of `row`.
+    /// Loads a page after the row of its topic or queue. The page shares the memory of `row`.
     pub(crate) fn load_page(&mut self, key: RowKey, row: Bytes, source: RowSource) -> Result<(), LoadError> {
         let dangling = || LoadError::dangling(key);
 
@@ -51,14 +51,14 @@ impl Shard {
                 topic.blocks.load(bound, row, topic.next_offset, source)?;
             }
             RowKey::ReadyPage(id, bound) => {
-                let subscription = self.subscriptions.get_mut(&id).ok_or_else(dangling)?;
-                subscription.ready.load(bound, row, subscription.next_position, source)?;
-                subscription.counters.ready = subscription.ready.total(MESSAGES);
+                let queue = self.queues.get_mut(&id).ok_or_else(dangling)?;
+                queue.ready.load(bound, row, queue.next_position, source)?;
+                queue.counters.ready = queue.ready.total(MESSAGES);
             }
             RowKey::DelayedPage(id, bound) => {
-                let subscription = self.subscriptions.get_mut(&id).ok_or_else(dangling)?;
-                subscription.delayed.load(bound, row, subscription.next_position, source)?;
-                subscription.counters.delayed = subscription.delayed.total(MESSAGES);
+                let queue = self.queues.get_mut(&id).ok_or_else(dangling)?;
+                queue.delayed.load(bound, row, queue.next_position, source)?;
+                queue.counters.delayed = queue.delayed.total(MESSAGES);
             }
             RowKey::EntryPage(bound) => self.entries.load(bound, row, u64::MAX, source)?,
             _ => return Err(LoadError::Key(key.encode())),

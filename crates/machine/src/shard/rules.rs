@@ -55,14 +55,13 @@ impl Shard {
 
     /// Checks that a new queue or stream has an unused name, and is within the limit of the namespace.
     pub(crate) fn check_can_add_queue(&self, name: &str) -> Result<(), OpError> {
-        let is_taken =
-            self.subscription_names.contains_key(name) || self.topic_names.streams().contains_key(name);
+        let is_taken = self.queue_names.contains_key(name) || self.topic_names.streams().contains_key(name);
         refuse_if!(is_taken, Invalid::QueueAndStream(name.to_owned()));
 
         let Some(max) = self.namespace.properties.queues_max else { return Ok(()) };
-        let queues = self.subscription_names.len() - self.config_counts.internal as usize
-            + self.topic_names.streams().len();
-        refuse_if!(usize::try_from(max).is_ok_and(|max| queues >= max), Limit::Queues { max });
+        let queues =
+            self.queue_names.len() - self.config_counts.internal as usize + self.topic_names.streams().len();
+        refuse_if!(usize::try_from(max).is_ok_and(|max| queues >= max), Limit::NamespaceQueues { max });
         Ok(())
     }
 
@@ -75,21 +74,19 @@ impl Shard {
             ShardOp::ConfigureTopic { topic, .. } if topic.as_str() == DEFAULT_EXCHANGE => {
                 Entity::Topic(topic.clone())
             }
-            ShardOp::CreateSubscription { subscription, config, .. }
-                if config.queue_type == QueueType::Delay =>
-            {
-                Entity::Subscription(subscription.clone())
+            ShardOp::CreateQueue { queue, config, .. } if config.queue_type == QueueType::Delay => {
+                Entity::Queue(queue.clone())
             }
-            ShardOp::CreateSubscription { subscription, .. }
-            | ShardOp::ConfigureSubscription { subscription, .. }
-            | ShardOp::DeleteSubscription { subscription, .. }
-            | ShardOp::Bind { subscription, .. }
-            | ShardOp::Attach { subscription, .. }
-            | ShardOp::SetPaused { subscription, .. }
-            | ShardOp::Seek { subscription, .. }
-                if subscription.as_str().starts_with(DELAY_PREFIX) =>
+            ShardOp::CreateQueue { queue, .. }
+            | ShardOp::ConfigureQueue { queue, .. }
+            | ShardOp::DeleteQueue { queue, .. }
+            | ShardOp::Bind { queue, .. }
+            | ShardOp::Attach { queue, .. }
+            | ShardOp::SetPaused { queue, .. }
+            | ShardOp::Seek { queue, .. }
+                if queue.as_str().starts_with(DELAY_PREFIX) =>
             {
-                Entity::Subscription(subscription.clone())
+                Entity::Queue(queue.clone())
             }
             _ => return Ok(()),
         };

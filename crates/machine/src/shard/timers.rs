@@ -8,37 +8,37 @@
 use super::Target;
 use super::delivery::requeue::LeaseEndReason;
 use super::sets::set_member;
-use super::{RemovedRun, Shard, Subscription, Topic};
+use super::{Queue, RemovedRun, Shard, Topic};
 use crate::context::Context;
 use crate::message::finished::Outcome;
 use quorate_types::simulation;
-use quorate_types::{Millis, SessionId, SubscriptionId, TopicId};
+use quorate_types::{Millis, QueueId, SessionId, TopicId};
 
 /// A task in the shard's timer queue. A task that runs out of budget stays due, so the next tick continues it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum TimerTask {
     /// Requeues the leases of a session's closed consumers.
     RequeueSessionLeases(SessionId),
-    /// Drops the messages of a purged or deleted subscription.
-    Purge(SubscriptionId),
-    /// Handles a subscription's expired leases, delays, TTLs and dead letters, and its deferred grants.
-    Timeouts(SubscriptionId),
+    /// Drops the messages of a purged or deleted queue.
+    Purge(QueueId),
+    /// Handles a queue's expired leases, delays, TTLs and dead letters, and its deferred grants.
+    Timeouts(QueueId),
     /// Removes blocks that retention no longer covers.
     Retention(TopicId),
-    /// Advances a subscription's backfill from a topic.
-    Backfill(TopicId, SubscriptionId),
+    /// Advances a queue's backfill from a topic.
+    Backfill(TopicId, QueueId),
     /// Removes expired message IDs.
     ExpireMessageIds(Target),
     /// Removes a compacted topic's expired tombstones, or all keys of a topic that is no longer compacted.
     ExpireKeys(TopicId),
     /// Evicts the rest of a backlog that one entry could not bring within its limit.
-    Evict(SubscriptionId),
+    Evict(QueueId),
 }
 
 const IMMEDIATELY: Option<Millis> = Some(Millis::new(0));
 
 impl Shard {
-    /// When the next timer task, or the next deletion of a subscription, is due; 0 means immediately.
+    /// When the next timer task, or the next deletion of a queue, is due; 0 means immediately.
     pub(crate) fn next_due(&self, now: Millis) -> Option<Millis> {
         self.timers.next_deadline().into_iter().chain(self.lifetimes.next_due(now)).min()
     }
@@ -69,7 +69,7 @@ impl Shard {
                 self.trim_stream(id, ctx);
                 self.prune(id, ctx);
             }
-            TimerTask::Backfill(topic, subscription) => self.advance_backfill((topic, subscription), ctx),
+            TimerTask::Backfill(topic, queue) => self.advance_backfill((topic, queue), ctx),
             TimerTask::ExpireMessageIds(id) => self.expire_message_ids(id, ctx),
             TimerTask::ExpireKeys(id) => self.expire_keys(id, ctx),
             TimerTask::Evict(id) => {
@@ -82,17 +82,15 @@ impl Shard {
     /// Computes when a task is next due and updates the timer queue. For a backfill, also updates `pending_scans` and
     /// `replays`.
     pub(super) fn schedule(&mut self, task: TimerTask) {
-        let subscription = |id| self.subscriptions.get(&id);
+        let queue = |id| self.queues.get(&id);
         let topic = |id| self.topics.get(&id);
         let due = match task {
             TimerTask::RequeueSessionLeases(session) => {
                 IMMEDIATELY.filter(|_| self.ending_sessions.contains(&session))
             }
-            TimerTask::Purge(id) => subscription(id).filter(|s| s.needs_purge()).and(IMMEDIATELY),
-            TimerTask::Timeouts(id) => {
-                subscription(id).filter(|s| !s.deleting).and_then(Subscription::next_timeout)
-            }
-            TimerTask::Evict(id) => subscription(id).and_then(Subscription::excess).and(IMMEDIATELY),
+            TimerTask::Purge(id) => queue(id).filter(|s| s.needs_purge()).and(IMMEDIATELY),
+            TimerTask::Timeouts(id) => queue(id).filter(|s| !s.deleting).and_then(Queue::next_timeout),
+            TimerTask::Evict(id) => queue(id).and_then(Queue::excess).and(IMMEDIATELY),
             TimerTask::Retention(id) => {
                 let pruning =
                     topic(id).and_then(|t| t.next_prunable(t.lowest_backfill_cursor())).map(|(_, at)| at);
@@ -103,23 +101,23 @@ impl Shard {
             }
             TimerTask::ExpireKeys(id) => topic(id).and_then(Topic::next_expiring_key).map(|(_, at)| at),
             TimerTask::ExpireMessageIds(id) => self.next_message_id_expiry(id),
-            TimerTask::Backfill(topic, subscription) => {
-                let (needs_tick, needs_scan) = self.pending_backfill_work((topic, subscription));
-                let is_replay = self.backfill((topic, subscription)).is_some();
+            TimerTask::Backfill(topic, queue) => {
+                let (needs_tick, needs_scan) = self.pending_backfill_work((topic, queue));
+                let is_replay = self.backfill((topic, queue)).is_some();
 
-                set_member(&mut self.pending_scans, (topic, subscription), needs_scan);
-                set_member(&mut self.replays, (subscription, topic), is_replay);
+                set_member(&mut self.pending_scans, (topic, queue), needs_scan);
+                set_member(&mut self.replays, (queue, topic), is_replay);
                 IMMEDIATELY.filter(|_| needs_tick)
             }
         };
         self.timers.set(task, due);
     }
 
-    pub(super) fn schedule_subscription(&mut self, id: SubscriptionId) {
+    pub(super) fn schedule_queue(&mut self, id: QueueId) {
         self.schedule(TimerTask::Purge(id));
         self.schedule(TimerTask::Timeouts(id));
         self.schedule(TimerTask::Evict(id));
-        self.schedule(TimerTask::ExpireMessageIds(Target::Subscription(id)));
+        self.schedule(TimerTask::ExpireMessageIds(Target::Queue(id)));
 
         // A replay pauses and resumes with the number of ready runs.
         let replays = self.replays.range((id, TopicId::new(0))..=(id, TopicId::new(u64::MAX)));
@@ -127,16 +125,16 @@ impl Shard {
             self.schedule(TimerTask::Backfill(topic, id));
         }
 
-        let subscription = self.subscriptions.get(&id);
-        let has_delays = subscription.is_some_and(|s| !s.delayed.is_empty());
-        set_member(&mut self.subscriptions_with_delays, id, has_delays);
+        let queue = self.queues.get(&id);
+        let has_delays = queue.is_some_and(|s| !s.delayed.is_empty());
+        set_member(&mut self.queues_with_delays, id, has_delays);
 
-        let is_full = subscription.is_some_and(|s| !s.deleting && s.dead_letters_are_full());
+        let is_full = queue.is_some_and(|s| !s.deleting && s.dead_letters_are_full());
         set_member(&mut self.at_dead_letter_limit, id, is_full);
 
-        let has_pending = subscription.is_some_and(|s| s.dead_letters.has_pending());
+        let has_pending = queue.is_some_and(|s| s.dead_letters.has_pending());
         set_member(&mut self.with_pending_dead_letters, id, has_pending);
-        let has_unmeasured = subscription.is_some_and(|s| s.unmeasured_from.is_some());
+        let has_unmeasured = queue.is_some_and(|s| s.unmeasured_from.is_some());
         set_member(&mut self.with_unmeasured, id, has_unmeasured);
     }
 
@@ -147,9 +145,9 @@ impl Shard {
         set_member(&mut self.compacted_topics, id, self.topics.get(&id).is_some_and(Topic::is_compacted));
     }
 
-    fn expire_leases(&mut self, id: SubscriptionId, ctx: &mut Context) {
-        while let Some(subscription) = self.subscriptions.get(&id)
-            && let Some(position) = subscription.next_lease_end().and_then(|end| end.if_due(ctx.now))
+    fn expire_leases(&mut self, id: QueueId, ctx: &mut Context) {
+        while let Some(queue) = self.queues.get(&id)
+            && let Some(position) = queue.next_lease_end().and_then(|end| end.if_due(ctx.now))
             && ctx.spend()
         {
             simulation::reached("lease timed out");
@@ -158,33 +156,33 @@ impl Shard {
     }
 
     /// Drops ready and delayed messages below the purge position, and after a seek the leased ones too. Drops all
-    /// messages of a deleted subscription, and then removes it.
-    fn continue_purge(&mut self, id: SubscriptionId, ctx: &mut Context) {
+    /// messages of a deleted queue, and then removes it.
+    fn continue_purge(&mut self, id: QueueId, ctx: &mut Context) {
         let mut may_continue = true;
-        while may_continue && let Some(subscription) = self.subscriptions.get_mut(&id) {
-            let purge_end = subscription.purge_end(false);
-            let ready = subscription.ready.first_key().filter(|p| *p < purge_end);
-            let delayed = subscription.delayed.first_key().filter(|p| *p < purge_end);
-            let takes_leases = subscription.deleting || subscription.leases_revoked;
-            let leased = subscription.leases.keys().next().copied().filter(|_| takes_leases);
+        while may_continue && let Some(queue) = self.queues.get_mut(&id) {
+            let purge_end = queue.purge_end(false);
+            let ready = queue.ready.first_key().filter(|p| *p < purge_end);
+            let delayed = queue.delayed.first_key().filter(|p| *p < purge_end);
+            let takes_leases = queue.deleting || queue.leases_revoked;
+            let leased = queue.leases.keys().next().copied().filter(|_| takes_leases);
             may_continue = if let Some(position) = ready {
                 self.purge_ready(id, position, purge_end - position, ctx)
             } else if let Some(position) = delayed {
                 self.purge_lease_or_delayed(id, position, purge_end - position, ctx)
             } else if let Some(position) = leased {
                 self.purge_lease_or_delayed(id, position, u64::MAX, ctx)
-            } else if subscription.deleting && subscription.dead_letters.has_pending() {
+            } else if queue.deleting && queue.dead_letters.has_pending() {
                 false
-            } else if subscription.deleting
-                && let Some((number, dead_run)) = subscription.dead_letters.next_in(0, u64::MAX)
+            } else if queue.deleting
+                && let Some((number, dead_run)) = queue.dead_letters.next_in(0, u64::MAX)
             {
                 let count = dead_run.run.count;
                 self.drop_dead_letters(id, (number, count), |_| Outcome::Purged, ctx) == count
             } else {
-                (subscription.purge_below, subscription.leases_revoked) = (0, false);
-                ctx.touch_subscription(id);
-                if subscription.deleting {
-                    self.subscriptions.remove(&id);
+                (queue.purge_below, queue.leases_revoked) = (0, false);
+                ctx.touch_queue(id);
+                if queue.deleting {
+                    self.queues.remove(&id);
                 }
                 return;
             };
@@ -193,32 +191,26 @@ impl Shard {
 
     /// Purges up to `count` messages of the ready run at `position`, within the entry's budget. Returns `false` if
     /// some remain, or if no ready run starts at `position`.
-    fn purge_ready(&mut self, id: SubscriptionId, position: u64, count: u64, ctx: &mut Context) -> bool {
-        let run = self.subscriptions.get(&id).and_then(|s| s.ready.get(position)).map(|run| *run);
+    fn purge_ready(&mut self, id: QueueId, position: u64, count: u64, ctx: &mut Context) -> bool {
+        let run = self.queues.get(&id).and_then(|s| s.ready.get(position)).map(|run| *run);
         let Some(run) = run.filter(|_| ctx.spend()) else { return false };
         let count = count.min(run.count);
         let removed = RemovedRun { count, ..(&run).into() };
         let (purged, blocks) = self.finish_messages_within(id, removed, Outcome::Purged, ctx.budget(), ctx);
         ctx.spend_many(blocks);
-        if let Some(subscription) = self.subscriptions.get_mut(&id)
+        if let Some(queue) = self.queues.get_mut(&id)
             && purged > 0
         {
-            subscription.take_from_run(position, (0, purged), ctx);
+            queue.take_from_run(position, (0, purged), ctx);
         }
-        ctx.touch_subscription(id);
+        ctx.touch_queue(id);
         purged == count
     }
 
     /// Purges up to `count` messages of the lease or delayed run at `position`. Returns `false` if the budget is
     /// exhausted or no run starts there. Costs one transition, because a consumer's credit or one block bounds the size
     /// of such a run.
-    fn purge_lease_or_delayed(
-        &mut self,
-        id: SubscriptionId,
-        position: u64,
-        count: u64,
-        ctx: &mut Context,
-    ) -> bool {
+    fn purge_lease_or_delayed(&mut self, id: QueueId, position: u64, count: u64, ctx: &mut Context) -> bool {
         if !ctx.spend() {
             return false;
         }

@@ -70,14 +70,14 @@ pub struct RoleRecord {
     pub grants: Vec<Grant>,
 }
 
-/// Permissions for the topics and subscriptions whose names match a pattern.
+/// Permissions for the topics and queues whose names match a pattern.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
     /// The permissions that are granted.
     pub permissions: Vec<Permission>,
     /// The namespace in which the grant applies. `None` means all namespaces, including future ones.
     pub namespace: Option<NamespaceName>,
-    /// The pattern that the name of a topic or subscription must match.
+    /// The pattern that the name of a topic or queue must match.
     pub names: NamePattern,
 }
 

@@ -18,6 +18,19 @@ pub const DELAY_HEADER: &str = "x-delay";
 /// The header by which exchanges and queues recognize the duplicates of an AMQP message.
 pub const ID_HEADER: &str = "x-deduplication-header";
 
+/// The header with the key of an AMQP message, in both directions.
+pub const KEY_HEADER: &str = "x-key";
+
+/// The header that lists where and why an AMQP message was dead-lettered.
+pub const DEATH_HEADER: &str = "x-death";
+
+/// Whether a dead letter gets this header from the server, which replaces the publisher's.
+pub fn is_death_header(name: &[u8]) -> bool {
+    name == DEATH_HEADER.as_bytes()
+        || name.starts_with(b"x-first-death-")
+        || name.starts_with(b"x-last-death-")
+}
+
 /// Converting this many bytes of an array or a table takes about as long as reading one header.
 const NESTED_BYTES_PER_HEADER: usize = 16;
 

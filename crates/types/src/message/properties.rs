@@ -1,8 +1,9 @@
 //! The properties of a message: a word of flags, then the value of each property whose flag is set (AMQP 0-9-1 §4.2.6.1).
 
 use super::field::{Malformed, Reader, Writer};
-use super::table::Table;
+use super::table::{Table, Value};
 use bytes::BytesMut;
+use serde_json::{Map, Value as Json};
 
 /// Defines [`Properties`] from the bit and the type of each property, in their encoded order.
 macro_rules! properties {
@@ -79,9 +80,44 @@ properties! {
     2 cluster_id: &'a [u8],
 }
 
-impl Properties<'_> {
+impl<'a> Properties<'a> {
     /// The `delivery_mode` of a message that must survive a restart.
     pub const PERSISTENT: u8 = 2;
+
+    /// The properties that are short strings, with their names in the specification.
+    pub fn texts_mut(&mut self) -> [(&'static str, &mut Option<&'a [u8]>); 10] {
+        [
+            ("content_type", &mut self.content_type),
+            ("content_encoding", &mut self.content_encoding),
+            ("correlation_id", &mut self.correlation_id),
+            ("reply_to", &mut self.reply_to),
+            ("expiration", &mut self.expiration),
+            ("message_id", &mut self.message_id),
+            ("type", &mut self.message_type),
+            ("user_id", &mut self.user_id),
+            ("app_id", &mut self.app_id),
+            ("cluster_id", &mut self.cluster_id),
+        ]
+    }
+
+    /// The names and values of the properties that are set, except for the headers.
+    pub fn values(mut self) -> impl Iterator<Item = (&'static str, Value<'a>)> {
+        let texts = self.texts_mut().map(|(name, text)| (name, text.map(Value::String)));
+        let numbers = [
+            ("delivery_mode", self.delivery_mode.map(|mode| Value::Integer(mode.into()))),
+            ("priority", self.priority.map(|priority| Value::Integer(priority.into()))),
+            ("timestamp", self.timestamp.map(Value::Timestamp)),
+        ];
+
+        texts.into_iter().chain(numbers).filter_map(|(name, value)| Some((name, value?)))
+    }
+
+    /// The properties that are set, as RabbitMQ's HTTP API shows them.
+    pub fn to_json(self) -> Map<String, Json> {
+        let headers = self.headers.map(|headers| ("headers", Value::Table(headers)));
+
+        self.values().chain(headers).map(|(name, value)| (name.to_owned(), value.to_json())).collect()
+    }
 }
 
 #[cfg(test)]

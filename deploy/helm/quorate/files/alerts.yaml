@@ -1,9 +1,9 @@
 # A Prometheus rule file, also for machines without Kubernetes. docs/operations/alerts.md says what each alert means and what to do.
 #
 # A cluster is identified by the labels (namespace, job). In Kubernetes, Prometheus adds its own `namespace` label to each
-# target and renames the Quorate namespace in subscription metrics to `exported_namespace`. A group belongs to one Quorate namespace.
+# target and renames the Quorate namespace in queue metrics to `exported_namespace`. A group belongs to one Quorate namespace.
 #
-# A node names at most 1,000 subscriptions. It combines the others of each group in series without the label `subscription`.
+# A node names at most 1,000 queues. It combines the others of each group in series without the label `queue`.
 groups:
   - name: quorate
     rules:
@@ -80,8 +80,8 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "Subscription counters of group {{ $labels.group }} on {{ $labels.instance }} are inconsistent"
-          description: "{{ $value }} subscriptions account for more or fewer messages than were routed to them. This is a bug in Quorate."
+          summary: "Queue counters of group {{ $labels.group }} on {{ $labels.instance }} are inconsistent"
+          description: "{{ $value }} queues account for more or fewer messages than were routed to them. This is a bug in Quorate."
 
       - alert: QuorateDiskLow
         expr: quorate_disk_low == 1
@@ -145,39 +145,51 @@ groups:
 
       - alert: QuorateDeadLettersGrow
         expr: |
-          max by (namespace, exported_namespace, job, group, subscription) (delta(quorate_subscription_messages{state=~"dead|dead_lettered"}[15m])) > 0
+          max by (namespace, exported_namespace, job, group, queue) (delta(quorate_queue_messages{state=~"dead|dead_lettered"}[15m])) > 0
+          and max by (namespace, exported_namespace, job, group, queue) (delta(quorate_queue_failed_messages[15m])) > 0
         for: 30m
         labels: { severity: warning }
         annotations:
-          summary: Subscription {{ or $labels.subscription "(name omitted)" }} of {{ $labels.job }} is dead-lettering messages
-          description: "For 30 minutes, messages have been rejected by consumers or have reached the maximum number of attempts."
+          summary: Queue {{ or $labels.queue "(name omitted)" }} of {{ $labels.job }} is dead-lettering messages
+          description: "For 30 minutes, messages have been rejected, have used up their attempts, have expired or did not fit."
+
+      - alert: QuorateQueueFailing
+        expr: |
+          max by (namespace, exported_namespace, job, group, queue) (delta(quorate_queue_failed_messages[5m])) > 30
+          and max by (namespace, exported_namespace, job, group, queue) (delta(quorate_queue_failed_messages[5m]))
+          > max by (namespace, exported_namespace, job, group, queue) (delta(quorate_queue_messages{state="acked"}[5m]))
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: More messages fail than are acked in queue {{ $labels.queue }} of {{ $labels.job }}
+          description: "In five minutes, {{ $value | humanize }} messages were rejected, expired or did not fit."
 
       - alert: QuorateDeadLettersExpiring
         expr: |
-          min by (namespace, exported_namespace, job, group, subscription) (quorate_subscription_dead_letters_expiry_timestamp_seconds) - time() < 86400
+          min by (namespace, exported_namespace, job, group, queue) (quorate_queue_dead_letters_expiry_timestamp_seconds) - time() < 86400
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: Subscription {{ or $labels.subscription "(name omitted)" }} of {{ $labels.job }} will drop dead letters
+          summary: Queue {{ or $labels.queue "(name omitted)" }} of {{ $labels.job }} will drop dead letters
           description: "The oldest dead letter will be deleted in {{ $value | humanizeDuration }} unless it is redriven."
 
       - alert: QuorateDeadLettersFull
         expr: |
-          max by (namespace, exported_namespace, job, group, subscription) (quorate_subscription_dead_letters_full) > 0
+          max by (namespace, exported_namespace, job, group, queue) (quorate_queue_dead_letters_full) > 0
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: Subscription {{ or $labels.subscription "(name omitted)" }} of {{ $labels.job }} has reached its dead-letter limit
-          description: "Publishes that reach the subscription are refused."
+          summary: Queue {{ or $labels.queue "(name omitted)" }} of {{ $labels.job }} has reached its dead-letter limit
+          description: "Publishes that reach the queue are refused."
 
-      - alert: QuorateSubscriptionBehind
+      - alert: QuorateQueueBehind
         expr: |
-          time() - min by (namespace, exported_namespace, job, group, subscription) (quorate_subscription_oldest_due_timestamp_seconds) > 60
+          time() - min by (namespace, exported_namespace, job, group, queue) (quorate_queue_oldest_due_timestamp_seconds) > 60
         for: 1h
         labels: { severity: warning }
         annotations:
-          summary: Subscription {{ or $labels.subscription "(name omitted)" }} of {{ $labels.job }} is behind
-          description: "Its oldest ready or leased message is {{ $value | humanizeDuration }} old."
+          summary: Queue {{ or $labels.queue "(name omitted)" }} of {{ $labels.job }} is behind
+          description: "Its oldest ready or unacked message is {{ $value | humanizeDuration }} old."
 
       - alert: QuorateCertificateExpires
         expr: quorate_tls_certificate_expiry_seconds - time() < 7 * 24 * 3600

@@ -85,11 +85,15 @@ loadBalancerSourceRanges: {{ toJson .loadBalancerSourceRanges }}
 {{- end -}}
 
 {{- define "quorate.toml" -}}
-{{- $listen := dict "client" "0.0.0.0:7411" "peer" "0.0.0.0:7421" "http" "0.0.0.0:7431" -}}
+{{- $listen := dict "peer" "0.0.0.0:7421" "http" "0.0.0.0:7431" -}}
 {{- if .Values.dashboard.expose }}{{ $_ := set $listen "dashboard" "0.0.0.0:7441" }}{{ end -}}
-{{- range $name, $port := include "quorate.rabbitmqPorts" . | fromJson }}{{ $_ := set $listen $name (printf "0.0.0.0:%v" $port) }}{{ end -}}
+{{- range include "quorate.clientPorts" . | fromJsonArray }}{{ $_ := set $listen .name (printf "0.0.0.0:%v" .port) }}{{ end -}}
 {{- $own := dict "data_dir" "/var/lib/quorate" "listen" $listen -}}
-{{- if .Values.amqp.allowPlaintext }}{{ $_ := set $own "amqp" (dict "allow_plaintext" true) }}{{ end -}}
+{{- $amqp := dict -}}
+{{- if .Values.amqp.allowPlaintext }}{{ $_ := set $amqp "allow_plaintext" true }}{{ end -}}
+{{- if .Values.management.allowPlaintext }}{{ $_ := set $amqp "plaintext_management" true }}{{ end -}}
+{{- if $amqp }}{{ $_ := set $own "amqp" $amqp }}{{ end -}}
+{{- if .Values.definitions.secret }}{{ $_ := set $own "definitions_file" "/etc/quorate-definitions/definitions.json" }}{{ end -}}
 {{- $all := mergeOverwrite (deepCopy .Values.config) $own -}}
 {{ include "quorate.settings" $all }}
 {{- range $section, $settings := $all }}{{ if kindIs "map" $settings }}
@@ -118,12 +122,17 @@ loadBalancerSourceRanges: {{ toJson .loadBalancerSourceRanges }}
 {{- if and .Values.dashboard.expose (not .Values.auth.enabled) -}}
 {{- fail "dashboard.expose needs tls.enabled and auth.enabled: use values-tls.yaml, or reach the dashboard with kubectl port-forward" -}}
 {{- end -}}
-{{- if and .Values.management.expose (not .Values.auth.enabled) -}}
-{{- fail "management.expose needs tls.enabled and auth.enabled: use values-tls.yaml, or reach the API on port 7441 with kubectl port-forward" -}}
+{{- if and .Values.service.nodePorts (eq .Values.service.type "ClusterIP") -}}
+{{- fail "service.nodePorts needs service.type NodePort or LoadBalancer" -}}
 {{- end -}}
-{{- if and .Values.service.nodePort (eq .Values.service.type "ClusterIP") -}}
-{{- fail "service.nodePort needs service.type NodePort or LoadBalancer" -}}
-{{- end -}}
+{{- $external := list -}}
+{{- range include "quorate.externalPorts" . | fromJsonArray }}{{ $external = append $external .name }}{{ end -}}
+{{- range .Values.externalPorts }}{{ if not (has . $external) -}}
+{{- fail (printf "externalPorts lists %s, which the nodes do not serve: see the values amqp, management and tls" .) -}}
+{{- end }}{{ end -}}
+{{- range keys .Values.service.nodePorts .Values.podServices.firstNodePorts }}{{ if not (has . $external) -}}
+{{- fail (printf "%s has a node port, but the external ports are %s: see externalPorts" . (join ", " $external)) -}}
+{{- end }}{{ end -}}
 {{- if and .Values.podServices.enabled (not (regexMatch "[{](pod|index)[}]" .Values.advertisedAddress)) -}}
 {{- fail "podServices.enabled needs an advertisedAddress that contains {pod} or {index}, such as {pod}.example.com:7411" -}}
 {{- end -}}
@@ -135,13 +144,21 @@ loadBalancerSourceRanges: {{ toJson .loadBalancerSourceRanges }}
 {{- end -}}
 {{- end -}}
 
-{{/* The ports for AMQP and the management API that the nodes serve, by name, as JSON. */}}
-{{- define "quorate.rabbitmqPorts" -}}
-{{- $ports := dict -}}
+{{/* The names and numbers of the ports for applications, as a JSON list. The main port for AMQP is the first. */}}
+{{- define "quorate.clientPorts" -}}
+{{- $ports := list -}}
 {{- if .Values.amqp.enabled -}}
-{{- if .Values.tls.enabled }}{{ $_ := set $ports "amqps" 5671 }}{{ end -}}
-{{- if or .Values.amqp.allowPlaintext (not .Values.tls.enabled) }}{{ $_ := set $ports "amqp" 5672 }}{{ end -}}
+{{- if .Values.tls.enabled }}{{ $ports = append $ports (dict "name" "amqps" "port" 5671) }}{{ end -}}
+{{- if or .Values.amqp.allowPlaintext (not .Values.tls.enabled) }}{{ $ports = append $ports (dict "name" "amqp" "port" 5672) }}{{ end -}}
 {{- end -}}
-{{- if .Values.management.expose }}{{ $_ := set $ports "management" 15672 }}{{ end -}}
+{{- if .Values.management.expose }}{{ $ports = append $ports (dict "name" "management" "port" 15672) }}{{ end -}}
+{{- toJson (append $ports (dict "name" "client" "port" 7411)) -}}
+{{- end -}}
+
+{{/* Those of the ports for applications that clients outside Kubernetes may reach. */}}
+{{- define "quorate.externalPorts" -}}
+{{- $names := .Values.externalPorts | default (list (ternary "amqps" "amqp" .Values.tls.enabled) "client") -}}
+{{- $ports := list -}}
+{{- range include "quorate.clientPorts" . | fromJsonArray }}{{ if has .name $names }}{{ $ports = append $ports . }}{{ end }}{{ end -}}
 {{- toJson $ports -}}
 {{- end -}}

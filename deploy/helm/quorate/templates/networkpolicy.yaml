@@ -13,16 +13,20 @@ spec:
   ingress:
     - from:
         {{- toYaml .clients | nindent 8 }}
-        {{- if include "quorate.exposed" $ }}
+      ports:
+        {{- range include "quorate.clientPorts" $ | fromJsonArray }}
+        - { protocol: TCP, port: {{ .name }} }
+        {{- end }}
+    {{- if and (include "quorate.exposed" $) .externalClients }}
+    - from:
         {{- range .externalClients }}
         - ipBlock: { cidr: {{ . | quote }} }
         {{- end }}
-        {{- end }}
       ports:
-        - { protocol: TCP, port: client }
-        {{- range $name, $port := include "quorate.rabbitmqPorts" $ | fromJson }}
-        - { protocol: TCP, port: {{ $name }} }
+        {{- range include "quorate.externalPorts" $ | fromJsonArray }}
+        - { protocol: TCP, port: {{ .name }} }
         {{- end }}
+    {{- end }}
 ---
 # Nodes reach each other on both ports, and only nodes reach the peer port. A node may connect only to other nodes and to DNS.
 apiVersion: networking.k8s.io/v1

@@ -19,13 +19,39 @@ spec:
     - { name: dashboard, port: 7441, targetPort: dashboard, appProtocol: https }
     {{- end }}
 ---
-# For clients: ready pods only.
+# For clients inside Kubernetes: ready pods only.
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "quorate.name" . }}
   {{- include "quorate.metadata" . | nindent 2 }}
     app.kubernetes.io/component: client
+  {{- if and .Values.service.annotations (eq .Values.service.type "ClusterIP") }}
+  annotations:
+    {{- toYaml .Values.service.annotations | nindent 4 }}
+  {{- end }}
+spec:
+  type: ClusterIP
+  selector:
+    {{- include "quorate.selector" . | nindent 4 }}
+  ports:
+    {{- range include "quorate.clientPorts" . | fromJsonArray }}
+    - name: {{ .name }}
+      port: {{ .port }}
+      targetPort: {{ .name }}
+      {{- if and (eq .name "client") (not $.Values.tls.enabled) }}
+      appProtocol: kubernetes.io/h2c
+      {{- end }}
+    {{- end }}
+{{- if ne .Values.service.type "ClusterIP" }}
+---
+# For clients outside Kubernetes. It is separate, so that plain text and the management API can stay inside.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "quorate.name" . }}-external
+  {{- include "quorate.metadata" . | nindent 2 }}
+    app.kubernetes.io/component: external
   {{- with .Values.service.annotations }}
   annotations:
     {{- toYaml . | nindent 4 }}
@@ -35,18 +61,15 @@ spec:
   selector:
     {{- include "quorate.selector" . | nindent 4 }}
   ports:
-    - name: client
-      port: 7411
-      targetPort: client
-      {{- with .Values.service.nodePort }}
+    {{- range include "quorate.externalPorts" . | fromJsonArray }}
+    - name: {{ .name }}
+      port: {{ .port }}
+      targetPort: {{ .name }}
+      {{- with get $.Values.service.nodePorts .name }}
       nodePort: {{ . }}
       {{- end }}
-      {{- if not .Values.tls.enabled }}
-      appProtocol: kubernetes.io/h2c
-      {{- end }}
-    {{- range $name, $port := include "quorate.rabbitmqPorts" $ | fromJson }}
-    - { name: {{ $name }}, port: {{ $port }}, targetPort: {{ $name }} }
     {{- end }}
+{{- end }}
 {{- if .Values.podServices.enabled }}
 {{- range $index := until (int .Values.replicas) }}
 {{- $pod := printf "%s-%d" (include "quorate.name" $) $index }}
@@ -68,14 +91,13 @@ spec:
     {{- include "quorate.selector" $ | nindent 4 }}
     statefulset.kubernetes.io/pod-name: {{ $pod }}
   ports:
-    - name: client
-      port: 7411
-      targetPort: client
-      {{- with $.Values.podServices.firstNodePort }}
+    {{- range include "quorate.externalPorts" $ | fromJsonArray }}
+    - name: {{ .name }}
+      port: {{ .port }}
+      targetPort: {{ .name }}
+      {{- with get $.Values.podServices.firstNodePorts .name }}
       nodePort: {{ add . $index }}
       {{- end }}
-    {{- range $name, $port := include "quorate.rabbitmqPorts" $ | fromJson }}
-    - { name: {{ $name }}, port: {{ $port }}, targetPort: {{ $name }} }
     {{- end }}
     {{- if $.Values.dashboard.expose }}
     - { name: dashboard, port: 7441, targetPort: dashboard }

@@ -118,12 +118,11 @@ spec:
             {{- end }}
             {{- include "quorate.secureEnv" . | nindent 12 }}
           ports:
-            - { name: client, containerPort: 7411, protocol: TCP }
+            {{- range include "quorate.clientPorts" . | fromJsonArray }}
+            - { name: {{ .name }}, containerPort: {{ .port }}, protocol: TCP }
+            {{- end }}
             - { name: peer, containerPort: 7421, protocol: TCP }
             - { name: http, containerPort: 7431, protocol: TCP }
-            {{- range $name, $port := include "quorate.rabbitmqPorts" $ | fromJson }}
-            - { name: {{ $name }}, containerPort: {{ $port }}, protocol: TCP }
-            {{- end }}
             {{- if .Values.dashboard.expose }}
             - { name: dashboard, containerPort: 7441, protocol: TCP }
             {{- end }}
@@ -133,7 +132,7 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 5
             failureThreshold: {{ div .Values.probes.startupSeconds 5 }}
-          # The node is a voter, has caught up with its leaders, and is not draining.
+          # The node is a voter, has caught up with its leaders, has imported the definitions, and is not draining.
           readinessProbe:
             httpGet: { path: /readyz, port: http }
             periodSeconds: 5
@@ -160,6 +159,9 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /var/lib/quorate }
             - { name: config, mountPath: /etc/quorate, readOnly: true }
+            {{- if .Values.definitions.secret }}
+            - { name: definitions, mountPath: /etc/quorate-definitions, readOnly: true }
+            {{- end }}
             {{- if .Values.tls.enabled }}
             - { name: client-tls, mountPath: /etc/quorate-tls/client, readOnly: true }
             - { name: peer-tls, mountPath: /etc/quorate-tls/peer, readOnly: true }
@@ -173,6 +175,10 @@ spec:
       volumes:
         - name: config
           configMap: { name: {{ include "quorate.name" . }} }
+        {{- with .Values.definitions.secret }}
+        - name: definitions
+          secret: { secretName: {{ . }}, defaultMode: 0440 }
+        {{- end }}
         {{- if .Values.tls.enabled }}
         # Mounted without subPath, so that a running pod sees a renewed certificate.
         - name: client-tls

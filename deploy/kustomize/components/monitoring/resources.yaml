@@ -141,8 +141,8 @@ data:
         {
           "id": 3,
           "type": "stat",
-          "title": "Inconsistent subscriptions",
-          "description": "Subscriptions whose counters do not add up. Any value above 0 is a bug in Quorate",
+          "title": "Inconsistent queues",
+          "description": "Queues whose counters do not add up. Any value above 0 is a bug in Quorate",
           "datasource": {
             "type": "prometheus",
             "uid": "${datasource}"
@@ -160,7 +160,7 @@ data:
                 "uid": "${datasource}"
               },
               "expr": "sum(max by (group) (quorate_group_invariant_violations{job=~\"$job\"}))",
-              "legendFormat": "subscriptions",
+              "legendFormat": "queues",
               "refId": "A"
             }
           ],
@@ -189,7 +189,7 @@ data:
           "id": 4,
           "type": "stat",
           "title": "Unsettled messages",
-          "description": "Total of all subscriptions",
+          "description": "Total of all queues",
           "datasource": {
             "type": "prometheus",
             "uid": "${datasource}"
@@ -416,7 +416,7 @@ data:
         {
           "id": 10,
           "type": "row",
-          "title": "Subscriptions",
+          "title": "Queues",
           "collapsed": false,
           "gridPos": {
             "h": 1,
@@ -430,7 +430,7 @@ data:
           "id": 11,
           "type": "timeseries",
           "title": "Waiting",
-          "description": "Ready and delayed messages of the ten subscriptions that have the most",
+          "description": "Ready and delayed messages of the ten queues that have the most",
           "datasource": {
             "type": "prometheus",
             "uid": "${datasource}"
@@ -447,8 +447,8 @@ data:
                 "type": "prometheus",
                 "uid": "${datasource}"
               },
-              "expr": "topk(10, sum by (group, subscription) (max by (group, subscription, state) (quorate_subscription_messages{job=~\"$job\", state=~\"ready|delayed\"})))",
-              "legendFormat": "{{subscription}} ({{group}})",
+              "expr": "topk(10, sum by (group, queue) (max by (group, queue, state) (quorate_queue_messages{job=~\"$job\", state=~\"ready|delayed\"})))",
+              "legendFormat": "{{queue}} ({{group}})",
               "refId": "A"
             }
           ],
@@ -464,7 +464,7 @@ data:
           "id": 12,
           "type": "timeseries",
           "title": "Oldest",
-          "description": "Age of the oldest ready or leased message in the ten subscriptions furthest behind. Above one minute, a subscription is behind",
+          "description": "Age of the oldest ready or leased message in the ten queues furthest behind. Above one minute, a queue is behind",
           "datasource": {
             "type": "prometheus",
             "uid": "${datasource}"
@@ -481,8 +481,8 @@ data:
                 "type": "prometheus",
                 "uid": "${datasource}"
               },
-              "expr": "topk(10, time() - min by (group, subscription) (quorate_subscription_oldest_due_timestamp_seconds{job=~\"$job\"}))",
-              "legendFormat": "{{subscription}} ({{group}})",
+              "expr": "topk(10, time() - min by (group, queue) (quorate_queue_oldest_due_timestamp_seconds{job=~\"$job\"}))",
+              "legendFormat": "{{queue}} ({{group}})",
               "refId": "A"
             }
           ],
@@ -497,8 +497,8 @@ data:
         {
           "id": 13,
           "type": "timeseries",
-          "title": "Dead letters",
-          "description": "Messages dead-lettered per second",
+          "title": "Failed messages",
+          "description": "Messages per second that are dead-lettered, dropped or expire, except in delay queues",
           "datasource": {
             "type": "prometheus",
             "uid": "${datasource}"
@@ -515,8 +515,8 @@ data:
                 "type": "prometheus",
                 "uid": "${datasource}"
               },
-              "expr": "max by (group, subscription) (rate(quorate_subscription_messages{job=~\"$job\", state=\"dead_lettered\"}[$__rate_interval])) > 0",
-              "legendFormat": "{{subscription}} ({{group}})",
+              "expr": "max by (group, queue) (rate(quorate_queue_failed_messages{job=~\"$job\"}[$__rate_interval])) > 0",
+              "legendFormat": "{{queue}} ({{group}})",
               "refId": "A"
             }
           ],
@@ -895,9 +895,9 @@ spec:
           labels:
             severity: critical
           annotations:
-            summary: Subscription counters of group {{ $labels.group }} on {{ $labels.instance }} are inconsistent
-            description: '{{ $value }} subscriptions account for more or fewer messages than were routed to them. This is
-              a bug in Quorate.'
+            summary: Queue counters of group {{ $labels.group }} on {{ $labels.instance }} are inconsistent
+            description: '{{ $value }} queues account for more or fewer messages than were routed to them. This is a bug in
+              Quorate.'
         - alert: QuorateDiskLow
           expr: quorate_disk_low == 1
           for: 1m
@@ -963,41 +963,53 @@ spec:
             description: '{{ $value | humanize }} publishes per second are refused, which is more than 1%.'
         - alert: QuorateDeadLettersGrow
           expr: |
-            max by (namespace, exported_namespace, job, group, subscription) (delta(quorate_subscription_messages{state=~"dead|dead_lettered"}[15m])) > 0
+            max by (namespace, exported_namespace, job, group, queue) (delta(quorate_queue_messages{state=~"dead|dead_lettered"}[15m])) > 0
+            and max by (namespace, exported_namespace, job, group, queue) (delta(quorate_queue_failed_messages[15m])) > 0
           for: 30m
           labels:
             severity: warning
           annotations:
-            summary: Subscription {{ or $labels.subscription "(name omitted)" }} of {{ $labels.job }} is dead-lettering messages
-            description: For 30 minutes, messages have been rejected by consumers or have reached the maximum number of attempts.
+            summary: Queue {{ or $labels.queue "(name omitted)" }} of {{ $labels.job }} is dead-lettering messages
+            description: For 30 minutes, messages have been rejected, have used up their attempts, have expired or did not
+              fit.
+        - alert: QuorateQueueFailing
+          expr: |
+            max by (namespace, exported_namespace, job, group, queue) (delta(quorate_queue_failed_messages[5m])) > 30
+            and max by (namespace, exported_namespace, job, group, queue) (delta(quorate_queue_failed_messages[5m]))
+            > max by (namespace, exported_namespace, job, group, queue) (delta(quorate_queue_messages{state="acked"}[5m]))
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: More messages fail than are acked in queue {{ $labels.queue }} of {{ $labels.job }}
+            description: In five minutes, {{ $value | humanize }} messages were rejected, expired or did not fit.
         - alert: QuorateDeadLettersExpiring
           expr: |
-            min by (namespace, exported_namespace, job, group, subscription) (quorate_subscription_dead_letters_expiry_timestamp_seconds) - time() < 86400
+            min by (namespace, exported_namespace, job, group, queue) (quorate_queue_dead_letters_expiry_timestamp_seconds) - time() < 86400
           for: 10m
           labels:
             severity: warning
           annotations:
-            summary: Subscription {{ or $labels.subscription "(name omitted)" }} of {{ $labels.job }} will drop dead letters
+            summary: Queue {{ or $labels.queue "(name omitted)" }} of {{ $labels.job }} will drop dead letters
             description: The oldest dead letter will be deleted in {{ $value | humanizeDuration }} unless it is redriven.
         - alert: QuorateDeadLettersFull
           expr: |
-            max by (namespace, exported_namespace, job, group, subscription) (quorate_subscription_dead_letters_full) > 0
+            max by (namespace, exported_namespace, job, group, queue) (quorate_queue_dead_letters_full) > 0
           for: 10m
           labels:
             severity: warning
           annotations:
-            summary: Subscription {{ or $labels.subscription "(name omitted)" }} of {{ $labels.job }} has reached its dead-letter
-              limit
-            description: Publishes that reach the subscription are refused.
-        - alert: QuorateSubscriptionBehind
+            summary: Queue {{ or $labels.queue "(name omitted)" }} of {{ $labels.job }} has reached its dead-letter limit
+            description: Publishes that reach the queue are refused.
+        - alert: QuorateQueueBehind
           expr: |
-            time() - min by (namespace, exported_namespace, job, group, subscription) (quorate_subscription_oldest_due_timestamp_seconds) > 60
+            time() - min by (namespace, exported_namespace, job, group, queue) (quorate_queue_oldest_due_timestamp_seconds) > 60
           for: 1h
           labels:
             severity: warning
           annotations:
-            summary: Subscription {{ or $labels.subscription "(name omitted)" }} of {{ $labels.job }} is behind
-            description: Its oldest ready or leased message is {{ $value | humanizeDuration }} old.
+            summary: Queue {{ or $labels.queue "(name omitted)" }} of {{ $labels.job }} is behind
+            description: Its oldest ready or unacked message is {{ $value | humanizeDuration }} old.
         - alert: QuorateCertificateExpires
           expr: quorate_tls_certificate_expiry_seconds - time() < 7 * 24 * 3600
           for: 1h

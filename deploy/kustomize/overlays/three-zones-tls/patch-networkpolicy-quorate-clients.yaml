@@ -1,9 +1,12 @@
 # Rendered from deploy/helm/quorate by `deploy/checks/run --write`: change the chart, not this file.
 - op: replace
-  path: /spec/ingress/0/ports/1/port
+  path: /spec/ingress/0/ports/0/port
   value: amqps
+- op: replace
+  path: /spec/ingress/0/ports/1/port
+  value: management
 - op: add
   path: /spec/ingress/0/ports/-
   value:
     protocol: TCP
-    port: management
+    port: client

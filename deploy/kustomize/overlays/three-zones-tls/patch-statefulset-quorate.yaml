@@ -62,16 +62,34 @@
     name: QUORATE_PASSWORD_FILE
     value: /etc/quorate-admin/password
 - op: replace
-  path: /spec/template/spec/containers/0/ports/3/name
+  path: /spec/template/spec/containers/0/ports/0/name
   value: amqps
 - op: replace
-  path: /spec/template/spec/containers/0/ports/3/containerPort
+  path: /spec/template/spec/containers/0/ports/0/containerPort
   value: 5671
+- op: replace
+  path: /spec/template/spec/containers/0/ports/1/name
+  value: management
+- op: replace
+  path: /spec/template/spec/containers/0/ports/1/containerPort
+  value: 15672
+- op: replace
+  path: /spec/template/spec/containers/0/ports/2/name
+  value: client
+- op: replace
+  path: /spec/template/spec/containers/0/ports/2/containerPort
+  value: 7411
+- op: replace
+  path: /spec/template/spec/containers/0/ports/3/name
+  value: peer
+- op: replace
+  path: /spec/template/spec/containers/0/ports/3/containerPort
+  value: 7421
 - op: add
   path: /spec/template/spec/containers/0/ports/-
   value:
-    name: management
-    containerPort: 15672
+    name: http
+    containerPort: 7431
     protocol: TCP
 - op: add
   path: /spec/template/spec/containers/0/volumeMounts/-

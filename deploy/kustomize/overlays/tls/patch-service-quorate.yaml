@@ -1,18 +1,27 @@
 # Rendered from deploy/helm/quorate by `deploy/checks/run --write`: change the chart, not this file.
-- op: remove
-  path: /spec/ports/0/appProtocol
 - op: replace
-  path: /spec/ports/1/name
+  path: /spec/ports/0/name
   value: amqps
 - op: replace
-  path: /spec/ports/1/port
+  path: /spec/ports/0/port
   value: 5671
 - op: replace
-  path: /spec/ports/1/targetPort
+  path: /spec/ports/0/targetPort
   value: amqps
+- op: replace
+  path: /spec/ports/1/name
+  value: management
+- op: replace
+  path: /spec/ports/1/port
+  value: 15672
+- op: replace
+  path: /spec/ports/1/targetPort
+  value: management
+- op: remove
+  path: /spec/ports/1/appProtocol
 - op: add
   path: /spec/ports/-
   value:
-    name: management
-    port: 15672
-    targetPort: management
+    name: client
+    port: 7411
+    targetPort: client

@@ -2,7 +2,7 @@
 //! directions.
 //!
 //! ```text
-//! gRPC publishers ─┐         ┌──────► subscriptions ──► gRPC consumers
+//! gRPC publishers ─┐         ┌──────► queues ─────► gRPC consumers
 //!                  ├──► t0 ──┼─ # ──► amqp-work ──► consumers
 //! AMQP publishers ─┘         └─ *.a ► amqp-jobs ──► workers ── tx ──┬─────────────────► amqp-results ──► consumer
 //!                                                                    └─► amqp-delay ─ expired ─┘

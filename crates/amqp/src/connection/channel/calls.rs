@@ -7,7 +7,7 @@ use crate::codec::method::{
 use crate::codec::{Method, MethodId};
 use crate::exception::{Exception, ReplyCode};
 use crate::request::{Call, QueueStatus, Reply, Request};
-use quorate_types::SubscriptionName;
+use quorate_types::QueueName;
 
 /// A call whose reply is awaited.
 #[derive(Debug)]
@@ -45,11 +45,11 @@ pub(super) enum Continuation {
     Publish {
         exchange: Box<[u8]>,
     },
-    DeclareQueue(SubscriptionName),
+    DeclareQueue(QueueName),
     PurgeQueue,
     DeleteQueue,
     Consume {
-        queue: SubscriptionName,
+        queue: QueueName,
         tag: Box<[u8]>,
         no_ack: bool,
     },
@@ -57,7 +57,7 @@ pub(super) enum Continuation {
         tag: Box<[u8]>,
     },
     Get {
-        queue: SubscriptionName,
+        queue: QueueName,
         no_ack: bool,
     },
     Close,

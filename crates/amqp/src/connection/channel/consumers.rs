@@ -8,7 +8,7 @@ use super::prefetch::Prefetch;
 use crate::request::{AttachedConsumer, Request};
 use crate::topology::is_reply_address;
 use quorate_machine::ConsumerToken;
-use quorate_types::{ConsumerId, SubscriptionName};
+use quorate_types::{ConsumerId, QueueName};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -20,13 +20,13 @@ const GETTERS_MAX: usize = 64;
 pub(super) struct Consumers {
     by_id: BTreeMap<ConsumerId, Consumer>,
     by_tag: BTreeMap<Box<[u8]>, ConsumerId>,
-    getters: BTreeMap<SubscriptionName, ConsumerId>,
+    getters: BTreeMap<QueueName, ConsumerId>,
 }
 
 #[derive(Debug)]
 pub(super) struct Consumer {
-    /// The subscription that the consumer is attached to.
-    pub(super) queue: SubscriptionName,
+    /// The queue that the consumer is attached to.
+    pub(super) queue: QueueName,
     pub(super) token: ConsumerToken,
     pub(super) role: Role,
     may_lose_leases: bool,
@@ -54,12 +54,16 @@ impl Consumers {
         self.by_id.is_empty()
     }
 
+    pub(super) fn active_count(&self) -> usize {
+        self.by_tag.len()
+    }
+
     pub(super) fn iter(&self) -> impl Iterator<Item = (ConsumerId, &Consumer)> {
         self.by_id.iter().map(|(id, consumer)| (*id, consumer))
     }
 
     /// The queue in which the channel receives direct replies, if it consumes from the pseudo-queue.
-    pub(super) fn reply_address(&self) -> Option<&SubscriptionName> {
+    pub(super) fn reply_address(&self) -> Option<&QueueName> {
         let active = self.by_tag.values().filter_map(|id| self.by_id.get(id));
 
         active.map(|consumer| &consumer.queue).find(|queue| is_reply_address(queue))
@@ -82,14 +86,14 @@ impl Consumers {
         self.by_tag.get(tag).copied()
     }
 
-    pub(super) fn getter(&self, queue: &SubscriptionName) -> Option<ConsumerId> {
+    pub(super) fn getter(&self, queue: &QueueName) -> Option<ConsumerId> {
         self.getters.get(queue).copied()
     }
 
     pub(super) fn add_active(
         &mut self,
         attached: AttachedConsumer,
-        queue: SubscriptionName,
+        queue: QueueName,
         tag: Box<[u8]>,
         no_ack: bool,
         prefetch: Prefetch,
@@ -99,12 +103,7 @@ impl Consumers {
     }
 
     /// Makes a consumer the getter of its queue, unless it already is.
-    pub(super) fn set_getter(
-        &mut self,
-        attached: AttachedConsumer,
-        queue: SubscriptionName,
-        context: &mut Context,
-    ) {
+    pub(super) fn set_getter(&mut self, attached: AttachedConsumer, queue: QueueName, context: &mut Context) {
         match self.getter(&queue) {
             Some(id) if id == attached.id => return,
             // The node replaces a getter only if its queue was deleted.
@@ -165,7 +164,7 @@ impl Consumers {
         }
     }
 
-    fn add(&mut self, attached: AttachedConsumer, queue: SubscriptionName, role: Role) {
+    fn add(&mut self, attached: AttachedConsumer, queue: QueueName, role: Role) {
         let AttachedConsumer { id, token, may_lose_leases, ack_timeout, priority_max, stream_reader, .. } =
             attached;
         let queue = stream_reader.unwrap_or(queue);

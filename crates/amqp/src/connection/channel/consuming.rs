@@ -8,12 +8,13 @@ use super::{Channel, Context, Phase};
 use crate::codec::method::{
     BasicCancel, BasicCancelOk, BasicConsume, BasicDeliver, BasicGet, BasicGetEmpty, BasicGetOk,
 };
+use crate::connection::Activity;
 use crate::exception::{Exception, ReplyCode};
 use crate::message::StoredMessage;
 use crate::request::{Call, ConsumeRequest, Deliveries, Pulled};
 use crate::topology::{ConsumerArguments, DIRECT_REPLY_TO, Resource, exchange_of_topic, generate_name};
 use quorate_machine::Verdict;
-use quorate_types::{ConsumerId, SubscriptionName};
+use quorate_types::{ConsumerId, QueueName};
 
 impl Channel {
     pub(super) fn consume(
@@ -118,6 +119,9 @@ impl Channel {
         }
 
         let no_ack = *no_ack;
+        let activity = if no_ack { Activity::DeliveredWithoutAck } else { Activity::DeliveredWithAck };
+        context.activity.count(activity, deliveries.messages.len() as u64);
+
         self.record_sent(id, first_tag, deliveries, no_ack, context);
         Ok(true)
     }
@@ -136,7 +140,7 @@ impl Channel {
 
     pub(super) fn finish_get(
         &mut self,
-        queue: SubscriptionName,
+        queue: QueueName,
         no_ack: bool,
         pulled: Pulled,
         context: &mut Context,
@@ -149,6 +153,7 @@ impl Channel {
         let deliveries = pulled.message.as_ref().filter(|deliveries| !deliveries.messages.is_empty());
         let Some((getter, deliveries)) = getter.zip(deliveries) else {
             context.send(self.number, BasicGetEmpty::default());
+            context.activity.count(Activity::FetchedNothing, 1);
             return Ok(());
         };
 
@@ -161,6 +166,9 @@ impl Channel {
             message_count: to_count(pulled.remaining),
         };
         context.send_message(self.number, method, &message);
+        context
+            .activity
+            .count(if no_ack { Activity::FetchedWithoutAck } else { Activity::FetchedWithAck }, 1);
 
         self.record_sent(getter, method.delivery_tag, deliveries, no_ack, context);
         Ok(())
@@ -177,8 +185,13 @@ impl Channel {
     ) {
         let count = deliveries.messages.len() as u64;
         debug_assert!(count > 0, "the node delivers at least one message");
+        context.traffic.entry(self.number).or_default().delivered += count;
 
         let Deliveries { first_position, attempt, .. } = *deliveries;
+        if attempt > 1 {
+            context.activity.count(Activity::Redelivered, count);
+        }
+
         let run = TagRun {
             first_tag,
             count,

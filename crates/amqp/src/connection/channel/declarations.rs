@@ -8,13 +8,14 @@ use crate::codec::method::{
     QueuePurge, QueueUnbind, QueueUnbindOk,
 };
 use crate::codec::{Method, MethodId, Table};
+use crate::connection::Activity;
 use crate::exception::{Exception, ReplyCode};
 use crate::request::Call;
 use crate::topology::{
     Binding, DIRECT_REPLY_TO, Destination, ExchangeDeclaration, QueueDeclaration, Resource,
     StreamDeclaration, generate_name, is_reply_address, is_reserved, parse_exchange_name, parse_queue_name,
 };
-use quorate_types::SubscriptionName;
+use quorate_types::QueueName;
 
 impl Channel {
     pub(super) fn declare_exchange(
@@ -106,6 +107,8 @@ impl Channel {
             return Ok(());
         }
 
+        context.activity.count(Activity::QueueDeclared, (!method.passive).into());
+
         let call = if is_reply_address(&queue) {
             Call::InspectReplyAddress(queue.clone())
         } else if method.passive {
@@ -181,7 +184,7 @@ impl Channel {
     }
 
     /// Parses the name of an existing queue. An empty name stands for the channel's last declared queue.
-    pub(super) fn queue_name(&self, name: &[u8]) -> Result<SubscriptionName, Exception> {
+    pub(super) fn queue_name(&self, name: &[u8]) -> Result<QueueName, Exception> {
         if !name.is_empty() {
             return parse_queue_name(name);
         }

@@ -3,6 +3,7 @@
 use super::consumers::{Consumer, Role};
 use super::prefetch::Prefetch;
 use super::{Channel, Phase};
+use crate::connection::ChannelUse;
 use quorate_types::ConsumerId;
 use quorate_wire::v1;
 
@@ -10,6 +11,14 @@ use quorate_wire::v1;
 const CONSUMERS_MAX: usize = 100;
 
 impl Channel {
+    /// Returns `None` unless the channel is open.
+    pub(in crate::connection) fn usage(&self) -> Option<ChannelUse> {
+        matches!(self.phase, Phase::Open).then(|| ChannelUse {
+            consumers: self.open.consumers.active_count() as u64,
+            is_publisher: self.open.has_published,
+        })
+    }
+
     /// Returns `None` unless the channel is open.
     pub(in crate::connection) fn describe(&self) -> Option<v1::AmqpChannel> {
         let consumers =
@@ -22,6 +31,7 @@ impl Channel {
             prefetch: count_of(self.open.consumer_prefetch),
             channel_prefetch: count_of(self.open.channel_prefetch),
             consumers: consumers.take(CONSUMERS_MAX).collect(),
+            ..v1::AmqpChannel::default()
         })
     }
 }
@@ -32,7 +42,7 @@ fn describe_consumer(id: ConsumerId, consumer: &Consumer) -> Option<v1::AmqpCons
     Some(v1::AmqpConsumer {
         consumer: id.to_string(),
         tag: String::from_utf8_lossy(tag).into_owned(),
-        subscription: consumer.queue.to_string(),
+        queue: consumer.queue.to_string(),
         no_ack: *no_ack,
         prefetch: count_of(*prefetch),
         ack_timeout_ms: consumer.ack_timeout.unwrap_or_default().as_millis().try_into().unwrap_or(u64::MAX),

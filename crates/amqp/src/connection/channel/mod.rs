@@ -34,7 +34,7 @@ use calls::{Continuation, PendingCall};
 use consumers::Consumers;
 use prefetch::Prefetch;
 use publishing::{Confirms, Content};
-use quorate_types::SubscriptionName;
+use quorate_types::QueueName;
 use transaction::Transaction;
 use unacked::Unacked;
 
@@ -65,6 +65,7 @@ enum Phase {
 struct OpenState {
     /// The message whose frames are arriving.
     content: Option<Content>,
+    has_published: bool,
     /// Set by `confirm.select`.
     confirms: Option<Confirms>,
     /// Set by `tx.select`.
@@ -76,7 +77,7 @@ struct OpenState {
     /// The limit for all consumers together.
     channel_prefetch: Prefetch,
     /// The queue that an empty queue name stands for.
-    last_declared_queue: Option<SubscriptionName>,
+    last_declared_queue: Option<QueueName>,
 }
 
 /// Whether a frame was processed.

@@ -6,6 +6,7 @@ use super::direct_replies::with_reply_address;
 use super::{Channel, Context, Progress};
 use crate::codec::method::{BasicAck, BasicNack, BasicPublish, BasicReturn, ConfirmSelect, ConfirmSelectOk};
 use crate::codec::{ContentHeader, Frame, FrameKind, Properties};
+use crate::connection::Activity;
 use crate::connection::batch::{Message, Publish};
 use crate::exception::{Exception, ReplyCode};
 use crate::message::{self, StoredMessage};
@@ -13,7 +14,7 @@ use crate::publish_options::IncomingMessage;
 use crate::request::Call;
 use crate::topology::{Resource, exchange_of_topic, parse_exchange_name};
 use bytes::Bytes;
-use quorate_machine::{Appended, MessageOptions, block};
+use quorate_machine::{Appended, Discarded, MessageOptions, block};
 use quorate_types::{Reason, Refusal, Subject};
 
 /// The largest body, as in RabbitMQ. The shard's limit for a message leaves room for the largest properties.
@@ -83,6 +84,7 @@ impl Content {
                 .with_reason(Reason::MessageTooLarge));
         }
 
+        context.activity.count_body(header.body_bytes);
         self.missing_bytes = Some(header.body_bytes);
         Ok(())
     }
@@ -200,8 +202,19 @@ impl Channel {
             None => context.operations.publish(self.number, &message, &context.settings.limits),
         }
 
+        context.traffic.entry(self.number).or_default().published += 1;
+        self.count_received(context);
         context.spare_buffer = message.stored;
         Ok(())
+    }
+
+    fn count_received(&mut self, context: &mut Context) {
+        context.activity.count(Activity::Received, 1);
+        context.activity.count(Activity::ReceivedWithConfirms, self.open.confirms.is_some().into());
+
+        if !std::mem::replace(&mut self.open.has_published, true) {
+            context.changed_channels.insert(self.number);
+        }
     }
 
     pub(super) fn select_confirms(
@@ -297,12 +310,13 @@ impl Channel {
         let Some(Confirms { answered, sent }) = &mut self.open.confirms else { return };
 
         if answered > sent {
+            context.activity.count(Activity::Confirmed, *answered - *sent);
             context.send(self.number, BasicAck { delivery_tag: *answered, multiple: *answered - *sent > 1 });
             *sent = *answered;
         }
     }
 
-    /// Sends `basic.return` for each mandatory message that was stored nowhere.
+    /// Counts where the messages went, and sends `basic.return` for each mandatory message that was stored nowhere.
     pub(super) fn return_unroutable(
         &self,
         publish: &Publish,
@@ -310,6 +324,7 @@ impl Channel {
         appended: &Appended,
         context: &mut Context,
     ) -> Result<(), Exception> {
+        count_routing(publish, appended, context);
         if !publish.mandatory {
             return Ok(());
         }
@@ -331,4 +346,18 @@ impl Channel {
         }
         Ok(())
     }
+}
+
+fn count_routing(publish: &Publish, appended: &Appended, context: &mut Context) {
+    let unroutable = messages_in(&appended.discarded);
+    let routed = u64::from(publish.count).saturating_sub(unroutable + messages_in(&appended.refused));
+
+    context.activity.count(Activity::Routed, routed);
+    context
+        .activity
+        .count(if publish.mandatory { Activity::Returned } else { Activity::Dropped }, unroutable);
+}
+
+fn messages_in(ranges: &[Discarded]) -> u64 {
+    ranges.iter().map(|range| u64::from(range.count)).sum()
 }

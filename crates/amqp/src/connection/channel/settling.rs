@@ -5,6 +5,7 @@ use std::iter;
 
 use super::unacked::TagRun;
 use super::{Channel, Context};
+use crate::connection::Activity;
 use crate::exception::{Exception, ReplyCode};
 use quorate_machine::Verdict;
 
@@ -38,6 +39,11 @@ impl Channel {
     }
 
     fn settle_run(&mut self, run: TagRun, verdict: Verdict, context: &mut Context) {
+        if verdict == Verdict::Ack {
+            context.traffic.entry(self.number).or_default().acked += run.count;
+            context.activity.count(Activity::Acked, run.count);
+        }
+
         match &mut self.open.transaction {
             Some(transaction) => transaction.settle(run, verdict),
             None => self.submit_settlement(run, verdict, context),

@@ -121,7 +121,7 @@ impl Channel {
             let Some(consumer) = self.open.consumers.get_mut(run.consumer) else { continue };
 
             let settle = settles.entry(run.consumer).or_insert_with(|| CommitSettle {
-                subscription: consumer.queue.clone(),
+                queue: consumer.queue.clone(),
                 token: consumer.token,
                 epoch: 0,
                 settlements: Vec::new(),

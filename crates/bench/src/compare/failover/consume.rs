@@ -1,7 +1,7 @@
 //! The consumers of the failover benchmark. They continue across node failures and count lost, duplicated and reordered
 //! messages. Each payload is the message's sequence number.
 
-use super::{QUIET_PERIOD, STEP_TIMEOUT, SUBSCRIPTION};
+use super::{QUEUE, QUIET_PERIOD, STEP_TIMEOUT};
 use anyhow::{Context, Result};
 use parking_lot::Mutex;
 use quorate_bench::{Consumer, Target};
@@ -71,7 +71,7 @@ pub(super) async fn consume_quorate(
     published_total: watch::Receiver<Option<u64>>,
 ) -> Result<DeliveryTracker> {
     let options = ConsumerOptions { credit: CREDIT, ..ConsumerOptions::default() };
-    let mut consumer = client.consume(SUBSCRIPTION, options).await?;
+    let mut consumer = client.consume(QUEUE, options).await?;
     let committed = Arc::new(Mutex::new(BTreeSet::new()));
     let (mut tracker, mut after_ack, mut last_delivery) = (DeliveryTracker::default(), 0, Instant::now());
     loop {
@@ -108,8 +108,7 @@ pub(super) async fn consume_peer<T: Target + 'static>(
         }
         // Use a long timeout: if the broker creates the consumer after the client has left, that consumer holds
         // messages that are then not delivered.
-        let Ok(Ok(mut consumer)) = timeout(STEP_TIMEOUT, target.consumer(SUBSCRIPTION, node, CREDIT)).await
-        else {
+        let Ok(Ok(mut consumer)) = timeout(STEP_TIMEOUT, target.consumer(QUEUE, node, CREDIT)).await else {
             sleep(RECONNECT_DELAY).await;
             continue;
         };

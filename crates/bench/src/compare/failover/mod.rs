@@ -20,8 +20,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 const TOPIC: &str = "failover";
-/// The only subscription, under the name that [`Layout`] gives it.
-const SUBSCRIPTION: &str = "failover.1";
+/// The only queue, under the name that [`Layout`] gives it.
+const QUEUE: &str = "failover.1";
 /// The timeout for connecting a client, for sending a message, and for confirms to resume after a fault.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The wait between recovery and the next fault, so that each fault hits a stable cluster. Consumers also use it as
@@ -127,7 +127,7 @@ async fn run_failover(
     quorate_client: Option<Client>,
 ) -> Result<FailoverResult> {
     let target = Arc::new(target);
-    target.prepare(&Layout { topics: vec![TOPIC.to_owned()], subscriptions: 1 }).await.map_err(Error::msg)?;
+    target.prepare(&Layout { topics: vec![TOPIC.to_owned()], queues: 1 }).await.map_err(Error::msg)?;
     // Tells the consumer the number of messages when publishing has finished.
     let (published_total, expected) = watch::channel(None);
     let (consumer_task, confirm_timeout) = match quorate_client {
@@ -149,7 +149,7 @@ async fn run_failover(
         eprintln!("{title}, {kind} {}: confirms resume after {downtime:.0} ms", fault + 1);
         downtimes_ms[usize::from(is_pause)].push(downtime);
     }
-    cluster.wait_recovered(TOPIC, SUBSCRIPTION).await?;
+    cluster.wait_recovered(TOPIC, QUEUE).await?;
     stop.send_replace(true);
     let confirmed = publisher_task.await??;
     published_total.send_replace(Some(confirmed));
@@ -178,7 +178,7 @@ async fn inject_fault(
     mut newest: watch::Receiver<NewestConfirm>,
     is_pause: bool,
 ) -> Result<f64> {
-    let leader = cluster.wait_recovered(TOPIC, SUBSCRIPTION).await?;
+    let leader = cluster.wait_recovered(TOPIC, QUEUE).await?;
     // Connect the publisher to the leader, as Quorate's client does, so that the fault affects all brokers equally.
     if cluster.broker != Broker::Quorate {
         publish_node.send_replace(leader);

@@ -78,7 +78,7 @@ fn configuration(broker: Broker, node: u16, node_ports: Ports, all_ports: &[Port
 /// Checks that the cluster is ready by creating and deleting a replicated stream.
 async fn check_ready(cluster: &Cluster) -> Result<()> {
     let target = JetStream::new(cluster.addresses.clone());
-    let layout = Layout { topics: vec!["ready".to_owned()], subscriptions: 0 };
+    let layout = Layout { topics: vec!["ready".to_owned()], queues: 0 };
     let request = async {
         target.prepare(&layout).await?;
         target.remove(&layout).await

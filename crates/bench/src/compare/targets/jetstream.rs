@@ -1,7 +1,7 @@
 //! The target for NATS JetStream, using the async-nats client.
 //!
-//! A topic is a file-backed stream with three replicas and one subject. A subscription is a durable consumer of that
-//! stream.
+//! A topic is a file-backed stream with three replicas and one subject. A queue of the load is a durable
+//! consumer of that stream.
 
 use super::topic_of;
 use anyhow::{Context as _, Result, anyhow};
@@ -36,7 +36,7 @@ const ID_BYTES: usize = 8;
 pub(crate) struct JetStream {
     addresses: Vec<String>,
     /// The total credit (maximum number of unacked deliveries) of all consumers that have connected to each
-    /// subscription, including closed ones.
+    /// queue, including closed ones.
     credits: Mutex<BTreeMap<String, i64>>,
     /// Whether each message is published with an ID.
     use_message_ids: bool,
@@ -82,10 +82,10 @@ impl JetStream {
         Ok(ContextBuilder::new().timeout(TIMEOUT).build(self.connect(0).await?))
     }
 
-    /// Adds a consumer's credit to its subscription and returns the total. The server limits only the total.
-    fn add_credit(&self, subscription: &str, credit: u32) -> i64 {
+    /// Adds a consumer's credit to its queue and returns the total. The server limits only the total.
+    fn add_credit(&self, queue: &str, credit: u32) -> i64 {
         let mut credits = self.credits.lock();
-        let total = credits.entry(subscription.to_owned()).or_default();
+        let total = credits.entry(queue.to_owned()).or_default();
         *total += i64::from(credit);
         *total
     }
@@ -111,9 +111,9 @@ impl Target for JetStream {
                 let leader = self.leader_of(&stream).await?;
                 *self.leader.lock() = leader;
             }
-            for subscription in layout.subscriptions(topic) {
+            for queue in layout.queues(topic) {
                 // 0 selects the server's default limit, which applies until a consumer connects.
-                let config = durable_consumer_config(&subscription, 0);
+                let config = durable_consumer_config(&queue, 0);
                 context.create_consumer_on_stream(config, sanitize_name(topic)).await?;
             }
         }
@@ -131,12 +131,11 @@ impl Target for JetStream {
         Ok(JetStreamProducer { context: Arc::new(context), use_message_ids: self.use_message_ids })
     }
 
-    async fn consumer(&self, subscription: &str, index: u32, credit: u32) -> Result<JetStreamConsumer> {
+    async fn consumer(&self, queue: &str, index: u32, credit: u32) -> Result<JetStreamConsumer> {
         let client = self.connect(index).await?;
         let context = ContextBuilder::new().timeout(TIMEOUT).build(client.clone());
-        let config = durable_consumer_config(subscription, self.add_credit(subscription, credit));
-        let consumer =
-            context.create_consumer_on_stream(config, sanitize_name(topic_of(subscription))).await?;
+        let config = durable_consumer_config(queue, self.add_credit(queue, credit));
+        let consumer = context.create_consumer_on_stream(config, sanitize_name(topic_of(queue))).await?;
         Ok(JetStreamConsumer { client, messages: consumer.messages().await?, unacked: None })
     }
 
@@ -157,11 +156,11 @@ fn sanitize_name(name: &str) -> String {
 }
 
 /// Returns the configuration of a durable push consumer whose messages are shared among its clients.
-fn durable_consumer_config(subscription: &str, max_ack_pending: i64) -> push::Config {
+fn durable_consumer_config(queue: &str, max_ack_pending: i64) -> push::Config {
     push::Config {
-        durable_name: Some(sanitize_name(subscription)),
-        deliver_subject: format!("deliver.{subscription}"),
-        deliver_group: Some(sanitize_name(subscription)),
+        durable_name: Some(sanitize_name(queue)),
+        deliver_subject: format!("deliver.{queue}"),
+        deliver_group: Some(sanitize_name(queue)),
         deliver_policy: DeliverPolicy::All,
         ack_policy: AckPolicy::Explicit,
         max_ack_pending,

@@ -8,7 +8,7 @@ pub(crate) use amqp::{Amqp, CHANNEL, Connection, QueueType};
 pub(crate) use floor::{FLOOR_FILE_BYTES, Floor, FloorConfig, serve_floor};
 pub(crate) use jetstream::JetStream;
 
-/// Returns the topic of a subscription. [`quorate_bench::Layout`] names subscriptions `TOPIC.NUMBER`.
-fn topic_of(subscription: &str) -> &str {
-    subscription.rsplit_once('.').map_or(subscription, |(topic, _)| topic)
+/// Returns the topic of a queue. [`quorate_bench::Layout`] names queues `TOPIC.NUMBER`.
+fn topic_of(queue: &str) -> &str {
+    queue.rsplit_once('.').map_or(queue, |(topic, _)| topic)
 }

@@ -25,7 +25,7 @@ pub(crate) fn header_part(backup: &ShardBackup) -> Part {
         term: backup.log_id.term,
         index: backup.log_id.index,
         last_topic: head.last_topic,
-        last_subscription: head.last_subscription,
+        last_queue: head.last_queue,
         last_binding: head.last_binding,
         producers: head.producers,
     })
@@ -110,7 +110,7 @@ fn parse_header(head: &v1::BackupHeader) -> Result<ShardHeader, Refusal> {
         place: ShardPlace { shard: head.shard, shards },
         now: Millis::new(head.now_ms),
         last_topic: head.last_topic,
-        last_subscription: head.last_subscription,
+        last_queue: head.last_queue,
         last_binding: head.last_binding,
         producers: head.producers,
     })

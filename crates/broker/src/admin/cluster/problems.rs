@@ -103,7 +103,7 @@ fn node_problems(node: &Node) -> Vec<Problem> {
     for namespace in &node.namespaces_over_share {
         let text = format!("namespace {namespace} has used up its share of the memory of node {id}");
         let advice = "consume or purge its messages, delete queues or bindings, or give the node more memory; until then, its publishes through this node are refused";
-        problems.push(problem(Severity::Critical, "MEMORY_HIGH", text, advice));
+        problems.push(problem(Severity::Critical, "SHARE_USED_UP", text, advice));
     }
     problems
 }
@@ -220,11 +220,11 @@ fn group_problems(group: &Group, nodes: &BTreeMap<u64, &Node>) -> Vec<Problem> {
         problems.push(problem(Severity::Warning, "TIME_AHEAD", text, advice));
     }
     if !group.dead_letters_full.is_empty() {
-        let subscriptions = group.dead_letters_full.join(", ");
+        let queues = group.dead_letters_full.join(", ");
         let text = format!(
-            "{name}: dead letters are at their limit in {subscriptions}, so publishes that reach these subscriptions are refused"
+            "{name}: dead letters are at their limit in {queues}, so publishes that reach these queues are refused"
         );
-        let advice = "fix the consumers and run `quorate redrive SUBSCRIPTION`, or delete the dead letters with `quorate discard SUBSCRIPTION`";
+        let advice = "fix the consumers and run `quorate redrive QUEUE`, or delete the dead letters with `quorate discard QUEUE`";
         problems.push(problem(Severity::Warning, "DEAD_LETTERS_FULL", text, advice));
     }
     problems.extend(state_mismatch(group, &name));

@@ -100,8 +100,8 @@ impl Reports {
     }
 }
 
-/// Maximum number of subscriptions per group that a report lists as having reached their dead-letter limit.
-const FULL_SUBSCRIPTIONS_LISTED_MAX: usize = 10;
+/// Maximum number of queues per group that a report lists as having reached their dead-letter limit.
+const FULL_QUEUES_LISTED_MAX: usize = 10;
 
 /// This node's report.
 pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
@@ -122,10 +122,15 @@ pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
             machine_version: replica.machine_version,
             time_ahead_ms: millis(status.time_ahead(&group)),
             voters: replica.members.voting_nodes().into_iter().map(NodeId::get).collect(),
-            dead_letters_full: group.read(subscriptions_full_of_dead_letters),
+            dead_letters_full: group.read(queues_full_of_dead_letters),
         }
     });
+    let files = (status.open_files)();
+
     peer::ReportResponse {
+        open_files: files.used,
+        open_files_max: files.limit,
+        client_connections: status.gateway.metrics().node_stats().client_connections,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         uptime_ms: millis(status.uptime()),
         free_bytes: pressure.free_bytes(),
@@ -146,9 +151,9 @@ pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
     }
 }
 
-fn subscriptions_full_of_dead_letters(machine: &Machine) -> Vec<String> {
+fn queues_full_of_dead_letters(machine: &Machine) -> Vec<String> {
     let Some(shard) = machine.shard() else { return Vec::new() };
-    let full = shard.subscriptions_at_dead_letter_limit(FULL_SUBSCRIPTIONS_LISTED_MAX);
+    let full = shard.queues_at_dead_letter_limit(FULL_QUEUES_LISTED_MAX);
     full.into_iter().map(ToString::to_string).collect()
 }
 

@@ -4,11 +4,11 @@ use super::ClusterService;
 use super::reports::{call_peer, role};
 use crate::admin::millis;
 use crate::admin::node_status::NodeStatus;
-use crate::admin::topology::convert::pause_to_proto;
+use crate::admin::topology::convert::{health_to_proto, pause_to_proto};
 use crate::observe::stats::{GroupStats, REPORTED_MAX};
 use futures::future::join_all;
 use prost::Message as _;
-use quorate_machine::{Shard, SubscriptionStats, SubscriptionSummary, TopicStats};
+use quorate_machine::{QueueStats, QueueSummary, Shard, TopicStats};
 use quorate_types::{GroupId, Millis, Refusal, fair_shares};
 use quorate_wire::{peer, v1};
 use std::cmp::Reverse;
@@ -32,7 +32,7 @@ impl ClusterService {
     }
 }
 
-/// This node's statistics, with at most `limit` topics and as many subscriptions.
+/// This node's statistics, with at most `limit` topics and as many queues.
 pub(crate) fn stats_to_proto(status: &NodeStatus, limit: u32) -> v1::NodeStats {
     let shown = usize::try_from(limit).ok().filter(|limit| (1..=REPORTED_MAX).contains(limit));
     let stats = status.stats(0);
@@ -59,7 +59,7 @@ pub(crate) fn stats_to_proto(status: &NodeStatus, limit: u32) -> v1::NodeStats {
     }
 }
 
-/// Adds totals, topics and subscriptions to the groups that this node leads. Followers have the same values, so they do
+/// Adds totals, topics and queues to the groups that this node leads. Followers have the same values, so they do
 /// not report them. The groups share `limit`, so that a large namespace cannot hide the others.
 fn add_leader_stats(status: &NodeStatus, groups: &mut [v1::GroupStats], limit: usize) {
     let now = status.wall_clock();
@@ -67,25 +67,25 @@ fn add_leader_stats(status: &NodeStatus, groups: &mut [v1::GroupStats], limit: u
 
     let demand = |total: u64| usize::try_from(total).unwrap_or(usize::MAX);
     let topic_shares = fair_shares(led.iter().map(|group| demand(group.topics_total)), limit);
-    let subscription_shares = fair_shares(led.iter().map(|group| demand(group.subscriptions_total)), limit);
+    let queue_shares = fair_shares(led.iter().map(|group| demand(group.queues_total)), limit);
 
     for (index, group) in led.into_iter().enumerate() {
         let (of_topics, topics, mut summaries) = read_shard(status, group.group, |shard| {
             let of_topics = v1::GroupTotals {
                 published: shard.published(),
-                dead_letters: shard.unsubscribed_dead_letters(),
+                dead_letters: shard.dead_letters_in_topics(),
                 ..Default::default()
             };
-            (of_topics, shard.oldest_topic_stats(topic_shares[index]), shard.subscription_summaries())
+            (of_topics, shard.oldest_topic_stats(topic_shares[index]), shard.queue_summaries())
         });
         group.topics = topics.iter().map(topic_to_proto).collect();
         group.totals = Some(totals(of_topics, &summaries, now));
 
-        keep_furthest_behind(&mut summaries, subscription_shares[index]);
-        let rows: Vec<SubscriptionStats> = read_shard(status, group.group, |shard| {
-            summaries.iter().filter_map(|summary| shard.subscription_stats(&summary.name)).collect()
+        keep_furthest_behind(&mut summaries, queue_shares[index]);
+        let rows: Vec<QueueStats> = read_shard(status, group.group, |shard| {
+            summaries.iter().filter_map(|summary| shard.queue_stats(&summary.name)).collect()
         });
-        group.subscriptions = rows.iter().map(subscription_to_proto).collect();
+        group.queues = rows.iter().map(queue_to_proto).collect();
     }
 }
 
@@ -95,19 +95,19 @@ fn read_shard<R: Default>(status: &NodeStatus, group: u64, read: impl FnOnce(&Sh
     replica.and_then(|replica| replica.read(|machine| machine.shard().map(read))).unwrap_or_default()
 }
 
-/// Adds the subscriptions to the totals of the topics.
-fn totals(mut totals: v1::GroupTotals, summaries: &[SubscriptionSummary], now: Millis) -> v1::GroupTotals {
+/// Adds the queues to the totals of the topics.
+fn totals(mut totals: v1::GroupTotals, summaries: &[QueueSummary], now: Millis) -> v1::GroupTotals {
     for summary in summaries {
         totals.delivered += summary.delivered;
-        totals.waiting += summary.waiting();
-        totals.dead_letters += summary.dead_letters();
+        totals.waiting += summary.waiting;
+        totals.dead_letters += summary.dead_letters;
         totals.behind += u64::from(summary.is_behind(now));
     }
     totals
 }
 
-/// Keeps the `limit` subscriptions with the lowest [`rank`], in that order.
-fn keep_furthest_behind(summaries: &mut Vec<SubscriptionSummary>, limit: usize) {
+/// Keeps the `limit` queues with the lowest [`rank`], in that order.
+fn keep_furthest_behind(summaries: &mut Vec<QueueSummary>, limit: usize) {
     if summaries.len() > limit {
         summaries.select_nth_unstable_by(limit, |a, b| rank(a).cmp(&rank(b)));
         summaries.truncate(limit);
@@ -116,9 +116,9 @@ fn keep_furthest_behind(summaries: &mut Vec<SubscriptionSummary>, limit: usize) 
     summaries.sort_unstable_by(|a, b| rank(a).cmp(&rank(b)));
 }
 
-/// A sort key that is lowest for the subscription that most needs an operator's attention.
-fn rank(summary: &SubscriptionSummary) -> impl Ord {
-    let amounts = (summary.dead_letters(), summary.unsettled(), summary.routed);
+/// A sort key that is lowest for the queue that most needs an operator's attention.
+fn rank(summary: &QueueSummary) -> impl Ord {
+    let amounts = (summary.dead_letters, summary.unsettled(), summary.routed);
     (summary.behind_key(), Reverse(amounts), &summary.name)
 }
 
@@ -133,7 +133,7 @@ fn group_to_proto(group: &GroupStats) -> v1::GroupStats {
         applied_index: status.applied.map_or(0, |id| id.index),
         pending_operations: group.pending_operations as u64,
         topics_total: shard.topics_total as u64,
-        subscriptions_total: shard.subscriptions_total as u64,
+        queues_total: shard.queues_total as u64,
         consumers: shard.consumers as u64,
         unsettled: shard.unsettled,
         ..Default::default()
@@ -150,11 +150,11 @@ fn topic_to_proto(topic: &TopicStats) -> v1::TopicStats {
     }
 }
 
-fn subscription_to_proto(subscription: &SubscriptionStats) -> v1::SubscriptionStats {
-    let counters = &subscription.counters;
-    v1::SubscriptionStats {
-        name: subscription.name.to_string(),
-        consumers: u32::try_from(subscription.consumers).unwrap_or(u32::MAX),
+fn queue_to_proto(queue: &QueueStats) -> v1::QueueStats {
+    let counters = &queue.counters;
+    v1::QueueStats {
+        name: queue.name.to_string(),
+        consumers: u32::try_from(queue.consumers).unwrap_or(u32::MAX),
         routed: counters.routed,
         acked: counters.acked,
         redelivered: counters.redelivered,
@@ -162,10 +162,10 @@ fn subscription_to_proto(subscription: &SubscriptionStats) -> v1::SubscriptionSt
         leased: counters.leased,
         delayed: counters.delayed,
         dead: counters.dead,
-        oldest_due_ms: subscription.oldest_due.map(Millis::get),
-        holds_dead_letters: subscription.holds_dead_letters,
-        credit: subscription.credit,
-        pause: subscription.pause.as_ref().map(pause_to_proto),
+        oldest_due_ms: queue.oldest_due.map(Millis::get),
+        health: Some(health_to_proto(&queue.health)),
+        credit: queue.credit,
+        pause: queue.pause.as_ref().map(pause_to_proto),
     }
 }
 
@@ -173,39 +173,41 @@ fn subscription_to_proto(subscription: &SubscriptionStats) -> v1::SubscriptionSt
 mod tests {
     use super::*;
 
-    /// Subscriptions in the order of their rank.
-    fn summaries() -> Vec<SubscriptionSummary> {
-        let idle = |name: &str| SubscriptionSummary {
-            name: quorate_wire::subscription(name).unwrap(),
+    /// Queues in the order of their rank.
+    fn summaries() -> Vec<QueueSummary> {
+        let idle = |name: &str| QueueSummary {
+            name: quorate_wire::queue(name).unwrap(),
             routed: 0,
             delivered: 1,
             unleased: 0,
             leased: 0,
             dead: 0,
             oldest_due: None,
-            holds_dead_letters: false,
+            waiting: 0,
+            dead_letters: 0,
             has_consumers: true,
             is_paused: false,
         };
         let due = |ms| Some(Millis::new(ms));
         vec![
-            SubscriptionSummary { leased: 1, oldest_due: due(1_000), ..idle("stuck") },
-            SubscriptionSummary { unleased: 2, dead: 1, oldest_due: due(99_000), ..idle("recent") },
-            SubscriptionSummary {
-                unleased: 4,
-                holds_dead_letters: true,
-                oldest_due: due(1),
-                ..idle("failed")
+            QueueSummary { leased: 1, oldest_due: due(1_000), ..idle("stuck") },
+            QueueSummary {
+                unleased: 2,
+                waiting: 2,
+                dead_letters: 1,
+                oldest_due: due(99_000),
+                ..idle("recent")
             },
-            SubscriptionSummary { unleased: 8, ..idle("scheduled") },
-            SubscriptionSummary { routed: 9, ..idle("used") },
+            QueueSummary { unleased: 4, dead_letters: 4, ..idle("failed") },
+            QueueSummary { unleased: 8, waiting: 8, ..idle("scheduled") },
+            QueueSummary { routed: 9, ..idle("used") },
             idle("a"),
             idle("b"),
         ]
     }
 
     #[test]
-    fn subscriptions_furthest_behind_are_kept() {
+    fn queues_furthest_behind_are_kept() {
         let expected = summaries();
         for limit in 1..=expected.len() {
             let mut kept: Vec<_> = summaries().into_iter().rev().collect();
@@ -215,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn dead_letters_count_neither_as_waiting_nor_as_behind() {
+    fn totals_cover_all_queues() {
         let expected =
             v1::GroupTotals { published: 0, delivered: 7, waiting: 10, dead_letters: 5, behind: 1 };
         assert_eq!(totals(v1::GroupTotals::default(), &summaries(), Millis::new(100_000)), expected);

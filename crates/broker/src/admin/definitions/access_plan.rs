@@ -136,6 +136,7 @@ impl Planner<'_> {
             && name.as_str() == GUEST
             && !self.is_restore
             && passwords.matches(GUEST, hash).await?
+            && !has_guest_password(current, passwords).await?
         {
             return Err(Refusal::invalid(
                 "it has the default password, which RabbitMQ accepts only from localhost",
@@ -245,6 +246,14 @@ impl Planner<'_> {
         };
 
         Some(Step::new(SystemOp::Access(access_change), lines))
+    }
+}
+
+/// Whether an operator has already chosen RabbitMQ's default password for this user, so that an import opens nothing by it.
+async fn has_guest_password(user: Option<&UserRecord>, passwords: &Passwords) -> Result<bool, Refusal> {
+    match user.and_then(|user| user.password.as_ref()) {
+        Some(hash) => passwords.matches(GUEST, hash).await,
+        None => Ok(false),
     }
 }
 

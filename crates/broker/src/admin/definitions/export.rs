@@ -101,11 +101,11 @@ impl Export {
         for (shard, _) in (0..).zip(&view.groups) {
             let part = Catalog::fetch(gateway, namespace, shard, Names::All, Names::All).await?;
             catalog.topics.extend(part.topics);
-            catalog.subscriptions.extend(part.subscriptions);
+            catalog.queues.extend(part.queues);
         }
 
         // No client could use an exclusive or server-named queue after an import.
-        catalog.subscriptions.retain(|name, queue| {
+        catalog.queues.retain(|name, queue| {
             queue.config.lifetime.owner.is_none()
                 && !queue.config.queue_type.is_internal()
                 && !(is_declared(&queue.annotations) && is_reserved(name.as_str()))
@@ -160,7 +160,7 @@ impl Export {
             tokio::task::consume_budget().await;
         }
 
-        for (name, queue) in &catalog.subscriptions {
+        for (name, queue) in &catalog.queues {
             if is_declared(&queue.annotations) {
                 let auto_delete = queue.config.lifetime.delete_when_unused;
                 self.declare(
@@ -201,18 +201,19 @@ impl Export {
             }
 
             for route in &topic.routes {
-                let is_left_out = matches!(route, Route::ToSubscription(queue, _) if !catalog.subscriptions.contains_key(queue));
+                let is_left_out =
+                    matches!(route, Route::ToQueue(queue, _) if !catalog.queues.contains_key(queue));
                 if !is_left_out && !imported.routes.contains_key(&(name.clone(), route.clone())) {
                     objects.push(native::binding_json(name, route));
                 }
             }
         }
 
-        for (name, entry) in &catalog.subscriptions {
+        for (name, entry) in &catalog.queues {
             let is_equal =
-                imported.subscriptions.get(name).is_some_and(|imported| imported.new.config == entry.config);
+                imported.queues.get(name).is_some_and(|imported| imported.new.config == entry.config);
             if !is_equal || !user_annotations(&entry.annotations).is_empty() {
-                objects.push(("subscriptions", native::subscription_json(name.as_str(), entry)));
+                objects.push(("queues", native::queue_json(name.as_str(), entry)));
             }
         }
 

@@ -14,7 +14,10 @@ pub(super) const NATIVE_FORMAT: u32 = 1;
 
 /// The lists whose objects belong to a virtual host: in RabbitMQ's format, and in the native section.
 const HOST_LISTS: [&str; 5] = ["parameters", "policies", "exchanges", "queues", "bindings"];
-const NATIVE_LISTS: [&str; 4] = ["topics", "subscriptions", "subscription_bindings", "topic_bindings"];
+const NATIVE_LISTS: [&str; 4] = ["topics", "queues", "queue_bindings", "topic_bindings"];
+
+/// Both sections have a list `queues`. A [`Part`] has that of the native section under this name.
+pub(super) const NATIVE_QUEUES: &str = "quorate.queues";
 
 /// The lists whose objects belong to the whole cluster.
 const CLUSTER_LISTS: [&str; 3] = ["users", "permissions", "topic_permissions"];
@@ -166,7 +169,8 @@ fn split_by_host<'a>(
     for list in NATIVE_LISTS {
         for item in native.list(list)? {
             let namespace = item.optional_text("namespace")?.unwrap_or(NamespaceName::DEFAULT);
-            push(forced.unwrap_or(virtual_host_of(namespace)), list, item);
+            let name = if list == "queues" { NATIVE_QUEUES } else { list };
+            push(forced.unwrap_or(virtual_host_of(namespace)), name, item);
         }
     }
 

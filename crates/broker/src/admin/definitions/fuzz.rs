@@ -20,8 +20,8 @@ const FILE: &str = r#"{
     "bindings": [{"source": "x", "destination": "q", "vhost": "/", "arguments": {"x-match": "any", "size": [1.5, null]}}],
     "quorate": {
         "topics": [{"name": "t", "settings": {"routing": "hash"}}],
-        "subscriptions": [{"name": "q", "settings": {"backoff": {"fixed_ms": 3}}}],
-        "subscription_bindings": [{"topic": "t", "subscription": "q", "headers": {"headers": [{"name": "a", "value": "b"}]}}]
+        "queues": [{"name": "q", "settings": {"backoff": {"fixed_ms": 3}}}],
+        "queue_bindings": [{"topic": "t", "queue": "q", "headers": {"headers": [{"name": "a", "value": "b"}]}}]
     }
 }"#;
 

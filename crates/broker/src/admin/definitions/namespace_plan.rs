@@ -12,7 +12,7 @@ use crate::data::gateway::Gateway;
 use crate::data::host_settings::{HostSettings, NewObject};
 use quorate_amqp::topology::{is_reserved, namespace_of};
 use quorate_machine::{AnnotationChange, Annotations, ConfigureMode, Op, ShardOp};
-use quorate_machine::{SubscriptionConfig, TopicConfig};
+use quorate_machine::{QueueConfig, TopicConfig};
 use quorate_types::{GroupId, NamespaceName, Reason, Refusal, ShardPlace, Shards, TopicName};
 use quorate_wire::v1;
 
@@ -29,7 +29,7 @@ pub(super) struct NamespacePlan {
 #[derive(Default)]
 struct ShardPlan {
     topics: Vec<Step>,
-    subscriptions: Vec<Step>,
+    queues: Vec<Step>,
     routes: Vec<Step>,
     policies: Vec<Step>,
     /// Changes of existing objects.
@@ -93,7 +93,7 @@ impl NamespacePlan {
         for (shard, catalog) in shards.numbers().zip(&catalogs) {
             let mut plan = ShardPlan::default();
             plan.add_topics(&wanted, catalog, ShardPlace { shard, shards });
-            plan.add_subscriptions(&wanted, catalog);
+            plan.add_queues(&wanted, catalog);
 
             if let Some(group) = groups.get(shard as usize) {
                 plan.preview(gateway, *group, catalog, &settings).await?;
@@ -118,8 +118,8 @@ impl NamespacePlan {
     pub(super) fn report(self, report: &mut Report) {
         report.add(self.groups.is_empty().then(|| self.object.created()));
 
-        for ShardPlan { topics, subscriptions, routes, policies, settings, .. } in self.shards {
-            [topics, subscriptions, routes, policies, settings]
+        for ShardPlan { topics, queues, routes, policies, settings, .. } in self.shards {
+            [topics, queues, routes, policies, settings]
                 .into_iter()
                 .for_each(|steps| report.add_steps(steps));
         }
@@ -192,33 +192,32 @@ impl ShardPlan {
         }
     }
 
-    fn add_subscriptions(&mut self, wanted: &Wanted<'_>, catalog: &Catalog) {
-        for (name, WantedObject { object, new, has_settings }) in &wanted.subscriptions {
-            let subscription = name.clone();
-            let Some(existing) = catalog.subscriptions.get(name) else {
+    fn add_queues(&mut self, wanted: &Wanted<'_>, catalog: &Catalog) {
+        for (name, WantedObject { object, new, has_settings }) in &wanted.queues {
+            let queue = name.clone();
+            let Some(existing) = catalog.queues.get(name) else {
                 let NewObject { config, annotations } = new.clone();
-                let op = ShardOp::CreateSubscription {
-                    subscription,
+                let op = ShardOp::CreateQueue {
+                    queue,
                     config: Box::new(config),
                     annotations,
                     create_topic: false,
                 };
-                self.subscriptions.push(Step::new(op, object.clone().map(Object::created)));
+                self.queues.push(Step::new(op, object.clone().map(Object::created)));
                 continue;
             };
             if !has_settings {
                 continue;
             }
 
-            let settings = existing.config.changes_to(&SubscriptionConfig {
-                policy: existing.config.policy.clone(),
-                ..new.config.clone()
-            });
+            let settings = existing
+                .config
+                .changes_to(&QueueConfig { policy: existing.config.policy.clone(), ..new.config.clone() });
             let annotations = annotation_changes(&existing.annotations, &new.annotations);
 
             if !(settings.is_empty() && annotations.is_empty()) {
-                let op = ShardOp::ConfigureSubscription {
-                    subscription,
+                let op = ShardOp::ConfigureQueue {
+                    queue,
                     settings,
                     annotations,
                     mode: ConfigureMode::AllowDeletion,
@@ -256,15 +255,15 @@ impl ShardPlan {
         group: GroupId,
         report: &mut Report,
     ) -> Result<(), Refusal> {
-        let Self { topics, subscriptions, routes, policies, settings, policy_preview, .. } = self;
+        let Self { topics, queues, routes, policies, settings, policy_preview, .. } = self;
         let changes_policies = !policies.is_empty();
 
         // New objects are created with the new policies, which the leader would remove again while they are not stored. But the
         // messages that a policy evicts need their dead-letter queues first.
         let phases = if policy_preview.removed_messages == 0 {
-            [policies, topics, subscriptions, routes]
+            [policies, topics, queues, routes]
         } else {
-            [topics, subscriptions, routes, policies]
+            [topics, queues, routes, policies]
         };
 
         for steps in phases {
@@ -296,7 +295,7 @@ fn shard_count(part: &Part<'_>, groups: &[GroupId]) -> Result<Shards, Refusal> {
 fn uses_amqp(part: &Part<'_>) -> bool {
     let has_amqp_object = ["exchanges", "queues", "bindings"].iter().any(|list| !part.list(list).is_empty());
     let mut native =
-        ["topics", "subscription_bindings", "topic_bindings"].into_iter().flat_map(|list| part.list(list));
+        ["topics", "queue_bindings", "topic_bindings"].into_iter().flat_map(|list| part.list(list));
 
     has_amqp_object
         || native.any(|fields| {

@@ -3,15 +3,15 @@
 use super::fields::Fields;
 use crate::admin::topology::annotations::{AnnotationMap, RESERVED_PREFIX};
 use crate::admin::topology::convert::{binding_to_proto, topic_binding_to_proto};
-use crate::admin::topology::listing::catalog::{SubscriptionEntry, TopicEntry};
+use crate::admin::topology::listing::catalog::{QueueEntry, TopicEntry};
 use crate::admin::topology::parse::{parse_selector, parse_topic_selector};
 use crate::admin::topology::settings::{
-    parse_subscription_config, parse_topic_config, subscription_config_to_proto, topic_config_to_proto,
+    parse_queue_config, parse_topic_config, queue_config_to_proto, topic_config_to_proto,
 };
 use crate::data::host_settings::NewObject;
 use quorate_amqp::topology::Route;
 use quorate_machine::{
-    Annotations, BindingView, Quota, QuotaTarget, SubscriptionConfig, TopicBindingView, TopicConfig,
+    Annotations, BindingView, QueueConfig, Quota, QuotaTarget, TopicBindingView, TopicConfig,
 };
 use quorate_types::{Refusal, TopicName};
 use quorate_wire::{self as wire, v1};
@@ -33,10 +33,10 @@ pub(super) fn topic_json(name: &str, topic: &TopicEntry) -> Json {
     json!({ "name": name, "settings": settings })
 }
 
-pub(super) fn subscription_json(name: &str, entry: &SubscriptionEntry) -> Json {
-    let settings = v1::SubscriptionConfig {
+pub(super) fn queue_json(name: &str, entry: &QueueEntry) -> Json {
+    let settings = v1::QueueConfig {
         annotations: user_annotations(&entry.annotations),
-        ..subscription_config_to_proto(&entry.config)
+        ..queue_config_to_proto(&entry.config)
     };
 
     json!({ "name": name, "settings": settings })
@@ -45,9 +45,9 @@ pub(super) fn subscription_json(name: &str, entry: &SubscriptionEntry) -> Json {
 /// Returns the name of the binding's list, and the binding.
 pub(super) fn binding_json(source: &TopicName, route: &Route) -> (&'static str, Json) {
     match route.clone() {
-        Route::ToSubscription(subscription, selector) => {
-            let binding = binding_to_proto(&BindingView { topic: source.clone(), subscription, selector });
-            ("subscription_bindings", json!(binding))
+        Route::ToQueue(queue, selector) => {
+            let binding = binding_to_proto(&BindingView { topic: source.clone(), queue, selector });
+            ("queue_bindings", json!(binding))
         }
         Route::ToTopic(to, selector) => {
             let binding = topic_binding_to_proto(&TopicBindingView { from: source.clone(), to, selector });
@@ -75,18 +75,18 @@ pub(super) fn parse_topic(fields: Fields<'_>) -> Result<NewObject<TopicConfig>, 
     })
 }
 
-pub(super) fn parse_subscription(fields: Fields<'_>) -> Result<NewObject<SubscriptionConfig>, Refusal> {
-    let settings: v1::SubscriptionConfig = fields.nested("settings").deserialize()?;
+pub(super) fn parse_queue(fields: Fields<'_>) -> Result<NewObject<QueueConfig>, Refusal> {
+    let settings: v1::QueueConfig = fields.nested("settings").deserialize()?;
 
     Ok(NewObject {
         annotations: parse_annotations(&settings.annotations)?,
-        config: parse_subscription_config(Some(settings))?,
+        config: parse_queue_config(Some(settings))?,
     })
 }
 
-pub(super) fn parse_subscription_binding(fields: Fields<'_>) -> Result<(TopicName, Route), Refusal> {
+pub(super) fn parse_queue_binding(fields: Fields<'_>) -> Result<(TopicName, Route), Refusal> {
     let binding: v1::Binding = fields.deserialize()?;
-    let route = Route::ToSubscription(wire::subscription(&binding.subscription)?, parse_selector(&binding)?);
+    let route = Route::ToQueue(wire::queue(&binding.queue)?, parse_selector(&binding)?);
 
     Ok((wire::topic(&binding.topic)?, route))
 }

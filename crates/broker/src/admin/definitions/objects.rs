@@ -97,12 +97,12 @@ pub fn exchange_json(virtual_host: &str, topic: &str, entry: &TopicEntry) -> Jso
 /// A binding of the topic `source` in RabbitMQ's JSON form.
 pub fn binding_json(virtual_host: &str, source: &str, route: &Route) -> Json {
     let (destination_type, destination) = match route {
-        Route::ToSubscription(queue, _) => ("queue", queue.as_str()),
+        Route::ToQueue(queue, _) => ("queue", queue.as_str()),
         Route::ToTopic(topic, _) => {
             stream_name(topic.as_str()).map_or(("exchange", topic.as_str()), |stream| ("queue", stream))
         }
     };
-    let (Route::ToSubscription(_, selector) | Route::ToTopic(_, selector)) = route;
+    let (Route::ToQueue(_, selector) | Route::ToTopic(_, selector)) = route;
 
     json!({
         "vhost": virtual_host,

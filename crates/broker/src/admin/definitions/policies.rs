@@ -7,7 +7,7 @@ use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::auth::NameMatcher;
 use crate::data::gateway::Gateway;
 use crate::data::host_settings::HostSettings;
-use quorate_amqp::topology::{check_policy_values, definition_json};
+use quorate_amqp::topology::{check_policy_values, definition_json, problem_with_key};
 use quorate_machine::{Answer, ConfigureMode, Op, ShardOp};
 use quorate_machine::{Policy, PolicyKind, PolicyValue};
 use quorate_types::{GroupId, Reason, Refusal};
@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Parses a policy. The caller must check its keys.
-pub fn parse_policy(
+pub(super) fn parse_policy(
     virtual_host: &str,
     kind: PolicyKind,
     name: &str,
@@ -45,6 +45,27 @@ pub fn parse_policy(
     short_string(name)?;
     NameMatcher::of_regex(&policy.pattern)?;
     check_policy_values(&policy, virtual_host).map_err(Refusal::invalid)?;
+
+    Ok(policy)
+}
+
+/// Parses a policy that is set on its own. Unlike an import, this refuses a key that would have no effect.
+pub fn parse_single_policy(
+    virtual_host: &str,
+    kind: PolicyKind,
+    name: &str,
+    fields: Fields<'_>,
+) -> Result<Policy, Refusal> {
+    let policy = parse_policy(virtual_host, kind, name, fields)?;
+    if policy.definition.is_empty() {
+        return Err(Refusal::invalid("the definition of a policy must have at least one key"));
+    }
+
+    for key in policy.definition.keys() {
+        if let Some(problem) = problem_with_key(kind, key) {
+            return Err(Refusal::invalid(format_args!("invalid key {key}: {problem}")));
+        }
+    }
 
     Ok(policy)
 }
@@ -80,7 +101,7 @@ pub(crate) async fn policy_operations(catalog: &Catalog, settings: &HostSettings
         ops.extend(settings.configure_topic(name, &topic.config, &topic.annotations));
         tokio::task::consume_budget().await;
     }
-    for (name, queue) in &catalog.subscriptions {
+    for (name, queue) in &catalog.queues {
         ops.extend(settings.configure_queue(name, &queue.config, &queue.annotations));
         tokio::task::consume_budget().await;
     }
@@ -95,7 +116,7 @@ pub(crate) struct Preview {
     pub(crate) removed_messages: u64,
     /// The objects that cannot have their new settings, with the reasons.
     pub(crate) refused: Vec<(String, Refusal)>,
-    /// The topics and subscriptions that would change.
+    /// The topics and queues that would change.
     accepted: Vec<String>,
 }
 
@@ -109,7 +130,7 @@ impl Preview {
         for (op, reply) in ops.iter().zip(replies) {
             let name = match op {
                 ShardOp::ConfigureTopic { topic, .. } => topic.to_string(),
-                ShardOp::ConfigureSubscription { subscription, .. } => subscription.to_string(),
+                ShardOp::ConfigureQueue { queue, .. } => queue.to_string(),
                 _ => continue,
             };
 
@@ -118,9 +139,7 @@ impl Preview {
                     preview.removed_messages += deletion.messages;
                     preview.accepted.push(name);
                 }
-                Err(refusal)
-                    if !matches!(refusal.reason, Reason::TopicNotFound | Reason::SubscriptionNotFound) =>
-                {
+                Err(refusal) if !matches!(refusal.reason, Reason::TopicNotFound | Reason::QueueNotFound) => {
                     preview.refused.push((name, refusal))
                 }
                 _ => {}
@@ -169,7 +188,7 @@ impl Preview {
 }
 
 fn dry_run(mut op: ShardOp) -> Op {
-    if let ShardOp::ConfigureTopic { mode, .. } | ShardOp::ConfigureSubscription { mode, .. } = &mut op {
+    if let ShardOp::ConfigureTopic { mode, .. } | ShardOp::ConfigureQueue { mode, .. } = &mut op {
         *mode = ConfigureMode::DryRun;
     }
 

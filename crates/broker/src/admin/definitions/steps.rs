@@ -84,7 +84,7 @@ impl Report {
     }
 
     pub(super) fn skip(&mut self, object: Object, reason: impl Display) {
-        if ["virtual host", "queue", "subscription", "exchange", "topic", "binding"].contains(&object.kind) {
+        if ["virtual host", "queue", "exchange", "topic", "binding"].contains(&object.kind) {
             self.missing.insert(object.clone());
         }
         self.skip_harmless(object, reason);

@@ -1,7 +1,7 @@
-//! Translates the objects of one virtual host into the topics, subscriptions and routes that a shard should have.
+//! Translates the objects of one virtual host into the topics, queues and routes that a shard should have.
 
 use super::fields::Fields;
-use super::file::Part;
+use super::file::{NATIVE_QUEUES, Part};
 use super::native;
 use super::objects::{arguments_of, exchange_method, queue_method};
 use super::steps::{Object, Report};
@@ -11,14 +11,14 @@ use quorate_amqp::topology::{
     Binding, DEFAULT_EXCHANGE, Destination, ExchangeDeclaration, ExchangeKind, QueueDeclaration, Route,
     StreamDeclaration, is_reserved, is_stream_topic, stream_topic,
 };
-use quorate_machine::{Annotations, SubscriptionConfig, TopicConfig};
-use quorate_types::{Refusal, SubscriptionName, TopicName};
+use quorate_machine::{Annotations, QueueConfig, TopicConfig};
+use quorate_types::{QueueName, Refusal, TopicName};
 use quorate_wire as wire;
 use std::collections::BTreeMap;
 
 const RESERVED: &str = "only the server creates names that begin with amq.";
 
-/// A topic or subscription that the file asks for.
+/// A topic or queue that the file asks for.
 pub(super) struct WantedObject<C> {
     /// `None` for a standard exchange, which the report does not mention.
     pub(super) object: Option<Object>,
@@ -35,7 +35,7 @@ pub(super) struct Wanted<'a> {
     /// The policies after the import.
     settings: &'a HostSettings,
     pub(super) topics: BTreeMap<TopicName, WantedObject<TopicConfig>>,
-    pub(super) subscriptions: BTreeMap<SubscriptionName, WantedObject<SubscriptionConfig>>,
+    pub(super) queues: BTreeMap<QueueName, WantedObject<QueueConfig>>,
     /// By source and route.
     pub(super) routes: BTreeMap<(TopicName, Route), Object>,
 }
@@ -47,7 +47,7 @@ impl<'a> Wanted<'a> {
             catalogs,
             settings,
             topics: BTreeMap::new(),
-            subscriptions: BTreeMap::new(),
+            queues: BTreeMap::new(),
             routes: BTreeMap::new(),
         }
     }
@@ -64,9 +64,9 @@ impl<'a> Wanted<'a> {
             ("exchanges", "exchange"),
             ("queues", "queue"),
             ("topics", "topic"),
-            ("subscriptions", "subscription"),
+            (NATIVE_QUEUES, "queue"),
             ("bindings", "binding"),
-            ("subscription_bindings", "binding"),
+            ("queue_bindings", "binding"),
             ("topic_bindings", "binding"),
         ];
 
@@ -89,8 +89,8 @@ impl<'a> Wanted<'a> {
     pub(super) fn add(&mut self, list: &str, fields: Fields<'_>, object: Object) -> Result<(), Refusal> {
         let (source, route) = match list {
             "topics" => return self.add_topic(fields, object),
-            "subscriptions" => return self.add_subscription(fields, object),
-            "subscription_bindings" => native::parse_subscription_binding(fields)?,
+            NATIVE_QUEUES => return self.add_native_queue(fields, object),
+            "queue_bindings" => native::parse_queue_binding(fields)?,
             "topic_bindings" => native::parse_topic_binding(fields)?,
             _ if self.catalogs.len() > 1 => {
                 return Err(Refusal::invalid("its namespace has several shards, and AMQP needs one"));
@@ -109,8 +109,8 @@ impl<'a> Wanted<'a> {
         self.find_topic(&source)?;
         match &route {
             Route::ToTopic(topic, _) => self.find_topic(topic).map(drop)?,
-            Route::ToSubscription(name, _) if self.has_subscription(name) => {}
-            Route::ToSubscription(name, _) => {
+            Route::ToQueue(name, _) if self.has_queue(name) => {}
+            Route::ToQueue(name, _) => {
                 return Err(Refusal::invalid(format!("queue {name} does not exist")));
             }
         }
@@ -135,7 +135,7 @@ impl<'a> Wanted<'a> {
     pub(super) fn parse_binding(&self, fields: Fields<'_>) -> Result<(TopicName, Route), Refusal> {
         let source = parse_exchange_name(fields.text("source")?)?;
         let destination = match fields.optional_text("destination_type")?.unwrap_or("queue") {
-            "queue" => Destination::Queue(wire::subscription(fields.text("destination")?)?),
+            "queue" => Destination::Queue(wire::queue(fields.text("destination")?)?),
             "exchange" => Destination::Exchange(parse_exchange_name(fields.text("destination")?)?),
             _ => return Err(Refusal::invalid("destination_type must be queue or exchange")),
         };
@@ -148,7 +148,7 @@ impl<'a> Wanted<'a> {
         let route = match binding.destination {
             Destination::Queue(queue) => match self.find_stream(&queue) {
                 Some(topic) => Route::ToTopic(topic, selector),
-                None => Route::ToSubscription(queue, selector),
+                None => Route::ToQueue(queue, selector),
             },
             Destination::Exchange(exchange) => Route::ToTopic(exchange, selector),
         };
@@ -173,7 +173,7 @@ impl<'a> Wanted<'a> {
     }
 
     fn add_queue(&mut self, fields: Fields<'_>, object: Object) -> Result<(), Refusal> {
-        let name = wire::subscription(fields.text("name")?)?;
+        let name = wire::queue(fields.text("name")?)?;
         if is_reserved(name.as_str()) {
             return Err(Refusal::invalid(RESERVED));
         }
@@ -191,21 +191,17 @@ impl<'a> Wanted<'a> {
         if self.find_stream(&name).is_some() {
             return Err(Refusal::invalid(queue.differs_from_stream(self.virtual_host)));
         }
-        if let Some((config, annotations)) = self.find_subscription(&name) {
+        if let Some((config, annotations)) = self.find_queue(&name) {
             queue.check_equivalent(config, annotations, None, self.virtual_host).map_err(Refusal::invalid)?;
         }
 
         let new = self.settings.new_queue(&name, queue.config(None), queue.annotations());
-        self.subscriptions.entry(name).or_insert(WantedObject {
-            object: Some(object),
-            new,
-            has_settings: false,
-        });
+        self.queues.entry(name).or_insert(WantedObject { object: Some(object), new, has_settings: false });
         Ok(())
     }
 
     fn add_stream(&mut self, stream: &StreamDeclaration, object: Object) -> Result<(), Refusal> {
-        if let Some((_, annotations)) = self.find_subscription(&stream.name) {
+        if let Some((_, annotations)) = self.find_queue(&stream.name) {
             return Err(Refusal::invalid(stream.differs_from_queue(annotations, self.virtual_host)));
         }
         if let Ok((_, annotations)) = self.find_topic(&stream.topic) {
@@ -242,38 +238,36 @@ impl<'a> Wanted<'a> {
         Ok(())
     }
 
-    fn add_subscription(&mut self, fields: Fields<'_>, object: Object) -> Result<(), Refusal> {
-        let name = wire::subscription(fields.text("name")?)?;
-        let new = native::parse_subscription(fields)?;
+    fn add_native_queue(&mut self, fields: Fields<'_>, object: Object) -> Result<(), Refusal> {
+        let name = wire::queue(fields.text("name")?)?;
+        let new = native::parse_queue(fields)?;
 
-        let fixed = |config: &SubscriptionConfig| (config.kind, config.priority_max);
-        let existing = self.catalogs.iter().find_map(|catalog| catalog.subscriptions.get(&name));
+        let fixed = |config: &QueueConfig| (config.kind, config.priority_max);
+        let existing = self.catalogs.iter().find_map(|catalog| catalog.queues.get(&name));
         if existing.is_some_and(|existing| fixed(&existing.config) != fixed(&new.config)) {
-            return Err(Refusal::invalid(
-                "kind and priority_max of an existing subscription cannot be changed",
-            ));
+            return Err(Refusal::invalid("kind and priority_max of an existing queue cannot be changed"));
         }
 
-        let declared = self.subscriptions.remove(&name);
-        self.subscriptions.insert(name, with_settings(declared, new, object));
+        let declared = self.queues.remove(&name);
+        self.queues.insert(name, with_settings(declared, new, object));
         Ok(())
     }
 
-    fn find_subscription(&self, name: &SubscriptionName) -> Option<(&SubscriptionConfig, &Annotations)> {
+    fn find_queue(&self, name: &QueueName) -> Option<(&QueueConfig, &Annotations)> {
         let existing = self
             .catalogs
             .iter()
-            .find_map(|catalog| catalog.subscriptions.get(name))
+            .find_map(|catalog| catalog.queues.get(name))
             .map(|queue| (&queue.config, &queue.annotations));
 
-        existing.or(self.subscriptions.get(name).map(|queue| (&queue.new.config, &queue.new.annotations)))
+        existing.or(self.queues.get(name).map(|queue| (&queue.new.config, &queue.new.annotations)))
     }
 
-    fn has_subscription(&self, name: &SubscriptionName) -> bool {
-        self.find_subscription(name).is_some()
+    fn has_queue(&self, name: &QueueName) -> bool {
+        self.find_queue(name).is_some()
     }
 
-    fn find_stream(&self, name: &SubscriptionName) -> Option<TopicName> {
+    fn find_stream(&self, name: &QueueName) -> Option<TopicName> {
         stream_topic(name).filter(|topic| self.find_topic(topic).is_ok())
     }
 }
@@ -306,7 +300,7 @@ fn parse_exchange_name(name: &str) -> Result<TopicName, Refusal> {
 fn name_in_report(list: &str, fields: Fields<'_>) -> String {
     let names = match list {
         "bindings" => ["source", "destination", "routing_key"],
-        "subscription_bindings" => ["topic", "subscription", "filter"],
+        "queue_bindings" => ["topic", "queue", "filter"],
         "topic_bindings" => ["from", "to", "filter"],
         _ => return fields.label("name").to_owned(),
     };

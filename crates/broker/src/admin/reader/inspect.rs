@@ -1,6 +1,6 @@
 //! The diagnostic calls of `quorate.v1.Reader`. `Peek` lists runs of the unsettled messages and dead letters
-//! of a subscription, without leasing them. `Trace` reports what happened to one message in each
-//! subscription.
+//! of a queue, without leasing them. `Trace` reports what happened to one message in each
+//! queue.
 
 use crate::admin::hidden_names::as_seen_by;
 use crate::admin::reader::{RESPONSE_BYTES_MAX, beyond_end, find_topic, replica};
@@ -26,7 +26,7 @@ pub(crate) async fn peek(
     request: &v1::PeekRequest,
     admission: Arc<Admission>,
 ) -> Result<v1::PeekResponse, Refusal> {
-    let name = wire::subscription(&request.subscription)?;
+    let name = wire::queue(&request.queue)?;
     let limit = if request.limit == 0 { PEEK_DEFAULT } else { request.limit.min(PEEK_MAX) };
     let states = parse_states(&request.states)?;
     let location = gateway.shard(&request.namespace, request.shard).await?;
@@ -36,8 +36,8 @@ pub(crate) async fn peek(
         local_group.group.read(peek).unwrap_or(Ok(PeekPage { runs: Vec::new(), next: None }))
     };
     let PeekPage { runs, next } = match peek_replica() {
-        Err(OpError::SubscriptionNotFound(_)) => {
-            // This replica may lag behind the one on which the client saw the subscription.
+        Err(OpError::QueueNotFound(_)) => {
+            // This replica may lag behind the one on which the client saw the queue.
             gateway.caught_up_replica(local_group.group.id(), gateway.deadline()).await?;
             peek_replica()?
         }
@@ -163,7 +163,7 @@ fn route_to_proto(route: &TraceRoute, shard: &Shard) -> v1::TraceRoute {
         v1::TraceOutcome::NoRecord
     };
     v1::TraceRoute {
-        subscription: route.subscription.to_string(),
+        queue: route.queue.to_string(),
         filters: route.selectors.iter().map(ToString::to_string).collect(),
         outcome: outcome.into(),
         statuses: route.occurrences.iter().map(|peeked| status_to_proto(peeked, 0)).collect(),
@@ -213,7 +213,7 @@ fn failure_at(shard: &Shard, topic: TopicId, offset: u64) -> Option<String> {
 mod tests {
     use super::*;
     use quorate_machine::DeathReason;
-    use quorate_types::{ConsumerId, Millis, NodeId, Reason, SessionId, SubscriptionId};
+    use quorate_types::{ConsumerId, Millis, NodeId, QueueId, Reason, SessionId};
 
     fn peeked(state: PeekedState) -> PeekedRun {
         let topic_name = wire::topic("t").unwrap();
@@ -242,7 +242,7 @@ mod tests {
     fn trace_outcome_reflects_what_the_shard_knows() {
         let finished = |outcomes: &[Outcome]| -> Vec<FinishedRun> {
             let one = |outcome: &Outcome| FinishedRun {
-                subscription: SubscriptionId::new(1),
+                queue: QueueId::new(1),
                 topic: TopicId::new(1),
                 offset: 3,
                 count: 1,
@@ -254,9 +254,9 @@ mod tests {
             outcomes.iter().map(one).collect()
         };
         let with = |occurrences: Vec<PeekedRun>, finished, awaits_backfill, is_complete| {
-            let subscription = wire::subscription("s").unwrap();
+            let queue = wire::queue("s").unwrap();
             let route = TraceRoute {
-                subscription,
+                queue,
                 selectors: Vec::new(),
                 awaits_backfill,
                 occurrences,

@@ -1,4 +1,4 @@
-//! `quorate.v1.Reader`: reads the retained messages of a topic from the local replica, without a subscription.
+//! `quorate.v1.Reader`: reads the retained messages of a topic from the local replica, without a queue.
 //!
 //! A read proceeds in *scans*. Each scan covers a *window* of offsets and returns *runs* of consecutive messages.
 //! Deleted messages leave *gaps* in the offsets.

@@ -1,4 +1,4 @@
-//! Converts annotations from and to the maps in `v1::TopicConfig` and `v1::SubscriptionConfig`.
+//! Converts annotations from and to the maps in `v1::TopicConfig` and `v1::QueueConfig`.
 
 use quorate_machine::{AnnotationChange, Annotations};
 use quorate_wire::v1;
@@ -13,7 +13,7 @@ pub(crate) const RESERVED_PREFIX: &str = "amqp.";
 /// Annotations as a request or response holds them.
 pub(crate) type AnnotationMap = BTreeMap<String, String>;
 
-/// The annotations of a new topic or subscription.
+/// The annotations of a new topic or queue.
 pub(super) fn of_new(map: Option<&AnnotationMap>) -> Annotations {
     map.into_iter().flatten().collect()
 }

@@ -1,4 +1,4 @@
-//! Applies changes of topics, subscriptions and bindings to the affected shards of a namespace.
+//! Applies changes of topics, queues and bindings to the affected shards of a namespace.
 //!
 //! A change of several shards is not atomic: if one shard fails, the earlier ones keep the change.
 
@@ -10,21 +10,21 @@ use crate::data::gateway::{Gateway, NamespaceShards, ShardLocation};
 use crate::data::session;
 use futures::future::try_join_all;
 use quorate_machine::DeleteConditions;
-use quorate_machine::{Answer, Envelope, Op, OpError, Origin, ShardOp, SubscriptionSetting, TopicSetting};
-use quorate_types::{Permission, SubscriptionName};
+use quorate_machine::{Answer, Envelope, Op, OpError, Origin, QueueSetting, ShardOp, TopicSetting};
+use quorate_types::{Permission, QueueName};
 use quorate_types::{Reason, Refusal, TopicName, UserName};
 use quorate_wire::peer::query_request::{StoredMessage, Target};
 use quorate_wire::{Scope, change_shards, v1};
 
-pub(crate) async fn create_subscription(
+pub(crate) async fn create_queue(
     gateway: &Gateway,
-    request: &v1::CreateSubscriptionRequest,
+    request: &v1::CreateQueueRequest,
     caller: Caller,
-) -> Result<v1::CreateSubscriptionResponse, Refusal> {
+) -> Result<v1::CreateQueueResponse, Refusal> {
     let (count, max) = (request.bindings.len(), gateway.limits().machine.bindings_max);
     if count > max as usize {
-        let name = &request.subscription;
-        let text = format!("subscription {name} would have {count} bindings; the limit is {max}");
+        let name = &request.queue;
+        let text = format!("queue {name} would have {count} bindings; the limit is {max}");
         return Err(Refusal::new(Reason::LimitReached, text));
     }
     change(gateway, request, caller).await
@@ -53,7 +53,7 @@ pub(crate) async fn change<Q: ShardChange>(
         is_administrator: is_administrator(&caller, request.namespace()),
     };
     // Validate the request before contacting any shard.
-    if let Some(name) = request.operations(context)?.first().and_then(changed_subscription) {
+    if let Some(name) = request.operations(context)?.first().and_then(changed_queue) {
         check_unowned(gateway, &caller, request.namespace(), name.as_str()).await?;
     }
     let namespace = gateway.shards(request.namespace()).await?;
@@ -132,7 +132,7 @@ async fn change_shard<Q: ShardChange>(
                 .await?;
         }
 
-        let subscription = changed_subscription(&op).cloned();
+        let queue = changed_queue(&op).cloned();
         answer =
             match gateway.call_with_origin(location.group, Envelope { origin, op }, gateway.deadline()).await
             {
@@ -140,43 +140,42 @@ async fn change_shard<Q: ShardChange>(
                 Err(refusal) => return Err(undo_creation(gateway, location, created, refusal).await),
             };
         if answer == (Answer::Created { is_new: true }) {
-            created = subscription;
+            created = queue;
         }
     }
     Q::response(&answer)
 }
 
-/// Deletes a new subscription after one of its bindings was refused. Returns the refusal for the client.
+/// Deletes a new queue after one of its bindings was refused. Returns the refusal for the client.
 async fn undo_creation(
     gateway: &Gateway,
     location: ShardLocation,
-    created: Option<SubscriptionName>,
+    created: Option<QueueName>,
     refusal: Refusal,
 ) -> Refusal {
-    let Some(subscription) = created.filter(|_| refusal.is_final()) else { return refusal };
+    let Some(queue) = created.filter(|_| refusal.is_final()) else { return refusal };
 
     // A message that has arrived in the meantime was confirmed, and must stay.
     let conditions = DeleteConditions { if_unused: true, if_empty: true, owner: None };
-    let deleted = gateway
-        .call(location.group, ShardOp::DeleteSubscription { subscription, conditions }, gateway.deadline())
-        .await;
+    let deleted =
+        gateway.call(location.group, ShardOp::DeleteQueue { queue, conditions }, gateway.deadline()).await;
     deleted.err().filter(Refusal::is_retryable).unwrap_or(refusal)
 }
 
-/// Refuses a subscription that is exclusive to an AMQP connection, unless the caller administers the namespace.
+/// Refuses a queue that is exclusive to an AMQP connection, unless the caller administers the namespace.
 pub(crate) async fn check_unowned(
     gateway: &Gateway,
     caller: &Caller,
     namespace: &str,
-    subscription: &str,
+    queue: &str,
 ) -> Result<(), Refusal> {
     if is_administrator(caller, namespace) {
         return Ok(());
     }
 
-    let name = quorate_wire::subscription(subscription)?;
-    let catalog = Catalog::fetch(gateway, namespace, 0, Names::NONE, Names::of([subscription])).await?;
-    match catalog.subscriptions.get(&name) {
+    let name = quorate_wire::queue(queue)?;
+    let catalog = Catalog::fetch(gateway, namespace, 0, Names::NONE, Names::of([queue])).await?;
+    match catalog.queues.get(&name) {
         Some(queue) if queue.config.lifetime.owner.is_some() => Err(OpError::WrongOwner(name).into()),
         _ => Ok(()),
     }
@@ -186,21 +185,21 @@ fn is_administrator(caller: &Caller, namespace: &str) -> bool {
     caller.may(Requirement::OnAllNames(Permission::Administer, namespace))
 }
 
-fn changed_subscription(op: &Op) -> Option<&SubscriptionName> {
+fn changed_queue(op: &Op) -> Option<&QueueName> {
     match op {
         Op::Shard(
-            ShardOp::CreateSubscription { subscription, .. }
-            | ShardOp::ConfigureSubscription { subscription, .. }
-            | ShardOp::DeleteSubscription { subscription, .. }
-            | ShardOp::Bind { subscription, .. }
-            | ShardOp::Unbind { subscription, .. }
-            | ShardOp::SetPaused { subscription, .. }
-            | ShardOp::Purge { subscription, .. }
-            | ShardOp::Seek { subscription, .. }
-            | ShardOp::Mark { subscription, .. }
-            | ShardOp::DeleteMark { subscription, .. }
-            | ShardOp::ResolveDeadLetters { subscription, .. },
-        ) => Some(subscription),
+            ShardOp::CreateQueue { queue, .. }
+            | ShardOp::ConfigureQueue { queue, .. }
+            | ShardOp::DeleteQueue { queue, .. }
+            | ShardOp::Bind { queue, .. }
+            | ShardOp::Unbind { queue, .. }
+            | ShardOp::SetPaused { queue, .. }
+            | ShardOp::Purge { queue, .. }
+            | ShardOp::Seek { queue, .. }
+            | ShardOp::Mark { queue, .. }
+            | ShardOp::DeleteMark { queue, .. }
+            | ShardOp::ResolveDeadLetters { queue, .. },
+        ) => Some(queue),
         _ => None,
     }
 }
@@ -229,13 +228,11 @@ fn target_topic(op: &Op) -> Option<&TopicName> {
             TopicSetting::AlternateTopic(target) => target.as_ref(),
             _ => None,
         }),
-        ShardOp::CreateSubscription { config, create_topic: false, .. } => config.dead_letter_topic.as_ref(),
-        ShardOp::ConfigureSubscription { settings, .. } => {
-            settings.iter().find_map(|setting| match setting {
-                SubscriptionSetting::DeadLetterTopic(target) => target.as_ref(),
-                _ => None,
-            })
-        }
+        ShardOp::CreateQueue { config, create_topic: false, .. } => config.dead_letter_topic.as_ref(),
+        ShardOp::ConfigureQueue { settings, .. } => settings.iter().find_map(|setting| match setting {
+            QueueSetting::DeadLetterTopic(target) => target.as_ref(),
+            _ => None,
+        }),
         _ => None,
     }
 }
@@ -275,8 +272,8 @@ async fn check_unreferenced(
     }
 }
 
-/// Refuses to cancel a message that a subscription's backfill (the routing of older messages to a new binding) has
-/// not reached yet, because that subscription would still receive the message later.
+/// Refuses to cancel a message that a queue's backfill (the routing of older messages to a new binding) has
+/// not reached yet, because that queue would still receive the message later.
 async fn check_backfills_passed(
     gateway: &Gateway,
     location: ShardLocation,

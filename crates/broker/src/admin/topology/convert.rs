@@ -1,19 +1,20 @@
 //! Converts views (read-only descriptions that the state machine returns) to the messages of `quorate.v1.Admin`.
 
-use super::settings::{subscription_config_to_proto, topic_config_to_proto};
+use super::settings::{queue_config_to_proto, topic_config_to_proto};
 use crate::admin::millis;
 use crate::data::gateway::ShardLocation;
 use crate::data::session;
 use bytes::Bytes;
+use quorate_amqp::topology::{EffectivePolicy, ExchangeDeclaration, is_stream_topic};
 use quorate_machine::{
-    BackfillView, BindingView, ConsumerView, MarkView, NodeSession, Owner, Pause, ProducerView,
-    SubscriptionView, TopicBindingView, TopicView,
+    Annotations, BackfillView, BindingView, ConsumerView, MarkView, NodeSession, Owner, Pause, ProducerView,
+    QueueHealth, QueuePurpose, QueueView, TopicBindingView, TopicView,
 };
 use quorate_types::message::{Header, HeaderValue};
 use quorate_types::{ClusterId, Filter, FilterKind, GroupId, HeaderMatch, MatchRule, Millis, NamespaceId};
 use quorate_wire::v1;
 
-/// Length of `Subscription.first_bindings`: enough for a row of a list to show where messages come from.
+/// Length of `Queue.first_bindings`: enough for a row of a list to show where messages come from.
 pub(super) const FIRST_BINDINGS_MAX: usize = 4;
 
 pub(crate) fn producer_to_proto(
@@ -77,9 +78,21 @@ pub(crate) fn namespace_to_proto(name: &str, id: NamespaceId, groups: &[GroupId]
     v1::Namespace { name: name.to_owned(), id: id.get(), groups, restoring: false }
 }
 
-pub(crate) fn topic_to_proto(group: GroupId, topic: &TopicView) -> v1::Topic {
-    let subscriptions = topic.bindings.chunk_by(|a, b| a.subscription == b.subscription).count();
+fn policy_names(annotations: &Annotations) -> Vec<String> {
+    let effective = EffectivePolicy::stored(annotations).unwrap_or_default();
+
+    effective.policy.into_iter().chain(effective.operator_policy).collect()
+}
+
+pub(crate) fn topic_to_proto(group: GroupId, topic: &TopicView, annotations: &Annotations) -> v1::Topic {
+    let queues = topic.bindings.chunk_by(|a, b| a.queue == b.queue).count();
     let topics = topic.topic_bindings.chunk_by(|a, b| a.to == b.to).count();
+    let type_name = if is_stream_topic(topic.name.as_str()) {
+        "stream"
+    } else {
+        ExchangeDeclaration::type_of(annotations)
+    };
+
     v1::Topic {
         name: topic.name.to_string(),
         config: Some(topic_config_to_proto(&topic.config)),
@@ -92,7 +105,10 @@ pub(crate) fn topic_to_proto(group: GroupId, topic: &TopicView) -> v1::Topic {
         message_ids: topic.message_ids,
         keys: topic.keys,
         live_bytes: topic.newest_bytes,
-        bound_subscriptions: u32::try_from(subscriptions).unwrap_or(u32::MAX),
+        type_name: type_name.to_owned(),
+        policies: policy_names(annotations),
+        dead_letters: topic.dead_letters,
+        bound_queues: u32::try_from(queues).unwrap_or(u32::MAX),
         bound_topics: u32::try_from(topics).unwrap_or(u32::MAX),
         shards: Vec::new(),
     }
@@ -101,7 +117,7 @@ pub(crate) fn topic_to_proto(group: GroupId, topic: &TopicView) -> v1::Topic {
 pub(crate) fn binding_to_proto(binding: &BindingView) -> v1::Binding {
     v1::Binding {
         topic: binding.topic.to_string(),
-        subscription: binding.subscription.to_string(),
+        queue: binding.queue.to_string(),
         filter: binding.selector.filter.as_str().to_owned(),
         filter_kind: filter_kind_to_proto(&binding.selector.filter).into(),
         headers: binding.selector.headers.as_ref().map(header_match_to_proto),
@@ -110,21 +126,27 @@ pub(crate) fn binding_to_proto(binding: &BindingView) -> v1::Binding {
 }
 
 /// Describes a topic and its bindings on one shard.
-pub(crate) fn topic_details(group: GroupId, topic: &TopicView) -> v1::DescribeTopicResponse {
+pub(crate) fn topic_details(
+    group: GroupId,
+    topic: &TopicView,
+    annotations: &Annotations,
+) -> v1::DescribeTopicResponse {
     v1::DescribeTopicResponse {
-        topic: Some(topic_to_proto(group, topic)),
+        topic: Some(topic_to_proto(group, topic, annotations)),
         bindings: topic.bindings.iter().map(binding_to_proto).collect(),
         topic_bindings: topic.topic_bindings.iter().map(topic_binding_to_proto).collect(),
+        ..v1::DescribeTopicResponse::default()
     }
 }
 
-/// Describes a subscription and its bindings, consumers and marks on one shard.
-pub(crate) fn subscription_details(
+/// Describes a queue and its bindings, consumers and marks on one shard.
+pub(crate) fn queue_details(
     location: ShardLocation,
-    view: &SubscriptionView,
+    view: &QueueView,
+    annotations: &Annotations,
     consumers: &[ConsumerView],
-    owner: Option<v1::SubscriptionOwner>,
-) -> v1::DescribeSubscriptionResponse {
+    owner: Option<v1::QueueOwner>,
+) -> v1::DescribeQueueResponse {
     let shard = location.place.shard;
     let consumer = |consumer: &ConsumerView| v1::AttachedConsumer {
         consumer: consumer.consumer.to_string(),
@@ -150,9 +172,9 @@ pub(crate) fn subscription_details(
         });
         v1::Mark { name: mark.name.to_string(), at_ms: mark.at.get(), topics: topics.collect() }
     };
-    v1::DescribeSubscriptionResponse {
+    v1::DescribeQueueResponse {
         owner,
-        subscription: Some(subscription_to_proto(location.group, view)),
+        queue: Some(queue_to_proto(location.group, view, annotations)),
         bindings: sorted_bindings(view).map(binding_to_proto).collect(),
         consumers: consumers.iter().map(consumer).collect(),
         backfills: view.backfills.iter().map(backfill).collect(),
@@ -161,17 +183,17 @@ pub(crate) fn subscription_details(
     }
 }
 
-/// The bindings of a subscription, sorted by topic and selector.
-fn sorted_bindings(view: &SubscriptionView) -> impl Iterator<Item = &BindingView> {
+/// The bindings of a queue, sorted by topic and selector.
+fn sorted_bindings(view: &QueueView) -> impl Iterator<Item = &BindingView> {
     let mut bindings: Vec<&BindingView> = view.bindings.iter().collect();
     bindings.sort_by_key(|binding| (&binding.topic, &binding.selector));
     bindings.into_iter()
 }
 
-/// Names the node of an owner. `None` if the owner's session has ended, so that its subscription is about to be deleted.
-pub(crate) fn owner_to_proto(owner: Owner, sessions: &[NodeSession]) -> Option<v1::SubscriptionOwner> {
+/// Names the node of an owner. `None` if the owner's session has ended, so that its queue is about to be deleted.
+pub(crate) fn owner_to_proto(owner: Owner, sessions: &[NodeSession]) -> Option<v1::QueueOwner> {
     let session = sessions.iter().find(|open| open.session == owner.session)?;
-    Some(v1::SubscriptionOwner { node: session.node.get(), connection: owner.connection })
+    Some(v1::QueueOwner { node: session.node.get(), connection: owner.connection })
 }
 
 pub(crate) fn pause_to_proto(pause: &Pause) -> v1::Pause {
@@ -181,13 +203,30 @@ pub(crate) fn pause_to_proto(pause: &Pause) -> v1::Pause {
     }
 }
 
-pub(crate) fn subscription_to_proto(group: GroupId, view: &SubscriptionView) -> v1::Subscription {
+pub(crate) fn health_to_proto(health: &QueueHealth) -> v1::QueueHealth {
+    let purpose = match health.purpose {
+        QueuePurpose::Work => v1::QueuePurpose::Unspecified,
+        QueuePurpose::DeadLetters => v1::QueuePurpose::DeadLetters,
+        QueuePurpose::Delay => v1::QueuePurpose::Delay,
+        QueuePurpose::StreamReader => v1::QueuePurpose::StreamReader,
+    };
+
+    v1::QueueHealth {
+        purpose: purpose.into(),
+        kept_dead_letters: health.kept_dead_letters,
+        queued_dead_letters: health.queued_dead_letters,
+        failed: health.failed,
+        next_release_ms: health.next_release.map(Millis::get),
+    }
+}
+
+pub(crate) fn queue_to_proto(group: GroupId, view: &QueueView, annotations: &Annotations) -> v1::Queue {
     let counters = &view.counters;
-    v1::Subscription {
+    v1::Queue {
         name: view.name.to_string(),
-        config: Some(subscription_config_to_proto(&view.config)),
+        config: Some(queue_config_to_proto(&view.config)),
         consumers: view.consumers,
-        counters: Some(v1::SubscriptionCounters {
+        counters: Some(v1::QueueCounters {
             routed: counters.routed,
             ready: counters.ready,
             leased: counters.leased,
@@ -204,7 +243,9 @@ pub(crate) fn subscription_to_proto(group: GroupId, view: &SubscriptionView) -> 
         oldest_stored_ms: view.oldest_stored.map(Millis::get),
         oldest_due_ms: view.oldest_due.map(Millis::get),
         pause: view.pause.as_ref().map(pause_to_proto),
-        holds_dead_letters: view.holds_dead_letters,
+        health: Some(health_to_proto(&view.health)),
+        policies: policy_names(annotations),
+        can_replay: view.can_replay,
         credit: view.credit,
         next_position: Some(view.next_position),
         next_dead_letter: Some(view.next_dead_letter),

@@ -72,6 +72,7 @@ pub(crate) fn topic(mut parts: Vec<(ShardLocation, v1::Topic)>) -> v1::Topic {
         merged.messages += part.messages;
         merged.bytes += part.bytes;
         merged.unrouted += part.unrouted;
+        merged.dead_letters += part.dead_letters;
         merged.message_ids += part.message_ids;
         merged.keys += part.keys;
         merged.live_bytes += part.live_bytes;
@@ -92,15 +93,13 @@ fn topic_shard(location: ShardLocation, topic: &v1::Topic) -> v1::TopicShard {
     }
 }
 
-/// Merges the shards' descriptions of a subscription, given in shard order. The counters are summed, but `consumers` is
+/// Merges the shards' descriptions of a queue, given in shard order. The counters are summed, but `consumers` is
 /// the highest count of any shard.
-pub(crate) fn subscription(parts: Vec<(ShardLocation, v1::Subscription)>) -> v1::Subscription {
+pub(crate) fn queue(parts: Vec<(ShardLocation, v1::Queue)>) -> v1::Queue {
     if parts.len() < 2 {
         return parts.into_iter().next().map(|(_, only)| only).unwrap_or_default();
     }
-    // The backlog counts as dead letters only if it does so on every shard.
-    let holds_dead_letters = parts.iter().all(|(_, part)| part.holds_dead_letters);
-    let mut merged = v1::Subscription { holds_dead_letters, ..Default::default() };
+    let mut merged = v1::Queue::default();
 
     for (location, part) in parts {
         let shard_counters = part.counters.unwrap_or_default();
@@ -112,6 +111,8 @@ pub(crate) fn subscription(parts: Vec<(ShardLocation, v1::Subscription)>) -> v1:
         merged.oldest_due_ms = merged.oldest_due_ms.into_iter().chain(part.oldest_due_ms).min();
         merged.pause = merged.pause.into_iter().chain(part.pause).min_by_key(|pause| pause.at_ms);
         merged.credit += part.credit;
+        merged.can_replay |= part.can_replay;
+        merged.health.get_or_insert_default().add_shard(part.health.unwrap_or_default());
         for binding in part.first_bindings {
             if !merged.first_bindings.contains(&binding) {
                 merged.first_bindings.push(binding);
@@ -123,7 +124,7 @@ pub(crate) fn subscription(parts: Vec<(ShardLocation, v1::Subscription)>) -> v1:
         dead_letters.full |= dead.full;
         dead_letters.oldest_expires_at_ms =
             dead_letters.oldest_expires_at_ms.into_iter().chain(dead.oldest_expires_at_ms).min();
-        merged.shards.push(v1::SubscriptionShard {
+        merged.shards.push(v1::QueueShard {
             shard: location.place.shard,
             group: part.group,
             consumers: part.consumers,
@@ -133,6 +134,7 @@ pub(crate) fn subscription(parts: Vec<(ShardLocation, v1::Subscription)>) -> v1:
         });
         if merged.name.is_empty() {
             (merged.name, merged.config, merged.group) = (part.name, part.config, part.group);
+            merged.policies = part.policies;
         }
     }
     merged.first_bindings.sort_by(|a, b| (&a.topic, &a.filter).cmp(&(&b.topic, &b.filter)));
@@ -140,8 +142,8 @@ pub(crate) fn subscription(parts: Vec<(ShardLocation, v1::Subscription)>) -> v1:
     merged
 }
 
-fn add_counters(a: &v1::SubscriptionCounters, b: &v1::SubscriptionCounters) -> v1::SubscriptionCounters {
-    v1::SubscriptionCounters {
+fn add_counters(a: &v1::QueueCounters, b: &v1::QueueCounters) -> v1::QueueCounters {
+    v1::QueueCounters {
         routed: a.routed + b.routed,
         ready: a.ready + b.ready,
         leased: a.leased + b.leased,
@@ -156,16 +158,16 @@ fn add_counters(a: &v1::SubscriptionCounters, b: &v1::SubscriptionCounters) -> v
     }
 }
 
-/// Merges the shards' descriptions of a subscription with its bindings, consumers and marks, given in shard order.
-pub(crate) fn subscription_details(
-    parts: Vec<(ShardLocation, v1::DescribeSubscriptionResponse)>,
-) -> v1::DescribeSubscriptionResponse {
-    let mut merged = v1::DescribeSubscriptionResponse::default();
-    let mut subscriptions = Vec::new();
+/// Merges the shards' descriptions of a queue with its bindings, consumers and marks, given in shard order.
+pub(crate) fn queue_details(
+    parts: Vec<(ShardLocation, v1::DescribeQueueResponse)>,
+) -> v1::DescribeQueueResponse {
+    let mut merged = v1::DescribeQueueResponse::default();
+    let mut queues = Vec::new();
     let mut encoded_bindings = BTreeSet::new();
     let mut marks: BTreeMap<String, v1::Mark> = BTreeMap::new();
     for (location, part) in parts {
-        subscriptions.push((location, part.subscription.unwrap_or_default()));
+        queues.push((location, part.queue.unwrap_or_default()));
         merged.bindings.extend(
             part.bindings.into_iter().filter(|binding| encoded_bindings.insert(binding.encode_to_vec())),
         );
@@ -181,7 +183,7 @@ pub(crate) fn subscription_details(
         }
     }
     merged.bindings.sort_by(|a, b| (&a.topic, &a.filter).cmp(&(&b.topic, &b.filter)));
-    merged.subscription = Some(subscription(subscriptions));
+    merged.queue = Some(queue(queues));
     merged.marks = marks.into_values().collect();
     merged
 }
@@ -238,31 +240,25 @@ mod tests {
     }
 
     #[test]
-    fn subscription_counters_are_summed_over_shards() {
-        let part = |routed, acked, consumers, stored| v1::Subscription {
+    fn queue_counters_are_summed_over_shards() {
+        let part = |routed, acked, consumers, stored| v1::Queue {
             name: "s".to_owned(),
             consumers,
-            counters: Some(v1::SubscriptionCounters {
-                routed,
-                acked,
-                ready: routed - acked,
-                ..Default::default()
-            }),
+            counters: Some(v1::QueueCounters { routed, acked, ready: routed - acked, ..Default::default() }),
             oldest_unsettled: Some(3),
             oldest_stored_ms: stored,
             ..Default::default()
         };
-        let merged =
-            subscription(vec![(location(0), part(5, 2, 1, Some(9))), (location(1), part(7, 7, 2, None))]);
+        let merged = queue(vec![(location(0), part(5, 2, 1, Some(9))), (location(1), part(7, 7, 2, None))]);
         let counters = merged.counters.unwrap();
         assert_eq!((counters.routed, counters.ready, counters.acked), (12, 3, 9));
         assert_eq!((merged.consumers, merged.oldest_stored_ms, merged.oldest_unsettled), (2, Some(9), None));
         assert_eq!(merged.shards.iter().map(|s| s.oldest_unsettled).collect::<Vec<_>>(), [Some(3); 2]);
-        assert_eq!(subscription(vec![(location(0), part(5, 2, 1, None))]), part(5, 2, 1, None));
+        assert_eq!(queue(vec![(location(0), part(5, 2, 1, None))]), part(5, 2, 1, None));
     }
 
     #[test]
-    fn subscription_state_is_merged_over_shards() {
+    fn queue_state_is_merged_over_shards() {
         let bindings = |topics: &[&str]| -> Vec<v1::Binding> {
             topics
                 .iter()
@@ -270,24 +266,26 @@ mod tests {
                 .collect()
         };
         let pause = Some(v1::Pause { user: "ops".to_owned(), at_ms: 3 });
-        let first = v1::Subscription {
+        let first = v1::Queue {
             name: "s".to_owned(),
             oldest_due_ms: Some(9),
-            holds_dead_letters: true,
+            health: Some(v1::QueueHealth { queued_dead_letters: 2, ..Default::default() }),
             credit: 10,
             next_position: Some(5),
             first_bindings: bindings(&["a", "c", "e"]),
             ..Default::default()
         };
-        let second = v1::Subscription {
+        let second = v1::Queue {
             oldest_due_ms: Some(7),
-            holds_dead_letters: false,
             pause: pause.clone(),
             first_bindings: bindings(&["a", "b", "d"]),
             ..first.clone()
         };
-        let merged = subscription(vec![(location(0), first), (location(1), second)]);
-        assert_eq!((merged.oldest_due_ms, merged.holds_dead_letters, merged.credit), (Some(7), false, 20));
+        let merged = queue(vec![(location(0), first), (location(1), second)]);
+        assert_eq!(
+            (merged.oldest_due_ms, merged.health.unwrap().dead_letters(), merged.credit),
+            (Some(7), 4, 20)
+        );
         assert_eq!((merged.pause, merged.next_position), (pause, None));
         assert_eq!(merged.first_bindings, bindings(&["a", "b", "c", "d"]));
     }
@@ -300,14 +298,14 @@ mod tests {
         assert_eq!((merged.message_ids, merged.keys, merged.live_bytes), (2, 4, 6));
 
         let backlog_bytes = |backlog_bytes| {
-            let part = v1::Subscription { backlog_bytes, ..Default::default() };
-            subscription(vec![(location(0), part.clone()), (location(1), part)]).backlog_bytes
+            let part = v1::Queue { backlog_bytes, ..Default::default() };
+            queue(vec![(location(0), part.clone()), (location(1), part)]).backlog_bytes
         };
         assert_eq!((backlog_bytes(Some(5)), backlog_bytes(None)), (Some(10), None));
     }
 
     #[test]
-    fn subscription_bindings_and_marks_are_merged() {
+    fn queue_bindings_and_marks_are_merged() {
         let binding = |topic: &str| v1::Binding { topic: topic.to_owned(), ..Default::default() };
         let mark = |shard| v1::Mark {
             name: "m".to_owned(),
@@ -315,20 +313,16 @@ mod tests {
             ..Default::default()
         };
         let part = |shard: u32, topics: &[&str]| {
-            let counters = Some(v1::SubscriptionCounters { routed: 2, ready: 2, ..Default::default() });
-            let subscription =
-                Some(v1::Subscription { name: "s".to_owned(), counters, ..Default::default() });
+            let counters = Some(v1::QueueCounters { routed: 2, ready: 2, ..Default::default() });
+            let queue = Some(v1::Queue { name: "s".to_owned(), counters, ..Default::default() });
             let bindings = topics.iter().map(|topic| binding(topic)).collect();
             let marks = vec![mark(shard)];
-            (
-                location(shard),
-                v1::DescribeSubscriptionResponse { subscription, bindings, marks, ..Default::default() },
-            )
+            (location(shard), v1::DescribeQueueResponse { queue, bindings, marks, ..Default::default() })
         };
-        let merged = subscription_details(vec![part(0, &["b", "c"]), part(1, &["a", "b"])]);
+        let merged = queue_details(vec![part(0, &["b", "c"]), part(1, &["a", "b"])]);
         assert_eq!(merged.bindings, [binding("a"), binding("b"), binding("c")]);
         assert_eq!(merged.marks[0].topics.iter().map(|topic| topic.shard).collect::<Vec<_>>(), [0, 1]);
-        assert_eq!(merged.subscription.and_then(|s| s.counters).map(|l| l.routed), Some(4));
+        assert_eq!(merged.queue.and_then(|s| s.counters).map(|l| l.routed), Some(4));
     }
 
     #[test]

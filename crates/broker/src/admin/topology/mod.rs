@@ -1,4 +1,4 @@
-//! `quorate.v1.Admin`: manages namespaces, topics, subscriptions, bindings and producers. Any node accepts these calls,
+//! `quorate.v1.Admin`: manages namespaces, topics, queues, bindings and producers. Any node accepts these calls,
 //! and sends each change to the leaders of the affected shards.
 
 pub(crate) mod annotations;

@@ -1,7 +1,7 @@
 //! Translates change requests into operations of the state machine.
 
 use super::parse::{parse_seek, parse_selector, parse_start, parse_topic_selector};
-use super::settings::{parse_subscription_config, parse_topic_config};
+use super::settings::{parse_queue_config, parse_topic_config};
 use super::{annotations, update_mask};
 use crate::data::gateway::unexpected_answer;
 use crate::data::session::owner_of_user;
@@ -10,7 +10,7 @@ use quorate_machine::{
     Op, SessionOp, ShardOp,
 };
 use quorate_types::{Refusal, UserName};
-use quorate_wire::{self as wire, ChangeRequest, mark, producer, subscription, topic, v1};
+use quorate_wire::{self as wire, ChangeRequest, mark, producer, queue, topic, v1};
 use std::collections::BTreeMap;
 
 /// The inputs of a change that are not part of its request.
@@ -66,13 +66,13 @@ single_operations! {
         annotations: annotations::of_new(r.config.as_ref().map(|config| &config.annotations)),
     };
     DeleteTopicRequest: |r| ShardOp::DeleteTopic { topic: topic(&r.topic)?, if_unused: r.if_unused };
-    DeleteSubscriptionRequest: |r| ShardOp::DeleteSubscription {
-        subscription: subscription(&r.subscription)?,
+    DeleteQueueRequest: |r| ShardOp::DeleteQueue {
+        queue: queue(&r.queue)?,
         conditions: DeleteConditions { if_unused: r.if_unused, if_empty: r.if_empty, owner: None },
     };
-    ResumeSubscriptionRequest: |r| ShardOp::SetPaused { subscription: subscription(&r.subscription)?, paused: false, user: None };
-    MarkSubscriptionRequest: |r| ShardOp::Mark { subscription: subscription(&r.subscription)?, mark: mark(&r.mark)? };
-    DeleteMarkRequest: |r| ShardOp::DeleteMark { subscription: subscription(&r.subscription)?, mark: mark(&r.mark)? };
+    ResumeQueueRequest: |r| ShardOp::SetPaused { queue: queue(&r.queue)?, paused: false, user: None };
+    MarkQueueRequest: |r| ShardOp::Mark { queue: queue(&r.queue)?, mark: mark(&r.mark)? };
+    DeleteMarkRequest: |r| ShardOp::DeleteMark { queue: queue(&r.queue)?, mark: mark(&r.mark)? };
 
     ConfigureTopicRequest:
         |r| ShardOp::ConfigureTopic {
@@ -82,27 +82,27 @@ single_operations! {
             annotations: annotations::changes(r.config.as_ref().map(|config| &config.annotations), r.update_mask.as_ref()),
         },
         |answer| v1::ConfigureTopicResponse { deleted: Some(deletion(answer)?) };
-    ConfigureSubscriptionRequest:
-        |r| ShardOp::ConfigureSubscription {
-            subscription: subscription(&r.subscription)?,
-            settings: update_mask::subscription_settings(r)?,
+    ConfigureQueueRequest:
+        |r| ShardOp::ConfigureQueue {
+            queue: queue(&r.queue)?,
+            settings: update_mask::queue_settings(r)?,
             mode: configure_mode(r.dry_run, r.allow_deletion),
             annotations: annotations::changes(r.config.as_ref().map(|config| &config.annotations), r.update_mask.as_ref()),
         },
-        |answer| v1::ConfigureSubscriptionResponse { deleted: Some(deletion(answer)?) };
-    PurgeSubscriptionRequest:
-        |r| ShardOp::Purge { subscription: subscription(&r.subscription)?, before: r.before_position },
-        |answer| v1::PurgeSubscriptionResponse { messages: purged_messages(answer)? };
-    SeekSubscriptionRequest:
+        |answer| v1::ConfigureQueueResponse { deleted: Some(deletion(answer)?) };
+    PurgeQueueRequest:
+        |r| ShardOp::Purge { queue: queue(&r.queue)?, before: r.before_position },
+        |answer| v1::PurgeQueueResponse { messages: purged_messages(answer)? };
+    SeekQueueRequest:
         |r| {
-            let subscription = subscription(&r.subscription)?;
+            let queue = queue(&r.queue)?;
             let to = parse_seek(r.to.as_ref())?;
-            if r.dry_run { ShardOp::PreviewSeek { subscription, to } } else { ShardOp::Seek { subscription, to } }
+            if r.dry_run { ShardOp::PreviewSeek { queue, to } } else { ShardOp::Seek { queue, to } }
         },
-        |answer| v1::SeekSubscriptionResponse { messages: purged_messages(answer)? };
+        |answer| v1::SeekQueueResponse { messages: purged_messages(answer)? };
     RedriveDeadLettersRequest:
         |r| ShardOp::ResolveDeadLetters {
-            subscription: subscription(&r.subscription)?,
+            queue: queue(&r.queue)?,
             source: if r.to_origin { DeadLetterSource::Queued } else { DeadLetterSource::Retained },
             action: DeadLetterAction::Redrive,
             ranges: dead_letter_ranges(&r.ranges),
@@ -113,7 +113,7 @@ single_operations! {
         };
     DiscardDeadLettersRequest:
         |r| ShardOp::ResolveDeadLetters {
-            subscription: subscription(&r.subscription)?,
+            queue: queue(&r.queue)?,
             source: if r.queued { DeadLetterSource::Queued } else { DeadLetterSource::Retained },
             action: DeadLetterAction::Discard,
             ranges: dead_letter_ranges(&r.ranges),
@@ -125,14 +125,14 @@ single_operations! {
     CancelScheduledRequest:
         |r| ShardOp::Cancel { topic: topic(&r.topic)?, offset: r.offset },
         |answer| match *answer {
-            Answer::Cancelled { subscriptions } => v1::CancelScheduledResponse { subscriptions },
+            Answer::Cancelled { queues } => v1::CancelScheduledResponse { queues },
             _ => return Err(unexpected_answer(answer)),
         };
 
     UnbindRequest: |r| {
         let binding = r.binding.clone().unwrap_or_default();
-        let (topic, subscription) = (topic(&binding.topic)?, subscription(&binding.subscription)?);
-        ShardOp::Unbind { topic, subscription, selector: parse_selector(&binding)? }
+        let (topic, queue) = (topic(&binding.topic)?, queue(&binding.queue)?);
+        ShardOp::Unbind { topic, queue, selector: parse_selector(&binding)? }
     };
     BindTopicRequest: |r| {
         let binding = r.binding.clone().unwrap_or_default();
@@ -144,18 +144,18 @@ single_operations! {
     };
 }
 
-impl ShardChange for v1::CreateSubscriptionRequest {
+impl ShardChange for v1::CreateQueueRequest {
     fn operations(&self, context: &ChangeContext) -> Result<Vec<Op>, Refusal> {
-        let (subscription, create_topics) = (subscription(&self.subscription)?, context.create_topics);
-        let is_foreign = |b: &&v1::Binding| !b.subscription.is_empty() && b.subscription != self.subscription;
+        let (queue, create_topics) = (queue(&self.queue)?, context.create_topics);
+        let is_foreign = |b: &&v1::Binding| !b.queue.is_empty() && b.queue != self.queue;
         if let Some(binding) = self.bindings.iter().find(is_foreign) {
-            let other = &binding.subscription;
-            let text = format!("a binding of subscription {subscription} names subscription {other:?}");
+            let other = &binding.queue;
+            let text = format!("a binding of queue {queue} names queue {other:?}");
             return Err(Refusal::invalid(text));
         }
-        let config = parse_subscription_config(self.config.clone())?;
-        let mut operations = vec![Op::Shard(ShardOp::CreateSubscription {
-            subscription,
+        let config = parse_queue_config(self.config.clone())?;
+        let mut operations = vec![Op::Shard(ShardOp::CreateQueue {
+            queue,
             config: Box::new(config),
             create_topic: create_topics,
             annotations: annotations::of_new(self.config.as_ref().map(|config| &config.annotations)),
@@ -169,7 +169,7 @@ impl ShardChange for v1::CreateSubscriptionRequest {
             // and header conditions) of the topic's other bindings. Their own binds change nothing, but are sent
             // because the client counts one sequence number per binding.
             let bindings = by_topic.remove(binding.topic.as_str()).unwrap_or_else(|| vec![binding]);
-            operations.push(bind(&binding.topic, &self.subscription, &bindings, self.start, create_topics)?);
+            operations.push(bind(&binding.topic, &self.queue, &bindings, self.start, create_topics)?);
         }
         Ok(operations)
     }
@@ -178,8 +178,8 @@ impl ShardChange for v1::CreateSubscriptionRequest {
 impl ShardChange for v1::BindRequest {
     fn operations(&self, context: &ChangeContext) -> Result<Vec<Op>, Refusal> {
         let binding = self.binding.clone().unwrap_or_default();
-        let (topic, subscription) = (&binding.topic, &binding.subscription);
-        Ok(vec![bind(topic, subscription, &[&binding], self.start, context.create_topics)?])
+        let (topic, queue) = (&binding.topic, &binding.queue);
+        Ok(vec![bind(topic, queue, &[&binding], self.start, context.create_topics)?])
     }
 }
 
@@ -195,24 +195,24 @@ impl ShardChange for v1::DeleteProducerRequest {
     }
 }
 
-impl ShardChange for v1::PauseSubscriptionRequest {
+impl ShardChange for v1::PauseQueueRequest {
     fn operations(&self, context: &ChangeContext) -> Result<Vec<Op>, Refusal> {
-        let subscription = subscription(&self.subscription)?;
-        Ok(vec![ShardOp::SetPaused { subscription, paused: true, user: context.user.clone() }.into()])
+        let queue = queue(&self.queue)?;
+        Ok(vec![ShardOp::SetPaused { queue, paused: true, user: context.user.clone() }.into()])
     }
 }
 
-/// Binds a topic to a subscription with the selectors of these bindings.
+/// Binds a topic to a queue with the selectors of these bindings.
 fn bind(
     topic: &str,
-    subscription: &str,
+    queue: &str,
     bindings: &[&v1::Binding],
     start: Option<v1::Start>,
     create_topic: bool,
 ) -> Result<Op, Refusal> {
     Ok(Op::Shard(ShardOp::Bind {
         topic: wire::topic(topic)?,
-        subscription: wire::subscription(subscription)?,
+        queue: wire::queue(queue)?,
         selectors: bindings.iter().map(|binding| parse_selector(binding)).collect::<Result<_, _>>()?,
         start: parse_start(start),
         create_topic,
@@ -268,8 +268,7 @@ mod tests {
             ..Default::default()
         };
         let bindings = (0..30_000).map(binding).collect();
-        let request =
-            v1::CreateSubscriptionRequest { subscription: "s".to_owned(), bindings, ..Default::default() };
+        let request = v1::CreateQueueRequest { queue: "s".to_owned(), bindings, ..Default::default() };
         let started = tokio::time::Instant::now();
         assert_eq!(request.operations(&ChangeContext::default()).unwrap().len(), 30_001);
         assert!(started.elapsed().as_secs() < 5, "{:?}", started.elapsed());
@@ -282,8 +281,8 @@ mod tests {
             filter: filter.to_owned(),
             ..Default::default()
         };
-        let request = v1::CreateSubscriptionRequest {
-            subscription: "s".to_owned(),
+        let request = v1::CreateQueueRequest {
+            queue: "s".to_owned(),
             bindings: vec![binding("a", "x"), binding("b", "y"), binding("a", "z")],
             start: Some(v1::Start { from: Some(v1::start::From::Offset(0)) }),
             ..Default::default()
@@ -304,8 +303,8 @@ mod tests {
             expected.map(|(t, filters)| (t.to_owned(), filters.into_iter().map(str::to_owned).collect()));
         assert_eq!(bound, expected);
 
-        let foreign = v1::Binding { subscription: "other".to_owned(), ..binding("a", "x") };
-        let request = v1::CreateSubscriptionRequest { bindings: vec![foreign], ..request };
+        let foreign = v1::Binding { queue: "other".to_owned(), ..binding("a", "x") };
+        let request = v1::CreateQueueRequest { bindings: vec![foreign], ..request };
         assert_eq!(
             request.operations(&ChangeContext::default()).map_err(|r| r.reason),
             Err(Reason::InvalidArgument)

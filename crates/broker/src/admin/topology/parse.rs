@@ -1,5 +1,5 @@
 //! Converts the fields of `quorate.v1.Admin` requests to the types of the state machine. Names, filters and enum values
-//! are checked here. The module `settings` converts the settings of topics and subscriptions.
+//! are checked here. The module `settings` converts the settings of topics and queues.
 
 use quorate_machine::{SeekTo, Start};
 use quorate_types::message::{Header, HeaderValue};
@@ -88,8 +88,8 @@ pub(crate) fn parse_start(start: Option<v1::Start>) -> Start {
 ///
 /// # Errors
 /// `INVALID_ARGUMENT` if the name of the mark is invalid.
-pub(crate) fn parse_seek(to: Option<&v1::seek_subscription_request::To>) -> Result<SeekTo, Refusal> {
-    use v1::seek_subscription_request::To;
+pub(crate) fn parse_seek(to: Option<&v1::seek_queue_request::To>) -> Result<SeekTo, Refusal> {
+    use v1::seek_queue_request::To;
     Ok(match to {
         None => SeekTo::Start(Start::Latest),
         Some(To::Offset(offset)) => SeekTo::Start(Start::Offset(*offset)),
@@ -120,7 +120,7 @@ mod tests {
             let selector = Selector { filter, headers, arguments: Box::default() };
             let view = BindingView {
                 topic: wire::topic("t").unwrap(),
-                subscription: wire::subscription("s").unwrap(),
+                queue: wire::queue("s").unwrap(),
                 selector: selector.clone(),
             };
             assert_eq!(parse_selector(&binding_to_proto(&view)), Ok(selector));

@@ -1,12 +1,10 @@
-//! Queries about topics, subscriptions and producers. Each query is sent to all relevant shards, and their responses
-//! are merged. The lists of topics and subscriptions are in [`super::listing`].
+//! Queries about topics, queues and producers. Each query is sent to all relevant shards, and their responses
+//! are merged. The lists of topics and queues are in [`super::listing`].
 
 use super::annotations;
 use crate::admin::hidden_names::as_seen_by;
 use crate::admin::topology::changes::query_spread;
-use crate::admin::topology::convert::{
-    owner_to_proto, producer_to_proto, subscription_details, topic_details,
-};
+use crate::admin::topology::convert::{owner_to_proto, producer_to_proto, queue_details, topic_details};
 use crate::admin::topology::merge::{self, page};
 use crate::admin::{RpcResult, remote_result};
 use crate::auth::{AsNode, Caller};
@@ -32,10 +30,16 @@ pub(crate) async fn fetch_topic(
         let shard = shard_of(location, machine)?;
         let view = shard.topic(&name).ok_or_else(|| OpError::TopicNotFound(name.to_string()))?;
 
-        let mut details = topic_details(location.group, &view);
+        let stored = shard.topic_annotations(name.as_str()).cloned().unwrap_or_default();
+        let mut details = topic_details(location.group, &view, &stored);
         if let Some(config) = details.topic.as_mut().and_then(|topic| topic.config.as_mut()) {
-            config.annotations = annotations::to_proto(shard.topic_annotations(name.as_str()));
+            config.annotations = annotations::to_proto(Some(&stored));
         }
+
+        // Messages that are due count as dead letters until they are routed.
+        let holder = quorate_machine::delay_queue(name.as_str()).and_then(|queue| shard.queue(&queue));
+        details.delayed_messages =
+            holder.map_or(0, |queue| queue.counters.ready + queue.counters.delayed + queue.counters.dead);
         Ok(details)
     };
     let remote = |mut admin: RemoteAdmin, shard| async move {
@@ -56,36 +60,34 @@ pub(crate) async fn fetch_topic(
     as_seen_by(details, &caller, &request.namespace)
 }
 
-pub(crate) async fn fetch_subscription(
+pub(crate) async fn fetch_queue(
     gateway: &Gateway,
-    request: &v1::DescribeSubscriptionRequest,
+    request: &v1::DescribeQueueRequest,
     caller: Caller,
-) -> Result<v1::DescribeSubscriptionResponse, Refusal> {
-    let name = wire::subscription(&request.subscription)?;
+) -> Result<v1::DescribeQueueResponse, Refusal> {
+    let name = wire::queue(&request.queue)?;
     let local = |location: ShardLocation, machine: &Machine| {
         let shard = shard_of(location, machine)?;
-        let view = shard.subscription(&name).ok_or_else(|| OpError::SubscriptionNotFound(name.clone()))?;
+        let view = shard.queue(&name).ok_or_else(|| OpError::QueueNotFound(name.clone()))?;
         let owner =
             view.config.lifetime.owner.and_then(|owner| owner_to_proto(owner, &machine.node_sessions()));
 
-        let mut details =
-            subscription_details(location, &view, &shard.consumers_of_subscription(&name), owner);
-        if let Some(config) =
-            details.subscription.as_mut().and_then(|subscription| subscription.config.as_mut())
-        {
-            config.annotations = annotations::to_proto(shard.subscription_annotations(name.as_str()));
+        let stored = shard.queue_annotations(name.as_str()).cloned().unwrap_or_default();
+        let mut details = queue_details(location, &view, &stored, &shard.consumers_of_queue(&name), owner);
+        if let Some(config) = details.queue.as_mut().and_then(|queue| queue.config.as_mut()) {
+            config.annotations = annotations::to_proto(Some(&stored));
         }
         details.key_window_full = shard.is_key_window_full(name.as_str(), machine.limits());
 
         Ok(details)
     };
     let remote = |mut admin: RemoteAdmin, shard| async move {
-        admin.describe_subscription(v1::DescribeSubscriptionRequest { shard, ..request.clone() }).await
+        admin.describe_queue(v1::DescribeQueueRequest { shard, ..request.clone() }).await
     };
     let shards = shards(gateway, &request.namespace, request.shard).await?;
     let responses = query_shards(gateway, shards, request.shard, local, remote).await;
-    // After an interrupted change, a subscription may exist on only some of the shards.
-    let details = merge::subscription_details(skip_not_found(responses, Reason::SubscriptionNotFound)?);
+    // After an interrupted change, a queue may exist on only some of the shards.
+    let details = merge::queue_details(skip_not_found(responses, Reason::QueueNotFound)?);
 
     as_seen_by(details, &caller, &request.namespace)
 }

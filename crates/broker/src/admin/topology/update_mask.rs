@@ -1,8 +1,8 @@
 //! Selects the settings that a request changes, by its field mask. The rules follow Google's AIP-134.
 
 use super::annotations;
-use super::settings::{SUBSCRIPTION_SETTINGS, TOPIC_SETTINGS, Table};
-use quorate_machine::{SubscriptionSetting, TopicSetting};
+use super::settings::{QUEUE_SETTINGS, TOPIC_SETTINGS, Table};
+use quorate_machine::{QueueSetting, TopicSetting};
 use quorate_types::Refusal;
 use quorate_wire::v1;
 
@@ -16,16 +16,14 @@ pub(super) fn topic_settings(request: &v1::ConfigureTopicRequest) -> Result<Vec<
     select(&TOPIC_SETTINGS, &proto, request.update_mask.as_ref())
 }
 
-/// The subscription settings that the request changes.
+/// The queue settings that the request changes.
 ///
 /// # Errors
 /// `INVALID_ARGUMENT` if a field does not exist, cannot be changed or has an invalid value.
-pub(super) fn subscription_settings(
-    request: &v1::ConfigureSubscriptionRequest,
-) -> Result<Vec<SubscriptionSetting>, Refusal> {
+pub(super) fn queue_settings(request: &v1::ConfigureQueueRequest) -> Result<Vec<QueueSetting>, Refusal> {
     let proto = request.config.clone().unwrap_or_default();
 
-    select(&SUBSCRIPTION_SETTINGS, &proto, request.update_mask.as_ref())
+    select(&QUEUE_SETTINGS, &proto, request.update_mask.as_ref())
 }
 
 /// The values of the fields that the mask names, or of all fields that are set if the mask is empty. An invalid value is
@@ -92,16 +90,16 @@ fn covers(path: &str, field: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use SubscriptionSetting::{BacklogBytesMax, BacklogMessagesMax, MaxAttempts, WhenFull};
+    use QueueSetting::{BacklogBytesMax, BacklogMessagesMax, MaxAttempts, WhenFull};
     use quorate_types::Reason;
 
-    fn selected(paths: &[&str]) -> Result<Vec<SubscriptionSetting>, Reason> {
-        let request = v1::ConfigureSubscriptionRequest {
-            config: Some(v1::SubscriptionConfig { max_attempts: Some(3), ..Default::default() }),
+    fn selected(paths: &[&str]) -> Result<Vec<QueueSetting>, Reason> {
+        let request = v1::ConfigureQueueRequest {
+            config: Some(v1::QueueConfig { max_attempts: Some(3), ..Default::default() }),
             update_mask: Some(v1::FieldMask { paths: paths.iter().map(ToString::to_string).collect() }),
             ..Default::default()
         };
-        subscription_settings(&request).map_err(|refusal| refusal.reason)
+        queue_settings(&request).map_err(|refusal| refusal.reason)
     }
 
     #[test]
@@ -117,15 +115,14 @@ mod tests {
             BacklogMessagesMax(None),
             BacklogBytesMax(None),
             WhenFull(Default::default()),
-            SubscriptionSetting::BacklogExcludesLeased(false),
+            QueueSetting::BacklogExcludesLeased(false),
         ];
         assert_eq!(selected(&["backlog"]), Ok(whole));
     }
 
     #[test]
     fn mask_can_remove_the_limits_of_the_lifetime() {
-        let unlimited =
-            vec![SubscriptionSetting::DeleteWhenUnused(false), SubscriptionSetting::ExpiresAfter(None)];
+        let unlimited = vec![QueueSetting::DeleteWhenUnused(false), QueueSetting::ExpiresAfter(None)];
         assert_eq!(selected(&["delete_when_unused", "expires_after_ms"]), Ok(unlimited));
     }
 

@@ -15,7 +15,7 @@ calls! {
         handler: admin.cluster().status(request, admin.caller()),
     }
 
-    // The statistics name the topics and subscriptions of all namespaces.
+    // The statistics name the topics and queues of all namespaces.
     stats(v1::StatsRequest) -> v1::StatsResponse {
         needs: [Global(Observe)],
         audit: None,
@@ -67,15 +67,15 @@ calls! {
     close_connection(v1::CloseConnectionRequest) -> v1::CloseConnectionResponse {
         needs: [Global(Administer)],
         audit: Some(request.id.clone()),
-        handler: admin.cluster().close_connection(request),
+        handler: admin.cluster().close_at_server(request),
     }
 }
 
-/// A list for one subscription shows the users and addresses of its consumers, which a publisher must not see. The full
-/// list names the subscriptions of all namespaces.
+/// A list for one queue shows the users and addresses of its consumers, which a publisher must not see. The full
+/// list names the queues of all namespaces.
 fn to_list_connections(request: &v1::ListConnectionsRequest) -> Requirement<'_> {
-    match request.subscription.as_str() {
+    match request.queue.as_str() {
         "" => Global(Observe),
-        subscription => OneOfOnName(&[Consume, Configure, Observe], &request.namespace, subscription),
+        queue => OneOfOnName(&[Consume, Configure, Observe], &request.namespace, queue),
     }
 }

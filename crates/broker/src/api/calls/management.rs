@@ -70,9 +70,15 @@ impl Admin {
     ///
     /// # Errors
     /// `CONNECTION_NOT_FOUND`.
-    pub async fn close_visible_connection(&self, connection: v1::ClientConnection) -> Result<(), Refusal> {
+    pub async fn close_visible_connection(
+        &self,
+        connection: v1::ClientConnection,
+        reason: &str,
+    ) -> Result<(), Refusal> {
         self.check((!self.owns(&connection)).then_some(Global(Administer)))?;
-        self.cluster().close_connection(&v1::CloseConnectionRequest { id: connection.id }).await.map(drop)
+
+        let request = v1::CloseConnectionRequest { id: connection.id, reason: reason.to_owned() };
+        self.cluster().close_connection(&request).await.map(drop)
     }
 
     fn owns(&self, connection: &v1::ClientConnection) -> bool {

@@ -34,7 +34,7 @@ calls! {
     }
 
     peek(v1::PeekRequest) -> v1::PeekResponse {
-        needs: [OnName(Consume, &request.namespace, &request.subscription)],
+        needs: [OnName(Consume, &request.namespace, &request.queue)],
         audit: None,
         handler: peek_unless_owned(admin, request),
     }
@@ -86,7 +86,7 @@ async fn open_inbox_while_logged_in(
 }
 
 async fn peek_unless_owned(admin: &Admin, request: &v1::PeekRequest) -> Result<v1::PeekResponse, Refusal> {
-    check_unowned(admin.gateway(), &admin.client.caller, &request.namespace, &request.subscription).await?;
+    check_unowned(admin.gateway(), &admin.client.caller, &request.namespace, &request.queue).await?;
 
     inspect::peek(admin.gateway(), request, admin.admission()).await
 }

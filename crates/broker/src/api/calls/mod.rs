@@ -11,10 +11,11 @@ mod messages;
 mod quotas;
 mod stream;
 mod topology;
+mod virtual_host_service;
 mod virtual_hosts;
 
 pub use definitions::definitions_requirements;
-pub use virtual_hosts::VirtualHost;
+pub use virtual_hosts::{HostReplicas, VirtualHost};
 
 use super::Services;
 use crate::admin::access::AccessService;

@@ -1,4 +1,4 @@
-//! The calls for namespaces, topics, subscriptions, bindings and producers.
+//! The calls for namespaces, topics, queues, bindings and producers.
 
 use super::calls;
 use crate::admin::topology::annotations::{AnnotationMap, changes_reserved_key};
@@ -66,63 +66,63 @@ calls! {
         handler: listing::fetch_topics(admin.gateway(), request, admin.caller()),
     }
 
-    create_subscription(v1::CreateSubscriptionRequest) -> v1::CreateSubscriptionResponse {
-        needs: subscription(request),
-        audit: audit_name(&request.namespace, &request.subscription),
-        handler: changes::create_subscription(admin.gateway(), request, admin.caller()),
+    create_queue(v1::CreateQueueRequest) -> v1::CreateQueueResponse {
+        needs: queue(request),
+        audit: audit_name(&request.namespace, &request.queue),
+        handler: changes::create_queue(admin.gateway(), request, admin.caller()),
     }
 
-    configure_subscription(v1::ConfigureSubscriptionRequest) -> v1::ConfigureSubscriptionResponse {
-        needs: configure_subscription(request),
-        audit: audit_name(&request.namespace, &request.subscription),
+    configure_queue(v1::ConfigureQueueRequest) -> v1::ConfigureQueueResponse {
+        needs: configure_queue(request),
+        audit: audit_name(&request.namespace, &request.queue),
         handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
-    delete_subscription(v1::DeleteSubscriptionRequest) -> v1::DeleteSubscriptionResponse {
-        needs: [OnName(Configure, &request.namespace, &request.subscription)],
-        audit: audit_name(&request.namespace, &request.subscription),
+    delete_queue(v1::DeleteQueueRequest) -> v1::DeleteQueueResponse {
+        needs: [OnName(Configure, &request.namespace, &request.queue)],
+        audit: audit_name(&request.namespace, &request.queue),
         handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
-    describe_subscription(v1::DescribeSubscriptionRequest) -> v1::DescribeSubscriptionResponse {
-        needs: [AnyOnName(&request.namespace, &request.subscription)],
+    describe_queue(v1::DescribeQueueRequest) -> v1::DescribeQueueResponse {
+        needs: [AnyOnName(&request.namespace, &request.queue)],
         audit: None,
-        handler: queries::fetch_subscription(admin.gateway(), request, admin.caller()),
+        handler: queries::fetch_queue(admin.gateway(), request, admin.caller()),
     }
 
-    list_subscriptions(v1::ListSubscriptionsRequest) -> v1::ListSubscriptionsResponse {
+    list_queues(v1::ListQueuesRequest) -> v1::ListQueuesResponse {
         needs: [AnyInNamespace(&request.namespace)],
         audit: None,
-        handler: listing::fetch_subscriptions(admin.gateway(), request, admin.caller()),
+        handler: listing::fetch_queues(admin.gateway(), request, admin.caller()),
     }
 
-    purge_subscription(v1::PurgeSubscriptionRequest) -> v1::PurgeSubscriptionResponse {
-        needs: [OnName(Configure, &request.namespace, &request.subscription)],
-        audit: audit_name(&request.namespace, &request.subscription),
+    purge_queue(v1::PurgeQueueRequest) -> v1::PurgeQueueResponse {
+        needs: [OnName(Configure, &request.namespace, &request.queue)],
+        audit: audit_name(&request.namespace, &request.queue),
         handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
-    pause_subscription(v1::PauseSubscriptionRequest) -> v1::PauseSubscriptionResponse {
-        needs: [OnName(Configure, &request.namespace, &request.subscription)],
-        audit: audit_name(&request.namespace, &request.subscription),
+    pause_queue(v1::PauseQueueRequest) -> v1::PauseQueueResponse {
+        needs: [OnName(Configure, &request.namespace, &request.queue)],
+        audit: audit_name(&request.namespace, &request.queue),
         handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
-    resume_subscription(v1::ResumeSubscriptionRequest) -> v1::ResumeSubscriptionResponse {
-        needs: [OnName(Configure, &request.namespace, &request.subscription)],
-        audit: audit_name(&request.namespace, &request.subscription),
+    resume_queue(v1::ResumeQueueRequest) -> v1::ResumeQueueResponse {
+        needs: [OnName(Configure, &request.namespace, &request.queue)],
+        audit: audit_name(&request.namespace, &request.queue),
         handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
     redrive_dead_letters(v1::RedriveDeadLettersRequest) -> v1::RedriveDeadLettersResponse {
         needs: [redrive(request)],
-        audit: audit_name(&request.namespace, &request.subscription),
+        audit: audit_name(&request.namespace, &request.queue),
         handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
     discard_dead_letters(v1::DiscardDeadLettersRequest) -> v1::DiscardDeadLettersResponse {
-        needs: [OnName(Configure, &request.namespace, &request.subscription)],
-        audit: audit_name(&request.namespace, &request.subscription),
+        needs: [OnName(Configure, &request.namespace, &request.queue)],
+        audit: audit_name(&request.namespace, &request.queue),
         handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
@@ -132,21 +132,21 @@ calls! {
         handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
-    seek_subscription(v1::SeekSubscriptionRequest) -> v1::SeekSubscriptionResponse {
-        needs: [OnName(Configure, &request.namespace, &request.subscription)],
-        audit: audit_name(&request.namespace, &request.subscription),
+    seek_queue(v1::SeekQueueRequest) -> v1::SeekQueueResponse {
+        needs: [OnName(Configure, &request.namespace, &request.queue)],
+        audit: audit_name(&request.namespace, &request.queue),
         handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
-    mark_subscription(v1::MarkSubscriptionRequest) -> v1::MarkSubscriptionResponse {
-        needs: [OnName(Configure, &request.namespace, &request.subscription)],
-        audit: audit_name(&request.namespace, &request.subscription),
+    mark_queue(v1::MarkQueueRequest) -> v1::MarkQueueResponse {
+        needs: [OnName(Configure, &request.namespace, &request.queue)],
+        audit: audit_name(&request.namespace, &request.queue),
         handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
     delete_mark(v1::DeleteMarkRequest) -> v1::DeleteMarkResponse {
-        needs: [OnName(Configure, &request.namespace, &request.subscription)],
-        audit: audit_name(&request.namespace, &request.subscription),
+        needs: [OnName(Configure, &request.namespace, &request.queue)],
+        audit: audit_name(&request.namespace, &request.queue),
         handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
@@ -203,7 +203,7 @@ fn annotations<'a>(
 }
 
 /// Permissions to create or configure a topic. An alternate topic receives the messages that match no binding, so
-/// setting one needs the same permissions as [`bind_topic`]. A topic that routes by name reaches every subscription
+/// setting one needs the same permissions as [`bind_topic`]. A topic that routes by name reaches every queue
 /// without a binding, so its creator must be allowed to publish to all names.
 fn topic<'a>(
     namespace: &'a str,
@@ -223,10 +223,10 @@ fn topic<'a>(
     needs
 }
 
-/// Permissions to create a subscription, which consumes its bound topics and publishes to its dead-letter topic.
-fn subscription(request: &v1::CreateSubscriptionRequest) -> Vec<Requirement<'_>> {
+/// Permissions to create a queue, which consumes its bound topics and publishes to its dead-letter topic.
+fn queue(request: &v1::CreateQueueRequest) -> Vec<Requirement<'_>> {
     let namespace = &request.namespace;
-    let mut needs = vec![OnName(Configure, namespace, &request.subscription)];
+    let mut needs = vec![OnName(Configure, namespace, &request.queue)];
     if let Some(config) = request.config.as_ref().filter(|config| !config.dead_letter_topic.is_empty()) {
         needs.push(OnName(Publish, namespace, &config.dead_letter_topic));
     }
@@ -235,13 +235,13 @@ fn subscription(request: &v1::CreateSubscriptionRequest) -> Vec<Requirement<'_>>
     needs
 }
 
-/// Permissions to configure a subscription. A new dead-letter topic receives messages of the subscription, so the
+/// Permissions to configure a queue. A new dead-letter topic receives messages of the queue, so the
 /// caller must be allowed to consume them.
-fn configure_subscription(request: &v1::ConfigureSubscriptionRequest) -> Vec<Requirement<'_>> {
-    let mut needs = vec![OnName(Configure, &request.namespace, &request.subscription)];
+fn configure_queue(request: &v1::ConfigureQueueRequest) -> Vec<Requirement<'_>> {
+    let mut needs = vec![OnName(Configure, &request.namespace, &request.queue)];
     if let Some(config) = request.config.as_ref().filter(|config| !config.dead_letter_topic.is_empty()) {
         needs.extend([
-            OnName(Consume, &request.namespace, &request.subscription),
+            OnName(Consume, &request.namespace, &request.queue),
             OnName(Publish, &request.namespace, &config.dead_letter_topic),
         ]);
     }
@@ -251,18 +251,18 @@ fn configure_subscription(request: &v1::ConfigureSubscriptionRequest) -> Vec<Req
     needs
 }
 
-/// A redrive to origin returns dead letters to the subscriptions in which they failed. These can be any subscriptions
+/// A redrive to origin returns dead letters to the queues in which they failed. These can be any queues
 /// of the namespace, and only the shard knows which ones.
 fn redrive(request: &v1::RedriveDeadLettersRequest) -> Requirement<'_> {
     if request.to_origin {
         OnAllNames(Configure, &request.namespace)
     } else {
-        OnName(Configure, &request.namespace, &request.subscription)
+        OnName(Configure, &request.namespace, &request.queue)
     }
 }
 
 fn binding_names(binding: Option<&v1::Binding>) -> (&str, &str) {
-    binding.map_or(("", ""), |binding| (&binding.topic, &binding.subscription))
+    binding.map_or(("", ""), |binding| (&binding.topic, &binding.queue))
 }
 
 fn topic_binding_names(binding: Option<&v1::TopicBinding>) -> (&str, &str) {
@@ -270,8 +270,8 @@ fn topic_binding_names(binding: Option<&v1::TopicBinding>) -> (&str, &str) {
 }
 
 fn bind(request: &v1::BindRequest) -> [Requirement<'_>; 2] {
-    let (topic, subscription) = binding_names(request.binding.as_ref());
-    [OnName(Configure, &request.namespace, subscription), OnName(Consume, &request.namespace, topic)]
+    let (topic, queue) = binding_names(request.binding.as_ref());
+    [OnName(Configure, &request.namespace, queue), OnName(Consume, &request.namespace, topic)]
 }
 
 fn bind_topic(request: &v1::BindTopicRequest) -> [Requirement<'_>; 3] {
@@ -303,19 +303,18 @@ mod tests {
         for (key, is_reserved) in [("amqp.type", true), ("amqp", false), ("owner", false)] {
             let annotations = AnnotationMap::from([(key.to_owned(), "direct".to_owned())]);
             let topic_config = v1::TopicConfig { annotations: annotations.clone(), ..Default::default() };
-            let config = Some(v1::SubscriptionConfig { annotations, ..Default::default() });
+            let config = Some(v1::QueueConfig { annotations, ..Default::default() });
             let mask = v1::FieldMask { paths: vec![format!("annotations.{key}")] };
 
-            let create = v1::CreateSubscriptionRequest { config: config.clone(), ..Default::default() };
-            let set = v1::ConfigureSubscriptionRequest { config, ..Default::default() };
-            let remove =
-                v1::ConfigureSubscriptionRequest { update_mask: Some(mask.clone()), ..Default::default() };
+            let create = v1::CreateQueueRequest { config: config.clone(), ..Default::default() };
+            let set = v1::ConfigureQueueRequest { config, ..Default::default() };
+            let remove = v1::ConfigureQueueRequest { update_mask: Some(mask.clone()), ..Default::default() };
             let all_needs = [
                 topic("", "t", Some(&topic_config), None),
                 topic("", "t", None, Some(&mask)),
-                subscription(&create),
-                configure_subscription(&set),
-                configure_subscription(&remove),
+                queue(&create),
+                configure_queue(&set),
+                configure_queue(&remove),
             ];
 
             assert_eq!(all_needs.map(|needs| needs.contains(&administer)), [is_reserved; 5], "{key}");
@@ -333,7 +332,7 @@ mod tests {
     fn redrive_to_origin_needs_permission_for_the_whole_namespace() {
         let request = |to_origin| v1::RedriveDeadLettersRequest {
             namespace: "shop".to_owned(),
-            subscription: "failed".to_owned(),
+            queue: "failed".to_owned(),
             to_origin,
             ..Default::default()
         };

@@ -1,4 +1,5 @@
-//! The calls for virtual hosts and their policies. They have no protobuf messages, so the protocol writes the audit log.
+//! The calls for virtual hosts and their policies. Their callers write the audit log: the management API, and the
+//! protobuf calls in `virtual_host_service`.
 
 use super::Admin;
 use crate::admin::definitions::call_all;
@@ -13,11 +14,12 @@ use crate::auth::VisibleNames;
 use crate::data::host_settings::HostSettings;
 use quorate_amqp::topology::virtual_host_of;
 use quorate_machine::{
-    AccessChange, DeleteConditions, NamespaceSetting, NamespaceView, Op, OpError, ShardOp, System, UserChange,
+    AccessChange, ConfigureMode, DeleteConditions, NamespaceSetting, NamespaceView, Op, OpError, ShardOp,
+    System, UserChange,
 };
 use quorate_machine::{Policy, PolicyKind};
 use quorate_types::Permission::Administer;
-use quorate_types::{GroupId, NamespaceName, Reason, Refusal};
+use quorate_types::{GroupId, NamespaceName, NodeId, Reason, Refusal};
 use quorate_wire::v1;
 use serde_json::json;
 use std::time::Duration;
@@ -38,6 +40,16 @@ pub struct VirtualHost {
     pub group: GroupId,
 }
 
+/// The nodes that store a virtual host, as this node sees them.
+pub struct HostReplicas {
+    /// The nodes that have a replica.
+    pub members: Vec<NodeId>,
+    /// The members that have recently sent a heartbeat.
+    pub online: Vec<NodeId>,
+    /// `None` during an election, and if this node has no replica.
+    pub leader: Option<NodeId>,
+}
+
 impl Admin {
     /// Looks up a virtual host. Returns `None` for a namespace with several shards.
     ///
@@ -46,6 +58,20 @@ impl Admin {
     pub async fn virtual_host(&self, namespace: &NamespaceName) -> Result<Option<VirtualHost>, Refusal> {
         self.check([AnyInNamespace(namespace.as_str())])?;
         self.to_host(self.gateway().namespace(namespace.as_str()).await?)
+    }
+
+    /// Like [`Self::virtual_host`], for the namespace of a protobuf request.
+    ///
+    /// # Errors
+    /// Also `INVALID_ARGUMENT` for a namespace with several shards.
+    pub async fn require_virtual_host(&self, namespace: &str) -> Result<VirtualHost, Refusal> {
+        let namespace = quorate_wire::namespace(namespace)?;
+
+        self.virtual_host(&namespace).await?.ok_or_else(|| {
+            Refusal::invalid(format_args!(
+                "namespace {namespace} has several shards, so it is not a virtual host"
+            ))
+        })
     }
 
     /// The virtual hosts that the client may see, sorted by name.
@@ -66,9 +92,25 @@ impl Admin {
         &self,
         host: &VirtualHost,
         topics: Names,
-        subscriptions: Names,
+        queues: Names,
     ) -> Result<Catalog, Refusal> {
-        Catalog::fetch(self.gateway(), host.namespace.as_str(), 0, topics, subscriptions).await
+        Catalog::fetch(self.gateway(), host.namespace.as_str(), 0, topics, queues).await
+    }
+
+    /// The replicas of a virtual host. This asks no other node, so a failed one does not delay it.
+    pub fn replicas(&self, host: &VirtualHost) -> HostReplicas {
+        let node = &self.cluster().local;
+        let placed =
+            node.state.read(|system| system.placement(host.group).map(|placement| placement.nodes.clone()));
+        let members = placed.flatten().unwrap_or_default();
+
+        let liveness = self.gateway().liveness();
+        let silence_max = liveness.session_timeout() / 2;
+        let mut online = members.clone();
+        online.retain(|member| *member == node.me() || liveness.heard_within(*member, silence_max));
+
+        let leader = node.registry.group(host.group).and_then(|group| group.leader_node());
+        HostReplicas { members, online, leader }
     }
 
     /// Reads the policies, limits and description of a virtual host.
@@ -99,18 +141,25 @@ impl Admin {
         Ok(is_new)
     }
 
-    /// Deletes a virtual host with its queues, their messages, and all permissions for it, as RabbitMQ does.
-    ///
-    /// # Errors
-    /// `NAMESPACE_PROTECTED`, or `NAMESPACE_NOT_EMPTY` for the default one. The virtual host is then unchanged.
-    pub async fn delete_virtual_host(&self, host: &VirtualHost) -> Result<(), Refusal> {
+    /// Fails if [`Self::delete_virtual_host`] would refuse.
+    pub(super) async fn check_may_delete(&self, host: &VirtualHost) -> Result<(), Refusal> {
         self.check([OnAllNames(Administer, host.namespace.as_str())])?;
+
         if host.namespace.as_str() == NamespaceName::DEFAULT {
             return Err(OpError::DefaultNamespace.into());
         }
         if self.host_settings(host).await?.properties().is_protected {
             return Err(OpError::NamespaceProtected.into());
         }
+        Ok(())
+    }
+
+    /// Deletes a virtual host with its queues, their messages, and all permissions for it, as RabbitMQ does.
+    ///
+    /// # Errors
+    /// `NAMESPACE_PROTECTED`, or `NAMESPACE_NOT_EMPTY` for the default one. The virtual host is then unchanged.
+    pub async fn delete_virtual_host(&self, host: &VirtualHost) -> Result<(), Refusal> {
+        self.check_may_delete(host).await?;
 
         // This also closes the connections of the applications, which would declare their queues again.
         self.revoke_all(&host.namespace).await?;
@@ -145,16 +194,18 @@ impl Admin {
     }
 
     /// Stores a policy, or deletes it with `None`, and waits until the queues and exchanges have their new settings.
+    /// Returns the number of waiting messages that the change removes.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if an object cannot have the settings of the policy.
+    /// `INVALID_ARGUMENT` if an object cannot have the settings of the policy, or `WOULD_DELETE_MESSAGES`.
     pub async fn change_policy(
         &self,
         host: &VirtualHost,
         kind: PolicyKind,
         name: &str,
         policy: Option<&Policy>,
-    ) -> Result<(), Refusal> {
+        mode: ConfigureMode,
+    ) -> Result<u64, Refusal> {
         self.check_may_change_policies(host.namespace.as_str(), kind)?;
 
         let change = policy.map_or_else(
@@ -178,8 +229,17 @@ impl Admin {
             )));
         }
 
-        self.store_settings(host, vec![change]).await?;
-        preview.wait_until_applied(self.gateway(), host.namespace.as_str()).await
+        let removed = preview.removed_messages;
+        if mode == ConfigureMode::KeepMessages && removed > 0 {
+            let text = format!("nothing was changed, because that would remove {removed} waiting message(s)");
+            return Err(Refusal::new(Reason::WouldDeleteMessages, text));
+        }
+
+        if mode != ConfigureMode::DryRun {
+            self.store_settings(host, vec![change]).await?;
+            preview.wait_until_applied(self.gateway(), host.namespace.as_str()).await?;
+        }
+        Ok(removed)
     }
 
     async fn store_settings(
@@ -196,10 +256,7 @@ impl Admin {
         let catalog = self.catalog(host, Names::All, Names::All).await?;
 
         let conditions = DeleteConditions::default();
-        let queues = catalog
-            .subscriptions
-            .into_keys()
-            .map(|subscription| ShardOp::DeleteSubscription { subscription, conditions });
+        let queues = catalog.queues.into_keys().map(|queue| ShardOp::DeleteQueue { queue, conditions });
         let exchanges =
             catalog.topics.into_keys().map(|topic| ShardOp::DeleteTopic { topic, if_unused: false });
         let ops: Vec<Op> = queues.chain(exchanges).map(Op::from).collect();

@@ -8,8 +8,7 @@ use quorate_machine::{Answer, MessageOptions, Op, Origin, Publish, PublishRun, S
 use quorate_storage::BODY_BYTES_MAX;
 use quorate_types::message::Header;
 use quorate_types::{
-    ConsumerId, Filter, HeaderMatch, MatchRule, Millis, Selector, SessionId, Subject, SubscriptionName,
-    TopicName,
+    ConsumerId, Filter, HeaderMatch, MatchRule, Millis, QueueName, Selector, SessionId, Subject, TopicName,
 };
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -327,7 +326,7 @@ fn large_bind() -> Op {
         Selector { filter: Filter::parse(Filter::ALL).unwrap(), headers, arguments: Box::default() };
     Op::Shard(ShardOp::Bind {
         topic: TopicName::parse("t").unwrap(),
-        subscription: SubscriptionName::parse("s").unwrap(),
+        queue: QueueName::parse("s").unwrap(),
         selectors: vec![selector; 1_000],
         start: Start::Latest,
         create_topic: false,

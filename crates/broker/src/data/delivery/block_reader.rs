@@ -16,7 +16,7 @@ const SHARED_BLOCK_BYTES_MAX: usize = 1 << 10;
 const SHARED_BLOCK_RATIO_MAX: usize = 4;
 
 /// Returns the encoded placeholder for a message whose content was lost in `quorate cluster recover`. Consumers can
-/// settle it like any other message, so it does not block a subscription.
+/// settle it like any other message, so it does not block a queue.
 pub(crate) fn lost_message() -> Bytes {
     let header = v1::Header { name: "quorate-content-lost".to_owned(), value: Bytes::from_static(b"true") };
     v1::Message { headers: vec![header], ..v1::Message::default() }.encode_to_vec().into()

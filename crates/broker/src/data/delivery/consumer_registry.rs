@@ -23,7 +23,7 @@ struct Entry {
     /// True once the local replica has listed the consumer. If it is missing after that, it was removed; before that,
     /// the replica may just be lagging.
     seen_in_state: bool,
-    /// The state machine has removed the consumer by itself, for example with its subscription.
+    /// The state machine has removed the consumer by itself, for example with its queue.
     is_removed: bool,
     /// Set when the connection has ended: the number of messages that were written to it.
     written_at_disconnect: Option<u64>,
@@ -189,7 +189,7 @@ impl ConsumerRegistry {
 }
 
 impl Entry {
-    /// Queues the part of a run that was not queued before. Returns false if the queue is full, or if an earlier grant
+    /// Queues the part of a run that was not queued before. Returns false if the channel is full, or an earlier grant
     /// is missing. With `allow_gap`, missing grants are known to be no longer leased and are skipped.
     fn queue(&mut self, mut run: LeaseRun, allow_gap: bool) -> bool {
         let end = run.granted_before.saturating_add(run.count);

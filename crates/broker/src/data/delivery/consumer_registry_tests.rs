@@ -147,7 +147,7 @@ fn a_new_session_closes_the_consumers_of_the_old_one() {
 fn closed_consumer_receives_the_reason() {
     let mut registry = ConsumerRegistry::default();
     let channel = attach(&mut registry, 1);
-    let refusal = Refusal::new(Reason::SubscriptionNotFound, "deleted");
+    let refusal = Refusal::new(Reason::QueueNotFound, "deleted");
     registry.close(consumer(1), &refusal);
     assert_eq!(channel.refusal(), Some(refusal));
 }

@@ -8,7 +8,7 @@ use crate::data::amqp_properties;
 use crate::net::Admission;
 use bytes::Bytes;
 use quorate_machine::{BlockSlice, Death, Provenance};
-use quorate_types::{Reason, Refusal, SubscriptionName, TopicId, simulation};
+use quorate_types::{QueueName, Reason, Refusal, TopicId, simulation};
 use quorate_wire::v1;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -57,7 +57,7 @@ pub enum MessageForm {
 /// Reads messages of one group, for one client call or background task.
 pub(crate) struct MessageReader {
     reader: BlockReader,
-    subscription: Option<SubscriptionName>,
+    queue: Option<QueueName>,
     form: MessageForm,
 }
 
@@ -74,7 +74,7 @@ pub(crate) struct ReadResult {
 impl MessageReader {
     /// Creates a reader for the messages of a replica.
     pub(crate) fn new(messages: Arc<dyn MessageSource>) -> Self {
-        Self { reader: BlockReader::new(messages), subscription: None, form: MessageForm::Grpc }
+        Self { reader: BlockReader::new(messages), queue: None, form: MessageForm::Grpc }
     }
 
     /// Makes the reader return the stored bytes.
@@ -94,12 +94,12 @@ impl MessageReader {
         self.reader.release();
     }
 
-    /// Makes the reader serve a consumer of `subscription`.
+    /// Makes the reader serve a consumer of `queue`.
     ///
-    /// In [`MessageForm::Grpc`], messages that this subscription dead-lettered and that are delivered to it again appear
+    /// In [`MessageForm::Grpc`], messages that this queue dead-lettered and that are delivered to it again appear
     /// with their original topic, offset and timestamp, and without dead-letter headers.
-    pub(crate) fn for_consumer(self, subscription: SubscriptionName, form: MessageForm) -> Self {
-        Self { subscription: Some(subscription), form, ..self }
+    pub(crate) fn for_consumer(self, queue: QueueName, form: MessageForm) -> Self {
+        Self { queue: Some(queue), form, ..self }
     }
 
     /// Reads the retained messages in `offset..offset + count`. Stops early at `bytes_max`, but always returns the
@@ -154,11 +154,11 @@ impl MessageReader {
         Ok(result)
     }
 
-    /// Gives redriven messages the topic and subject with which they first reached the consumer's subscription.
+    /// Gives redriven messages the topic and subject with which they first reached the consumer's queue.
     pub(crate) fn restore_address(&self, run: &mut MessageRun) {
         let newest = run.provenance.as_mut().and_then(|origin| origin.deaths.first_mut());
 
-        if let Some(death) = newest.filter(|death| Some(&death.subscription) == self.subscription.as_ref()) {
+        if let Some(death) = newest.filter(|death| Some(&death.queue) == self.queue.as_ref()) {
             death.next_address = death.address.clone();
         }
     }
@@ -187,12 +187,15 @@ impl MessageReader {
     }
 
     fn convert_for_grpc(&self, run: &mut v1::Run, slice: &BlockSlice) {
+        let death = slice.provenance.as_deref().and_then(Provenance::death);
+        let is_own_dead_letter = death.is_some_and(|death| Some(&death.queue) == self.queue.as_ref());
+
+        if let Some(origin) = slice.provenance.as_deref().filter(|_| death.is_some() && !is_own_dead_letter) {
+            run.messages.iter_mut().for_each(|message| amqp_properties::add_deaths(message, &origin.deaths));
+        }
         run.messages.iter_mut().for_each(amqp_properties::append_headers);
 
         let Some(origin) = slice.provenance.as_deref() else { return };
-        let is_own_dead_letter =
-            origin.death().is_some_and(|death| Some(&death.subscription) == self.subscription.as_ref());
-
         if is_own_dead_letter {
             run.topic = origin.topic.to_string();
             run.first_offset = origin.offset;

@@ -55,7 +55,7 @@ fn headers(provenance: &Provenance, offset: u64, timestamp_ms: u64) -> Vec<v1::H
     let mut headers = vec![
         topic,
         offset,
-        header("subscription", death.subscription.to_string()),
+        header("queue", death.queue.to_string()),
         header("reason", death.reason.code().to_owned()),
         header("attempts", death.attempts.to_string()),
         header("stored-ms", provenance.stored.get().to_string()),
@@ -70,7 +70,7 @@ fn headers(provenance: &Provenance, offset: u64, timestamp_ms: u64) -> Vec<v1::H
 mod tests {
     use super::*;
     use quorate_machine::{Death, DeathReason};
-    use quorate_types::{Millis, SubscriptionName, TopicName};
+    use quorate_types::{Millis, QueueName, TopicName};
 
     #[test]
     fn origin_headers_are_appended_and_message_is_unchanged() {
@@ -82,7 +82,7 @@ mod tests {
             ..v1::Message::default()
         };
         let orders = TopicName::parse("orders").unwrap();
-        let packing = SubscriptionName::parse("packing").unwrap();
+        let packing = QueueName::parse("packing").unwrap();
         let death =
             Death { attempts: 3, ..Death::new(packing, DeathReason::MaxAttempts, orders.clone(), orders) };
         let forwarded = Provenance {
@@ -113,7 +113,7 @@ mod tests {
         let expected = [
             ("topic", "orders"),
             ("offset", "8"),
-            ("subscription", "packing"),
+            ("queue", "packing"),
             ("reason", "max_attempts"),
             ("attempts", "3"),
             ("stored-ms", "100"),

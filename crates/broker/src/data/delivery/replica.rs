@@ -46,7 +46,7 @@ pub(crate) trait Replica: MessageSource {
     /// slow client.
     fn still_leased(&self, consumer: ConsumerId, run: &LeaseRun) -> Vec<LeaseRun>;
 
-    /// The lease timeout of a consumer's subscription. `None` if the consumer is not attached.
+    /// The lease timeout of a consumer's queue. `None` if the consumer is not attached.
     fn lease_timeout(&self, consumer: ConsumerId) -> Option<Duration>;
 
     /// Returns an instant such that this replica has applied every operation confirmed before it, or `None` if no such

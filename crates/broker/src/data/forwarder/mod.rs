@@ -17,6 +17,8 @@ mod task;
 #[cfg(test)]
 mod overload_tests;
 #[cfg(test)]
+mod split_tests;
+#[cfg(test)]
 pub(crate) mod test_support;
 
 pub(crate) use handle::{

@@ -6,7 +6,9 @@
 use super::budget::Permits;
 use super::handle::{Command, Completion, Numbering, OnCallerGone};
 use crate::data::batcher::Outcome;
-use quorate_machine::{Envelope, Op, Origin, RenderedReply, ShardOp};
+use quorate_machine::{
+    Answer, Envelope, Op, Origin, RenderedReply, SEQUENCES_SKIPPED, ShardOp, SplitPublish,
+};
 use quorate_types::{Reason, Refusal, Rope, SessionId, simulation};
 use std::collections::VecDeque;
 use tokio::sync::oneshot;
@@ -18,6 +20,9 @@ struct QueuedOp {
     gateway_sequence: Option<u64>,
     op: Op,
     fragment: Rope,
+    /// Set if `op` is only a part of the submitted batch. A part is sent alone: later operations must not overtake the next
+    /// part, and its sequence number removes the replies to earlier operations from the reply cache.
+    split: Option<Box<SplitPublish>>,
     /// `None` once the operation is answered. It stays in the queue until all earlier operations are answered too.
     caller: Option<oneshot::Sender<Completion>>,
     on_caller_gone: OnCallerGone,
@@ -59,6 +64,7 @@ impl Queue {
             gateway_sequence: None,
             op: operation.op,
             fragment: operation.fragment,
+            split: None,
             caller: Some(caller),
             on_caller_gone,
             outcome_unknown: false,
@@ -91,6 +97,10 @@ impl Queue {
         let (session, next_sequence) = self.session?;
         loop {
             let index = self.sent_count;
+            if index > 0 && self.ops.iter().skip(index - 1).take(2).any(|op| op.split.is_some()) {
+                return None;
+            }
+
             let id = self.first_id + index as u64;
             let queued_op = self.ops.get_mut(index)?;
             self.sent_count += 1;
@@ -142,6 +152,11 @@ impl Queue {
     }
 
     fn handle_reply(&mut self, index: usize, reply: RenderedReply) -> NextStep {
+        let is_interrupted = self.ops[index].is_interrupted_by(&reply);
+        if is_interrupted {
+            self.skip_sequences_after(index);
+        }
+
         let QueuedOp { numbering, outcome_unknown, .. } = self.ops[index];
         let reply = match reply.as_ref().map_err(|r| r.reason) {
             Err(Reason::SequenceGap) if self.has_predecessor(index) => {
@@ -168,10 +183,30 @@ impl Queue {
             }
             _ => reply,
         };
+
         let session = self.session.map_or(SessionId::NONE, |(session, _)| session);
-        self.ops[index].complete(session, reply);
+        match self.ops[index].final_reply(reply, is_interrupted) {
+            Some(reply) => self.ops[index].complete(session, reply),
+            None if is_interrupted => {}
+            // The part was the last operation on the link, and the next part takes its place.
+            None => self.sent_count = index,
+        }
         self.trim();
-        NextStep::Continue
+
+        if is_interrupted {
+            NextStep::Resend(Refusal::new(Reason::Overloaded, "a batch was too much work for one operation"))
+        } else {
+            NextStep::Continue
+        }
+    }
+
+    /// Gives new numbers to the operations behind an interrupted one. The group applies none of their old numbers.
+    fn skip_sequences_after(&mut self, index: usize) {
+        if let (Some((_, next)), Some(last)) = (&mut self.session, self.ops[index].gateway_sequence) {
+            *next = last + 1 + SEQUENCES_SKIPPED;
+        }
+
+        self.ops.iter_mut().skip(index + 1).for_each(|later| later.gateway_sequence = None);
     }
 
     /// Returns whether an earlier operation of the same session is unanswered. If so, resending it can fill a sequence
@@ -274,13 +309,55 @@ impl QueuedOp {
         self.on_caller_gone == OnCallerGone::Discard && !self.is_awaited() && !was_sent
     }
 
+    /// Whether the group has stored only the beginning of a batch, and has interrupted the gateway's session.
+    fn is_interrupted_by(&self, reply: &RenderedReply) -> bool {
+        match (&self.op, reply) {
+            (Op::Shard(ShardOp::Publish(publishes)), Ok(Answer::Published { outcomes, .. })) => {
+                self.numbering.is_gateway() && publishes.is_interrupted(outcomes)
+            }
+            _ => false,
+        }
+    }
+
+    /// Returns the reply for the caller, or `None` if the operation has become the next part of its batch.
+    fn final_reply(&mut self, reply: RenderedReply, is_interrupted: bool) -> Option<RenderedReply> {
+        let mut split = match (self.split.take(), &self.op) {
+            (Some(split), _) => split,
+            (None, Op::Shard(ShardOp::Publish(publishes))) if is_interrupted => {
+                Box::new(SplitPublish::new(publishes.clone(), self.fragment.parts().concat().into()))
+            }
+            (None, _) => return Some(reply),
+        };
+        let Ok(Answer::Published { outcomes, log_id }) = reply else { return Some(Err(partly_stored())) };
+
+        split.record(outcomes);
+        if split.is_finished() {
+            return Some(Ok(Answer::Published { outcomes: split.into_outcomes(), log_id }));
+        }
+
+        let Ok((publishes, fragments)) = split.part() else { return Some(Err(partly_stored())) };
+        self.op = ShardOp::Publish(publishes).into();
+        self.fragment = fragments.into();
+        self.gateway_sequence = None;
+        self.split = Some(split);
+        None
+    }
+
     fn complete(&mut self, session: SessionId, reply: RenderedReply) {
         // Free the operation's memory together with its share of the budgets.
-        (self.op, self.fragment, self.permits) = (Op::Tick, Rope::new(), None);
+        self.op = Op::Tick;
+        self.fragment = Rope::new();
+        self.split = None;
+        self.permits = None;
+
         if let Some(caller) = self.caller.take() {
             drop(caller.send(Completion { session, reply }));
         }
     }
+}
+
+fn partly_stored() -> Refusal {
+    Refusal::new(Reason::NoQuorum, "a part of the batch has failed; its earlier messages may be stored")
 }
 
 fn discarded() -> Refusal {
@@ -300,9 +377,7 @@ fn with_session(op: &Op, session: SessionId) -> Op {
 /// so the operation need not be sent.
 fn reply_for_stale_consumer(op: &Op, session: SessionId) -> Option<RenderedReply> {
     match op {
-        Op::Shard(ShardOp::Detach { consumer, .. }) if consumer.session != session => {
-            Some(Ok(quorate_machine::Answer::Done))
-        }
+        Op::Shard(ShardOp::Detach { consumer, .. }) if consumer.session != session => Some(Ok(Answer::Done)),
         Op::Shard(
             ShardOp::SetCredit { consumer, .. }
             | ShardOp::Settle { consumer, .. }

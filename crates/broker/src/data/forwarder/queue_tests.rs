@@ -241,14 +241,14 @@ fn operations_of_stale_consumers_are_answered_locally() {
 #[test]
 fn an_attach_belongs_to_the_session_in_which_it_is_sent() {
     let mut queue = open();
-    let subscription = quorate_types::SubscriptionName::parse("s").unwrap();
+    let name = quorate_types::QueueName::parse("s").unwrap();
     let consumer = ConsumerId { session: SessionId::NONE, number: 4 };
     let mut answer = push(
         &mut queue,
         Numbering::Gateway,
         Op::Shard(ShardOp::Attach {
             consumer,
-            subscription,
+            queue: name,
             credit: 1,
             priority: 0,
             identity: None,

@@ -127,7 +127,7 @@ impl Gateway {
         })
     }
 
-    /// Reads topics or subscriptions for a listing from `remote`, a node that has a replica of the group.
+    /// Reads topics or queues for a listing from `remote`, a node that has a replica of the group.
     ///
     /// # Errors
     /// A retryable refusal if the node does not answer in time or cannot bring its replica up to date.

@@ -124,7 +124,7 @@ impl Pressure {
         state.shares.get_mut(&group).map_or(count, |share| share.reserve_leases(count, free_bytes))
     }
 
-    /// Whether the leader may move dead letters that reach several subscriptions.
+    /// Whether the leader may move dead letters that reach several queues.
     pub(crate) fn may_multiply_messages(&self, group: GroupId) -> bool {
         self.state.lock().shares.get(&group).is_none_or(Share::may_multiply_messages)
     }

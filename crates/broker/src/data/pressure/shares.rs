@@ -25,7 +25,7 @@ pub(super) const CONSUMER_RESERVE_BYTES: u64 = 4 * RESERVE_BYTES;
 /// While memory is short, a shard may still hold this many more copies of dead letters. As consumers remove them, more are made.
 const RESERVE_MESSAGES: u64 = 10_000;
 
-/// The memory of a message in one subscription, and the copies of its payload that exist until it is stored.
+/// The memory of a message in one queue, and the copies of its payload that exist until it is stored.
 const ROUTE_BYTES: u64 = 64;
 const PAYLOAD_COPIES: u64 = 3;
 

@@ -11,18 +11,18 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, LeaseRange, Op, ShardOp};
 use quorate_machine::{OpError, Owner, Shard};
-use quorate_types::{ConsumerId, Reason, Refusal, SessionId, SubscriptionName};
+use quorate_types::{ConsumerId, QueueName, Reason, Refusal, SessionId};
 use std::sync::Arc;
 use tokio::time::Instant;
 
 /// The settings of a new consumer.
 #[derive(Clone, Debug)]
 pub struct AttachRequest {
-    /// The subscription to consume from.
-    pub subscription: SubscriptionName,
-    /// The name for which the user needs the permission to consume. It differs from `subscription` if the protocol has created that
-    /// subscription for this client. `None` if its messages are addressed to this client, as replies are.
-    pub permission_name: Option<SubscriptionName>,
+    /// The queue to consume from.
+    pub queue: QueueName,
+    /// The name for which the user needs the permission to consume. It differs from `queue` if the protocol has created that
+    /// queue for this client. `None` if its messages are addressed to this client, as replies are.
+    pub permission_name: Option<QueueName>,
     /// The number of unsettled messages that the client wants to hold at most. See [`Consumer::credit`].
     pub credit: u32,
     /// Consumers with a higher priority are served first.
@@ -55,11 +55,11 @@ impl ShardClient {
                 shard.wait_until_deliverable().await?;
             }
 
-            shard.check_owner(&request.subscription).await?;
+            shard.check_owner(&request.queue).await?;
 
             let attached = Arc::clone(&shard).submit_attach(request.clone()).await;
-            if attached.as_ref().is_err_and(|refusal| refusal.reason == Reason::SubscriptionExclusive)
-                && shard.wait_for_failed_holders(Holders::Consumers(&request.subscription)).await
+            if attached.as_ref().is_err_and(|refusal| refusal.reason == Reason::QueueExclusive)
+                && shard.wait_for_failed_holders(Holders::Consumers(&request.queue)).await
             {
                 return shard.submit_attach(request).await;
             }
@@ -67,10 +67,10 @@ impl ShardClient {
         })
     }
 
-    /// Refuses a subscription that is exclusive to another connection.
-    async fn check_owner(&self, name: &SubscriptionName) -> Result<(), Refusal> {
+    /// Refuses a queue that is exclusive to another connection.
+    async fn check_owner(&self, name: &QueueName) -> Result<(), Refusal> {
         let owner_in =
-            |shard: &Shard| shard.subscription_state(name.as_str()).map(|state| state.config.lifetime.owner);
+            |shard: &Shard| shard.queue_state(name.as_str()).map(|state| state.config.lifetime.owner);
         let is_open = |owner: Option<Owner>| owner.is_none() || owner == self.owner();
         if self.read(owner_in)?.is_some_and(is_open) {
             return Ok(());
@@ -85,11 +85,11 @@ impl ShardClient {
     }
 
     /// Returns the part of an increase of credit for whose leases there is memory. Later messages are limited by their publishes.
-    pub(super) fn reserve_credit(&self, subscription: &SubscriptionName, increase: u64) -> u64 {
+    pub(super) fn reserve_credit(&self, queue: &QueueName, increase: u64) -> u64 {
         let waiting = self
             .local_group
             .group
-            .read(|machine| machine.shard().map_or(0, |shard| shard.waiting_runs(subscription.as_str())));
+            .read(|machine| machine.shard().map_or(0, |shard| shard.waiting_runs(queue.as_str())));
         let needed = increase.min(waiting);
         let reserved = self.gateway.pressure().reserve_leases(self.location.group, needed);
 
@@ -97,7 +97,7 @@ impl ShardClient {
     }
 
     async fn submit_attach(self: Arc<Self>, request: AttachRequest) -> Result<Consumer, Refusal> {
-        let AttachRequest { subscription, permission_name, credit, priority, identity, mode, held } = request;
+        let AttachRequest { queue, permission_name, credit, priority, identity, mode, held } = request;
         let identity = identity
             .map(|identity| ConsumerIdentity { token: self.token_of_user(identity.token), ..identity });
         let group = self.local_group.forwarder.group();
@@ -111,13 +111,13 @@ impl ShardClient {
         let (mut registration, channel) = Registration::new(Arc::clone(&self.local_group.delivery), number);
 
         let mut window = Window::new(self.limits().machine.credit_max);
-        window.request(credit, |increase| self.reserve_credit(&subscription, increase));
+        window.request(credit, |increase| self.reserve_credit(&queue, increase));
 
         // The forwarder fills in the session.
         let consumer = ConsumerId { session: SessionId::NONE, number };
         let op = Op::Shard(ShardOp::Attach {
             consumer,
-            subscription: subscription.clone(),
+            queue: queue.clone(),
             credit: window.credit(),
             priority,
             identity,
@@ -142,7 +142,7 @@ impl ShardClient {
         let token = identity.map(|identity| ConsumerKey::Token(identity.token));
         let active = self.local_group.consumers.insert(ActiveConsumer {
             keys: token.into_iter().chain([ConsumerKey::Number(number)]).collect(),
-            subscription: subscription.clone(),
+            queue: queue.clone(),
             permission_name,
             last_ack: Arc::clone(&channel.last_ack),
             traced: Mutex::default(),
@@ -151,7 +151,7 @@ impl ShardClient {
         let details = ConsumerDetails {
             id,
             namespace: self.namespace.clone(),
-            subscription,
+            queue,
             shard: self.location.place.shard,
             group,
             user: self.client.caller.user().map(str::to_owned),

@@ -1,4 +1,4 @@
-//! The queue of runs that were granted to a consumer and not yet read.
+//! The runs that were granted to a consumer and not yet read.
 
 use crate::data::delivery::{ConsumerChannel, Replica};
 use quorate_machine::LeaseRun;
@@ -39,7 +39,7 @@ impl GrantedRuns {
 
     /// Removes the first run that is still leased to the consumer.
     ///
-    /// If the client reads so slowly that a lease expires in this queue, the messages may since have been leased to
+    /// If the client reads so slowly that a lease expires here, the messages may since have been leased to
     /// another consumer or acked, so they are skipped.
     pub(super) fn pop_leased(&mut self, replica: &dyn Replica, consumer: ConsumerId) -> Option<LeaseRun> {
         while let Some(run) = self.runs.pop_front() {
@@ -54,7 +54,7 @@ impl GrantedRuns {
         None
     }
 
-    /// Returns the unread part of the last removed run to the queue.
+    /// Puts back the unread part of the last removed run.
     pub(super) fn push_front(&mut self, run: LeaseRun) {
         self.runs.push_front(run);
     }

@@ -13,7 +13,7 @@ use crate::net::{Charge, ConsumerDetails, ListedConsumer};
 use crate::observe::metrics::ConsumerGuard;
 use futures::future::BoxFuture;
 use quorate_machine::{Op, Settlement, ShardOp, Verdict};
-use quorate_types::{ConsumerId, Reason, Refusal, SubscriptionName};
+use quorate_types::{ConsumerId, QueueName, Reason, Refusal};
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
@@ -31,7 +31,7 @@ const SMALL_READ_BYTES: usize = 16 << 10;
 /// How long a consumer waits for memory before it releases its messages, or asks for more credit again.
 const MEMORY_WAIT: Duration = Duration::from_secs(1);
 
-/// A consumer that is attached to a subscription. Dropping it detaches it, which requeues its messages.
+/// A consumer that is attached to a queue. Dropping it detaches it, which requeues its messages.
 ///
 /// While it exists, it is listed in its connection's details, and counted in the metrics and the quotas on streams.
 pub struct Consumer {
@@ -65,7 +65,7 @@ pub struct ReadLimits {
 /// Consecutive messages that are leased to a consumer.
 #[derive(Debug)]
 pub struct DeliveryRun {
-    /// The position of the first message in the subscription.
+    /// The position of the first message in the queue.
     pub first_position: u64,
     /// The delivery attempt, from 1.
     pub attempt: u32,
@@ -121,7 +121,7 @@ impl Consumer {
         self.details().id
     }
 
-    /// The consumer's namespace, subscription and client.
+    /// The consumer's namespace, queue and client.
     fn details(&self) -> &ConsumerDetails {
         self.listed.details()
     }
@@ -132,11 +132,11 @@ impl Consumer {
     }
 
     /// See [`crate::AttachRequest::permission_name`]. Check it again after each [`ShardClient::access_changed`].
-    pub fn permission_name(&self) -> Option<&SubscriptionName> {
+    pub fn permission_name(&self) -> Option<&QueueName> {
         self.active.consumer.permission_name.as_ref()
     }
 
-    /// The lease timeout of the subscription, if the local replica knows one.
+    /// The lease timeout of the queue, if the local replica knows one.
     pub fn lease_timeout(&self) -> Option<Duration> {
         self.replica().lease_timeout(self.id())
     }
@@ -175,16 +175,16 @@ impl Consumer {
 
     /// Changes the credit that the client asks for.
     pub fn request_credit(&mut self, credit: u32) {
-        let subscription = &self.active.consumer.subscription;
-        self.window.request(credit, |increase| self.shard.reserve_credit(subscription, increase));
+        let queue = &self.active.consumer.queue;
+        self.window.request(credit, |increase| self.shard.reserve_credit(queue, increase));
     }
 
     /// Lets the credit grow, because the connection has taken all granted messages. `held` returns how many the client has not settled.
     pub fn record_caught_up(&mut self, held: impl FnOnce(&Self) -> u64) {
         if !self.window.is_fully_open() && !self.lacks_room() {
             let held = held(self);
-            let subscription = &self.active.consumer.subscription;
-            self.window.record_caught_up(held, |increase| self.shard.reserve_credit(subscription, increase));
+            let queue = &self.active.consumer.queue;
+            self.window.record_caught_up(held, |increase| self.shard.reserve_credit(queue, increase));
         }
     }
 
@@ -412,7 +412,7 @@ impl Consumer {
         timeout(limit, waiting).await.ok();
     }
 
-    /// Returns the unsent messages to the subscription, without using up a delivery attempt. The caller must not send
+    /// Returns the unsent messages to the queue, without using up a delivery attempt. The caller must not send
     /// messages that it has read and not yet sent. Waits for room in the forwarder, but not for the answer.
     ///
     /// This covers the grants that the local replica has applied. [`Self::ready`] reports later ones as usual.
@@ -479,7 +479,7 @@ impl Consumer {
         let client = &self.shard.client;
         MessageReader::new(self.replica())
             .for_client(Arc::clone(&client.admission))
-            .for_consumer(self.details().subscription.clone(), self.shard.options.form)
+            .for_consumer(self.details().queue.clone(), self.shard.options.form)
     }
 
     fn submit(&self, op: Op) -> Submitted {

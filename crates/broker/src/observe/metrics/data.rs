@@ -1,6 +1,8 @@
 //! The counters, gauges and histograms that the *data plane* (the code that handles connections, publishes and
 //! deliveries) updates as it works.
 
+use super::rabbitmq::AmqpTotals;
+use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -10,6 +12,7 @@ use prometheus_client::registry::Registry;
 use quorate_machine::SettleResult;
 use quorate_types::Reason;
 use quorate_wire::v1;
+use std::sync::Arc;
 use std::time::Duration;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -39,6 +42,8 @@ pub(crate) struct DataMetrics {
     pub(crate) client_connections: Connections,
     /// The connections of the peer port.
     pub(crate) peer_connections: Connections,
+    /// The activity of this node's AMQP clients.
+    pub(crate) amqp: Arc<Mutex<AmqpTotals>>,
 }
 
 /// The connections of one port, and the refusals of their clients. Clones share the values.

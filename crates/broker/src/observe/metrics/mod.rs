@@ -6,15 +6,18 @@ mod data;
 mod groups;
 mod node;
 mod page;
-mod topics_and_subscriptions;
+pub(crate) mod rabbitmq;
+mod topics_and_queues;
 
 pub(crate) use data::{Connections, ConsumerGuard, DataMetrics};
+pub use rabbitmq::AmqpMeter;
 
 use crate::observe::stats::NodeStats;
 use page::Page;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, text};
 use prometheus_client::registry::Registry;
+use rabbitmq::RabbitMqScrape;
 use std::fmt;
 
 /// The values that are read again for each request of the page.
@@ -24,6 +27,8 @@ pub(crate) struct Scrape {
     pub(crate) certificates: Vec<(&'static str, i64)>,
     /// `None` while the node is not serving yet.
     pub(crate) stats: Option<NodeStats>,
+    /// `None` while the node is not serving yet.
+    pub(crate) rabbitmq: Option<RabbitMqScrape>,
 }
 
 impl Scrape {
@@ -44,10 +49,14 @@ impl Collector for Scrape {
             "Expiry of the port's TLS certificate or its CA, whichever is earlier, in seconds since 1970";
         let expiries = self.certificates.iter().map(|(port, expiry)| ([("port", *port)], *expiry));
         page.gauges("quorate_tls_certificate_expiry_seconds", help, expiries)?;
+        if let Some(rabbitmq) = &self.rabbitmq {
+            rabbitmq.write(&mut page)?;
+        }
+
         let Some(stats) = &self.stats else { return Ok(()) };
         node::write(&mut page, stats)?;
         groups::write(&mut page, &stats.groups)?;
-        topics_and_subscriptions::write(&mut page, &stats.groups)
+        topics_and_queues::write(&mut page, &stats.groups)
     }
 }
 

@@ -58,8 +58,7 @@ fn write_log_metrics(page: &mut Page<'_>, stats: &StorageStats) -> fmt::Result {
     page.gauge("quorate_log_damaged_entries", help, stats.damaged_entries)?;
     let help = "Damaged log entries that were repaired from other replicas";
     page.counter("quorate_log_repaired_entries", help, stats.repaired_entries)?;
-    // `f64::MAX` stands for the `+Inf` bucket.
-    let bounds = SYNC_BUCKETS_US.iter().map(|us| seconds(*us)).chain([f64::MAX]);
+    let bounds = SYNC_BUCKETS_US.iter().map(|us| seconds(*us)).chain([f64::INFINITY]);
     let buckets: Vec<(f64, u64)> = bounds.zip(stats.sync_buckets).collect();
     let help = "Duration of the log's group commits, each one write and one fsync";
     page.histogram("quorate_fsync_seconds", help, seconds(stats.sync_us), &buckets)

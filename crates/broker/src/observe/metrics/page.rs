@@ -49,7 +49,7 @@ impl Page<'_> {
     }
 
     /// Writes a histogram. Each bucket is an upper bound and a non-cumulative count. The last bound must be
-    /// [`f64::MAX`].
+    /// [`f64::INFINITY`].
     pub(super) fn histogram(
         &mut self,
         name: &str,

@@ -1,10 +1,10 @@
 //! Tests of the metrics page, and that it matches docs/reference/metrics.md.
 
 use super::*;
+use crate::observe::queue_report::{QueueReport, QueueSelection};
 use crate::observe::stats::GroupStats;
-use crate::observe::subscription_report::{SubscriptionReport, SubscriptionSelection};
 use quorate_consensus::{GroupStatus, Leadership, Members, Role};
-use quorate_machine::{DeadLettersView, MessageCounters, ShardStats, SubscriptionStats, TopicStats};
+use quorate_machine::{DeadLettersView, MessageCounters, QueueStats, ShardStats, TopicStats};
 use quorate_storage::StorageStats;
 use quorate_types::{GroupId, Incarnation, MemoryUse, Millis, NodeId, Reason, Voter};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,13 +24,13 @@ fn full() -> NodeStats {
         compacted: Some((2, 200)),
         message_ids: 1,
     };
-    let subscription = SubscriptionStats {
-        name: quorate_wire::subscription("packing").unwrap(),
+    let queue = QueueStats {
+        name: quorate_wire::queue("packing").unwrap(),
         consumers: 1,
         counters: MessageCounters { routed: 6, acked: 6, ..MessageCounters::default() },
         backlog_bytes: Some(10),
         oldest_due: Some(Millis::new(5_000)),
-        holds_dead_letters: false,
+        health: quorate_machine::QueueHealth::default(),
         credit: 10,
         pause: None,
         dead_letters: DeadLettersView { next_expiry: Some(Millis::new(9_000)), ..DeadLettersView::default() },
@@ -50,8 +50,7 @@ fn full() -> NodeStats {
         state_hash: 0,
         machine_version: 1,
     };
-    let shard =
-        ShardStats { topics: vec![topic], topics_total: 1, subscriptions_total: 1, ..ShardStats::default() };
+    let shard = ShardStats { topics: vec![topic], topics_total: 1, queues_total: 1, ..ShardStats::default() };
     let storage = StorageStats { sync_us: 1_500_000, ..StorageStats::default() };
     let group = GroupStats {
         status,
@@ -60,7 +59,7 @@ fn full() -> NodeStats {
         pending_operations: 2,
         memory_bytes: 4_096,
         shard,
-        subscriptions: SubscriptionReport { named: vec![subscription], ..SubscriptionReport::default() },
+        queues: QueueReport { named: vec![queue], ..QueueReport::default() },
     };
     NodeStats {
         cluster: "c".to_owned(),
@@ -85,7 +84,9 @@ fn page() -> String {
     // A labelled counter has samples only after it was incremented.
     metrics.client_connections.publish_refused(Reason::DiskLow);
     metrics.client_connections.request_refused(Reason::TopicNotFound);
-    Scrape { certificates: vec![("client", 1)], stats: Some(full()) }.render(&metrics).unwrap()
+    Scrape { certificates: vec![("client", 1)], stats: Some(full()), rabbitmq: None }
+        .render(&metrics)
+        .unwrap()
 }
 
 /// The type and label names of each metric, keyed by the name of its samples.
@@ -136,9 +137,8 @@ fn metrics_match_their_documentation() {
 fn metric_without_samples_is_still_described() {
     let mut empty = full();
     empty.groups.clear();
-    let page =
-        Scrape { certificates: Vec::new(), stats: Some(empty) }.render(&DataMetrics::default()).unwrap();
-    assert!(page.contains("# TYPE quorate_subscription_messages gauge\n"), "{page}");
+    let page = Scrape { stats: Some(empty), ..Scrape::default() }.render(&DataMetrics::default()).unwrap();
+    assert!(page.contains("# TYPE quorate_queue_messages gauge\n"), "{page}");
     assert!(page.ends_with("# EOF\n"));
 }
 
@@ -150,9 +150,10 @@ fn stats_are_rendered_with_their_values() {
         r#"quorate_group_quorum_age_seconds{group="1"} 1.5"#,
         r#"quorate_group_role{group="1",role="leader"} 1"#,
         r#"quorate_topic_published_total{group="1",namespace="shop",topic="Shop:\"new\"\\orders"} 7"#,
-        r#"quorate_subscription_messages{group="1",namespace="shop",subscription="packing",state="acked"} 6"#,
-        r#"quorate_subscription_oldest_due_timestamp_seconds{group="1",namespace="shop",subscription="packing"} 5"#,
+        r#"quorate_queue_messages{group="1",namespace="shop",queue="packing",state="acked"} 6"#,
+        r#"quorate_queue_oldest_due_timestamp_seconds{group="1",namespace="shop",queue="packing"} 5"#,
         "quorate_fsync_seconds_sum 1.5",
+        r#"quorate_fsync_seconds_bucket{le="+Inf"} 0"#,
         r#"quorate_publish_refused_total{reason="DISK_LOW"} 1"#,
     ] {
         assert!(page.lines().any(|l| l == line), "{line} is not in\n{page}");
@@ -179,30 +180,36 @@ fn settled_and_stale_messages_are_counted() {
 }
 
 #[test]
-fn subscriptions_in_trouble_are_named_first_and_the_others_are_combined() {
+fn queues_in_trouble_are_named_first_and_the_others_are_combined() {
     let mut stats = full();
     let group = &mut stats.groups[0];
 
-    let mut selection = SubscriptionSelection::new(1, Millis::new(100_000));
+    let mut selection = QueueSelection::new(1, Millis::new(100_000));
     for (name, dead, due_ms) in
         [("calm", 0, 99_000), ("behind", 0, 7_000), ("failing", 2, 1_000), ("late", 3, 9_000)]
     {
-        let subscription = SubscriptionStats {
+        let queue = QueueStats {
             name: name.parse().unwrap(),
             counters: MessageCounters { dead, ..MessageCounters::default() },
+            health: quorate_machine::QueueHealth {
+                kept_dead_letters: dead,
+                failed: dead,
+                ..Default::default()
+            },
             oldest_due: Some(Millis::new(due_ms)),
-            ..group.subscriptions.named[0].clone()
+            ..group.queues.named[0].clone()
         };
-        selection.add(group.status.group, subscription);
+        selection.add(group.status.group, queue);
     }
-    group.subscriptions = selection.finish().remove(&group.status.group).unwrap();
+    group.queues = selection.finish().remove(&group.status.group).unwrap();
 
     let page = Scrape { stats: Some(stats), ..Scrape::default() }.render(&DataMetrics::default()).unwrap();
     for line in [
-        r#"quorate_subscription_messages{group="1",namespace="shop",subscription="failing",state="dead"} 2"#,
-        r#"quorate_subscription_messages{group="1",namespace="shop",subscription="",state="dead"} 3"#,
-        r#"quorate_subscription_oldest_due_timestamp_seconds{group="1",namespace="shop",subscription=""} 7"#,
-        r#"quorate_group_unnamed_subscriptions{group="1"} 3"#,
+        r#"quorate_queue_messages{group="1",namespace="shop",queue="failing",state="dead"} 2"#,
+        r#"quorate_queue_messages{group="1",namespace="shop",queue="",state="dead"} 3"#,
+        r#"quorate_queue_oldest_due_timestamp_seconds{group="1",namespace="shop",queue=""} 7"#,
+        r#"quorate_queue_failed_messages{group="1",namespace="shop",queue=""} 3"#,
+        r#"quorate_group_unnamed_queues{group="1"} 3"#,
     ] {
         assert!(page.lines().any(|l| l == line), "{line} is not in\n{page}");
     }

@@ -25,8 +25,8 @@ Examples:
   quorate bench --window 1                          latency of a single confirm
   quorate bench --producers 4 --consumers 2         end to end
   quorate bench --rate 5000 --consumers 1           latency at a steady rate
-  quorate bench --subscriptions 5 --consumers 1     fan-out
-  quorate bench --subscriptions 1 --messages 10000000   build up a backlog without consumers
+  quorate bench --queues 5 --consumers 1            fan-out
+  quorate bench --queues 1 --messages 10000000      build up a backlog without consumers
   quorate bench --nodes 10.0.0.1:7411,10.0.0.2:7411 --message-bytes 1024 --messages 1000000
   quorate bench --overload 10m                      ten times the peak load, for ten minutes
   quorate bench --idle                              CPU and memory use of an idle cluster";
@@ -76,12 +76,12 @@ pub struct BenchArgs {
     /// Number of topics to spread the messages over.
     #[arg(long, value_name = "N", default_value_t = 1)]
     topics: u32,
-    /// Subscriptions per topic [default: 1 with consumers, otherwise 0].
+    /// Queues per topic [default: 1 with consumers, otherwise 0].
     ///
-    /// Each subscription receives every message. Subscriptions without consumers build up a backlog.
+    /// Each queue receives every message. Queues without consumers build up a backlog.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
-    subscriptions: Option<u32>,
-    /// Consumers per subscription; 0 measures only publishing.
+    queues: Option<u32>,
+    /// Consumers per queue; 0 measures only publishing.
     #[arg(long, value_name = "N", default_value_t = 0)]
     consumers: u32,
     /// Maximum unsettled messages per consumer.
@@ -145,12 +145,12 @@ fn requested_load(args: &BenchArgs) -> Load {
         credit: args.credit,
         topics: args.topics,
         pace: args.rate.map_or(Pace::ClosedLoop, |per_second| Pace::OpenLoop { per_second }),
-        subscriptions: args.subscriptions.unwrap_or(u32::from(args.consumers > 0)),
+        queues: args.queues.unwrap_or(u32::from(args.consumers > 0)),
         consume_after_publishing: false,
     }
 }
 
-/// Creates the topics and subscriptions of `load`, measures the load, and deletes them again.
+/// Creates the topics and queues of `load`, measures the load, and deletes them again.
 async fn measure_load(load: &Load, cluster: &ClusterTarget, output: Output) -> Result<Report, Failure> {
     let clients = (0..cluster.nodes.len()).map(|i| client_starting_at(cluster, i, NamespaceName::DEFAULT));
     let target = Quorate::new(clients.collect::<Result<Vec<_>, _>>()?);

@@ -120,7 +120,7 @@ type MemoryByNode = BTreeMap<u64, u64>;
 
 /// Returns the resident bytes of each reachable node. The sample is empty if the cluster is too busy to answer.
 async fn sample_memory(client: &Client) -> MemoryByNode {
-    // Only the node totals are needed, so ask for the fewest topics and subscriptions (0 would mean the maximum).
+    // Only the node totals are needed, so ask for the fewest topics and queues (0 would mean the maximum).
     let nodes = client.stats(1).await.unwrap_or_default();
     nodes.iter().filter(|node| node.reachable).map(|node| (node.node, node.memory_used_bytes)).collect()
 }

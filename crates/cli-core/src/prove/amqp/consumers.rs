@@ -22,10 +22,10 @@ const BATCH_TIME: Duration = Duration::from_millis(10);
 /// Minimum and maximum time after which a worker drops its connection, in milliseconds.
 const WORKER_LIFETIME_MS: (u64, u64) = (300, 2_700);
 
-/// Consumes the trial's subscription with the index `subscription` until `stop` is set. Connects to `node` first.
+/// Consumes the trial's queue with the index `queue` until `stop` is set. Connects to `node` first.
 pub(in crate::prove) async fn consume(
     trial: Arc<Trial>,
-    subscription: usize,
+    queue: usize,
     node: usize,
     mut stop: watch::Receiver<bool>,
 ) {
@@ -35,7 +35,7 @@ pub(in crate::prove) async fn consume(
         tokio::select! {
             biased;
             () = wait_for_stop(&mut stop) => return,
-            _ = settle_deliveries(&trial, subscription, &mut connector) => {}
+            _ = settle_deliveries(&trial, queue, &mut connector) => {}
         }
     }
 }
@@ -67,15 +67,14 @@ pub(in crate::prove) async fn work(
 /// Acks most deliveries of one connection, and requeues a few.
 async fn settle_deliveries(
     trial: &Trial,
-    subscription: usize,
+    queue: usize,
     connector: &mut Connector<'_>,
 ) -> Result<Infallible, Interrupted> {
     let history = &trial.history;
     let attachment = history.next_attachment_id();
 
     let mut client = connector.connect().await?;
-    start_consumer(&mut client, &trial.subscriptions[subscription], Trial::is_exclusive(subscription))
-        .await?;
+    start_consumer(&mut client, &trial.queues[queue], Trial::is_exclusive(queue)).await?;
 
     loop {
         let mut acked = Vec::new();
@@ -83,7 +82,7 @@ async fn settle_deliveries(
         for delivery in next_batch(&mut client).await? {
             let Some(id) = history.identify(&delivery.message.body) else { continue };
             let observed = AmqpDelivery { id, is_redelivered: delivery.redelivered, attachment };
-            history.checker.lock().record_amqp_delivery(subscription, observed);
+            history.checker.lock().record_amqp_delivery(queue, observed);
 
             if !delivery.redelivered && is_nacked(history.trial_id, id) {
                 client.requeue(&delivery);
@@ -95,7 +94,7 @@ async fn settle_deliveries(
         in_time(client.call(CHANNEL, TxCommit {})).await?;
 
         let ack = AmqpAck { attachment, newest_attachment: history.newest_attachment_id() };
-        acked.into_iter().for_each(|id| history.checker.lock().record_amqp_ack(subscription, id, ack));
+        acked.into_iter().for_each(|id| history.checker.lock().record_amqp_ack(queue, id, ack));
     }
 }
 

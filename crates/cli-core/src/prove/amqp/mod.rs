@@ -1,7 +1,7 @@
 //! The clients of `quorate prove --protocol amqp`.
 //!
 //! They behave like an application that was written for RabbitMQ. After any error a client drops its connection and
-//! connects to the next node. The topics and subscriptions are created and read back over gRPC.
+//! connects to the next node. The topics and queues are created and read back over gRPC.
 
 mod consumers;
 mod publisher;

@@ -200,7 +200,7 @@ fn print_welcome(
     output.text(format!(
         "\nThe cluster is ready (processes {}).\n\nDashboard: {dashboard}\nAMQP:      {amqp}\nHTTP API:  {api}\n\n\
          Try, in another terminal:\n\n{exports}  \
-         quorate subscription create packing orders '*.paid'\n  \
+         quorate queue create packing orders '*.paid'\n  \
          quorate publish orders 'a book' --subject 7.paid\n  \
          quorate consume packing --count 1\n  \
          quorate cluster status\n\nCtrl-C stops it.",

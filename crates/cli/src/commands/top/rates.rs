@@ -16,7 +16,7 @@ pub(super) struct Frame {
     /// Sorted by publish rate, highest first.
     pub(super) topics: Vec<TopicRow>,
     /// Furthest behind first. Ties are sorted by dead letters, unsettled messages and activity; highest first.
-    pub(super) subscriptions: Vec<SubscriptionRow>,
+    pub(super) queues: Vec<QueueRow>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -58,7 +58,7 @@ pub(super) struct TopicRow {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct SubscriptionRow {
+pub(super) struct QueueRow {
     pub(super) namespace: String,
     pub(super) backlog: Backlog,
     pub(super) routed: f64,
@@ -66,7 +66,7 @@ pub(super) struct SubscriptionRow {
     pub(super) redelivered: f64,
 }
 
-impl SubscriptionRow {
+impl QueueRow {
     pub(super) fn dead_letters(&self) -> u64 {
         Backlog::dead_letters(&self.backlog.stats)
     }
@@ -101,9 +101,9 @@ impl Frame {
                 published: latest_rate(current, Key::Topic(name, &stats.name), Counter::Published),
             }));
 
-            for stats in &namespace.subscriptions {
-                let key = Key::Subscription(name, &stats.name);
-                frame.subscriptions.push(SubscriptionRow {
+            for stats in &namespace.queues {
+                let key = Key::Queue(name, &stats.name);
+                frame.queues.push(QueueRow {
                     namespace: name.clone(),
                     backlog: Backlog::new(stats.clone(), name, current),
                     routed: latest_rate(current, key, Counter::Routed),
@@ -114,14 +114,14 @@ impl Frame {
         }
 
         frame.topics.sort_by(|a, b| b.published.total_cmp(&a.published));
-        frame.subscriptions.sort_by(|a, b| {
+        frame.queues.sort_by(|a, b| {
             b.urgency().cmp(&a.urgency()).then((b.routed + b.acked).total_cmp(&(a.routed + a.acked)))
         });
         frame
     }
 }
 
-/// The rate of a topic or subscription since the previous sample. 0 if it is new.
+/// The rate of a topic or queue since the previous sample. 0 if it is new.
 fn latest_rate(sample: &ClusterSample, key: Key<'_>, counter: Counter) -> f64 {
     sample.history.rates_over(key, Duration::ZERO).map_or(0.0, |rates| rates[counter])
 }
@@ -256,28 +256,24 @@ mod tests {
     }
 
     #[test]
-    fn subscriptions_are_sorted_by_their_oldest_ready_or_leased_message() {
-        let subscription = |name: &str, oldest_due_ms, holds_dead_letters| v1::SubscriptionStats {
+    fn queues_are_sorted_by_their_oldest_ready_or_leased_message() {
+        let queue = |name: &str, oldest_due_ms, queued_dead_letters| v1::QueueStats {
             name: name.to_owned(),
             ready: 1,
-            oldest_due_ms: Some(oldest_due_ms),
-            holds_dead_letters,
+            oldest_due_ms,
+            health: Some(v1::QueueHealth { queued_dead_letters, ..Default::default() }),
             ..Default::default()
         };
-        let subscriptions = vec![
-            v1::SubscriptionStats { name: "scheduled".to_owned(), delayed: 9, ..Default::default() },
-            subscription("failed", 1, true),
-            subscription("recent", 99_000, false),
-            subscription("stuck", 5_000, false),
+        let queues = vec![
+            v1::QueueStats { name: "scheduled".to_owned(), delayed: 9, ..Default::default() },
+            queue("failed", None, 1),
+            queue("recent", Some(99_000), 0),
+            queue("stuck", Some(5_000), 0),
         ];
-        let now =
-            [node(1, 1_000, 0, vec![v1::GroupStats { subscriptions, ..group(Role::Leader, 1, 1, &[]) }])];
+        let now = [node(1, 1_000, 0, vec![v1::GroupStats { queues, ..group(Role::Leader, 1, 1, &[]) }])];
         let frame = frame(&now, &now, 1);
-        let rows: Vec<_> = frame
-            .subscriptions
-            .iter()
-            .map(|s| (s.backlog.stats.name.as_str(), s.backlog.is_behind()))
-            .collect();
+        let rows: Vec<_> =
+            frame.queues.iter().map(|s| (s.backlog.stats.name.as_str(), s.backlog.is_behind())).collect();
         assert_eq!(rows, [("stuck", true), ("recent", false), ("failed", false), ("scheduled", false)]);
     }
 

@@ -1,9 +1,9 @@
 //! Prints the updates of `top`. On a terminal, each update replaces the previous one.
 
-use super::rates::{Frame, GroupRow, NodeRow, SubscriptionRow, TopicRow};
+use super::rates::{Frame, GroupRow, NodeRow, QueueRow, TopicRow};
+use crate::commands::queue_state::format_state;
 use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::output::{Column, Output, table, table_of, terminal};
-use quorate_client::stats::Condition;
 use quorate_client::syntax::{format_rounded_ms, format_rounded_size};
 use serde_json::{Value, json};
 use std::io::IsTerminal;
@@ -60,8 +60,8 @@ fn text(frame: &Frame, rows: usize) -> String {
     let nodes = table(&header, frame.nodes.iter().map(node_cells).collect());
     let groups = table_of(GROUP_COLUMNS, &frame.groups);
     let topics = table_of(TOPIC_COLUMNS, frame.topics.iter().take(rows));
-    let subscriptions = table_of(SUBSCRIPTION_COLUMNS, frame.subscriptions.iter().take(rows));
-    format!("{nodes}\n\n{groups}\n\n{topics}\n\n{subscriptions}")
+    let queues = table_of(QUEUE_COLUMNS, frame.queues.iter().take(rows));
+    format!("{nodes}\n\n{groups}\n\n{topics}\n\n{queues}")
 }
 
 /// Formats a rate, with one decimal place if it is between 0 and 10.
@@ -92,7 +92,7 @@ const NODE_COLUMNS: &[Column<NodeRow>] = &[
     ("FSYNC MS", |row| format!("{:.2}", row.fsync_ms)),
     ("CLIENTS", |row| row.stats.client_connections.to_string()),
     ("CONSUMERS", |row| row.stats.consumers.to_string()),
-    ("QUEUE", |row| format!("{} %", 100 * row.stats.pending_bytes / row.stats.pending_bytes_max.max(1))),
+    ("PENDING", |row| format!("{} %", 100 * row.stats.pending_bytes / row.stats.pending_bytes_max.max(1))),
     ("MEMORY", |row| {
         with_flag(format_rounded_size(row.stats.memory_used_bytes), row.stats.memory_high, "HIGH")
     }),
@@ -116,46 +116,24 @@ const TOPIC_COLUMNS: &[Column<TopicRow>] = &[
     ("NAMESPACE", |row| row.namespace.clone()),
     ("PUBLISHED/S", |row| format_rate(row.published)),
     ("PUBLISHED", |row| row.stats.published.to_string()),
-    ("RETAINED", |row| row.stats.messages.to_string()),
+    ("STORED", |row| row.stats.messages.to_string()),
     ("SIZE", |row| format_rounded_size(row.stats.bytes)),
 ];
 
-const SUBSCRIPTION_COLUMNS: &[Column<SubscriptionRow>] = &[
-    ("SUBSCRIPTION", |row| row.backlog.stats.name.clone()),
+const QUEUE_COLUMNS: &[Column<QueueRow>] = &[
+    ("QUEUE", |row| row.backlog.stats.name.clone()),
     ("NAMESPACE", |row| row.namespace.clone()),
     ("OLDEST", |row| row.backlog.age_ms.map_or_else(|| "-".to_owned(), format_rounded_ms)),
     ("READY", |row| row.backlog.stats.ready.to_string()),
-    ("LEASED", |row| row.backlog.stats.leased.to_string()),
+    ("UNACKED", |row| row.backlog.stats.leased.to_string()),
     ("DELAYED", |row| row.backlog.stats.delayed.to_string()),
     ("DEAD LETTERS", |row| row.dead_letters().to_string()),
     ("IN/S", |row| format_rate(row.routed)),
     ("ACKED/S", |row| format_rate(row.acked)),
     ("REDELIVERED/S", |row| format_rate(row.redelivered)),
     ("CONSUMERS", |row| row.backlog.stats.consumers.to_string()),
-    ("STATE", subscription_state),
+    ("STATE", |row| format_state(&row.backlog)),
 ];
-
-fn subscription_state(row: &SubscriptionRow) -> String {
-    let cause = match row.backlog.condition {
-        Condition::NoLeader if row.backlog.stats.pause.is_some() => "no leader, paused",
-        Condition::NoLeader => "no leader",
-        Condition::Paused => "paused",
-        Condition::HoldsDeadLetters => "holds dead letters",
-        Condition::NoConsumer => "no consumer",
-        Condition::KeepsUp => "keeps up",
-        Condition::Measuring if row.backlog.is_behind() => return "behind".to_owned(),
-        Condition::Measuring => "measuring",
-        Condition::Stuck => "stuck",
-        Condition::HoldsOldMessage => "old message held",
-        Condition::Unserved => "not served",
-        Condition::Failing { .. } => "failing",
-        Condition::TooSlow { .. } if row.backlog.is_behind() => "too slow",
-        Condition::TooSlow { .. } => "falling behind",
-        Condition::CatchingUp { .. } => "catching up",
-    };
-
-    if row.backlog.is_behind() { format!("{cause}, behind") } else { cause.to_owned() }
-}
 
 fn document(frame: &Frame, rows: usize) -> Value {
     let node = |row: &NodeRow| {
@@ -191,9 +169,9 @@ fn document(frame: &Frame, rows: usize) -> Value {
             "bytes": row.stats.bytes,
         })
     };
-    let subscription = |row: &SubscriptionRow| {
+    let queue = |row: &QueueRow| {
         json!({
-            "subscription": row.backlog.stats.name,
+            "queue": row.backlog.stats.name,
             "namespace": row.namespace,
             "consumers": row.backlog.stats.consumers,
             "routed_per_second": row.routed,
@@ -204,7 +182,7 @@ fn document(frame: &Frame, rows: usize) -> Value {
             "delayed": row.backlog.stats.delayed,
             "dead_letters": row.dead_letters(),
             "oldest_age_seconds": row.backlog.age_ms.map(|ms| ms / 1_000),
-            "state": subscription_state(row),
+            "state": format_state(&row.backlog),
             "behind": row.backlog.is_behind(),
             "paused": row.backlog.stats.pause.is_some(),
         })
@@ -213,6 +191,6 @@ fn document(frame: &Frame, rows: usize) -> Value {
         "nodes": frame.nodes.iter().map(node).collect::<Vec<_>>(),
         "groups": frame.groups,
         "topics": frame.topics.iter().take(rows).map(topic).collect::<Vec<_>>(),
-        "subscriptions": frame.subscriptions.iter().take(rows).map(subscription).collect::<Vec<_>>(),
+        "queues": frame.queues.iter().take(rows).map(queue).collect::<Vec<_>>(),
     })
 }

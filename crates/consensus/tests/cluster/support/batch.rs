@@ -1,4 +1,4 @@
-//! Builds and commits entries for the test shard. It has one topic and one subscription without consumers, so all
+//! Builds and commits entries for the test shard. It has one topic and one queue without consumers, so all
 //! published blocks stay live.
 
 use super::Cluster;
@@ -6,10 +6,10 @@ use bytes::Bytes;
 use quorate_consensus::{Group, ProposeError};
 use quorate_machine::block;
 use quorate_machine::{
-    Annotations, Answer, Batch, Envelope, KeyHash, MessageOptions, Op, Origin, Publish, PublishRun, Reply,
-    SessionOp, SessionOwner, ShardOp, Start, SubscriptionConfig, TopicConfig, entry,
+    Annotations, Answer, Batch, Envelope, KeyHash, MessageOptions, Op, Origin, Publish, PublishRun,
+    QueueConfig, Reply, SessionOp, SessionOwner, ShardOp, Start, TopicConfig, entry,
 };
-use quorate_types::{Filter, LogId, Millis, SessionId, Subject, SubscriptionName, TopicName};
+use quorate_types::{Filter, LogId, Millis, QueueName, SessionId, Subject, TopicName};
 use std::time::Duration;
 
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -18,8 +18,8 @@ pub fn topic() -> TopicName {
     TopicName::parse("orders").unwrap()
 }
 
-fn subscription() -> SubscriptionName {
-    SubscriptionName::parse("packer").unwrap()
+fn queue() -> QueueName {
+    QueueName::parse("packer").unwrap()
 }
 
 fn batch(ops: Vec<Envelope>, block: Bytes) -> Batch {
@@ -59,7 +59,7 @@ pub struct Publisher {
 }
 
 impl Publisher {
-    /// Opens the session, creates the topic and the subscription, and binds them.
+    /// Opens the session, creates the topic and the queue, and binds them.
     pub async fn open(cluster: &Cluster) -> Self {
         let open = leader_op(Op::Session(SessionOp::OpenSession {
             owner: SessionOwner::Address(KeyHash::NONE),
@@ -85,12 +85,12 @@ impl Publisher {
                 },
             )
             .await;
-        let config = SubscriptionConfig::default();
+        let config = QueueConfig::default();
         publisher
             .execute(
                 cluster,
-                ShardOp::CreateSubscription {
-                    subscription: subscription(),
+                ShardOp::CreateQueue {
+                    queue: queue(),
                     config: Box::new(config),
                     create_topic: false,
                     annotations: Annotations::new(),
@@ -103,7 +103,7 @@ impl Publisher {
                 cluster,
                 ShardOp::Bind {
                     topic: topic(),
-                    subscription: subscription(),
+                    queue: queue(),
                     selectors: vec![filter.into()],
                     start: Start::Latest,
                     create_topic: false,

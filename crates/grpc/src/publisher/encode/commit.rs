@@ -30,7 +30,7 @@ impl Encoder<'_> {
 
 fn settle(settle: &v1::CommitSettle) -> Result<CommitSettle, Refusal> {
     Ok(CommitSettle {
-        subscription: wire::subscription(&settle.subscription)?,
+        queue: wire::queue(&settle.queue)?,
         token: consumer::parse_consumer_token(&settle.identity)?,
         epoch: settle.epoch,
         settlements: consumer::settlements(&settle.settlements)?,
@@ -47,7 +47,7 @@ mod tests {
     use quorate_machine::{Settlement, Verdict};
     use quorate_types::{Reason, ShardPlace};
 
-    fn settle(subscription: &str, identity: usize, positions: &[u64]) -> v1::CommitSettle {
+    fn settle(queue: &str, identity: usize, positions: &[u64]) -> v1::CommitSettle {
         let ack = v1::Verdict::Ack.into();
         let settlement = |p: &u64| v1::Settlement {
             first: *p,
@@ -58,7 +58,7 @@ mod tests {
             failure: String::new(),
         };
         v1::CommitSettle {
-            subscription: subscription.into(),
+            queue: queue.into(),
             identity: vec![7; identity].into(),
             epoch: 0,
             settlements: positions.iter().map(settlement).collect(),
@@ -99,7 +99,7 @@ mod tests {
             encoded(vec![settle("s", 16, &[3, 4]), settle("z", 16, &[9])], &[("a", 1), ("b", 2)]).unwrap();
         let ack = |p| Settlement { first: p, last: p, attempt: 1, verdict: Verdict::Ack, failure: None };
         assert_eq!(commit.settles[0].settlements, [ack(3), ack(4)]);
-        assert_eq!((commit.settles[1].subscription.as_str(), commit.settles[1].token), ("z", [7; 16]));
+        assert_eq!((commit.settles[1].queue.as_str(), commit.settles[1].token), ("z", [7; 16]));
         assert_eq!(commit.publishes.iter().map(|p| p.topic).collect::<Vec<_>>(), ["a", "b"]);
         assert_eq!(commit.publishes.fragment_bytes(), fragment.len() as u64);
         let (only_settles, fragment) = encoded(vec![settle("s", 16, &[3])], &[]).unwrap();

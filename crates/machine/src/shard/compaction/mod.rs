@@ -58,7 +58,7 @@ pub struct CompactableBlock {
     pub first: u64,
     /// Index of the log entry that holds the block.
     pub index: u64,
-    /// The subscriptions' runs that contain messages of this block, in ascending order.
+    /// The queues' runs that contain messages of this block, in ascending order.
     pub unsettled: Vec<RunRef>,
     /// Locations of the needed messages, in order.
     pub slices: Vec<BlockSlice>,
@@ -112,7 +112,7 @@ impl Topic {
     }
 
     /// Replaces the block at offset `first` in log entry `index` by copies of the messages in `runs`. The copies follow
-    /// each other from `byte_position` of this entry's payloads on. `unsettled` has one range for each subscription run
+    /// each other from `byte_position` of this entry's payloads on. `unsettled` has one range for each queue run
     /// that contains messages of the block.
     ///
     /// Returns the number of new blocks: 0 if the block has moved since the leader read it, or if a needed message would be lost.

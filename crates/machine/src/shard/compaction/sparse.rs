@@ -2,13 +2,13 @@
 //!
 //! A [`Block`] (consecutive messages of a topic in one entry) counts its unsettled messages, but does not
 //! know which they are; an index of them would slow down every ack. So the leader periodically searches the
-//! blocks and the subscriptions' runs, and names the runs that it found in its proposal. Replicas check that
+//! blocks and the queues' runs, and names the runs that it found in its proposal. Replicas check that
 //! the named runs still add up to the block's count.
 
 use crate::op::{RunLocation, RunRef};
 use crate::paged::Keyed;
-use crate::shard::{Block, CompactableBlock, MessageRange, ReadyRun, Shard, Subscription, Topic};
-use quorate_types::{Millis, SubscriptionId, TopicId};
+use crate::shard::{Block, CompactableBlock, MessageRange, Queue, ReadyRun, Shard, Topic};
+use quorate_types::{Millis, QueueId, TopicId};
 use std::collections::BTreeMap;
 
 /// A block's topic and first offset.
@@ -37,21 +37,21 @@ enum Phase {
     Measure(BlockId),
     /// List the blocks of the sparse entries, from this block on.
     Collect(BlockId),
-    /// Visit the runs of subscriptions from this one on.
+    /// Visit the runs of queues from this one on.
     Runs(RunRef),
     /// Return the sparse entries.
     Results,
 }
 
 const FIRST_BLOCK: BlockId = (TopicId::new(0), 0);
-const FIRST_RUN: RunRef = RunRef { subscription: SubscriptionId::new(0), location: RunLocation::Queued(0) };
+const FIRST_RUN: RunRef = RunRef { queue: QueueId::new(0), location: RunLocation::Queued(0) };
 
 /// The state of the search for one log entry.
 #[derive(Debug, Default)]
 struct Candidate {
     bytes: u64,
     block_count: u64,
-    /// An overestimate if a message is unsettled in several subscriptions, or is also the newest of its key.
+    /// An overestimate if a message is unsettled in several queues, or is also the newest of its key.
     needed_bytes: u64,
     has_unsettled: bool,
     blocks: Vec<BlockId>,
@@ -173,11 +173,11 @@ impl SparseSearch {
     fn visit_runs(&mut self, shard: &Shard, from: RunRef, visits_max: usize) -> Phase {
         let mut visits = 0;
 
-        for (&id, subscription) in shard.subscriptions.range(from.subscription..) {
-            let first = if id == from.subscription { from.location } else { FIRST_RUN.location };
+        for (&id, queue) in shard.queues.range(from.queue..) {
+            let first = if id == from.queue { from.location } else { FIRST_RUN.location };
 
-            for (location, ReadyRun { topic, offset, count, .. }) in subscription.located_runs(first) {
-                let run_ref = RunRef { subscription: id, location };
+            for (location, ReadyRun { topic, offset, count, .. }) in queue.located_runs(first) {
+                let run_ref = RunRef { queue: id, location };
                 if visits >= visits_max {
                     return Phase::Runs(run_ref);
                 }
@@ -195,7 +195,7 @@ impl SparseSearch {
     }
 }
 
-impl Subscription {
+impl Queue {
     /// The runs that begin at `from` or later: first the queued runs, then the dead letters.
     fn located_runs(&self, from: RunLocation) -> impl Iterator<Item = (RunLocation, ReadyRun)> {
         let (position, number) = match from {
@@ -233,8 +233,7 @@ impl Shard {
 
     /// The messages of a block that lie in a run. `None` if the run no longer exists or lies outside the block.
     fn overlap(&self, (topic, first): BlockId, block: &Block, run_ref: &RunRef) -> Option<MessageRange> {
-        let (location, run) =
-            self.subscriptions.get(&run_ref.subscription)?.located_runs(run_ref.location).next()?;
+        let (location, run) = self.queues.get(&run_ref.queue)?.located_runs(run_ref.location).next()?;
         let end = (run.offset + run.count).min(first + u64::from(block.count));
         let overlap = MessageRange::between(run.offset.max(first), end);
         overlap.filter(|_| location == run_ref.location && run.topic == topic)

@@ -1,8 +1,8 @@
-//! A consumer that is attached to a subscription: its credit, its priority and the leases that it holds.
+//! A consumer that is attached to a queue: its credit, its priority and the leases that it holds.
 
 use crate::op::{ConsumerIdentity, ConsumerMode};
 use crate::rows::RowKey;
-use quorate_types::{ConsumerId, NodeId, SubscriptionId};
+use quorate_types::{ConsumerId, NodeId, QueueId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ pub(crate) enum Holding {
     Several,
 }
 
-/// A consumer that is attached to a subscription. Its row stores the fields by position, so their order must not
+/// A consumer that is attached to a queue. Its row stores the fields by position, so their order must not
 /// change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Consumer {
@@ -29,7 +29,7 @@ pub(crate) struct Consumer {
     #[serde(skip)]
     pub(crate) id: ConsumerId,
     pub(crate) node: NodeId,
-    pub(crate) subscription: SubscriptionId,
+    pub(crate) queue: QueueId,
     /// The most messages that the consumer may hold at once.
     pub(crate) credit: u32,
     /// Total number of messages ever granted to the consumer.
@@ -37,7 +37,7 @@ pub(crate) struct Consumer {
     pub(crate) holding: Holding,
     /// Consumers with a higher priority are served first.
     pub(crate) priority: i32,
-    /// Order in which the consumer attached to the subscription. A consumer that replaces one with the same identity
+    /// Order in which the consumer attached to the queue. A consumer that replaces one with the same identity
     /// inherits its number.
     pub(crate) attach_order: u64,
     pub(crate) identity: Option<ConsumerIdentity>,
@@ -49,7 +49,7 @@ pub(crate) struct Consumer {
     /// Number of messages that the consumer holds. Rebuilt on load.
     #[serde(skip)]
     pub(crate) outstanding: u64,
-    /// The position (message number in the subscription) at which each of the consumer's leases starts. Rebuilt on
+    /// The position (message number in the queue) at which each of the consumer's leases starts. Rebuilt on
     /// load.
     #[serde(skip)]
     pub(crate) lease_starts: BTreeSet<u64>,

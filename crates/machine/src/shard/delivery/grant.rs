@@ -1,4 +1,4 @@
-//! Granting: leases a subscription's ready messages to consumers that have credit, and returns the credit when a lease
+//! Granting: leases a queue's ready messages to consumers that have credit, and returns the credit when a lease
 //! ends.
 //!
 //! A message that has used all its attempts, but could not be blamed for the last failure, is *isolated*: it
@@ -11,53 +11,53 @@ use super::requeue::LeaseEndReason;
 use crate::context::Context;
 use crate::op::applied::LeaseRun;
 use crate::rows::RowKey;
-use crate::shard::{Lease, LeasePart, QueuedRun, Shard, Subscription};
-use quorate_types::{ConsumerId, Limits, Millis, SubscriptionId, simulation};
+use crate::shard::{Lease, LeasePart, Queue, QueuedRun, Shard};
+use quorate_types::{ConsumerId, Limits, Millis, QueueId, simulation};
 use std::collections::BTreeMap;
 
 pub(super) type Consumers = BTreeMap<ConsumerId, Consumer>;
 
 impl Shard {
     /// Leases ready messages within the entry's grant budget. If the budget runs out, a tick continues.
-    pub(crate) fn grant(&mut self, id: SubscriptionId, ctx: &mut Context) {
-        let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
+    pub(crate) fn grant(&mut self, id: QueueId, ctx: &mut Context) {
+        let Some(queue) = self.queues.get_mut(&id) else { return };
 
-        if !subscription.config.kind.has_sticky_keys() {
-            grant_in_passes(subscription, &mut self.consumers, ctx);
-        } else if turns_in_next_pass(subscription, &self.consumers, ctx.now) > 0 {
-            grant_by_key(subscription, &mut self.consumers, ctx);
+        if !queue.config.kind.has_sticky_keys() {
+            grant_in_passes(queue, &mut self.consumers, ctx);
+        } else if turns_in_next_pass(queue, &self.consumers, ctx.now) > 0 {
+            grant_by_key(queue, &mut self.consumers, ctx);
         }
 
-        if ctx.grant_budget.is_exhausted() && subscription.counters.ready > 0 {
-            subscription.has_deferred_grants = true;
-            ctx.touch(RowKey::Subscription(id));
+        if ctx.grant_budget.is_exhausted() && queue.counters.ready > 0 {
+            queue.has_deferred_grants = true;
+            ctx.touch(RowKey::Queue(id));
         }
     }
 
-    /// If an earlier entry deferred grants, marks the subscription as changed, so that this entry grants at its end.
-    pub(crate) fn continue_grants(&mut self, id: SubscriptionId, ctx: &mut Context) {
-        if let Some(subscription) = self.subscriptions.get_mut(&id)
-            && subscription.has_deferred_grants
+    /// If an earlier entry deferred grants, marks the queue as changed, so that this entry grants at its end.
+    pub(crate) fn continue_grants(&mut self, id: QueueId, ctx: &mut Context) {
+        if let Some(queue) = self.queues.get_mut(&id)
+            && queue.has_deferred_grants
             && ctx.spend()
         {
-            subscription.has_deferred_grants = false;
-            ctx.touch_subscription(id);
+            queue.has_deferred_grants = false;
+            ctx.touch_queue(id);
         }
     }
 
     /// Number of new messages that the consumers are certain to take at once, counted up to about `max`.
-    pub(crate) fn free_credit(&self, subscription: &Subscription, max: u64, now: Millis) -> u64 {
-        let kind = subscription.config.kind;
-        if subscription.counters.ready > 0 || kind.has_sticky_keys() || subscription.grants_are_blocked(now) {
+    pub(crate) fn free_credit(&self, queue: &Queue, max: u64, now: Millis) -> u64 {
+        let kind = queue.config.kind;
+        if queue.counters.ready > 0 || kind.has_sticky_keys() || queue.grants_are_blocked(now) {
             return 0;
         }
 
         let credit_of = |id| self.consumers.get(&id).map_or(0, Consumer::available_credit);
         if kind.has_single_active_consumer() {
-            let active = grantable_active_consumer(subscription, &self.consumers);
-            return active.filter(|_| subscription.delayed.is_empty()).map_or(0, credit_of);
+            let active = grantable_active_consumer(queue, &self.consumers);
+            return active.filter(|_| queue.delayed.is_empty()).map_or(0, credit_of);
         }
-        (0..max).zip(subscription.with_credit.consumers()).map(|(_, id)| credit_of(id)).sum()
+        (0..max).zip(queue.with_credit.consumers()).map(|(_, id)| credit_of(id)).sum()
     }
 
     pub(crate) fn is_idle(&self, consumer: ConsumerId) -> bool {
@@ -65,16 +65,16 @@ impl Shard {
     }
 
     /// Whether a consumer could take a ready message. Ignores whether grants are blocked, for example by a pause.
-    pub(crate) fn can_grant(&self, subscription: &Subscription, limits: &Limits) -> bool {
-        if subscription.config.kind.has_sticky_keys() {
-            return self.can_grant_by_key(subscription, limits);
+    pub(crate) fn can_grant(&self, queue: &Queue, limits: &Limits) -> bool {
+        if queue.config.kind.has_sticky_keys() {
+            return self.can_grant_by_key(queue, limits);
         }
 
-        let Some(front) = subscription.front() else { return false };
-        if subscription.must_isolate(front) {
-            !idle_consumers(subscription, &self.consumers).is_empty()
+        let Some(front) = queue.front() else { return false };
+        if queue.must_isolate(front) {
+            !idle_consumers(queue, &self.consumers).is_empty()
         } else {
-            eligible_consumer_count(subscription, &self.consumers) > 0
+            eligible_consumer_count(queue, &self.consumers) > 0
         }
     }
 
@@ -82,24 +82,24 @@ impl Shard {
     /// `None` if there is no such message.
     pub(crate) fn lease_next_message(&mut self, id: ConsumerId, ctx: &mut Context) -> Option<LeaseRun> {
         let consumer = self.consumers.get_mut(&id)?;
-        let subscription = self.subscriptions.get_mut(&consumer.subscription)?;
-        if subscription.grants_are_blocked(ctx.now) || consumer.is_isolated() {
+        let queue = self.queues.get_mut(&consumer.queue)?;
+        if queue.grants_are_blocked(ctx.now) || consumer.is_isolated() {
             return None;
         }
 
-        let position = if subscription.config.kind.has_sticky_keys() {
-            subscription.next_grantable_by_key(id, ctx)?
+        let position = if queue.config.kind.has_sticky_keys() {
+            queue.next_grantable_by_key(id, ctx)?
         } else {
-            subscription.front()?
+            queue.front()?
         };
-        if subscription.must_isolate(position) && consumer.outstanding > 0 {
+        if queue.must_isolate(position) && consumer.outstanding > 0 {
             return None;
         }
 
-        let run = create_lease(subscription, consumer, position, 1, ctx);
+        let run = create_lease(queue, consumer, position, 1, ctx);
 
-        let subscription = subscription.id;
-        ctx.touch_subscription(subscription);
+        let queue = queue.id;
+        ctx.touch_queue(queue);
 
         run
     }
@@ -111,18 +111,18 @@ impl Shard {
         ctx.touch(consumer.row_key());
         ctx.cancel_deliveries(id);
 
-        let subscription = consumer.subscription;
-        if let Some(state) = self.subscriptions.get_mut(&subscription) {
+        let queue = consumer.queue;
+        if let Some(state) = self.queues.get_mut(&queue) {
             state.remove_consumer(consumer, ctx.now);
             self.lifetimes.update(state);
             if let Some(identity) = consumer.identity {
                 state.identities.remove(&identity.token);
             }
-            ctx.touch_subscription(subscription);
+            ctx.touch_queue(queue);
         }
 
         for position in std::mem::take(&mut consumer.lease_starts) {
-            let state = self.subscriptions.get_mut(&subscription);
+            let state = self.queues.get_mut(&queue);
             let Some(part) = state.and_then(|state| state.take_lease(position, ctx)) else { continue };
 
             if simulation::bug_enabled("leases of a detached consumer are dropped") {
@@ -130,7 +130,7 @@ impl Shard {
             }
 
             let sent_count = written.saturating_sub(part.lease.granted_before);
-            self.requeue((subscription, position), &part.lease, sent_count, LeaseEndReason::Detached, ctx);
+            self.requeue((queue, position), &part.lease, sent_count, LeaseEndReason::Detached, ctx);
         }
 
         // Remove the consumer last, because `requeue` checks how many messages it held.
@@ -140,13 +140,13 @@ impl Shard {
     /// Removes all consumers, because a backup contains none, and makes their leased messages ready. Each message keeps its
     /// attempt count, even if that was its last attempt. Does not grant, dead-letter or schedule anything.
     pub(crate) fn detach_all_consumers(&mut self, ctx: &mut Context) {
-        for subscription in self.subscriptions.values_mut() {
-            subscription.last_served = None;
-            while let Some(&position) = subscription.leases.keys().next()
-                && let Some(LeasePart { lease, .. }) = subscription.take_lease(position, ctx)
+        for queue in self.queues.values_mut() {
+            queue.last_served = None;
+            while let Some(&position) = queue.leases.keys().next()
+                && let Some(LeasePart { lease, .. }) = queue.take_lease(position, ctx)
             {
-                subscription.counters.redelivered += lease.count;
-                subscription.put_ready(position, lease.to_ready(lease.attempt), ctx);
+                queue.counters.redelivered += lease.count;
+                queue.put_ready(position, lease.to_ready(lease.attempt), ctx);
             }
         }
 
@@ -158,13 +158,13 @@ impl Shard {
     /// sent.
     pub(crate) fn end_lease(
         &mut self,
-        id: SubscriptionId,
+        id: QueueId,
         position: u64,
         reason: LeaseEndReason<'_>,
         ctx: &mut Context,
     ) {
-        let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
-        let Some(part) = subscription.take_lease(position, ctx) else { return };
+        let Some(queue) = self.queues.get_mut(&id) else { return };
+        let Some(part) = queue.take_lease(position, ctx) else { return };
 
         self.requeue((id, position), &part.lease, part.lease.count, reason, ctx);
         self.restore_credit(id, &part);
@@ -172,106 +172,96 @@ impl Shard {
 
     /// Returns the credit for the removed part of a lease to its consumer.
     ///
-    /// Does nothing if the consumer has left the subscription: its ID may have been reused for another one.
-    pub(crate) fn restore_credit(&mut self, subscription: SubscriptionId, part: &LeasePart) {
+    /// Does nothing if the consumer has left the queue: its ID may have been reused for another one.
+    pub(crate) fn restore_credit(&mut self, queue: QueueId, part: &LeasePart) {
         let consumer = self.consumers.get_mut(&part.lease.consumer);
-        let Some(consumer) = consumer.filter(|c| c.subscription == subscription) else { return };
+        let Some(consumer) = consumer.filter(|c| c.queue == queue) else { return };
 
         consumer.lease_starts.remove(&part.position);
         consumer.lease_starts.extend(part.remainder_start);
         consumer.outstanding = consumer.outstanding.saturating_sub(part.lease.count);
 
         if consumer.available_credit() > 0
-            && let Some(subscription) = self.subscriptions.get_mut(&subscription)
-            && subscription.consumers.contains(&consumer.id)
+            && let Some(queue) = self.queues.get_mut(&queue)
+            && queue.consumers.contains(&consumer.id)
         {
-            subscription.with_credit.insert(consumer);
+            queue.with_credit.insert(consumer);
         }
     }
 }
 
-/// Leases ready messages to consumers with credit, in order of position, or by priority first if the subscription has
+/// Leases ready messages to consumers with credit, in order of position, or by priority first if the queue has
 /// priorities. Each round-robin pass divides the ready messages evenly, so that one consumer does not receive a whole
 /// burst and none starves.
-fn grant_in_passes(subscription: &mut Subscription, consumers: &mut Consumers, ctx: &mut Context) {
+fn grant_in_passes(queue: &mut Queue, consumers: &mut Consumers, ctx: &mut Context) {
     // Found once, because no consumer becomes idle during a grant.
     let mut idle = None;
 
     loop {
-        let turns = turns_in_next_pass(subscription, consumers, ctx.now);
+        let turns = turns_in_next_pass(queue, consumers, ctx.now);
         if turns == 0 {
             return;
         }
-        if grant_pass(subscription, consumers, turns, ctx) {
+        if grant_pass(queue, consumers, turns, ctx) {
             continue;
         }
 
         // The pass has stopped early. Granting can continue only if it stopped at a message that must be isolated.
-        let Some(front) = subscription.front().filter(|front| subscription.must_isolate(*front)) else {
+        let Some(front) = queue.front().filter(|front| queue.must_isolate(*front)) else {
             return;
         };
-        let idle = idle.get_or_insert_with(|| idle_consumers(subscription, consumers).into_iter());
+        let idle = idle.get_or_insert_with(|| idle_consumers(queue, consumers).into_iter());
 
         // Without an idle consumer the whole queue waits. Otherwise busy consumers would be refilled and never become
         // idle.
         let still_idle = idle.find(|id| consumers.get(id).is_some_and(|consumer| consumer.outstanding == 0));
         let Some(consumer) = still_idle.and_then(|id| consumers.get_mut(&id)) else { return };
-        if lease_run(subscription, consumer, front, 1, ctx) == 0 {
+        if lease_run(queue, consumer, front, 1, ctx) == 0 {
             return;
         }
     }
 }
 
 /// Gives `turns` consumers one turn each. Returns whether all of them had their turn.
-fn grant_pass(
-    subscription: &mut Subscription,
-    consumers: &mut Consumers,
-    turns: u64,
-    ctx: &mut Context,
-) -> bool {
+fn grant_pass(queue: &mut Queue, consumers: &mut Consumers, turns: u64, ctx: &mut Context) -> bool {
     // If the messages cannot be divided evenly, the first consumers of the pass receive one more.
-    let larger_shares = subscription.counters.ready % turns;
+    let larger_shares = queue.counters.ready % turns;
     let mut last_with_larger_share = None;
 
     for turn in 0..turns {
-        if !grant_share(subscription, consumers, turns - turn, ctx) {
+        if !grant_share(queue, consumers, turns - turn, ctx) {
             return false;
         }
         if turn + 1 == larger_shares {
-            last_with_larger_share = subscription.last_served;
+            last_with_larger_share = queue.last_served;
         }
     }
 
     // The next burst starts after these consumers. Otherwise they would receive the larger share every time.
-    if subscription.counters.ready == 0 && last_with_larger_share.is_some() {
-        subscription.last_served = last_with_larger_share;
-        ctx.touch(RowKey::Subscription(subscription.id));
+    if queue.counters.ready == 0 && last_with_larger_share.is_some() {
+        queue.last_served = last_with_larger_share;
+        ctx.touch(RowKey::Queue(queue.id));
     }
     true
 }
 
 /// Grants the next consumer its even share of the ready messages. `turns` is the number of turns left in this pass.
 /// Returns whether the pass can continue.
-fn grant_share(
-    subscription: &mut Subscription,
-    consumers: &mut Consumers,
-    turns: u64,
-    ctx: &mut Context,
-) -> bool {
-    let next = if subscription.config.kind.has_single_active_consumer() {
-        grantable_active_consumer(subscription, consumers)
+fn grant_share(queue: &mut Queue, consumers: &mut Consumers, turns: u64, ctx: &mut Context) -> bool {
+    let next = if queue.config.kind.has_single_active_consumer() {
+        grantable_active_consumer(queue, consumers)
     } else {
-        subscription.with_credit.next(subscription.last_served)
+        queue.with_credit.next(queue.last_served)
     };
     let Some(consumer) = next.and_then(|id| consumers.get_mut(&id)) else { return false };
 
-    let mut remaining = subscription.counters.ready.div_ceil(turns).min(consumer.available_credit());
+    let mut remaining = queue.counters.ready.div_ceil(turns).min(consumer.available_credit());
     while remaining > 0 {
-        let Some(front) = subscription.front().filter(|front| !subscription.must_isolate(*front)) else {
+        let Some(front) = queue.front().filter(|front| !queue.must_isolate(*front)) else {
             return false;
         };
 
-        let granted = lease_run(subscription, consumer, front, remaining, ctx);
+        let granted = lease_run(queue, consumer, front, remaining, ctx);
         if granted == 0 {
             return false;
         }
@@ -281,26 +271,26 @@ fn grant_share(
 }
 
 /// Number of consumers that can be granted a message in the next round-robin pass.
-fn turns_in_next_pass(subscription: &Subscription, consumers: &Consumers, now: Millis) -> u64 {
-    let turns = eligible_consumer_count(subscription, consumers).min(subscription.counters.ready);
-    if turns == 0 || subscription.grants_are_blocked(now) { 0 } else { turns }
+fn turns_in_next_pass(queue: &Queue, consumers: &Consumers, now: Millis) -> u64 {
+    let turns = eligible_consumer_count(queue, consumers).min(queue.counters.ready);
+    if turns == 0 || queue.grants_are_blocked(now) { 0 } else { turns }
 }
 
 /// Number of consumers that take part in the next round-robin pass.
-fn eligible_consumer_count(subscription: &Subscription, consumers: &Consumers) -> u64 {
-    if subscription.config.kind.has_single_active_consumer() {
-        u64::from(grantable_active_consumer(subscription, consumers).is_some())
+fn eligible_consumer_count(queue: &Queue, consumers: &Consumers) -> u64 {
+    if queue.config.kind.has_single_active_consumer() {
+        u64::from(grantable_active_consumer(queue, consumers).is_some())
     } else {
-        subscription.with_credit.top_priority_count() as u64
+        queue.with_credit.top_priority_count() as u64
     }
 }
 
 /// Consumers that hold no message and may be granted one, in round-robin order.
-fn idle_consumers(subscription: &Subscription, consumers: &Consumers) -> Vec<ConsumerId> {
-    let mut candidates = if subscription.config.kind.has_single_active_consumer() {
-        Vec::from_iter(grantable_active_consumer(subscription, consumers))
+fn idle_consumers(queue: &Queue, consumers: &Consumers) -> Vec<ConsumerId> {
+    let mut candidates = if queue.config.kind.has_single_active_consumer() {
+        Vec::from_iter(grantable_active_consumer(queue, consumers))
     } else {
-        subscription.with_credit.priority_groups(subscription.last_served).concat()
+        queue.with_credit.priority_groups(queue.last_served).concat()
     };
 
     candidates.retain(|id| consumers.get(id).is_some_and(|consumer| consumer.outstanding == 0));
@@ -309,12 +299,12 @@ fn idle_consumers(subscription: &Subscription, consumers: &Consumers) -> Vec<Con
 
 /// The active consumer, if it has credit. `None` while a previously active consumer still holds messages: if those are
 /// requeued, they must be delivered first. The messages of passive consumers do not delay it.
-fn grantable_active_consumer(subscription: &Subscription, consumers: &Consumers) -> Option<ConsumerId> {
-    let consumer = consumers.get(&subscription.active_consumer()?)?;
-    let passive_consumers = subscription.passive_consumers.iter().filter_map(|id| consumers.get(id));
+fn grantable_active_consumer(queue: &Queue, consumers: &Consumers) -> Option<ConsumerId> {
+    let consumer = consumers.get(&queue.active_consumer()?)?;
+    let passive_consumers = queue.passive_consumers.iter().filter_map(|id| consumers.get(id));
     let held_passively: u64 = passive_consumers.map(|passive| passive.outstanding).sum();
 
-    let is_sole_holder = consumer.outstanding + held_passively == subscription.counters.leased
+    let is_sole_holder = consumer.outstanding + held_passively == queue.counters.leased
         || simulation::bug_enabled("two consumers are active");
     (is_sole_holder && consumer.available_credit() > 0).then_some(consumer.id)
 }
@@ -322,7 +312,7 @@ fn grantable_active_consumer(subscription: &Subscription, consumers: &Consumers)
 /// Leases up to `max` messages of the run at `position` to a consumer, and returns how many. Returns 0 if the
 /// entry's grant budget is exhausted.
 pub(crate) fn lease_run(
-    subscription: &mut Subscription,
+    queue: &mut Queue,
     consumer: &mut Consumer,
     position: u64,
     max: u64,
@@ -331,34 +321,34 @@ pub(crate) fn lease_run(
     if !ctx.grant_budget.spend() {
         return 0;
     }
-    let Some(run) = create_lease(subscription, consumer, position, max, ctx) else { return 0 };
+    let Some(run) = create_lease(queue, consumer, position, max, ctx) else { return 0 };
 
     if consumer.available_credit() == 0 {
-        subscription.with_credit.remove(consumer);
+        queue.with_credit.remove(consumer);
     }
-    if subscription.last_served.replace(consumer.id) != Some(consumer.id) {
-        ctx.touch(RowKey::Subscription(subscription.id));
+    if queue.last_served.replace(consumer.id) != Some(consumer.id) {
+        ctx.touch(RowKey::Queue(queue.id));
     }
     run.count
 }
 
 /// Turns up to `max` messages of the run at `position` into a lease of the consumer, and records the delivery.
 fn create_lease(
-    subscription: &mut Subscription,
+    queue: &mut Queue,
     consumer: &mut Consumer,
     position: u64,
     max: u64,
     ctx: &mut Context,
 ) -> Option<LeaseRun> {
-    let max = subscription.take_turns(position, max, ctx);
-    let run = subscription.take_from_run(position, (0, max), ctx)?;
+    let max = queue.take_turns(position, max, ctx);
+    let run = queue.take_from_run(position, (0, max), ctx)?;
     let lease = Lease {
         topic: run.topic,
         offset: run.offset,
         count: run.count,
         attempt: run.attempts.saturating_add(1),
         consumer: consumer.id,
-        deadline: subscription.config.lease_deadline(ctx.now),
+        deadline: queue.config.lease_deadline(ctx.now),
         granted_before: consumer.granted,
         granted_in: ctx.id.index,
         label: run.label,
@@ -369,7 +359,7 @@ fn create_lease(
     consumer.lease_starts.insert(position);
     consumer.holding = if consumer.outstanding > 1 {
         Holding::Several
-    } else if subscription.config.isolates_after(run.label.attempts_used(run.attempts)) {
+    } else if queue.config.isolates_after(run.label.attempts_used(run.attempts)) {
         simulation::reached("last attempt delivered in isolation");
         Holding::Isolated
     } else {
@@ -379,7 +369,7 @@ fn create_lease(
     let delivered = lease.to_lease_run(position);
     ctx.touch(consumer.row_key());
     ctx.deliver(consumer.node, consumer.id, delivered);
-    subscription.put(position, QueuedRun::Leased(lease), ctx);
+    queue.put(position, QueuedRun::Leased(lease), ctx);
     Some(delivered)
 }
 

@@ -1,4 +1,4 @@
-//! Key affinity in key-shared subscriptions: tracks which consumer may receive which key.
+//! Key affinity in key-shared queues: tracks which consumer may receive which key.
 //!
 //! Messages with the same key are granted in order. While a consumer holds one of them, the others go only to
 //! that consumer, the key's *holder*. A failed message in backoff blocks later messages with its key, but no
@@ -13,7 +13,7 @@ use crate::shard::sets::set_member;
 use quorate_types::{ConsumerId, simulation};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The key state of one subscription. Runs are identified by their first position.
+/// The key state of one queue. Runs are identified by their first position.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct KeyAffinity {
     keys: BTreeMap<ShortKey, KeyState>,

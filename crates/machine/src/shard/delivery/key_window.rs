@@ -1,16 +1,16 @@
-//! The key window: the ready runs at the head of a key-shared subscription, whose keys are indexed.
+//! The key window: the ready runs at the head of a key-shared queue, whose keys are indexed.
 //!
 //! An index of all keys would take hundreds of bytes for each waiting message. So a run enters the index only when a
-//! consumer finds nothing to take among the earlier runs, and a subscription without consumers indexes nothing. Until the
+//! consumer finds nothing to take among the earlier runs, and a queue without consumers indexes nothing. Until the
 //! window is full, consumers are granted the same messages as with a complete index. When it is full, later keys wait.
 
 use crate::context::Context;
 use crate::rows::RowKey;
-use crate::shard::Subscription;
-use crate::shard::subscription::packed_runs::BY_BACKOFF;
+use crate::shard::Queue;
+use crate::shard::queue::packed_runs::BY_BACKOFF;
 use quorate_types::{ConsumerId, Limits, simulation};
 
-impl Subscription {
+impl Queue {
     /// Position of the first run that the consumer may be granted. Extends the window to find one. Each run that it has
     /// to pass uses one unit of the grant budget.
     pub(super) fn next_grantable_by_key(&mut self, consumer: ConsumerId, ctx: &mut Context) -> Option<u64> {
@@ -26,7 +26,7 @@ impl Subscription {
 
             self.keys.set_ready(run.label.key, position, true);
             self.keys_indexed_below = position + 1;
-            ctx.touch(RowKey::Subscription(self.id));
+            ctx.touch(RowKey::Queue(self.id));
 
             let grantable = self.keys.next_grantable(consumer);
             if grantable.is_some() || !ctx.grant_budget.spend() {
@@ -54,7 +54,7 @@ impl Subscription {
         {
             self.keys.set_ready(run.label.key, position, false);
             self.keys_indexed_below = position;
-            ctx.touch(RowKey::Subscription(self.id));
+            ctx.touch(RowKey::Queue(self.id));
         }
     }
 

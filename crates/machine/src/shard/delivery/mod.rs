@@ -1,4 +1,4 @@
-//! Delivery: the consumers of a subscription, how messages are leased to them, and what happens when a lease ends.
+//! Delivery: the consumers of a queue, how messages are leased to them, and what happens when a lease ends.
 
 pub(super) mod consumer;
 mod grant;

@@ -5,21 +5,22 @@ use crate::context::Context;
 use crate::expected::Expected;
 use crate::message::provenance::{DeathCause, DeathReason};
 
+use crate::op::ConsumerMode;
 use crate::shard::{DelayedRun, Holding, Lease, QueuedRun, Shard};
-use quorate_types::{FailureText, SubscriptionId, simulation};
+use quorate_types::{ConsumerId, FailureText, QueueId, simulation};
 use std::time::Duration;
 
 /// Why a lease ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LeaseEndReason<'a> {
-    /// The consumer nacked the message, which waits for `delay`, or else for the subscription's backoff.
+    /// The consumer nacked the message, which waits for `delay`, or else for the queue's backoff.
     Nacked { delay: Option<Duration>, failure: Option<&'a FailureText> },
-    /// The lease expired. The message waits for the subscription's backoff.
+    /// The lease expired. The message waits for the queue's backoff.
     TimedOut,
     /// The consumer detached or released the message, or its session ended. There is no backoff. A message that was
     /// sent and not released still uses up an attempt, because it may have crashed the consumer.
     Detached,
-    /// An earlier message with the same key was requeued, or the consumer's node had failed before the lease began. This
+    /// An earlier message with the same key was requeued, the consumer was a mover, or its node had failed before the lease began. This
     /// message did not fail: it is ready immediately, and the delivery does not count as an attempt.
     Revoked,
 }
@@ -42,33 +43,34 @@ impl Shard {
     /// `isolate_last_attempt`, every message that the consumer held is blamed.
     pub(crate) fn requeue(
         &mut self,
-        (id, position): (SubscriptionId, u64),
+        (id, position): (QueueId, u64),
         lease: &Lease,
         sent_count: u64,
         reason: LeaseEndReason<'_>,
         ctx: &mut Context,
     ) {
-        let reason = if self.is_lost_with_node(lease, reason) { LeaseEndReason::Revoked } else { reason };
+        let is_free = self.is_mover(lease.consumer) || self.is_lost_with_node(lease, reason);
+        let reason = if is_free { LeaseEndReason::Revoked } else { reason };
         let sent_count = sent_count.min(lease.count);
         let (failed, unsent) = (lease.part(0, sent_count), lease.part(sent_count, lease.count - sent_count));
-        let Some(subscription) = self.subscriptions.get_mut(&id).expected() else { return };
+        let Some(queue) = self.queues.get_mut(&id).expected() else { return };
         // Leases from before a seek are about to be purged and must not be dead-lettered.
-        let will_be_purged = subscription.leases_revoked;
+        let will_be_purged = queue.leases_revoked;
         let caused_failure = match reason {
             LeaseEndReason::Nacked { .. } => true,
             LeaseEndReason::TimedOut | LeaseEndReason::Detached => {
-                !subscription.config.isolate_last_attempt
+                !queue.config.isolate_last_attempt
                     || self.consumers.get(&lease.consumer).is_some_and(|c| c.holding != Holding::Several)
             }
             LeaseEndReason::Revoked => false,
         };
         let attempts = lease.label.attempts_used(lease.attempt);
-        let is_last = subscription.config.is_last_attempt(attempts) && caused_failure && !will_be_purged;
-        if subscription.config.kind.has_sticky_keys() && (sent_count == 0 || !is_last) {
-            subscription.keys.record_requeue(lease.label.key, position);
+        let is_last = queue.config.is_last_attempt(attempts) && caused_failure && !will_be_purged;
+        if queue.config.kind.has_sticky_keys() && (sent_count == 0 || !is_last) {
+            queue.keys.record_requeue(lease.label.key, position);
         }
         if sent_count > 0 && !is_last {
-            subscription.counters.redelivered += sent_count;
+            queue.counters.redelivered += sent_count;
             let uncounted = u32::from(simulation::bug_enabled("an attempt is not counted"));
             let mut run = failed.to_ready(lease.attempt.saturating_sub(uncounted));
             if reason == LeaseEndReason::Revoked {
@@ -76,30 +78,34 @@ impl Shard {
             }
             let delay = match reason {
                 LeaseEndReason::Nacked { delay: None, .. } | LeaseEndReason::TimedOut => {
-                    subscription.config.backoff.delay_after(attempts)
+                    queue.config.backoff.delay_after(attempts)
                 }
                 LeaseEndReason::Nacked { delay: Some(delay), .. } => delay,
                 LeaseEndReason::Detached | LeaseEndReason::Revoked => Duration::ZERO,
             };
             if delay.is_zero() {
-                subscription.put_ready(position, run, ctx);
+                queue.put_ready(position, run, ctx);
             } else {
                 simulation::reached("message delayed");
                 let due = ctx.now.after(delay);
-                subscription.put(position, QueuedRun::Delayed(DelayedRun { run, due }), ctx);
+                queue.put(position, QueuedRun::Delayed(DelayedRun { run, due }), ctx);
             }
         }
         if sent_count < lease.count {
             simulation::reached("unsent grant requeued");
             let run = unsent.to_ready(lease.attempt.saturating_sub(1));
-            subscription.put_ready(position + sent_count, run, ctx);
+            queue.put_ready(position + sent_count, run, ctx);
         }
-        ctx.touch_subscription(id);
+        ctx.touch_queue(id);
         if sent_count > 0 && is_last {
             simulation::reached("last attempt failed");
             let cause = DeathCause { reason: DeathReason::MaxAttempts, failure: reason.failure() };
             self.dead_letter_or_drop(id, &failed, cause, ctx);
         }
+    }
+
+    pub(crate) fn is_mover(&self, id: ConsumerId) -> bool {
+        self.consumers.get(&id).is_some_and(|consumer| consumer.mode == ConsumerMode::Mover)
     }
 
     /// Whether a lease that the consumer has not answered began after its node had failed. The node may still have sent the
@@ -112,33 +118,33 @@ impl Shard {
     }
 
     /// For each message that was requeued since the last call, revokes and requeues the leases of later messages with
-    /// the same key, to preserve per-key order. Only key-shared subscriptions do this. Their holder finds out when its
+    /// the same key, to preserve per-key order. Only key-shared queues do this. Their holder finds out when its
     /// settlement is reported as stale.
-    pub(crate) fn revoke_out_of_order_leases(&mut self, id: SubscriptionId, ctx: &mut Context) {
-        let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
-        if !subscription.config.kind.has_sticky_keys() {
+    pub(crate) fn revoke_out_of_order_leases(&mut self, id: QueueId, ctx: &mut Context) {
+        let Some(queue) = self.queues.get_mut(&id) else { return };
+        if !queue.config.kind.has_sticky_keys() {
             return;
         }
-        for position in subscription.keys.take_out_of_order() {
+        for position in queue.keys.take_out_of_order() {
             simulation::reached("out-of-order lease revoked");
             self.end_lease(id, position, LeaseEndReason::Revoked, ctx);
         }
         // Requeuing the revoked leases recorded them too, but all later leases of their keys are already revoked.
-        if let Some(subscription) = self.subscriptions.get_mut(&id) {
-            subscription.keys.take_out_of_order();
+        if let Some(queue) = self.queues.get_mut(&id) {
+            queue.keys.take_out_of_order();
         }
     }
 
     /// Makes messages ready whose delay has ended, within the entry's budget.
-    pub(crate) fn end_delays(&mut self, id: SubscriptionId, ctx: &mut Context) {
-        let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
-        while let Some(position) = subscription.next_delay_end().and_then(|end| end.if_due(ctx.now))
+    pub(crate) fn end_delays(&mut self, id: QueueId, ctx: &mut Context) {
+        let Some(queue) = self.queues.get_mut(&id) else { return };
+        while let Some(position) = queue.next_delay_end().and_then(|end| end.if_due(ctx.now))
             && ctx.spend()
         {
-            if let Some(run) = subscription.take_from_run(position, (0, u64::MAX), ctx) {
-                subscription.put_ready(position, run, ctx);
+            if let Some(run) = queue.take_from_run(position, (0, u64::MAX), ctx) {
+                queue.put_ready(position, run, ctx);
             }
-            ctx.touch_subscription(id);
+            ctx.touch_queue(id);
         }
     }
 }

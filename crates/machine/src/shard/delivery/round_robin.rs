@@ -1,4 +1,4 @@
-//! The order in which a subscription's consumers are served: highest priority first. Equal priorities take turns
+//! The order in which a queue's consumers are served: highest priority first. Equal priorities take turns
 //! ([`RoundRobin`]), or follow the order of attaching if only one consumer is active at a time ([`Rank`]).
 
 use super::consumer::Consumer;
@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};
 
-/// A consumer's rank in a subscription with one active consumer: highest priority first, then the earliest to attach.
+/// A consumer's rank in a queue with one active consumer: highest priority first, then the earliest to attach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
     priority: Reverse<i32>,

@@ -1,8 +1,9 @@
 //! Read-only queries on a shard: views, summaries, statistics, peeking and tracing.
 
 pub(super) mod peek;
+pub(super) mod queue_state;
+pub(super) mod size;
 pub(super) mod stats;
-pub(super) mod subscription_state;
 pub(super) mod summary;
 pub(super) mod trace;
 pub(super) mod view;

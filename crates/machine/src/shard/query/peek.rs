@@ -1,11 +1,11 @@
-//! Peeking: lists the messages of a subscription without leasing them. Messages are listed in runs.
+//! Peeking: lists the messages of a queue without leasing them. Messages are listed in runs.
 
 use crate::message::provenance::DeathReason;
 use crate::op_error::{Invalid, OpError};
 use crate::shard::MoveState;
-use crate::shard::subscription::search::{clip, merge};
-use crate::shard::{DeadRun, QueuedRun, ReadyRun, Shard, Subscription};
-use quorate_types::{ConsumerId, FailureText, Millis, NodeId, SubscriptionName, TopicId, TopicName};
+use crate::shard::queue::search::{clip, merge};
+use crate::shard::{DeadRun, Queue, QueuedRun, ReadyRun, Shard};
+use quorate_types::{ConsumerId, FailureText, Millis, NodeId, QueueName, TopicId, TopicName};
 
 /// The most runs that one peek visits, to bound its cost.
 const RUNS_MAX: usize = 10_000;
@@ -91,36 +91,36 @@ pub struct PeekPage {
 }
 
 impl Shard {
-    /// Lists a subscription's unsettled messages starting at position `from`: up to `limit` messages from up to 10,000
+    /// Lists a queue's unsettled messages starting at position `from`: up to `limit` messages from up to 10,000
     /// runs. Omits messages that are being purged.
     ///
     /// # Errors
-    /// `SUBSCRIPTION_NOT_FOUND`; `INVALID_ARGUMENT` if dead letters are requested together with other states.
+    /// `QUEUE_NOT_FOUND`; `INVALID_ARGUMENT` if dead letters are requested together with other states.
     pub fn peek(
         &self,
-        name: &SubscriptionName,
+        name: &QueueName,
         from: u64,
         limit: u64,
         states: PeekStates,
     ) -> Result<PeekPage, OpError> {
-        let subscription = self.named_subscription(name)?;
+        let queue = self.named_queue(name)?;
         if states.dead && states != PeekStates::DEAD {
             return Err(Invalid::PeekDeadWithOthers.into());
         }
 
         if states.dead {
-            let first = self.peek_dead(subscription, from, u64::MAX);
-            let next = |run: &PeekedRun| self.peek_dead(subscription, run.position + run.count, u64::MAX);
+            let first = self.peek_dead(queue, from, u64::MAX);
+            let next = |run: &PeekedRun| self.peek_dead(queue, run.position + run.count, u64::MAX);
             return Ok(fill_page(std::iter::successors(first, next), limit));
         }
 
         // A state that is not wanted starts beyond all positions.
         let start = |is_wanted, is_leased| {
-            if is_wanted { from.max(subscription.purge_end(is_leased)) } else { u64::MAX }
+            if is_wanted { from.max(queue.purge_end(is_leased)) } else { u64::MAX }
         };
-        let ready = subscription.ready_ending_after(start(states.ready, false));
-        let delayed = subscription.delayed_ending_after(start(states.delayed, false));
-        let leased = subscription.leases_ending_after(start(states.leased, true));
+        let ready = queue.ready_ending_after(start(states.ready, false));
+        let delayed = queue.delayed_ending_after(start(states.delayed, false));
+        let leased = queue.leases_ending_after(start(states.leased, true));
 
         let runs = merge(merge(ready, delayed), leased).map(|run| clip(run, start(true, run.1.is_leased())));
         Ok(fill_page(runs.filter_map(|(position, queued)| self.peek_queued(position, queued)), limit))
@@ -140,11 +140,10 @@ impl Shard {
     }
 
     /// Describes the first run of dead letters among the numbers `first..=last`.
-    pub(super) fn peek_dead(&self, subscription: &Subscription, first: u64, last: u64) -> Option<PeekedRun> {
-        let (number, dead_run) = subscription.dead_letters.next_in(first, last)?;
+    pub(super) fn peek_dead(&self, queue: &Queue, first: u64, last: u64) -> Option<PeekedRun> {
+        let (number, dead_run) = queue.dead_letters.next_in(first, last)?;
         let DeadRun { run, reason, failure, dead_lettered_at, state, .. } = dead_run;
-        let until =
-            (state == MoveState::Kept).then(|| dead_lettered_at.after(subscription.config.dead_letters.age));
+        let until = (state == MoveState::Kept).then(|| dead_lettered_at.after(queue.config.dead_letters.age));
 
         let peeked = self.peek_run(number, run, PeekedState::Dead { reason, dead_lettered_at, until })?;
         Some(PeekedRun { failure, ..peeked })

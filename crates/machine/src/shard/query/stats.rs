@@ -1,8 +1,8 @@
 //! Statistics of a shard for monitoring. They are cheap to compute even for a large shard, and their size is bounded.
 
 use crate::message::counters::MessageCounters;
-use crate::shard::{DeadLettersView, Pause, Shard, Subscription, Topic};
-use quorate_types::{Millis, SubscriptionName, TopicName};
+use crate::shard::{DeadLettersView, Pause, Queue, QueueHealth, Shard, Topic};
+use quorate_types::{Millis, QueueName, TopicName};
 
 /// Point-in-time statistics of a shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -11,11 +11,11 @@ pub struct ShardStats {
     pub topics: Vec<TopicStats>,
     /// Total number of topics.
     pub topics_total: usize,
-    /// Total number of subscriptions.
-    pub subscriptions_total: usize,
-    /// Number of unsettled messages in all subscriptions.
+    /// Total number of queues.
+    pub queues_total: usize,
+    /// Number of unsettled messages in all queues.
     pub unsettled: u64,
-    /// Number of subscriptions whose counters do not add up. Anything but 0 indicates a bug.
+    /// Number of queues whose counters do not add up. Anything but 0 indicates a bug.
     pub violations: usize,
     /// Number of consumers on all nodes, including consumers of ended sessions that have not been removed yet.
     pub consumers: usize,
@@ -44,26 +44,26 @@ pub struct TopicStats {
     pub message_ids: u64,
 }
 
-/// Statistics of a subscription.
+/// Statistics of a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SubscriptionStats {
-    /// The subscription's name.
-    pub name: SubscriptionName,
+pub struct QueueStats {
+    /// The queue's name.
+    pub name: QueueName,
     /// Number of attached consumers.
     pub consumers: usize,
     /// Message counts by state and outcome.
     pub counters: MessageCounters,
     /// Bytes of all unsettled messages, if the backlog has a byte limit.
     pub backlog_bytes: Option<u64>,
-    /// See [`crate::SubscriptionView::oldest_due`].
+    /// See [`crate::QueueView::oldest_due`].
     pub oldest_due: Option<Millis>,
-    /// See [`crate::SubscriptionView::holds_dead_letters`].
-    pub holds_dead_letters: bool,
+    /// The purpose of the queue, and its failed messages.
+    pub health: QueueHealth,
     /// Number of messages that the consumers can hold together. Consumers on standby do not count.
     pub credit: u64,
     /// Set while deliveries are paused.
     pub pause: Option<Pause>,
-    /// The dead letters retained in the subscription.
+    /// The dead letters retained in the queue.
     pub dead_letters: DeadLettersView,
 }
 
@@ -73,22 +73,22 @@ impl Shard {
         let mut stats = ShardStats {
             topics: self.oldest_topic_stats(topics_max),
             topics_total: self.topic_names.len(),
-            subscriptions_total: self.subscription_names.len(),
+            queues_total: self.queue_names.len(),
             live_blocks: self.entries.len(),
             compactable_bytes: self.compactable_bytes(),
             ..ShardStats::default()
         };
-        for subscription in self.live_subscriptions() {
-            stats.consumers += subscription.consumers.len();
-            stats.unsettled += subscription.backlog();
-            stats.violations += usize::from(!subscription.counters.is_conserved());
+        for queue in self.live_queues() {
+            stats.consumers += queue.consumers.len();
+            stats.unsettled += queue.backlog();
+            stats.violations += usize::from(!queue.counters.is_conserved());
         }
         stats
     }
 
-    /// Statistics of every subscription, in order of creation.
-    pub fn all_subscription_stats(&self) -> impl Iterator<Item = SubscriptionStats> {
-        self.live_subscriptions().map(|subscription| self.stats_of(subscription))
+    /// Statistics of every queue, in order of creation.
+    pub fn all_queue_stats(&self) -> impl Iterator<Item = QueueStats> {
+        self.live_queues().map(|queue| self.stats_of(queue))
     }
 
     /// Statistics of the oldest topics, at most `max` of them.
@@ -101,22 +101,24 @@ impl Shard {
         self.live_topics().map(|topic| topic.next_offset).sum()
     }
 
-    /// Statistics of one subscription.
-    pub fn subscription_stats(&self, name: &SubscriptionName) -> Option<SubscriptionStats> {
-        self.find_subscription(name.as_str()).map(|subscription| self.stats_of(subscription))
+    /// Statistics of one queue.
+    pub fn queue_stats(&self, name: &QueueName) -> Option<QueueStats> {
+        self.find_queue(name.as_str()).map(|queue| self.stats_of(queue))
     }
 
-    fn stats_of(&self, subscription: &Subscription) -> SubscriptionStats {
-        SubscriptionStats {
-            name: subscription.name.clone(),
-            consumers: subscription.consumers.len(),
-            counters: subscription.counters,
-            backlog_bytes: subscription.tracks_bytes().then_some(subscription.backlog_bytes()),
-            oldest_due: self.oldest_due(subscription),
-            holds_dead_letters: self.holds_dead_letters(subscription),
-            credit: self.total_credit(subscription),
-            pause: subscription.pause.clone(),
-            dead_letters: subscription.view_dead_letters(),
+    fn stats_of(&self, queue: &Queue) -> QueueStats {
+        let health = self.health_of(queue);
+
+        QueueStats {
+            name: queue.name.clone(),
+            consumers: queue.consumers.len(),
+            counters: queue.counters,
+            backlog_bytes: queue.tracks_bytes().then_some(queue.backlog_bytes()),
+            oldest_due: self.oldest_due(queue, health.purpose),
+            health,
+            credit: self.total_credit(queue),
+            pause: queue.pause.clone(),
+            dead_letters: queue.view_dead_letters(),
         }
     }
 }

@@ -1,18 +1,18 @@
-//! Summaries of subscriptions: the few values that are needed to filter, sort and add up all of them. This module also
-//! defines when a subscription is *behind*.
+//! Summaries of queues: the few values that are needed to filter, sort and add up all of them. This module also
+//! defines when a queue is *behind*.
 
-use crate::shard::{ReadyRun, Shard, Subscription};
-use quorate_types::{BEHIND_AFTER, Millis, SubscriptionName};
+use crate::shard::{Queue, QueuePurpose, ReadyRun, Shard};
+use quorate_types::{BEHIND_AFTER, Millis, QueueName};
 
 /// The most ready runs, and the most leases, that a search for the oldest message examines. It bounds the cost of a summary.
 const RUNS_EXAMINED_MAX: usize = 8;
 
-/// A small description of a subscription, on one shard or merged over several.
+/// A small description of a queue, on one shard or merged over several.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SubscriptionSummary {
-    /// The subscription's name.
-    pub name: SubscriptionName,
-    /// Number of messages that were ever routed to the subscription.
+pub struct QueueSummary {
+    /// The queue's name.
+    pub name: QueueName,
+    /// Number of messages that were ever routed to the queue.
     pub routed: u64,
     /// See [`crate::MessageCounters::delivered`].
     pub delivered: u64,
@@ -20,20 +20,22 @@ pub struct SubscriptionSummary {
     pub unleased: u64,
     /// Number of leased messages.
     pub leased: u64,
-    /// Number of dead letters that are stored in the subscription.
+    /// Number of dead letters that are stored in the queue.
     pub dead: u64,
-    /// See [`crate::SubscriptionView::oldest_due`].
+    /// See [`crate::QueueView::oldest_due`].
     pub oldest_due: Option<Millis>,
-    /// See [`crate::SubscriptionView::holds_dead_letters`].
-    pub holds_dead_letters: bool,
+    /// Number of ready and delayed messages that are not dead letters.
+    pub waiting: u64,
+    /// See [`crate::QueueHealth::dead_letters`].
+    pub dead_letters: u64,
     /// Whether a consumer is attached.
     pub has_consumers: bool,
     /// Whether deliveries are paused.
     pub is_paused: bool,
 }
 
-impl SubscriptionSummary {
-    /// Adds the summary of the same subscription on another shard.
+impl QueueSummary {
+    /// Adds the summary of the same queue on another shard.
     pub fn merge(&mut self, other: &Self) {
         self.routed += other.routed;
         self.delivered += other.delivered;
@@ -41,8 +43,8 @@ impl SubscriptionSummary {
         self.leased += other.leased;
         self.dead += other.dead;
         self.oldest_due = self.oldest_due.into_iter().chain(other.oldest_due).min();
-        // The backlog counts as dead letters only if it does so on every shard.
-        self.holds_dead_letters &= other.holds_dead_letters;
+        self.waiting += other.waiting;
+        self.dead_letters += other.dead_letters;
         self.has_consumers |= other.has_consumers;
         self.is_paused |= other.is_paused;
     }
@@ -52,62 +54,57 @@ impl SubscriptionSummary {
         self.unleased + self.leased
     }
 
-    /// Number of ready and delayed messages; 0 if they are dead letters ([`Self::holds_dead_letters`]).
-    pub fn waiting(&self) -> u64 {
-        if self.holds_dead_letters { 0 } else { self.unleased }
-    }
-
-    /// Number of dead letters that wait for an operator, including the waiting messages from dead-letter topics.
-    pub fn dead_letters(&self) -> u64 {
-        self.dead + if self.holds_dead_letters { self.unleased } else { 0 }
-    }
-
-    /// Whether a message has been due for longer than [`BEHIND_AFTER`]. Dead letters do not count.
+    /// Whether a message has been due for longer than [`BEHIND_AFTER`].
     pub fn is_behind(&self, now: Millis) -> bool {
         self.behind_key().after(BEHIND_AFTER) < now
     }
 
-    /// A sort key that is lowest for the subscription that is furthest behind. It is highest if the subscription has no
-    /// ready or leased message, or holds dead letters.
+    /// A sort key that is lowest for the queue that is furthest behind. It is highest if no message is due.
     pub fn behind_key(&self) -> Millis {
-        self.oldest_due.filter(|_| !self.holds_dead_letters).unwrap_or(Millis::new(u64::MAX))
+        self.oldest_due.unwrap_or(Millis::new(u64::MAX))
     }
 }
 
 impl Shard {
-    /// Summaries of all subscriptions, in order of creation.
-    pub fn subscription_summaries(&self) -> Vec<SubscriptionSummary> {
-        let mut summaries = Vec::with_capacity(self.subscription_names.len());
-        summaries.extend(self.live_subscriptions().map(|subscription| self.summarize(subscription)));
+    /// Summaries of all queues, in order of creation.
+    pub fn queue_summaries(&self) -> Vec<QueueSummary> {
+        let mut summaries = Vec::with_capacity(self.queue_names.len());
+        summaries.extend(self.live_queues().map(|queue| self.summarize(queue)));
         summaries
     }
 
-    /// The summary of one subscription.
-    pub fn subscription_summary(&self, name: &str) -> Option<SubscriptionSummary> {
-        self.find_subscription(name).map(|subscription| self.summarize(subscription))
+    /// The summary of one queue.
+    pub fn queue_summary(&self, name: &str) -> Option<QueueSummary> {
+        self.find_queue(name).map(|queue| self.summarize(queue))
     }
 
-    fn summarize(&self, subscription: &Subscription) -> SubscriptionSummary {
-        let counters = &subscription.counters;
-        SubscriptionSummary {
-            name: subscription.name.clone(),
+    fn summarize(&self, queue: &Queue) -> QueueSummary {
+        let counters = &queue.counters;
+        let health = self.health_of(queue);
+
+        QueueSummary {
+            name: queue.name.clone(),
             routed: counters.routed,
             delivered: counters.delivered(),
             unleased: counters.ready + counters.delayed,
             leased: counters.leased,
             dead: counters.dead,
-            oldest_due: self.oldest_due(subscription),
-            holds_dead_letters: self.holds_dead_letters(subscription),
-            has_consumers: !subscription.consumers.is_empty(),
-            is_paused: subscription.pause.is_some(),
+            oldest_due: self.oldest_due(queue, health.purpose),
+            waiting: counters.ready + counters.delayed - health.queued_dead_letters,
+            dead_letters: health.dead_letters(),
+            has_consumers: !queue.consumers.is_empty(),
+            is_paused: queue.pause.is_some(),
         }
     }
 
-    /// See [`crate::SubscriptionView::oldest_due`].
-    pub(super) fn oldest_due(&self, subscription: &Subscription) -> Option<Millis> {
-        let ready = self.earliest_due(subscription.ready.iter().map(|(_, run)| *run));
-        let leased =
-            self.earliest_due(subscription.leases.values().map(|lease| lease.to_ready(lease.attempt)));
+    /// See [`crate::QueueView::oldest_due`].
+    pub(super) fn oldest_due(&self, queue: &Queue, purpose: QueuePurpose) -> Option<Millis> {
+        if purpose != QueuePurpose::Work {
+            return None;
+        }
+
+        let ready = self.earliest_due(queue.ready.iter().map(|(_, run)| *run));
+        let leased = self.earliest_due(queue.leases.values().map(|lease| lease.to_ready(lease.attempt)));
         ready.into_iter().chain(leased).min()
     }
 
@@ -132,11 +129,11 @@ impl Shard {
     }
 
     /// Number of messages that the consumers can hold together. Consumers on standby do not count.
-    pub(super) fn total_credit(&self, subscription: &Subscription) -> u64 {
+    pub(super) fn total_credit(&self, queue: &Queue) -> u64 {
         let credit = |id| self.consumers.get(&id).map_or(0, |consumer| u64::from(consumer.credit));
-        match self.active_consumer(subscription) {
+        match self.active_consumer(queue) {
             Some(active) => credit(active),
-            None => subscription.consumers.iter().copied().map(credit).sum(),
+            None => queue.consumers.iter().copied().map(credit).sum(),
         }
     }
 }

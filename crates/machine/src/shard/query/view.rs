@@ -1,25 +1,23 @@
-//! Read-only queries on a shard, and the point-in-time views of topics, subscriptions and consumers that they return.
+//! Read-only queries on a shard, and the point-in-time views of topics, queues and consumers that they return.
 
-use crate::config::{SubscriptionConfig, TopicConfig};
+use crate::config::{QueueConfig, TopicConfig};
 use crate::message::counters::MessageCounters;
 use crate::message::provenance::Provenance;
 use crate::op::ConsumerMode;
 use crate::op::applied::LeaseRun;
 use crate::shard::topic::BlockPart;
-use crate::shard::{Consumer, DeadLettersView, Mark, MarkedOffset, Pause, Shard, Subscription, Topic};
-use quorate_types::{
-    ConsumerId, MarkName, Millis, NodeId, Selector, SubscriptionId, SubscriptionName, TopicId, TopicName,
-};
+use crate::shard::{Consumer, DeadLettersView, Mark, MarkedOffset, Pause, Queue, QueueHealth, Shard, Topic};
+use quorate_types::{ConsumerId, MarkName, Millis, NodeId, QueueId, QueueName, Selector, TopicId, TopicName};
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 
-/// A binding from a topic to a subscription.
+/// A binding from a topic to a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BindingView {
     /// The source topic.
     pub topic: TopicName,
-    /// The subscription that receives the messages.
-    pub subscription: SubscriptionName,
+    /// The queue that receives the messages.
+    pub queue: QueueName,
     /// Selects the messages to route.
     pub selector: Selector,
 }
@@ -55,19 +53,21 @@ pub struct TopicView {
     /// Number of messages that matched no binding, were not forwarded, and were not retained for retention or as the
     /// newest of their key.
     pub unrouted: u64,
+    /// Number of failed messages that the topic retains although it has no binding.
+    pub dead_letters: u64,
     /// Number of keys whose newest message is retained.
     pub keys: u64,
     /// Approximate bytes of the newest messages of all keys.
     pub newest_bytes: u64,
     /// Number of message IDs remembered for deduplication.
     pub message_ids: u64,
-    /// Bindings to subscriptions, ordered by subscription ID and selector.
+    /// Bindings to queues, ordered by queue ID and selector.
     pub bindings: Vec<BindingView>,
     /// Bindings to other topics, ordered by topic ID and filter.
     pub topic_bindings: Vec<TopicBindingView>,
 }
 
-/// Progress of a backfill: routing a topic's older messages to a subscription whose binding starts in the past.
+/// Progress of a backfill: routing a topic's older messages to a queue whose binding starts in the past.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackfillView {
     /// The topic's name.
@@ -76,24 +76,24 @@ pub struct BackfillView {
     pub offset: u64,
     /// The offset at which the backfill ends if no more messages are published.
     pub next_offset: u64,
-    /// The subscription has enough ready messages, so the backfill waits until consumers have taken some.
+    /// The queue has enough ready messages, so the backfill waits until consumers have taken some.
     pub is_paused: bool,
 }
 
-/// A point-in-time view of a subscription.
+/// A point-in-time view of a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SubscriptionView {
-    /// The subscription's ID.
-    pub id: SubscriptionId,
-    /// The subscription's name.
-    pub name: SubscriptionName,
-    /// The subscription's settings.
-    pub config: SubscriptionConfig,
+pub struct QueueView {
+    /// The queue's ID.
+    pub id: QueueId,
+    /// The queue's name.
+    pub name: QueueName,
+    /// The queue's settings.
+    pub config: QueueConfig,
     /// Set while deliveries are paused.
     pub pause: Option<Pause>,
     /// Number of attached consumers that are not passive.
     pub consumers: u32,
-    /// The active consumer, if the subscription's kind has one: the highest-ranked consumer, or the previously active
+    /// The active consumer, if the queue's kind has one: the highest-ranked consumer, or the previously active
     /// one while that is attached and still holds messages.
     pub active: Option<ConsumerId>,
     /// Message counts by state and outcome.
@@ -105,32 +105,33 @@ pub struct SubscriptionView {
     /// Log time at which the oldest unsettled message was stored.
     pub oldest_stored: Option<Millis>,
     /// Log time at which the oldest ready or leased message became due: when it was stored, reached its scheduled time, or
-    /// was redriven. A retry does not reset it, and priorities do not affect it.
+    /// was redriven. A retry does not reset it, and priorities do not affect it. `None` unless this is a work queue.
     ///
     /// Only the front of the queue is examined. A replayed message, or a message behind many scheduled messages, may be
     /// older than this time. Among consecutive messages with different delays, the time can be too late by the longest
     /// of the delays.
     pub oldest_due: Option<Millis>,
-    /// Whether the subscription is bound to dead-letter topics only, has no dead-letter topic of its own, and its first
-    /// unsettled message, if any, is a dead letter.
-    pub holds_dead_letters: bool,
+    /// The purpose of the queue, and its failed messages.
+    pub health: QueueHealth,
+    /// Whether a bound topic retains settled messages, which a seek can deliver again.
+    pub can_replay: bool,
     /// Number of messages that the consumers can hold together. Consumers on standby do not count.
     pub credit: u64,
-    /// Position of the next message that is routed to the subscription.
+    /// Position of the next message that is routed to the queue.
     pub next_position: u64,
     /// Number of the next dead letter.
     pub next_dead_letter: u64,
-    /// The dead letters retained in the subscription.
+    /// The dead letters retained in the queue.
     pub dead_letters: DeadLettersView,
-    /// The subscription's bindings, ordered by topic ID and selector.
+    /// The queue's bindings, ordered by topic ID and selector.
     pub bindings: Vec<BindingView>,
     /// Backfills that have not reached the end of their topic.
     pub backfills: Vec<BackfillView>,
-    /// The subscription's marks, ordered by name.
+    /// The queue's marks, ordered by name.
     pub marks: Vec<MarkView>,
 }
 
-/// A mark: a saved point to which a subscription can seek.
+/// A mark: a saved point to which a queue can seek.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MarkView {
     /// The mark's name.
@@ -149,10 +150,10 @@ pub struct ConsumerView {
     pub consumer: ConsumerId,
     /// The node to which the consumer is attached.
     pub node: NodeId,
-    /// The consumer's subscription.
-    pub subscription: SubscriptionId,
-    /// The subscription's name.
-    pub subscription_name: SubscriptionName,
+    /// The consumer's queue.
+    pub queue: QueueId,
+    /// The queue's name.
+    pub queue_name: QueueName,
     /// The most messages that the consumer may hold at once.
     pub credit: u32,
     /// Number of messages that the consumer holds.
@@ -224,25 +225,22 @@ impl Shard {
         later.filter(|(_, topic)| !topic.is_deleted).map(|(id, topic)| (*id, &topic.name))
     }
 
-    /// The subscriptions that were created after the one with this ID, in order of creation.
-    pub fn subscriptions_after(
-        &self,
-        id: SubscriptionId,
-    ) -> impl Iterator<Item = (SubscriptionId, &SubscriptionName)> {
-        let later = self.subscriptions.range((Excluded(id), Unbounded));
+    /// The queues that were created after the one with this ID, in order of creation.
+    pub fn queues_after(&self, id: QueueId) -> impl Iterator<Item = (QueueId, &QueueName)> {
+        let later = self.queues.range((Excluded(id), Unbounded));
 
         later.filter(|(_, one)| !one.deleting).map(|(id, one)| (*id, &one.name))
     }
 
-    /// Looks up a subscription by name.
-    pub fn subscription(&self, name: &SubscriptionName) -> Option<SubscriptionView> {
-        self.find_subscription(name.as_str()).map(|s| self.view_subscription(s))
+    /// Looks up a queue by name.
+    pub fn queue(&self, name: &QueueName) -> Option<QueueView> {
+        self.find_queue(name.as_str()).map(|s| self.view_queue(s))
     }
 
-    /// All subscriptions, ordered by name.
-    pub fn subscriptions(&self) -> Vec<SubscriptionView> {
-        let subscriptions = self.subscription_names.values().filter_map(|id| self.subscriptions.get(id));
-        subscriptions.map(|s| self.view_subscription(s)).collect()
+    /// All queues, ordered by name.
+    pub fn queues(&self) -> Vec<QueueView> {
+        let queues = self.queue_names.values().filter_map(|id| self.queues.get(id));
+        queues.map(|s| self.view_queue(s)).collect()
     }
 
     /// Locations of the retained messages in `offset..offset + count`, in order of offset.
@@ -289,38 +287,38 @@ impl Shard {
     pub fn consumers_on_node(&self, node: NodeId) -> Vec<ConsumerView> {
         let on_node = self.consumers.values().filter(|c| c.node == node);
         let view = |c: &Consumer| {
-            let subscription = self.subscriptions.get(&c.subscription)?;
-            subscription.is_attached(c.id).then(|| view_consumer(c, subscription))
+            let queue = self.queues.get(&c.queue)?;
+            queue.is_attached(c.id).then(|| view_consumer(c, queue))
         };
         on_node.filter_map(view).collect()
     }
 
-    /// The consumers that are attached to a subscription: ordered by rank if only one is active at a time, otherwise by
+    /// The consumers that are attached to a queue: ordered by rank if only one is active at a time, otherwise by
     /// ID. Excludes passive consumers.
-    pub fn consumers_of_subscription(&self, name: &SubscriptionName) -> Vec<ConsumerView> {
-        let Some(subscription) = self.find_subscription(name.as_str()) else { return Vec::new() };
-        let consumers = subscription.consumers.iter().filter_map(|id| self.consumers.get(id));
+    pub fn consumers_of_queue(&self, name: &QueueName) -> Vec<ConsumerView> {
+        let Some(queue) = self.find_queue(name.as_str()) else { return Vec::new() };
+        let consumers = queue.consumers.iter().filter_map(|id| self.consumers.get(id));
         let mut consumers: Vec<&Consumer> = consumers.collect();
-        if subscription.config.kind.has_single_active_consumer() {
+        if queue.config.kind.has_single_active_consumer() {
             consumers.sort_unstable_by_key(|c| c.rank());
         }
-        consumers.into_iter().map(|c| view_consumer(c, subscription)).collect()
+        consumers.into_iter().map(|c| view_consumer(c, queue)).collect()
     }
 
-    pub(super) fn active_consumer(&self, subscription: &Subscription) -> Option<ConsumerId> {
-        let first = subscription.active_consumer()?;
+    pub(super) fn active_consumer(&self, queue: &Queue) -> Option<ConsumerId> {
+        let first = queue.active_consumer()?;
         let holds_messages = |id: &&ConsumerId| self.consumers.get(*id).is_some_and(|c| c.outstanding > 0);
         let is_idle = self.consumers.get(&first).is_none_or(|c| c.outstanding == 0);
-        let former = subscription.consumers.iter().find(holds_messages);
-        let former = former.filter(|_| is_idle && subscription.counters.leased > 0);
+        let former = queue.consumers.iter().find(holds_messages);
+        let former = former.filter(|_| is_idle && queue.counters.leased > 0);
         Some(former.copied().unwrap_or(first))
     }
 
     /// A consumer's leases, in order of position.
     pub fn leases_of(&self, consumer: ConsumerId) -> Vec<LeaseRun> {
         let Some(consumer) = self.consumers.get(&consumer) else { return Vec::new() };
-        let Some(subscription) = self.subscriptions.get(&consumer.subscription) else { return Vec::new() };
-        let lease = |p: &u64| subscription.leases.get(p).map(|l| l.to_lease_run(*p));
+        let Some(queue) = self.queues.get(&consumer.queue) else { return Vec::new() };
+        let lease = |p: &u64| queue.leases.get(p).map(|l| l.to_lease_run(*p));
         consumer.lease_starts.iter().filter_map(lease).collect()
     }
 
@@ -328,13 +326,13 @@ impl Shard {
     /// seek has revoked the leases.
     pub fn still_leased(&self, consumer: ConsumerId, run: &LeaseRun) -> Vec<LeaseRun> {
         let Some(state) = self.consumers.get(&consumer) else { return Vec::new() };
-        let subscription = self.subscriptions.get(&state.subscription).filter(|s| !s.leases_revoked);
-        let Some(subscription) = subscription else { return Vec::new() };
+        let queue = self.queues.get(&state.queue).filter(|s| !s.leases_revoked);
+        let Some(queue) = queue else { return Vec::new() };
         let end = run.position.saturating_add(run.count);
         let previous_start = state.lease_starts.range(..run.position).next_back();
         let leases = previous_start.into_iter().chain(state.lease_starts.range(run.position..end));
         let part = |position: &u64| {
-            let lease = subscription.leases.get(position)?;
+            let lease = queue.leases.get(position)?;
             let (from, to) = (run.position.max(*position), end.min(position.saturating_add(lease.count)));
             let (skipped, lease_skipped) = (from - run.position, from - position);
             let is_same_grant = lease.attempt == run.attempt
@@ -351,10 +349,10 @@ impl Shard {
         leases.filter_map(part).collect()
     }
 
-    /// The lease timeout of a consumer's subscription. `None` if it has none, or if the consumer is not attached.
+    /// The lease timeout of a consumer's queue. `None` if it has none, or if the consumer is not attached.
     pub fn lease_timeout(&self, consumer: ConsumerId) -> Option<std::time::Duration> {
-        let subscription = self.subscriptions.get(&self.consumers.get(&consumer)?.subscription)?;
-        subscription.config.lease_timeout
+        let queue = self.queues.get(&self.consumers.get(&consumer)?.queue)?;
+        queue.config.lease_timeout
     }
 
     /// The number of messages that a consumer holds. 0 if the consumer does not exist.
@@ -363,7 +361,7 @@ impl Shard {
     }
 
     fn view_topic(&self, topic: &Topic) -> TopicView {
-        let subscriptions = topic.bindings.keys().filter_map(|id| self.subscriptions.get(id));
+        let queues = topic.bindings.keys().filter_map(|id| self.queues.get(id));
         let selectors = topic.topic_bindings.iter().flat_map(|(id, all)| all.keys().map(move |f| (id, f)));
         let topic_binding = |(id, selector): (&TopicId, &Selector)| {
             let to = self.topics.get(id)?.name.clone();
@@ -378,49 +376,51 @@ impl Shard {
             messages: topic.messages(),
             bytes: topic.bytes(),
             unrouted: topic.unrouted,
+            dead_letters: self.dead_letters_in_topic(topic),
             keys: topic.key_index.count(),
             newest_bytes: topic.newest_bytes(),
             message_ids: topic.message_ids.count(),
-            bindings: subscriptions.flat_map(|subscription| view_bindings(topic, subscription)).collect(),
+            bindings: queues.flat_map(|queue| view_bindings(topic, queue)).collect(),
             topic_bindings: selectors.filter_map(topic_binding).collect(),
         }
     }
 
-    fn view_subscription(&self, subscription: &Subscription) -> SubscriptionView {
-        let topics = self.bound_topics(subscription);
-        let backfills = subscription.topics.iter().filter_map(|id| {
+    fn view_queue(&self, queue: &Queue) -> QueueView {
+        let topics = self.bound_topics(queue);
+        let health = self.health_of(queue);
+        let backfills = queue.topics.iter().filter_map(|id| {
             let topic = self.topics.get(id)?;
             // A backfill that selects by headers never ends, so report it only while it is behind.
-            let backfill =
-                topic.backfills.get(&subscription.id).filter(|at| at.cursor < topic.next_offset)?;
+            let backfill = topic.backfills.get(&queue.id).filter(|at| at.cursor < topic.next_offset)?;
 
             Some(BackfillView {
                 topic: topic.name.clone(),
                 offset: backfill.cursor,
                 next_offset: topic.next_offset,
-                is_paused: backfill.is_paused(subscription),
+                is_paused: backfill.is_paused(queue),
             })
         });
-        SubscriptionView {
-            id: subscription.id,
-            name: subscription.name.clone(),
-            config: subscription.config.clone(),
-            pause: subscription.pause.clone(),
-            consumers: u32::try_from(subscription.consumers.len()).unwrap_or(u32::MAX),
-            active: self.active_consumer(subscription),
-            counters: subscription.counters,
-            backlog_bytes: subscription.tracks_bytes().then_some(subscription.backlog_bytes()),
-            oldest_unsettled: subscription.first_run().map(|(position, _)| position),
-            oldest_stored: subscription.first_run().and_then(|(_, run)| self.stored_at(&run.messages())),
-            oldest_due: self.oldest_due(subscription),
-            holds_dead_letters: self.holds_dead_letters(subscription),
-            credit: self.total_credit(subscription),
-            next_position: subscription.next_position,
-            next_dead_letter: subscription.dead_letters.next_number,
-            dead_letters: subscription.view_dead_letters(),
-            bindings: topics.iter().flat_map(|topic| view_bindings(topic, subscription)).collect(),
+        QueueView {
+            id: queue.id,
+            name: queue.name.clone(),
+            config: queue.config.clone(),
+            pause: queue.pause.clone(),
+            consumers: u32::try_from(queue.consumers.len()).unwrap_or(u32::MAX),
+            active: self.active_consumer(queue),
+            counters: queue.counters,
+            backlog_bytes: queue.tracks_bytes().then_some(queue.backlog_bytes()),
+            oldest_unsettled: queue.first_run().map(|(position, _)| position),
+            oldest_stored: queue.first_run().and_then(|(_, run)| self.stored_at(&run.messages())),
+            oldest_due: self.oldest_due(queue, health.purpose),
+            health,
+            can_replay: topics.iter().any(|topic| topic.has_retention() || topic.config.compacted),
+            credit: self.total_credit(queue),
+            next_position: queue.next_position,
+            next_dead_letter: queue.dead_letters.next_number,
+            dead_letters: queue.view_dead_letters(),
+            bindings: topics.iter().flat_map(|topic| view_bindings(topic, queue)).collect(),
             backfills: backfills.collect(),
-            marks: subscription.marks.iter().map(|(name, mark)| self.view_mark(name, mark)).collect(),
+            marks: queue.marks.iter().map(|(name, mark)| self.view_mark(name, mark)).collect(),
         }
     }
 
@@ -434,21 +434,21 @@ impl Shard {
     }
 }
 
-fn view_bindings(topic: &Topic, subscription: &Subscription) -> impl Iterator<Item = BindingView> {
-    let selectors = topic.bindings.get(&subscription.id).into_iter().flat_map(BTreeMap::keys);
+fn view_bindings(topic: &Topic, queue: &Queue) -> impl Iterator<Item = BindingView> {
+    let selectors = topic.bindings.get(&queue.id).into_iter().flat_map(BTreeMap::keys);
     selectors.map(|selector| BindingView {
         topic: topic.name.clone(),
-        subscription: subscription.name.clone(),
+        queue: queue.name.clone(),
         selector: selector.clone(),
     })
 }
 
-fn view_consumer(consumer: &Consumer, subscription: &Subscription) -> ConsumerView {
+fn view_consumer(consumer: &Consumer, queue: &Queue) -> ConsumerView {
     ConsumerView {
         consumer: consumer.id,
         node: consumer.node,
-        subscription: consumer.subscription,
-        subscription_name: subscription.name.clone(),
+        queue: consumer.queue,
+        queue_name: queue.name.clone(),
         credit: consumer.credit,
         outstanding: consumer.outstanding,
         priority: consumer.priority,

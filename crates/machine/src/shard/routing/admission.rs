@@ -1,33 +1,33 @@
-//! Admission: each subscription decides for itself whether it takes a message. [`Room::take`] is the rule for publishes, dead
+//! Admission: each queue decides for itself whether it takes a message. [`Room::take`] is the rule for publishes, dead
 //! letters and redrives.
 //!
 //! The result is that of one message at a time: a message must fit, and then a consumer may take it or it may expire, before the
-//! next one arrives. An all-or-nothing operation first asks every subscription, in a [`Projection`].
+//! next one arrives. An all-or-nothing operation first asks every queue, in a [`Projection`].
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_types::{ConsumerId, Millis, SubscriptionId, simulation};
+use quorate_types::{ConsumerId, Millis, QueueId, simulation};
 
 use super::RoutingPlan;
 use super::arrivals::Arrivals;
 use crate::context::Context;
 use crate::expected::Expected;
 use crate::op_error::refuse_if;
-use crate::shard::{ReadyRun, Subscription};
+use crate::shard::{Queue, ReadyRun};
 use crate::{BacklogLimit, DeathReason, OpError, Runs, Settlement, Shard, Verdict, WhenFull};
 
 /// The shortest time to live, which stands for AMQP's 0: the message expires unless a consumer takes it at once.
 const TTL_MIN: Duration = Duration::from_millis(1);
 
-/// How messages ask to enter a subscription.
+/// How messages ask to enter a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Admission {
     /// A [`Projection`] has shown that they fit, so none is refused.
     Checked,
-    /// They are published, and each subscription may refuse some.
+    /// They are published, and each queue may refuse some.
     Partial,
-    /// They come from another subscription. The dead letters of the destination do not count, or a retry loop could block itself.
+    /// They come from another queue. The dead letters of the destination do not count, or a retry loop could block itself.
     Move,
 }
 
@@ -39,30 +39,28 @@ pub(crate) struct Room {
     bytes: u64,
 }
 
-/// The state that the subscriptions which can refuse publishes would have after the parts of an operation so far.
+/// The state that the queues which can refuse publishes would have after the parts of an operation so far.
 #[derive(Debug, Default)]
 pub(crate) struct Projection {
-    rooms: BTreeMap<SubscriptionId, Room>,
+    rooms: BTreeMap<QueueId, Room>,
     /// Number of published messages that consumers would have taken.
-    delivered: BTreeMap<SubscriptionId, u64>,
+    delivered: BTreeMap<QueueId, u64>,
+    /// Whether queues that would evict their oldest messages refuse the new ones instead.
+    pub(crate) forbids_eviction: bool,
 }
 
 impl Room {
-    pub(crate) fn of(subscription: &Subscription) -> Self {
-        Self {
-            limit: subscription.config.backlog,
-            messages: subscription.counted_messages(),
-            bytes: subscription.counted_bytes(),
-        }
+    pub(crate) fn of(queue: &Queue) -> Self {
+        Self { limit: queue.config.backlog, messages: queue.counted_messages(), bytes: queue.counted_bytes() }
     }
 
     /// Also counts the dead letters that must still arrive, so that they slow down the publishers.
-    fn for_publishes(subscription: &Subscription) -> Self {
-        let mut room = Self::of(subscription);
+    fn for_publishes(queue: &Queue) -> Self {
+        let mut room = Self::of(queue);
 
-        if subscription.must_move_dead_letters() && room.limit.rejects_publishes() {
-            room.messages += subscription.dead_letters.unmoved();
-            room.bytes = room.bytes.saturating_add(subscription.dead_letters.unmoved_bytes());
+        if queue.must_move_dead_letters() && room.limit.rejects_publishes() {
+            room.messages += queue.dead_letters.unmoved();
+            room.bytes = room.bytes.saturating_add(queue.dead_letters.unmoved_bytes());
         }
         room
     }
@@ -81,19 +79,19 @@ impl Room {
     }
 
     /// The error for `count` further messages with `bytes` in total, which do not fit.
-    fn refusal(self, state: &Subscription, count: u64, bytes: u64) -> OpError {
-        let subscription = state.name.clone();
+    fn refusal(self, state: &Queue, count: u64, bytes: u64) -> OpError {
+        let queue = state.name.clone();
         let before = Self::for_publishes(state);
 
         match self.limit.messages_max.filter(|max| self.messages + count > *max) {
             Some(max) => OpError::BacklogMessagesFull {
-                subscription,
+                queue,
                 before: before.messages,
                 after: self.messages + count,
                 max,
             },
             None => OpError::BacklogBytesFull {
-                subscription,
+                queue,
                 before: before.bytes,
                 after: self.bytes.saturating_add(bytes),
                 max: self.limit.bytes_max.unwrap_or(u64::MAX),
@@ -103,10 +101,10 @@ impl Room {
 }
 
 impl Shard {
-    /// Offers stored messages to a subscription, and returns how many of the first it has taken. It releases or dead-letters the rest.
+    /// Offers stored messages to a queue, and returns how many of the first it has taken. It releases or dead-letters the rest.
     pub(super) fn admit(
         &mut self,
-        id: SubscriptionId,
+        id: QueueId,
         run: ReadyRun,
         due: Millis,
         admission: Admission,
@@ -114,22 +112,19 @@ impl Shard {
     ) -> u64 {
         let mut admitted = 0;
 
-        while let Some(subscription) = self.subscriptions.get_mut(&id).expected() {
+        while let Some(queue) = self.queues.get_mut(&id).expected() {
             let rest = run.part(admitted, run.count - admitted);
-            let limit = subscription.config.backlog;
-            if admission == Admission::Partial && subscription.dead_letters_are_full() {
+            let limit = queue.config.backlog;
+            if admission == Admission::Partial && queue.dead_letters_are_full() {
                 self.release_unadmitted(rest, ctx);
                 break;
             }
 
-            let mut room = if admission == Admission::Move {
-                Room::of(subscription)
-            } else {
-                Room::for_publishes(subscription)
-            };
+            let mut room =
+                if admission == Admission::Move { Room::of(queue) } else { Room::for_publishes(queue) };
             let fitting = room.take(rest.count, rest.label.payload_bytes);
             if fitting > 0 {
-                subscription.enqueue(rest.part(0, fitting), due, ctx);
+                queue.enqueue(rest.part(0, fitting), due, ctx);
                 admitted += fitting;
             } else if !self.make_room(id, ctx) {
                 if limit.rejects_publishes() && admission != Admission::Checked {
@@ -148,41 +143,41 @@ impl Shard {
     }
 
     /// Lets the earlier messages leave a queue whose limit counts only waiting messages. Returns whether any has left.
-    pub(crate) fn make_room(&mut self, id: SubscriptionId, ctx: &mut Context) -> bool {
-        let queue = self.subscriptions.get(&id).filter(|queue| queue.config.backlog.excludes_leased);
-        let Some(before) = queue.map(Subscription::counted_messages) else { return false };
+    pub(crate) fn make_room(&mut self, id: QueueId, ctx: &mut Context) -> bool {
+        let queue = self.queues.get(&id).filter(|queue| queue.config.backlog.excludes_leased);
+        let Some(before) = queue.map(Queue::counted_messages) else { return false };
 
-        ctx.touch_subscription(id);
-        self.update_subscription(id, ctx);
+        ctx.touch_queue(id);
+        self.update_queue(id, ctx);
         if !ctx.grant_budget.is_exhausted() {
             self.expire_messages_until(id, ctx.now.after(TTL_MIN), ctx);
         }
-        self.subscriptions.get(&id).is_some_and(|queue| queue.counted_messages() < before)
+        self.queues.get(&id).is_some_and(|queue| queue.counted_messages() < before)
     }
 
     /// Adds messages beyond the limit, which then evicts others.
-    fn overfill(&mut self, id: SubscriptionId, run: ReadyRun, due: Millis, ctx: &mut Context) {
-        let Some(subscription) = self.subscriptions.get_mut(&id).expected() else { return };
+    fn overfill(&mut self, id: QueueId, run: ReadyRun, due: Millis, ctx: &mut Context) {
+        let Some(queue) = self.queues.get_mut(&id).expected() else { return };
 
-        subscription.enqueue(run, due, ctx);
-        if subscription.config.backlog.excludes_leased {
-            self.update_subscription(id, ctx);
+        queue.enqueue(run, due, ctx);
+        if queue.config.backlog.excludes_leased {
+            self.update_queue(id, ctx);
         }
     }
 
-    fn refuse(&mut self, id: SubscriptionId, run: ReadyRun, ctx: &mut Context) {
-        let Some(subscription) = self.subscriptions.get_mut(&id).expected() else { return };
+    fn refuse(&mut self, id: QueueId, run: ReadyRun, ctx: &mut Context) {
+        let Some(queue) = self.queues.get_mut(&id).expected() else { return };
 
-        if subscription.config.backlog.when_full == WhenFull::DeadLetterNewest {
-            subscription.counters.routed += run.count;
-            ctx.touch_subscription(id);
+        if queue.config.backlog.when_full == WhenFull::DeadLetterNewest {
+            queue.counters.routed += run.count;
+            ctx.touch_queue(id);
             self.dead_letter_or_drop(id, &run, DeathReason::BacklogFull.into(), ctx);
         } else {
             self.release_unadmitted(run, ctx);
         }
     }
 
-    /// Releases messages that their topic has stored for a subscription which does not take them.
+    /// Releases messages that their topic has stored for a queue which does not take them.
     pub(super) fn release_unadmitted(&mut self, run: ReadyRun, ctx: &mut Context) {
         if let Some(topic) = self.topics.get_mut(&run.topic).expected() {
             topic.release(run.offset, run.count, u32::MAX, ctx);
@@ -192,7 +187,7 @@ impl Shard {
     /// Adds a publish to a projection.
     ///
     /// # Errors
-    /// `BACKLOG_FULL` if a subscription would refuse one of the messages.
+    /// `BACKLOG_FULL` if a queue would refuse one of the messages.
     pub(crate) fn project_publish(
         &self,
         runs: Runs<'_>,
@@ -203,10 +198,11 @@ impl Shard {
         let mut arrivals = Arrivals::new(runs, routing, now);
 
         for route in routing.topics.iter().flat_map(|reached| &reached.routes) {
-            let Some(queue) = self.subscriptions.get(&route.subscription).expected() else { continue };
+            let Some(queue) = self.queues.get(&route.queue).expected() else { continue };
             refuse_if!(queue.dead_letters_are_full(), OpError::DeadLettersFull(queue.name.clone()));
             let limit = queue.config.backlog;
-            if !limit.rejects_publishes() || simulation::bug_enabled("a full backlog accepts publishes") {
+            let can_refuse = limit.rejects_publishes() || projection.forbids_eviction;
+            if !can_refuse || simulation::bug_enabled("a full backlog accepts publishes") {
                 continue;
             }
 
@@ -247,21 +243,18 @@ impl Shard {
         settlement: &Settlement,
         projection: &mut Projection,
     ) {
-        let subscription =
-            self.consumers.get(&consumer).and_then(|c| self.subscriptions.get(&c.subscription));
-        let Some(subscription) = subscription.filter(|s| s.config.backlog.rejects_publishes()) else {
+        let queue = self.consumers.get(&consumer).and_then(|c| self.queues.get(&c.queue));
+        let Some(queue) = queue.filter(|s| s.config.backlog.rejects_publishes()) else {
             return;
         };
-        let room =
-            projection.rooms.entry(subscription.id).or_insert_with(|| Room::for_publishes(subscription));
+        let room = projection.rooms.entry(queue.id).or_insert_with(|| Room::for_publishes(queue));
 
         for position in self.candidate_leases(consumer, settlement.first, settlement.last) {
-            let Some(lease) = subscription.leases.get(&position) else { continue };
+            let Some(lease) = queue.leases.get(&position) else { continue };
             let end = settlement.last.saturating_add(1).min(position + lease.count);
             let count = end.saturating_sub(settlement.first.max(position));
 
-            let is_last_attempt =
-                subscription.config.is_last_attempt(lease.label.attempts_used(lease.attempt));
+            let is_last_attempt = queue.config.is_last_attempt(lease.label.attempts_used(lease.attempt));
             let is_requeued = match settlement.verdict {
                 Verdict::Extend => continue,
                 Verdict::Ack | Verdict::Reject => false,

@@ -1,4 +1,4 @@
-//! Appends a block to one topic, and adds its messages to the subscriptions that the routing has chosen.
+//! Appends a block to one topic, and adds its messages to the queues that the routing has chosen.
 
 use super::Route;
 use super::arrivals::{Arrival, Arrivals};
@@ -14,7 +14,7 @@ use quorate_types::{TopicId, simulation};
 use std::borrow::Cow;
 use std::time::Duration;
 
-/// A route whose messages a topic has stored, but which their subscription has not received yet.
+/// A route whose messages a topic has stored, but which their queue has not received yet.
 pub(super) struct StoredRoute {
     pub(super) route: Route,
     topic: TopicId,
@@ -27,7 +27,7 @@ pub(super) struct StoredRoute {
 impl Shard {
     /// Appends a block to one topic. The caller must pass the returned routes to [`Self::enqueue_routes`].
     ///
-    /// `routes` says which messages go to which subscription. `forwarded` lists the messages that the caller stores in
+    /// `routes` says which messages go to which queue. `forwarded` lists the messages that the caller stores in
     /// other topics.
     pub(super) fn append_block(
         &mut self,
@@ -77,7 +77,7 @@ impl Shard {
             stored.clear();
         }
 
-        let routed = u32::try_from(Route::by_subscription(&routes).count()).unwrap_or(u32::MAX);
+        let routed = u32::try_from(Route::by_queue(&routes).count()).unwrap_or(u32::MAX);
         (
             Appended {
                 first_offset,
@@ -95,10 +95,10 @@ impl Shard {
         if !block.is_dead_letter() {
             return Cow::Borrowed(routes);
         }
-        routes.iter().filter(|route| !self.is_cycle(Some(block), route.subscription)).copied().collect()
+        routes.iter().filter(|route| !self.is_cycle(Some(block), route.queue)).copied().collect()
     }
 
-    /// Offers newly stored messages to their subscriptions, in the order of `routes`. Returns the messages that any has refused.
+    /// Offers newly stored messages to their queues, in the order of `routes`. Returns the messages that any has refused.
     pub(super) fn enqueue_routes(
         &mut self,
         routes: &[StoredRoute],
@@ -109,24 +109,23 @@ impl Shard {
         let mut refused = Vec::new();
 
         for &StoredRoute { route, topic, offset, ttl } in routes {
-            let queue = route.subscription;
-            let Some(subscription) = self.subscriptions.get(&queue).expected() else { continue };
+            let queue_id = route.queue;
+            let Some(queue) = self.queues.get(&queue_id).expected() else { continue };
 
-            for &Arrival { messages, label, due, id } in arrivals.of(route.messages, subscription, ttl) {
+            for &Arrival { messages, label, due, id } in arrivals.of(route.messages, queue, ttl) {
                 let offset = offset + (messages.start - route.messages.start);
                 let run = ReadyRun { topic, offset, count: messages.count, attempts: 0, label };
-                if id.is_some()
-                    && self.subscriptions.get(&queue).is_some_and(|queue| queue.has_seen(id, ctx.now))
+                if id.is_some() && self.queues.get(&queue_id).is_some_and(|queue| queue.has_seen(id, ctx.now))
                 {
                     self.release_unadmitted(run, ctx);
                     continue;
                 }
 
-                let admitted = self.admit(queue, run, due, admission, ctx);
+                let admitted = self.admit(queue_id, run, due, admission, ctx);
                 refused.extend(MessageRange::between(messages.start + admitted, messages.end()));
                 if id.is_some() && admitted > 0 {
                     self.remember_message_id(
-                        Target::Subscription(queue),
+                        Target::Queue(queue_id),
                         MessageIdRecord::new(id, offset, ctx),
                         ctx,
                     );
@@ -138,13 +137,13 @@ impl Shard {
 }
 
 impl Topic {
-    /// Leaves out the routes to subscriptions that have a backfill. They receive the messages when their cursor reaches
+    /// Leaves out the routes to queues that have a backfill. They receive the messages when their cursor reaches
     /// them.
     pub(super) fn without_backfills<'a>(&self, routes: &'a [Route]) -> Cow<'a, [Route]> {
         if self.backfills.is_empty() {
             return Cow::Borrowed(routes);
         }
-        routes.iter().filter(|route| !self.backfills.contains_key(&route.subscription)).copied().collect()
+        routes.iter().filter(|route| !self.backfills.contains_key(&route.queue)).copied().collect()
     }
 
     /// The messages of a new block that the topic does not store: neither its retention, a key nor a route needs them.
@@ -194,14 +193,14 @@ pub(super) fn discarded_ranges(ranges: &[MessageRange]) -> Vec<Discarded> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_types::SubscriptionId;
+    use quorate_types::QueueId;
 
     fn range(start: u64, count: u64) -> MessageRange {
         MessageRange { start, count }
     }
 
-    fn route(subscription: u64, messages: MessageRange) -> Route {
-        Route { subscription: SubscriptionId::new(subscription), messages }
+    fn route(queue: u64, messages: MessageRange) -> Route {
+        Route { queue: QueueId::new(queue), messages }
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Splits the messages of a route into the runs in which they arrive at their subscription.
+//! Splits the messages of a route into the runs in which they arrive at their queue.
 
 use std::time::Duration;
 
@@ -7,17 +7,17 @@ use quorate_types::Millis;
 use super::RoutingPlan;
 use super::range_set::{MessageRange, NumberedRuns};
 use crate::message::options::Label;
-use crate::shard::Subscription;
+use crate::shard::Queue;
 use crate::{KeyHash, MessageOptions, QueueType, RunView, Runs};
 
-/// Consecutive messages that a subscription can store as one run.
+/// Consecutive messages that a queue can store as one run.
 #[derive(Clone, Copy)]
 pub(super) struct Arrival {
     pub(super) messages: MessageRange,
     pub(super) label: Label,
     /// The earliest delivery time.
     pub(super) due: Millis,
-    /// Set if the subscription deduplicates. The run then has one message.
+    /// Set if the queue deduplicates. The run then has one message.
     pub(super) id: KeyHash,
 }
 
@@ -31,7 +31,7 @@ pub(super) struct Arrivals<'a> {
     parts: Vec<Arrival>,
 }
 
-impl Subscription {
+impl Queue {
     /// Whether each message can arrive as a run of its own, even if all have the same options.
     pub(super) fn inspects_each_message(&self) -> bool {
         self.tracks_bytes()
@@ -50,17 +50,17 @@ impl<'a> Arrivals<'a> {
         Self { runs, routing, now, numbered: None, parts: Vec::new() }
     }
 
-    /// The longest runs into which `subscription` can combine the messages.
+    /// The longest runs into which `queue` can combine the messages.
     pub(super) fn of(
         &mut self,
         messages: MessageRange,
-        subscription: &Subscription,
+        queue: &Queue,
         topic_ttl: Option<Duration>,
     ) -> &[Arrival] {
         let Self { routing, now, .. } = *self;
-        let ttl = subscription.config.ttl_with(topic_ttl);
+        let ttl = queue.config.ttl_with(topic_ttl);
         let arrival = |messages: MessageRange, options: MessageOptions| {
-            if subscription.config.queue_type == QueueType::Delay {
+            if queue.config.queue_type == QueueType::Delay {
                 let due = now.after(routing.delay(messages.start));
                 return Arrival {
                     messages,
@@ -72,25 +72,20 @@ impl<'a> Arrivals<'a> {
 
             let label =
                 Label { payload_bytes: routing.payload_bytes(messages.start), ..options.label(now, ttl) };
-            let deduplicates = subscription.config.message_id_window.is_some() && !routing.ignores_ids;
+            let deduplicates = queue.config.message_id_window.is_some() && !routing.ignores_ids;
             let id = if deduplicates { options.message_id } else { KeyHash::NONE };
-            Arrival {
-                messages,
-                label: subscription.relevant_label(label),
-                due: options.delivery_time(now),
-                id,
-            }
+            Arrival { messages, label: queue.relevant_label(label), due: options.delivery_time(now), id }
         };
 
         self.parts.clear();
-        if !subscription.inspects_each_message() && !routing.options.matter_to(subscription) {
+        if !queue.inspects_each_message() && !routing.options.matter_to(queue) {
             self.parts.push(arrival(messages, MessageOptions::default()));
             return &self.parts;
         }
 
         let runs = self.numbered.get_or_insert_with(|| NumberedRuns::new(self.runs));
         for (first, RunView { count, options, .. }) in runs.in_range(messages) {
-            let step = if subscription.inspects_each_message() { 1 } else { count };
+            let step = if queue.inspects_each_message() { 1 } else { count };
 
             for start in (first..first + u64::from(count)).step_by(step as usize) {
                 push_or_extend(&mut self.parts, arrival(MessageRange { start, count: step.into() }, options));
@@ -128,8 +123,8 @@ impl UsedOptions {
         Self { has_any, has_timing: has_any && runs.into_iter().any(|run| run.options.has_timing()) }
     }
 
-    /// Whether the runs of the publish can have different labels in a subscription.
-    pub(super) fn matter_to(self, subscription: &Subscription) -> bool {
-        self.has_timing || (self.has_any && subscription.config.routes_by_options())
+    /// Whether the runs of the publish can have different labels in a queue.
+    pub(super) fn matter_to(self, queue: &Queue) -> bool {
+        self.has_timing || (self.has_any && queue.config.routes_by_options())
     }
 }

@@ -1,4 +1,4 @@
-//! Backfill: routing a topic's older messages to a subscription whose binding starts in the past.
+//! Backfill: routing a topic's older messages to a queue whose binding starts in the past.
 //!
 //! A cursor moves from the binding's start to the end of the topic. Messages below the cursor have been routed. All
 //! later ones, including those published during the backfill, are routed only by the cursor, which preserves order and
@@ -10,7 +10,7 @@
 //! options. Only the payloads have those, so the leader *scans* them and proposes the matches
 //! ([`crate::ShardOp::Backfill`]).
 //!
-//! The state machine keeps every routed message in memory, so a backfill pauses while the subscription has enough ready
+//! The state machine keeps every routed message in memory, so a backfill pauses while the queue has enough ready
 //! messages.
 
 use super::copies::{Copies, LeadingPart};
@@ -22,24 +22,24 @@ use crate::shard::sets::wrapping_after;
 use crate::shard::timers::TimerTask;
 use crate::shard::topic::BlockPart;
 
-use crate::shard::{ReadyRun, Shard, Subscription, Topic};
-use quorate_types::{Selector, SubscriptionId, TopicId};
+use crate::shard::{Queue, ReadyRun, Shard, Topic};
+use quorate_types::{QueueId, Selector, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Identifies a backfill by its topic and subscription.
-type BackfillId = (TopicId, SubscriptionId);
+/// Identifies a backfill by its topic and queue.
+type BackfillId = (TopicId, QueueId);
 
-/// Progress of a subscription's backfill from one topic.
+/// Progress of a queue's backfill from one topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Backfill {
     /// All matching messages below this offset have been routed, each binding counting from its own start.
     pub(crate) cursor: u64,
     /// Changes whenever the selectors (the conditions of the bindings) change, which invalidates scans in flight.
     pub(crate) version: u64,
-    /// The backfill pauses while the subscription has this many ready runs.
+    /// The backfill pauses while the queue has this many ready runs.
     pub(crate) ready_runs_max: u32,
-    /// Messages after the cursor that the subscription receives, or may receive, through another topic.
+    /// Messages after the cursor that the queue receives, or may receive, through another topic.
     pub(crate) copies: Copies,
 }
 
@@ -48,9 +48,9 @@ impl Backfill {
         Self { cursor, version: 0, ready_runs_max, copies: Copies::default() }
     }
 
-    /// Whether the backfill waits for the subscription's consumers.
-    pub(crate) fn is_paused(&self, subscription: &Subscription) -> bool {
-        subscription.ready.len() >= self.ready_runs_max as usize
+    /// Whether the backfill waits for the queue's consumers.
+    pub(crate) fn is_paused(&self, queue: &Queue) -> bool {
+        queue.ready.len() >= self.ready_runs_max as usize
     }
 }
 
@@ -59,8 +59,8 @@ impl Backfill {
 pub struct Scan {
     /// The topic to scan.
     pub topic: TopicId,
-    /// The subscription that is being backfilled.
-    pub subscription: SubscriptionId,
+    /// The queue that is being backfilled.
+    pub queue: QueueId,
     /// Version of the selectors.
     pub version: u64,
     /// First offset to scan.
@@ -91,8 +91,8 @@ impl Topic {
 }
 
 impl Shard {
-    pub(crate) fn backfill(&self, (topic, subscription): BackfillId) -> Option<&Backfill> {
-        self.topics.get(&topic)?.backfills.get(&subscription)
+    pub(crate) fn backfill(&self, (topic, queue): BackfillId) -> Option<&Backfill> {
+        self.topics.get(&topic)?.backfills.get(&queue)
     }
 
     /// The next step of a backfill, or `None` if it does not exist or is paused.
@@ -100,26 +100,26 @@ impl Shard {
         let backfill = self.backfill(pair)?;
         let cursor = backfill.cursor;
         let topic = self.topics.get(&pair.0)?;
-        let subscription = self.subscriptions.get(&pair.1)?;
+        let queue = self.queues.get(&pair.1)?;
 
         let Some((first, block)) = topic.blocks.ending_after(cursor).next() else {
             return Some(BackfillStep::End);
         };
 
         // The purge of a seek creates dead letters, which the replay must find.
-        if subscription.leases_revoked || backfill.is_paused(subscription) {
+        if queue.leases_revoked || backfill.is_paused(queue) {
             return None;
         }
 
         // Stop where the next binding starts or ends.
-        let selections = topic.selections(subscription.id);
+        let selections = topic.selections(queue.id);
         let bounds = selections.clone().flat_map(|(_, offsets)| [offsets.start, offsets.end]);
         let end = bounds.filter(|bound| *bound > cursor).fold(topic.next_offset, u64::min);
 
         let active = selections.filter(|(_, offsets)| offsets.contains(&cursor));
         let mut active = active.map(|(selector, _)| selector).peekable();
-        // Set if the subscription depends on message options, such as key or priority.
-        let needs_options = subscription.config.routes_by_options();
+        // Set if the queue depends on message options, such as key or priority.
+        let needs_options = queue.config.routes_by_options();
 
         Some(if first > cursor {
             BackfillStep::Gap(first.min(end))
@@ -136,16 +136,16 @@ impl Shard {
 
     /// Returns up to `max` scans for the leader. Starts with the first after `after` and wraps around, so that no
     /// backfill starves.
-    pub fn scans(&self, after: Option<(TopicId, SubscriptionId)>, max: usize) -> Vec<Scan> {
+    pub fn scans(&self, after: Option<(TopicId, QueueId)>, max: usize) -> Vec<Scan> {
         let pending = wrapping_after(&self.pending_scans, after).take(max);
-        pending.filter_map(|(topic, subscription)| self.scan_for(topic, subscription)).collect()
+        pending.filter_map(|(topic, queue)| self.scan_for(topic, queue)).collect()
     }
 
     /// Whether a scan belongs to a replay that no consumer is waiting for. Such a scan only adds to the state.
     pub fn can_postpone(&self, scan: &Scan) -> bool {
-        let is_starved = |s: &Subscription| s.counters.ready == 0 && !s.consumers.is_empty();
+        let is_starved = |s: &Queue| s.counters.ready == 0 && !s.consumers.is_empty();
 
-        !self.subscriptions.get(&scan.subscription).is_some_and(is_starved)
+        !self.queues.get(&scan.queue).is_some_and(is_starved)
     }
 
     /// Whether any scan is pending.
@@ -153,53 +153,51 @@ impl Shard {
         !self.pending_scans.is_empty()
     }
 
-    pub(crate) fn scan_for(&self, topic: TopicId, subscription: SubscriptionId) -> Option<Scan> {
+    pub(crate) fn scan_for(&self, topic: TopicId, queue: QueueId) -> Option<Scan> {
         let state = self.topics.get(&topic)?;
-        let Backfill { cursor: from, version, .. } = *state.backfills.get(&subscription)?;
-        let Some(BackfillStep::NeedsPayloadScan(to)) = self.next_backfill_step((topic, subscription)) else {
+        let Backfill { cursor: from, version, .. } = *state.backfills.get(&queue)?;
+        let Some(BackfillStep::NeedsPayloadScan(to)) = self.next_backfill_step((topic, queue)) else {
             return None;
         };
 
-        let active = state.selections(subscription).filter(|(_, offsets)| offsets.contains(&from));
+        let active = state.selections(queue).filter(|(_, offsets)| offsets.contains(&from));
         let selectors = active.map(|(selector, _)| selector.clone()).collect();
-        Some(Scan { topic, subscription, version, from, to, selectors })
+        Some(Scan { topic, queue, version, from, to, selectors })
     }
 
     /// Starts a backfill for selectors that were bound from offset `from`. If one is already running, invalidates its
     /// scans in flight. Starts none if `from` is at the end of the topic.
     pub(crate) fn start_backfill(&mut self, pair: BackfillId, from: u64, ctx: &mut Context) {
-        let (topic, subscription) = pair;
+        let (topic, queue) = pair;
         let Some(state) = self.topics.get_mut(&topic).expected() else { return };
 
         let end = state.next_offset;
-        let previous_cursor = state.backfills.get(&subscription).map(|backfill| backfill.cursor);
+        let previous_cursor = state.backfills.get(&queue).map(|backfill| backfill.cursor);
         if previous_cursor.is_none() && from >= end {
             return;
         }
 
-        let backfill = state
-            .backfills
-            .entry(subscription)
-            .or_insert_with(|| Backfill::at(end, ctx.limits.replay_runs_max));
+        let backfill =
+            state.backfills.entry(queue).or_insert_with(|| Backfill::at(end, ctx.limits.replay_runs_max));
         backfill.version = self.last_binding;
         if from < backfill.cursor {
             let passed = std::mem::replace(&mut backfill.cursor, from);
 
             // Removed bindings must not route again what they have routed already.
-            for (number, binding) in state.removed_bindings_mut(subscription) {
+            for (number, binding) in state.removed_bindings_mut(queue) {
                 binding.offsets.start = binding.offsets.start.max(passed);
-                ctx.touch(RowKey::Binding(topic, subscription, number));
+                ctx.touch(RowKey::Binding(topic, queue, number));
             }
         }
 
         if previous_cursor.is_none_or(|cursor| from < cursor)
-            && let Some(subscription) = self.subscriptions.get_mut(&subscription)
+            && let Some(queue) = self.queues.get_mut(&queue)
         {
-            subscription.last_rewind_position = subscription.next_position;
-            ctx.touch(RowKey::Subscription(subscription.id));
+            queue.last_rewind_position = queue.next_position;
+            ctx.touch(RowKey::Queue(queue.id));
         }
 
-        ctx.touch(RowKey::Backfill(topic, subscription));
+        ctx.touch(RowKey::Backfill(topic, queue));
         // The cursor keeps blocks from being removed, so the topic's retention timer must be rescheduled.
         ctx.changed_topics.insert(topic);
         self.resume_backfill(pair, ctx);
@@ -208,13 +206,13 @@ impl Shard {
     /// Starts the backfill of a seek to `from`, which has ended the previous one. All bindings select from that offset
     /// on, including bindings that started later.
     pub(crate) fn restart_backfill(&mut self, pair: BackfillId, from: u64, ctx: &mut Context) {
-        let (topic, subscription) = pair;
+        let (topic, queue) = pair;
         let Some(state) = self.topics.get_mut(&topic).expected() else { return };
-        let bindings = state.bindings.get_mut(&subscription).into_iter().flat_map(BTreeMap::values_mut);
+        let bindings = state.bindings.get_mut(&queue).into_iter().flat_map(BTreeMap::values_mut);
         for binding in bindings.filter(|binding| binding.from != from) {
             ctx.spend();
             binding.from = from;
-            ctx.touch(RowKey::Binding(topic, subscription, binding.number));
+            ctx.touch(RowKey::Binding(topic, queue, binding.number));
         }
         self.last_binding += 1;
         self.start_backfill(pair, from, ctx);
@@ -266,16 +264,16 @@ impl Shard {
     }
 
     pub(crate) fn move_backfill_cursor(&mut self, pair: BackfillId, to: u64, ctx: &mut Context) {
-        let (topic, subscription) = pair;
+        let (topic, queue) = pair;
         let Some(state) = self.topics.get_mut(&topic).expected() else { return };
-        let Some(backfill) = state.backfills.get_mut(&subscription) else { return };
+        let Some(backfill) = state.backfills.get_mut(&queue) else { return };
 
         backfill.cursor = to;
         backfill.copies.forget_before(to);
 
         self.forget_removed_bindings(pair, to, ctx);
 
-        ctx.touch(RowKey::Backfill(topic, subscription));
+        ctx.touch(RowKey::Backfill(topic, queue));
         // Blocks below the cursor can now be pruned.
         ctx.changed_topics.insert(topic);
     }
@@ -283,20 +281,20 @@ impl Shard {
     /// Forgets the removed bindings that select nothing from `offset` on.
     fn forget_removed_bindings(&mut self, (topic, id): BackfillId, offset: u64, ctx: &mut Context) {
         let Some(state) = self.topics.get_mut(&topic) else { return };
-        let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
+        let Some(queue) = self.queues.get_mut(&id) else { return };
 
         for number in state.forget_removed_bindings(id, offset) {
-            subscription.forget_binding(ctx);
+            queue.forget_binding(ctx);
             ctx.touch(RowKey::Binding(topic, id, number));
         }
     }
 
-    /// Removes a topic without a backfill from the subscription's list, unless they are still bound.
+    /// Removes a topic without a backfill from the queue's list, unless they are still bound.
     fn unlink_if_unbound(&mut self, (topic, id): BackfillId) {
         let is_bound = self.topics.get(&topic).is_some_and(|state| state.bindings.contains_key(&id));
 
-        if !is_bound && let Some(subscription) = self.subscriptions.get_mut(&id) {
-            subscription.topics.remove(&topic);
+        if !is_bound && let Some(queue) = self.queues.get_mut(&id) {
+            queue.topics.remove(&topic);
         }
     }
 
@@ -317,7 +315,7 @@ impl Shard {
     /// reached. If `options` is `None`, stops at the first block whose message options matter.
     pub(crate) fn route_retained(
         &mut self,
-        (topic, subscription): BackfillId,
+        (topic, queue): BackfillId,
         (from, end): (u64, u64),
         options: Option<&MessageOptions>,
         ctx: &mut Context,
@@ -325,7 +323,7 @@ impl Shard {
         let mut offset = from;
         while offset < end {
             let Some(topic) = self.topics.get_mut(&topic).expected() else { break };
-            let Some(state) = self.subscriptions.get_mut(&subscription).expected() else { break };
+            let Some(state) = self.queues.get_mut(&queue).expected() else { break };
             let Some(part) = topic.split_by_block(offset, end - offset).next() else { break };
             let begin = part.offset();
             let BlockPart { first, block, count, .. } = part;
@@ -350,7 +348,7 @@ impl Shard {
             let label = state.relevant_label(options.label(timestamp, ttl));
             let (count, label) = state.dead_letters.replay_label(topic.id, (begin, begin + count), label);
 
-            let Some(backfill) = topic.backfills.get(&subscription) else { break };
+            let Some(backfill) = topic.backfills.get(&queue) else { break };
             let LeadingPart { count, is_received } = backfill.copies.leading_part(begin..begin + count);
             offset = begin + count;
             if is_received || block.is_cycle(&state.name) {
@@ -364,8 +362,8 @@ impl Shard {
             topic.add_unsettled(first, count, ctx);
             let run = ReadyRun { topic: topic.id, offset: begin, count, attempts: 0, label };
             state.enqueue(run, options.delivery_time(timestamp), ctx);
-            self.remove_rerouted_dead_letters(subscription, (run.topic, begin, offset), ctx);
-            self.skip_other_copies(run.topic, subscription, begin..offset, ctx);
+            self.remove_rerouted_dead_letters(queue, (run.topic, begin, offset), ctx);
+            self.skip_other_copies(run.topic, queue, begin..offset, ctx);
         }
         end
     }

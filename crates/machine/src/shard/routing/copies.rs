@@ -1,9 +1,9 @@
-//! Gives a subscription one copy of a message that reaches it through several topics.
+//! Gives a queue one copy of a message that reaches it through several topics.
 //!
 //! A publish routes most messages *directly*, in its own log entry. The first topic that routes a message directly
 //! provides the copy, and the other topics leave the message out.
 //!
-//! A subscription that has a backfill in a topic receives that topic's messages later, and perhaps never: a seek
+//! A queue that has a backfill in a topic receives that topic's messages later, and perhaps never: a seek
 //! may end the backfill first. So a direct route always wins, and the backfill remembers to skip
 //! the message. Among several backfills, the first that routes the message tells the others to skip it.
 //!
@@ -16,7 +16,7 @@ use crate::expected::Expected;
 use crate::rows::RowKey;
 use crate::shard::Shard;
 use crate::shard::{RoutingPlan, Target};
-use quorate_types::{SubscriptionId, TopicId};
+use quorate_types::{QueueId, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -24,7 +24,7 @@ use std::ops::Range;
 /// The copies in other topics of the messages that a backfill's cursor has not passed yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Copies {
-    /// Ranges of offsets that the subscription has received through another topic: the end of each, by its start.
+    /// Ranges of offsets that the queue has received through another topic: the end of each, by its start.
     pub(crate) received: BTreeMap<u64, u64>,
     /// Messages that a backfill from another topic may route too, by their first offset here and that topic.
     pub(crate) shared: BTreeMap<(u64, TopicId), SharedCopy>,
@@ -38,10 +38,10 @@ pub(crate) struct SharedCopy {
     pub(crate) other_offset: u64,
 }
 
-/// Messages of a publish that the backfills of two topics may route to one subscription.
+/// Messages of a publish that the backfills of two topics may route to one queue.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SharedRoute {
-    subscription: SubscriptionId,
+    queue: QueueId,
     messages: MessageRange,
     /// Index of the other topic among the topics that the publish reaches.
     other: usize,
@@ -103,7 +103,7 @@ impl Copies {
 }
 
 impl Shard {
-    /// Removes the routes that would give a subscription a second copy. Returns `None` if `steps_left` does not suffice.
+    /// Removes the routes that would give a queue a second copy. Returns `None` if `steps_left` does not suffice.
     pub(super) fn remove_second_copies(
         &self,
         topics: &mut [TopicRouting],
@@ -113,49 +113,49 @@ impl Shard {
             return Some(());
         }
 
-        let mut paths: BTreeMap<SubscriptionId, Vec<usize>> = BTreeMap::new();
+        let mut paths: BTreeMap<QueueId, Vec<usize>> = BTreeMap::new();
         for (index, reached) in topics.iter().enumerate() {
-            for (subscription, _) in Route::by_subscription(&reached.routes) {
-                paths.entry(subscription).or_default().push(index);
+            for (queue, _) in Route::by_queue(&reached.routes) {
+                paths.entry(queue).or_default().push(index);
             }
         }
 
-        for (subscription, indexes) in paths.into_iter().filter(|(_, indexes)| indexes.len() > 1) {
-            self.find_second_copies(subscription, indexes, topics, steps_left)?;
+        for (queue, indexes) in paths.into_iter().filter(|(_, indexes)| indexes.len() > 1) {
+            self.find_second_copies(queue, indexes, topics, steps_left)?;
         }
         topics.iter_mut().for_each(TopicRouting::leave_out_second_copies);
         Some(())
     }
 
-    /// Records the second copies and shared routes of one subscription, which the topics at `indexes` route to.
+    /// Records the second copies and shared routes of one queue, which the topics at `indexes` route to.
     fn find_second_copies(
         &self,
-        subscription: SubscriptionId,
+        queue: QueueId,
         indexes: Vec<usize>,
         topics: &mut [TopicRouting],
         steps_left: &mut u64,
     ) -> Option<()> {
         let (with_backfill, direct): (Vec<usize>, Vec<usize>) = indexes.into_iter().partition(|index| {
-            self.topics.get(&topics[*index].topic).is_some_and(|t| t.backfills.contains_key(&subscription))
+            self.topics.get(&topics[*index].topic).is_some_and(|t| t.backfills.contains_key(&queue))
         });
 
         let mut received = Vec::new();
         for index in direct {
-            let first_copies = topics[index].separate_second_copies(subscription, &received, steps_left)?;
+            let first_copies = topics[index].separate_second_copies(queue, &received, steps_left)?;
             received.extend(first_copies);
             received = union(received);
         }
 
         let mut earlier: Vec<(usize, Vec<MessageRange>)> = Vec::new();
         for index in with_backfill {
-            let pending = topics[index].separate_second_copies(subscription, &received, steps_left)?;
+            let pending = topics[index].separate_second_copies(queue, &received, steps_left)?;
 
             for (other, other_pending) in &earlier {
                 take_steps(steps_left, (1 + pending.len() + other_pending.len()) as u64)?;
                 for messages in intersection(&pending, other_pending) {
                     take_steps(steps_left, 2 * STEPS_PER_ROUTE)?;
-                    topics[index].shared.push(SharedRoute { subscription, messages, other: *other });
-                    topics[*other].shared.push(SharedRoute { subscription, messages, other: index });
+                    topics[index].shared.push(SharedRoute { queue, messages, other: *other });
+                    topics[*other].shared.push(SharedRoute { queue, messages, other: index });
                 }
             }
             earlier.push((index, pending));
@@ -173,44 +173,43 @@ impl Shard {
         for (reached, here) in topics.iter().zip(&offsets) {
             let Some(topic) = self.topics.get_mut(&reached.topic).expected() else { continue };
 
-            for &Route { subscription, messages } in &reached.second_copies {
-                let Some(backfill) = topic.backfills.get_mut(&subscription) else { continue };
+            for &Route { queue, messages } in &reached.second_copies {
+                let Some(backfill) = topic.backfills.get_mut(&queue) else { continue };
                 backfill.copies.add_received(here.of(messages));
-                ctx.touch(RowKey::Backfill(topic.id, subscription));
+                ctx.touch(RowKey::Backfill(topic.id, queue));
             }
 
-            for &SharedRoute { subscription, messages, other } in &reached.shared {
-                let Some(backfill) = topic.backfills.get_mut(&subscription) else { continue };
+            for &SharedRoute { queue, messages, other } in &reached.shared {
+                let Some(backfill) = topic.backfills.get_mut(&queue) else { continue };
                 let own = here.of(messages);
                 let copy = SharedCopy {
                     count: own.end - own.start,
                     other_offset: offsets[other].of(messages).start,
                 };
                 backfill.copies.shared.insert((own.start, topics[other].topic), copy);
-                ctx.touch(RowKey::Backfill(topic.id, subscription));
+                ctx.touch(RowKey::Backfill(topic.id, queue));
             }
         }
     }
 
-    /// Tells a subscription's other backfills to skip the messages that its backfill from `topic` has just routed.
+    /// Tells a queue's other backfills to skip the messages that its backfill from `topic` has just routed.
     pub(super) fn skip_other_copies(
         &mut self,
         topic: TopicId,
-        subscription: SubscriptionId,
+        queue: QueueId,
         offsets: Range<u64>,
         ctx: &mut Context,
     ) {
-        let backfill = self.topics.get_mut(&topic).and_then(|topic| topic.backfills.get_mut(&subscription));
+        let backfill = self.topics.get_mut(&topic).and_then(|topic| topic.backfills.get_mut(&queue));
         let Some(backfill) = backfill else { return };
         backfill.copies.forget_before(offsets.start);
 
         for (other, offsets) in backfill.copies.offsets_elsewhere(&offsets) {
-            let backfill =
-                self.topics.get_mut(&other).and_then(|topic| topic.backfills.get_mut(&subscription));
+            let backfill = self.topics.get_mut(&other).and_then(|topic| topic.backfills.get_mut(&queue));
             if let Some(backfill) = backfill.filter(|backfill| backfill.cursor < offsets.end) {
                 backfill.copies.add_received(offsets);
                 ctx.spend();
-                ctx.touch(RowKey::Backfill(other, subscription));
+                ctx.touch(RowKey::Backfill(other, queue));
             }
         }
     }
@@ -245,16 +244,16 @@ impl Offsets<'_> {
 }
 
 impl RoutingPlan {
-    /// Removes subscriptions from the routing of messages that are all routed alike. Also removes the listed topics, unless they
-    /// still route the messages to a subscription. `targets` must be sorted.
+    /// Removes queues from the routing of messages that are all routed alike. Also removes the listed topics, unless they
+    /// still route the messages to a queue. `targets` must be sorted.
     pub(crate) fn leave_out(&mut self, targets: &[Target]) {
-        let stays = |id| targets.binary_search(&Target::Subscription(id)).is_err();
+        let stays = |id| targets.binary_search(&Target::Queue(id)).is_err();
         let mut new_indexes = Vec::new();
         let mut kept = 0;
 
         self.topics.retain_mut(|reached| {
-            reached.routes.retain(|route| stays(route.subscription));
-            reached.shared.retain(|route| stays(route.subscription));
+            reached.routes.retain(|route| stays(route.queue));
+            reached.shared.retain(|route| stays(route.queue));
 
             let is_kept =
                 !reached.routes.is_empty() || targets.binary_search(&Target::Topic(reached.topic)).is_err();
@@ -269,18 +268,18 @@ impl RoutingPlan {
 }
 
 impl TopicRouting {
-    /// Records which of the messages for a subscription it has already `received`, and returns the others.
+    /// Records which of the messages for a queue it has already `received`, and returns the others.
     fn separate_second_copies(
         &mut self,
-        subscription: SubscriptionId,
+        queue: QueueId,
         received: &[MessageRange],
         steps_left: &mut u64,
     ) -> Option<Vec<MessageRange>> {
-        let routed = messages_for(&self.routes, subscription);
+        let routed = messages_for(&self.routes, queue);
         take_steps(steps_left, (routed.len() + received.len()) as u64)?;
 
         let second_copies = intersection(&routed, received);
-        self.second_copies.extend(second_copies.into_iter().map(|messages| Route { subscription, messages }));
+        self.second_copies.extend(second_copies.into_iter().map(|messages| Route { queue, messages }));
         Some(difference(&routed, received))
     }
 
@@ -290,10 +289,10 @@ impl TopicRouting {
         }
 
         let mut remaining = Vec::new();
-        for (subscription, routes) in Route::by_subscription(&self.routes) {
-            let second_copies = messages_for(&self.second_copies, subscription);
-            let first_copies = difference(&messages_for(routes, subscription), &second_copies);
-            remaining.extend(first_copies.into_iter().map(|messages| Route { subscription, messages }));
+        for (queue, routes) in Route::by_queue(&self.routes) {
+            let second_copies = messages_for(&self.second_copies, queue);
+            let first_copies = difference(&messages_for(routes, queue), &second_copies);
+            remaining.extend(first_copies.into_iter().map(|messages| Route { queue, messages }));
         }
         self.routes = remaining;
 
@@ -302,8 +301,8 @@ impl TopicRouting {
     }
 }
 
-/// The messages of the routes to one subscription. `routes` must be ordered by subscription.
-fn messages_for(routes: &[Route], subscription: SubscriptionId) -> Vec<MessageRange> {
-    let own = routes[routes.partition_point(|route| route.subscription < subscription)..].iter();
-    own.take_while(|route| route.subscription == subscription).map(|route| route.messages).collect()
+/// The messages of the routes to one queue. `routes` must be ordered by queue.
+fn messages_for(routes: &[Route], queue: QueueId) -> Vec<MessageRange> {
+    let own = routes[routes.partition_point(|route| route.queue < queue)..].iter();
+    own.take_while(|route| route.queue == queue).map(|route| route.messages).collect()
 }

@@ -3,7 +3,7 @@
 use super::STEPS_PER_ROUTE;
 use super::messages::STEPS_PER_HEADER;
 use crate::shard::{Shard, Topic};
-use quorate_types::{SubscriptionId, TopicId};
+use quorate_types::{QueueId, TopicId};
 use std::collections::BTreeSet;
 
 /// The steps that are reserved for the content of a message. Few messages have more than 64 headers.
@@ -13,7 +13,7 @@ impl Shard {
     /// The most steps that one more message can add to a publish to this topic. A caller that combines messages into one
     /// publish stays within [`quorate_types::Limits::steps_max`] by adding up these bounds.
     ///
-    /// Takes time for each topic to which this one forwards, but not for bindings to subscriptions. A message can take more steps
+    /// Takes time for each topic to which this one forwards, but not for bindings to queues. A message can take more steps
     /// if it has very many headers. Add [`Self::publish_steps_per_word_bound`] for each word of its subjects.
     pub fn publish_steps_per_message_bound(&self, topic: &str) -> u64 {
         self.topic_names.get(topic).map_or(STEPS_PER_ROUTE, |id| self.routing_steps_bound(id, 1))
@@ -34,14 +34,13 @@ impl Shard {
         (steps + in_stream).saturating_mul(count.max(1))
     }
 
-    /// Whether the dead letters of a subscription may reach more than one subscription.
-    pub fn may_multiply_dead_letters(&self, subscription: SubscriptionId) -> bool {
-        let topics =
-            self.dead_letter_topic(subscription).into_iter().flat_map(|topic| self.reachable_topics(topic));
-        // A message can have several subjects, unless its subscription replaces them.
+    /// Whether the dead letters of a queue may reach more than one queue.
+    pub fn may_multiply_dead_letters(&self, queue: QueueId) -> bool {
+        let topics = self.dead_letter_topic(queue).into_iter().flat_map(|topic| self.reachable_topics(topic));
+        // A message can have several subjects, unless its queue replaces them.
         let has_one_subject =
-            self.subscription_config(subscription).is_some_and(|config| config.dead_letter_subject.is_some());
-        let by_name = if has_one_subject { 1 } else { self.subscription_names.len() };
+            self.queue_config(queue).is_some_and(|config| config.dead_letter_subject.is_some());
+        let by_name = if has_one_subject { 1 } else { self.queue_names.len() };
 
         topics.map(|topic| if topic.routes_by_name() { by_name } else { topic.bindings.len() }).sum::<usize>()
             > 1
@@ -79,7 +78,7 @@ impl Shard {
 }
 
 impl Topic {
-    /// The most subscriptions that this topic's bindings select for one subject.
+    /// The most queues that this topic's bindings select for one subject.
     pub(crate) fn fan_out(&self) -> u64 {
         (self.index.without_headers().matches_max() + self.index.header_count())
             .min(self.bindings.len() as u64)

@@ -18,7 +18,7 @@ use crate::shard::topic::BlockPart;
 use crate::shard::{Admission, MessageIdRecord, Target};
 use crate::shard::{NumberedRuns, Route, RoutingPlan, Shard, Topic, TopicRouting};
 use quorate_types::simulation;
-use quorate_types::{SubscriptionId, TopicId, TopicName};
+use quorate_types::{QueueId, TopicId, TopicName};
 use std::borrow::Cow;
 
 /// The ID of a message in a topic to which it is forwarded.
@@ -92,7 +92,7 @@ impl Shard {
             ));
         }
 
-        // A subscription receives the messages in their published order, whichever topics they have passed.
+        // A queue receives the messages in their published order, whichever topics they have passed.
         if !simulation::bug_enabled("forwarded messages lose their order") {
             routes.sort_unstable_by_key(|stored| stored.route);
         }
@@ -183,7 +183,7 @@ impl Shard {
     }
 
     /// The messages of a publish that at least one topic retains: for retention, as the newest of their
-    /// key, or for a subscription.
+    /// key, or for a queue.
     /// `dead_letters` is the block if the messages are dead letters.
     pub(crate) fn retained_messages(
         &self,
@@ -199,8 +199,7 @@ impl Shard {
                 retained.extend_from_slice(received);
                 continue;
             }
-            let routes =
-                reached.routes.iter().filter(|route| !self.is_cycle(dead_letters, route.subscription));
+            let routes = reached.routes.iter().filter(|route| !self.is_cycle(dead_letters, route.queue));
             retained.extend(routes.map(|route| route.messages));
             if topic.is_compacted() && dead_letters.is_none() {
                 retained.extend(intersection(received, &union(keyed_ranges(runs))));
@@ -209,9 +208,9 @@ impl Shard {
         union(retained)
     }
 
-    /// Whether routing these dead letters to the subscription would form a dead-letter cycle.
-    pub(crate) fn is_cycle(&self, dead_letters: Option<&Block>, id: SubscriptionId) -> bool {
-        dead_letters.is_some_and(|block| self.subscriptions.get(&id).is_some_and(|s| block.is_cycle(&s.name)))
+    /// Whether routing these dead letters to the queue would form a dead-letter cycle.
+    pub(crate) fn is_cycle(&self, dead_letters: Option<&Block>, id: QueueId) -> bool {
+        dead_letters.is_some_and(|block| self.queues.get(&id).is_some_and(|s| block.is_cycle(&s.name)))
     }
 
     /// Refuses a publish unless each of its messages is retained. `routing` is `None` if the topic does
@@ -226,7 +225,7 @@ impl Shard {
         Err(OpError::WouldDiscard { topic: publish.topic.to_owned(), index, subject })
     }
 
-    /// Refuses a mandatory publish if one of its messages matches no subscription. `routing` is `None` if the topic
+    /// Refuses a mandatory publish if one of its messages matches no queue. `routing` is `None` if the topic
     /// does not exist yet.
     pub(crate) fn check_routable(
         publish: &PublishView<'_>,

@@ -89,7 +89,7 @@ impl Buckets {
         let mut bindings = Vec::new();
         for (id, selectors) in &topic.bindings {
             for (selector, binding) in selectors {
-                bindings.push((binding.number, weight(&selector.filter), Target::Subscription(*id)));
+                bindings.push((binding.number, weight(&selector.filter), Target::Queue(*id)));
             }
         }
         for (id, selectors) in &topic.topic_bindings {

@@ -86,7 +86,7 @@ impl<'a> Messages<'a> {
         Self { deduplication: new_ids.map(|ids| (ids, now)), ..self }
     }
 
-    /// Whether subscriptions must take the messages even if they know their IDs.
+    /// Whether queues must take the messages even if they know their IDs.
     pub(super) fn ignores_ids(&self) -> bool {
         self.deduplication.is_none() && !self.is_after_delay
     }

@@ -1,8 +1,8 @@
-//! Routing: computes which topics and subscriptions receive the messages of a publish. The result is computed once,
+//! Routing: computes which topics and queues receive the messages of a publish. The result is computed once,
 //! before any state changes, and is used both to check and to store the publish.
 //!
 //! A message follows only the bindings that it matches. A topic receives it once, even if several paths or a cycle lead there.
-//! A subscription also receives it once: see [`copies`].
+//! A queue also receives it once: see [`copies`].
 //!
 //! The messages of a publish are numbered from 0. They are routed in runs that have the same subject and
 //! options, unless a topic needs their headers.
@@ -25,7 +25,7 @@ pub(super) mod range_set;
 mod select;
 pub(super) mod subject_index;
 
-use super::Subscription;
+use super::Queue;
 use super::{Shard, Topic};
 use crate::config::{HashInput, Routing};
 use crate::expected::Expected;
@@ -33,24 +33,24 @@ use crate::op::publishes::Runs;
 use arrivals::UsedOptions;
 use copies::SharedRoute;
 use messages::Messages;
-use quorate_types::{SubscriptionId, TopicId, simulation};
+use quorate_types::{QueueId, TopicId, simulation};
 use range_set::{MessageRange, difference, run_starts, union, union_by_target};
 use select::Selection;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use subject_index::Target;
 
-/// Cost in steps of adding messages to a subscription or storing them in a topic. Matching a filter is one step.
+/// Cost in steps of adding messages to a queue or storing them in a topic. Matching a filter is one step.
 /// Measured: about 500 ns against 50 ns.
 pub(crate) const STEPS_PER_ROUTE: u64 = 10;
 
 /// Cost in steps of creating or removing one binding.
 pub(crate) const STEPS_PER_BINDING: u64 = 20;
 
-/// Consecutive messages of a publish that go to one subscription.
+/// Consecutive messages of a publish that go to one queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Route {
-    pub(crate) subscription: SubscriptionId,
+    pub(crate) queue: QueueId,
     pub(crate) messages: MessageRange,
 }
 
@@ -60,12 +60,12 @@ pub(crate) struct TopicRouting {
     pub(crate) topic: TopicId,
     /// The messages that the topic receives.
     pub(crate) received: Vec<MessageRange>,
-    /// The messages for each subscription, ordered by subscription. Includes subscriptions that are being backfilled.
+    /// The messages for each queue, ordered by queue. Includes queues that are being backfilled.
     pub(crate) routes: Vec<Route>,
     /// The messages that the topic forwards to other topics, and its `second_copies`. They do not count as unrouted.
     pub(crate) forwarded: Vec<MessageRange>,
-    /// The routes that were left out, because the subscription receives those messages through another topic. Ordered
-    /// by subscription.
+    /// The routes that were left out, because the queue receives those messages through another topic. Ordered
+    /// by queue.
     second_copies: Vec<Route>,
     /// The routes whose messages a backfill from another topic may route too.
     shared: Vec<SharedRoute>,
@@ -76,13 +76,13 @@ pub(crate) struct TopicRouting {
 pub(crate) struct RoutingPlan {
     pub(crate) topics: Vec<TopicRouting>,
     options: UsedOptions,
-    /// The size of each payload. Empty unless a subscription needs them.
+    /// The size of each payload. Empty unless a queue needs them.
     sizes: Vec<u32>,
     /// The delay of each message. Empty unless a topic has delays.
     delays: Vec<Duration>,
     /// The messages that a topic has skipped, because it knows their IDs.
     duplicates: Vec<MessageRange>,
-    /// Whether subscriptions take the messages even if they know their IDs.
+    /// Whether queues take the messages even if they know their IDs.
     ignores_ids: bool,
     /// Whether a topic has read the headers or properties of the messages.
     pub(crate) depends_on_content: bool,
@@ -97,9 +97,9 @@ struct Visit {
 }
 
 impl Route {
-    /// Splits routes that are ordered by subscription into the routes of each subscription.
-    pub(crate) fn by_subscription(routes: &[Self]) -> impl Iterator<Item = (SubscriptionId, &[Self])> {
-        routes.chunk_by(|a, b| a.subscription == b.subscription).map(|own| (own[0].subscription, own))
+    /// Splits routes that are ordered by queue into the routes of each queue.
+    pub(crate) fn by_queue(routes: &[Self]) -> impl Iterator<Item = (QueueId, &[Self])> {
+        routes.chunk_by(|a, b| a.queue == b.queue).map(|own| (own[0].queue, own))
     }
 }
 
@@ -113,8 +113,8 @@ impl TopicRouting {
     ) -> Self {
         let mut routes = Vec::new();
         for &(target, messages) in selected {
-            if let Target::Subscription(subscription) = target {
-                routes.push(Route { subscription, messages });
+            if let Target::Queue(queue) = target {
+                routes.push(Route { queue, messages });
             }
         }
 
@@ -129,20 +129,20 @@ impl RoutingPlan {
         Self { topics: vec![only], ..Self::default() }
     }
 
-    /// All messages that go to at least one subscription, or whose originals did.
+    /// All messages that go to at least one queue, or whose originals did.
     pub(crate) fn routed(&self) -> Vec<MessageRange> {
         let routed = self.topics.iter().flat_map(|reached| &reached.routes).map(|route| route.messages);
 
         union(routed.chain(self.duplicates.iter().copied()).collect())
     }
 
-    /// The topics and subscriptions that receive a message.
+    /// The topics and queues that receive a message.
     pub(crate) fn targets(&self) -> impl Iterator<Item = Target> {
         self.topics.iter().flat_map(|reached| {
             reached
                 .routes
                 .iter()
-                .map(|route| Target::Subscription(route.subscription))
+                .map(|route| Target::Queue(route.queue))
                 .chain([Target::Topic(reached.topic)])
         })
     }
@@ -187,9 +187,7 @@ impl Shard {
 
         let mut routes = topics.iter().flat_map(|reached| &reached.routes);
         let needs_sizes = self.config_counts.tracking_bytes > 0
-            && routes.any(|route| {
-                self.subscriptions.get(&route.subscription).is_some_and(Subscription::tracks_bytes)
-            });
+            && routes.any(|route| self.queues.get(&route.queue).is_some_and(Queue::tracks_bytes));
         let routing = RoutingPlan {
             topics,
             options: UsedOptions::of(runs),
@@ -274,10 +272,10 @@ impl Shard {
 
         for TopicRouting { received, routes, .. } in &routing.topics {
             let mut pieces = received.len() as u64;
-            for Route { subscription, messages } in routes {
-                pieces += match self.subscriptions.get(subscription) {
-                    Some(subscription) if subscription.inspects_each_message() => messages.count,
-                    Some(subscription) if routing.options.matter_to(subscription) => {
+            for Route { queue, messages } in routes {
+                pieces += match self.queues.get(queue) {
+                    Some(queue) if queue.inspects_each_message() => messages.count,
+                    Some(queue) if routing.options.matter_to(queue) => {
                         let starts = starts.get_or_insert_with(|| run_starts(runs));
                         let runs_up_to = |number: u64| starts.partition_point(|start| *start <= number);
                         (runs_up_to(messages.end() - 1) - runs_up_to(messages.start) + 1) as u64
@@ -292,7 +290,7 @@ impl Shard {
 }
 
 impl Topic {
-    /// Whether the subject of a message names the subscription that receives it.
+    /// Whether the subject of a message names the queue that receives it.
     pub(crate) fn routes_by_name(&self) -> bool {
         self.config.routing == Routing::Name
     }

@@ -1,4 +1,4 @@
-//! Set operations on ranges of messages, such as the messages of a publish that go to one subscription.
+//! Set operations on ranges of messages, such as the messages of a publish that go to one queue.
 //!
 //! The messages of a publish are numbered from 0. Compaction and backfills use offsets in a topic as the numbers.
 
@@ -44,7 +44,7 @@ impl MessageRange {
     }
 }
 
-/// Like [`union`], but separately for each target (a subscription or a topic). The result is sorted by target.
+/// Like [`union`], but separately for each target (a queue or a topic). The result is sorted by target.
 pub(crate) fn union_by_target<T: Copy + Ord>(mut ranges: Vec<(T, MessageRange)>) -> Vec<(T, MessageRange)> {
     ranges.sort_unstable();
     ranges.dedup_by(|(target, next), (previous_target, range)| {

@@ -14,7 +14,7 @@ use quorate_types::{simulation, subjects};
 pub(super) type Selection = Vec<(Target, MessageRange)>;
 
 impl Shard {
-    /// Matches messages against the bindings of a topic, and against the names of the subscriptions if the topic routes by name.
+    /// Matches messages against the bindings of a topic, and against the names of the queues if the topic routes by name.
     /// The result is sorted by target, with adjacent ranges joined. `None` if `steps_left` does not suffice.
     pub(super) fn select(
         &self,
@@ -23,14 +23,14 @@ impl Shard {
         received: &[MessageRange],
         steps_left: &mut u64,
     ) -> Option<Selection> {
-        let holder = topic.delay_subscription().and_then(|name| self.subscription_names.get(&name));
+        let holder = topic.delay_queue().and_then(|name| self.queue_names.get(&name));
         let Some(&holder) = holder.filter(|_| !messages.is_after_delay) else {
             return self.select_now(topic, messages, received, steps_left);
         };
 
         let delayed = messages.delayed(received, steps_left)?;
         let mut selected = self.select_now(topic, messages, &difference(received, &delayed), steps_left)?;
-        selected.extend(delayed.into_iter().map(|range| (Target::Subscription(holder), range)));
+        selected.extend(delayed.into_iter().map(|range| (Target::Queue(holder), range)));
         Some(union_by_target(selected))
     }
 
@@ -66,12 +66,12 @@ impl Shard {
 
     /// The queue or stream that a subject names.
     fn target_named(&self, name: &str) -> Option<Target> {
-        let Some(queue) = self.find_subscription(name) else {
+        let Some(queue) = self.find_queue(name) else {
             return self.topic_names.streams().get(name).copied().map(Target::Topic);
         };
 
         let has_own_topic = matches!(queue.config.queue_type, QueueType::Delay | QueueType::StreamReader);
-        (!has_own_topic).then_some(Target::Subscription(queue.id))
+        (!has_own_topic).then_some(Target::Queue(queue.id))
     }
 
     fn select_by_subject(

@@ -4,14 +4,14 @@
 //! the words of the subject and also follows the branches for `*` (one word) and `#` (zero or more words). The cost of
 //! a search depends on the filters that match a prefix of the subject, not on the number of bindings.
 
-use quorate_types::{Filter, SubscriptionId, TopicId, words};
+use quorate_types::{Filter, QueueId, TopicId, words};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Where a filter sends messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Target {
-    Subscription(SubscriptionId),
+    Queue(QueueId),
     Topic(TopicId),
 }
 
@@ -108,7 +108,7 @@ impl SubjectIndex {
     }
 
     /// The most targets that one subject can match. A subject equals only one literal text, so a topic with a
-    /// different literal filter for each subscription has a small bound.
+    /// different literal filter for each queue has a small bound.
     pub(crate) fn matches_max(&self) -> u64 {
         let literal = self.literal_sizes.last_key_value().map_or(0, |(size, _)| *size);
         (self.all.0.len() + literal) as u64 + self.pattern_filters
@@ -330,7 +330,7 @@ mod tests {
             for (filter, kind, number, is_new) in changes {
                 let filter = Filter::new(kind, &filter).unwrap();
                 let target = match number % 2 {
-                    0 => Target::Subscription(SubscriptionId::new(number)),
+                    0 => Target::Queue(QueueId::new(number)),
                     _ => Target::Topic(TopicId::new(number)),
                 };
                 if is_new {
@@ -362,10 +362,7 @@ mod tests {
         for number in 0..20_000 {
             for filter in [format!("*.*.*.*.x{number}"), format!("orders.{number}"), format!("#.{number}.eu")]
             {
-                index.insert(
-                    &Filter::parse(&filter).unwrap(),
-                    Target::Subscription(SubscriptionId::new(number)),
-                );
+                index.insert(&Filter::parse(&filter).unwrap(), Target::Queue(QueueId::new(number)));
             }
         }
         for (subject, matches) in [("a.b.c.d.x7", 1), ("orders.8", 1), ("a.b.9.eu", 1), ("a.b.c.d.e", 0)] {
@@ -379,7 +376,7 @@ mod tests {
     #[test]
     fn search_with_many_near_matches_stops_at_the_step_limit() {
         let mut index = SubjectIndex::default();
-        let target = Target::Subscription(SubscriptionId::new(1));
+        let target = Target::Queue(QueueId::new(1));
         for bits in 0..4_096 {
             let words = (0..12).map(|bit| if bits >> bit & 1 == 0 { "a" } else { "*" }).collect::<Vec<_>>();
             let filter = format!("#.{}.end", words.join("."));

@@ -1,4 +1,4 @@
-//! Adding and removing a topic's *bindings*, which send matching messages to a subscription or to another topic.
+//! Adding and removing a topic's *bindings*, which send matching messages to a queue or to another topic.
 //!
 //! Only this module adds and removes bindings, so that the topic's index stays consistent with the
 //! bindings. A binding's [`Selector`] is its subject filter plus an optional condition on headers.
@@ -6,69 +6,65 @@
 use crate::rows::topic::BindingRow;
 use crate::shard::routing::subject_index::Target;
 use crate::shard::{Binding, RemovedBinding, Topic};
-use quorate_types::{Selector, SubscriptionId, TopicId};
+use quorate_types::{QueueId, Selector, TopicId};
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
 
 impl Topic {
-    /// Binds a subscription by a selector, or replaces the binding if the selector is bound already.
-    pub(crate) fn bind(&mut self, subscription: SubscriptionId, selector: Selector, binding: Binding) {
-        if self.bindings.entry(subscription).or_default().insert(selector.clone(), binding).is_none() {
-            self.index.insert(&selector, Target::Subscription(subscription));
+    /// Binds a queue by a selector, or replaces the binding if the selector is bound already.
+    pub(crate) fn bind(&mut self, queue: QueueId, selector: Selector, binding: Binding) {
+        if self.bindings.entry(queue).or_default().insert(selector.clone(), binding).is_none() {
+            self.index.insert(&selector, Target::Queue(queue));
         }
     }
 
-    pub(crate) fn unbind(&mut self, subscription: SubscriptionId, selector: &Selector) -> Option<Binding> {
-        let selectors = self.bindings.get_mut(&subscription)?;
+    pub(crate) fn unbind(&mut self, queue: QueueId, selector: &Selector) -> Option<Binding> {
+        let selectors = self.bindings.get_mut(&queue)?;
         let binding = selectors.remove(selector)?;
         if selectors.is_empty() {
-            self.bindings.remove(&subscription);
+            self.bindings.remove(&queue);
         }
-        self.index.remove(selector, Target::Subscription(subscription));
+        self.index.remove(selector, Target::Queue(queue));
         Some(binding)
     }
 
-    /// Removes and returns all bindings to a subscription.
-    pub(crate) fn unbind_all(&mut self, subscription: SubscriptionId) -> BTreeMap<Selector, Binding> {
-        let selectors = self.bindings.remove(&subscription).unwrap_or_default();
+    /// Removes and returns all bindings to a queue.
+    pub(crate) fn unbind_all(&mut self, queue: QueueId) -> BTreeMap<Selector, Binding> {
+        let selectors = self.bindings.remove(&queue).unwrap_or_default();
         for selector in selectors.keys() {
-            self.index.remove(selector, Target::Subscription(subscription));
+            self.index.remove(selector, Target::Queue(queue));
         }
         selectors
     }
 
-    /// The selectors of a subscription's current and removed bindings, each with the offsets that it selects.
-    pub(crate) fn selections(
-        &self,
-        subscription: SubscriptionId,
-    ) -> impl Iterator<Item = (&Selector, Range<u64>)> + Clone {
-        let current = self.bindings.get(&subscription).into_iter().flatten();
+    /// The selectors of a queue's current and removed bindings, each with the offsets that it selects.
+    pub(crate) fn selections(&self, queue: QueueId) -> impl Iterator<Item = (&Selector, Range<u64>)> + Clone {
+        let current = self.bindings.get(&queue).into_iter().flatten();
         let current = current.map(|(selector, binding)| (selector, binding.from..u64::MAX));
 
-        let removed = self.removed_bindings.range(binding_keys(subscription));
+        let removed = self.removed_bindings.range(binding_keys(queue));
         current.chain(removed.map(|(_, binding)| (&binding.selector, binding.offsets.clone())))
     }
 
-    /// The removed bindings of a subscription, with their numbers.
+    /// The removed bindings of a queue, with their numbers.
     pub(crate) fn removed_bindings_mut(
         &mut self,
-        subscription: SubscriptionId,
+        queue: QueueId,
     ) -> impl Iterator<Item = (u64, &mut RemovedBinding)> {
-        let bindings = self.removed_bindings.range_mut(binding_keys(subscription));
+        let bindings = self.removed_bindings.range_mut(binding_keys(queue));
         bindings.map(|((_, number), binding)| (*number, binding))
     }
 
-    /// Forgets the removed bindings of a subscription that select nothing from `offset` on, and returns their numbers.
-    pub(crate) fn forget_removed_bindings(&mut self, subscription: SubscriptionId, offset: u64) -> Vec<u64> {
-        let keys = binding_keys(subscription);
+    /// Forgets the removed bindings of a queue that select nothing from `offset` on, and returns their numbers.
+    pub(crate) fn forget_removed_bindings(&mut self, queue: QueueId, offset: u64) -> Vec<u64> {
+        let keys = binding_keys(queue);
         let passed = self.removed_bindings.extract_if(keys, |_, binding| binding.offsets.end <= offset);
         passed.map(|((_, number), _)| number).collect()
     }
 
     /// The row of a current or removed binding.
-    pub(crate) fn binding_row(&self, subscription: SubscriptionId, number: u64) -> Option<BindingRow> {
-        if let Some(RemovedBinding { selector, offsets }) = self.removed_bindings.get(&(subscription, number))
-        {
+    pub(crate) fn binding_row(&self, queue: QueueId, number: u64) -> Option<BindingRow> {
+        if let Some(RemovedBinding { selector, offsets }) = self.removed_bindings.get(&(queue, number)) {
             return Some(BindingRow {
                 selector: selector.clone(),
                 from: offsets.start,
@@ -76,26 +72,21 @@ impl Topic {
             });
         }
 
-        let mut bindings = self.bindings.get(&subscription)?.iter();
+        let mut bindings = self.bindings.get(&queue)?.iter();
         let (selector, binding) = bindings.find(|(_, binding)| binding.number == number)?;
         Some(BindingRow { selector: selector.clone(), from: binding.from, until: None })
     }
 
     /// Loads the row of a binding. Returns `false` if the row contradicts the topic.
-    pub(crate) fn load_binding(
-        &mut self,
-        subscription: SubscriptionId,
-        number: u64,
-        row: BindingRow,
-    ) -> bool {
+    pub(crate) fn load_binding(&mut self, queue: QueueId, number: u64, row: BindingRow) -> bool {
         let BindingRow { selector, from, until } = row;
 
         match until {
             Some(until) if until <= self.next_offset => {
                 let binding = RemovedBinding { selector, offsets: from..until };
-                self.removed_bindings.insert((subscription, number), binding);
+                self.removed_bindings.insert((queue, number), binding);
             }
-            None if !self.is_deleted => self.bind(subscription, selector, Binding { number, from }),
+            None if !self.is_deleted => self.bind(queue, selector, Binding { number, from }),
             _ => return false,
         }
         true
@@ -129,6 +120,6 @@ impl Topic {
     }
 }
 
-fn binding_keys(subscription: SubscriptionId) -> RangeInclusive<(SubscriptionId, u64)> {
-    (subscription, 0)..=(subscription, u64::MAX)
+fn binding_keys(queue: QueueId) -> RangeInclusive<(QueueId, u64)> {
+    (queue, 0)..=(queue, u64::MAX)
 }

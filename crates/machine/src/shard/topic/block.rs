@@ -30,7 +30,7 @@ pub(crate) struct Block {
     /// Total bytes appended to the topic before this block.
     pub(crate) bytes_before: u64,
     pub(crate) timestamp: Millis,
-    /// Number of unsettled messages, counted once for each subscription. Includes a subscription's dead letters.
+    /// Number of unsettled messages, counted once for each queue. Includes a queue's dead letters.
     pub(crate) unsettled: u64,
     /// Some messages have their own delay or TTL, so a backfill has to read them before routing them.
     pub(crate) has_timed_messages: bool,
@@ -130,7 +130,7 @@ impl Record for Block {
             self.index,
             self.fragment.into(),
             self.bytes_before,
-            // With one subscription this is 0, whatever the count.
+            // With one queue this is 0, whatever the count.
             self.unsettled.wrapping_sub(count),
             self.has_timed_messages.into(),
             self.newest_count.into(),

@@ -1,4 +1,4 @@
-//! Deduplication by message ID: a topic or subscription remembers recently published IDs and detects duplicates from any publisher.
+//! Deduplication by message ID: a topic or queue remembers recently published IDs and detects duplicates from any publisher.
 //!
 //! IDs are numbered in the order in which they were stored, so their timestamps never decrease. An ID stops
 //! matching as soon as it is older than the topic's deduplication *window*. A timer task removes it from
@@ -9,8 +9,8 @@ use crate::message::options::KeyHash;
 use crate::op::applied::Appended;
 use crate::rows::RowKey;
 use crate::rows::topic::{IdPage, ids_per_page};
+use crate::shard::{Queue, Target, Topic};
 use crate::shard::{Shard, timers::TimerTask};
-use crate::shard::{Subscription, Target, Topic};
 use quorate_types::{LogId, Millis, simulation};
 use serde::{Deserialize, Serialize};
 use serde::{Deserializer, Serializer};
@@ -42,7 +42,7 @@ impl MessageIdRecord {
     }
 }
 
-/// The message IDs that one topic or subscription remembers. Only their [numbers](Self::numbers) are serialized.
+/// The message IDs that one topic or queue remembers. Only their [numbers](Self::numbers) are serialized.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MessageIds {
     /// Oldest first, with consecutive numbers.
@@ -209,7 +209,7 @@ impl<'de> Deserialize<'de> for MessageIds {
     }
 }
 
-/// The IDs of a topic or subscription, with its settings.
+/// The IDs of a topic or queue, with its settings.
 struct Window<'a> {
     owner: Target,
     ids: &'a mut MessageIds,
@@ -231,13 +231,13 @@ impl Window<'_> {
     fn touch(&self, page: u64, ctx: &mut Context) {
         ctx.dirty.extend(match self.owner {
             Target::Topic(id) => [RowKey::Topic(id), RowKey::MessageIds(id, page)],
-            Target::Subscription(id) => [RowKey::Subscription(id), RowKey::SubscriptionMessageIds(id, page)],
+            Target::Queue(id) => [RowKey::Queue(id), RowKey::QueueMessageIds(id, page)],
         });
     }
 }
 
 impl Shard {
-    /// Records the ID of a stored message, if the topic or subscription has a deduplication window.
+    /// Records the ID of a stored message, if the topic or queue has a deduplication window.
     pub(crate) fn remember_message_id(&mut self, owner: Target, record: MessageIdRecord, ctx: &mut Context) {
         let Some(mut window) = self.window_of(owner).filter(|window| window.duration.is_some()) else {
             return;
@@ -283,8 +283,8 @@ impl Shard {
                 let Topic { message_ids: ids, config, .. } = self.topics.get_mut(&id)?;
                 Window { owner, ids, duration: config.message_id_window, ids_max: config.message_ids_max }
             }
-            Target::Subscription(id) => {
-                let Subscription { message_ids: ids, config, .. } = self.subscriptions.get_mut(&id)?;
+            Target::Queue(id) => {
+                let Queue { message_ids: ids, config, .. } = self.queues.get_mut(&id)?;
                 Window { owner, ids, duration: config.message_id_window, ids_max: config.message_ids_max }
             }
         })

@@ -1,6 +1,6 @@
 //! A topic: consecutive offsets, and the blocks that record which log entry holds each message's payload.
 //!
-//! A block is retained while a subscription has not settled one of its messages, while it has the newest
+//! A block is retained while a queue has not settled one of its messages, while it has the newest
 //! message of a key in a compacted topic, or while retention or a backfill needs it.
 //!
 //! The payloads are fragments of [entry blocks](crate::block). A [`Block`] refers to the fragments of one
@@ -30,7 +30,7 @@ use block::{BY_SETTLED, BYTES, MESSAGES, NEWEST_BYTES};
 use message_ids::MessageIds;
 use std::borrow::Cow;
 
-use quorate_types::{Millis, Selector, SubscriptionId, TopicId, TopicName};
+use quorate_types::{Millis, QueueId, Selector, TopicId, TopicName};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -61,7 +61,7 @@ impl BlockPart<'_> {
     }
 }
 
-/// A binding from a topic to a subscription, with one selector.
+/// A binding from a topic to a queue, with one selector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Binding {
     /// Identifies the binding's row.
@@ -70,8 +70,8 @@ pub(crate) struct Binding {
     pub(crate) from: u64,
 }
 
-/// A binding that was removed before the subscription's backfill had passed its last message. It is kept until then, so
-/// that a message reaches every subscription that matched it when it was published.
+/// A binding that was removed before the queue's backfill had passed its last message. It is kept until then, so
+/// that a message reaches every queue that matched it when it was published.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RemovedBinding {
     pub(crate) selector: Selector,
@@ -87,21 +87,21 @@ pub(crate) struct RemovedBinding {
 #[repr(C)]
 pub(crate) struct Topic {
     pub(crate) next_offset: u64,
-    /// Number of messages that matched no subscription and were neither retained nor forwarded to another topic.
+    /// Number of messages that matched no queue and were neither retained nor forwarded to another topic.
     pub(crate) unrouted: u64,
     /// Index of the filters in `bindings` and `topic_bindings`. Derived.
     pub(crate) index: BindingIndex,
-    /// Bindings to each subscription. Only the methods in `bindings.rs` may add or remove them.
-    pub(crate) bindings: BTreeMap<SubscriptionId, BTreeMap<Selector, Binding>>,
+    /// Bindings to each queue. Only the methods in `bindings.rs` may add or remove them.
+    pub(crate) bindings: BTreeMap<QueueId, BTreeMap<Selector, Binding>>,
     /// Selectors for each destination topic, with their row numbers. Only the methods in `bindings.rs` may
     /// change them.
     pub(crate) topic_bindings: BTreeMap<TopicId, BTreeMap<Selector, u64>>,
-    /// Subscriptions that are being backfilled from this topic.
-    pub(crate) backfills: BTreeMap<SubscriptionId, Backfill>,
+    /// Queues that are being backfilled from this topic.
+    pub(crate) backfills: BTreeMap<QueueId, Backfill>,
     /// The effective settings.
     pub(crate) config: TopicConfig,
     /// The topic was deleted. It has no bindings and the default settings, and cannot be found by its name. It remains
-    /// until the subscriptions have received and settled its messages.
+    /// until the queues have received and settled its messages.
     pub(crate) is_deleted: bool,
     /// The newest message of each key, in a compacted topic.
     pub(crate) key_index: KeyIndex,
@@ -117,8 +117,8 @@ pub(crate) struct Topic {
     pub(crate) message_ids: MessageIds,
     /// Topics that have a binding to this one. Derived.
     pub(crate) sources: BTreeSet<TopicId>,
-    /// By subscription and binding number.
-    pub(crate) removed_bindings: BTreeMap<(SubscriptionId, u64), RemovedBinding>,
+    /// By queue and binding number.
+    pub(crate) removed_bindings: BTreeMap<(QueueId, u64), RemovedBinding>,
     /// The declared settings, if they differ from the effective ones.
     pub(crate) declared: Option<Box<TopicConfig>>,
     /// In a stream, the first offset within the retention. An older message is stored only until its consumer has settled it.
@@ -163,7 +163,7 @@ impl Topic {
         self.config.has_retention()
     }
 
-    /// Whether the topic has a binding to a subscription or to another topic.
+    /// Whether the topic has a binding to a queue or to another topic.
     pub(crate) fn has_bindings(&self) -> bool {
         !self.bindings.is_empty() || !self.topic_bindings.is_empty()
     }
@@ -173,7 +173,7 @@ impl Topic {
         self.is_deleted && self.blocks.is_empty() && self.message_ids.is_empty() && self.backfills.is_empty()
     }
 
-    /// Whether the topic retains messages that all subscriptions have settled.
+    /// Whether the topic retains messages that all queues have settled.
     pub(crate) fn retains_settled(&self) -> bool {
         self.has_retention() || !self.backfills.is_empty() || self.is_compacted()
     }
@@ -233,7 +233,7 @@ impl Topic {
         self.block_at(offset).map_or(offset, |(first, _)| first)
     }
 
-    /// Records that one subscription has settled `count` messages starting at `offset`. Stops after `blocks_max`
+    /// Records that one queue has settled `count` messages starting at `offset`. Stops after `blocks_max`
     /// blocks. Returns the number of messages released and of blocks visited.
     pub(crate) fn release(
         &mut self,
@@ -296,7 +296,7 @@ impl Topic {
         })
     }
 
-    /// Records that `count` stored messages of a block were routed to a subscription.
+    /// Records that `count` stored messages of a block were routed to a queue.
     pub(crate) fn add_unsettled(&mut self, first: u64, count: u64, ctx: &mut Context) {
         let keyed_entry = self.blocks.update(first, ctx, |block| {
             block.unsettled += count;

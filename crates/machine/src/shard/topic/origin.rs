@@ -11,7 +11,7 @@ use crate::expected::Expected;
 use crate::message::options::{Label, ShortKey};
 use crate::message::provenance::{Death, Provenance};
 use crate::paged::Table;
-use quorate_types::{Millis, SubscriptionName, TopicName};
+use quorate_types::{Millis, QueueName, TopicName};
 use serde::{Deserialize, Serialize};
 
 /// Extra metadata of a block whose messages came from another topic.
@@ -21,7 +21,7 @@ pub(crate) struct Origin {
     /// publish).
     pub(crate) slot: u32,
     pub(crate) provenance: Provenance,
-    /// The key that dead letters had in the subscription that gave them up. A redrive to that subscription restores it.
+    /// The key that dead letters had in the queue that gave them up. A redrive to that queue restores it.
     pub(crate) key: ShortKey,
     /// The priority that they had there.
     pub(crate) priority: u8,
@@ -113,7 +113,7 @@ impl BlockPart<'_> {
 }
 
 impl Block {
-    /// Turns a reference block into dead letters, which had this label in their subscription.
+    /// Turns a reference block into dead letters, which had this label in their queue.
     pub(crate) fn add_death(&mut self, death: Death, label: Label) {
         let Some(origin) = self.origin.as_deref_mut().expected() else { return };
         origin.provenance.add_death(death);
@@ -160,8 +160,8 @@ impl Block {
         self.origin.as_ref().is_some_and(|origin| !origin.provenance.deaths.is_empty())
     }
 
-    /// Whether routing the messages to this subscription would form a dead-letter cycle.
-    pub(crate) fn is_cycle(&self, subscription: &SubscriptionName) -> bool {
-        self.origin.as_ref().is_some_and(|origin| origin.provenance.is_cycle(subscription))
+    /// Whether routing the messages to this queue would form a dead-letter cycle.
+    pub(crate) fn is_cycle(&self, queue: &QueueName) -> bool {
+        self.origin.as_ref().is_some_and(|origin| origin.provenance.is_cycle(queue))
     }
 }

@@ -1,6 +1,6 @@
 //! Streams: topics that keep their retention limits whatever their [readers](QueueType::StreamReader) do.
 
-use quorate_types::{Millis, SubscriptionId, TopicId};
+use quorate_types::{Millis, QueueId, TopicId};
 
 use super::Topic;
 use crate::context::Context;
@@ -33,8 +33,8 @@ impl Topic {
 }
 
 impl Shard {
-    pub(crate) fn is_stream_reader(&self, id: SubscriptionId) -> bool {
-        self.subscriptions.get(&id).is_some_and(|reader| reader.config.queue_type == QueueType::StreamReader)
+    pub(crate) fn is_stream_reader(&self, id: QueueId) -> bool {
+        self.queues.get(&id).is_some_and(|reader| reader.config.queue_type == QueueType::StreamReader)
     }
 
     /// Moves the readers of a stream past the messages whose retention has ended, within the entry's budget.
@@ -55,11 +55,10 @@ impl Shard {
         }
     }
 
-    fn skip_to(&mut self, reader: SubscriptionId, topic: TopicId, offset: u64, ctx: &mut Context) {
+    fn skip_to(&mut self, reader: QueueId, topic: TopicId, offset: u64, ctx: &mut Context) {
         ctx.spend();
 
-        while let Some((position, run)) =
-            self.subscriptions.get(&reader).and_then(|reader| reader.next_unleased(0))
+        while let Some((position, run)) = self.queues.get(&reader).and_then(|reader| reader.next_unleased(0))
             && run.offset < offset
             && let Some(skipped) = self.take_first((reader, position), offset - run.offset, ctx)
         {

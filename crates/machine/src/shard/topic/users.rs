@@ -1,9 +1,9 @@
-//! An index of the topics and subscriptions whose settings name a topic.
+//! An index of the topics and queues whose settings name a topic.
 
 use quorate_types::TopicName;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The *users* of each alternate or dead-letter topic: the IDs of the topics or subscriptions that send messages to it.
+/// The *users* of each alternate or dead-letter topic: the IDs of the topics or queues that send messages to it.
 /// The named topic need not exist.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TopicUsers<Id>(BTreeMap<TopicName, BTreeSet<Id>>);

@@ -29,7 +29,7 @@ pub(crate) fn any_action(names: &'static Names) -> impl Strategy<Value = Action>
         publisher_actions(names),
         consumer_actions(names),
         topic_actions(names),
-        subscription_actions(names),
+        queue_actions(names),
         backlog_actions(names),
         leader_actions(names),
     ];
@@ -39,10 +39,10 @@ pub(crate) fn any_action(names: &'static Names) -> impl Strategy<Value = Action>
 
 /// The actions that empty a shard, so that it can be closed. Random actions would hardly ever do that.
 pub(crate) fn delete_everything(names: &Names) -> Vec<Action> {
-    let subscriptions = names.subscriptions.iter().copied().map(Action::delete_subscription);
+    let queues = names.queues.iter().copied().map(Action::delete_queue);
     let topics = names.topics.iter().map(|&topic| Action::DeleteTopic { topic, if_unused: false });
 
-    subscriptions.chain(topics).collect()
+    queues.chain(topics).collect()
 }
 
 /// Generates a verdict that the state machine accepts.
@@ -106,11 +106,11 @@ fn publisher_actions(names: &'static Names) -> Table {
 }
 
 fn consumer_actions(names: &'static Names) -> Table {
-    let attach = |(node, subscription, consumer)| Action::Attach { node, subscription, consumer };
+    let attach = |(node, queue, consumer)| Action::Attach { node, queue, consumer };
 
     table![
-        8 => (index(), select(names.subscriptions), normal_consumer()).prop_map(attach),
-        4 => (index(), select(names.subscriptions), passive_or_exclusive_consumer()).prop_map(attach),
+        8 => (index(), select(names.queues), normal_consumer()).prop_map(attach),
+        4 => (index(), select(names.queues), passive_or_exclusive_consumer()).prop_map(attach),
         2 => (index(), index()).prop_map(|(node, consumer)| Action::MakePassive { node, consumer }),
         9 => (index(), index()).prop_map(|(node, consumer)| Action::Pull { node, consumer }),
         2 => (consumer(), credit()).prop_map(|(consumer, credit)| Action::SetCredit { consumer, credit }),
@@ -137,43 +137,43 @@ fn topic_actions(names: &'static Names) -> Table {
     ]
 }
 
-fn subscription_actions(names: &'static Names) -> Table {
-    let subscription = || select(names.subscriptions);
+fn queue_actions(names: &'static Names) -> Table {
+    let queue = || select(names.queues);
 
     table![
-        6 => create_subscription(names),
-        5 => create_short_lived_subscription(names),
-        5 => (subscription(), settings::subscription_changes(names), vec(settings::annotation_change(), 1))
-            .prop_map(|(subscription, settings, annotations)| {
-                Action::ConfigureSubscription { subscription, settings, annotations }
+        6 => create_queue(names),
+        5 => create_short_lived_queue(names),
+        5 => (queue(), settings::queue_changes(names), vec(settings::annotation_change(), 1))
+            .prop_map(|(queue, settings, annotations)| {
+                Action::ConfigureQueue { queue, settings, annotations }
             }),
-        1 => subscription().prop_map(Action::delete_subscription),
-        1 => delete_subscription_with_conditions(names),
-        1 => subscription().prop_map(|subscription| Action::RenewSubscription { subscription }),
+        1 => queue().prop_map(Action::delete_queue),
+        1 => delete_queue_with_conditions(names),
+        1 => queue().prop_map(|queue| Action::RenewQueue { queue }),
         5 => bind(names),
-        1 => (select(names.topics), subscription(), select(names.filters))
-            .prop_map(|(topic, subscription, filter)| Action::Unbind { topic, subscription, filter }),
-        1 => subscription().prop_map(|subscription| Action::SetPaused { subscription, paused: true }),
-        4 => subscription().prop_map(|subscription| Action::SetPaused { subscription, paused: false }),
+        1 => (select(names.topics), queue(), select(names.filters))
+            .prop_map(|(topic, queue, filter)| Action::Unbind { topic, queue, filter }),
+        1 => queue().prop_map(|queue| Action::SetPaused { queue, paused: true }),
+        4 => queue().prop_map(|queue| Action::SetPaused { queue, paused: false }),
     ]
 }
 
 fn backlog_actions(names: &'static Names) -> Table {
-    let subscription = || select(names.subscriptions);
-    let dead_letters = || (subscription(), dead_letter_ranges());
-    let mark = || (subscription(), select(names.marks));
+    let queue = || select(names.queues);
+    let dead_letters = || (queue(), dead_letter_ranges());
+    let mark = || (queue(), select(names.marks));
 
     table![
-        4 => (subscription(), option::of(position()))
-            .prop_map(|(subscription, before)| Action::Purge { subscription, before }),
-        4 => dead_letters().prop_map(|(subscription, ranges)| Action::Redrive { subscription, ranges }),
-        4 => dead_letters().prop_map(|(subscription, ranges)| Action::RedriveToOrigin { subscription, ranges }),
-        2 => dead_letters().prop_map(|(subscription, ranges)| Action::Discard { subscription, ranges }),
-        2 => dead_letters().prop_map(|(subscription, ranges)| Action::DiscardQueued { subscription, ranges }),
+        4 => (queue(), option::of(position()))
+            .prop_map(|(queue, before)| Action::Purge { queue, before }),
+        4 => dead_letters().prop_map(|(queue, ranges)| Action::Redrive { queue, ranges }),
+        4 => dead_letters().prop_map(|(queue, ranges)| Action::RedriveToOrigin { queue, ranges }),
+        2 => dead_letters().prop_map(|(queue, ranges)| Action::Discard { queue, ranges }),
+        2 => dead_letters().prop_map(|(queue, ranges)| Action::DiscardQueued { queue, ranges }),
         2 => (select(names.topics), offset()).prop_map(|(topic, offset)| Action::Cancel { topic, offset }),
-        4 => (subscription(), seek_target(names)).prop_map(|(subscription, to)| Action::Seek { subscription, to }),
-        3 => mark().prop_map(|(subscription, mark)| Action::Mark { subscription, mark }),
-        1 => mark().prop_map(|(subscription, mark)| Action::DeleteMark { subscription, mark }),
+        4 => (queue(), seek_target(names)).prop_map(|(queue, to)| Action::Seek { queue, to }),
+        3 => mark().prop_map(|(queue, mark)| Action::Mark { queue, mark }),
+        1 => mark().prop_map(|(queue, mark)| Action::DeleteMark { queue, mark }),
     ]
 }
 
@@ -193,50 +193,50 @@ fn leader_actions(names: &'static Names) -> Table {
 }
 
 prop_compose! {
-    fn create_subscription(names: &'static Names)(
-        subscription in select(names.subscriptions),
-        config in settings::subscription_config(names),
+    fn create_queue(names: &'static Names)(
+        queue in select(names.queues),
+        config in settings::queue_config(names),
         create_topic in any::<bool>(),
         annotations in settings::annotations(),
     ) -> Action {
         let owner = OwnerChoice::None;
-        Action::CreateSubscription { node: 0, subscription, config, owner, create_topic, annotations }
+        Action::CreateQueue { node: 0, queue, config, owner, create_topic, annotations }
     }
 }
 
 prop_compose! {
-    fn create_short_lived_subscription(names: &'static Names)(
+    fn create_short_lived_queue(names: &'static Names)(
         node in index(),
-        subscription in select(names.subscriptions),
-        config in settings::short_lived_subscription_config(names),
+        queue in select(names.queues),
+        config in settings::short_lived_queue_config(names),
         owner in owner(),
     ) -> Action {
         let annotations = Annotations::new();
-        Action::CreateSubscription { node, subscription, config, owner, create_topic: false, annotations }
+        Action::CreateQueue { node, queue, config, owner, create_topic: false, annotations }
     }
 }
 
 prop_compose! {
-    fn delete_subscription_with_conditions(names: &'static Names)(
+    fn delete_queue_with_conditions(names: &'static Names)(
         node in index(),
-        subscription in select(names.subscriptions),
+        queue in select(names.queues),
         if_unused in any::<bool>(),
         if_empty in any::<bool>(),
         owner in owner(),
     ) -> Action {
-        Action::DeleteSubscription { node, subscription, if_unused, if_empty, owner }
+        Action::DeleteQueue { node, queue, if_unused, if_empty, owner }
     }
 }
 
 prop_compose! {
     fn bind(names: &'static Names)(
         topic in select(names.topics),
-        subscription in select(names.subscriptions),
+        queue in select(names.queues),
         filter in select(names.filters),
         start_offset in option::of(mostly(0u64..12, 12..20)),
         create_topic in prop::bool::weighted(0.2),
     ) -> Action {
-        Action::Bind { topic, subscription, filter, start_offset, create_topic }
+        Action::Bind { topic, queue, filter, start_offset, create_topic }
     }
 }
 

@@ -11,21 +11,21 @@ mod translate;
 
 pub(crate) use generate::{any_action, delete_everything, valid_verdict};
 pub(crate) use messages::{Options, Publication, Run, ScannedMessage};
-pub(crate) use settings::{plain_subscription_config, subscription_config, valid_subscription_config};
+pub(crate) use settings::{plain_queue_config, queue_config, valid_queue_config};
 pub(crate) use translate::Translator;
 
 use quorate_machine::{
-    AnnotationChange, Annotations, ConsumerMode, DeadLetterRange, LeaseRange, Settlement, SubscriptionConfig,
-    SubscriptionSetting, TopicConfig, Verdict,
+    AnnotationChange, Annotations, ConsumerMode, DeadLetterRange, LeaseRange, QueueConfig, QueueSetting,
+    Settlement, TopicConfig, Verdict,
 };
 
-/// The name of a topic, subscription, mark or producer, or the text of a subject or filter.
+/// The name of a topic, queue, mark or producer, or the text of a subject or filter.
 pub(crate) type Name = &'static str;
 
 /// The names that a test uses. There are few of each kind, so that actions often refer to the same object.
 pub(crate) struct Names {
     pub(crate) topics: &'static [Name],
-    pub(crate) subscriptions: &'static [Name],
+    pub(crate) queues: &'static [Name],
     pub(crate) subjects: &'static [Name],
     pub(crate) filters: &'static [Name],
     pub(crate) marks: &'static [Name],
@@ -110,66 +110,66 @@ pub(crate) enum Action {
         filter: Name,
     },
 
-    // Subscriptions.
-    CreateSubscription {
+    // Queues.
+    CreateQueue {
         node: usize,
-        subscription: Name,
-        config: SubscriptionConfig,
+        queue: Name,
+        config: QueueConfig,
         owner: OwnerChoice,
         create_topic: bool,
         annotations: Annotations,
     },
-    ConfigureSubscription {
-        subscription: Name,
-        settings: Vec<SubscriptionSetting>,
+    ConfigureQueue {
+        queue: Name,
+        settings: Vec<QueueSetting>,
         annotations: Vec<AnnotationChange>,
     },
-    DeleteSubscription {
+    DeleteQueue {
         node: usize,
-        subscription: Name,
+        queue: Name,
         if_unused: bool,
         if_empty: bool,
         owner: OwnerChoice,
     },
-    RenewSubscription {
-        subscription: Name,
+    RenewQueue {
+        queue: Name,
     },
     Bind {
         topic: Name,
-        subscription: Name,
+        queue: Name,
         filter: Name,
         start_offset: Option<u64>,
         create_topic: bool,
     },
     Unbind {
         topic: Name,
-        subscription: Name,
+        queue: Name,
         filter: Name,
     },
     SetPaused {
-        subscription: Name,
+        queue: Name,
         paused: bool,
     },
 
-    // The messages of a subscription.
+    // The messages of a queue.
     Purge {
-        subscription: Name,
+        queue: Name,
         before: Option<u64>,
     },
     Redrive {
-        subscription: Name,
+        queue: Name,
         ranges: Vec<DeadLetterRange>,
     },
     RedriveToOrigin {
-        subscription: Name,
+        queue: Name,
         ranges: Vec<DeadLetterRange>,
     },
     Discard {
-        subscription: Name,
+        queue: Name,
         ranges: Vec<DeadLetterRange>,
     },
     DiscardQueued {
-        subscription: Name,
+        queue: Name,
         ranges: Vec<DeadLetterRange>,
     },
     Cancel {
@@ -177,15 +177,15 @@ pub(crate) enum Action {
         offset: u64,
     },
     Seek {
-        subscription: Name,
+        queue: Name,
         to: SeekChoice,
     },
     Mark {
-        subscription: Name,
+        queue: Name,
         mark: Name,
     },
     DeleteMark {
-        subscription: Name,
+        queue: Name,
         mark: Name,
     },
 
@@ -204,7 +204,7 @@ pub(crate) enum Action {
     // Consumers.
     Attach {
         node: usize,
-        subscription: Name,
+        queue: Name,
         consumer: NewConsumer,
     },
     /// Prefers a normal consumer of the node.
@@ -267,10 +267,10 @@ impl Action {
         Self::CreateTopic { topic, config, annotations: Annotations::new() }
     }
 
-    pub(crate) fn create_subscription(subscription: Name, config: SubscriptionConfig) -> Self {
-        Self::CreateSubscription {
+    pub(crate) fn create_queue(queue: Name, config: QueueConfig) -> Self {
+        Self::CreateQueue {
             node: 0,
-            subscription,
+            queue,
             config,
             owner: OwnerChoice::None,
             create_topic: false,
@@ -278,19 +278,19 @@ impl Action {
         }
     }
 
-    pub(crate) fn delete_subscription(subscription: Name) -> Self {
+    pub(crate) fn delete_queue(queue: Name) -> Self {
         let owner = OwnerChoice::None;
-        Self::DeleteSubscription { node: 0, subscription, if_unused: false, if_empty: false, owner }
+        Self::DeleteQueue { node: 0, queue, if_unused: false, if_empty: false, owner }
     }
 
-    pub(crate) fn bind(topic: Name, subscription: Name, filter: Name) -> Self {
-        Self::Bind { topic, subscription, filter, start_offset: None, create_topic: false }
+    pub(crate) fn bind(topic: Name, queue: Name, filter: Name) -> Self {
+        Self::Bind { topic, queue, filter, start_offset: None, create_topic: false }
     }
 
     /// Attaches a normal consumer that has an identity.
-    pub(crate) fn attach(subscription: Name, number: u64, credit: u32) -> Self {
+    pub(crate) fn attach(queue: Name, number: u64, credit: u32) -> Self {
         let consumer = NewConsumer { number, credit, identity: 1, epoch: 1, ..NewConsumer::default() };
-        Self::Attach { node: 0, subscription, consumer }
+        Self::Attach { node: 0, queue, consumer }
     }
 }
 
@@ -303,7 +303,7 @@ pub(crate) enum Sender {
     Producer(usize),
 }
 
-/// The owner of a subscription.
+/// The owner of a queue.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum OwnerChoice {
     None,

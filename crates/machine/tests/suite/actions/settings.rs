@@ -1,4 +1,4 @@
-//! Strategies for the settings and annotations of topics and subscriptions.
+//! Strategies for the settings and annotations of topics and queues.
 
 use super::Names;
 use crate::common::{self, topic};
@@ -8,19 +8,15 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use quorate_machine::QueueType;
 use quorate_machine::{
-    AnnotationChange, Annotations, BacklogLimit, Backoff, DeadLetterLimits, Lifetime, Routing,
-    SubscriptionConfig, SubscriptionKind, SubscriptionSetting, TopicConfig, WhenFull,
+    AnnotationChange, Annotations, BacklogLimit, Backoff, DeadLetterLimits, Lifetime, QueueConfig, QueueKind,
+    QueueSetting, Routing, TopicConfig, WhenFull,
 };
 use quorate_types::Subject;
 use std::ops::Range;
 use std::time::Duration;
 
-const KINDS: &[SubscriptionKind] = &[
-    SubscriptionKind::Shared,
-    SubscriptionKind::Exclusive,
-    SubscriptionKind::Failover,
-    SubscriptionKind::KeyShared,
-];
+const KINDS: &[QueueKind] =
+    &[QueueKind::Shared, QueueKind::Exclusive, QueueKind::Failover, QueueKind::KeyShared];
 const POLICIES: &[WhenFull] = &[WhenFull::RejectPublish, WhenFull::DropOldest, WhenFull::DeadLetterOldest];
 const ANNOTATION_KEYS: &[&str] = &["team", "purpose"];
 const ANNOTATION_VALUES: &[&str] = &["x", "y", "z"];
@@ -70,36 +66,36 @@ fn message_id_window() -> impl Strategy<Value = Duration> {
 }
 
 /// Settings without limits, backoff or a dead-letter topic.
-pub(crate) fn plain_subscription_config() -> SubscriptionConfig {
-    SubscriptionConfig { lease_timeout: Some(LEASE_TIMEOUT), ..common::without_backoff() }
+pub(crate) fn plain_queue_config() -> QueueConfig {
+    QueueConfig { lease_timeout: Some(LEASE_TIMEOUT), ..common::without_backoff() }
 }
 
 /// Generates settings of which about a fifth are invalid.
-pub(crate) fn subscription_config(names: &'static Names) -> impl Strategy<Value = SubscriptionConfig> {
-    prop_oneof![valid_subscription_config(names), unchecked_subscription_config(names)]
+pub(crate) fn queue_config(names: &'static Names) -> impl Strategy<Value = QueueConfig> {
+    prop_oneof![valid_queue_config(names), unchecked_queue_config(names)]
 }
 
-pub(crate) fn valid_subscription_config(names: &'static Names) -> impl Strategy<Value = SubscriptionConfig> {
-    unchecked_subscription_config(names).prop_map(make_valid)
+pub(crate) fn valid_queue_config(names: &'static Names) -> impl Strategy<Value = QueueConfig> {
+    unchecked_queue_config(names).prop_map(make_valid)
 }
 
 prop_compose! {
-    /// Generates the settings of a subscription that is likely to be deleted automatically. They have few different
-    /// values, so that a subscription is sometimes created again with the same settings.
-    pub(super) fn short_lived_subscription_config(names: &'static Names)(
-        config in prop_oneof![Just(plain_subscription_config()), subscription_config(names)],
+    /// Generates the settings of a queue that is likely to be deleted automatically. They have few different
+    /// values, so that a queue is sometimes created again with the same settings.
+    pub(super) fn short_lived_queue_config(names: &'static Names)(
+        config in prop_oneof![Just(plain_queue_config()), queue_config(names)],
         delete_when_unused in any::<bool>(),
         expires_after in prop_oneof![8 => Just(None), 8 => Just(Some(ms(4_000))), 1 => Just(Some(Duration::ZERO))],
-    ) -> SubscriptionConfig {
-        SubscriptionConfig { lifetime: Lifetime { owner: None, delete_when_unused, expires_after }, ..config }
+    ) -> QueueConfig {
+        QueueConfig { lifetime: Lifetime { owner: None, delete_when_unused, expires_after }, ..config }
     }
 }
 
 /// Generates new values for about half of the settings.
-pub(super) fn subscription_changes(names: &'static Names) -> impl Strategy<Value = Vec<SubscriptionSetting>> {
-    let count = SubscriptionConfig::default().into_settings().len();
+pub(super) fn queue_changes(names: &'static Names) -> impl Strategy<Value = Vec<QueueSetting>> {
+    let count = QueueConfig::default().into_settings().len();
 
-    (valid_subscription_config(names), vec(any::<bool>(), count)).prop_map(|(config, is_changed)| {
+    (valid_queue_config(names), vec(any::<bool>(), count)).prop_map(|(config, is_changed)| {
         let settings = config.into_settings().into_iter().zip(is_changed);
         settings.filter_map(|(setting, is_changed)| is_changed.then_some(setting)).collect()
     })
@@ -107,7 +103,7 @@ pub(super) fn subscription_changes(names: &'static Names) -> impl Strategy<Value
 
 prop_compose! {
     /// Generates each setting independently, so the settings may contradict each other.
-    fn unchecked_subscription_config(names: &'static Names)(
+    fn unchecked_queue_config(names: &'static Names)(
         lease_timeout in option::weighted(0.85, prop_oneof![Just(LEASE_TIMEOUT), duration(1_000..20_000)]),
         max_attempts in option::weighted(0.7, 0u32..4),
         isolate_last_attempt in prop::bool::weighted(0.7),
@@ -129,8 +125,8 @@ prop_compose! {
             option::weighted(0.2, duration(1..20_000)),
             select(&[QueueType::Native, QueueType::Classic, QueueType::Quorum]),
         ),
-    ) -> SubscriptionConfig {
-        SubscriptionConfig {
+    ) -> QueueConfig {
+        QueueConfig {
             lease_timeout,
             max_attempts,
             isolate_last_attempt,
@@ -154,12 +150,12 @@ prop_compose! {
     }
 }
 
-/// Changes the settings for which the state machine would refuse a subscription.
-fn make_valid(mut config: SubscriptionConfig) -> SubscriptionConfig {
+/// Changes the settings for which the state machine would refuse a queue.
+fn make_valid(mut config: QueueConfig) -> QueueConfig {
     if config.max_attempts == Some(0) {
         config.max_attempts = None;
     }
-    if config.kind == SubscriptionKind::KeyShared {
+    if config.kind == QueueKind::KeyShared {
         config.priority_max = 0;
     }
     if !config.backlog.is_set() {

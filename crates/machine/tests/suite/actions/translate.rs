@@ -4,7 +4,7 @@ use super::{
     Action, ConsumerChoice, LeaseChoice, Name, NewConsumer, OwnerChoice, Publication, RewriteKind,
     ScannedMessage, SeekChoice, Sender,
 };
-use crate::common::{self, Driver, Step, sub};
+use crate::common::{self, Driver, Step, queue_name};
 use bytes::Bytes;
 use quorate_machine::{
     Answer, CommitSettle, ConfigureMode, ConsumerIdentity, ConsumerMode, ConsumerView, DeleteConditions,
@@ -155,7 +155,7 @@ impl Translator {
         let identity = self.identity(holder.consumer).unwrap_or(UNKNOWN_IDENTITY);
 
         Some(CommitSettle {
-            subscription: holder.subscription_name,
+            queue: holder.queue_name,
             token: identity.token,
             epoch: identity.epoch,
             settlements: vec![settlement],
@@ -167,7 +167,7 @@ impl Translator {
 fn node_request(driver: &mut Driver, action: &Action) -> Option<Step> {
     let mut session = node_session(driver, sending_node(action))?;
 
-    let op = if let Some(op) = topic_op(action).or_else(|| subscription_op(action, session)) {
+    let op = if let Some(op) = topic_op(action).or_else(|| queue_op(action, session)) {
         op
     } else if let Some(op) = backlog_op(action, driver.time) {
         op
@@ -183,8 +183,8 @@ fn node_request(driver: &mut Driver, action: &Action) -> Option<Step> {
 /// The first node sends the requests for which the sender makes no difference.
 fn sending_node(action: &Action) -> usize {
     match *action {
-        Action::CreateSubscription { node, .. }
-        | Action::DeleteSubscription { node, .. }
+        Action::CreateQueue { node, .. }
+        | Action::DeleteQueue { node, .. }
         | Action::Attach { node, .. }
         | Action::MakePassive { node, .. }
         | Action::Pull { node, .. } => node,
@@ -230,52 +230,46 @@ fn topic_op(action: &Action) -> Option<Op> {
     Some(op.into())
 }
 
-/// Translates the actions on subscriptions and their bindings. Returns `None` for other actions.
-fn subscription_op(action: &Action, session: SessionId) -> Option<Op> {
+/// Translates the actions on queues and their bindings. Returns `None` for other actions.
+fn queue_op(action: &Action, session: SessionId) -> Option<Op> {
     let op = match *action {
-        Action::CreateSubscription {
-            subscription, ref config, owner, create_topic, ref annotations, ..
-        } => {
+        Action::CreateQueue { queue, ref config, owner, create_topic, ref annotations, .. } => {
             let mut config = config.clone();
             config.lifetime.owner = resolve_owner(owner, session);
 
             let annotations = annotations.clone();
-            ShardOp::CreateSubscription {
-                subscription: sub(subscription),
+            ShardOp::CreateQueue {
+                queue: queue_name(queue),
                 config: Box::new(config),
                 create_topic,
                 annotations,
             }
         }
-        Action::ConfigureSubscription { subscription, ref settings, ref annotations } => {
-            ShardOp::ConfigureSubscription {
-                subscription: sub(subscription),
-                settings: settings.clone(),
-                mode: ConfigureMode::AllowDeletion,
-                annotations: annotations.clone(),
-            }
-        }
-        Action::DeleteSubscription { subscription, if_unused, if_empty, owner, .. } => {
+        Action::ConfigureQueue { queue, ref settings, ref annotations } => ShardOp::ConfigureQueue {
+            queue: queue_name(queue),
+            settings: settings.clone(),
+            mode: ConfigureMode::AllowDeletion,
+            annotations: annotations.clone(),
+        },
+        Action::DeleteQueue { queue, if_unused, if_empty, owner, .. } => {
             let conditions = DeleteConditions { if_unused, if_empty, owner: resolve_owner(owner, session) };
-            ShardOp::DeleteSubscription { subscription: sub(subscription), conditions }
+            ShardOp::DeleteQueue { queue: queue_name(queue), conditions }
         }
-        Action::RenewSubscription { subscription } => {
-            ShardOp::RenewSubscription { subscription: sub(subscription) }
-        }
-        Action::Bind { topic, subscription, filter, start_offset, create_topic } => ShardOp::Bind {
+        Action::RenewQueue { queue } => ShardOp::RenewQueue { queue: queue_name(queue) },
+        Action::Bind { topic, queue, filter, start_offset, create_topic } => ShardOp::Bind {
             topic: common::topic(topic),
-            subscription: sub(subscription),
+            queue: queue_name(queue),
             selectors: vec![common::selector(filter)],
             start: start_offset.map_or(Start::Latest, Start::Offset),
             create_topic,
         },
-        Action::Unbind { topic, subscription, filter } => ShardOp::Unbind {
+        Action::Unbind { topic, queue, filter } => ShardOp::Unbind {
             topic: common::topic(topic),
-            subscription: sub(subscription),
+            queue: queue_name(queue),
             selector: common::selector(filter),
         },
-        Action::SetPaused { subscription, paused } => {
-            ShardOp::SetPaused { subscription: sub(subscription), paused, user: None }
+        Action::SetPaused { queue, paused } => {
+            ShardOp::SetPaused { queue: queue_name(queue), paused, user: None }
         }
         _ => return None,
     };
@@ -283,29 +277,27 @@ fn subscription_op(action: &Action, session: SessionId) -> Option<Op> {
     Some(op.into())
 }
 
-/// Translates the actions on the messages of a subscription. Returns `None` for other actions.
+/// Translates the actions on the messages of a queue. Returns `None` for other actions.
 fn backlog_op(action: &Action, now_ms: u64) -> Option<Op> {
     let op = match *action {
-        Action::Purge { subscription, before } => {
-            ShardOp::Purge { subscription: sub(subscription), before }.into()
+        Action::Purge { queue, before } => ShardOp::Purge { queue: queue_name(queue), before }.into(),
+        Action::Redrive { queue, ref ranges } => common::redrive(queue_name(queue), ranges.clone()),
+        Action::RedriveToOrigin { queue, ref ranges } => {
+            common::redrive_to_origin(queue_name(queue), ranges.clone())
         }
-        Action::Redrive { subscription, ref ranges } => common::redrive(sub(subscription), ranges.clone()),
-        Action::RedriveToOrigin { subscription, ref ranges } => {
-            common::redrive_to_origin(sub(subscription), ranges.clone())
-        }
-        Action::Discard { subscription, ref ranges } => common::discard(sub(subscription), ranges.clone()),
-        Action::DiscardQueued { subscription, ref ranges } => {
-            common::discard_queued(sub(subscription), ranges.clone())
+        Action::Discard { queue, ref ranges } => common::discard(queue_name(queue), ranges.clone()),
+        Action::DiscardQueued { queue, ref ranges } => {
+            common::discard_queued(queue_name(queue), ranges.clone())
         }
         Action::Cancel { topic, offset } => ShardOp::Cancel { topic: common::topic(topic), offset }.into(),
-        Action::Seek { subscription, to } => {
-            ShardOp::Seek { subscription: sub(subscription), to: seek_target(to, now_ms) }.into()
+        Action::Seek { queue, to } => {
+            ShardOp::Seek { queue: queue_name(queue), to: seek_target(to, now_ms) }.into()
         }
-        Action::Mark { subscription, mark } => {
-            ShardOp::Mark { subscription: sub(subscription), mark: common::mark(mark) }.into()
+        Action::Mark { queue, mark } => {
+            ShardOp::Mark { queue: queue_name(queue), mark: common::mark(mark) }.into()
         }
-        Action::DeleteMark { subscription, mark } => {
-            ShardOp::DeleteMark { subscription: sub(subscription), mark: common::mark(mark) }.into()
+        Action::DeleteMark { queue, mark } => {
+            ShardOp::DeleteMark { queue: queue_name(queue), mark: common::mark(mark) }.into()
         }
         _ => return None,
     };
@@ -316,9 +308,9 @@ fn backlog_op(action: &Action, now_ms: u64) -> Option<Op> {
 /// Translates the action of a consumer. Returns `None` if the chosen consumer or lease does not exist.
 fn consumer_op(driver: &Driver, action: &Action, session: SessionId) -> Option<(ConsumerId, ShardOp)> {
     match *action {
-        Action::Attach { subscription, consumer: ref new, .. } => {
+        Action::Attach { queue, consumer: ref new, .. } => {
             let consumer = ConsumerId { session, number: new.number };
-            Some((consumer, attach(consumer, subscription, new)))
+            Some((consumer, attach(consumer, queue, new)))
         }
         Action::MakePassive { consumer, .. } => {
             let consumer = consumer_in_mode(driver, session, consumer, ConsumerMode::Normal);
@@ -348,10 +340,10 @@ fn consumer_op(driver: &Driver, action: &Action, session: SessionId) -> Option<(
     }
 }
 
-fn attach(consumer: ConsumerId, subscription: Name, new: &NewConsumer) -> ShardOp {
+fn attach(consumer: ConsumerId, queue: Name, new: &NewConsumer) -> ShardOp {
     ShardOp::Attach {
         consumer,
-        subscription: sub(subscription),
+        queue: queue_name(queue),
         credit: new.credit,
         priority: new.priority,
         identity: common::identity(new.identity, new.epoch),

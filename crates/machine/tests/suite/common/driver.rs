@@ -4,16 +4,16 @@
 //! apply it and return the reply and the effects.
 
 use super::{
-    BODY, SHARD, attach, bind, bind_from, commit, create_subscription, create_topic, flatten, node_record,
-    opened_session, publish_each, publish_with_bodies, sub, topic,
+    BODY, SHARD, attach, bind, bind_from, commit, create_queue, create_topic, flatten, node_record,
+    opened_session, publish_each, publish_with_bodies, queue_name, topic,
 };
 use bytes::{Bytes, BytesMut};
 use quorate_machine::{
     Answer, Applied, Batch, CommitSettle, ConsumerView, Effect, Envelope, FinishedRun, Machine,
-    MessageOptions, Op, Origin, Publish, Reply, SessionOp, SettleResult, Settlement, Shard, ShardOp, Start,
-    SubscriptionView, SystemOp, TopicConfig, TopicView, Verdict,
+    MessageOptions, Op, Origin, Publish, QueueView, Reply, SessionOp, SettleResult, Settlement, Shard,
+    ShardOp, Start, SystemOp, TopicConfig, TopicView, Verdict,
 };
-use quorate_types::{BootId, ConsumerId, GroupId, Limits, LogId, Millis, NodeId, SessionId, SubscriptionId};
+use quorate_types::{BootId, ConsumerId, GroupId, Limits, LogId, Millis, NodeId, QueueId, SessionId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An operation that is ready to be added to a log entry, with its payloads (its fragment of the entry
@@ -36,7 +36,7 @@ pub struct Driver {
     pub written: BTreeSet<u64>,
     /// Log indexes of the entries whose block the state machine has released.
     pub dropped: BTreeSet<u64>,
-    /// Every message that has left a subscription permanently, with its outcome.
+    /// Every message that has left a queue permanently, with its outcome.
     pub finished: Vec<FinishedRun>,
     /// The body of the first message of a publish, and the body of all its other messages.
     pub bodies: [&'static [u8]; 2],
@@ -223,22 +223,20 @@ impl Driver {
         panic!("timer tasks are still due after 100,000 ticks");
     }
 
-    /// Advances the clock without a tick. While a subscription can expire, empty entries show that the time was no outage.
+    /// Advances the clock without a tick. While a queue can expire, empty entries show that the time was no outage.
     pub fn wait(&mut self, ms: u64) {
         let end = self.time + ms;
 
-        while self.machine.now().get() + 500 < end && self.has_expiring_subscription() {
+        while self.machine.now().get() + 500 < end && self.has_expiring_queue() {
             self.time = self.time.max(self.machine.now().get() + 500);
             self.apply(&[]);
         }
         self.time = end;
     }
 
-    fn has_expiring_subscription(&self) -> bool {
+    fn has_expiring_queue(&self) -> bool {
         let Some(shard) = self.machine.shard() else { return false };
-        let mut configs = shard
-            .subscriptions_after(SubscriptionId::new(0))
-            .filter_map(|(id, _)| shard.subscription_config(id));
+        let mut configs = shard.queues_after(QueueId::new(0)).filter_map(|(id, _)| shard.queue_config(id));
         configs.any(|config| config.lifetime.expires_after.is_some())
     }
 
@@ -246,10 +244,10 @@ impl Driver {
         self.run_ok(session, create_topic(name, TopicConfig::default()));
     }
 
-    /// Creates a subscription without backoff and binds it to a topic.
-    pub fn subscribe(&mut self, session: SessionId, subscription: &str, topic_name: &str, filter: &str) {
-        self.run_ok(session, create_subscription(subscription, super::without_backoff()));
-        self.run_ok(session, bind(topic_name, subscription, filter));
+    /// Creates a queue without backoff and binds it to a topic.
+    pub fn subscribe(&mut self, session: SessionId, queue: &str, topic_name: &str, filter: &str) {
+        self.run_ok(session, create_queue(queue, super::without_backoff()));
+        self.run_ok(session, bind(topic_name, queue, filter));
     }
 
     pub fn try_publish(
@@ -273,11 +271,11 @@ impl Driver {
         &mut self,
         session: SessionId,
         number: u64,
-        subscription: &str,
+        queue: &str,
         credit: u32,
     ) -> (ConsumerId, Vec<Effect>) {
         let consumer = ConsumerId { session, number };
-        (consumer, self.run_ok(session, attach(consumer, subscription, credit)))
+        (consumer, self.run_ok(session, attach(consumer, queue, credit)))
     }
 
     /// Settles one of the consumer's leases, except for its first `skip` messages. `lease` and `skip` wrap around. Does
@@ -290,9 +288,9 @@ impl Driver {
         self.run_ok(consumer.session, ShardOp::Settle { consumer, settlements });
     }
 
-    /// Creates a subscription that starts with the topic's retained messages at offset `from`.
+    /// Creates a queue that starts with the topic's retained messages at offset `from`.
     pub fn subscribe_from(&mut self, session: SessionId, topic: &str, name: &str, from: u64) {
-        self.run_ok(session, create_subscription(name, super::without_backoff()));
+        self.run_ok(session, create_queue(name, super::without_backoff()));
         self.run_ok(session, bind_from(topic, name, &["#"], Start::Offset(from)));
     }
 
@@ -322,8 +320,8 @@ impl Driver {
         (1..=3).flat_map(|node| self.state().consumers_on_node(NodeId::new(node))).collect()
     }
 
-    pub fn subscription(&self, name: &str) -> SubscriptionView {
-        self.state().subscription(&sub(name)).unwrap()
+    pub fn queue(&self, name: &str) -> QueueView {
+        self.state().queue(&queue_name(name)).unwrap()
     }
 
     pub fn topic_view(&self, name: &str) -> TopicView {

@@ -15,14 +15,14 @@ use quorate_machine::{
     Annotations, Answer, Appended, Backoff, BlockSlice, Commit, CommitSettle, CompactableBlock,
     CompactedBlock, ConfigureMode, ConsumerIdentity, DeadLetterAction, DeadLetterRange, DeadLetterRun,
     DeadLetterSource, Effect, Envelope, KeyHash, LeaseRun, Match, MessageOptions, NodeRecord, Op, Origin,
-    Publish, PublishRun, Publishes, Reply, RetainedRun, Rewrite, Scan, SessionOp, SessionOwner, Shard,
-    ShardOp, SparseSearch, Start, SubscriptionConfig, TopicConfig,
+    Publish, PublishRun, Publishes, QueueConfig, Reply, RetainedRun, Rewrite, Scan, SessionOp, SessionOwner,
+    Shard, ShardOp, SparseSearch, Start, TopicConfig,
 };
 use quorate_machine::{ConsumerMode, DeleteConditions, block};
 use quorate_types::message::{Header, Headers};
 use quorate_types::{
     ConsumerId, Filter, GroupId, HeaderMatch, Incarnation, MarkName, MatchRule, Millis, NodeId, ProducerName,
-    Reason, Selector, SessionId, Subject, SubscriptionName, TopicId, TopicName,
+    QueueName, Reason, Selector, SessionId, Subject, TopicId, TopicName,
 };
 use std::time::Duration;
 
@@ -48,10 +48,10 @@ pub fn node_record(node: u64, incarnation: u64) -> NodeRecord {
 }
 
 /// Attaches a consumer without an identity.
-pub fn attach(consumer: ConsumerId, subscription: &str, credit: u32) -> Op {
+pub fn attach(consumer: ConsumerId, queue: &str, credit: u32) -> Op {
     Op::Shard(ShardOp::Attach {
         consumer,
-        subscription: sub(subscription),
+        queue: queue_name(queue),
         credit,
         priority: 0,
         identity: None,
@@ -92,8 +92,8 @@ pub fn topic(name: &str) -> TopicName {
     TopicName::parse(name).unwrap()
 }
 
-pub fn sub(name: &str) -> SubscriptionName {
-    SubscriptionName::parse(name).unwrap()
+pub fn queue_name(name: &str) -> QueueName {
+    QueueName::parse(name).unwrap()
 }
 
 pub fn mark(name: &str) -> MarkName {
@@ -115,32 +115,32 @@ pub fn configure_topic(topic: TopicName, config: TopicConfig) -> Op {
 }
 
 /// The default settings, except that a failed message is ready again at once.
-pub fn without_backoff() -> SubscriptionConfig {
-    SubscriptionConfig { backoff: Backoff::None, ..SubscriptionConfig::default() }
+pub fn without_backoff() -> QueueConfig {
+    QueueConfig { backoff: Backoff::None, ..QueueConfig::default() }
 }
 
-pub fn create_subscription(name: &str, config: SubscriptionConfig) -> Op {
-    Op::Shard(ShardOp::CreateSubscription {
-        subscription: sub(name),
+pub fn create_queue(name: &str, config: QueueConfig) -> Op {
+    Op::Shard(ShardOp::CreateQueue {
+        queue: queue_name(name),
         config: Box::new(config),
         create_topic: false,
         annotations: Annotations::new(),
     })
 }
 
-/// Deletes a subscription without conditions.
-pub fn delete_subscription(name: &str) -> Op {
-    ShardOp::DeleteSubscription { subscription: sub(name), conditions: DeleteConditions::default() }.into()
+/// Deletes a queue without conditions.
+pub fn delete_queue(name: &str) -> Op {
+    ShardOp::DeleteQueue { queue: queue_name(name), conditions: DeleteConditions::default() }.into()
 }
 
-pub fn bind(topic_name: &str, subscription: &str, filter: &str) -> Op {
-    bind_from(topic_name, subscription, &[filter], Start::Latest)
+pub fn bind(topic_name: &str, queue: &str, filter: &str) -> Op {
+    bind_from(topic_name, queue, &[filter], Start::Latest)
 }
 
-pub fn bind_from(topic_name: &str, subscription: &str, filters: &[&str], start: Start) -> Op {
+pub fn bind_from(topic_name: &str, queue: &str, filters: &[&str], start: Start) -> Op {
     Op::Shard(ShardOp::Bind {
         topic: topic(topic_name),
-        subscription: sub(subscription),
+        queue: queue_name(queue),
         selectors: filters.iter().map(|filter| selector(filter)).collect(),
         start,
         create_topic: false,
@@ -202,8 +202,8 @@ pub fn route_by_message<'a>(
         wanted.then_some(Match { offset, count: 1, options })
     };
     let matches = (scan.from..to).filter_map(match_at).collect();
-    let Scan { topic, subscription, version, from, .. } = *scan;
-    Op::Shard(ShardOp::Backfill { topic, subscription, version, from, to, matches })
+    let Scan { topic, queue, version, from, .. } = *scan;
+    Op::Shard(ShardOp::Backfill { topic, queue, version, from, to, matches })
 }
 
 /// The operation that the leader proposes after it has read up to `count` pending dead letters, or `None` without any.
@@ -240,7 +240,7 @@ pub fn move_dead_letters(
         }
     }
 
-    Some(Op::Shard(ShardOp::MoveDeadLetters { subscription: pending.subscription, runs }))
+    Some(Op::Shard(ShardOp::MoveDeadLetters { queue: pending.queue, runs }))
 }
 
 /// The operation that the leader proposes for unmeasured messages, if their payloads all have the usual size.
@@ -252,7 +252,7 @@ pub fn measure(shard: &Shard) -> Option<Op> {
         payload_bytes: PAYLOAD_BYTES,
     });
 
-    Some(ShardOp::Measure { subscription: unmeasured.subscription, runs: runs.collect() }.into())
+    Some(ShardOp::Measure { queue: unmeasured.queue, runs: runs.collect() }.into())
 }
 
 /// The leader's compaction proposal, or `None` if there is nothing to compact. Blocks that delay the removal of
@@ -407,27 +407,27 @@ pub fn appended(reply: &Reply) -> &Appended {
     }
 }
 
-pub fn redrive(subscription: SubscriptionName, ranges: Vec<DeadLetterRange>) -> Op {
-    resolve_dead_letters(subscription, DeadLetterSource::Retained, DeadLetterAction::Redrive, ranges)
+pub fn redrive(queue: QueueName, ranges: Vec<DeadLetterRange>) -> Op {
+    resolve_dead_letters(queue, DeadLetterSource::Retained, DeadLetterAction::Redrive, ranges)
 }
 
-pub fn redrive_to_origin(subscription: SubscriptionName, ranges: Vec<DeadLetterRange>) -> Op {
-    resolve_dead_letters(subscription, DeadLetterSource::Queued, DeadLetterAction::Redrive, ranges)
+pub fn redrive_to_origin(queue: QueueName, ranges: Vec<DeadLetterRange>) -> Op {
+    resolve_dead_letters(queue, DeadLetterSource::Queued, DeadLetterAction::Redrive, ranges)
 }
 
-pub fn discard(subscription: SubscriptionName, ranges: Vec<DeadLetterRange>) -> Op {
-    resolve_dead_letters(subscription, DeadLetterSource::Retained, DeadLetterAction::Discard, ranges)
+pub fn discard(queue: QueueName, ranges: Vec<DeadLetterRange>) -> Op {
+    resolve_dead_letters(queue, DeadLetterSource::Retained, DeadLetterAction::Discard, ranges)
 }
 
-pub fn discard_queued(subscription: SubscriptionName, ranges: Vec<DeadLetterRange>) -> Op {
-    resolve_dead_letters(subscription, DeadLetterSource::Queued, DeadLetterAction::Discard, ranges)
+pub fn discard_queued(queue: QueueName, ranges: Vec<DeadLetterRange>) -> Op {
+    resolve_dead_letters(queue, DeadLetterSource::Queued, DeadLetterAction::Discard, ranges)
 }
 
 fn resolve_dead_letters(
-    subscription: SubscriptionName,
+    queue: QueueName,
     source: DeadLetterSource,
     action: DeadLetterAction,
     ranges: Vec<DeadLetterRange>,
 ) -> Op {
-    ShardOp::ResolveDeadLetters { subscription, source, action, ranges }.into()
+    ShardOp::ResolveDeadLetters { queue, source, action, ranges }.into()
 }

@@ -8,8 +8,8 @@ use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::select;
 use quorate_machine::{
-    BacklogLimit, ConfigureMode, MeasuredRun, MessageOptions, NewMessage, PublishBatch, ShardOp,
-    SubscriptionConfig, SubscriptionSetting, WhenFull,
+    BacklogLimit, ConfigureMode, MeasuredRun, MessageOptions, NewMessage, PublishBatch, QueueConfig,
+    QueueSetting, ShardOp, WhenFull,
 };
 use quorate_types::{ConsumerId, SessionId};
 
@@ -94,12 +94,12 @@ fn publish_step(driver: &mut Driver, session: SessionId, sizes: &[u8]) -> Step {
 }
 
 fn create(driver: &mut Driver, session: SessionId, index: usize, queue: &PlainQueue) -> ConsumerId {
-    let config = SubscriptionConfig {
+    let config = QueueConfig {
         backlog: queue.limit,
         ttl: queue.has_zero_ttl.then_some(Duration::from_millis(1)),
-        ..SubscriptionConfig::default()
+        ..QueueConfig::default()
     };
-    driver.run_ok(session, common::create_subscription(NAMES[index], config));
+    driver.run_ok(session, common::create_queue(NAMES[index], config));
     driver.run_ok(session, common::bind("t", NAMES[index], "#"));
 
     driver.attach(session, 1 + index as u64, NAMES[index], queue.credit).0
@@ -164,7 +164,7 @@ fn compare(mut queues: [PlainQueue; 2], actions: Vec<Action>) {
             Vec::from_iter(runs.iter().flat_map(|run| run.offset..run.offset + run.count)),
             queue.delivered
         );
-        assert_eq!(driver.subscription(name).counters.dead, queue.dead);
+        assert_eq!(driver.queue(name).counters.dead, queue.dead);
     }
 }
 
@@ -205,30 +205,27 @@ fn new_byte_limit_evicts_by_the_measured_sizes() {
     let step = publish_step(&mut driver, session, &[100, 3, 3, 3]);
     driver.apply(&[step]);
 
-    let settings = vec![
-        SubscriptionSetting::BacklogBytesMax(Some(9)),
-        SubscriptionSetting::WhenFull(WhenFull::DropOldest),
-    ];
+    let settings = vec![QueueSetting::BacklogBytesMax(Some(9)), QueueSetting::WhenFull(WhenFull::DropOldest)];
     driver.run_ok(
         session,
-        ShardOp::ConfigureSubscription {
-            subscription: common::sub("q"),
+        ShardOp::ConfigureQueue {
+            queue: common::queue_name("q"),
             settings,
             annotations: Vec::new(),
             mode: ConfigureMode::AllowDeletion,
         },
     );
     driver.machine = driver.reloaded();
-    assert_eq!(driver.subscription("q").counters.ready, 4);
+    assert_eq!(driver.queue("q").counters.ready, 4);
 
-    let subscription = driver.state().unmeasured(None, 10).unwrap().subscription;
+    let queue = driver.state().unmeasured(None, 10).unwrap().queue;
     let runs = vec![
         MeasuredRun { position: 0, count: 1, payload_bytes: 100 },
         MeasuredRun { position: 1, count: 3, payload_bytes: 3 },
     ];
-    driver.run_leader(ShardOp::Measure { subscription, runs }).0.unwrap();
+    driver.run_leader(ShardOp::Measure { queue, runs }).0.unwrap();
 
-    assert_eq!(driver.subscription("q").counters.ready, 3);
+    assert_eq!(driver.queue("q").counters.ready, 3);
     assert!(!driver.state().has_unmeasured());
     driver.check();
 }

@@ -1,6 +1,6 @@
 //! The limits of annotations, and their way through rows and backups.
 
-use crate::common::{Driver, SHARD, reason, sub, topic};
+use crate::common::{Driver, SHARD, queue_name, reason, topic};
 use crate::properties::backup::backup_and_restore;
 use proptest::prelude::*;
 use quorate_machine::{
@@ -15,12 +15,11 @@ const SHARD_BYTES_MAX: u32 = 160 << 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Owner {
     Topic(&'static str),
-    Subscription(&'static str),
+    Queue(&'static str),
 }
 
-/// A topic and a subscription share each name, and often their ID.
-const OWNERS: [Owner; 4] =
-    [Owner::Topic("a"), Owner::Topic("b"), Owner::Subscription("a"), Owner::Subscription("b")];
+/// A topic and a queue share each name, and often their ID.
+const OWNERS: [Owner; 4] = [Owner::Topic("a"), Owner::Topic("b"), Owner::Queue("a"), Owner::Queue("b")];
 
 #[derive(Clone, Debug)]
 enum Action {
@@ -56,10 +55,9 @@ impl Owner {
             Action::Remove { key } => self.change(key, None),
             Action::Delete => match self {
                 Self::Topic(name) => ShardOp::DeleteTopic { topic: topic(name), if_unused: false },
-                Self::Subscription(name) => ShardOp::DeleteSubscription {
-                    subscription: sub(name),
-                    conditions: DeleteConditions::default(),
-                },
+                Self::Queue(name) => {
+                    ShardOp::DeleteQueue { queue: queue_name(name), conditions: DeleteConditions::default() }
+                }
             },
         }
     }
@@ -69,8 +67,8 @@ impl Owner {
             Self::Topic(name) => {
                 ShardOp::CreateTopic { topic: topic(name), config: TopicConfig::default(), annotations }
             }
-            Self::Subscription(name) => ShardOp::CreateSubscription {
-                subscription: sub(name),
+            Self::Queue(name) => ShardOp::CreateQueue {
+                queue: queue_name(name),
                 config: Box::default(),
                 annotations,
                 create_topic: false,
@@ -86,19 +84,16 @@ impl Owner {
             Self::Topic(name) => {
                 ShardOp::ConfigureTopic { topic: topic(name), settings: Vec::new(), annotations, mode }
             }
-            Self::Subscription(name) => ShardOp::ConfigureSubscription {
-                subscription: sub(name),
-                settings: Vec::new(),
-                annotations,
-                mode,
-            },
+            Self::Queue(name) => {
+                ShardOp::ConfigureQueue { queue: queue_name(name), settings: Vec::new(), annotations, mode }
+            }
         }
     }
 
     fn not_found(self) -> Reason {
         match self {
             Self::Topic(_) => Reason::TopicNotFound,
-            Self::Subscription(_) => Reason::SubscriptionNotFound,
+            Self::Queue(_) => Reason::QueueNotFound,
         }
     }
 }
@@ -125,7 +120,7 @@ fn assert_matches_model(shard: &Shard, model: &Model) {
     for owner in OWNERS {
         let found = match owner {
             Owner::Topic(name) => shard.topic_annotations(name),
-            Owner::Subscription(name) => shard.subscription_annotations(name),
+            Owner::Queue(name) => shard.queue_annotations(name),
         };
         let lengths = found.map(|found| found.iter().map(|(key, value)| (key, value.len())).collect());
         assert_eq!(lengths, model.get(&owner).cloned(), "{owner:?}");

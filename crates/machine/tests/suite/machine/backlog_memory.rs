@@ -5,8 +5,7 @@
 use crate::common::{self, Driver, SHARD, Step, topic};
 use quorate_fuzz::freed_bytes;
 use quorate_machine::{
-    BacklogLimit, KeyHash, Machine, MessageOptions, SubscriptionConfig, SubscriptionKind, TopicConfig,
-    Verdict,
+    BacklogLimit, KeyHash, Machine, MessageOptions, QueueConfig, QueueKind, TopicConfig, Verdict,
 };
 use quorate_types::SessionId;
 use std::time::Duration;
@@ -17,7 +16,7 @@ const BODY: &[u8] = &[0; 256];
 /// The memory that the log of a node needs for each retained entry, in addition to the state machine.
 const LOG_BYTES_PER_ENTRY: usize = 200;
 
-/// A topic `t` with a subscription `s` for the subject `a`.
+/// A topic `t` with a queue `s` for the subject `a`.
 struct Backlog {
     driver: Driver,
     session: SessionId,
@@ -25,11 +24,11 @@ struct Backlog {
 }
 
 impl Backlog {
-    fn new(topic_config: TopicConfig, config: SubscriptionConfig) -> Self {
+    fn new(topic_config: TopicConfig, config: QueueConfig) -> Self {
         let (mut driver, session) = Driver::shard();
         driver.bodies = [BODY; 2];
         driver.run_ok(session, common::create_topic("t", topic_config));
-        driver.run_ok(session, common::create_subscription("s", config));
+        driver.run_ok(session, common::create_queue("s", config));
         driver.run_ok(session, common::bind("t", "s", "a"));
 
         Self { driver, session, random_state: 1 }
@@ -66,7 +65,7 @@ impl Backlog {
     /// Calls `publish` until [`MESSAGES`] wait, and asserts that each takes at most `bytes_max` bytes.
     #[track_caller]
     fn assert_bytes_per_message(mut self, bytes_max: usize, publish: impl Fn(&mut Self)) {
-        let waiting = |backlog: &Self| backlog.driver.state().subscription_summary("s").unwrap().unleased;
+        let waiting = |backlog: &Self| backlog.driver.state().queue_summary("s").unwrap().unleased;
         publish(&mut self);
         let bytes_before = self.bytes();
         let waiting_before = waiting(&self);
@@ -88,14 +87,14 @@ fn plain() -> MessageOptions {
 
 #[test]
 fn plain_queue() {
-    let backlog = Backlog::new(TopicConfig::default(), SubscriptionConfig::default());
+    let backlog = Backlog::new(TopicConfig::default(), QueueConfig::default());
 
     backlog.assert_bytes_per_message(6, |backlog| backlog.publish(&[("a", 100, plain())]));
 }
 
 #[test]
 fn subject_filter() {
-    let backlog = Backlog::new(TopicConfig::default(), SubscriptionConfig::default());
+    let backlog = Backlog::new(TopicConfig::default(), QueueConfig::default());
     let alternating = [("a", 1, plain()), ("b", 1, plain())].repeat(100);
 
     backlog.assert_bytes_per_message(10, |backlog| backlog.publish(&alternating));
@@ -104,17 +103,15 @@ fn subject_filter() {
 #[test]
 fn byte_limit_with_single_publishes() {
     let limit = BacklogLimit { bytes_max: Some(1 << 40), ..BacklogLimit::default() };
-    let backlog = Backlog::new(
-        TopicConfig::default(),
-        SubscriptionConfig { backlog: limit, ..SubscriptionConfig::default() },
-    );
+    let backlog =
+        Backlog::new(TopicConfig::default(), QueueConfig { backlog: limit, ..QueueConfig::default() });
 
     backlog.assert_bytes_per_message(16, |backlog| backlog.publish(&[("a", 1, plain())]));
 }
 
 #[test]
 fn messages_scheduled_at_random_within_thirty_days() {
-    let backlog = Backlog::new(TopicConfig::default(), SubscriptionConfig::default());
+    let backlog = Backlog::new(TopicConfig::default(), QueueConfig::default());
     let scheduled = |backlog: &mut Backlog| MessageOptions {
         delay_ms: 3_600_000 + backlog.random(30 * 86_400_000),
         ..plain()
@@ -129,8 +126,7 @@ fn messages_scheduled_at_random_within_thirty_days() {
 #[test]
 fn key_shared_with_few_or_distinct_keys() {
     for keys in [1_000, u64::MAX] {
-        let config =
-            SubscriptionConfig { kind: SubscriptionKind::KeyShared, ..SubscriptionConfig::default() };
+        let config = QueueConfig { kind: QueueKind::KeyShared, ..QueueConfig::default() };
         let keyed = |backlog: &mut Backlog| MessageOptions {
             key: KeyHash::of(&backlog.random(keys).to_le_bytes()),
             ..plain()
@@ -146,7 +142,7 @@ fn key_shared_with_few_or_distinct_keys() {
 #[test]
 fn slow_publisher_with_a_time_to_live_while_one_queue_of_many_is_down() {
     let config = TopicConfig { ttl: Some(Duration::from_secs(86_400)), ..TopicConfig::default() };
-    let mut backlog = Backlog::new(config, SubscriptionConfig::default());
+    let mut backlog = Backlog::new(config, QueueConfig::default());
     backlog.driver.subscribe(backlog.session, "others", "t", "b");
 
     // One publish and a purge stand for the traffic of the other queues, which leaves gaps in the offsets and the log.
@@ -154,7 +150,7 @@ fn slow_publisher_with_a_time_to_live_while_one_queue_of_many_is_down() {
         let others = u32::try_from(1 + backlog.random(200)).unwrap();
         backlog.driver.bodies = [&[]; 2];
         backlog.publish(&[("b", others, plain())]);
-        let purge = quorate_machine::ShardOp::Purge { subscription: common::sub("others"), before: None };
+        let purge = quorate_machine::ShardOp::Purge { queue: common::queue_name("others"), before: None };
         backlog.driver.run_ok(backlog.session, purge);
 
         backlog.driver.bodies = [BODY; 2];

@@ -4,15 +4,15 @@
 //! A tombstone is an empty message that deletes its key.
 
 use crate::common::{
-    self, Driver, SHARD, Step, compaction_proposal, create_subscription, create_topic, sub, topic,
+    self, Driver, SHARD, Step, compaction_proposal, create_queue, create_topic, queue_name, topic,
 };
 use crate::machine::events::{Event, any_event, apply_event};
 use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_fuzz::cases;
 use quorate_machine::{
-    Answer, KeyHash, MessageOptions, Publish, PublishRun, Reply, ShardOp, SubscriptionConfig, TopicConfig,
-    Verdict, block,
+    Answer, KeyHash, MessageOptions, Publish, PublishRun, QueueConfig, Reply, ShardOp, TopicConfig, Verdict,
+    block,
 };
 use quorate_types::{Limits, Millis, Reason, SessionId, Subject};
 use std::collections::BTreeMap;
@@ -120,7 +120,7 @@ fn any_action() -> impl Strategy<Value = Action> {
     ]
 }
 
-/// Runs the actions and checks the newest messages after each. The topic has a subscription that dead-letters, and
+/// Runs the actions and checks the newest messages after each. The topic has a queue that dead-letters, and
 /// forwards to a second compacted topic.
 fn check_actions(actions: Vec<Action>, age: Option<u64>, transitions_max: u32) {
     let mut driver = Driver::with_limits(SHARD, Limits { transitions_max, ..Limits::default() });
@@ -133,9 +133,8 @@ fn check_actions(actions: Vec<Action>, age: Option<u64>, transitions_max: u32) {
     );
     let selectors = vec![common::selector("#")];
     driver.run_ok(session, ShardOp::BindTopic { from: topic("t"), to: topic("copy"), selectors });
-    let config =
-        SubscriptionConfig { dead_letter_topic: Some(topic("dead")), ..SubscriptionConfig::default() };
-    driver.run_ok(session, create_subscription("s", config));
+    let config = QueueConfig { dead_letter_topic: Some(topic("dead")), ..QueueConfig::default() };
+    driver.run_ok(session, create_queue("s", config));
     driver.run_ok(session, common::bind("t", "s", "#"));
     let (consumer, _) = driver.attach(session, 1, "s", 7);
     let (mut published, mut prepared) = (Published::new(), None);
@@ -154,7 +153,7 @@ fn check_actions(actions: Vec<Action>, age: Option<u64>, transitions_max: u32) {
                 }
             }
             Action::Purge => {
-                drop(driver.run(session, ShardOp::Purge { subscription: sub("s"), before: None }))
+                drop(driver.run(session, ShardOp::Purge { queue: queue_name("s"), before: None }))
             }
             Action::Event(event) => apply_event(&mut driver, consumer, &event),
         }
@@ -165,12 +164,12 @@ fn check_actions(actions: Vec<Action>, age: Option<u64>, transitions_max: u32) {
     check_late_reader(&mut driver, session, &published);
 }
 
-/// Purges all subscriptions, waits until tombstones can expire, and reads the topic from the start. The reader must
+/// Purges all queues, waits until tombstones can expire, and reads the topic from the start. The reader must
 /// receive messages in order, and end up with the newest value of each key and without deleted keys.
 fn check_late_reader(driver: &mut Driver, session: SessionId, published: &Published) {
-    let names: Vec<_> = driver.state().subscriptions().iter().map(|s| s.name.clone()).collect();
-    for subscription in names {
-        driver.run_ok(session, ShardOp::Purge { subscription, before: None });
+    let names: Vec<_> = driver.state().queues().iter().map(|s| s.name.clone()).collect();
+    for queue in names {
+        driver.run_ok(session, ShardOp::Purge { queue, before: None });
     }
     driver.advance(DAY);
     driver.subscribe_from(session, "t", "all", 0);
@@ -214,7 +213,7 @@ fn key_stays_deleted_when_the_later_of_two_tombstones_is_removed_first() {
     check_actions(actions, Some(500), 10_000);
 }
 
-/// Publishes to a compacted topic without subscriptions.
+/// Publishes to a compacted topic without queues.
 struct Writer {
     driver: Driver,
     session: SessionId,

@@ -1,6 +1,6 @@
 //! Tests of the estimates of memory and of routing, by which nodes keep one client from harming others.
 
-use crate::common::{Driver, bind, bind_from, delete_subscription, identity, reason, sub};
+use crate::common::{Driver, bind, bind_from, delete_queue, identity, queue_name, reason};
 use quorate_machine::{ConsumerIdentity, ConsumerMode, Growth, Settlement, ShardOp, Start, Verdict};
 use quorate_types::{ConsumerId, Reason};
 
@@ -19,7 +19,7 @@ fn footprint_follows_objects_and_declaring_them_again_is_free() {
     assert_eq!(driver.reloaded().footprint().object_bytes, before + bytes);
     assert_eq!(driver.machine.growth(&long_pattern), Growth::None);
 
-    driver.run_ok(session, delete_subscription("s"));
+    driver.run_ok(session, delete_queue("s"));
     assert_eq!(driver.machine.footprint().object_bytes, empty);
 }
 
@@ -60,7 +60,7 @@ fn bound_of_a_publish_covers_all_patterns_that_are_accepted() {
     assert!(driver.machine.steps_of(&step.envelope.op) <= bound);
 
     driver.run_step(&step).0.unwrap();
-    assert_eq!(driver.subscription("s").counters.ready, 1);
+    assert_eq!(driver.queue("s").counters.ready, 1);
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn only_an_unanswered_ack_of_a_consumer_with_unused_credit_can_wait() {
         let consumer = ConsumerId { session, number: 1 };
         let attach = ShardOp::Attach {
             consumer,
-            subscription: sub("s"),
+            queue: queue_name("s"),
             credit,
             priority: 0,
             identity: identity(1, epoch),

@@ -1,20 +1,19 @@
-//! Tests of the dead letters that a subscription retains.
+//! Tests of the dead letters that a queue retains.
 
-use crate::common::{self, Driver, SHARD, bind, bind_from, selector, sub, topic};
-use quorate_machine::{Answer, DeadLetterRange, Op, SeekTo, ShardOp, Start, SubscriptionConfig, Verdict};
+use crate::common::{self, Driver, SHARD, bind, bind_from, queue_name, selector, topic};
+use quorate_machine::{Answer, DeadLetterRange, Op, QueueConfig, SeekTo, ShardOp, Start, Verdict};
 use quorate_types::{Limits, SessionId};
 
-/// Creates 20 dead letters, each in its own block, with a budget of 4 transitions per entry. They stay in subscription
-/// `s`, or wait in subscription `triage` if `use_topic` is set.
+/// Creates 20 dead letters, each in its own block, with a budget of 4 transitions per entry. They stay in queue
+/// `s`, or wait in queue `triage` if `use_topic` is set.
 fn twenty_dead_letters(use_topic: bool) -> (Driver, SessionId) {
     let mut driver = Driver::with_limits(SHARD, Limits { transitions_max: 4, ..Limits::default() });
     let session = driver.open_node_session(1, 1);
     driver.create_topic(session, "t");
     driver.create_topic(session, "failed");
     driver.subscribe(session, "triage", "failed", "#");
-    let config =
-        SubscriptionConfig { dead_letter_topic: use_topic.then(|| topic("failed")), ..Default::default() };
-    driver.run_ok(session, common::create_subscription("s", config));
+    let config = QueueConfig { dead_letter_topic: use_topic.then(|| topic("failed")), ..Default::default() };
+    driver.run_ok(session, common::create_queue("s", config));
     driver.run_ok(session, bind("t", "s", "#"));
     let (consumer, _) = driver.attach(session, 1, "s", 100);
     for position in 0..20 {
@@ -48,15 +47,13 @@ fn run_in_steps(
 #[test]
 fn one_wide_range_selects_exactly_the_dead_letters_up_to_its_end() {
     for (use_topic, op) in [
-        (false, (|numbers| common::redrive(sub("s"), numbers)) as fn(_) -> _),
-        (false, |numbers| common::discard(sub("s"), numbers)),
-        (true, |positions| common::redrive_to_origin(sub("triage"), positions)),
-        (true, |positions| common::discard_queued(sub("triage"), positions)),
+        (false, (|numbers| common::redrive(queue_name("s"), numbers)) as fn(_) -> _),
+        (false, |numbers| common::discard(queue_name("s"), numbers)),
+        (true, |positions| common::redrive_to_origin(queue_name("triage"), positions)),
+        (true, |positions| common::discard_queued(queue_name("triage"), positions)),
     ] {
         let (mut driver, session) = twenty_dead_letters(use_topic);
-        let left = |driver: &Driver| {
-            driver.subscription("s").counters.dead + driver.subscription("triage").counters.ready
-        };
+        let left = |driver: &Driver| driver.queue("s").counters.dead + driver.queue("triage").counters.ready;
         assert_eq!((run_in_steps(&mut driver, session, op, 14), left(&driver)), (15, 5));
         assert_eq!(run_in_steps(&mut driver, session, op, 14), 0, "the remaining five are above the range");
         assert_eq!((run_in_steps(&mut driver, session, op, 1 << 40), left(&driver)), (5, 0));
@@ -71,15 +68,15 @@ fn seek_removes_dead_letters_of_messages_that_were_routed_twice() {
     driver.publish(session, "t", &[("a", 5)]);
     driver.run_ok(
         session,
-        ShardOp::Unbind { topic: topic("t"), subscription: sub("s"), selector: selector("#") },
+        ShardOp::Unbind { topic: topic("t"), queue: queue_name("s"), selector: selector("#") },
     );
     driver.run_ok(session, bind_from("t", "s", &["#"], Start::Offset(0)));
     // Offsets 0 to 4 are now at positions 0 to 4, and again at positions 5 to 9.
     let (consumer, _) = driver.attach(session, 1, "s", 10);
     driver.settle(consumer, 0, 4, 1, Verdict::Reject);
     driver.settle(consumer, 6, 6, 1, Verdict::Reject);
-    assert_eq!(driver.subscription("s").counters.dead, 6);
-    driver.run_ok(session, ShardOp::Seek { subscription: sub("s"), to: SeekTo::Start(Start::Offset(3)) });
-    assert_eq!(driver.subscription("s").counters.dead, 4, "offsets 3 and 4 are delivered again");
+    assert_eq!(driver.queue("s").counters.dead, 6);
+    driver.run_ok(session, ShardOp::Seek { queue: queue_name("s"), to: SeekTo::Start(Start::Offset(3)) });
+    assert_eq!(driver.queue("s").counters.dead, 4, "offsets 3 and 4 are delivered again");
     driver.check();
 }

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use quorate_machine::{
-    BacklogLimit, DeadLetterRange, KeyHash, MessageOptions, NamespaceSetting, Op, QueueType, Routing,
-    ShardOp, SubscriptionConfig, TopicConfig,
+    BacklogLimit, DeadLetterRange, KeyHash, MessageOptions, NamespaceSetting, Op, QueueConfig, QueueType,
+    Routing, ShardOp, TopicConfig,
 };
 use quorate_types::{Reason, SessionId};
 
-use crate::common::{self, BODY, Driver, Step, sub, topic};
+use crate::common::{self, BODY, Driver, Step, queue_name, topic};
 
 const DELAYED_BODY: &[u8] = b"\x1a\x0f\x0a\x07x-delay\x12\x045000";
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -39,8 +39,8 @@ impl Host {
         common::reason(&self.driver.run_step(&step).0)
     }
 
-    fn queue(&mut self, name: &str, source: &str, config: SubscriptionConfig) {
-        self.run(common::create_subscription(name, config));
+    fn queue(&mut self, name: &str, source: &str, config: QueueConfig) {
+        self.run(common::create_queue(name, config));
         self.run(common::bind(source, name, "#"));
     }
 
@@ -66,7 +66,7 @@ impl Host {
     }
 
     fn routed(&self, name: &str) -> u64 {
-        self.driver.subscription(name).counters.routed
+        self.driver.queue(name).counters.routed
     }
 }
 
@@ -74,8 +74,8 @@ fn with_id(id: &[u8]) -> MessageOptions {
     MessageOptions { message_id: KeyHash::of(id), ..MessageOptions::default() }
 }
 
-fn delay_queue() -> SubscriptionConfig {
-    SubscriptionConfig {
+fn delay_queue() -> QueueConfig {
+    QueueConfig {
         ttl: Some(Duration::from_millis(10)),
         dead_letter_topic: Some(topic("dead")),
         dead_letter_expired: true,
@@ -84,8 +84,8 @@ fn delay_queue() -> SubscriptionConfig {
     }
 }
 
-fn limited(max: u64) -> SubscriptionConfig {
-    SubscriptionConfig {
+fn limited(max: u64) -> QueueConfig {
+    QueueConfig {
         backlog: BacklogLimit { messages_max: Some(max), ..Default::default() },
         ..Default::default()
     }
@@ -98,7 +98,7 @@ fn dead_letter_waits_for_its_destinations_and_reaches_each_once() {
     host.publish(5, MessageOptions::default(), BODY);
     host.wait(10);
     host.wait(30 * 24 * 3_600_000);
-    assert_eq!(host.driver.subscription("source").dead_letters.unmoved, 5);
+    assert_eq!(host.driver.queue("source").dead_letters.unmoved, 5);
 
     host.queue("small", "dead", limited(2));
     host.queue("large", "dead", limited(100));
@@ -118,44 +118,44 @@ fn dead_letter_waits_for_its_destinations_and_reaches_each_once() {
             [host.routed("small"), host.routed("large"), host.driver.topic_view("archive").messages],
             [expected, 5, 5]
         );
-        host.run(ShardOp::Purge { subscription: sub("small"), before: None });
+        host.run(ShardOp::Purge { queue: queue_name("small"), before: None });
     }
-    assert_eq!(host.driver.subscription("source").counters.dead, 0);
+    assert_eq!(host.driver.queue("source").counters.dead, 0);
 }
 
 #[test]
 fn redrive_leaves_no_message_in_a_delay_queue() {
     let mut host = Host::new(TopicConfig::default());
     host.queue("delay", "t", delay_queue());
-    host.queue("work", "dead", SubscriptionConfig::default());
+    host.queue("work", "dead", QueueConfig::default());
     host.publish(5, MessageOptions::default(), BODY);
     host.wait(10);
 
-    host.run(common::redrive_to_origin(sub("work"), vec![DeadLetterRange::ALL]));
-    assert_eq!(host.driver.subscription("work").counters.ready, 5);
+    host.run(common::redrive_to_origin(queue_name("work"), vec![DeadLetterRange::ALL]));
+    assert_eq!(host.driver.queue("work").counters.ready, 5);
 }
 
 #[test]
 fn delayed_message_follows_the_bindings_at_its_due_time() {
     let mut host = Host::new(TopicConfig { has_delays: true, ..Default::default() });
     host.publish(3, MessageOptions::default(), DELAYED_BODY);
-    host.queue("late", "t", SubscriptionConfig::default());
+    host.queue("late", "t", QueueConfig::default());
 
     host.wait(4_000);
-    assert_eq!(host.driver.subscription("amq.delayed.t").counters.delayed, 3);
+    assert_eq!(host.driver.queue("amq.delayed.t").counters.delayed, 3);
     assert_eq!(host.routed("late"), 0);
     host.wait(1_000);
     assert_eq!(host.routed("late"), 3);
 
-    assert_eq!(host.refusal(common::delete_subscription("amq.delayed.t")), Some(Reason::InvalidArgument));
+    assert_eq!(host.refusal(common::delete_queue("amq.delayed.t")), Some(Reason::InvalidArgument));
     host.run(ShardOp::DeleteTopic { topic: topic("t"), if_unused: false });
-    assert!(host.driver.state().subscription_state("amq.delayed.t").is_none());
+    assert!(host.driver.state().queue_state("amq.delayed.t").is_none());
 }
 
 #[test]
 fn queue_skips_a_duplicate_but_not_a_dead_letter_with_the_same_id() {
     let mut host = Host::new(TopicConfig::default());
-    host.queue("once", "t", SubscriptionConfig { message_id_window: Some(HOUR), ..Default::default() });
+    host.queue("once", "t", QueueConfig { message_id_window: Some(HOUR), ..Default::default() });
     host.run(common::bind("dead", "once", "#"));
     host.queue("delay", "t", delay_queue());
 
@@ -175,7 +175,7 @@ fn topic_behind_another_remembers_its_newest_ids() {
         "once",
         TopicConfig { message_id_window: Some(HOUR), message_ids_max: Some(2), ..Default::default() },
     ));
-    host.queue("q", "once", SubscriptionConfig::default());
+    host.queue("q", "once", QueueConfig::default());
 
     for (id, expected) in [(b"a", 1), (b"b", 2), (b"a", 2), (b"c", 3), (b"a", 4)] {
         host.publish(2, with_id(id), BODY);
@@ -193,7 +193,7 @@ fn stream_keeps_its_limits_and_its_newest_messages_despite_a_stalled_reader() {
     host.queue(
         "reader",
         "amq.stream.s",
-        SubscriptionConfig { queue_type: QueueType::StreamReader, ..Default::default() },
+        QueueConfig { queue_type: QueueType::StreamReader, ..Default::default() },
     );
 
     for _ in 0..3 {
@@ -208,7 +208,7 @@ fn stream_keeps_its_limits_and_its_newest_messages_despite_a_stalled_reader() {
 #[test]
 fn quorum_queue_delivers_two_urgent_messages_for_each_normal_one() {
     let mut host = Host::new(TopicConfig::default());
-    host.queue("q", "t", SubscriptionConfig { queue_type: QueueType::Quorum, ..Default::default() });
+    host.queue("q", "t", QueueConfig { queue_type: QueueType::Quorum, ..Default::default() });
     host.publish(3, MessageOptions { priority: 4, ..Default::default() }, BODY);
     host.publish(5, MessageOptions { priority: 5, ..Default::default() }, BODY);
 
@@ -223,14 +223,11 @@ fn queue_limit_counts_streams_but_no_internal_queues() {
     host.run(common::create_topic("amq.stream.s", TopicConfig::default()));
     host.wait(0);
 
-    host.run(common::create_subscription(
+    host.run(common::create_queue(
         "reply",
-        SubscriptionConfig { queue_type: QueueType::Reply, ..Default::default() },
+        QueueConfig { queue_type: QueueType::Reply, ..Default::default() },
     ));
-    assert_eq!(
-        host.refusal(common::create_subscription("q", SubscriptionConfig::default())),
-        Some(Reason::LimitReached)
-    );
+    assert_eq!(host.refusal(common::create_queue("q", QueueConfig::default())), Some(Reason::LimitReached));
 }
 
 #[test]
@@ -253,9 +250,9 @@ fn retry_keeps_the_order_and_stores_each_message_in_a_stream_once() {
     host.queue(
         "reader",
         "amq.stream.s",
-        SubscriptionConfig { queue_type: QueueType::StreamReader, ..Default::default() },
+        QueueConfig { queue_type: QueueType::StreamReader, ..Default::default() },
     );
-    host.run(ShardOp::Purge { subscription: sub("small"), before: None });
+    host.run(ShardOp::Purge { queue: queue_name("small"), before: None });
     host.publish(1, MessageOptions::default(), BODY);
     host.wait(10);
     assert_eq!(host.routed("small"), 1, "the third message has overtaken the second");
@@ -275,7 +272,7 @@ fn delayed_duplicate_does_not_pass_a_topic_that_deduplicates() {
         "once",
         TopicConfig { message_id_window: Some(HOUR), ..Default::default() },
     ));
-    host.queue("q", "once", SubscriptionConfig::default());
+    host.queue("q", "once", QueueConfig::default());
 
     host.publish(2, with_id(b"a"), DELAYED_BODY);
     host.wait(5_000);
@@ -315,7 +312,7 @@ proptest! {
     ) {
         let mut host = host_with_destinations(&destinations);
         let queues: Vec<_> = (0..destinations.len()).map(|number| format!("q{number}")).collect();
-        let purge = |name: &str| ShardOp::Purge { subscription: sub(name), before: None };
+        let purge = |name: &str| ShardOp::Purge { queue: queue_name(name), before: None };
         let mut published = 0;
 
         for (count, purged, millis) in steps {
@@ -327,7 +324,7 @@ proptest! {
             host.wait(millis);
 
             for (name, (_, max)) in queues.iter().zip(&destinations) {
-                prop_assert!(host.driver.subscription(name).counters.ready <= *max);
+                prop_assert!(host.driver.queue(name).counters.ready <= *max);
             }
         }
 
@@ -341,6 +338,6 @@ proptest! {
         for name in ["t1", "t3"] {
             prop_assert_eq!(host.driver.topic_view(name).messages, published, "{}", name);
         }
-        prop_assert_eq!(host.driver.subscription("source").counters.dead, 0);
+        prop_assert_eq!(host.driver.queue("source").counters.dead, 0);
     }
 }

@@ -1,7 +1,7 @@
-//! Random events on topic `t` and subscription `s`, which the compaction and merge tests interleave with their own
+//! Random events on topic `t` and queue `s`, which the compaction and merge tests interleave with their own
 //! actions.
 
-use crate::common::{Driver, sub};
+use crate::common::{Driver, queue_name};
 use proptest::prelude::*;
 use quorate_machine::{SeekTo, ShardOp, Start, Verdict};
 use quorate_types::ConsumerId;
@@ -11,7 +11,7 @@ use quorate_types::ConsumerId;
 pub(crate) enum Event {
     /// The consumer of `s` settles part of a lease: (lease index, messages to skip, verdict).
     Settle(usize, u64, Verdict),
-    /// A new subscription starts at this offset.
+    /// A new queue starts at this offset.
     SubscribeFrom(u64),
     Seek(u64),
     AdvanceTime(u64),
@@ -36,12 +36,12 @@ pub(crate) fn apply_event(driver: &mut Driver, consumer: ConsumerId, event: &Eve
     match event {
         Event::Settle(lease, skip, verdict) => driver.settle_part(consumer, *lease, *skip, *verdict),
         Event::SubscribeFrom(from) => {
-            let name = format!("late{}", driver.state().subscriptions().len());
+            let name = format!("late{}", driver.state().queues().len());
             driver.subscribe_from(consumer.session, "t", &name, *from.min(&end));
         }
         Event::Seek(from) => {
             let to = SeekTo::Start(Start::Offset(*from.min(&end)));
-            driver.run_ok(consumer.session, ShardOp::Seek { subscription: sub("s"), to });
+            driver.run_ok(consumer.session, ShardOp::Seek { queue: queue_name("s"), to });
         }
         Event::AdvanceTime(ms) => drop(driver.advance(*ms)),
         Event::Reload => driver.machine = driver.reloaded(),

@@ -1,9 +1,7 @@
 //! Tests of the consumers of a node that has failed, while its session is still open.
 
-use crate::common::{self, Driver, bind, create_subscription, identity, positions, sub};
-use quorate_machine::{
-    ConsumerIdentity, ConsumerMode, Effect, NodeFailure, SessionOp, ShardOp, SubscriptionConfig,
-};
+use crate::common::{self, Driver, bind, create_queue, identity, positions, queue_name};
+use quorate_machine::{ConsumerIdentity, ConsumerMode, Effect, NodeFailure, QueueConfig, SessionOp, ShardOp};
 use quorate_types::{ConsumerId, Limits, SessionId};
 
 struct TwoNodes {
@@ -13,13 +11,13 @@ struct TwoNodes {
 }
 
 impl TwoNodes {
-    fn new(config: SubscriptionConfig, limits: Limits) -> Self {
+    fn new(config: QueueConfig, limits: Limits) -> Self {
         let mut driver = Driver::with_limits(common::SHARD, limits);
         let failing = driver.open_node_session(1, 1);
         let healthy = driver.open_node_session(2, 1);
 
         driver.create_topic(healthy, "t");
-        driver.run_ok(healthy, create_subscription("s", config));
+        driver.run_ok(healthy, create_queue("s", config));
         driver.run_ok(healthy, bind("t", "s", "#"));
         Self { driver, failing, healthy }
     }
@@ -28,7 +26,7 @@ impl TwoNodes {
         let consumer = ConsumerId { session: self.failing, number: number.into() };
         let op = ShardOp::Attach {
             consumer,
-            subscription: sub("s"),
+            queue: queue_name("s"),
             credit: 100,
             priority: 0,
             identity: identity(number, epoch),
@@ -55,22 +53,21 @@ impl TwoNodes {
 
 #[test]
 fn silent_node_keeps_its_leases_and_gets_new_ones_after_it_recovers() {
-    let mut nodes = TwoNodes::new(SubscriptionConfig::default(), Limits::default());
+    let mut nodes = TwoNodes::new(QueueConfig::default(), Limits::default());
     nodes.attach_to_failing(1, 1);
     nodes.publish();
 
     nodes.set_failure(Some(NodeFailure { last_index: 0, has_exited: false }));
     let late = nodes.attach_to_failing(2, 1);
     nodes.publish();
-    assert_eq!(nodes.driver.subscription("s").counters.leased, 1);
+    assert_eq!(nodes.driver.queue("s").counters.leased, 1);
 
     assert_eq!(positions(&nodes.set_failure(None), late), [(1, 1)]);
 }
 
 #[test]
 fn exit_frees_only_the_leases_of_consumers_that_cannot_attach_again() {
-    let mut nodes =
-        TwoNodes::new(SubscriptionConfig::default(), Limits { transitions_max: 3, ..Limits::default() });
+    let mut nodes = TwoNodes::new(QueueConfig::default(), Limits { transitions_max: 3, ..Limits::default() });
     let resumable = nodes.attach_to_failing(1, 1);
     nodes.attach_to_failing(2, ConsumerIdentity::LAST_EPOCH);
     for _ in 0..20 {
@@ -80,15 +77,14 @@ fn exit_frees_only_the_leases_of_consumers_that_cannot_attach_again() {
     nodes.set_failure(Some(NodeFailure { last_index: u64::MAX, has_exited: true }));
     nodes.driver.advance(0);
 
-    assert_eq!(nodes.driver.subscription("s").counters.ready, 10);
+    assert_eq!(nodes.driver.queue("s").counters.ready, 10);
     assert_eq!(nodes.driver.state().outstanding_of(resumable), 10);
     assert_eq!(nodes.driver.consumers().len(), 1);
 }
 
 #[test]
 fn lease_that_began_after_the_failure_pays_no_attempt() {
-    let config =
-        SubscriptionConfig { max_attempts: Some(1), isolate_last_attempt: false, ..Default::default() };
+    let config = QueueConfig { max_attempts: Some(1), isolate_last_attempt: false, ..Default::default() };
     let mut nodes = TwoNodes::new(config, Limits::default());
     nodes.attach_to_failing(1, ConsumerIdentity::LAST_EPOCH);
     nodes.publish();
@@ -97,6 +93,6 @@ fn lease_that_began_after_the_failure_pays_no_attempt() {
 
     nodes.set_failure(Some(NodeFailure { last_index, has_exited: true }));
 
-    let counters = nodes.driver.subscription("s").counters;
+    let counters = nodes.driver.queue("s").counters;
     assert_eq!([counters.dead, counters.ready], [1, 1]);
 }

@@ -1,7 +1,7 @@
 //! Tests of the limits on forwarding messages from topic to topic.
 
 use crate::common::{self, Driver, SHARD, create_topic, reason, topic};
-use quorate_machine::{Op, ShardOp, SubscriptionConfig, TopicConfig, Verdict};
+use quorate_machine::{Op, QueueConfig, ShardOp, TopicConfig, Verdict};
 use quorate_types::{Filter, Limits, Reason, SessionId};
 
 fn bind_topic(from: &str, to: &str, filters: &[&str]) -> Op {
@@ -35,20 +35,20 @@ fn work_of_a_publish_does_not_grow_with_bindings_that_it_does_not_match() {
 
     driver.bodies = [common::BODY_WITH_HEADER; 2];
     driver.publish(session, "t0", &[("t7", 1)]);
-    assert_eq!(driver.subscription("s").counters.ready, 1);
+    assert_eq!(driver.queue("s").counters.ready, 1);
 }
 
 #[test]
-fn publish_along_too_long_a_chain_is_refused_as_a_whole() {
+fn batch_along_too_long_a_chain_is_refused_as_a_whole() {
     let mut driver = Driver::with_limits(SHARD, Limits { steps_max: 2_000, ..Limits::default() });
     let session = driver.open_node_session(1, 1);
     for pair in topics(&mut driver, session, 300).windows(2) {
         driver.run_ok(session, bind_topic(&pair[0], &pair[1], &["#"]));
     }
 
-    assert_eq!(reason(&driver.try_publish(session, "t0", &[("a", 1)]).0), Some(Reason::LimitReached));
-    driver.publish(session, "t200", &[("a", 1)]);
-    assert_eq!(["t0", "t299"].map(|name| driver.topic_view(name).messages), [0, 1]);
+    assert_eq!(reason(&driver.try_publish(session, "t0", &[("a", 2)]).0), Some(Reason::LimitReached));
+    driver.publish(session, "t200", &[("a", 2)]);
+    assert_eq!(["t0", "t299"].map(|name| driver.topic_view(name).messages), [0, 2]);
     driver.check();
 }
 
@@ -71,7 +71,7 @@ fn hundreds_of_topics_can_follow_a_long_chain() {
     assert_eq!(reached, ["t200"]);
 }
 
-/// An operation that visited every topic or subscription would use up the steps of the entry.
+/// An operation that visited every topic or queue would use up the steps of the entry.
 #[test]
 fn work_of_declarations_does_not_grow_with_the_shard() {
     let mut driver = Driver::with_limits(SHARD, Limits { steps_max: 300, ..Limits::default() });
@@ -147,8 +147,8 @@ fn binding_limit_applies_to_source_and_target_topics() {
 fn dead_letter_stays_pending_if_a_new_binding_needs_its_headers() {
     let (mut driver, session) = Driver::shard();
     topics(&mut driver, session, 2);
-    let config = SubscriptionConfig { dead_letter_topic: Some(topic("t1")), ..SubscriptionConfig::default() };
-    driver.run_ok(session, common::create_subscription("s", config));
+    let config = QueueConfig { dead_letter_topic: Some(topic("t1")), ..QueueConfig::default() };
+    driver.run_ok(session, common::create_queue("s", config));
     driver.run_ok(session, common::bind("t0", "s", "#"));
 
     driver.publish(session, "t0", &[("a", 1)]);
@@ -161,5 +161,5 @@ fn dead_letter_stays_pending_if_a_new_binding_needs_its_headers() {
     assert!(driver.state().has_pending_dead_letters());
 
     driver.move_dead_letters();
-    assert_eq!(driver.subscription("failed").counters.ready, 1);
+    assert_eq!(driver.queue("failed").counters.ready, 1);
 }

@@ -1,8 +1,8 @@
-//! Tests of a key-shared subscription whose backlog is longer than its key window.
+//! Tests of a key-shared queue whose backlog is longer than its key window.
 
 use crate::common::{self, Driver, SHARD};
 use crate::properties::backup::backup_and_restore;
-use quorate_machine::{KeyHash, MessageOptions, SubscriptionConfig, SubscriptionKind, Verdict};
+use quorate_machine::{KeyHash, MessageOptions, QueueConfig, QueueKind, Verdict};
 use quorate_types::{ConsumerId, Limits, SessionId};
 
 fn key_shared_with_window(runs: u32) -> (Driver, SessionId) {
@@ -11,10 +11,10 @@ fn key_shared_with_window(runs: u32) -> (Driver, SessionId) {
         Limits { key_window_runs_max: runs, page_records_max: 4, ..Limits::default() },
     );
     let session = driver.open_node_session(1, 1);
-    let config = SubscriptionConfig { kind: SubscriptionKind::KeyShared, ..common::without_backoff() };
+    let config = QueueConfig { kind: QueueKind::KeyShared, ..common::without_backoff() };
 
     driver.create_topic(session, "t");
-    driver.run_ok(session, common::create_subscription("s", config));
+    driver.run_ok(session, common::create_queue("s", config));
     driver.run_ok(session, common::bind("t", "s", "#"));
     (driver, session)
 }

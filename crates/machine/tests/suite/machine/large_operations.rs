@@ -4,10 +4,10 @@
 //! also hold between those entries.
 
 use crate::common::{
-    self, Driver, SHARD, bind, bind_from, create_topic, positions, route_by_subject, sub, topic,
+    self, Driver, SHARD, bind, bind_from, create_topic, positions, queue_name, route_by_subject, topic,
 };
 use quorate_machine::{
-    Answer, BacklogLimit, Effect, MessageOptions, Op, SeekTo, SessionOp, ShardOp, Start, SubscriptionConfig,
+    Answer, BacklogLimit, Effect, MessageOptions, Op, QueueConfig, SeekTo, SessionOp, ShardOp, Start,
     TopicConfig, Verdict, WhenFull,
 };
 use quorate_types::{ConsumerId, Limits, SessionId};
@@ -18,15 +18,13 @@ const MANY: u64 = 12_000;
 
 const LEASE_MS: u64 = 10_000;
 
-/// Creates a topic `t` and a subscription `s` that selects subject `a`.
+/// Creates a topic `t` and a queue `s` that selects subject `a`.
 fn setup() -> (Driver, SessionId) {
     let (mut driver, session) = Driver::shard();
     driver.create_topic(session, "t");
-    let config = SubscriptionConfig {
-        lease_timeout: Some(Duration::from_millis(LEASE_MS)),
-        ..common::without_backoff()
-    };
-    driver.run_ok(session, common::create_subscription("s", config));
+    let config =
+        QueueConfig { lease_timeout: Some(Duration::from_millis(LEASE_MS)), ..common::without_backoff() };
+    driver.run_ok(session, common::create_queue("s", config));
     driver.run_ok(session, bind("t", "s", "a"));
     (driver, session)
 }
@@ -65,7 +63,7 @@ fn leases_that_expire_together_are_all_redelivered() {
     many_leases(&mut driver, session);
     driver.time += LEASE_MS;
     finish_timer_tasks(&mut driver);
-    let counters = driver.subscription("s").counters;
+    let counters = driver.queue("s").counters;
     assert_eq!((counters.redelivered, counters.leased, counters.ready), (MANY, MANY, 0));
 }
 
@@ -78,7 +76,7 @@ fn all_leases_of_an_expired_node_are_requeued() {
     driver.check();
     finish_timer_tasks(&mut driver);
     let session = driver.open_node_session(1, 2);
-    let counters = driver.subscription("s").counters;
+    let counters = driver.queue("s").counters;
     assert_eq!((counters.ready, counters.leased, counters.redelivered), (MANY, 0, MANY));
     let mut all = Vec::new();
     for number in [3, 4] {
@@ -90,19 +88,19 @@ fn all_leases_of_an_expired_node_are_requeued() {
 }
 
 #[test]
-fn deleting_a_subscription_with_many_leases_drops_its_blocks() {
+fn deleting_a_queue_with_many_leases_drops_its_blocks() {
     let (mut driver, session) = setup();
     many_leases(&mut driver, session);
-    driver.run_ok(session, common::delete_subscription("s"));
+    driver.run_ok(session, common::delete_queue("s"));
     driver.check();
     finish_timer_tasks(&mut driver);
     assert_eq!(driver.machine.live_blocks(), Vec::<u64>::new());
     driver.subscribe(session, "s", "t", "#");
-    assert_eq!(driver.subscription("s").counters.routed, 0);
+    assert_eq!(driver.queue("s").counters.routed, 0);
 }
 
 #[test]
-fn subscription_can_be_deleted_while_leases_of_a_dead_node_are_requeued() {
+fn queue_can_be_deleted_while_leases_of_a_dead_node_are_requeued() {
     let (mut driver, session) = setup();
     many_leases(&mut driver, session);
     driver.create_topic(session, "u");
@@ -110,29 +108,27 @@ fn subscription_can_be_deleted_while_leases_of_a_dead_node_are_requeued() {
     driver.attach(session, 3, "few", 10);
     driver.publish(session, "u", &[("a", 1)]);
     driver.run_leader(SessionOp::ExpireNode { session }).0.unwrap();
-    assert_eq!(driver.subscription("few").counters.leased, 1, "requeueing must still be in progress");
+    assert_eq!(driver.queue("few").counters.leased, 1, "requeueing must still be in progress");
     let other = driver.open_node_session(2, 1);
-    driver.run_ok(other, common::delete_subscription("few"));
+    driver.run_ok(other, common::delete_queue("few"));
     driver.check();
     assert_eq!(driver.reloaded().image(), driver.machine.image());
     finish_timer_tasks(&mut driver);
-    assert_eq!(driver.subscription("s").counters.ready, MANY);
+    assert_eq!(driver.queue("s").counters.ready, MANY);
 }
 
 #[test]
-fn ending_session_is_forgotten_when_its_last_subscription_is_deleted() {
+fn ending_session_is_forgotten_when_its_last_queue_is_deleted() {
     let limits = Limits { transitions_max: 1, ..Limits::default() };
     let mut driver = Driver::with_limits(SHARD, limits);
     let (session, other) = (driver.open_node_session(1, 1), driver.open_node_session(2, 1));
-    let config = SubscriptionConfig {
-        lease_timeout: Some(Duration::from_millis(LEASE_MS)),
-        ..SubscriptionConfig::default()
-    };
-    driver.run_ok(session, common::create_subscription("s", config));
+    let config =
+        QueueConfig { lease_timeout: Some(Duration::from_millis(LEASE_MS)), ..QueueConfig::default() };
+    driver.run_ok(session, common::create_queue("s", config));
     (1..10).for_each(|number| drop(driver.attach(session, number, "s", 10)));
     driver.run_leader(SessionOp::ExpireNode { session }).0.unwrap();
     assert!(driver.machine.next_due().is_some(), "one entry must not remove all consumers");
-    driver.run_ok(other, common::delete_subscription("s"));
+    driver.run_ok(other, common::delete_queue("s"));
     assert_eq!(driver.reloaded().next_due(), driver.machine.next_due());
 }
 
@@ -161,8 +157,8 @@ fn messages_are_not_delivered_while_being_purged() {
     driver.create_topic(session, "u");
     driver.run_ok(session, bind("u", "s", "a"));
     publish_separate_runs(&mut driver, session, "u");
-    driver.run_ok(session, ShardOp::Purge { subscription: sub("s"), before: None });
-    assert_ne!(driver.subscription("s").counters.ready, 0, "the purge must still be in progress");
+    driver.run_ok(session, ShardOp::Purge { queue: queue_name("s"), before: None });
+    assert_ne!(driver.queue("s").counters.ready, 0, "the purge must still be in progress");
     driver.publish(session, "u", &[("a", 1)]);
     let (first, effects) = driver.attach(session, 1, "s", 10);
     let mut got = positions(&effects, first);
@@ -176,10 +172,10 @@ fn large_purge_spares_messages_that_are_requeued_later() {
     let (mut driver, session) = setup();
     (0..3).for_each(|_| drop(driver.publish(session, "t", &[("a", 10_000)])));
     let (consumer, _) = driver.attach(session, 1, "s", 5);
-    let (reply, _) = driver.run(session, ShardOp::Purge { subscription: sub("s"), before: None });
+    let (reply, _) = driver.run(session, ShardOp::Purge { queue: queue_name("s"), before: None });
     assert!(matches!(reply, Ok(Answer::Purged { .. })));
     finish_timer_tasks(&mut driver);
-    let counters = driver.subscription("s").counters;
+    let counters = driver.queue("s").counters;
     assert_eq!((counters.ready, counters.leased, counters.purged), (0, 5, 29_995));
     let (result, effects) = driver.settle(consumer, 0, 4, 1, Verdict::Nack);
     assert_eq!(result.settled, 5);
@@ -192,35 +188,35 @@ fn large_purge_before_a_position_counts_each_message_once_and_keeps_later_messag
     let (mut driver, session) = setup();
     publish_separate_runs(&mut driver, session, "t");
     let purge = |driver: &mut Driver, position| {
-        let reply = driver.run(session, ShardOp::Purge { subscription: sub("s"), before: Some(position) }).0;
+        let reply = driver.run(session, ShardOp::Purge { queue: queue_name("s"), before: Some(position) }).0;
         driver.check();
         reply
     };
     assert_eq!(purge(&mut driver, MANY - 100), Ok(Answer::Purged { messages: MANY - 100 }));
-    assert!(driver.subscription("s").counters.ready > 100, "the purge must still be in progress");
+    assert!(driver.queue("s").counters.ready > 100, "the purge must still be in progress");
     assert_eq!(purge(&mut driver, 5), Ok(Answer::Purged { messages: 0 }));
     assert_eq!(purge(&mut driver, MANY - 10), Ok(Answer::Purged { messages: 90 }));
     finish_timer_tasks(&mut driver);
-    let view = driver.subscription("s");
+    let view = driver.queue("s");
     assert_eq!((view.counters.ready, view.oldest_unsettled), (10, Some(MANY - 10)));
 
     publish_separate_runs(&mut driver, session, "t");
     assert_eq!(purge(&mut driver, u64::MAX), Ok(Answer::Purged { messages: MANY + 10 }));
     driver.publish(session, "t", &[("a", 1)]);
     finish_timer_tasks(&mut driver);
-    assert_eq!(driver.subscription("s").counters.ready, 1, "a message published during the purge stays");
+    assert_eq!(driver.queue("s").counters.ready, 1, "a message published during the purge stays");
 }
 
 #[test]
 fn purge_before_a_position_does_not_shorten_a_seek() {
     let (mut driver, session) = setup();
     publish_separate_runs(&mut driver, session, "t");
-    driver.run_ok(session, ShardOp::Seek { subscription: sub("s"), to: SeekTo::Start(Start::Latest) });
-    assert!(driver.subscription("s").counters.ready > 1, "the seek must still be in progress");
-    let (reply, _) = driver.run(session, ShardOp::Purge { subscription: sub("s"), before: Some(MANY - 1) });
+    driver.run_ok(session, ShardOp::Seek { queue: queue_name("s"), to: SeekTo::Start(Start::Latest) });
+    assert!(driver.queue("s").counters.ready > 1, "the seek must still be in progress");
+    let (reply, _) = driver.run(session, ShardOp::Purge { queue: queue_name("s"), before: Some(MANY - 1) });
     assert_eq!(reply, Ok(Answer::Purged { messages: 0 }));
     finish_timer_tasks(&mut driver);
-    assert_eq!(driver.subscription("s").counters.purged, MANY);
+    assert_eq!(driver.queue("s").counters.purged, MANY);
 }
 
 #[test]
@@ -242,23 +238,23 @@ fn large_backfill_proceeds_in_steps_and_keeps_order() {
     let config = TopicConfig { retention_bytes: Some(u64::MAX), ..TopicConfig::default() };
     driver.run_ok(session, create_topic("t", config));
     (0..MANY).for_each(|_| drop(driver.publish(session, "t", &[("a", 1)])));
-    let config = SubscriptionConfig::default();
-    driver.run_ok(session, common::create_subscription("s", config));
+    let config = QueueConfig::default();
+    driver.run_ok(session, common::create_queue("s", config));
     let (consumer, _) = driver.attach(session, 1, "s", 10_000);
     let mut effects = driver.run_ok(session, bind_from("t", "s", &["#"], Start::Offset(0)));
-    assert!(driver.subscription("s").counters.routed < MANY, "one entry must not finish the backfill");
+    assert!(driver.queue("s").counters.routed < MANY, "one entry must not finish the backfill");
     // A message that is published during the backfill is routed after the older messages.
     effects.extend(driver.publish(session, "t", &[("a", 1)]));
-    assert!(driver.subscription("s").counters.routed < MANY);
+    assert!(driver.queue("s").counters.routed < MANY);
     let (ticks, more) = finish_timer_tasks(&mut driver);
     assert!(ticks > 0);
     effects.extend(more);
-    assert_eq!(driver.subscription("s").counters.routed, MANY + 1);
+    assert_eq!(driver.queue("s").counters.routed, MANY + 1);
     let got: Vec<u64> = positions(&effects, consumer).into_iter().map(|(position, _)| position).collect();
     assert_eq!(got, (0..10_000).collect::<Vec<_>>());
 
     // An entry applies only as much of a scan result as its budget allows. The leader then scans again from there.
-    driver.run_ok(session, common::create_subscription("z", SubscriptionConfig::default()));
+    driver.run_ok(session, common::create_queue("z", QueueConfig::default()));
     driver.run_ok(session, bind_from("t", "z", &["a"], Start::Offset(0)));
     let mut steps = 0;
     while let Some(scan) = driver.state().scans(None, 1).pop() {
@@ -267,7 +263,7 @@ fn large_backfill_proceeds_in_steps_and_keeps_order() {
         driver.check();
         steps += 1;
     }
-    assert_eq!((steps, driver.subscription("z").counters.routed), (2, MANY + 1));
+    assert_eq!((steps, driver.queue("z").counters.routed), (2, MANY + 1));
 }
 
 #[test]
@@ -276,24 +272,24 @@ fn large_seek_pauses_delivery_and_then_delivers_in_order() {
     let config = TopicConfig { retention_bytes: Some(u64::MAX), ..TopicConfig::default() };
     driver.run_ok(session, create_topic("t", config));
     driver.run_ok(session, create_topic("letters", TopicConfig::default()));
-    let config = SubscriptionConfig {
+    let config = QueueConfig {
         max_attempts: Some(1),
         dead_letter_topic: Some(topic("letters")),
-        ..SubscriptionConfig::default()
+        ..QueueConfig::default()
     };
-    driver.run_ok(session, common::create_subscription("s", config));
+    driver.run_ok(session, common::create_queue("s", config));
     driver.run_ok(session, bind("t", "s", "#"));
     let consumers = [1, 2].map(|number| driver.attach(session, number, "s", 10_000).0);
     (0..MANY).for_each(|_| drop(driver.publish(session, "t", &[("a", 1)])));
     let [first, second] = consumers;
     driver.settle(first, 0, 99, 1, Verdict::Ack);
-    let acked = driver.subscription("s").counters.acked;
+    let acked = driver.queue("s").counters.acked;
 
     let (reply, _) =
-        driver.run(session, ShardOp::Seek { subscription: sub("s"), to: SeekTo::Start(Start::Offset(10)) });
+        driver.run(session, ShardOp::Seek { queue: queue_name("s"), to: SeekTo::Start(Start::Offset(10)) });
     assert_eq!(reply, Ok(Answer::Purged { messages: MANY - acked }));
     driver.check();
-    assert_ne!(driver.subscription("s").counters.leased, 0, "one entry must not remove all leases");
+    assert_ne!(driver.queue("s").counters.leased, 0, "one entry must not remove all leases");
     // The remaining leases are already revoked: settling them or detaching their consumer has no effect on the
     // messages.
     let held = driver.state().leases_of(second)[0];
@@ -306,7 +302,7 @@ fn large_seek_pauses_delivery_and_then_delivers_in_order() {
     driver.check();
     assert_eq!(driver.reloaded().image(), driver.machine.image());
     let (_, effects) = finish_timer_tasks(&mut driver);
-    let counters = driver.subscription("s").counters;
+    let counters = driver.queue("s").counters;
     assert_eq!((counters.dead_lettered, counters.acked, counters.purged), (0, acked, MANY - acked));
     assert_eq!((counters.routed, counters.leased), (2 * MANY - 10, 10_000));
     let got = common::delivered(&effects, second);
@@ -318,11 +314,11 @@ fn large_seek_pauses_delivery_and_then_delivers_in_order() {
 fn seek_and_purge_during_a_seek_leave_consistent_counters() {
     let (mut driver, session) = setup();
     many_leases(&mut driver, session);
-    let seek = |to| Op::Shard(ShardOp::Seek { subscription: sub("s"), to: SeekTo::Start(to) });
+    let seek = |to| Op::Shard(ShardOp::Seek { queue: queue_name("s"), to: SeekTo::Start(to) });
     drop(driver.run(session, seek(Start::Offset(0))));
     drop(driver.run(session, seek(Start::Offset(1))));
     driver.check();
-    drop(driver.run(session, ShardOp::Purge { subscription: sub("s"), before: None }));
+    drop(driver.run(session, ShardOp::Purge { queue: queue_name("s"), before: None }));
     driver.check();
     while driver.state().has_scan() || driver.machine.next_due().is_some_and(|at| at.get() <= driver.time) {
         finish_timer_tasks(&mut driver);
@@ -335,7 +331,7 @@ fn seek_and_purge_during_a_seek_leave_consistent_counters() {
             driver.check();
         }
     }
-    let counters = driver.subscription("s").counters;
+    let counters = driver.queue("s").counters;
     assert_eq!(counters.purged + counters.leased + counters.ready, counters.routed);
     assert_eq!(counters.leased, MANY - 1, "all messages from the second seek's offset on are leased");
 }
@@ -347,9 +343,9 @@ fn mark_over_budget_falls_back_to_the_oldest_retained_offset() {
     driver.run_ok(session, create_topic("u", config));
     driver.publish(session, "u", &[("a", 7)]);
     driver.run_ok(session, bind("u", "s", "#"));
-    let mark = |name: &str| Op::Shard(ShardOp::Mark { subscription: sub("s"), mark: common::mark(name) });
+    let mark = |name: &str| Op::Shard(ShardOp::Mark { queue: queue_name("s"), mark: common::mark(name) });
     let marked = |driver: &Driver| {
-        let marks = driver.subscription("s").marks;
+        let marks = driver.queue("s").marks;
         marks
             .iter()
             .map(|mark| mark.offsets.iter().map(|(_, offset)| *offset).collect::<Vec<_>>())
@@ -368,7 +364,7 @@ fn mark_over_budget_falls_back_to_the_oldest_retained_offset() {
     driver.check();
 }
 
-/// Applies a large purge of `s` and, in the same entry, marks a subscription that has acked two of three messages.
+/// Applies a large purge of `s` and, in the same entry, marks a queue that has acked two of three messages.
 /// Returns the offset of the mark.
 fn mark_during_purge() -> u64 {
     let (mut driver, session) = setup();
@@ -379,13 +375,13 @@ fn mark_during_purge() -> u64 {
     driver.publish(session, "u", &[("a", 3)]);
     let (consumer, _) = driver.attach(session, 1, "v", 2);
     driver.settle(consumer, 0, 1, 1, Verdict::Ack);
-    let mark = Op::Shard(ShardOp::Mark { subscription: sub("v"), mark: common::mark("m") });
-    let steps = [Op::Shard(ShardOp::Purge { subscription: sub("s"), before: None }), mark]
+    let mark = Op::Shard(ShardOp::Mark { queue: queue_name("v"), mark: common::mark("m") });
+    let steps = [Op::Shard(ShardOp::Purge { queue: queue_name("s"), before: None }), mark]
         .map(|op| driver.step(session, op));
     driver.apply(&steps);
     driver.check();
-    assert_ne!(driver.subscription("s").counters.ready, 0, "the purge must still be in progress");
-    driver.subscription("v").marks[0].offsets[0].1
+    assert_ne!(driver.queue("s").counters.ready, 0, "the purge must still be in progress");
+    driver.queue("v").marks[0].offsets[0].1
 }
 
 #[test]
@@ -393,8 +389,8 @@ fn purge_in_the_same_entry_does_not_affect_a_mark() {
     assert_eq!(mark_during_purge(), 2);
 }
 
-/// Applies a large purge of `s` and, in the same entry, makes subscription `one` overflow twice: by a publish, and by a
-/// dead letter of subscription `two`.
+/// Applies a large purge of `s` and, in the same entry, makes queue `one` overflow twice: by a publish, and by a
+/// dead letter of queue `two`.
 ///
 /// The dead letters of `one` stay in it, because its dead-letter topic would not store them. Returns the number of its
 /// dead letters and of its dropped messages.
@@ -409,22 +405,22 @@ fn overflow_during_purge() -> (u64, u64) {
             ..BacklogLimit::default()
         };
         let dead_letter_topic = Some(topic(dead));
-        let config = SubscriptionConfig { backlog, dead_letter_topic, ..SubscriptionConfig::default() };
-        driver.run_ok(session, common::create_subscription(name, config));
+        let config = QueueConfig { backlog, dead_letter_topic, ..QueueConfig::default() };
+        driver.run_ok(session, common::create_queue(name, config));
         from.iter().for_each(|from| drop(driver.run_ok(session, bind(from, name, "#"))));
     }
     ["a", "c"].iter().for_each(|to| drop(driver.publish(session, to, &[("a", 1)])));
     let steps = [
-        driver.step(session, ShardOp::Purge { subscription: sub("s"), before: None }),
+        driver.step(session, ShardOp::Purge { queue: queue_name("s"), before: None }),
         driver.publish_step(session, "a", &[("a", 1)]),
         driver.publish_step(session, "c", &[("a", 1)]),
     ];
     driver.apply(&steps);
     driver.check();
-    assert_ne!(driver.subscription("s").counters.ready, 0, "the purge must still be in progress");
+    assert_ne!(driver.queue("s").counters.ready, 0, "the purge must still be in progress");
 
     driver.move_dead_letters();
-    let counters = driver.subscription("one").counters;
+    let counters = driver.queue("one").counters;
     (counters.dead, counters.dropped)
 }
 
@@ -433,17 +429,16 @@ fn purge_in_the_same_entry_does_not_prevent_dead_lettering() {
     assert_eq!(overflow_during_purge(), (2, 0));
 }
 
-/// Creates a subscription that dead-letters its oldest messages to `dead` when it is full, and fills it with `MANY`
+/// Creates a queue that dead-letters its oldest messages to `dead` when it is full, and fills it with `MANY`
 /// messages from topic `from`.
-fn create_full_subscription(driver: &mut Driver, session: SessionId, name: &str, from: &str, dead: &str) {
+fn create_full_queue(driver: &mut Driver, session: SessionId, name: &str, from: &str, dead: &str) {
     let backlog = BacklogLimit {
         messages_max: Some(MANY),
         when_full: WhenFull::DeadLetterOldest,
         ..BacklogLimit::default()
     };
-    let config =
-        SubscriptionConfig { backlog, dead_letter_topic: Some(topic(dead)), ..SubscriptionConfig::default() };
-    driver.run_ok(session, common::create_subscription(name, config));
+    let config = QueueConfig { backlog, dead_letter_topic: Some(topic(dead)), ..QueueConfig::default() };
+    driver.run_ok(session, common::create_queue(name, config));
     driver.run_ok(session, bind(from, name, "#"));
     // Different TTLs keep the messages from forming one run.
     (0..MANY).for_each(|n| {
@@ -454,17 +449,17 @@ fn create_full_subscription(driver: &mut Driver, session: SessionId, name: &str,
 }
 
 #[test]
-fn dead_letter_cycle_of_full_subscriptions_ends_and_drops_nothing() {
+fn dead_letter_cycle_of_full_queues_ends_and_drops_nothing() {
     let (mut driver, session) = Driver::shard();
     ["a", "b"].iter().for_each(|name| driver.create_topic(session, name));
-    create_full_subscription(&mut driver, session, "one", "a", "b");
-    create_full_subscription(&mut driver, session, "two", "b", "a");
+    create_full_queue(&mut driver, session, "one", "a", "b");
+    create_full_queue(&mut driver, session, "two", "b", "a");
 
     driver.publish(session, "a", &[("b", 1)]);
     driver.move_dead_letters();
     driver.check();
 
-    let [one, two] = ["one", "two"].map(|name| driver.subscription(name).counters);
+    let [one, two] = ["one", "two"].map(|name| driver.queue(name).counters);
     assert_eq!((one.ready, two.ready), (MANY, MANY));
     assert!(one.dead_lettered >= MANY && two.dead_lettered >= MANY, "{one:?} {two:?}");
     assert_eq!((one.dead + two.dead, one.dropped + two.dropped), (1, 0));
@@ -478,13 +473,13 @@ fn backfill_with_a_backlog_limit_drops_the_oldest_in_steps() {
     (0..MANY).for_each(|_| drop(driver.publish(session, "t", &[("a", 3)])));
     let backlog =
         BacklogLimit { messages_max: Some(5), when_full: WhenFull::DropOldest, ..BacklogLimit::default() };
-    let config = SubscriptionConfig { backlog, ..SubscriptionConfig::default() };
-    driver.run_ok(session, common::create_subscription("s", config));
+    let config = QueueConfig { backlog, ..QueueConfig::default() };
+    driver.run_ok(session, common::create_queue("s", config));
     driver.run_ok(session, bind_from("t", "s", &["#"], Start::Offset(0)));
-    let mut before = driver.subscription("s").counters.routed;
-    while !driver.subscription("s").backfills.is_empty() {
+    let mut before = driver.queue("s").counters.routed;
+    while !driver.queue("s").backfills.is_empty() {
         drop(driver.run_leader(Op::Tick));
-        let counters = driver.subscription("s").counters;
+        let counters = driver.queue("s").counters;
         // Each routed message can evict another, so the entry's budget also limits how many messages it routes.
         let routed = counters.routed - before;
         assert!(routed <= u64::from(Limits::default().transitions_max) + 3, "an entry routed {routed}");

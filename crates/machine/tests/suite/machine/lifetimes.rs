@@ -1,10 +1,9 @@
 //! Tests of lifetimes and passive consumers that the scenarios cannot express: limits of work, backups and queries.
 
-use crate::common::{self, Driver, SHARD, bind, create_subscription, delete_subscription, reason, sub};
+use crate::common::{self, Driver, SHARD, bind, create_queue, delete_queue, queue_name, reason};
 use crate::properties::backup::backup_and_restore;
 use quorate_machine::{
-    Answer, ConsumerMode, DeleteConditions, Lifetime, Op, Owner, SessionOp, ShardOp, SubscriptionConfig,
-    Verdict,
+    Answer, ConsumerMode, DeleteConditions, Lifetime, Op, Owner, QueueConfig, SessionOp, ShardOp, Verdict,
 };
 use quorate_types::{ConsumerId, Limits, Reason, SessionId};
 use std::time::Duration;
@@ -26,13 +25,13 @@ fn shard_with(limits: Limits) -> (Driver, SessionId) {
     (driver, session)
 }
 
-/// Creates a subscription that receives the messages of topic `t` whose subject is its name.
+/// Creates a queue that receives the messages of topic `t` whose subject is its name.
 fn subscribe(driver: &mut Driver, session: SessionId, name: &str, lifetime: Lifetime) {
-    driver.run_ok(session, create_subscription(name, SubscriptionConfig { lifetime, ..Default::default() }));
+    driver.run_ok(session, create_queue(name, QueueConfig { lifetime, ..Default::default() }));
     driver.run_ok(session, bind("t", name, name));
 }
 
-/// Publishes `count` messages for subscription `s`, so that each is a run of its own.
+/// Publishes `count` messages for queue `s`, so that each is a run of its own.
 fn publish_separate_runs(driver: &mut Driver, session: SessionId, count: usize) {
     let runs: Vec<(&str, u32)> = (0..count).flat_map(|_| [("s", 1), ("other", 1)]).collect();
     for chunk in runs.chunks(10_000) {
@@ -41,7 +40,7 @@ fn publish_separate_runs(driver: &mut Driver, session: SessionId, count: usize) 
 }
 
 fn names(driver: &Driver) -> Vec<String> {
-    driver.state().subscriptions().iter().map(|view| view.name.to_string()).collect()
+    driver.state().queues().iter().map(|view| view.name.to_string()).collect()
 }
 
 #[test]
@@ -57,7 +56,7 @@ fn deletions_beyond_the_work_of_one_entry_continue_in_ticks() {
     assert!((20..40).contains(&names(&driver).len()), "{:?}", names(&driver));
     driver.check();
 
-    // A restarted replica knows which subscriptions are abandoned, and a backup leaves them out.
+    // A restarted replica knows which queues are abandoned, and a backup leaves them out.
     assert_eq!(names(&backup_and_restore(&driver, 10, 10).0), [""; 0]);
     driver.machine = driver.reloaded();
     assert_eq!(driver.machine.next_due(), Some(driver.machine.now()));
@@ -68,7 +67,7 @@ fn deletions_beyond_the_work_of_one_entry_continue_in_ticks() {
 }
 
 #[test]
-fn every_detach_that_an_entry_accepts_deletes_its_subscription_in_that_entry() {
+fn every_detach_that_an_entry_accepts_deletes_its_queue_in_that_entry() {
     let (mut driver, session) = shard_with(Limits { steps_max: 1_000, ..Limits::default() });
     for number in 0..30 {
         subscribe(&mut driver, session, &format!("s{number}"), WHEN_UNUSED);
@@ -84,18 +83,18 @@ fn every_detach_that_an_entry_accepts_deletes_its_subscription_in_that_entry() {
 }
 
 #[test]
-fn subscription_expires_only_after_all_its_expired_messages_are_dead_lettered() {
+fn queue_expires_only_after_all_its_expired_messages_are_dead_lettered() {
     let (mut driver, session) = shard_with(Limits { transitions_max: 3, ..Limits::default() });
     driver.create_topic(session, "due");
     driver.subscribe(session, "worker", "due", "#");
 
-    let config = SubscriptionConfig {
+    let config = QueueConfig {
         dead_letter_topic: Some(common::topic("due")),
         dead_letter_expired: true,
         lifetime: EXPIRING,
         ..Default::default()
     };
-    driver.run_ok(session, create_subscription("timer", config));
+    driver.run_ok(session, create_queue("timer", config));
     driver.run_ok(session, bind("t", "timer", "#"));
     for ttl_ms in 1_000..1_020 {
         let options = quorate_machine::MessageOptions { ttl_ms, ..Default::default() };
@@ -107,11 +106,11 @@ fn subscription_expires_only_after_all_its_expired_messages_are_dead_lettered() 
     driver.move_dead_letters();
 
     assert_eq!(names(&driver), ["worker"]);
-    assert_eq!(driver.subscription("worker").counters.ready, 20);
+    assert_eq!(driver.queue("worker").counters.ready, 20);
 }
 
 #[test]
-fn restore_drops_owned_subscriptions_and_gives_the_others_their_full_lifetime() {
+fn restore_drops_owned_queues_and_gives_the_others_their_full_lifetime() {
     let (mut driver, session) = shard_with(Limits::default());
     subscribe(&mut driver, session, "owned", owned_by(session));
     subscribe(&mut driver, session, "used", WHEN_UNUSED);
@@ -150,19 +149,19 @@ fn counts_leave_out_passive_consumers_and_messages_that_a_purge_covers() {
     let (consumer, _) = driver.attach(session, 2, "s", 1);
     driver.run_ok(session, ShardOp::MakePassive { consumer });
 
-    let state = driver.state().subscription_state("s").unwrap();
+    let state = driver.state().queue_state("s").unwrap();
     assert_eq!((state.ready, state.consumers), (18, 1));
     assert_eq!(driver.state().stats(1).consumers, 1);
-    assert_eq!(driver.subscription("s").credit, 1);
+    assert_eq!(driver.queue("s").credit, 1);
 
-    driver.run_ok(session, ShardOp::Purge { subscription: sub("s"), before: None });
-    assert!(driver.subscription("s").counters.ready > 0, "the purge must be unfinished");
-    assert_eq!(driver.state().subscription_state("s").unwrap().ready, 0);
+    driver.run_ok(session, ShardOp::Purge { queue: queue_name("s"), before: None });
+    assert!(driver.queue("s").counters.ready > 0, "the purge must be unfinished");
+    assert_eq!(driver.state().queue_state("s").unwrap().ready, 0);
 
     let conditions = DeleteConditions { if_empty: true, ..Default::default() };
-    let (reply, _) = driver.run(session, ShardOp::DeleteSubscription { subscription: sub("s"), conditions });
+    let (reply, _) = driver.run(session, ShardOp::DeleteQueue { queue: queue_name("s"), conditions });
     assert_eq!(reply, Ok(Answer::Purged { messages: 0 }));
-    assert_eq!(driver.state().subscription_state("s"), None);
+    assert_eq!(driver.state().queue_state("s"), None);
 }
 
 #[test]
@@ -175,7 +174,7 @@ fn passive_consumer_holds_more_than_any_credit_but_no_more_than_a_detach_can_req
     let mode = ConsumerMode::Passive;
     let attach = ShardOp::Attach {
         consumer,
-        subscription: sub("s"),
+        queue: queue_name("s"),
         credit: 0,
         priority: 0,
         identity: None,
@@ -191,7 +190,7 @@ fn passive_consumer_holds_more_than_any_credit_but_no_more_than_a_detach_can_req
     assert_eq!(reason(&driver.run(session, ShardOp::Pull { consumer }).0), Some(Reason::LimitReached));
 
     driver.run_ok(session, ShardOp::Detach { consumer, written: 10 });
-    assert_eq!(driver.subscription("s").counters.ready, 20);
+    assert_eq!(driver.queue("s").counters.ready, 20);
 }
 
 #[test]
@@ -210,10 +209,10 @@ fn attach_is_charged_for_the_leases_that_it_can_create() {
 }
 
 #[test]
-fn cost_of_a_delete_does_not_depend_on_other_topics_and_subscriptions() {
+fn cost_of_a_delete_does_not_depend_on_other_topics_and_queues() {
     let (mut driver, session) = shard_with(Limits::default());
     subscribe(&mut driver, session, "s", Lifetime::default());
-    let delete: Op = delete_subscription("s");
+    let delete: Op = delete_queue("s");
     let alone = driver.machine.steps_of(&delete);
 
     for number in 0..50 {
@@ -245,9 +244,9 @@ fn largest_prefetch_of_separate_leases_is_granted_and_requeued() {
 
     // The leases of an ended session are requeued over several entries.
     driver.run_leader(SessionOp::ExpireNode { session: other }).0.unwrap();
-    assert!(driver.subscription("s").counters.leased > 0);
+    assert!(driver.queue("s").counters.leased > 0);
     driver.advance(0);
-    assert_eq!(driver.subscription("s").counters.ready, u64::from(PREFETCH));
+    assert_eq!(driver.queue("s").counters.ready, u64::from(PREFETCH));
 }
 
 #[test]
@@ -262,11 +261,11 @@ fn leases_beyond_the_work_of_one_operation_are_requeued_by_ticks() {
     }
 
     driver.run_ok(session, ShardOp::Detach { consumer, written: 190 });
-    assert!(driver.subscription("s").counters.leased > 0);
+    assert!(driver.queue("s").counters.leased > 0);
     driver.machine = driver.reloaded();
     driver.advance(0);
 
-    let counters = driver.subscription("s").counters;
+    let counters = driver.queue("s").counters;
     assert_eq!((counters.ready, counters.redelivered), (200, 190));
     assert!(driver.consumers().is_empty());
 }
@@ -289,7 +288,7 @@ fn outage_does_not_count_towards_an_expiry() {
 }
 
 #[test]
-fn subscription_expires_although_every_tick_is_late() {
+fn queue_expires_although_every_tick_is_late() {
     let (mut driver, session) = shard_with(Limits::default());
     subscribe(&mut driver, session, "s", EXPIRING);
 
@@ -301,7 +300,7 @@ fn subscription_expires_although_every_tick_is_late() {
 }
 
 #[test]
-fn restore_does_not_replace_a_shard_that_works_with_expiring_subscriptions() {
+fn restore_does_not_replace_a_shard_that_works_with_expiring_queues() {
     let (mut driver, session) = shard_with(Limits::default());
     subscribe(&mut driver, session, "s", EXPIRING);
     driver.attach(session, 1, "s", 1);

@@ -17,6 +17,7 @@ mod lifetimes;
 mod membership;
 mod message_ids;
 mod move_blocks;
+mod movers;
 mod namespaces;
 mod quotas;
 mod random_topologies;

@@ -1,13 +1,13 @@
 //! Tests of moving the blocks of small entries into one entry. A move must not change the offsets, bodies or timestamps
 //! of messages; it only changes which log entries are retained.
 
-use crate::common::{self, Driver, SHARD, Step, create_subscription, create_topic, move_proposal, topic};
+use crate::common::{self, Driver, SHARD, Step, create_queue, create_topic, move_proposal, topic};
 use crate::machine::events::{Event, any_event, apply_event};
 use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_fuzz::cases;
 use quorate_machine::{
-    MessageOptions, Publish, PublishRun, Settlement, ShardOp, SubscriptionConfig, TopicConfig, Verdict, block,
+    MessageOptions, Publish, PublishRun, QueueConfig, Settlement, ShardOp, TopicConfig, Verdict, block,
 };
 use quorate_types::{Limits, Millis, SessionId, Subject};
 use std::time::Duration;
@@ -90,10 +90,10 @@ proptest! {
         let session = driver.open_node_session(1, 1);
         driver.run_ok(session, create_topic("t", config(false, age)));
         driver.create_topic(session, "dead");
-        let settings = SubscriptionConfig { dead_letter_topic: Some(topic("dead")), ..SubscriptionConfig::default() };
-        driver.run_ok(session, create_subscription("s", settings));
+        let settings = QueueConfig { dead_letter_topic: Some(topic("dead")), ..QueueConfig::default() };
+        driver.run_ok(session, create_queue("s", settings));
         driver.run_ok(session, common::bind("t", "s", "#"));
-        driver.run_ok(session, create_subscription("letters", SubscriptionConfig::default()));
+        driver.run_ok(session, create_queue("letters", QueueConfig::default()));
         driver.run_ok(session, common::bind("dead", "letters", "#"));
         let (consumer, _) = driver.attach(session, 1, "s", 7);
         let (mut published, mut prepared) = (Vec::new(), None);
@@ -136,11 +136,11 @@ proptest! {
     }
 }
 
-/// Creates a topic with a subscription and publishes one message per entry, 100 ms apart.
-fn trickle(messages: u64, settings: SubscriptionConfig) -> (Driver, SessionId) {
+/// Creates a topic with a queue and publishes one message per entry, 100 ms apart.
+fn trickle(messages: u64, settings: QueueConfig) -> (Driver, SessionId) {
     let (mut driver, session) = Driver::shard();
     driver.create_topic(session, "t");
-    driver.run_ok(session, create_subscription("s", settings));
+    driver.run_ok(session, create_queue("s", settings));
     driver.run_ok(session, common::bind("t", "s", "#"));
     for offset in 0..messages {
         driver.time += 100;
@@ -152,15 +152,14 @@ fn trickle(messages: u64, settings: SubscriptionConfig) -> (Driver, SessionId) {
 #[test]
 fn single_messages_are_moved_and_released_when_settled() {
     let limit = quorate_machine::BacklogLimit { bytes_max: Some(1 << 20), ..Default::default() };
-    let (mut driver, session) =
-        trickle(1_000, SubscriptionConfig { backlog: limit, ..SubscriptionConfig::default() });
-    let bytes = driver.subscription("s").backlog_bytes;
+    let (mut driver, session) = trickle(1_000, QueueConfig { backlog: limit, ..QueueConfig::default() });
+    let bytes = driver.queue("s").backlog_bytes;
     assert_eq!(driver.state().movable_entries(), 1_000);
 
     assert!(move_blocks(&mut driver, u64::MAX));
     assert_eq!(driver.state().retained_entries(), 1);
     assert_eq!(driver.state().movable_entries(), 0, "the new entry is large enough to stay");
-    assert_eq!(driver.subscription("s").backlog_bytes, bytes);
+    assert_eq!(driver.queue("s").backlog_bytes, bytes);
     assert_eq!(driver.reloaded().image(), driver.machine.image());
 
     let (consumer, _) = driver.attach(session, 1, "s", 1_000);
@@ -175,7 +174,7 @@ fn single_messages_are_moved_and_released_when_settled() {
 
 #[test]
 fn search_starts_at_an_index_and_stops_at_its_limits() {
-    let (driver, _) = trickle(100, SubscriptionConfig::default());
+    let (driver, _) = trickle(100, QueueConfig::default());
     let indexes = |from, bytes_max, blocks_max| -> Vec<u64> {
         driver
             .state()

@@ -7,8 +7,7 @@ use crate::common::{self, Driver, create_topic, topic};
 use proptest::prelude::*;
 use quorate_fuzz::cases;
 use quorate_machine::{
-    Annotations, Answer, NamespaceView, Op, Reply, ShardOp, SubscriptionConfig, SubscriptionView, SystemOp,
-    TopicConfig,
+    Annotations, Answer, NamespaceView, Op, QueueConfig, QueueView, Reply, ShardOp, SystemOp, TopicConfig,
 };
 use quorate_types::{GroupId, NamespaceName, ShardPlace};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,8 +27,8 @@ enum Action {
     DeliverLate(usize),
     CreateTopic(usize),
     DeleteTopic(usize),
-    CreateSubscription(usize),
-    DeleteSubscription(usize),
+    CreateQueue(usize),
+    DeleteQueue(usize),
 }
 
 fn any_action() -> impl Strategy<Value = Action> {
@@ -42,8 +41,8 @@ fn any_action() -> impl Strategy<Value = Action> {
         3 => n().prop_map(Action::DeliverLate),
         2 => n().prop_map(Action::CreateTopic),
         2 => n().prop_map(Action::DeleteTopic),
-        1 => n().prop_map(Action::CreateSubscription),
-        1 => n().prop_map(Action::DeleteSubscription),
+        1 => n().prop_map(Action::CreateQueue),
+        1 => n().prop_map(Action::DeleteQueue),
     ]
 }
 
@@ -169,22 +168,22 @@ impl Cluster {
                     Op::Shard(ShardOp::DeleteTopic { topic: topic("t"), if_unused: false }),
                 )));
             }
-            Action::CreateSubscription(pick) => {
-                let (subscription, config) = (common::sub("s"), SubscriptionConfig::default());
+            Action::CreateQueue(pick) => {
+                let (queue, config) = (common::queue_name("s"), QueueConfig::default());
                 let group = shard(pick, &self.shards);
                 drop(self.deliver(&(
                     group,
-                    Op::Shard(ShardOp::CreateSubscription {
-                        subscription,
+                    Op::Shard(ShardOp::CreateQueue {
+                        queue,
                         config: Box::new(config),
                         create_topic: false,
                         annotations: Annotations::new(),
                     }),
                 )));
             }
-            Action::DeleteSubscription(pick) => {
+            Action::DeleteQueue(pick) => {
                 let group = shard(pick, &self.shards);
-                drop(self.deliver(&(group, common::delete_subscription("s"))));
+                drop(self.deliver(&(group, common::delete_queue("s"))));
             }
         }
     }
@@ -193,8 +192,8 @@ impl Cluster {
         for group in &self.removed {
             let shard = self.shards[group].state();
             assert!(shard.is_closed(), "group {group} was removed but is open");
-            let subscriptions: Vec<SubscriptionView> = shard.subscriptions();
-            assert!(shard.topics().is_empty() && subscriptions.is_empty(), "group {group} was not empty");
+            let queues: Vec<QueueView> = shard.queues();
+            assert!(shard.topics().is_empty() && queues.is_empty(), "group {group} was not empty");
         }
         self.shards.values().for_each(Driver::check);
     }
@@ -230,7 +229,7 @@ proptest! {
         let groups: Vec<GroupId> = cluster.views.last().unwrap().groups.clone();
         for group in &groups {
             prop_assert!(!cluster.shards[group].state().is_closed());
-            for op in [Op::Shard(ShardOp::DeleteTopic { topic: topic("t"), if_unused: false }), common::delete_subscription("s")] {
+            for op in [Op::Shard(ShardOp::DeleteTopic { topic: topic("t"), if_unused: false }), common::delete_queue("s")] {
                 drop(cluster.deliver(&(*group, op)));
             }
         }

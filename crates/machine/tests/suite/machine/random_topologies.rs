@@ -1,6 +1,6 @@
 //! Compares the routing in random topologies with one plain function. They have cycles, alternate topics and typed headers.
 
-use crate::common::{self, Driver, sub, topic};
+use crate::common::{self, Driver, queue_name, topic};
 use bytes::BytesMut;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -69,7 +69,7 @@ impl Topology {
             driver.run_ok(session, common::create_topic(name, config));
         }
         for name in QUEUES {
-            driver.run_ok(session, common::create_subscription(name, common::without_backoff()));
+            driver.run_ok(session, common::create_queue(name, common::without_backoff()));
         }
         for binding in &self.bindings {
             driver.run_ok(session, binding.operation());
@@ -107,7 +107,7 @@ impl Binding {
         } else {
             ShardOp::Bind {
                 topic: topic(self.from),
-                subscription: sub(self.to),
+                queue: queue_name(self.to),
                 selectors,
                 start: Start::Latest,
                 create_topic: false,

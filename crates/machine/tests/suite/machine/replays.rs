@@ -1,6 +1,6 @@
-//! Tests that a replay pauses while its subscription has enough ready messages, so that it needs bounded memory.
+//! Tests that a replay pauses while its queue has enough ready messages, so that it needs bounded memory.
 
-use crate::common::{self, Driver, SHARD, sub};
+use crate::common::{self, Driver, SHARD, queue_name};
 use crate::properties::backup::backup_and_restore;
 use quorate_machine::{MessageOptions, SeekTo, ShardOp, Start, TopicConfig, Verdict};
 use quorate_types::{Limits, SessionId};
@@ -9,7 +9,7 @@ const RUNS_MAX: u32 = 10;
 const MESSAGES: u64 = 200;
 const MESSAGES_PER_SCAN: u64 = 4;
 
-/// A subscription that replays every second message of a topic, so that each of its messages is a run.
+/// A queue that replays every second message of a topic, so that each of its messages is a run.
 fn start_replay() -> (Driver, SessionId) {
     let mut driver = Driver::with_limits(SHARD, Limits { replay_runs_max: RUNS_MAX, ..Limits::default() });
     let session = driver.open_node_session(1, 1);
@@ -18,7 +18,7 @@ fn start_replay() -> (Driver, SessionId) {
     driver.run_ok(session, common::create_topic("t", config));
     publish_pairs(&mut driver, session, MESSAGES / 2);
 
-    driver.run_ok(session, common::create_subscription("s", common::without_backoff()));
+    driver.run_ok(session, common::create_queue("s", common::without_backoff()));
     driver.run_ok(session, common::bind_from("t", "s", &["a"], Start::Offset(0)));
     (driver, session)
 }
@@ -41,10 +41,10 @@ fn scan(driver: &mut Driver) {
 }
 
 fn assert_paused(driver: &Driver) {
-    let subscription = driver.subscription("s");
+    let queue = driver.queue("s");
 
-    assert_eq!(subscription.counters.ready, u64::from(RUNS_MAX));
-    assert!(subscription.backfills[0].is_paused);
+    assert_eq!(queue.counters.ready, u64::from(RUNS_MAX));
+    assert!(queue.backfills[0].is_paused);
     assert!(!driver.state().has_scan());
 }
 
@@ -63,18 +63,18 @@ fn replay_pauses_and_delivers_everything_in_order_as_a_consumer_settles() {
     while !driver.state().leases_of(consumer).is_empty() {
         driver.settle_part(consumer, 0, 0, Verdict::Ack);
         scan(&mut driver);
-        assert!(driver.subscription("s").counters.ready < u64::from(RUNS_MAX) + MESSAGES_PER_SCAN);
+        assert!(driver.queue("s").counters.ready < u64::from(RUNS_MAX) + MESSAGES_PER_SCAN);
     }
 
     let acked: Vec<u64> = driver.finished.iter().map(|run| run.offset).collect();
     assert_eq!(acked, (0..2 * MESSAGES).step_by(2).collect::<Vec<_>>());
-    assert!(driver.subscription("s").backfills.is_empty());
+    assert!(driver.queue("s").backfills.is_empty());
 }
 
 #[test]
 fn seek_restarts_or_ends_a_paused_replay() {
     let (mut driver, session) = start_replay();
-    let seek = |start| ShardOp::Seek { subscription: sub("s"), to: SeekTo::Start(start) };
+    let seek = |start| ShardOp::Seek { queue: queue_name("s"), to: SeekTo::Start(start) };
     scan(&mut driver);
 
     driver.run_ok(session, seek(Start::Offset(100)));
@@ -83,7 +83,7 @@ fn seek_restarts_or_ends_a_paused_replay() {
 
     driver.run_ok(session, seek(Start::Latest));
     driver.check();
-    assert!(driver.subscription("s").backfills.is_empty());
+    assert!(driver.queue("s").backfills.is_empty());
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn paused_replay_of_a_removed_binding_continues_after_a_restore() {
     restored.attach(session, 1, "s", 1_000);
     scan(&mut restored);
 
-    let subscription = restored.subscription("s");
-    assert_eq!(subscription.counters.leased, MESSAGES / 2);
-    assert!(subscription.backfills.is_empty());
+    let queue = restored.queue("s");
+    assert_eq!(queue.counters.leased, MESSAGES / 2);
+    assert!(queue.backfills.is_empty());
 }

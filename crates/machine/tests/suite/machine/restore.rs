@@ -7,9 +7,9 @@ use crate::common::{self, Driver, SHARD, Step};
 use crate::properties::backup::backup_and_restore;
 use bytes::Bytes;
 use quorate_machine::{
-    Answer, EncodedRow, Envelope, KeyHash, MessageOptions, NamespaceRestore, Op, Origin, Reply, Restore,
-    RestoreError, RestoreStep, RestoreToken, SessionOp, SessionOwner, ShardBackup, ShardOp,
-    SubscriptionConfig, SubscriptionKind, SystemOp, TopicConfig, Verdict,
+    Answer, EncodedRow, Envelope, KeyHash, MessageOptions, NamespaceRestore, Op, Origin, QueueConfig,
+    QueueKind, Reply, Restore, RestoreError, RestoreStep, RestoreToken, SessionOp, SessionOwner, ShardBackup,
+    ShardOp, SystemOp, TopicConfig, Verdict,
 };
 use quorate_types::{ConsumerId, NamespaceId, NamespaceName, ProducerName, Reason, ShardPlace};
 use std::time::Duration;
@@ -26,7 +26,7 @@ fn reason(reply: Reply) -> Reason {
     reply.unwrap_err().reason()
 }
 
-/// Backs up a shard with a topic, a subscription with two messages, and a producer. Also returns the block of each log
+/// Backs up a shard with a topic, a queue with two messages, and a producer. Also returns the block of each log
 /// entry.
 fn make_backup() -> (ShardBackup, Vec<Bytes>) {
     let (mut driver, session) = Driver::shard();
@@ -77,9 +77,9 @@ fn state_with_several_pages_of_each_kind_is_restored() {
     let (mut driver, session) = Driver::shard();
     let message_id_window = Some(Duration::from_secs(3_600));
     let topic = TopicConfig { message_id_window, compacted: true, ..TopicConfig::default() };
-    let subscription = SubscriptionConfig { kind: SubscriptionKind::KeyShared, ..common::without_backoff() };
+    let queue = QueueConfig { kind: QueueKind::KeyShared, ..common::without_backoff() };
     driver.run_ok(session, common::create_topic("t", topic));
-    driver.run_ok(session, common::create_subscription("s", subscription));
+    driver.run_ok(session, common::create_queue("s", queue));
     driver.run_ok(session, common::bind("t", "s", "#"));
 
     let open = SessionOp::OpenProducer {
@@ -104,7 +104,7 @@ fn state_with_several_pages_of_each_kind_is_restored() {
 
     let (restored, _) = backup_and_restore(&driver, 1_000, 10_000);
     let topic = restored.topic_view("t");
-    let counters = restored.subscription("s").counters;
+    let counters = restored.queue("s").counters;
     assert_eq!([topic.message_ids, topic.keys], [MESSAGES; 2]);
     assert_eq!([counters.dead, counters.ready], [1_000, MESSAGES - 1_000]);
 }
@@ -114,14 +114,11 @@ fn inconsistent_rows_abort_the_restore() {
     let (backup, _) = make_backup();
     let mut target = Driver::new(SHARD);
     step(&mut target, TOKEN, 0, RestoreStep::Begin(backup.header)).unwrap();
-    // Restore a subscription without the rows of its messages, so that its counters contradict its pages.
-    let subscriptions: Vec<EncodedRow> = backup.rows.into_iter().filter(|row| row.key[0] == 7).collect();
-    step(&mut target, TOKEN, 1, RestoreStep::Rows(subscriptions.clone())).unwrap();
+    // Restore a queue without the rows of its messages, so that its counters contradict its pages.
+    let queues: Vec<EncodedRow> = backup.rows.into_iter().filter(|row| row.key[0] == 7).collect();
+    step(&mut target, TOKEN, 1, RestoreStep::Rows(queues.clone())).unwrap();
     assert_eq!(reason(step(&mut target, TOKEN, 2, RestoreStep::End)), Reason::InvalidArgument);
-    assert_eq!(
-        reason(step(&mut target, TOKEN, 2, RestoreStep::Rows(subscriptions))),
-        Reason::InvalidArgument
-    );
+    assert_eq!(reason(step(&mut target, TOKEN, 2, RestoreStep::Rows(queues))), Reason::InvalidArgument);
     assert_eq!(target.state().restored_hash(&TOKEN), None);
     target.check();
 }
@@ -147,7 +144,7 @@ fn backup_with_huge_counters_is_refused() {
         let mut head = backup.header.clone();
         match which {
             0 => head.last_topic = u64::MAX,
-            1 => head.last_subscription = u64::MAX,
+            1 => head.last_queue = u64::MAX,
             2 => head.last_binding = u64::MAX,
             _ => head.now = quorate_types::Millis::new(u64::MAX),
         }

@@ -1,15 +1,17 @@
 //! Tests of Quorate's core guarantees, as far as the state machine provides them. A test named `rule_N_…` checks rule N
 //! of `ARCHITECTURE.md`.
 
-use crate::common::{self, Driver, Step, bind, delivered, opened_session, positions, reason, sub, topic};
+use crate::common::{
+    self, Driver, Step, bind, delivered, opened_session, positions, queue_name, reason, topic,
+};
 use quorate_machine::{
-    Answer, Appended, Batch, BlockSlice, Effect, Envelope, KeyHash, LeaseRun, Machine, Op, Origin, Reply,
-    SessionOp, SessionOwner, SettleResult, Settlement, ShardOp, SubscriptionConfig, TopicConfig, Verdict,
+    Answer, Appended, Batch, BlockSlice, Effect, Envelope, KeyHash, LeaseRun, Machine, Op, Origin,
+    QueueConfig, Reply, SessionOp, SessionOwner, SettleResult, Settlement, ShardOp, TopicConfig, Verdict,
 };
 use quorate_types::{BootId, ConsumerId, Limits, LogId, Millis, NodeId, Reason, SessionId};
 use std::time::Duration;
 
-/// Creates a topic `t` and a subscription `s` that selects all its messages.
+/// Creates a topic `t` and a queue `s` that selects all its messages.
 fn setup() -> (Driver, SessionId) {
     let (mut driver, session) = Driver::shard();
     driver.create_topic(session, "t");
@@ -18,7 +20,7 @@ fn setup() -> (Driver, SessionId) {
 }
 
 #[test]
-fn rule_1_message_reaches_every_matching_subscription_once() {
+fn rule_1_message_reaches_every_matching_queue_once() {
     let (mut driver, session) = setup();
     driver.subscribe(session, "packed", "t", "orders.*.packed");
     driver.run_ok(session, bind("t", "packed", "orders.#"));
@@ -28,9 +30,9 @@ fn rule_1_message_reaches_every_matching_subscription_once() {
     let log_id = driver.machine.applied().unwrap();
     let appended = Appended { first_offset: 0, count: 4, routed: 2, ..Appended::default() };
     assert_eq!(reply, Ok(Answer::Published { outcomes: vec![Ok(appended)], log_id }));
-    assert_eq!(driver.subscription("s").counters.routed, 4);
-    assert_eq!(driver.subscription("packed").counters.routed, 3, "two matching bindings are one delivery");
-    assert_eq!(driver.subscription("other").counters.routed, 0);
+    assert_eq!(driver.queue("s").counters.routed, 4);
+    assert_eq!(driver.queue("packed").counters.routed, 3, "two matching bindings are one delivery");
+    assert_eq!(driver.queue("other").counters.routed, 0);
     driver.check();
 }
 
@@ -49,7 +51,7 @@ fn rule_2_acked_message_is_never_redelivered() {
     driver.settle(second, 0, 3, 3, Verdict::Ack);
     let late = driver.advance(3_600_000);
     assert!(late.iter().all(|e| !matches!(e, Effect::Deliver(_))));
-    assert_eq!(driver.subscription("s").counters.acked, 4);
+    assert_eq!(driver.queue("s").counters.acked, 4);
     driver.check();
 }
 
@@ -79,7 +81,7 @@ fn rule_3_a_settle_with_a_stale_lease_is_refused() {
     driver.settle(first, 0, 0, 1, Verdict::Nack);
     assert_eq!(driver.state().leases_of(first)[0].attempt, 2);
     assert_eq!(driver.settle(first, 0, 0, 1, Verdict::Ack).0, stale, "an earlier attempt");
-    assert_eq!(driver.subscription("s").counters.acked, 0);
+    assert_eq!(driver.queue("s").counters.acked, 0);
     let everything = driver.settle(first, 0, u64::MAX, 2, Verdict::Ack).0;
     assert_eq!((everything.settled, everything.stale), (1, u64::MAX - 1));
     driver.check();
@@ -102,7 +104,7 @@ fn rule_3_a_settle_under_another_session_is_refused() {
     }
     let unnumbered = driver.run_leader(ShardOp::Settle { consumer, settlements }).0;
     assert!(unnumbered.is_err());
-    assert_eq!(driver.subscription("s").counters.leased, 1);
+    assert_eq!(driver.queue("s").counters.leased, 1);
     driver.check();
 }
 
@@ -110,9 +112,8 @@ fn rule_3_a_settle_under_another_session_is_refused() {
 fn rule_3_expired_lease_is_redelivered_and_its_settle_is_stale() {
     let (mut driver, session) = Driver::shard();
     driver.create_topic(session, "t");
-    let config =
-        SubscriptionConfig { lease_timeout: Some(Duration::from_secs(5)), ..common::without_backoff() };
-    driver.run_ok(session, common::create_subscription("s", config));
+    let config = QueueConfig { lease_timeout: Some(Duration::from_secs(5)), ..common::without_backoff() };
+    driver.run_ok(session, common::create_queue("s", config));
     driver.run_ok(session, bind("t", "s", "#"));
     let (slow, _) = driver.attach(session, 1, "s", 1);
     driver.publish(session, "t", &[("a", 1)]);
@@ -215,7 +216,7 @@ fn rule_7_an_entry_carries_settles_and_publishes_together() {
     let applied = driver.apply(&[settle, publish]);
     assert!(applied.replies.iter().all(|reply| common::flatten(reply.clone()).is_ok()));
     assert_eq!(positions(&applied.effects, consumer), [(1, 1)]);
-    assert_eq!(driver.subscription("s").counters.acked, 1);
+    assert_eq!(driver.queue("s").counters.acked, 1);
     driver.check();
 }
 
@@ -406,7 +407,7 @@ fn rule_8_node_restart_closes_the_old_session_and_requeues_its_leases() {
     let stale = Op::Session(SessionOp::OpenNodeSession { node: NodeId::new(1), boot: BootId::new(0) });
     assert_eq!(reason(&driver.run_leader(stale).0), Some(Reason::StaleBoot));
     let session = driver.open_node_session(1, 2);
-    assert_eq!(driver.subscription("s").counters.ready, 5);
+    assert_eq!(driver.queue("s").counters.ready, 5);
     let (late, _) = driver.run(consumer.session, ShardOp::Detach { consumer, written: 0 });
     assert_eq!(reason(&late), Some(Reason::SessionNotFound));
     let (next, effects) = driver.attach(session, 1, "s", 5);
@@ -422,9 +423,9 @@ fn rule_9_every_routed_message_is_in_exactly_one_state() {
     driver.settle(consumer, 0, 1, 1, Verdict::Ack);
     driver.settle(consumer, 2, 2, 1, Verdict::Reject);
     driver.run_ok(session, ShardOp::SetCredit { consumer, credit: 1 });
-    let (reply, _) = driver.run(session, ShardOp::Purge { subscription: sub("s"), before: None });
+    let (reply, _) = driver.run(session, ShardOp::Purge { queue: queue_name("s"), before: None });
     assert_eq!(reply, Ok(Answer::Purged { messages: 1 }));
-    let counters = driver.subscription("s").counters;
+    let counters = driver.queue("s").counters;
     assert_eq!(
         (counters.routed, counters.ready, counters.leased, counters.dead, counters.acked, counters.purged),
         (10, 0, 6, 1, 2, 1)
@@ -592,7 +593,7 @@ fn rule_3_reused_consumer_number_does_not_inherit_leases() {
     driver.subscribe(session, "other", "t", "y");
     driver.attach(session, 1, "s", 10);
     (0..5).for_each(|_| drop(driver.publish(session, "t", &[("x", 1), ("y", 1)])));
-    driver.run_ok(session, common::delete_subscription("s"));
+    driver.run_ok(session, common::delete_queue("s"));
     let (consumer, effects) = driver.attach(session, 1, "other", 3);
     assert_eq!(positions(&effects, consumer), [(0, 1), (1, 1), (2, 1)]);
     driver.check();
@@ -609,7 +610,7 @@ fn shard_closes_only_after_pending_deletions_finish() {
     driver.subscribe(session, "s", "t", "#");
     (0..20).for_each(|_| drop(driver.publish(session, "t", &[("a", 1)])));
     driver.run_ok(session, ShardOp::DeleteTopic { topic: topic("t"), if_unused: false });
-    driver.run_ok(session, common::delete_subscription("s"));
+    driver.run_ok(session, common::delete_queue("s"));
     let close = Op::Shard(ShardOp::CloseShard { revision: 1 });
     assert_eq!(reason(&driver.run(session, close.clone()).0), Some(Reason::NotReady));
     assert!(!driver.state().is_closed());

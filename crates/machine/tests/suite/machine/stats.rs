@@ -1,7 +1,7 @@
 //! Tests that a shard's stats agree with its views, and list no more topics than requested.
 
-use crate::common::{Driver, bind, create_subscription, sub, topic};
-use quorate_machine::{BacklogLimit, ShardOp, SubscriptionConfig, SubscriptionStats, TopicStats};
+use crate::common::{Driver, bind, create_queue, queue_name, topic};
+use quorate_machine::{BacklogLimit, QueueConfig, QueueStats, ShardOp, TopicStats};
 
 fn setup() -> Driver {
     let (mut driver, session) = Driver::shard();
@@ -9,8 +9,8 @@ fn setup() -> Driver {
         driver.create_topic(session, name);
     }
     let limit = BacklogLimit { bytes_max: Some(1 << 20), ..BacklogLimit::default() };
-    let config = SubscriptionConfig { backlog: limit, ..SubscriptionConfig::default() };
-    driver.run_ok(session, create_subscription("weighs", config));
+    let config = QueueConfig { backlog: limit, ..QueueConfig::default() };
+    driver.run_ok(session, create_queue("weighs", config));
     driver.run_ok(session, bind("z", "weighs", "a"));
     driver.subscribe(session, "plain", "z", "#");
     driver.run_ok(session, bind("m", "plain", "#"));
@@ -26,7 +26,7 @@ fn setup() -> Driver {
 fn stats_agree_with_views() {
     let driver = setup();
     let stats = driver.state().stats(10);
-    assert_eq!((stats.topics_total, stats.subscriptions_total), (2, 2));
+    assert_eq!((stats.topics_total, stats.queues_total), (2, 2));
     let topic_stats = |name: &str| {
         let view = driver.topic_view(name);
         TopicStats {
@@ -42,24 +42,24 @@ fn stats_agree_with_views() {
     // Topics are listed in order of creation.
     assert_eq!(stats.topics, [topic_stats("z"), topic_stats("m")]);
     assert_eq!(stats.topics[0].published, 5);
-    let subscription_stats = |name: &str| {
-        let view = driver.subscription(name);
-        SubscriptionStats {
-            name: sub(name),
+    let queue_stats = |name: &str| {
+        let view = driver.queue(name);
+        QueueStats {
+            name: queue_name(name),
             consumers: view.consumers as usize,
             counters: view.counters,
             backlog_bytes: view.backlog_bytes,
             oldest_due: view.oldest_due,
-            holds_dead_letters: view.holds_dead_letters,
+            health: view.health,
             credit: view.credit,
             pause: view.pause,
             dead_letters: view.dead_letters,
         }
     };
-    let subscriptions: Vec<_> = driver.state().all_subscription_stats().collect();
-    assert_eq!(subscriptions, [subscription_stats("weighs"), subscription_stats("plain")]);
+    let queues: Vec<_> = driver.state().all_queue_stats().collect();
+    assert_eq!(queues, [queue_stats("weighs"), queue_stats("plain")]);
     assert_eq!((stats.unsettled, stats.consumers, stats.violations), (9, 1, 0));
-    assert!(subscriptions[0].backlog_bytes.is_some_and(|bytes| bytes > 0));
+    assert!(queues[0].backlog_bytes.is_some_and(|bytes| bytes > 0));
     assert_eq!(stats.live_blocks, driver.state().stats(0).live_blocks);
 }
 
@@ -68,6 +68,6 @@ fn truncated_stats_still_have_complete_totals() {
     let driver = setup();
     let stats = driver.state().stats(1);
     assert_eq!((stats.topics.len(), stats.topics_total), (1, 2));
-    assert_eq!(stats.subscriptions_total, 2);
+    assert_eq!(stats.queues_total, 2);
     assert_eq!((stats.topics[0].name.as_str(), stats.unsettled), ("z", 9));
 }

@@ -1,14 +1,16 @@
-//! Tests the rule for subscriptions that are behind, and the other values of a summary.
+//! Tests the rule for queues that are behind, and the other values of a summary.
 
-use crate::common::{Driver, bind, create_subscription, delete_subscription, redrive, sub, topic};
+use std::time::Duration;
+
+use crate::common::{Driver, bind, create_queue, delete_queue, discard_queued, queue_name, redrive, topic};
 use quorate_machine::{
-    DeadLetterRange, MessageOptions, SubscriptionConfig, SubscriptionKind, SubscriptionSummary, Verdict,
+    DeadLetterRange, MessageOptions, QueueConfig, QueueKind, QueuePurpose, QueueSummary, Verdict,
 };
 use quorate_types::{Millis, SessionId};
 
 const HOUR_MS: u64 = 3_600_000;
 
-/// A shard with the topic `t` and its subscription `s`.
+/// A shard with the topic `t` and its queue `s`.
 fn setup() -> (Driver, SessionId) {
     let (mut driver, session) = Driver::shard();
     driver.create_topic(session, "t");
@@ -22,8 +24,8 @@ fn schedule(driver: &mut Driver, session: SessionId, delay_ms: u64) {
     driver.run_step(&step).0.unwrap();
 }
 
-fn summary(driver: &Driver, name: &str) -> SubscriptionSummary {
-    driver.state().subscription_summary(name).unwrap()
+fn summary(driver: &Driver, name: &str) -> QueueSummary {
+    driver.state().queue_summary(name).unwrap()
 }
 
 /// Age of the oldest ready or leased message, in whole seconds.
@@ -67,9 +69,9 @@ fn redriven_dead_letter_ages_from_the_redrive() {
     let (consumer, _) = driver.attach(session, 1, "s", 1);
     driver.settle(consumer, 0, 0, 1, Verdict::Reject);
     driver.advance(HOUR_MS);
-    assert_eq!((age_secs(&driver, "s"), summary(&driver, "s").dead_letters()), (None, 1));
+    assert_eq!((age_secs(&driver, "s"), summary(&driver, "s").dead_letters), (None, 1));
     let numbers = vec![DeadLetterRange { first: 0, last: 0 }];
-    driver.run_ok(session, redrive(sub("s"), numbers));
+    driver.run_ok(session, redrive(queue_name("s"), numbers));
     assert_eq!(age_secs(&driver, "s"), Some(0));
     driver.check();
 }
@@ -82,10 +84,10 @@ fn messages_with_different_delays_form_one_run_that_ages_from_its_first_message(
     }
     for age in [0, 3_600, 7_200, 10_800] {
         driver.advance(HOUR_MS);
-        assert_eq!(age_secs(&driver, "s"), Some(age), "later messages must not hide a stuck subscription");
+        assert_eq!(age_secs(&driver, "s"), Some(age), "later messages must not hide a stuck queue");
     }
     let reloaded = driver.reloaded();
-    assert_eq!(reloaded.shard().unwrap().subscription_summary("s"), Some(summary(&driver, "s")));
+    assert_eq!(reloaded.shard().unwrap().queue_summary("s"), Some(summary(&driver, "s")));
 
     let (consumer, _) = driver.attach(session, 1, "s", 10);
     assert_eq!(driver.state().leases_of(consumer).len(), 1);
@@ -94,14 +96,14 @@ fn messages_with_different_delays_form_one_run_that_ages_from_its_first_message(
     driver.check();
 }
 
-fn dead_letters_to(name: &str) -> SubscriptionConfig {
-    SubscriptionConfig { dead_letter_topic: Some(topic(name)), ..SubscriptionConfig::default() }
+fn dead_letters_to(name: &str) -> QueueConfig {
+    QueueConfig { dead_letter_topic: Some(topic(name)), ..QueueConfig::default() }
 }
 
-/// Publishes one message to a new topic `jobs`. Its subscription `work` rejects the message into the topic `t`.
+/// Publishes one message to a new topic `jobs`. Its queue `work` rejects the message into the topic `t`.
 fn reject_into_t(driver: &mut Driver, session: SessionId) {
     driver.create_topic(session, "jobs");
-    driver.run_ok(session, create_subscription("work", dead_letters_to("t")));
+    driver.run_ok(session, create_queue("work", dead_letters_to("t")));
     driver.run_ok(session, bind("jobs", "work", "#"));
     driver.publish(session, "jobs", &[("a", 1)]);
     let (consumer, _) = driver.attach(session, 1, "work", 1);
@@ -109,52 +111,106 @@ fn reject_into_t(driver: &mut Driver, session: SessionId) {
     driver.move_dead_letters();
 }
 
-/// Whether the subscription is behind in an hour, and its numbers of waiting messages and dead letters.
+/// Whether the queue is behind in an hour, and its numbers of waiting messages and dead letters.
 fn backlog(driver: &Driver, name: &str) -> (bool, u64, u64) {
     driver.check();
     let summary = summary(driver, name);
-    (summary.is_behind(Millis::new(driver.time + HOUR_MS)), summary.waiting(), summary.dead_letters())
+    (summary.is_behind(Millis::new(driver.time + HOUR_MS)), summary.waiting, summary.dead_letters)
+}
+
+/// Creates the topic `later`, and its queue `delay`, whose messages expire into the topic `target` after two hours.
+fn create_delay(driver: &mut Driver, session: SessionId, target: &str) {
+    let ttl = Some(Duration::from_millis(2 * HOUR_MS));
+    let config = QueueConfig { ttl, dead_letter_expired: true, ..dead_letters_to(target) };
+
+    driver.create_topic(session, "later");
+    driver.run_ok(session, create_queue("delay", config));
+    driver.run_ok(session, bind("later", "delay", "#"));
+}
+
+fn end_delay(driver: &mut Driver) {
+    driver.advance(3 * HOUR_MS);
+    driver.move_dead_letters();
 }
 
 #[test]
-fn subscription_that_holds_dead_letters_is_never_behind() {
+fn rejected_message_is_a_dead_letter_whatever_the_bindings_are() {
     let (mut driver, session) = setup();
     reject_into_t(&mut driver, session);
-    driver.run_ok(session, create_subscription("second", dead_letters_to("t")));
-    driver.run_ok(session, delete_subscription("work"));
-    assert_eq!(backlog(&driver, "s"), (false, 0, 1));
+    driver.run_ok(session, delete_queue("work"));
     driver.run_ok(session, bind("jobs", "s", "#"));
-    assert_eq!(backlog(&driver, "s"), (true, 1, 0));
-    driver.run_ok(session, delete_subscription("second"));
+
+    assert_eq!(backlog(&driver, "s"), (false, 0, 1));
+    assert_eq!(driver.queue("s").health.purpose, QueuePurpose::DeadLetters);
     assert_eq!(driver.state().dead_letter_topic_names().count(), 0);
 }
 
 #[test]
-fn ordinary_messages_in_a_dead_letter_topic_are_a_backlog() {
+fn dead_letter_does_not_hide_the_ordinary_messages_behind_it() {
     let (mut driver, session) = setup();
-    driver.run_ok(session, create_subscription("retry", dead_letters_to("t")));
-    assert!(summary(&driver, "s").holds_dead_letters, "an empty shard must not decide the merged value");
-    driver.publish(session, "t", &[("a", 2)]);
-    assert_eq!(backlog(&driver, "s"), (true, 2, 0));
+    reject_into_t(&mut driver, session);
+    driver.publish(session, "t", &[("a", 50)]);
+
+    assert_eq!(backlog(&driver, "s"), (true, 50, 1));
 }
 
 #[test]
-fn subscription_in_a_retry_loop_does_not_hold_dead_letters() {
+fn consumer_of_dead_letters_can_be_behind() {
+    let (mut driver, session) = setup();
+    reject_into_t(&mut driver, session);
+    driver.attach(session, 2, "s", 1);
+
+    assert_eq!(backlog(&driver, "s"), (true, 0, 0));
+}
+
+#[test]
+fn delayed_message_has_not_failed_and_is_not_discarded() {
+    let (mut driver, session) = setup();
+    create_delay(&mut driver, session, "t");
+    driver.publish(session, "later", &[("a", 1)]);
+
+    let release = driver.queue("delay").health.next_release.unwrap();
+    assert_eq!(backlog(&driver, "delay"), (false, 1, 0));
+    assert!(release.get().abs_diff(driver.time + 2 * HOUR_MS) < 1_000);
+
+    end_delay(&mut driver);
+    driver.run_ok(session, discard_queued(queue_name("s"), vec![DeadLetterRange::ALL]));
+    assert_eq!(backlog(&driver, "s"), (true, 1, 0));
+    assert_eq!(driver.queue("delay").health.failed, 0);
+}
+
+#[test]
+fn work_queue_with_the_settings_of_a_delay_queue_is_behind_and_its_messages_fail() {
+    let (mut driver, session) = setup();
+    create_delay(&mut driver, session, "t");
+    driver.attach(session, 1, "delay", 1);
+    driver.publish(session, "later", &[("a", 3)]);
+    assert_eq!(backlog(&driver, "delay"), (true, 2, 0));
+
+    end_delay(&mut driver);
+    assert_eq!(driver.queue("delay").health.purpose, QueuePurpose::Work);
+    assert!(driver.queue("delay").health.failed >= 2);
+    assert_eq!(backlog(&driver, "s"), (false, 0, driver.queue("s").counters.routed));
+}
+
+#[test]
+fn queue_that_delays_the_retries_of_a_loop_holds_no_dead_letters() {
     let (mut driver, session) = setup();
     driver.create_topic(session, "next");
-    driver.run_ok(session, create_subscription("retry", dead_letters_to("next")));
-    driver.run_ok(session, bind("t", "retry", "#"));
+    create_delay(&mut driver, session, "next");
+    driver.run_ok(session, bind("t", "delay", "#"));
     reject_into_t(&mut driver, session);
-    assert_eq!(backlog(&driver, "retry"), (true, 1, 0));
+
+    assert_eq!(backlog(&driver, "delay"), (false, 1, 0));
 }
 
 #[test]
 fn credit_of_standby_consumers_does_not_count() {
     let (mut driver, session) = setup();
-    let config = SubscriptionConfig { kind: SubscriptionKind::Failover, ..SubscriptionConfig::default() };
-    driver.run_ok(session, create_subscription("failover", config));
+    let config = QueueConfig { kind: QueueKind::Failover, ..QueueConfig::default() };
+    driver.run_ok(session, create_queue("failover", config));
     for (number, name, credit) in [(1, "s", 3), (2, "s", 5), (3, "failover", 3), (4, "failover", 5)] {
         driver.attach(session, number, name, credit);
     }
-    assert_eq!(["s", "failover"].map(|name| driver.subscription(name).credit), [8, 3]);
+    assert_eq!(["s", "failover"].map(|name| driver.queue(name).credit), [8, 3]);
 }

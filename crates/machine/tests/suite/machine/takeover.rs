@@ -1,6 +1,6 @@
 //! Tests of consumer takeover: a consumer that attaches with the identity of an attached consumer replaces it.
 
-use crate::common::{self, Driver, identity, sub};
+use crate::common::{self, Driver, identity, queue_name};
 use quorate_machine::{
     Answer, ConsumerMode, Effect, LeaseRange, LeaseRun, Op, Reply, SessionOp, ShardOp, Verdict,
 };
@@ -12,7 +12,7 @@ fn attach(session: SessionId, number: u64, identity_number: u8, epoch: u64) -> O
     let consumer = ConsumerId { session, number };
     Op::Shard(ShardOp::Attach {
         consumer,
-        subscription: sub("s"),
+        queue: queue_name("s"),
         credit: CREDIT,
         priority: 0,
         identity: identity(identity_number, epoch),
@@ -21,7 +21,7 @@ fn attach(session: SessionId, number: u64, identity_number: u8, epoch: u64) -> O
     })
 }
 
-/// Opens sessions for two nodes, and creates a topic and a subscription that selects all its messages.
+/// Opens sessions for two nodes, and creates a topic and a queue that selects all its messages.
 fn two_nodes(limits: Limits) -> (Driver, [SessionId; 2]) {
     let mut driver = Driver::with_limits(common::SHARD, limits);
     let sessions = [driver.open_node_session(1, 1), driver.open_node_session(2, 1)];
@@ -78,7 +78,7 @@ fn rule_5_takeover_requeues_remaining_leases_of_an_expired_node() {
     let (mut driver, [one, two]) = two_nodes(limits);
     consumer_with_many_leases(&mut driver, one, 40);
     assert_eq!(driver.run_leader(SessionOp::ExpireNode { session: one }).0, Ok(Answer::Done));
-    assert!(driver.subscription("s").counters.leased > 0, "one entry must not requeue all leases");
+    assert!(driver.queue("s").counters.leased > 0, "one entry must not requeue all leases");
     let effects = driver.run_ok(two, attach(two, 1, 1, 2));
     let consumer = ConsumerId { session: two, number: 1 };
     let positions: Vec<u64> = delivered(&effects, consumer).iter().map(|(position, ..)| *position).collect();
@@ -105,7 +105,7 @@ fn takeover_keeps_the_leases_that_the_consumer_still_holds() {
     assert_eq!(delivered(&effects, consumer), [(0, 1, 2), (3, 3, 2)]);
     driver.check();
     driver.settle(consumer, 1, 2, 1, Verdict::Ack);
-    assert_eq!(driver.subscription("s").counters.acked, 2);
+    assert_eq!(driver.queue("s").counters.acked, 2);
 }
 
 #[test]
@@ -154,6 +154,6 @@ fn rule_3_replaced_consumer_cannot_settle_in_the_takeover_entry() {
     let consumer = ConsumerId { session: two, number: 1 };
     let (reply, _) = driver.run(two, settle(consumer, 1));
     assert!(matches!(&reply, Ok(Answer::Settled { results }) if results[0].settled == 0), "{reply:?}");
-    assert_eq!(driver.subscription("s").counters.acked, 2);
+    assert_eq!(driver.queue("s").counters.acked, 2);
     driver.check();
 }

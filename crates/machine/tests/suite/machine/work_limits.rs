@@ -1,31 +1,29 @@
 //! Tests of the limits that keep one client from delaying or starving others: the work per request and per
 //! entry, counted in steps, and the sessions, producers and cached replies per owner.
 
-use crate::common::{
-    self, Driver, SHARD, Step, bind, bind_from, create_subscription, opened_session, reason,
-};
+use crate::common::{self, Driver, SHARD, Step, bind, bind_from, create_queue, opened_session, reason};
 use quorate_machine::{
-    Answer, BacklogLimit, CommitSettle, ConsumerMode, KeyHash, MessageOptions, Op, SessionOp, SessionOwner,
-    Settlement, ShardOp, Start, SubscriptionConfig, SubscriptionKind, Verdict, WhenFull,
+    Answer, BacklogLimit, CommitSettle, ConsumerMode, KeyHash, MessageOptions, Op, QueueConfig, QueueKind,
+    SessionOp, SessionOwner, Settlement, ShardOp, Start, Verdict, WhenFull,
 };
 use quorate_types::{ConsumerId, Limits, Reason, SessionId};
 use std::time::Duration;
 
-/// Creates subscriptions of topic `t`, each with `filters` distinct filters.
-fn bind_many(driver: &mut Driver, session: SessionId, subscriptions: usize, filters: usize) {
-    for number in 0..subscriptions {
+/// Creates queues of topic `t`, each with `filters` distinct filters.
+fn bind_many(driver: &mut Driver, session: SessionId, queues: usize, filters: usize) {
+    for number in 0..queues {
         let name = format!("s{number}");
-        driver.run_ok(session, create_subscription(&name, SubscriptionConfig::default()));
+        driver.run_ok(session, create_queue(&name, QueueConfig::default()));
         let filters: Vec<String> = (0..filters).map(|filter| format!("*.{number}.x{filter}")).collect();
         let filters: Vec<&str> = filters.iter().map(String::as_str).collect();
         driver.run_ok(session, bind_from("t", &name, &filters, Start::Latest));
     }
 }
 
-fn steps_of_one_message(subscriptions: usize, filters: usize) -> u64 {
+fn steps_of_one_message(queues: usize, filters: usize) -> u64 {
     let (mut driver, session) = Driver::shard();
     driver.create_topic(session, "t");
-    bind_many(&mut driver, session, subscriptions, filters);
+    bind_many(&mut driver, session, queues, filters);
     let step = driver.publish_step(session, "t", &[("a.0.x0", 1)]);
     let steps = driver.machine.steps_of(&step.envelope.op);
     let (reply, _) = driver.run_step(&step);
@@ -39,7 +37,7 @@ fn publish_cost_depends_on_matches_not_on_bindings() {
     assert!(many <= 2 * one, "{one} steps with one binding, {many} with 10,000");
 }
 
-/// Creates a topic `t` with ten subscriptions that select every other message of [`alternating_runs`].
+/// Creates a topic `t` with ten queues that select every other message of [`alternating_runs`].
 fn setup_with_step_limit(steps_max: u32) -> (Driver, SessionId) {
     let mut driver = Driver::with_limits(SHARD, Limits { steps_max, ..Limits::default() });
     let session = driver.open_node_session(1, 1);
@@ -73,6 +71,17 @@ fn publish_over_the_step_limit_is_refused_and_stores_nothing() {
 }
 
 #[test]
+fn single_message_is_stored_whatever_its_routing_costs() {
+    let (mut driver, session) = setup_with_step_limit(50);
+
+    let (reply, _) = driver.try_publish(session, "t", &[("a", 1)]);
+    assert_eq!(common::appended(&reply).routed, 10);
+
+    let (reply, _) = driver.try_publish(session, "t", &[("a", 2)]);
+    assert_eq!(reason(&reply), Some(Reason::LimitReached));
+}
+
+#[test]
 fn eviction_beyond_the_entry_budget_continues_in_ticks() {
     let mut driver = Driver::with_limits(SHARD, Limits { steps_max: 2_000, ..Limits::default() });
     let session = driver.open_node_session(1, 1);
@@ -81,17 +90,16 @@ fn eviction_beyond_the_entry_budget_continues_in_ticks() {
         BacklogLimit { messages_max: Some(100), when_full: WhenFull::DropOldest, ..BacklogLimit::default() };
     let names: Vec<String> = (0..10).map(|number| format!("s{number}")).collect();
     for name in &names {
-        let config = SubscriptionConfig { backlog, ..SubscriptionConfig::default() };
-        driver.run_ok(session, create_subscription(name, config));
+        let config = QueueConfig { backlog, ..QueueConfig::default() };
+        driver.run_ok(session, create_queue(name, config));
         driver.run_ok(session, bind_from("t", name, &["#"], Start::Latest));
     }
     for _ in 0..100 {
         driver.publish(session, "t", &[("a", 1)]);
     }
-    let dropped =
-        |driver: &Driver| names.iter().map(|name| driver.subscription(name).counters.dropped).sum::<u64>();
+    let dropped = |driver: &Driver| names.iter().map(|name| driver.queue(name).counters.dropped).sum::<u64>();
 
-    // This publish displaces 100 blocks from each subscription.
+    // This publish displaces 100 blocks from each queue.
     driver.publish(session, "t", &[("a", 100)]);
     assert_eq!(dropped(&driver), 200);
     assert_eq!(driver.reloaded().next_due(), driver.machine.next_due());
@@ -103,16 +111,16 @@ fn eviction_beyond_the_entry_budget_continues_in_ticks() {
 
 #[test]
 fn grants_beyond_the_entry_budget_continue_in_ticks() {
-    for kind in [SubscriptionKind::Shared, SubscriptionKind::KeyShared] {
+    for kind in [QueueKind::Shared, QueueKind::KeyShared] {
         // One entry may create 20 leases.
         let mut driver = Driver::with_limits(SHARD, Limits { credit_max: 2, ..Limits::default() });
         let session = driver.open_node_session(1, 1);
         driver.create_topic(session, "t");
-        let config = SubscriptionConfig { kind, ..SubscriptionConfig::default() };
-        driver.run_ok(session, create_subscription("s", config));
+        let config = QueueConfig { kind, ..QueueConfig::default() };
+        driver.run_ok(session, create_queue("s", config));
         driver.run_ok(session, bind("t", "s", "a"));
         driver
-            .run_ok(session, ShardOp::SetPaused { subscription: common::sub("s"), paused: true, user: None });
+            .run_ok(session, ShardOp::SetPaused { queue: common::queue_name("s"), paused: true, user: None });
         driver.publish(session, "t", &alternating_runs(70));
         for number in 1..=30 {
             driver.attach(session, number, "s", 2);
@@ -120,10 +128,10 @@ fn grants_beyond_the_entry_budget_continue_in_ticks() {
 
         driver.run_ok(
             session,
-            ShardOp::SetPaused { subscription: common::sub("s"), paused: false, user: None },
+            ShardOp::SetPaused { queue: common::queue_name("s"), paused: false, user: None },
         );
         for leased in [20, 40, 60] {
-            assert_eq!(driver.subscription("s").counters.leased, leased, "{kind:?}");
+            assert_eq!(driver.queue("s").counters.leased, leased, "{kind:?}");
             driver.check();
             assert_eq!(driver.machine.next_due(), Some(driver.machine.now()));
             assert_eq!(driver.reloaded().next_due(), driver.machine.next_due());
@@ -177,24 +185,23 @@ fn the_estimate_of_a_request_stops_when_its_budget_is_used_up() {
     assert_eq!(driver.machine.steps_of(&step.envelope.op), 2_000);
 }
 
-/// A consumer of subscription `s` with 100 leases. The subscription's dead-letter topic has 20 subscriptions.
+/// A consumer of queue `s` with 100 leases. The queue's dead-letter topic has 20 queues.
 fn consumer_with_dead_letter_topic(steps_max: u32) -> (Driver, ConsumerId) {
     let mut driver = Driver::with_limits(SHARD, Limits { steps_max, ..Limits::default() });
     let session = driver.open_node_session(1, 1);
     driver.create_topic(session, "t");
     driver.create_topic(session, "failed");
     (0..20).for_each(|number| driver.subscribe(session, &format!("f{number}"), "failed", "#"));
-    let config =
-        SubscriptionConfig { dead_letter_topic: Some(common::topic("failed")), ..Default::default() };
-    driver.run_ok(session, create_subscription("s", config));
+    let config = QueueConfig { dead_letter_topic: Some(common::topic("failed")), ..Default::default() };
+    driver.run_ok(session, create_queue("s", config));
     driver.run_ok(session, bind("t", "s", "a"));
     let consumer = ConsumerId { session, number: 1 };
-    let (subscription, identity) = (common::sub("s"), common::identity(1, 1));
+    let (queue, identity) = (common::queue_name("s"), common::identity(1, 1));
     driver.run_ok(
         session,
         ShardOp::Attach {
             consumer,
-            subscription,
+            queue,
             credit: 100,
             priority: 0,
             identity,
@@ -211,7 +218,7 @@ fn end_all_leases(consumer: ConsumerId, verdict: Verdict) -> [Op; 2] {
     let settlements = vec![Settlement { first: 0, last: 99, attempt: 1, verdict, failure: None }];
     let token = common::identity(1, 1).unwrap().token;
     let settle =
-        CommitSettle { subscription: common::sub("s"), token, epoch: 0, settlements: settlements.clone() };
+        CommitSettle { queue: common::queue_name("s"), token, epoch: 0, settlements: settlements.clone() };
     [Op::Shard(ShardOp::Settle { consumer, settlements }), common::commit(vec![settle], std::iter::empty()).0]
 }
 
@@ -251,7 +258,7 @@ fn dead_letters_beyond_the_budget_of_an_operation_are_moved_by_the_next() {
 
     driver.move_dead_letters();
     assert_eq!(driver.topic_view("failed").next_offset, 100);
-    assert_eq!(driver.subscription("s").counters.dead_lettered, 100);
+    assert_eq!(driver.queue("s").counters.dead_lettered, 100);
 }
 
 /// The shortest of 20 times for applying a step, because other programs may interrupt the test.
@@ -288,7 +295,7 @@ fn checking_that_a_commit_stores_its_messages_does_not_compare_each_binding() {
 }
 
 #[test]
-fn keys_add_no_work_in_subscriptions_that_ignore_keys() {
+fn keys_add_no_work_in_queues_that_ignore_keys() {
     let (mut driver, session) = Driver::shard();
     driver.create_topic(session, "t");
     (0..500).for_each(|number| driver.subscribe(session, &format!("s{number}"), "t", "#"));
@@ -379,7 +386,7 @@ fn caches_replies(driver: &mut Driver, user: &str, count: usize) -> bool {
 
 fn session_caches_replies(driver: &mut Driver, session: SessionId, count: usize) -> bool {
     // The error holds the name, so each reply takes about 75 bytes.
-    let purge = Op::Shard(ShardOp::Purge { subscription: common::sub(&"missing".repeat(10)), before: None });
+    let purge = Op::Shard(ShardOp::Purge { queue: common::queue_name(&"missing".repeat(10)), before: None });
     let steps: Vec<Step> = (0..count).map(|_| driver.step(session, purge.clone())).collect();
     let first = driver.apply(&steps).replies.remove(0);
     driver.run_step(&steps[0]).0 == first

@@ -1,10 +1,10 @@
-//! Backlog limits in the model. The backlog of a subscription is its unsettled messages.
+//! Backlog limits in the model. The backlog of a queue is its unsettled messages.
 
 use crate::common::PAYLOAD_BYTES;
 use crate::model::case::TOPICS;
+use crate::model::queue::{Message, MessageState, ModelQueue};
 use crate::model::shard::{Model, static_name};
-use crate::model::subscription::{Message, MessageState, ModelSubscription};
-use quorate_machine::{DeathReason, PublishView, SubscriptionConfig, WhenFull};
+use quorate_machine::{DeathReason, PublishView, QueueConfig, WhenFull};
 use quorate_types::Reason;
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ pub(crate) const BODIES: [&[u8]; 2] = [
 /// The size of every message. A message's byte share therefore does not depend on the other messages in its block.
 pub(crate) const MESSAGE_BYTES: u64 = 30;
 
-impl ModelSubscription {
+impl ModelQueue {
     /// Number of messages that count towards the limit.
     pub(crate) fn counted(&self) -> u64 {
         self.messages.iter().filter(|message| self.is_counted(message)).count() as u64
@@ -51,11 +51,11 @@ impl ModelSubscription {
 }
 
 /// Whether a message can become a dead letter at all.
-pub(crate) fn can_dead_letter(config: &SubscriptionConfig) -> bool {
+pub(crate) fn can_dead_letter(config: &QueueConfig) -> bool {
     config.dead_letters.messages_max > 0 || config.dead_letter_topic.is_some()
 }
 
-pub(crate) fn has_invalid_limit(config: &SubscriptionConfig) -> bool {
+pub(crate) fn has_invalid_limit(config: &QueueConfig) -> bool {
     let limit = config.backlog;
     let zero_limit = limit.messages_max == Some(0) || limit.bytes_max == Some(0);
     let no_limit = limit.messages_max.is_none() && limit.bytes_max.is_none();
@@ -66,12 +66,12 @@ pub(crate) fn has_invalid_limit(config: &SubscriptionConfig) -> bool {
 }
 
 impl Model {
-    /// Refuses a publish that would exceed the limit of a subscription that rejects publishes when it is full.
+    /// Refuses a publish that would exceed the limit of a queue that rejects publishes when it is full.
     pub(crate) fn check_backlogs(&self, publish: &PublishView<'_>) -> Result<(), Reason> {
         let name = static_name(&TOPICS, publish.topic);
         let mut added: BTreeMap<&str, u64> = BTreeMap::new();
         for run in publish.runs {
-            for (queue, state) in &self.subscriptions {
+            for (queue, state) in &self.queues {
                 let copies = self.expected_copies(state, name, run.subject);
                 if copies > 0 {
                     *added.entry(queue).or_default() += copies * u64::from(run.count);
@@ -79,7 +79,7 @@ impl Model {
             }
         }
         let full = |(queue, added): (&str, u64)| {
-            let state = &self.subscriptions[queue];
+            let state = &self.queues[queue];
             let rejects = state.config.backlog.when_full == WhenFull::RejectPublish;
             rejects && state.exceeds_limit(state.pending_in_commit + added, PAYLOAD_BYTES.into())
         };
@@ -88,8 +88,8 @@ impl Model {
 
     /// Evicts the messages beyond the limits that exclude leased messages, or beyond the other limits.
     pub(crate) fn evict(&mut self, excludes_leased: bool) {
-        for name in Vec::from_iter(self.subscriptions.keys().copied()) {
-            if self.subscriptions[name].config.backlog.excludes_leased == excludes_leased {
+        for name in Vec::from_iter(self.queues.keys().copied()) {
+            if self.queues[name].config.backlog.excludes_leased == excludes_leased {
                 while self.evict_oldest(name) {}
             }
         }
@@ -97,7 +97,7 @@ impl Model {
 
     /// Evicts the oldest message if the backlog exceeds its limit. Returns whether it did.
     fn evict_oldest(&mut self, name: &'static str) -> bool {
-        let queue = &self.subscriptions[name];
+        let queue = &self.queues[name];
         let when_full = queue.config.backlog.when_full;
         if when_full == WhenFull::RejectPublish || !queue.exceeds_limit(0, 0) {
             return false;

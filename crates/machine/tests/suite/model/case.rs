@@ -1,20 +1,20 @@
 //! The setup of a model test case, and all restrictions of the model: [`Case::adapt`] skips the actions that the model
 //! does not support, and changes the settings that it cannot follow.
 
-use crate::actions::{Action, Name, Names, Options, Publication, RewriteKind, subscription_config};
+use crate::actions::{Action, Name, Names, Options, Publication, RewriteKind, queue_config};
 use crate::common;
 use crate::model::shard::Model;
 use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::select;
-use quorate_machine::{Annotations, Routing, SubscriptionConfig, SubscriptionKind, TopicConfig};
+use quorate_machine::{Annotations, QueueConfig, QueueKind, Routing, TopicConfig};
 use quorate_machine::{QueueType, WhenFull};
 use std::time::Duration;
 
 /// The first two topics receive dead letters, and the other two forward messages. No topic does both, because the model
 /// cannot easily predict the order and provenance of forwarded dead letters.
 pub(crate) const TOPICS: [&str; 4] = ["t", "u", "v", "w"];
-pub(crate) const SUBSCRIPTIONS: [&str; 2] = ["s", "z"];
+pub(crate) const QUEUES: [&str; 2] = ["s", "z"];
 pub(crate) const FILTERS: [&str; 7] =
     ["#", "a.*", "b", "#{all:k=v}", "b{all:k=v&other=x}", "exact:b", "all:b"];
 pub(crate) const MARKS: [&str; 2] = ["m", "n"];
@@ -22,8 +22,8 @@ pub(crate) const PRODUCERS: [&str; 2] = ["p", "q"];
 
 pub(crate) const NAMES: Names = Names {
     topics: &TOPICS,
-    subscriptions: &SUBSCRIPTIONS,
-    // The last subject is the name of a subscription, for the topic that routes by name.
+    queues: &QUEUES,
+    // The last subject is the name of a queue, for the topic that routes by name.
     subjects: &["a.x", "b", "s"],
     filters: &FILTERS,
     marks: &MARKS,
@@ -37,7 +37,7 @@ pub(crate) const NODE_ID: u64 = 1;
 
 /// The only topic that can be compacted or have a TTL.
 pub(crate) const COMPACTABLE_TOPIC: Name = "t";
-/// The only topic with retention or deduplication. It retains everything, so subscriptions can start in its past.
+/// The only topic with retention or deduplication. It retains everything, so queues can start in its past.
 const RETAINING_TOPIC: Name = "u";
 /// The only topic that can route by name.
 const NAME_ROUTING_TOPIC: Name = "w";
@@ -57,10 +57,10 @@ pub(crate) struct Case {
     routing: Routing,
     /// Whether the initial topics are deleted with their last binding.
     delete_when_unused: bool,
-    /// The settings of the first subscription. If they are invalid, the case starts without a subscription.
-    subscription: SubscriptionConfig,
-    /// If set, a message to `v` reaches the first subscription through up to three topics. These are the filters with
-    /// which the subscription is bound to `v` and to `u`.
+    /// The settings of the first queue. If they are invalid, the case starts without a queue.
+    queue: QueueConfig,
+    /// If set, a message to `v` reaches the first queue through up to three topics. These are the filters with
+    /// which the queue is bound to `v` and to `u`.
     path_filters: Option<[Name; 2]>,
 }
 
@@ -70,10 +70,10 @@ prop_compose! {
         ttl in option::of(Just(Duration::from_secs(9))),
         routing in prop_oneof![2 => Just(Routing::Filters), 1 => Just(Routing::Name)],
         delete_when_unused in prop::bool::weighted(0.2),
-        subscription in subscription_config(&NAMES),
+        queue in queue_config(&NAMES),
         path_filters in option::of([select(NAMES.filters), select(NAMES.filters)]),
     ) -> Case {
-        Case { compacted, ttl, routing, delete_when_unused, subscription, path_filters }
+        Case { compacted, ttl, routing, delete_when_unused, queue, path_filters }
     }
 }
 
@@ -84,7 +84,7 @@ impl Case {
         let mut actions = TOPICS.map(|topic| Action::create_topic(topic, config.clone())).to_vec();
 
         actions.extend([
-            Action::create_subscription("s", self.subscription.clone()),
+            Action::create_queue("s", self.queue.clone()),
             Action::bind("t", "s", "#"),
             Action::attach("s", 1, 4),
         ]);
@@ -127,8 +127,8 @@ impl Case {
                 *from = restrict(from, &TOPICS, &FORWARDING_TOPICS);
                 *filter = restrict(filter, &FILTERS, &PATTERNS);
             }
-            Action::CreateSubscription { config, annotations, .. } => {
-                self.adapt_subscription_config(config);
+            Action::CreateQueue { config, annotations, .. } => {
+                self.adapt_queue_config(config);
                 *annotations = Annotations::new();
             }
             Action::Bind { topic, start_offset, create_topic, .. } => {
@@ -165,7 +165,7 @@ impl Case {
             | Action::CloseForRestore { .. }
             | Action::OpenClient { .. }
             | Action::CloseClient { .. }
-            | Action::ConfigureSubscription { .. }
+            | Action::ConfigureQueue { .. }
             | Action::PrepareRewrite { .. }
             | Action::StaleScan
             | Action::StaleDeadLetters
@@ -197,7 +197,7 @@ impl Case {
         adapted
     }
 
-    fn adapt_subscription_config(&self, config: &mut SubscriptionConfig) {
+    fn adapt_queue_config(&self, config: &mut QueueConfig) {
         // A topic that forwards messages must not receive dead letters.
         if let Some(topic) = &mut config.dead_letter_topic
             && FORWARDING_TOPICS.contains(&topic.as_str())
@@ -205,12 +205,12 @@ impl Case {
             *topic = common::topic(RETAINING_TOPIC);
         }
 
-        // `machine/destinations.rs` tests these settings, and dead letters that wait for a full subscription.
+        // `machine/destinations.rs` tests these settings, and dead letters that wait for a full queue.
         config.queue_type = QueueType::Native;
         config.dead_letter_at_least_once = false;
         config.drop_rejected = false;
         config.message_id_window = None;
-        if self.subscription.dead_letter_topic.is_none() {
+        if self.queue.dead_letter_topic.is_none() {
             config.dead_letter_topic = None;
         } else if config.backlog.is_set() && config.backlog.when_full == WhenFull::RejectPublish {
             config.backlog.when_full = WhenFull::DropOldest;
@@ -219,7 +219,7 @@ impl Case {
         // Such a limit makes grants in the middle of an operation. `machine/admission.rs` has a model for that.
         config.backlog.excludes_leased &= config.backlog.when_full == WhenFull::DropOldest;
         if config.backlog.excludes_leased {
-            config.kind = SubscriptionKind::Shared;
+            config.kind = QueueKind::Shared;
             config.isolate_last_attempt = false;
             config.priority_max = 0;
         }

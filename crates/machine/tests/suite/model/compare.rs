@@ -1,21 +1,19 @@
 //! Compares the observable state of the state machine with the model.
 
-use crate::common::sub;
-use crate::model::case::SUBSCRIPTIONS;
+use crate::common::queue_name;
+use crate::model::case::QUEUES;
 use crate::model::pair::Pair;
+use crate::model::queue::{Message, MessageState, ModelQueue};
 use crate::model::requeue::ExpectedProvenance;
-use crate::model::subscription::{Message, MessageState, ModelSubscription};
-use quorate_machine::{
-    Effect, LeaseRun, MarkView, Outcome, PeekStates, PeekedRun, PeekedState, SubscriptionKind,
-};
+use quorate_machine::{Effect, LeaseRun, MarkView, Outcome, PeekStates, PeekedRun, PeekedState, QueueKind};
 use quorate_types::{ConsumerId, Millis, NodeId, TopicId, TopicName};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 impl Pair {
-    /// Checks that `peek` shows each message in the expected state, and compares the subscription's marks.
-    fn compare_peek(&self, name: &str, queue: &ModelSubscription) {
-        let peek = self.driver.state().peek(&sub(name), 0, u64::MAX, PeekStates::ALL).unwrap();
+    /// Checks that `peek` shows each message in the expected state, and compares the queue's marks.
+    fn compare_peek(&self, name: &str, queue: &ModelQueue) {
+        let peek = self.driver.state().peek(&queue_name(name), 0, u64::MAX, PeekStates::ALL).unwrap();
         assert_eq!(peek.next, None);
         let expand = |run: &PeekedRun| {
             let run = run.clone();
@@ -40,7 +38,7 @@ impl Pair {
         let expected: Vec<_> = (0u64..).zip(&queue.messages).filter_map(unsettled).collect();
         assert_eq!(found, expected, "unsettled messages of {name}");
         self.compare_dead_letters(name, queue);
-        let marks = self.driver.subscription(name).marks;
+        let marks = self.driver.queue(name).marks;
         let marked = |mark: &MarkView| {
             let offsets = mark.offsets.iter().map(|(topic, offset)| (topic.to_string(), *offset));
             (mark.name.to_string(), offsets.collect::<BTreeMap<_, _>>())
@@ -54,8 +52,8 @@ impl Pair {
         assert_eq!(marks.iter().map(marked).collect::<Vec<_>>(), expected, "marks of {name}");
     }
 
-    fn compare_dead_letters(&self, name: &str, queue: &ModelSubscription) {
-        let dead = self.driver.state().peek(&sub(name), 0, u64::MAX, PeekStates::DEAD).unwrap();
+    fn compare_dead_letters(&self, name: &str, queue: &ModelQueue) {
+        let dead = self.driver.state().peek(&queue_name(name), 0, u64::MAX, PeekStates::DEAD).unwrap();
         let expand = |run: &PeekedRun| {
             let run = run.clone();
             (0..run.count).map(move |i| {
@@ -77,10 +75,10 @@ impl Pair {
         assert_eq!(found, expected, "dead letters of {name}");
     }
 
-    /// Checks that each message that left a subscription was reported once, with the right outcome.
+    /// Checks that each message that left a queue was reported once, with the right outcome.
     fn compare_finished(&self) {
-        for (name, queue) in &self.model.subscriptions {
-            let own = self.driver.finished.iter().filter(|ended| ended.subscription == queue.id);
+        for (name, queue) in &self.model.queues {
+            let own = self.driver.finished.iter().filter(|ended| ended.queue == queue.id);
             let each = own.flat_map(|e| {
                 (0..e.count).filter_map(move |i| Some((e.topic, e.offset + i, final_state(e.outcome)?)))
             });
@@ -107,16 +105,16 @@ impl Pair {
                 .flat_map(|(offset, m)| state.trace(topic, offset, &m.subject, &Default::default(), &[]));
             traced += routes.map(|route| route.occurrences.len()).sum::<usize>();
         }
-        for queue in self.model.subscriptions.values() {
+        for queue in self.model.queues.values() {
             unsettled += queue.messages.iter().filter(|m| m.state.is_present()).count();
         }
         assert_eq!(traced, unsettled);
     }
 
-    /// Checks that each message in a subscription has a block with the expected provenance and timestamp.
+    /// Checks that each message in a queue has a block with the expected provenance and timestamp.
     fn compare_provenance(&self) {
         let state = self.driver.state();
-        for message in self.model.subscriptions.values().flat_map(|queue| &queue.messages) {
+        for message in self.model.queues.values().flat_map(|queue| &queue.messages) {
             if !message.state.is_present() {
                 continue;
             }
@@ -124,7 +122,7 @@ impl Pair {
             assert_eq!(found.len(), 1, "an unsettled message has no block");
             let name = state.topic_name(message.topic).map(TopicName::as_str);
             assert_eq!(name, Some(self.model.topic_name(message.topic)), "the topic that a delivery reports");
-            let known = |name: &str| SUBSCRIPTIONS.into_iter().find(|s| *s == name).unwrap();
+            let known = |name: &str| QUEUES.into_iter().find(|s| *s == name).unwrap();
             let provenance = found[0].provenance.as_ref().map(|from| ExpectedProvenance {
                 topic: from.topic.to_string(),
                 offset: from.offset,
@@ -134,7 +132,7 @@ impl Pair {
                 deaths: from
                     .deaths
                     .iter()
-                    .map(|d| (known(d.subscription.as_str()), d.reason, d.attempts, d.count))
+                    .map(|d| (known(d.queue.as_str()), d.reason, d.attempts, d.count))
                     .collect(),
             });
             let key = (message.topic, message.offset);
@@ -143,13 +141,13 @@ impl Pair {
         }
     }
 
-    /// Checks that the same subscriptions exist, with the same use, and that every pulled message was delivered.
+    /// Checks that the same queues exist, with the same use, and that every pulled message was delivered.
     fn compare_lifetimes(&self) {
-        for name in SUBSCRIPTIONS {
-            let state = self.driver.state().subscription_state(name);
+        for name in QUEUES {
+            let state = self.driver.state().queue_state(name);
             let found = state.map(|state| (state.ready, state.consumers as usize));
 
-            let queue = self.model.subscriptions.get(name);
+            let queue = self.model.queues.get(name);
             let expected = queue.map(|queue| (queue.ready(), self.model.active_consumers(name).count()));
             assert_eq!(found, expected, "ready messages and consumers of {name}");
         }
@@ -170,7 +168,7 @@ impl Pair {
             recipients.push(deliver.consumer);
             for run in &deliver.runs {
                 let (queue, last) = self.model.grant(deliver.consumer, run, now);
-                let queued = &self.model.subscriptions[queue];
+                let queued = &self.model.queues[queue];
                 let last = queued.rank(usize::try_from(last).unwrap());
                 let highest = granted.entry(queue).or_insert(last);
                 *highest = last.max(*highest);
@@ -179,18 +177,18 @@ impl Pair {
         self.model.evict(true);
 
         let state = self.driver.state();
-        for (name, queue) in &self.model.subscriptions {
+        for (name, queue) in &self.model.queues {
             let ready = |m: &Message| matches!(m.state, MessageState::Ready { .. });
             let ready = (0..queue.messages.len()).filter(|at| ready(&queue.messages[*at]));
             let first = ready.map(|at| queue.rank(at)).min();
             let in_order = first.is_none_or(|first| granted.get(name).is_none_or(|last| *last < first));
-            // In key-shared subscriptions, `Model::grant` checks the order.
-            let keyed = queue.config.kind == SubscriptionKind::KeyShared;
+            // In key-shared queues, `Model::grant` checks the order.
+            let keyed = queue.config.kind == QueueKind::KeyShared;
             assert!(keyed || in_order, "granted out of order");
             let count = |f: &dyn Fn(&MessageState) -> bool| {
                 queue.messages.iter().filter(|m| f(&m.state)).count() as u64
             };
-            let view = self.driver.subscription(name);
+            let view = self.driver.queue(name);
             let bytes = queue.config.backlog.bytes_max.map(|_| {
                 queue
                     .messages

@@ -1,14 +1,14 @@
 //! The consumers of the model: attaching them, their modes, and pulling.
 
-use crate::model::case::SUBSCRIPTIONS;
+use crate::model::case::QUEUES;
+use crate::model::queue::MessageState;
 use crate::model::shard::{Model, check_credit, static_name};
-use crate::model::subscription::MessageState;
-use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, LeaseRange, LeaseRun, SubscriptionKind};
+use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, LeaseRange, LeaseRun, QueueKind};
 use quorate_types::{ConsumerId, Reason, SessionId};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ModelConsumer {
-    pub(crate) subscription: &'static str,
+    pub(crate) queue: &'static str,
     pub(crate) credit: u64,
     pub(crate) granted: u64,
     /// Whether it has held more than one message since it last held none. Always false without isolation.
@@ -27,14 +27,12 @@ impl ModelConsumer {
 }
 
 impl Model {
-    /// The consumers of a subscription that are not passive.
+    /// The consumers of a queue that are not passive.
     pub(crate) fn active_consumers(&self, name: &str) -> impl Iterator<Item = (&ConsumerId, &ModelConsumer)> {
-        self.consumers
-            .iter()
-            .filter(move |(_, consumer)| consumer.subscription == name && !consumer.is_passive())
+        self.consumers.iter().filter(move |(_, consumer)| consumer.queue == name && !consumer.is_passive())
     }
 
-    /// Attaches `new`, whose subscription and order are filled in here.
+    /// Attaches `new`, whose queue and order are filled in here.
     pub(crate) fn attach(
         &mut self,
         id: ConsumerId,
@@ -45,22 +43,20 @@ impl Model {
         if !new.is_passive() {
             check_credit(u32::try_from(new.credit).unwrap())?;
         }
-        let subscription = static_name(&SUBSCRIPTIONS, name);
-        let kind = self.subscription_mut(subscription)?.config.kind;
+        let queue = static_name(&QUEUES, name);
+        let kind = self.queue_mut(queue)?.config.kind;
         if self.consumers.contains_key(&id) {
             return Err(Reason::InvalidArgument);
         }
 
-        let former = self.former_self(subscription, new.identity)?;
+        let former = self.former_self(queue, new.identity)?;
         let is_exclusive = |consumer: &ModelConsumer| consumer.mode == ConsumerMode::Exclusive;
         let is_refused = self
-            .active_consumers(subscription)
+            .active_consumers(queue)
             .filter(|(other, _)| Some(**other) != former && !new.is_passive())
-            .any(|(_, other)| {
-                kind == SubscriptionKind::Exclusive || is_exclusive(other) || is_exclusive(&new)
-            });
+            .any(|(_, other)| kind == QueueKind::Exclusive || is_exclusive(other) || is_exclusive(&new));
         if is_refused {
-            return Err(Reason::SubscriptionExclusive);
+            return Err(Reason::QueueExclusive);
         }
 
         let former_order = former.map(|former| self.consumers[&former].attach_order);
@@ -70,17 +66,17 @@ impl Model {
             self.detach(former, u64::MAX);
         }
 
-        let queue = self.subscription_mut(subscription)?;
-        queue.attach_count += 1;
-        let attach_order = former_order.unwrap_or(queue.attach_count);
+        let state = self.queue_mut(queue)?;
+        state.attach_count += u64::from(!new.is_passive());
+        let attach_order = former_order.unwrap_or(state.attach_count);
         let kept = new.granted;
-        self.consumers.insert(id, ModelConsumer { subscription, attach_order, ..new });
+        self.consumers.insert(id, ModelConsumer { queue, attach_order, ..new });
         Ok(if kept == 0 { Answer::Done } else { Answer::Resumed { kept } })
     }
 
     /// Gives the leases in `held` to another consumer, and returns their number.
     fn move_leases(&mut self, (from, to): (ConsumerId, ConsumerId), held: &[LeaseRange]) -> u64 {
-        let messages = &mut self.subscriptions.get_mut(self.consumers[&from].subscription).unwrap().messages;
+        let messages = &mut self.queues.get_mut(self.consumers[&from].queue).unwrap().messages;
         let mut moved = 0;
         for range in held {
             for (position, message) in (0..).zip(messages.iter_mut()) {
@@ -96,7 +92,7 @@ impl Model {
         moved
     }
 
-    /// The consumer of the subscription that has the same identity. Refuses an outdated epoch.
+    /// The consumer of the queue that has the same identity. Refuses an outdated epoch.
     fn former_self(
         &self,
         name: &str,
@@ -104,7 +100,7 @@ impl Model {
     ) -> Result<Option<ConsumerId>, Reason> {
         let Some(identity) = identity else { return Ok(None) };
 
-        for (id, consumer) in self.consumers.iter().filter(|(_, consumer)| consumer.subscription == name) {
+        for (id, consumer) in self.consumers.iter().filter(|(_, consumer)| consumer.queue == name) {
             let Some(known) = consumer.identity.filter(|known| known.token == identity.token) else {
                 continue;
             };
@@ -115,7 +111,7 @@ impl Model {
 
     pub(crate) fn make_passive(&mut self, id: ConsumerId) -> Result<Answer, Reason> {
         let consumer = self.consumers.get_mut(&id).ok_or(Reason::ConsumerNotFound)?;
-        let name = consumer.subscription;
+        let name = consumer.queue;
 
         if !consumer.is_passive() {
             consumer.mode = ConsumerMode::Passive;
@@ -129,9 +125,9 @@ impl Model {
         if !consumer.is_passive() {
             return Err(Reason::InvalidArgument);
         }
-        self.renew(consumer.subscription)?;
+        self.renew(consumer.queue)?;
 
-        let queue = &self.subscriptions[consumer.subscription];
+        let queue = &self.queues[consumer.queue];
         let Some(position) = self.next_ready_for(id).filter(|_| !queue.is_paused) else {
             return Ok(Answer::Pulled { run: None, remaining: 0 });
         };
@@ -150,7 +146,7 @@ impl Model {
 
         self.grant(id, &run, self.now);
         self.pulled = Some((id, vec![run]));
-        Ok(Answer::Pulled { run: Some(run), remaining: self.subscriptions[consumer.subscription].ready() })
+        Ok(Answer::Pulled { run: Some(run), remaining: self.queues[consumer.queue].ready() })
     }
 
     pub(crate) fn end_session(&mut self, session: SessionId) {

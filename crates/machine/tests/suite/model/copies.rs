@@ -1,7 +1,7 @@
-//! Messages that reach a subscription through several topics in the model. The subscription receives one copy.
+//! Messages that reach a queue through several topics in the model. The queue receives one copy.
 
+use crate::model::queue::ModelQueue;
 use crate::model::shard::Model;
-use crate::model::subscription::ModelSubscription;
 use std::collections::BTreeSet;
 
 /// A message in one topic.
@@ -11,7 +11,7 @@ pub(crate) struct Location {
     pub(crate) offset: u64,
 }
 
-/// The copies of messages that a subscription must not receive.
+/// The copies of messages that a queue must not receive.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Copies {
     pub(crate) skipped: BTreeSet<Location>,
@@ -43,15 +43,15 @@ impl Copies {
 }
 
 impl Model {
-    /// Decides which copy of a new message each subscription receives. `locations` are in the order of routing.
+    /// Decides which copy of a new message each queue receives. `locations` are in the order of routing.
     pub(crate) fn choose_copies(&mut self, subject: &str, locations: &[Location]) {
-        let names: Vec<&'static str> = self.subscriptions.keys().copied().collect();
+        let names: Vec<&'static str> = self.queues.keys().copied().collect();
 
         for name in names {
             let mut selected = locations.to_vec();
-            selected.retain(|location| self.selects(&self.subscriptions[name], location.topic, subject));
+            selected.retain(|location| self.selects(&self.queues[name], location.topic, subject));
 
-            let queue = self.subscriptions.get_mut(name).unwrap();
+            let queue = self.queues.get_mut(name).unwrap();
             let direct = selected.iter().find(|location| !queue.cursors.contains_key(location.topic));
             for location in &selected {
                 let others = selected.iter().filter(|other| *other != location);
@@ -65,12 +65,7 @@ impl Model {
     }
 
     /// How often a new message counts against a backlog limit: once, or once for each backfill that may route it.
-    pub(crate) fn expected_copies(
-        &self,
-        queue: &ModelSubscription,
-        first: &'static str,
-        subject: &str,
-    ) -> u64 {
+    pub(crate) fn expected_copies(&self, queue: &ModelQueue, first: &'static str, subject: &str) -> u64 {
         let mut topics = self.reached(first, subject);
         topics.retain(|topic| self.selects(queue, topic, subject));
 

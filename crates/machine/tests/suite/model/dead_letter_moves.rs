@@ -1,19 +1,19 @@
 //! The moves of pending dead letters in the model, one message at a time.
 
 use super::backlog::MESSAGE_BYTES;
+use crate::model::queue::{Message, MessageState, ModelQueue};
 use crate::model::requeue::ExpectedProvenance;
 use crate::model::shard::Model;
-use crate::model::subscription::{Message, MessageState, ModelSubscription};
 use crate::model::topics::StoredMessage;
-use quorate_machine::{DeathReason, KeyHash, MessageOptions, SubscriptionKind};
-use quorate_types::SubscriptionId;
+use quorate_machine::{DeathReason, KeyHash, MessageOptions, QueueKind};
+use quorate_types::QueueId;
 
-/// The final state of a message that a subscription gave up on and does not keep.
+/// The final state of a message that a queue gave up on and does not keep.
 pub(crate) fn dropped(reason: DeathReason) -> MessageState {
     if reason == DeathReason::Expired { MessageState::Expired } else { MessageState::Dropped }
 }
 
-impl ModelSubscription {
+impl ModelQueue {
     /// The number and position of the oldest pending dead letter.
     pub(crate) fn first_pending(&self) -> Option<(u64, usize)> {
         let pending =
@@ -25,9 +25,9 @@ impl ModelSubscription {
         pending.min()
     }
 
-    /// The options by which the subscription orders a message.
+    /// The options by which the queue orders a message.
     fn ordering_options(&self, message: &Message) -> MessageOptions {
-        let is_key_shared = self.config.kind == SubscriptionKind::KeyShared;
+        let is_key_shared = self.config.kind == QueueKind::KeyShared;
 
         MessageOptions {
             key: if is_key_shared { message.options.key } else { KeyHash::NONE },
@@ -38,39 +38,39 @@ impl ModelSubscription {
 }
 
 impl Model {
-    /// The oldest subscription that has pending dead letters. It may be deleted.
-    pub(crate) fn first_with_pending(&self) -> Option<SubscriptionId> {
-        let all = self.subscriptions.values().chain(&self.deleted_subscriptions);
+    /// The oldest queue that has pending dead letters. It may be deleted.
+    pub(crate) fn first_with_pending(&self) -> Option<QueueId> {
+        let all = self.queues.values().chain(&self.deleted_queues);
         all.filter(|queue| queue.first_pending().is_some()).map(|queue| queue.id).min()
     }
 
-    /// Moves, keeps or drops up to `count` pending dead letters of the oldest subscription that has any.
+    /// Moves, keeps or drops up to `count` pending dead letters of the oldest queue that has any.
     pub(crate) fn move_dead_letters(&mut self, count: u64) {
         let id = self.first_with_pending().unwrap();
 
         for _ in 0..count {
-            let queue = self.any_subscription(id).clone();
+            let queue = self.any_queue(id).clone();
             let Some((_, position)) = queue.first_pending() else { break };
 
             let state = self.move_dead_letter(&queue, &queue.messages[position]);
-            self.any_subscription(id).messages[position].state = state;
+            self.any_queue(id).messages[position].state = state;
         }
 
-        self.deleted_subscriptions.retain(|queue| queue.first_pending().is_some());
+        self.deleted_queues.retain(|queue| queue.first_pending().is_some());
     }
 
-    fn any_subscription(&mut self, id: SubscriptionId) -> &mut ModelSubscription {
-        let mut all = self.subscriptions.values_mut().chain(&mut self.deleted_subscriptions);
+    fn any_queue(&mut self, id: QueueId) -> &mut ModelQueue {
+        let mut all = self.queues.values_mut().chain(&mut self.deleted_queues);
         all.find(|queue| queue.id == id).unwrap()
     }
 
-    /// Returns the new state of the message in its subscription.
-    fn move_dead_letter(&mut self, queue: &ModelSubscription, message: &Message) -> MessageState {
+    /// Returns the new state of the message in its queue.
+    fn move_dead_letter(&mut self, queue: &ModelQueue, message: &Message) -> MessageState {
         let MessageState::Dead { number, attempts, reason, dead_lettered_at, .. } = message.state else {
             panic!("not a dead letter: {message:?}")
         };
         let kept = MessageState::Dead { number, attempts, reason, dead_lettered_at, is_pending: false };
-        let is_deleted = self.deleted_subscriptions.iter().any(|deleted| deleted.id == queue.id);
+        let is_deleted = self.deleted_queues.iter().any(|deleted| deleted.id == queue.id);
         let can_keep = queue.config.dead_letters.messages_max > 0 && !is_deleted;
 
         let target = queue.config.dead_letter_topic.as_ref().unwrap().as_str();
@@ -91,7 +91,7 @@ impl Model {
             at: self.now,
             timed: false,
             is_dead_letter: true,
-            excluded: provenance.excluded_subscriptions(),
+            excluded: provenance.excluded_queues(),
         };
         if can_keep && !self.would_store(target, &stored.subject, false, &stored.excluded) {
             return kept;

@@ -1,14 +1,20 @@
-//! Dead letters in the model. Each is a single message with a number that is unique in its subscription.
+//! Dead letters in the model. Each is a single message with a number that is unique in its queue.
 
 use crate::model::backlog::MESSAGE_BYTES;
-use crate::model::case::{SUBSCRIPTIONS, TOPICS};
+use crate::model::case::{QUEUES, TOPICS};
+use crate::model::queue::{Message, MessageState, ModelQueue};
 use crate::model::shard::{Model, static_name};
-use crate::model::subscription::{Message, MessageState, ModelSubscription};
 use quorate_machine::{Answer, DeadLetterRange, DeathReason, PublishView};
 use quorate_types::Reason;
 use std::collections::BTreeSet;
 
-impl ModelSubscription {
+impl ModelQueue {
+    fn was_consumed(&self) -> bool {
+        let count = |state| self.messages.iter().filter(|message| message.state == state).count();
+
+        self.attach_count > 0 || count(MessageState::Acked) > count(MessageState::DeadLettered)
+    }
+
     fn has_room_for_dead_letter(&self) -> bool {
         let dead = self.messages.iter().filter(|m| m.state.is_dead() && !m.state.is_pending()).count() as u64;
         let limits = self.config.dead_letters;
@@ -40,7 +46,7 @@ impl Model {
         let reached = self.reached(static_name(&TOPICS, target), subject);
 
         let selected = |topic: &str| {
-            self.subscriptions.values().any(|q| !excluded.contains(q.name) && self.selects(q, topic, subject))
+            self.queues.values().any(|q| !excluded.contains(q.name) && self.selects(q, topic, subject))
         };
         let compacted = |topic: &str| has_key && self.compacted.contains(topic);
         reached.iter().any(|topic| self.retained.contains(topic) || selected(topic) || compacted(topic))
@@ -54,7 +60,7 @@ impl Model {
         reason: DeathReason,
         is_pending: bool,
     ) {
-        let state = self.subscriptions.get_mut(queue).unwrap();
+        let state = self.queues.get_mut(queue).unwrap();
         let number = state.next_dead_letter;
         state.next_dead_letter += 1;
         state.messages[position].failure = None;
@@ -65,19 +71,14 @@ impl Model {
         );
     }
 
-    /// Refuses a publish for a subscription that has no room for dead letters.
+    /// Refuses a publish for a queue that has no room for dead letters.
     pub(crate) fn check_dead_letter_limits(&self, publish: &PublishView<'_>) -> Result<(), Reason> {
-        let refuses = |queue: &&ModelSubscription| {
+        let refuses = |queue: &&ModelQueue| {
             queue.config.dead_letters.messages_max > 0 && !queue.has_room_for_dead_letter()
         };
         for run in publish.runs {
             for topic in self.reached(static_name(&TOPICS, publish.topic), run.subject) {
-                if self
-                    .subscriptions
-                    .values()
-                    .filter(refuses)
-                    .any(|queue| self.selects(queue, topic, run.subject))
-                {
+                if self.queues.values().filter(refuses).any(|queue| self.selects(queue, topic, run.subject)) {
                     return Err(Reason::BacklogFull);
                 }
             }
@@ -87,7 +88,7 @@ impl Model {
 
     /// Drops the dead letters that have reached their maximum age, up to the first pending one.
     pub(crate) fn expire_dead_letters(&mut self, queue: &'static str) {
-        let queue = self.subscriptions.get_mut(queue).unwrap();
+        let queue = self.queues.get_mut(queue).unwrap();
         let age = queue.dead_letter_age();
         let end = queue.first_pending().map_or(u64::MAX, |(number, _)| number);
         for message in &mut queue.messages {
@@ -98,25 +99,25 @@ impl Model {
         }
     }
 
-    fn is_delay_queue(&self, name: &str, reason: DeathReason) -> bool {
-        self.subscriptions[name].expires_into_topic(reason)
-            && self.consumers.values().all(|consumer| consumer.subscription != name)
+    fn would_strand(&self, name: &str, reason: DeathReason) -> bool {
+        self.queues[name].expires_into_topic(reason)
+            && self.consumers.values().all(|consumer| consumer.queue != name)
     }
 
     pub(crate) fn redrive(&mut self, name: &str, ranges: &[DeadLetterRange]) -> Result<Answer, Reason> {
-        let name = static_name(&SUBSCRIPTIONS, name);
-        self.subscription_mut(name)?;
+        let name = static_name(&QUEUES, name);
+        self.queue_mut(name)?;
         check_ranges(ranges)?;
         let mut messages = 0;
         for range in ranges {
-            for (number, position) in self.subscriptions[name].dead_letters(range) {
-                let queue = &self.subscriptions[name];
+            for (number, position) in self.queues[name].dead_letters(range) {
+                let queue = &self.queues[name];
                 let message = queue.messages[position].clone();
                 if let MessageState::Dead { reason, .. } = message.state
-                    && self.is_delay_queue(name, reason)
+                    && self.would_strand(name, reason)
                 {
                     if let MessageState::Dead { is_pending, .. } =
-                        &mut self.subscription_mut(name)?.messages[position].state
+                        &mut self.queue_mut(name)?.messages[position].state
                     {
                         *is_pending = true;
                     }
@@ -137,7 +138,7 @@ impl Model {
                     });
                 }
                 messages += 1;
-                let queue = self.subscription_mut(name)?;
+                let queue = self.queue_mut(name)?;
                 let MessageState::Dead { reason, .. } = queue.messages[position].state else {
                     unreachable!()
                 };
@@ -155,32 +156,32 @@ impl Model {
         Ok(Answer::DeadLetters { messages, remaining: None })
     }
 
-    /// Moves ready and delayed messages back to the subscription that dead-lettered them, one at a time.
+    /// Moves ready and delayed messages back to the queue that dead-lettered them, one at a time.
     pub(crate) fn redrive_to_origin(
         &mut self,
         name: &str,
         ranges: &[DeadLetterRange],
     ) -> Result<Answer, Reason> {
-        let name = static_name(&SUBSCRIPTIONS, name);
-        self.subscription_mut(name)?;
+        let name = static_name(&QUEUES, name);
+        self.queue_mut(name)?;
         check_ranges(ranges)?;
-        let (mut messages, end) = (0, self.subscriptions[name].messages.len() as u64);
+        let (mut messages, end) = (0, self.queues[name].messages.len() as u64);
         for DeadLetterRange { first, last } in ranges {
             for position in (0..end).filter(|position| (*first..=*last).contains(position)) {
-                let message = self.subscriptions[name].messages[usize::try_from(position).unwrap()].clone();
+                let message = self.queues[name].messages[usize::try_from(position).unwrap()].clone();
                 let waits =
                     matches!(message.state, MessageState::Ready { .. } | MessageState::Delayed { .. });
                 let letter = self.provenance.get(&(message.topic, message.offset));
                 let origin = letter.and_then(|letter| letter.deaths.first()).map(|(by, ..)| *by);
                 let redriven = letter.and_then(|letter| letter.deaths.first()).map(|(_, reason, ..)| *reason);
                 let is_other_existing =
-                    |queue: &&'static str| *queue != name && self.subscriptions.contains_key(queue);
+                    |queue: &&'static str| *queue != name && self.queues.contains_key(queue);
                 let Some(origin) = origin.filter(|queue| waits && is_other_existing(queue)) else { continue };
-                if self.is_delay_queue(origin, redriven.unwrap()) {
+                if self.would_strand(origin, redriven.unwrap()) {
                     continue;
                 }
                 let (options, size) = self.before_death[&(message.topic, message.offset)];
-                let target = &self.subscriptions[origin];
+                let target = &self.queues[origin];
                 if target.exceeds_limit(1, size) {
                     let left = DeadLetterRange { first: position, last: (*last).min(end - 1) };
                     let done = Answer::DeadLetters { messages, remaining: Some(left) };
@@ -197,30 +198,34 @@ impl Model {
                     options,
                     ..message
                 };
-                self.subscription_mut(origin)?.messages.push(message);
+                self.queue_mut(origin)?.messages.push(message);
             }
         }
         Ok(Answer::DeadLetters { messages, remaining: None })
     }
 
-    /// Deletes the ready and delayed messages that another subscription dead-lettered.
+    /// Deletes the ready and delayed messages that have failed in another queue.
     pub(crate) fn discard_queued(
         &mut self,
         name: &str,
         ranges: &[DeadLetterRange],
     ) -> Result<Answer, Reason> {
-        let name = static_name(&SUBSCRIPTIONS, name);
-        self.subscription_mut(name)?;
+        let name = static_name(&QUEUES, name);
+        self.queue_mut(name)?;
         check_ranges(ranges)?;
         let mut messages = 0;
-        for position in 0..self.subscriptions[name].messages.len() {
-            let message = &self.subscriptions[name].messages[position];
+        for position in 0..self.queues[name].messages.len() {
+            let message = &self.queues[name].messages[position];
             let is_selected =
                 ranges.iter().any(|range| (range.first..=range.last).contains(&(position as u64)));
             let waits = matches!(message.state, MessageState::Ready { .. } | MessageState::Delayed { .. });
             let letter = self.provenance.get(&(message.topic, message.offset));
-            let origin = letter.and_then(|letter| letter.deaths.first()).map(|(by, ..)| *by);
-            if is_selected && waits && origin.is_some_and(|origin| origin != name) {
+            let has_failed =
+                letter.and_then(|letter| letter.deaths.first()).is_some_and(|(origin, reason, ..)| {
+                    let was_consumed = self.queues.get(origin).is_some_and(ModelQueue::was_consumed);
+                    *origin != name && (*reason != DeathReason::Expired || was_consumed)
+                });
+            if is_selected && waits && has_failed {
                 messages += 1;
                 self.set_state(name, position, MessageState::Purged);
             }
@@ -229,7 +234,7 @@ impl Model {
     }
 
     pub(crate) fn discard(&mut self, name: &str, ranges: &[DeadLetterRange]) -> Result<Answer, Reason> {
-        let queue = self.subscription_mut(name)?;
+        let queue = self.queue_mut(name)?;
         check_ranges(ranges)?;
         let letters: Vec<_> = ranges.iter().flat_map(|range| queue.dead_letters(range)).collect();
         letters.iter().for_each(|(_, position)| queue.messages[*position].state = MessageState::Purged);
@@ -237,7 +242,7 @@ impl Model {
     }
 }
 
-impl ModelSubscription {
+impl ModelQueue {
     pub(crate) fn dead_letter_age(&self) -> u64 {
         u64::try_from(self.config.dead_letters.age.as_millis()).unwrap()
     }

@@ -1,23 +1,23 @@
 //! The model's rules for grants: which consumer may receive which message.
 
 use crate::model::consumers::ModelConsumer;
+use crate::model::queue::{Message, MessageState, check_key, is_grantable_by_key};
 use crate::model::requeue::lease_deadline;
 use crate::model::shard::Model;
-use crate::model::subscription::{Message, MessageState, check_key, is_grantable_by_key};
-use quorate_machine::{LeaseRun, SubscriptionConfig, SubscriptionKind};
+use quorate_machine::{LeaseRun, QueueConfig, QueueKind};
 use quorate_types::{ConsumerId, TopicId};
 
 impl Model {
-    /// Checks a granted run and applies it to the model. Returns the subscription and the run's last position.
+    /// Checks a granted run and applies it to the model. Returns the queue and the run's last position.
     pub(crate) fn grant(&mut self, consumer: ConsumerId, run: &LeaseRun, now: u64) -> (&'static str, u64) {
         let holder =
             self.consumers.get_mut(&consumer).unwrap_or_else(|| panic!("{consumer} is not attached"));
         assert_eq!(run.granted_before, holder.granted);
         holder.granted += run.count;
-        let config = self.subscriptions[holder.subscription].config.clone();
-        let keyed = config.kind == SubscriptionKind::KeyShared;
+        let config = self.queues[holder.queue].config.clone();
+        let keyed = config.kind == QueueKind::KeyShared;
         let until = lease_deadline(&config, now);
-        let messages = &mut self.subscriptions.get_mut(holder.subscription).unwrap().messages;
+        let messages = &mut self.queues.get_mut(holder.queue).unwrap().messages;
         for i in 0..run.count {
             if keyed {
                 check_key(messages, usize::try_from(run.position + i).unwrap(), consumer);
@@ -40,13 +40,13 @@ impl Model {
         let held = held.count() as u64;
         assert!(held <= holder.credit || holder.is_passive(), "{consumer} got more than its credit");
         holder.held_several = held > 1 && config.isolate_last_attempt;
-        let (queue, last) = (holder.subscription, run.position + run.count - 1);
+        let (queue, last) = (holder.queue, run.position + run.count - 1);
         assert!(
             held == 1 || !self.is_isolated(consumer),
             "{consumer} holds other messages together with one that has no attempts left"
         );
         assert!(
-            !self.subscriptions[queue].is_held_back(usize::try_from(last).unwrap()),
+            !self.queues[queue].is_held_back(usize::try_from(last).unwrap()),
             "position {last} overtook a message in backoff"
         );
         (queue, last)
@@ -55,20 +55,20 @@ impl Model {
     /// Whether a consumer holds a message that must be delivered alone.
     fn is_isolated(&self, id: ConsumerId) -> bool {
         let holder = &self.consumers[&id];
-        let max = attempts_before_isolation(&self.subscriptions[holder.subscription].config);
-        let messages = &self.subscriptions[holder.subscription].messages;
+        let max = attempts_before_isolation(&self.queues[holder.queue].config);
+        let messages = &self.queues[holder.queue].messages;
         let revocations = |position: &u64| messages[usize::try_from(*position).unwrap()].revocations;
         self.held(id, holder).iter().any(|(position, _, _, attempt, _)| attempt - revocations(position) > max)
     }
 
-    /// Whether the subscription's kind and the consumer priorities allow grants to this consumer, provided that it has
-    /// credit. A paused subscription allows none, and a passive consumer is granted none.
+    /// Whether the queue's kind and the consumer priorities allow grants to this consumer, provided that it has
+    /// credit. A paused queue allows none, and a passive consumer is granted none.
     pub(crate) fn may_be_granted(&self, id: ConsumerId) -> bool {
         let holder = &self.consumers[&id];
-        if self.subscriptions[holder.subscription].is_paused || holder.is_passive() {
+        if self.queues[holder.queue].is_paused || holder.is_passive() {
             return false;
         }
-        let others = self.active_consumers(holder.subscription).filter(|(other, _)| **other != id);
+        let others = self.active_consumers(holder.queue).filter(|(other, _)| **other != id);
         let precedes =
             |h: &ModelConsumer| (-h.priority, h.attach_order) < (-holder.priority, holder.attach_order);
         let (mut first, mut higher_priorities_busy, mut others_hold_nothing) = (true, true, true);
@@ -81,19 +81,19 @@ impl Model {
                 || (held > 0 && self.is_isolated(id));
             others_hold_nothing &= held == 0;
         }
-        match self.subscriptions[holder.subscription].config.kind {
-            SubscriptionKind::Shared => higher_priorities_busy,
-            SubscriptionKind::Exclusive => others_hold_nothing,
-            SubscriptionKind::Failover => first && others_hold_nothing,
+        match self.queues[holder.queue].config.kind {
+            QueueKind::Shared => higher_priorities_busy,
+            QueueKind::Exclusive => others_hold_nothing,
+            QueueKind::Failover => first && others_hold_nothing,
             // Any consumer is eligible; `is_grantable_by_key` restricts the messages.
-            SubscriptionKind::KeyShared => true,
+            QueueKind::KeyShared => true,
         }
     }
 
     /// The position of the ready message that this consumer can receive next.
     pub(crate) fn next_ready_for(&self, id: ConsumerId) -> Option<usize> {
-        let queue = &self.subscriptions[self.consumers[&id].subscription];
-        let keyed = queue.config.kind == SubscriptionKind::KeyShared;
+        let queue = &self.queues[self.consumers[&id].queue];
+        let keyed = queue.config.kind == QueueKind::KeyShared;
         let ready = |m: &Message| matches!(m.state, MessageState::Ready { .. });
         let ready = (0..queue.messages.len()).filter(|at| ready(&queue.messages[*at]));
         let next = ready
@@ -106,7 +106,7 @@ impl Model {
     }
 
     pub(crate) fn held(&self, id: ConsumerId, holder: &ModelConsumer) -> Vec<(u64, TopicId, u64, u32, u64)> {
-        let messages = (0u64..).zip(&self.subscriptions[holder.subscription].messages);
+        let messages = (0u64..).zip(&self.queues[holder.queue].messages);
         let held = messages.filter_map(|(position, m)| match m.state {
             MessageState::Leased { consumer, attempt, nth, .. } if consumer == id => {
                 Some((position, m.topic, m.offset, attempt, nth))
@@ -118,6 +118,6 @@ impl Model {
 }
 
 /// The number of attempts after which a message is delivered alone.
-fn attempts_before_isolation(config: &SubscriptionConfig) -> u32 {
+fn attempts_before_isolation(config: &QueueConfig) -> u32 {
     config.max_attempts.filter(|_| config.isolate_last_attempt).unwrap_or(u32::MAX)
 }

@@ -1,17 +1,17 @@
-//! The deletion of subscriptions in the model: on request, and at the end of their lifetime.
+//! The deletion of queues in the model: on request, and at the end of their lifetime.
 
+use crate::model::queue::MessageState;
 use crate::model::shard::Model;
-use crate::model::subscription::MessageState;
 use quorate_machine::{Answer, DeleteConditions, Lifetime};
 use quorate_types::{Reason, SessionId};
 
 impl Model {
-    pub(crate) fn delete_subscription(
+    pub(crate) fn delete_queue(
         &mut self,
         name: &str,
         conditions: DeleteConditions,
     ) -> Result<Answer, Reason> {
-        let queue = self.subscription_mut(name)?;
+        let queue = self.queue_mut(name)?;
         let states = queue.messages.iter().map(|message| message.state);
         let waiting =
             states.filter(|state| matches!(state, MessageState::Ready { .. } | MessageState::Delayed { .. }));
@@ -21,17 +21,17 @@ impl Model {
             return Err(Reason::WrongOwner);
         }
         if conditions.if_empty && messages > 0 {
-            return Err(Reason::SubscriptionNotEmpty);
+            return Err(Reason::QueueNotEmpty);
         }
         if conditions.if_unused && self.active_consumers(name).next().is_some() {
-            return Err(Reason::SubscriptionInUse);
+            return Err(Reason::QueueInUse);
         }
 
-        self.remove_subscription(name);
+        self.remove_queue(name);
         Ok(Answer::Purged { messages })
     }
 
-    /// Checks the lifetime of a subscription that is being created.
+    /// Checks the lifetime of a queue that is being created.
     pub(crate) fn check_lifetime(&self, lifetime: Lifetime) -> Result<(), Reason> {
         if lifetime.owner.is_some_and(|owner| !self.replies.contains_key(&owner.session)) {
             return Err(Reason::OwnerNotFound);
@@ -43,7 +43,7 @@ impl Model {
     }
 
     pub(crate) fn renew(&mut self, name: &str) -> Result<(), Reason> {
-        self.subscription_mut(name)?.last_used = self.now;
+        self.queue_mut(name)?.last_used = self.now;
         Ok(())
     }
 
@@ -54,37 +54,35 @@ impl Model {
         let outage = now.saturating_sub(tick_at.unwrap_or(now));
 
         if outage > 500 {
-            self.subscriptions.values_mut().for_each(|queue| queue.last_used += outage);
+            self.queues.values_mut().for_each(|queue| queue.last_used += outage);
         }
         self.now = now;
     }
 
     pub(crate) fn time_to_next_expiry(&self) -> Option<u64> {
-        let unused =
-            self.subscriptions.iter().filter(|(name, _)| self.active_consumers(name).next().is_none());
+        let unused = self.queues.iter().filter(|(name, _)| self.active_consumers(name).next().is_none());
         let expiries = unused.filter_map(|(_, queue)| {
             Some(queue.last_used + u64::try_from(queue.config.lifetime.expires_after?.as_millis()).unwrap())
         });
         expiries.min().map(|at| at.saturating_sub(self.now))
     }
 
-    /// Records that a consumer which is not passive has left the subscription.
+    /// Records that a consumer which is not passive has left the queue.
     pub(crate) fn record_departure(&mut self, name: &str) {
         self.renew(name).unwrap();
-        self.subscription_mut(name).unwrap().has_lost_consumer = true;
+        self.queue_mut(name).unwrap().has_lost_consumer = true;
     }
 
-    /// Deletes the subscriptions whose lifetime has ended.
-    pub(crate) fn delete_ended_subscriptions(&mut self) {
-        let ended: Vec<&str> =
-            self.subscriptions.keys().copied().filter(|name| self.has_ended(name)).collect();
+    /// Deletes the queues whose lifetime has ended.
+    pub(crate) fn delete_ended_queues(&mut self) {
+        let ended: Vec<&str> = self.queues.keys().copied().filter(|name| self.has_ended(name)).collect();
         for name in ended {
-            self.remove_subscription(name);
+            self.remove_queue(name);
         }
     }
 
     fn has_ended(&self, name: &str) -> bool {
-        let queue = &self.subscriptions[name];
+        let queue = &self.queues[name];
         let Lifetime { owner, delete_when_unused, expires_after } = queue.config.lifetime;
         let is_open = |session: SessionId| self.replies.contains_key(&session);
 
@@ -96,14 +94,14 @@ impl Model {
         owner.is_some_and(|owner| !is_open(owner.session)) || (is_unused && (is_abandoned || has_expired))
     }
 
-    fn remove_subscription(&mut self, name: &str) {
-        let queue = self.subscriptions.remove(name).unwrap();
-        self.consumers.retain(|_, consumer| consumer.subscription != name);
+    fn remove_queue(&mut self, name: &str) {
+        let queue = self.queues.remove(name).unwrap();
+        self.consumers.retain(|_, consumer| consumer.queue != name);
         self.used_positions = self.used_positions.max(queue.messages.len());
         queue.bindings.keys().for_each(|(topic, _)| self.delete_if_unused(topic));
 
         if queue.first_pending().is_some() {
-            self.deleted_subscriptions.push(queue);
+            self.deleted_queues.push(queue);
         }
     }
 }

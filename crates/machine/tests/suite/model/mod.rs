@@ -17,10 +17,10 @@ mod lifetime;
 mod message_ids;
 mod pair;
 mod producers;
+mod queue;
 mod requeue;
 mod seek;
 mod shard;
-mod subscription;
 mod topics;
 
 use crate::actions::{Action, any_action, delete_everything};

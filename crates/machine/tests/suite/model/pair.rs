@@ -4,7 +4,7 @@ use super::shard::placeholder_error;
 use crate::actions::{Action, Name, Translator};
 use crate::common::{self, Driver, Step};
 use crate::model::backlog;
-use crate::model::case::{COMPACTABLE_TOPIC, Case, NODE_ID, SUBSCRIPTIONS};
+use crate::model::case::{COMPACTABLE_TOPIC, Case, NODE_ID, QUEUES};
 use crate::model::shard::Model;
 use quorate_machine::{Answer, Applied, Op, Origin, Reply, SessionOp, ShardOp};
 use quorate_types::{Limits, Reason, SessionId};
@@ -62,7 +62,7 @@ impl Pair {
         let Some(step) = self.translator.translate(&mut self.driver, &action) else {
             // If no lease exists to settle, purge instead. That keeps backlogs short and comparisons fast.
             if matches!(action, Action::SettleHeld { .. }) {
-                self.act(Action::Purge { subscription: SUBSCRIPTIONS[0], before: None });
+                self.act(Action::Purge { queue: QUEUES[0], before: None });
             }
             return;
         };
@@ -132,7 +132,7 @@ impl Pair {
         let (reply, effects) = self.driver.run_leader(op);
         assert_eq!(reply, Ok(Answer::Done));
 
-        self.model.apply_scan(scan.topic, scan.subscription, (scan.from, to));
+        self.model.apply_scan(scan.topic, scan.queue, (scan.from, to));
         self.model.finish_entry();
         self.compare(&effects);
     }

@@ -3,11 +3,9 @@
 
 use crate::model::backlog::can_dead_letter;
 use crate::model::dead_letter_moves::dropped;
+use crate::model::queue::{Message, MessageState, ModelQueue, is_held};
 use crate::model::shard::Model;
-use crate::model::subscription::{Message, MessageState, ModelSubscription, is_held};
-use quorate_machine::{
-    Backoff, DeathReason, SettleResult, Settlement, SubscriptionConfig, SubscriptionKind, Verdict,
-};
+use quorate_machine::{Backoff, DeathReason, QueueConfig, QueueKind, SettleResult, Settlement, Verdict};
 use quorate_types::{ConsumerId, FailureText, Reason, TopicId};
 use std::collections::BTreeSet;
 
@@ -17,22 +15,22 @@ pub(crate) struct ExpectedProvenance {
     pub(crate) topic: String,
     pub(crate) offset: u64,
     pub(crate) stored: u64,
-    /// The (subscription, reason, attempts, count) of each dead-lettering, newest first.
+    /// The (queue, reason, attempts, count) of each dead-lettering, newest first.
     pub(crate) deaths: Vec<(&'static str, DeathReason, u32, u32)>,
     /// The failure text of the newest death.
     pub(crate) failure: Option<FailureText>,
 }
 
 impl ExpectedProvenance {
-    /// Subscriptions that have dead-lettered the message since it was last rejected. It is not routed to them again.
-    pub(crate) fn excluded_subscriptions(&self) -> BTreeSet<&'static str> {
+    /// Queues that have dead-lettered the message since it was last rejected. It is not routed to them again.
+    pub(crate) fn excluded_queues(&self) -> BTreeSet<&'static str> {
         let automatic = self.deaths.iter().take_while(|(_, reason, ..)| *reason != DeathReason::Rejected);
         automatic.map(|(by, ..)| *by).collect()
     }
 }
 
 /// The delay after a failed attempt, in milliseconds.
-fn backoff(config: &SubscriptionConfig, attempt: u32) -> u64 {
+fn backoff(config: &QueueConfig, attempt: u32) -> u64 {
     let ms = |duration: std::time::Duration| u64::try_from(duration.as_millis()).unwrap();
     match config.backoff {
         Backoff::None => 0,
@@ -45,7 +43,7 @@ fn backoff(config: &SubscriptionConfig, attempt: u32) -> u64 {
 }
 
 /// When a lease expires that is granted or extended at `now`.
-pub(crate) fn lease_deadline(config: &SubscriptionConfig, now: u64) -> Option<u64> {
+pub(crate) fn lease_deadline(config: &QueueConfig, now: u64) -> Option<u64> {
     config.lease_timeout.map(|timeout| now + u64::try_from(timeout.as_millis()).unwrap())
 }
 
@@ -62,9 +60,9 @@ impl Model {
     ) -> Result<(), Reason> {
         let mut requeued = Vec::new();
         for (name, _, s) in parts {
-            let ModelSubscription { config, messages, .. } = &self.subscriptions[name];
+            let ModelQueue { config, messages, .. } = &self.queues[name];
 
-            for position in (s.first..=s.last).filter(|_| config.kind == SubscriptionKind::KeyShared) {
+            for position in (s.first..=s.last).filter(|_| config.kind == QueueKind::KeyShared) {
                 let message = &messages[usize::try_from(position).unwrap()];
                 let key = message.options.key;
                 let is_last_attempt = s.verdict != Verdict::Release
@@ -81,9 +79,9 @@ impl Model {
 
     pub(crate) fn settle(&mut self, queue: &'static str, id: ConsumerId, s: &Settlement) -> SettleResult {
         let mut settled = 0;
-        for position in 0..self.subscriptions[queue].messages.len() {
-            let place = self.subscriptions[queue].messages[position].state;
-            let held = is_held(&self.subscriptions[queue].messages[position], id, s.attempt);
+        for position in 0..self.queues[queue].messages.len() {
+            let place = self.queues[queue].messages[position].state;
+            let held = is_held(&self.queues[queue].messages[position], id, s.attempt);
             if !held || !(s.first..=s.last).contains(&(position as u64)) {
                 continue;
             }
@@ -102,13 +100,13 @@ impl Model {
                 }
                 Verdict::Release => self.requeue(queue, position, s.attempt - 1, 0),
                 Verdict::Extend => {
-                    let until = lease_deadline(&self.subscriptions[queue].config, self.now);
+                    let until = lease_deadline(&self.queues[queue].config, self.now);
                     let MessageState::Leased { consumer, attempt, nth, .. } = place else { continue };
                     self.set_state(queue, position, MessageState::Leased { consumer, attempt, nth, until });
                 }
             }
 
-            let message = &mut self.subscriptions.get_mut(queue).unwrap().messages[position];
+            let message = &mut self.queues.get_mut(queue).unwrap().messages[position];
             if message.state.is_dead() {
                 message.failure.clone_from(&s.failure);
             }
@@ -119,31 +117,27 @@ impl Model {
     pub(crate) fn detach(&mut self, consumer: ConsumerId, written: u64) {
         let Some(holder) = self.consumers.remove(&consumer) else { return };
         if !holder.is_passive() {
-            self.record_departure(holder.subscription);
+            self.record_departure(holder.queue);
         }
 
-        for position in 0..self.subscriptions[holder.subscription].messages.len() {
-            let place = self.subscriptions[holder.subscription].messages[position].state;
+        for position in 0..self.queues[holder.queue].messages.len() {
+            let place = self.queues[holder.queue].messages[position].state;
             match place {
                 MessageState::Leased { consumer: by, attempt, nth, .. }
                     if by == consumer && nth < written =>
                 {
                     let end = if holder.held_several { Self::requeue } else { Self::fail };
-                    end(self, holder.subscription, position, attempt, 0);
+                    end(self, holder.queue, position, attempt, 0);
                 }
                 MessageState::Leased { consumer: by, attempt, .. } if by == consumer => {
-                    self.set_state(
-                        holder.subscription,
-                        position,
-                        MessageState::Ready { attempts: attempt - 1 },
-                    );
+                    self.set_state(holder.queue, position, MessageState::Ready { attempts: attempt - 1 });
                 }
                 _ => {}
             }
         }
     }
 
-    /// Handles all timeouts up to now, one subscription at a time, starting with the one that has the earliest timeout.
+    /// Handles all timeouts up to now, one queue at a time, starting with the one that has the earliest timeout.
     pub(crate) fn run_timeouts(&mut self) {
         let now = self.now;
         self.expire_producers();
@@ -153,26 +147,23 @@ impl Model {
             MessageState::Ready { .. } => m.expiry(),
             _ => None,
         };
-        let dead = |queue: &ModelSubscription, m: &Message| match m.state {
+        let dead = |queue: &ModelQueue, m: &Message| match m.state {
             MessageState::Dead { dead_lettered_at, is_pending: false, .. } => {
                 Some(dead_lettered_at + queue.dead_letter_age())
             }
             _ => None,
         };
         let first = |name: &&'static str| {
-            let queue = &self.subscriptions[*name];
+            let queue = &self.queues[*name];
             let times = queue.messages.iter().flat_map(|m| [time(m), dead(queue, m)]);
             times.flatten().min().filter(|at| *at <= now)
         };
-        let due = self
-            .subscriptions
-            .keys()
-            .copied()
-            .filter_map(|name| Some((first(&name)?, self.subscriptions[name].id, name)));
+        let due =
+            self.queues.keys().copied().filter_map(|name| Some((first(&name)?, self.queues[name].id, name)));
         let mut due: Vec<_> = due.collect();
         due.sort_unstable();
         for (_, _, name) in due {
-            let messages = self.subscriptions[name].messages.iter().enumerate();
+            let messages = self.queues[name].messages.iter().enumerate();
             let mut expired: Vec<(u64, usize, u32)> = messages
                 .clone()
                 .filter_map(|(position, m)| match m.state {
@@ -191,8 +182,7 @@ impl Model {
                 .collect();
             for (_, position, attempt) in expired {
                 let delay = self.backoff_of(name, position, attempt);
-                let MessageState::Leased { consumer, .. } = self.subscriptions[name].messages[position].state
-                else {
+                let MessageState::Leased { consumer, .. } = self.queues[name].messages[position].state else {
                     continue;
                 };
                 let end = if self.consumers[&consumer].held_several { Self::requeue } else { Self::fail };
@@ -206,13 +196,13 @@ impl Model {
         }
     }
 
-    /// Ends an entry: revokes the leases that follow a requeued message of their key, deletes the subscriptions whose
+    /// Ends an entry: revokes the leases that follow a requeued message of their key, deletes the queues whose
     /// lifetime has ended, then expires and evicts messages.
     pub(crate) fn finish_entry(&mut self) {
         self.revoke_out_of_order_leases();
-        self.delete_ended_subscriptions();
+        self.delete_ended_queues();
 
-        for name in Vec::from_iter(self.subscriptions.keys().copied()) {
+        for name in Vec::from_iter(self.queues.keys().copied()) {
             self.expire(name);
         }
         self.evict(false);
@@ -220,7 +210,7 @@ impl Model {
 
     pub(crate) fn revoke_out_of_order_leases(&mut self) {
         for (queue, position) in std::mem::take(&mut self.requeued) {
-            let messages = &mut self.subscriptions.get_mut(queue).unwrap().messages;
+            let messages = &mut self.queues.get_mut(queue).unwrap().messages;
             let key = messages[position].options.key;
             for message in messages.iter_mut().skip(position + 1).filter(|m| m.options.key == key) {
                 if let MessageState::Leased { attempt: attempts, .. } = message.state {
@@ -232,7 +222,7 @@ impl Model {
     }
 
     pub(crate) fn expire(&mut self, queue: &'static str) {
-        let messages = self.subscriptions[queue].messages.iter().enumerate();
+        let messages = self.queues[queue].messages.iter().enumerate();
         let mut expired: Vec<(u64, usize, u32)> = messages
             .filter_map(|(position, m)| match m.state {
                 MessageState::Ready { attempts } | MessageState::Delayed { attempts, .. } => {
@@ -248,22 +238,21 @@ impl Model {
     }
 
     fn backoff_of(&self, queue: &str, position: usize, deliveries: u32) -> u64 {
-        let ModelSubscription { config, messages, .. } = &self.subscriptions[queue];
+        let ModelQueue { config, messages, .. } = &self.queues[queue];
         backoff(config, deliveries - messages[position].revocations)
     }
 
     fn fail(&mut self, queue: &'static str, position: usize, attempts: u32, delay: u64) {
-        let used = attempts - self.subscriptions[queue].messages[position].revocations;
-        if self.subscriptions[queue].config.max_attempts.is_some_and(|max| used >= max) {
+        let used = attempts - self.queues[queue].messages[position].revocations;
+        if self.queues[queue].config.max_attempts.is_some_and(|max| used >= max) {
             return self.dead_letter_or_drop(queue, position, attempts, DeathReason::MaxAttempts);
         }
         self.requeue(queue, position, attempts, delay);
     }
 
     fn requeue(&mut self, queue: &'static str, position: usize, attempts: u32, delay: u64) {
-        let state = &self.subscriptions[queue];
-        if state.config.kind == SubscriptionKind::KeyShared && state.messages[position].options.key.is_some()
-        {
+        let state = &self.queues[queue];
+        if state.config.kind == QueueKind::KeyShared && state.messages[position].options.key.is_some() {
             self.requeued.push((queue, position));
         }
         if delay > 0 {
@@ -280,7 +269,7 @@ impl Model {
         attempts: u32,
         reason: DeathReason,
     ) {
-        let config = &self.subscriptions[queue].config;
+        let config = &self.queues[queue].config;
         let is_pending = config.dead_letter_topic.is_some();
         let is_wanted = reason != DeathReason::Expired || config.dead_letter_expired;
 
@@ -297,7 +286,7 @@ impl Model {
     }
 
     pub(crate) fn set_state(&mut self, queue: &'static str, position: usize, place: MessageState) {
-        self.subscriptions.get_mut(queue).unwrap().messages[position].state = place;
+        self.queues.get_mut(queue).unwrap().messages[position].state = place;
     }
 }
 

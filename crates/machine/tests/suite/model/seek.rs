@@ -1,16 +1,16 @@
-//! Seeks and marks in the model. A seek moves a subscription to another offset; a mark saves its offsets for a later
+//! Seeks and marks in the model. A seek moves a queue to another offset; a mark saves its offsets for a later
 //! seek.
 
-use crate::model::case::{MARKS, SUBSCRIPTIONS};
+use crate::model::case::{MARKS, QUEUES};
+use crate::model::queue::{Message, MessageState};
 use crate::model::shard::{Model, static_name};
-use crate::model::subscription::{Message, MessageState};
 use quorate_machine::{Answer, SeekTo, Start};
 use quorate_types::{Reason, TopicId};
 
 impl Model {
-    /// Topics that are bound to a subscription, in the order in which they were created.
+    /// Topics that are bound to a queue, in the order in which they were created.
     fn bound_topics(&self, name: &str) -> Vec<(TopicId, &'static str)> {
-        let queue = &self.subscriptions[name];
+        let queue = &self.queues[name];
         let bound = |topic: &&'static str| queue.bindings.keys().any(|(t, _)| t == topic);
         let topics =
             self.topics.iter().filter(|(topic, _)| bound(topic)).map(|(topic, (id, _))| (*id, *topic));
@@ -20,7 +20,7 @@ impl Model {
     }
 
     pub(crate) fn seek(&mut self, name: &'static str, to: &SeekTo) -> Result<Answer, Reason> {
-        self.subscription_mut(name)?;
+        self.queue_mut(name)?;
         let topics = self.bound_topics(name);
         let mut starts = Vec::new();
         for (id, topic) in &topics {
@@ -40,7 +40,7 @@ impl Model {
                     (0..next).find(late).unwrap_or(next)
                 }
                 SeekTo::Mark(mark) => {
-                    let marks = &self.subscriptions[name].marks;
+                    let marks = &self.queues[name].marks;
                     let offsets = marks.get(mark.as_str()).ok_or(Reason::MarkNotFound)?;
                     offsets.get(id).copied().unwrap_or(next)
                 }
@@ -49,14 +49,14 @@ impl Model {
         if topics.is_empty() {
             match to {
                 SeekTo::Start(Start::Offset(_)) => return Err(Reason::InvalidArgument),
-                SeekTo::Mark(mark) if !self.subscriptions[name].marks.contains_key(mark.as_str()) => {
+                SeekTo::Mark(mark) if !self.queues[name].marks.contains_key(mark.as_str()) => {
                     return Err(Reason::MarkNotFound);
                 }
                 _ => {}
             }
         }
         let mut messages = self.dead_letter_redriven(name);
-        let queue = self.subscription_mut(name)?;
+        let queue = self.queue_mut(name)?;
         for message in queue.messages.iter_mut().filter(|m| m.state.is_unsettled()) {
             message.state = MessageState::Purged;
             messages += 1;
@@ -64,7 +64,7 @@ impl Model {
         queue.cursors.clear();
         queue.removed_bindings.clear();
         for ((_, topic), start) in topics.into_iter().zip(starts) {
-            let queue = self.subscription_mut(name)?;
+            let queue = self.queue_mut(name)?;
             let bindings = queue.bindings.iter_mut().filter(|((t, _), _)| *t == topic);
             bindings.for_each(|(_, from)| *from = start);
             queue.rewind(topic, start);
@@ -76,7 +76,7 @@ impl Model {
     /// Turns the redriven messages into dead letters.
     /// Ready messages are first, then delayed, then leased. Returns their number.
     fn dead_letter_redriven(&mut self, name: &'static str) -> u64 {
-        let queue = &self.subscriptions[name];
+        let queue = &self.queues[name];
         let redriven = |(position, message): (usize, &Message)| {
             let reason = message.redriven?;
             let (rank, attempts) = match message.state {
@@ -97,9 +97,9 @@ impl Model {
     }
 
     pub(crate) fn mark(&mut self, name: &str, mark: &str) -> Result<Answer, Reason> {
-        let name = static_name(&SUBSCRIPTIONS, name);
-        self.subscription_mut(name)?;
-        let queue = &self.subscriptions[name];
+        let name = static_name(&QUEUES, name);
+        self.queue_mut(name)?;
+        let queue = &self.queues[name];
         let oldest = |(id, topic): (TopicId, &'static str)| {
             let unsettled = queue.messages.iter().filter(|m| m.topic == id && m.state.is_unsettled());
             let cursor = queue.cursors.get(topic).copied();
@@ -107,7 +107,7 @@ impl Model {
             (id, oldest.unwrap_or(self.topics[topic].1.len() as u64))
         };
         let offsets = self.bound_topics(name).into_iter().map(oldest).collect();
-        self.subscription_mut(name)?.marks.insert(static_name(&MARKS, mark), offsets);
+        self.queue_mut(name)?.marks.insert(static_name(&MARKS, mark), offsets);
         Ok(Answer::Done)
     }
 }

@@ -2,28 +2,28 @@
 
 use crate::common;
 use crate::model::backlog;
-use crate::model::case::{FILTERS, SUBSCRIPTIONS, TOPICS};
+use crate::model::case::{FILTERS, QUEUES, TOPICS};
 use crate::model::consumers::ModelConsumer;
 use crate::model::message_ids::MessageIds;
 use crate::model::producers::Producers;
+use crate::model::queue::{Message, MessageState, ModelQueue, is_held};
 use crate::model::requeue::{ExpectedProvenance, completes};
-use crate::model::subscription::{Message, MessageState, ModelSubscription, is_held};
 use crate::model::topics::{DeletedTopic, StoredMessage};
 use quorate_machine::{
     Answer, Appended, Backoff, Commit, DeadLetterAction, DeadLetterSource, Deletion, LeaseRun,
-    MessageOptions, Op, OpError, Reply, RunView, SessionOp, Settlement, ShardOp, Start, SubscriptionConfig,
-    SubscriptionKind, TopicConfig, Verdict,
+    MessageOptions, Op, OpError, QueueConfig, QueueKind, Reply, RunView, SessionOp, Settlement, ShardOp,
+    Start, TopicConfig, Verdict,
 };
-use quorate_types::{ConsumerId, LogId, Reason, Selector, SessionId, SubscriptionId, TopicId};
+use quorate_types::{ConsumerId, LogId, QueueId, Reason, Selector, SessionId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Default)]
 pub(crate) struct Model {
     /// The id and all messages of each topic.
     pub(crate) topics: BTreeMap<&'static str, (TopicId, Vec<StoredMessage>)>,
-    /// Deleted topics, whose messages can still be in subscriptions.
+    /// Deleted topics, whose messages can still be in queues.
     pub(crate) deleted_topics: BTreeMap<TopicId, DeletedTopic>,
-    /// Topics that route by the name of a subscription.
+    /// Topics that route by the name of a queue.
     pub(crate) routes_by_name: BTreeSet<&'static str>,
     /// Topics that are deleted with their last binding.
     pub(crate) delete_when_unused: BTreeSet<&'static str>,
@@ -32,19 +32,19 @@ pub(crate) struct Model {
     pub(crate) ids: MessageIds,
     /// The TTL in milliseconds of each topic that has one.
     pub(crate) ttl: BTreeMap<&'static str, u64>,
-    /// The (subscription, position) of each keyed message requeued in this entry. Later leases of its key are revoked.
+    /// The (queue, position) of each keyed message requeued in this entry. Later leases of its key are revoked.
     pub(crate) requeued: Vec<(&'static str, usize)>,
     /// Bindings between topics: (source, target, filter).
     pub(crate) topic_bindings: BTreeSet<(&'static str, &'static str, &'static str)>,
     pub(crate) alternates: BTreeMap<&'static str, &'static str>,
-    pub(crate) last_subscription: u64,
-    /// Positions that deleted subscriptions have used.
+    pub(crate) last_queue: u64,
+    /// Positions that deleted queues have used.
     pub(crate) used_positions: usize,
-    pub(crate) subscriptions: BTreeMap<&'static str, ModelSubscription>,
+    pub(crate) queues: BTreeMap<&'static str, ModelQueue>,
     pub(crate) consumers: BTreeMap<ConsumerId, ModelConsumer>,
-    /// Deleted subscriptions that still have pending dead letters.
-    pub(crate) deleted_subscriptions: Vec<ModelSubscription>,
-    /// The key, priority and size that each dead letter in a topic had in the subscription that gave it up.
+    /// Deleted queues that still have pending dead letters.
+    pub(crate) deleted_queues: Vec<ModelQueue>,
+    /// The key, priority and size that each dead letter in a topic had in the queue that gave it up.
     pub(crate) before_death: BTreeMap<(TopicId, u64), (MessageOptions, u64)>,
     /// The delivery that a pull in this entry must cause.
     pub(crate) pulled: Option<(ConsumerId, Vec<LeaseRun>)>,
@@ -55,7 +55,7 @@ pub(crate) struct Model {
     pub(crate) committing: bool,
     /// Dead-letter topics that were created automatically, with special settings.
     pub(crate) auto_created: BTreeSet<&'static str>,
-    /// Topics with retention, which also keep messages that no subscription needs.
+    /// Topics with retention, which also keep messages that no queue needs.
     pub(crate) retained: BTreeSet<&'static str>,
     /// Topics that keep the newest message of each key.
     pub(crate) compacted: BTreeSet<&'static str>,
@@ -107,34 +107,30 @@ impl Model {
             ShardOp::DeleteTopic { topic, if_unused } => {
                 self.delete_topic(static_name(&TOPICS, topic.as_str()), *if_unused)
             }
-            ShardOp::CreateSubscription { subscription, config, create_topic, .. } => {
-                self.create_subscription(subscription.as_str(), config, *create_topic)
+            ShardOp::CreateQueue { queue, config, create_topic, .. } => {
+                self.create_queue(queue.as_str(), config, *create_topic)
             }
-            ShardOp::DeleteSubscription { subscription, conditions } => {
-                self.delete_subscription(subscription.as_str(), *conditions)
+            ShardOp::DeleteQueue { queue, conditions } => self.delete_queue(queue.as_str(), *conditions),
+            ShardOp::RenewQueue { queue } => self.renew(queue.as_str()).map(|()| Answer::Done),
+            ShardOp::Bind { topic, queue, selectors, start, .. } => {
+                self.bind(topic.as_str(), queue.as_str(), &selectors[0], *start)
             }
-            ShardOp::RenewSubscription { subscription } => {
-                self.renew(subscription.as_str()).map(|()| Answer::Done)
-            }
-            ShardOp::Bind { topic, subscription, selectors, start, .. } => {
-                self.bind(topic.as_str(), subscription.as_str(), &selectors[0], *start)
-            }
-            ShardOp::Unbind { topic, subscription, selector } => {
+            ShardOp::Unbind { topic, queue, selector } => {
                 let binding = self.binding(topic.as_str(), selector);
-                self.subscription_mut(subscription.as_str())?;
+                self.queue_mut(queue.as_str())?;
                 let (topic, filter) = binding?;
                 let end = self.topics[topic].1.len() as u64;
-                if !self.subscription_mut(subscription.as_str())?.unbind(topic, filter, end) {
+                if !self.queue_mut(queue.as_str())?.unbind(topic, filter, end) {
                     return Err(Reason::BindingNotFound);
                 }
-                self.backfill(static_name(&SUBSCRIPTIONS, subscription.as_str()), topic);
+                self.backfill(static_name(&QUEUES, queue.as_str()), topic);
                 self.delete_if_unused(topic);
                 Ok(Answer::Done)
             }
-            &ShardOp::Attach { consumer, ref subscription, credit, priority, identity, mode, ref held } => {
+            &ShardOp::Attach { consumer, ref queue, credit, priority, identity, mode, ref held } => {
                 let new =
                     ModelConsumer { credit: credit.into(), priority, identity, mode, ..Default::default() };
-                self.attach(consumer, subscription.as_str(), new, held)
+                self.attach(consumer, queue.as_str(), new, held)
             }
             ShardOp::MakePassive { consumer } => self.make_passive(*consumer),
             ShardOp::Pull { consumer } => self.pull(*consumer),
@@ -148,7 +144,7 @@ impl Model {
                 Ok(Answer::Done)
             }
             ShardOp::Settle { consumer, settlements } => {
-                let queue = self.consumers.get(consumer).ok_or(Reason::ConsumerNotFound)?.subscription;
+                let queue = self.consumers.get(consumer).ok_or(Reason::ConsumerNotFound)?.queue;
                 check_delays(settlements.iter())?;
                 let settle = |s: &Settlement| {
                     if completes(s.verdict) {
@@ -159,15 +155,13 @@ impl Model {
                 let results = settlements.iter().map(settle).collect();
                 Ok(Answer::Settled { results })
             }
-            ShardOp::Purge { subscription, before } => {
-                self.purge(subscription.as_str(), before.unwrap_or(u64::MAX))
-            }
-            ShardOp::SetPaused { subscription, paused, .. } => {
-                self.subscription_mut(subscription.as_str())?.is_paused = *paused;
+            ShardOp::Purge { queue, before } => self.purge(queue.as_str(), before.unwrap_or(u64::MAX)),
+            ShardOp::SetPaused { queue, paused, .. } => {
+                self.queue_mut(queue.as_str())?.is_paused = *paused;
                 Ok(Answer::Done)
             }
-            ShardOp::ResolveDeadLetters { subscription, source, action, ranges } => {
-                let name = subscription.as_str();
+            ShardOp::ResolveDeadLetters { queue, source, action, ranges } => {
+                let name = queue.as_str();
                 match (source, action) {
                     (DeadLetterSource::Retained, DeadLetterAction::Redrive) => self.redrive(name, ranges),
                     (DeadLetterSource::Retained, DeadLetterAction::Discard) => self.discard(name, ranges),
@@ -180,12 +174,10 @@ impl Model {
                 }
             }
             ShardOp::Cancel { topic, offset } => self.cancel(static_name(&TOPICS, topic.as_str()), *offset),
-            ShardOp::Seek { subscription, to } => {
-                self.seek(static_name(&SUBSCRIPTIONS, subscription.as_str()), to)
-            }
-            ShardOp::Mark { subscription, mark } => self.mark(subscription.as_str(), mark.as_str()),
-            ShardOp::DeleteMark { subscription, mark } => {
-                let marks = &mut self.subscription_mut(subscription.as_str())?.marks;
+            ShardOp::Seek { queue, to } => self.seek(static_name(&QUEUES, queue.as_str()), to),
+            ShardOp::Mark { queue, mark } => self.mark(queue.as_str(), mark.as_str()),
+            ShardOp::DeleteMark { queue, mark } => {
+                let marks = &mut self.queue_mut(queue.as_str())?.marks;
                 marks.remove(mark.as_str()).map(|_| Answer::Done).ok_or(Reason::MarkNotFound)
             }
 
@@ -198,7 +190,7 @@ impl Model {
     /// Purges the ready and delayed messages below position `end`.
     fn purge(&mut self, name: &str, end: u64) -> Result<Answer, Reason> {
         let mut purged = 0;
-        for (_, message) in (0..end).zip(&mut self.subscription_mut(name)?.messages) {
+        for (_, message) in (0..end).zip(&mut self.queue_mut(name)?.messages) {
             if matches!(message.state, MessageState::Ready { .. } | MessageState::Delayed { .. }) {
                 message.state = MessageState::Purged;
                 purged += 1;
@@ -207,8 +199,8 @@ impl Model {
         Ok(Answer::Purged { messages: purged })
     }
 
-    pub(crate) fn subscription_mut(&mut self, name: &str) -> Result<&mut ModelSubscription, Reason> {
-        self.subscriptions.get_mut(name).ok_or(Reason::SubscriptionNotFound)
+    pub(crate) fn queue_mut(&mut self, name: &str) -> Result<&mut ModelQueue, Reason> {
+        self.queues.get_mut(name).ok_or(Reason::QueueNotFound)
     }
 
     fn binding(&self, topic: &str, selector: &Selector) -> Result<(&'static str, &'static str), Reason> {
@@ -219,14 +211,14 @@ impl Model {
 
     fn bind(&mut self, topic: &str, name: &str, selector: &Selector, start: Start) -> Result<Answer, Reason> {
         let binding = self.binding(topic, selector);
-        self.subscription_mut(name)?;
+        self.queue_mut(name)?;
         let (topic, filter) = binding?;
         if self.routes_by_name.contains(topic) {
             return Err(Reason::InvalidArgument);
         }
 
         let next = self.topics[topic].1.len() as u64;
-        let queue = self.subscription_mut(name)?;
+        let queue = self.queue_mut(name)?;
         if queue.bindings.contains_key(&(topic, filter)) {
             return Ok(Answer::Done);
         }
@@ -241,7 +233,7 @@ impl Model {
         if first {
             queue.rewind(topic, from);
         }
-        self.backfill(static_name(&SUBSCRIPTIONS, name), topic);
+        self.backfill(static_name(&QUEUES, name), topic);
         Ok(Answer::Done)
     }
 
@@ -250,7 +242,7 @@ impl Model {
         let Some((id, stored)) = self.backfill_source(topic) else { return };
         let stored = stored.to_vec();
         let (ttl, now) = (self.ttl.get(topic).copied(), self.now);
-        let Some(queue) = self.subscriptions.get_mut(name) else { return };
+        let Some(queue) = self.queues.get_mut(name) else { return };
         while let Some(at) = queue.cursors.get(topic).copied() {
             if at >= stored.len() as u64 {
                 queue.cursors.remove(topic);
@@ -272,16 +264,11 @@ impl Model {
     }
 
     /// Applies the leader's scan of the offsets `from..to`.
-    pub(crate) fn apply_scan(
-        &mut self,
-        topic: TopicId,
-        subscription: SubscriptionId,
-        (from, to): (u64, u64),
-    ) {
+    pub(crate) fn apply_scan(&mut self, topic: TopicId, queue: QueueId, (from, to): (u64, u64)) {
         let name = self.backfill_name(topic);
         let stored = self.backfill_source(name).unwrap().1.to_vec();
         let (ttl, now) = (self.ttl.get(name).copied(), self.now);
-        let (queue, state) = self.subscriptions.iter_mut().find(|(_, q)| q.id == subscription).unwrap();
+        let (found, state) = self.queues.iter_mut().find(|(_, q)| q.id == queue).unwrap();
         assert_eq!(state.cursors[name], from);
         for offset in from..to {
             if self.unretained.contains(&(topic, offset)) || self.cancelled.contains(&(topic, offset)) {
@@ -290,8 +277,8 @@ impl Model {
                 state.advance_cursor(topic, name, &stored[usize::try_from(offset).unwrap()], (ttl, now));
             }
         }
-        let queue = *queue;
-        self.backfill(queue, name);
+        let found = *found;
+        self.backfill(found, name);
     }
 
     pub(crate) fn message(&self, topic: TopicId, offset: u64) -> &StoredMessage {
@@ -302,7 +289,7 @@ impl Model {
     /// Whether a backfill is waiting for a scan by the leader.
     pub(crate) fn has_scan(&self) -> bool {
         let end = |topic: &str| self.backfill_source(topic).unwrap().1.len() as u64;
-        self.subscriptions.values().any(|queue| queue.cursors.iter().any(|(topic, at)| *at < end(topic)))
+        self.queues.values().any(|queue| queue.cursors.iter().any(|(topic, at)| *at < end(topic)))
     }
 
     pub(crate) fn append(&mut self, name: &str, messages: &[StoredMessage]) -> Result<Appended, Reason> {
@@ -315,7 +302,7 @@ impl Model {
         let (ttl, now) = (self.ttl.get(name).copied(), self.now);
         let routes_by_name = self.routes_by_name.contains(name);
         let mut routed = 0;
-        for queue in self.subscriptions.values_mut() {
+        for queue in self.queues.values_mut() {
             let before = queue.messages.len();
             for (offset, message) in (first_offset..).zip(messages) {
                 if queue.skips(name, offset, message) {
@@ -336,25 +323,25 @@ impl Model {
         Ok(Appended { first_offset, count, routed, ..Appended::default() })
     }
 
-    /// Removes a scheduled message from every subscription in which it waits for its first delivery.
+    /// Removes a scheduled message from every queue in which it waits for its first delivery.
     fn cancel(&mut self, name: &str, offset: u64) -> Result<Answer, Reason> {
         let topic = self.topics.get(name).ok_or(Reason::TopicNotFound)?.0;
         if self.compacted.contains(name) {
             return Err(Reason::InvalidArgument);
         }
 
-        let mut subscriptions = 0;
-        for queue in self.subscriptions.values_mut() {
+        let mut queues = 0;
+        for queue in self.queues.values_mut() {
             let scheduled = |m: &&mut Message| {
                 (m.topic, m.offset) == (topic, offset)
                     && matches!(m.state, MessageState::Delayed { attempts: 0, .. })
             };
             let mut copies: Vec<&mut Message> = queue.messages.iter_mut().filter(scheduled).collect();
-            subscriptions += u32::from(!copies.is_empty());
+            queues += u32::from(!copies.is_empty());
             copies.iter_mut().for_each(|message| message.state = MessageState::Purged);
         }
-        self.cancelled.extend((subscriptions > 0).then_some((topic, offset)));
-        if subscriptions > 0 { Ok(Answer::Cancelled { subscriptions }) } else { Err(Reason::NotScheduled) }
+        self.cancelled.extend((queues > 0).then_some((topic, offset)));
+        if queues > 0 { Ok(Answer::Cancelled { queues }) } else { Err(Reason::NotScheduled) }
     }
 
     /// Applies a commit. Each settled message must be held by the named consumer and be named only once.
@@ -364,11 +351,10 @@ impl Model {
         }
         let mut parts = Vec::new();
         for settle in &commit.settles {
-            let name = static_name(&SUBSCRIPTIONS, settle.subscription.as_str());
-            self.subscription_mut(name)?;
-            let same = |h: &ModelConsumer| {
-                h.subscription == name && h.identity.is_some_and(|i| i.token == settle.token)
-            };
+            let name = static_name(&QUEUES, settle.queue.as_str());
+            self.queue_mut(name)?;
+            let same =
+                |h: &ModelConsumer| h.queue == name && h.identity.is_some_and(|i| i.token == settle.token);
             let (id, _) = self.consumers.iter().find(|(_, h)| same(h)).ok_or(Reason::StaleLease)?;
             parts.extend(settle.settlements.iter().map(|s| (name, *id, s)));
         }
@@ -376,7 +362,7 @@ impl Model {
         let mut named = BTreeSet::new();
         for (name, id, s) in &parts {
             for position in s.first..=s.last {
-                let message = self.subscriptions[name].messages.get(usize::try_from(position).unwrap());
+                let message = self.queues[name].messages.get(usize::try_from(position).unwrap());
                 let held = message.is_some_and(|m| is_held(m, *id, s.attempt));
                 if !held || !named.insert((*name, position)) {
                     return Err(Reason::StaleLease);
@@ -417,7 +403,7 @@ impl Model {
         let appended: Result<_, Reason> = commit.publishes.iter().map(|p| self.publish(&p)).collect();
         let appended = appended.inspect_err(|_| *self = before)?;
         self.committing = false;
-        self.subscriptions.values_mut().for_each(|queue| queue.pending_in_commit = 0);
+        self.queues.values_mut().for_each(|queue| queue.pending_in_commit = 0);
         Ok(Answer::Committed { appended, log_id: LogId::default() })
     }
 
@@ -426,22 +412,22 @@ impl Model {
         self.topics.insert(name, (TopicId::new(self.last_topic), Vec::new()));
     }
 
-    fn create_subscription(
+    fn create_queue(
         &mut self,
         name: &str,
-        config: &SubscriptionConfig,
+        config: &QueueConfig,
         create_topic: bool,
     ) -> Result<Answer, Reason> {
-        let name = static_name(&SUBSCRIPTIONS, name);
+        let name = static_name(&QUEUES, name);
         self.check_lifetime(config.lifetime)?;
-        let conflicting = config.priority_max > 0 && config.kind == SubscriptionKind::KeyShared;
+        let conflicting = config.priority_max > 0 && config.kind == QueueKind::KeyShared;
         let no_target = config.dead_letter_expired && !backlog::can_dead_letter(config);
         if config.max_attempts == Some(0) || conflicting || no_target || backlog::has_invalid_limit(config) {
             return Err(Reason::InvalidArgument);
         }
-        if let Some(queue) = self.subscriptions.get(name) {
+        if let Some(queue) = self.queues.get(name) {
             if queue.config != *config {
-                return Err(Reason::SubscriptionExists);
+                return Err(Reason::QueueExists);
             }
             self.renew(name)?;
             return Ok(Answer::Created { is_new: false });
@@ -455,13 +441,11 @@ impl Model {
             self.auto_created.insert(topic);
             self.retained.insert(topic);
         }
-        self.last_subscription += 1;
-        let id = SubscriptionId::new(self.last_subscription);
+        self.last_queue += 1;
+        let id = QueueId::new(self.last_queue);
         let messages = vec![Message::vacant(); self.used_positions];
-        self.subscriptions.insert(
-            name,
-            ModelSubscription { name, id, messages, config: config.clone(), ..ModelSubscription::default() },
-        );
+        self.queues
+            .insert(name, ModelQueue { name, id, messages, config: config.clone(), ..ModelQueue::default() });
         self.renew(name)?;
         Ok(Answer::Created { is_new: true })
     }
@@ -474,10 +458,10 @@ impl Model {
         if revision < self.closing.0 {
             return Err(Reason::NamespaceChanged);
         }
-        if !self.topics.is_empty() || !self.subscriptions.is_empty() {
+        if !self.topics.is_empty() || !self.queues.is_empty() {
             return Err(Reason::NamespaceNotEmpty);
         }
-        if !self.deleted_subscriptions.is_empty() {
+        if !self.deleted_queues.is_empty() {
             return Err(OpError::NamespaceCleanupPending.reason());
         }
         self.closing = (revision, true);

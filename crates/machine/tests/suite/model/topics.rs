@@ -1,11 +1,11 @@
 //! Topics, publishing and forwarding in the model. Each message is forwarded individually to a set of topics.
 
 use crate::common;
-use crate::model::case::{FILTERS, SUBSCRIPTIONS, TOPICS};
+use crate::model::case::{FILTERS, QUEUES, TOPICS};
 use crate::model::copies::Location;
+use crate::model::queue::ModelQueue;
 use crate::model::requeue::ExpectedProvenance;
 use crate::model::shard::{Model, static_name};
-use crate::model::subscription::ModelSubscription;
 use quorate_machine::{
     Answer, Appended, Discarded, MessageOptions, PublishView, Routing, RunView, TopicConfig,
 };
@@ -82,13 +82,13 @@ impl Model {
         self.ids.records.retain(|(topic, _), _| *topic != name);
         self.alternates.remove(name);
 
-        for queue in self.subscriptions.values_mut() {
+        for queue in self.queues.values_mut() {
             for filter in FILTERS {
                 queue.unbind(name, filter, end);
             }
             queue.rename_topic(name, backfill_name);
         }
-        for queue in SUBSCRIPTIONS {
+        for queue in QUEUES {
             self.backfill(queue, backfill_name);
         }
 
@@ -107,7 +107,7 @@ impl Model {
     }
 
     fn has_bindings(&self, name: &str) -> bool {
-        let mut bindings = self.subscriptions.values().flat_map(|queue| queue.bindings.keys());
+        let mut bindings = self.queues.values().flat_map(|queue| queue.bindings.keys());
         bindings.any(|(topic, _)| *topic == name)
             || self.topic_bindings.iter().any(|(from, ..)| *from == name)
     }
@@ -118,7 +118,7 @@ impl Model {
         live.chain(self.deleted_topics.iter().map(|(id, topic)| (*id, &topic.messages)))
     }
 
-    /// The name under which subscriptions record their backfills from a topic, which may be deleted.
+    /// The name under which queues record their backfills from a topic, which may be deleted.
     pub(crate) fn backfill_name(&self, topic: TopicId) -> &'static str {
         let live = self.topics.iter().find(|(_, (id, _))| *id == topic);
         live.map_or_else(|| self.deleted_topics[&topic].backfill_name, |(name, _)| name)
@@ -170,19 +170,19 @@ impl Model {
         }
     }
 
-    /// Whether the topic routes by name, and the subject names this subscription.
-    pub(crate) fn is_named(&self, queue: &ModelSubscription, topic: &str, subject: &str) -> bool {
+    /// Whether the topic routes by name, and the subject names this queue.
+    pub(crate) fn is_named(&self, queue: &ModelQueue, topic: &str, subject: &str) -> bool {
         self.routes_by_name.contains(topic) && queue.name == subject
     }
 
-    /// Whether the topic selects the subscription by its name or by a binding.
-    pub(crate) fn selects(&self, queue: &ModelSubscription, topic: &str, subject: &str) -> bool {
+    /// Whether the topic selects the queue by its name or by a binding.
+    pub(crate) fn selects(&self, queue: &ModelQueue, topic: &str, subject: &str) -> bool {
         self.is_named(queue, topic, subject) || queue.selects(topic, subject)
     }
 
-    /// Whether the topic selects any subscription for the subject.
+    /// Whether the topic selects any queue for the subject.
     fn is_selected(&self, topic: &str, subject: &str) -> bool {
-        self.subscriptions.values().any(|queue| self.selects(queue, topic, subject))
+        self.queues.values().any(|queue| self.selects(queue, topic, subject))
     }
 
     /// The topics that receive a message that is published to `first` with this subject.
@@ -221,7 +221,7 @@ impl Model {
         if routable { Ok(()) } else { Err(Reason::Unroutable) }
     }
 
-    /// Appends one message to the topics that it reaches. Returns the subscriptions that its own topic routes it to.
+    /// Appends one message to the topics that it reaches. Returns the queues that its own topic routes it to.
     fn append_everywhere(
         &mut self,
         source: Location,
@@ -252,7 +252,7 @@ impl Model {
 
         let published = (self.topics[source.topic].0, source.offset);
         let receivers = self
-            .subscriptions
+            .queues
             .values()
             .filter(|queue| queue.messages.last().is_some_and(|last| (last.topic, last.offset) == published));
         receivers.map(|queue| queue.name).collect()
@@ -329,6 +329,6 @@ pub(crate) struct StoredMessage {
     pub(crate) timed: bool,
     /// Whether the message is a dead letter.
     pub(crate) is_dead_letter: bool,
-    /// Subscriptions that must not receive the message although they are bound. This prevents dead-letter cycles.
+    /// Queues that must not receive the message although they are bound. This prevents dead-letter cycles.
     pub(crate) excluded: BTreeSet<&'static str>,
 }

@@ -1,17 +1,17 @@
 //! Generates malformed batches, which no correct node would propose. The state machine must not panic on them.
 
 use crate::actions::valid_verdict;
-use crate::common::{self, sub, topic};
+use crate::common::{self, queue_name, topic};
 use crate::properties::scenario::{SUBJECTS, TOPICS};
 use proptest::prelude::*;
 use quorate_machine::{
     Batch, Commit, CommitSettle, CompactedBlock, ConfigureMode, ConsumerIdentity, ConsumerMode, Envelope,
     KeyHash, Match, MessageOptions, MovedBlock, MovedFragments, Op, Origin, Publish, PublishRun, Publishes,
-    RetainedRun, Rewrite, RunLocation, RunRef, SeekTo, SessionOp, SessionOwner, Settlement, ShardOp, Start,
-    SubscriptionSetting, SystemOp, TopicConfig,
+    QueueSetting, RetainedRun, Rewrite, RunLocation, RunRef, SeekTo, SessionOp, SessionOwner, Settlement,
+    ShardOp, Start, SystemOp, TopicConfig,
 };
 use quorate_types::{
-    BootId, ConsumerId, Millis, NodeId, SessionId, ShardPlace, Shards, Subject, SubscriptionId, TopicId,
+    BootId, ConsumerId, Millis, NodeId, QueueId, SessionId, ShardPlace, Shards, Subject, TopicId,
 };
 use std::time::Duration;
 
@@ -66,7 +66,7 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
         (prop::collection::vec((0u8..3, settlements.clone()), 0..3), prop::collection::vec(publish, 0..3))
             .prop_map(|(settles, all)| {
                 let settle = |(who, settlements)| CommitSettle {
-                    subscription: sub("s0"),
+                    queue: queue_name("s0"),
                     token: [who; ConsumerIdentity::TOKEN_BYTES],
                     epoch: 0,
                     settlements,
@@ -87,7 +87,7 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
         (consumer(), any::<u32>(), any::<i32>(), 0u8..3, number()).prop_map(
             |(consumer, credit, priority, who, epoch)| Op::Shard(ShardOp::Attach {
                 consumer,
-                subscription: sub("s0"),
+                queue: queue_name("s0"),
                 credit,
                 priority,
                 identity: common::identity(who, epoch),
@@ -97,9 +97,9 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
         ),
         consumer().prop_map(|consumer| Op::Shard(ShardOp::MakePassive { consumer })),
         consumer().prop_map(|consumer| Op::Shard(ShardOp::Pull { consumer })),
-        number().prop_map(|seconds| Op::Shard(ShardOp::ConfigureSubscription {
-            subscription: sub("s0"),
-            settings: vec![SubscriptionSetting::ExpiresAfter(Some(Duration::from_secs(seconds)))],
+        number().prop_map(|seconds| Op::Shard(ShardOp::ConfigureQueue {
+            queue: queue_name("s0"),
+            settings: vec![QueueSetting::ExpiresAfter(Some(Duration::from_secs(seconds)))],
             annotations: Vec::new(),
             mode: ConfigureMode::KeepMessages,
         })),
@@ -112,7 +112,7 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
         )
             .prop_map(|(topic, version, (from, to), matches)| Op::Shard(ShardOp::Backfill {
                 topic: TopicId::new(topic),
-                subscription: SubscriptionId::new(topic),
+                queue: QueueId::new(topic),
                 version,
                 from,
                 to,
@@ -123,13 +123,13 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
             })),
         (number(), prop::bool::ANY).prop_map(|(at, time)| Op::Shard(ShardOp::Bind {
             topic: topic(TOPICS[0]),
-            subscription: sub("s1"),
+            queue: queue_name("s1"),
             selectors: vec![common::selector("a.*"); 2],
             start: if time { Start::Time(Millis::new(at)) } else { Start::Offset(at) },
             create_topic: false,
         })),
         (number(), prop::bool::ANY).prop_map(|(at, time)| Op::Shard(ShardOp::Seek {
-            subscription: sub("s1"),
+            queue: queue_name("s1"),
             to: SeekTo::Start(if time { Start::Time(Millis::new(at)) } else { Start::Offset(at) }),
         })),
         (0..TOPICS.len(), 0..TOPICS.len(), 0usize..3).prop_map(|(from, to, count)| Op::Shard(
@@ -153,9 +153,9 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
             .prop_map(|(topic, first, index, runs)| {
                 let run = |(offset, count, fragment_bytes)| RetainedRun { offset, count, fragment_bytes };
                 let runs = runs.into_iter().map(run).collect();
-                let subscription = SubscriptionId::new(topic);
+                let queue = QueueId::new(topic);
                 let unsettled = [RunLocation::Queued(first), RunLocation::Dead(index)]
-                    .map(|location| RunRef { subscription, location })
+                    .map(|location| RunRef { queue, location })
                     .to_vec();
                 Op::Shard(ShardOp::Rewrite(vec![Rewrite::Compact(CompactedBlock {
                     topic: TopicId::new(topic),

@@ -9,7 +9,7 @@ mod runner;
 mod scenario;
 
 use crate::actions::{
-    Action, LeaseChoice, Options, Publication, Run, Sender, plain_subscription_config, valid_verdict,
+    Action, LeaseChoice, Options, Publication, Run, Sender, plain_queue_config, valid_verdict,
 };
 use crate::common::{self, Driver, SHARD, delivered, positions};
 use bytes::Bytes;
@@ -17,7 +17,7 @@ use malformed::malformed_batch;
 use proptest::prelude::*;
 use quorate_fuzz::is_full_run;
 use quorate_machine::{
-    Applied, Batch, Machine, MessageOptions, Op, ShardOp, Start, SubscriptionConfig, TopicConfig, Verdict,
+    Applied, Batch, Machine, MessageOptions, Op, QueueConfig, ShardOp, Start, TopicConfig, Verdict,
 };
 use quorate_types::{LogId, Millis};
 use runner::{limits, new_machine, run_scenario};
@@ -46,11 +46,11 @@ fn image(machine: &Machine) -> BTreeMap<Vec<u8>, Vec<u8>> {
     machine.image().into_iter().collect()
 }
 
-/// The subscriptions that a backup contains.
-fn unowned(driver: &Driver) -> Vec<quorate_machine::SubscriptionView> {
-    let mut subscriptions = driver.state().subscriptions();
-    subscriptions.retain(|subscription| subscription.config.lifetime.owner.is_none());
-    subscriptions
+/// The queues that a backup contains.
+fn unowned(driver: &Driver) -> Vec<quorate_machine::QueueView> {
+    let mut queues = driver.state().queues();
+    queues.retain(|queue| queue.config.lifetime.owner.is_none());
+    queues
 }
 
 /// The header that every third message has.
@@ -98,9 +98,9 @@ fn producer_reopened_within_an_entry_continues_after_all_its_operations() {
         vec![Action::Commit { sender, leases: vec![ack], publications: vec![], must_store: false }],
         vec![Action::SettleHeld { lease: LeaseChoice { verdict: Verdict::Nack, ..ack } }],
     ];
-    let scenario = Scenario { entries, transitions_max: 10_000, subscription: plain_subscription_config() };
+    let scenario = Scenario { entries, transitions_max: 10_000, queue: plain_queue_config() };
 
-    let counters = run_scenario(&scenario).driver.subscription("s0").counters;
+    let counters = run_scenario(&scenario).driver.queue("s0").counters;
     assert_eq!(counters.routed, 2);
     assert_eq!(counters.acked, 1, "the second commit must be applied");
 }
@@ -135,7 +135,7 @@ proptest! {
         prop_assert_eq!(loaded.image(), runner.driver.machine.image());
     }
 
-    /// A backup only turns leased messages into ready ones, and leaves out owned subscriptions. A backup of the restored
+    /// A backup only turns leased messages into ready ones, and leaves out owned queues. A backup of the restored
     /// shard has the same hash.
     #[test]
     fn restored_shard_has_the_same_content(
@@ -145,7 +145,7 @@ proptest! {
         let (mut restored, hash) = backup::backup_and_restore(&runner.driver, rows_max, transitions_max);
         prop_assert_eq!(restored.machine.clone().into_backup().map(|mut copy| copy.finish()), hash);
         let unsettled = |driver: &Driver| -> Vec<_> {
-            let of = |s: &quorate_machine::SubscriptionView| {
+            let of = |s: &quorate_machine::QueueView| {
                 let counters = s.counters;
                 (s.name.clone(), counters.routed, counters.acked, counters.ready + counters.leased, counters.delayed)
             };
@@ -216,7 +216,7 @@ proptest! {
         }
     }
 
-    /// A subscription that starts in the past receives each selected message once and in order, even with concurrent
+    /// A queue that starts in the past receives each selected message once and in order, even with concurrent
     /// publishes and a small budget per entry.
     #[test]
     fn backfill_delivers_each_message_once_and_in_order(
@@ -228,7 +228,7 @@ proptest! {
         let session = driver.open_node_session(1, 1);
         let retention_bytes = retained.then_some(u64::MAX);
         driver.run_ok(session, common::create_topic("t", TopicConfig { retention_bytes, ..TopicConfig::default() }));
-        // Without retention, a second subscription keeps the earlier messages alive. It is unbound before the later
+        // Without retention, a second queue keeps the earlier messages alive. It is unbound before the later
         // ones.
         driver.subscribe(session, "holds", "t", "#");
         let mut stored: Vec<&str> = Vec::new();
@@ -237,11 +237,11 @@ proptest! {
             driver.publish(session, "t", &[(SUBJECTS[*subject], 1)]);
         }
         let start = start.min(before.len() as u64);
-        let config = SubscriptionConfig::default();
-        driver.run_ok(session, common::create_subscription("s", config));
+        let config = QueueConfig::default();
+        driver.run_ok(session, common::create_queue("s", config));
         driver.run_ok(session, common::bind_from("t", "s", &[FILTERS[filter]], Start::Offset(start)));
         let selector = common::selector("#");
-        driver.run_ok(session, ShardOp::Unbind { topic: common::topic("t"), subscription: common::sub("holds"), selector });
+        driver.run_ok(session, ShardOp::Unbind { topic: common::topic("t"), queue: common::queue_name("holds"), selector });
         for (subject, count) in concurrent {
             match subject {
                 Some(subject) => {
@@ -256,7 +256,7 @@ proptest! {
         for _ in 0..stored.len() * 2 {
             advance_backfill(&mut driver, &stored, 5);
         }
-        prop_assert!(driver.subscription("s").backfills.is_empty());
+        prop_assert!(driver.queue("s").backfills.is_empty());
         let (consumer, effects) = driver.attach(session, 1, "s", 1_000);
         let got: Vec<u64> = delivered(&effects, consumer).iter().flat_map(|r| r.offset..r.offset + r.count).collect();
         let selector = common::selector(FILTERS[filter]);

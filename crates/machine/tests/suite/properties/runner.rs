@@ -4,9 +4,9 @@ use crate::actions::{Action, Translator};
 use crate::common::{Driver, SHARD, Step};
 use crate::properties::scenario::Scenario;
 use quorate_machine::{
-    Answer, Applied, CommitSettle, Effect, Machine, Op, Settlement, ShardOp, SubscriptionView, Verdict,
+    Answer, Applied, CommitSettle, Effect, Machine, Op, QueueView, Settlement, ShardOp, Verdict,
 };
-use quorate_types::{ConsumerId, Limits, NodeId, SubscriptionId};
+use quorate_types::{ConsumerId, Limits, NodeId, QueueId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Limits that are low enough to be reached: some retries miss the reply cache, and not all producers can exist at
@@ -50,8 +50,8 @@ pub(crate) fn run_scenario(scenario: &Scenario) -> ScenarioRunner {
 pub(crate) struct ScenarioRunner {
     pub(crate) driver: Driver,
     translator: Translator,
-    /// (subscription, position) pairs with a committed ack.
-    acked: BTreeSet<(SubscriptionId, u64)>,
+    /// (queue, position) pairs with a committed ack.
+    acked: BTreeSet<(QueueId, u64)>,
     pub(crate) applied: Vec<Applied>,
 }
 
@@ -60,8 +60,8 @@ impl ScenarioRunner {
         let steps: Vec<Step> =
             actions.iter().filter_map(|action| self.translator.translate(&mut self.driver, action)).collect();
         let acked = self.acks(&steps);
-        let before = self.consumer_subscriptions();
-        let backlogs = self.driver.state().subscriptions();
+        let before = self.consumer_queues();
+        let backlogs = self.driver.state().queues();
 
         let applied = self.driver.apply(&steps);
 
@@ -86,14 +86,13 @@ impl ScenarioRunner {
 
     /// Checks that publishes did not push a backlog beyond its limit in messages or bytes. Entries that dead-letter
     /// messages are exempt, and so are limits that a requeue can exceed.
-    fn check_limits(&self, before: &[SubscriptionView]) {
-        let after = self.driver.state().subscriptions();
-        let dead_lettered =
-            |all: &[SubscriptionView]| all.iter().map(|s| s.counters.dead_lettered).sum::<u64>();
+    fn check_limits(&self, before: &[QueueView]) {
+        let after = self.driver.state().queues();
+        let dead_lettered = |all: &[QueueView]| all.iter().map(|s| s.counters.dead_lettered).sum::<u64>();
         if dead_lettered(&after) > dead_lettered(before) {
             return;
         }
-        let size = |s: &SubscriptionView| {
+        let size = |s: &QueueView| {
             let messages = s.counters.ready + s.counters.leased + s.counters.delayed;
             (messages, s.backlog_bytes.unwrap_or_default())
         };
@@ -105,24 +104,23 @@ impl ScenarioRunner {
         }
     }
 
-    fn consumer_subscriptions(&self) -> BTreeMap<ConsumerId, SubscriptionId> {
-        self.driver.consumers().into_iter().map(|view| (view.consumer, view.subscription)).collect()
+    fn consumer_queues(&self) -> BTreeMap<ConsumerId, QueueId> {
+        self.driver.consumers().into_iter().map(|view| (view.consumer, view.queue)).collect()
     }
 
     /// For each step, the positions that it would ack, given the leases before the entry.
-    fn acks(&self, steps: &[Step]) -> Vec<Vec<(SubscriptionId, u64)>> {
-        let owners = self.consumer_subscriptions();
+    fn acks(&self, steps: &[Step]) -> Vec<Vec<(QueueId, u64)>> {
+        let owners = self.consumer_queues();
         let of = |step: &Step| {
             let asked: Vec<(ConsumerId, &[Settlement])> = match &step.envelope.op {
                 Op::Shard(ShardOp::Settle { consumer, settlements }) => vec![(*consumer, settlements)],
                 Op::Shard(ShardOp::Commit(commit)) => {
                     let holder = |s: &CommitSettle| {
-                        let of = self.driver.state().subscription(&s.subscription)?.id;
+                        let of = self.driver.state().queue(&s.queue)?.id;
                         let token =
                             |consumer| self.translator.identity(consumer).map(|identity| identity.token);
-                        let same = |&(c, id): &(&ConsumerId, &SubscriptionId)| {
-                            *id == of && token(*c) == Some(s.token)
-                        };
+                        let same =
+                            |&(c, id): &(&ConsumerId, &QueueId)| *id == of && token(*c) == Some(s.token);
                         owners.iter().find(same).map(|(c, _)| *c)
                     };
                     commit.settles.iter().filter_map(|s| Some((holder(s)?, &s.settlements[..]))).collect()
@@ -140,11 +138,11 @@ impl ScenarioRunner {
     /// The positions held by a consumer that the settlements would ack.
     fn acked_positions(
         &self,
-        owners: &BTreeMap<ConsumerId, SubscriptionId>,
+        owners: &BTreeMap<ConsumerId, QueueId>,
         consumer: ConsumerId,
         settlements: &[Settlement],
-    ) -> Vec<(SubscriptionId, u64)> {
-        let Some(subscription) = owners.get(&consumer) else { return Vec::new() };
+    ) -> Vec<(QueueId, u64)> {
+        let Some(queue) = owners.get(&consumer) else { return Vec::new() };
         let leases = self.driver.state().leases_of(consumer);
         let acks = settlements.iter().filter(|s| s.verdict == Verdict::Ack);
         let hit = |s: &Settlement| {
@@ -154,7 +152,7 @@ impl ScenarioRunner {
                 .filter(move |l| l.attempt == attempt)
                 .flat_map(|l| l.position..l.position + l.count)
                 .filter(move |p| (first..=last).contains(p))
-                .map(|p| (*subscription, p))
+                .map(|p| (*queue, p))
                 .collect::<Vec<_>>()
         };
         acks.flat_map(hit).collect()
@@ -164,8 +162,8 @@ impl ScenarioRunner {
         &mut self,
         steps: &[Step],
         applied: &Applied,
-        acked: Vec<Vec<(SubscriptionId, u64)>>,
-        before: &BTreeMap<ConsumerId, SubscriptionId>,
+        acked: Vec<Vec<(QueueId, u64)>>,
+        before: &BTreeMap<ConsumerId, QueueId>,
     ) {
         // Record acks only from entries with one operation, where no other operation can end the lease first. Skip
         // retries, whose replies are old.
@@ -177,16 +175,13 @@ impl ScenarioRunner {
         }
         // If a consumer number was reused in this entry, its deliveries belong to the new consumer.
         let mut owners = before.clone();
-        owners.extend(self.consumer_subscriptions());
+        owners.extend(self.consumer_queues());
         for effect in &applied.effects {
             let Effect::Deliver(deliver) = effect else { continue };
-            let Some(subscription) = owners.get(&deliver.consumer) else { continue };
+            let Some(queue) = owners.get(&deliver.consumer) else { continue };
             for run in &deliver.runs {
                 for position in run.position..run.position + run.count {
-                    assert!(
-                        !self.acked.contains(&(*subscription, position)),
-                        "an acked message was redelivered"
-                    );
+                    assert!(!self.acked.contains(&(*queue, position)), "an acked message was redelivered");
                 }
             }
         }
@@ -197,14 +192,14 @@ impl ScenarioRunner {
     /// every leased message has a block.
     fn check_leases(&self) {
         let state = self.driver.state();
-        let mut seen: BTreeSet<(SubscriptionId, u64)> = BTreeSet::new();
+        let mut seen: BTreeSet<(QueueId, u64)> = BTreeSet::new();
         for node in (1..4).map(NodeId::new) {
             for view in state.consumers_on_node(node) {
                 let leases = state.leases_of(view.consumer);
                 assert_eq!(leases.iter().map(|l| l.count).sum::<u64>(), view.outstanding);
                 for lease in leases {
                     for position in lease.position..lease.position + lease.count {
-                        assert!(seen.insert((view.subscription, position)), "leased twice");
+                        assert!(seen.insert((view.queue, position)), "leased twice");
                     }
                     let retained: u64 = state
                         .locate(lease.topic, lease.offset, lease.count)

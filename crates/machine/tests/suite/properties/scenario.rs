@@ -1,9 +1,9 @@
 //! Random scenarios: sequences of log entries, each with a few actions.
 
-use crate::actions::{Action, Names, any_action, delete_everything, valid_subscription_config};
+use crate::actions::{Action, Names, any_action, delete_everything, valid_queue_config};
 use proptest::collection::vec;
 use proptest::prelude::*;
-use quorate_machine::{SubscriptionConfig, TopicConfig};
+use quorate_machine::{QueueConfig, TopicConfig};
 
 pub(crate) const TOPICS: [&str; 3] = ["t0", "t1", "t2"];
 pub(crate) const SUBJECTS: [&str; 4] = ["a.b", "a", "c.b", ""];
@@ -12,7 +12,7 @@ pub(crate) const FILTERS: [&str; 6] = ["#", "a.*", "*.b", "a.#", "#{any:k=v}", "
 /// There are more marks, producers, keys and message ids than [`super::runner::limits`] allows.
 const NAMES: Names = Names {
     topics: &TOPICS,
-    subscriptions: &["s0", "s1", "s2"],
+    queues: &["s0", "s1", "s2"],
     subjects: &SUBJECTS,
     filters: &FILTERS,
     marks: &["m0", "m1", "m2"],
@@ -27,8 +27,8 @@ pub(crate) struct Scenario {
     pub(crate) entries: Vec<Vec<Action>>,
     /// The limit of transitions per entry. A low limit defers work to ticks.
     pub(crate) transitions_max: u32,
-    /// The settings of the first subscription.
-    pub(crate) subscription: SubscriptionConfig,
+    /// The settings of the first queue.
+    pub(crate) queue: QueueConfig,
 }
 
 impl Scenario {
@@ -38,7 +38,7 @@ impl Scenario {
             Action::StartNode { node_id: 1 },
             Action::create_topic("t0", TopicConfig::default()),
             Action::create_topic("t1", TopicConfig::default()),
-            Action::create_subscription("s0", self.subscription.clone()),
+            Action::create_queue("s0", self.queue.clone()),
             Action::bind("t0", "s0", "#"),
             Action::attach("s0", 1, 5),
         ]
@@ -49,9 +49,9 @@ prop_compose! {
     pub(crate) fn scenarios()(
         entries in vec(prop_oneof![30 => vec(any_action(&NAMES), 1..5), 1 => (0u64..6).prop_map(close_shard)], 1..60),
         transitions_max in prop_oneof![Just(10_000u32), 1u32..8],
-        subscription in valid_subscription_config(&NAMES),
+        queue in valid_queue_config(&NAMES),
     ) -> Scenario {
-        Scenario { entries, transitions_max, subscription }
+        Scenario { entries, transitions_max, queue }
     }
 }
 

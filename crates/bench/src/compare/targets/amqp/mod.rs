@@ -1,9 +1,9 @@
 //! The target for AMQP 0-9-1. Quorate and RabbitMQ are both measured with it, so that they get the same client.
 //!
 //! A topic is a fanout exchange. The queues that are bound to it depend on the [`QueueType`]:
-//! - Quorum: one queue per subscription. A topic without subscriptions gets one queue too, so that a confirm always
-//!   means that the message was stored.
-//! - Stream: one stream, which every subscription reads from the start. The broker does not store a reader's position,
+//! - Quorum: a quorum queue for each queue of the load. A topic without queues gets one too, so that a confirm
+//!   always means that the message was stored.
+//! - Stream: one stream, with a reader for each queue of the load. The broker does not store a reader's position,
 //!   so acks only return credit, which allows the broker to send further messages.
 
 mod consumer;
@@ -43,15 +43,15 @@ pub(crate) enum QueueType {
 pub(crate) struct Amqp {
     addresses: Vec<String>,
     queue_type: QueueType,
-    /// The stream subscriptions that already have a consumer.
-    consumed_subscriptions: Mutex<BTreeSet<String>>,
+    /// The queues of the load for which a consumer already reads the stream.
+    consumed_queues: Mutex<BTreeSet<String>>,
 }
 
 impl Amqp {
     /// Creates a target from one address per node, such as `127.0.0.1:5672`. Producers and consumers are assigned to
     /// the addresses round-robin.
     pub(crate) fn new(addresses: Vec<String>, queue_type: QueueType) -> Self {
-        Self { addresses, queue_type, consumed_subscriptions: Mutex::default() }
+        Self { addresses, queue_type, consumed_queues: Mutex::default() }
     }
 
     /// Connects to the node that `index` selects, and opens [`CHANNEL`].
@@ -68,24 +68,21 @@ impl Amqp {
     /// The queues of a topic.
     fn queues(&self, topic: &str, layout: &Layout) -> Vec<String> {
         match self.queue_type {
-            QueueType::Quorum if layout.subscriptions > 0 => layout.subscriptions(topic).collect(),
+            QueueType::Quorum if layout.queues > 0 => layout.queues(topic).collect(),
             QueueType::Quorum | QueueType::Stream => vec![topic.to_owned()],
         }
     }
 
-    /// Returns the queue that holds a subscription's messages. For a stream, fails on the second call for the same
-    /// subscription, because two consumers would each receive all messages instead of sharing them.
-    fn claim_queue<'a>(&self, subscription: &'a str) -> Result<&'a str> {
+    /// Returns the AMQP name to consume from for a queue of the load. For a stream, fails on the second call for the
+    /// same queue, because two consumers would each receive all messages instead of sharing them.
+    fn claim_queue<'a>(&self, queue: &'a str) -> Result<&'a str> {
         if self.queue_type == QueueType::Quorum {
-            return Ok(subscription);
+            return Ok(queue);
         }
 
-        let is_first = self.consumed_subscriptions.lock().insert(subscription.to_owned());
-        ensure!(
-            is_first,
-            "subscription {subscription} already has a consumer, and a stream supports only one"
-        );
-        Ok(topic_of(subscription))
+        let is_first = self.consumed_queues.lock().insert(queue.to_owned());
+        ensure!(is_first, "queue {queue} already has a consumer, and a stream supports only one");
+        Ok(topic_of(queue))
     }
 }
 
@@ -130,8 +127,8 @@ impl Target for Amqp {
         Ok(AmqpProducer::start(connection, window as usize))
     }
 
-    async fn consumer(&self, subscription: &str, index: u32, credit: u32) -> Result<AmqpConsumer> {
-        let queue = self.claim_queue(subscription)?.as_bytes();
+    async fn consumer(&self, queue: &str, index: u32, credit: u32) -> Result<AmqpConsumer> {
+        let queue = self.claim_queue(queue)?.as_bytes();
         let mut arguments = TableBuilder::default();
         if self.queue_type == QueueType::Stream {
             arguments.push("x-stream-offset", Value::String(b"first"));
@@ -146,7 +143,7 @@ impl Target for Amqp {
     }
 
     async fn remove(&self, layout: &Layout) -> Result<()> {
-        self.consumed_subscriptions.lock().clear();
+        self.consumed_queues.lock().clear();
 
         let mut connection = self.connect(0).await?;
         for topic in &layout.topics {

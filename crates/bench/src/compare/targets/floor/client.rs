@@ -37,7 +37,7 @@ impl Target for Floor {
     type Consumer = NoConsumer;
 
     async fn prepare(&self, layout: &Layout) -> Result<()> {
-        if layout.subscriptions > 0 { Err(anyhow!(NO_CONSUMERS)) } else { Ok(()) }
+        if layout.queues > 0 { Err(anyhow!(NO_CONSUMERS)) } else { Ok(()) }
     }
 
     async fn producer(&self, _index: u32, window: u32) -> Result<FloorProducer> {

@@ -4,41 +4,51 @@ use super::id::ConnectionId;
 use super::page::Page;
 use crate::admin::millis;
 use crate::net::{ConnectionDetails, ConnectionTable, ConsumerDetails};
-use quorate_types::{ConsumerId, GroupId, Millis, NamespaceName, NodeId, Refusal, SubscriptionName};
+use quorate_types::{ConsumerId, GroupId, Millis, NamespaceName, NodeId, QueueName, Refusal};
+use quorate_wire::v1::ConnectionRanking;
 use quorate_wire::{self as wire, v1};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tokio::time::Instant;
 
 /// A list reads this many connections before it yields. The port cannot accept connections while its table is locked.
 const CONNECTIONS_PER_STEP: usize = 512;
 /// A connection shows this many of its consumers, so that a few connections do not fill a page.
 const CONSUMERS_SHOWN_MAX: usize = 100;
+/// A client receives this text if the operator has given no reason.
+const DEFAULT_CLOSE_REASON: &str = "closed by an operator";
 
 /// A validated request for a list.
 pub(super) struct Query {
-    subscription: Option<(NamespaceName, SubscriptionName)>,
+    queue: Option<(NamespaceName, QueueName)>,
     pub(super) id: Option<ConnectionId>,
     after: Option<ConnectionId>,
     limit: u32,
     with_channels: bool,
+    /// Empty if the list is not filtered by text.
+    contains: String,
+    pub(super) ranking: ConnectionRanking,
 }
 
 impl Query {
     /// # Errors
     /// `INVALID_ARGUMENT` for a malformed name or ID.
     pub(super) fn new(request: &v1::ListConnectionsRequest) -> Result<Self, Refusal> {
-        let subscription = match request.subscription.as_str() {
+        let queue = match request.queue.as_str() {
             "" => None,
-            name => Some((wire::namespace(&request.namespace)?, wire::subscription(name)?)),
+            name => Some((wire::namespace(&request.namespace)?, wire::queue(name)?)),
         };
         let id = |text: &str| (!text.is_empty()).then(|| text.parse::<ConnectionId>()).transpose();
 
-        // Channels name other subscriptions, which the caller may not be allowed to see.
-        let with_channels = request.with_channels && subscription.is_none();
+        // Channels name other queues, which the caller may not be allowed to see.
+        let with_channels = request.with_channels && queue.is_none();
+        let contains = if queue.is_none() { request.contains.clone() } else { String::new() };
 
         Ok(Self {
-            subscription,
+            contains,
+            ranking: request.ranking(),
+            queue,
             with_channels,
             id: id(&request.id)?,
             after: id(&request.after)?,
@@ -52,10 +62,34 @@ impl Query {
             return None;
         }
         let mut consumers = connection.consumers();
-        let Some((namespace, subscription)) = &self.subscription else { return Some(consumers) };
-        consumers
-            .retain(|consumer| consumer.namespace == *namespace && consumer.subscription == *subscription);
+        let Some((namespace, queue)) = &self.queue else {
+            return self.has_text(connection, &consumers).then_some(consumers);
+        };
+        consumers.retain(|consumer| consumer.namespace == *namespace && consumer.queue == *queue);
         (!consumers.is_empty()).then_some(consumers)
+    }
+
+    fn has_text(&self, connection: &ConnectionDetails, consumers: &[Arc<ConsumerDetails>]) -> bool {
+        if self.contains.is_empty() {
+            return true;
+        }
+
+        let amqp = connection.amqp();
+        let address = connection.origin.remote.to_string();
+        let relayed_for = amqp.and_then(|amqp| amqp.relayed_for).map(|client| client.to_string());
+        let published = connection.last_publish().unwrap_or_default();
+
+        let texts = [
+            connection.user().unwrap_or_default(),
+            connection.client_name(),
+            &address,
+            relayed_for.as_deref().unwrap_or_default(),
+            amqp.map_or("", |amqp| &amqp.virtual_host),
+            &published.topic,
+            &published.subject,
+        ];
+        let queues = consumers.iter().map(|consumer| consumer.queue.as_str());
+        texts.into_iter().chain(queues).any(|text| text.contains(&self.contains))
     }
 }
 
@@ -77,7 +111,11 @@ impl LocalConnections {
         now: Millis,
         outstanding: impl Fn(GroupId, &[ConsumerId]) -> Vec<u64>,
     ) -> v1::ListConnectionsResponse {
-        let (mut page, clock, mut last_number) = (Page::new(query.limit), WallClock(now, Instant::now()), 0);
+        let mut page = Page::new(query.limit);
+        let highest = self.highest(query, page.connections_max).await;
+
+        let clock = WallClock(now, Instant::now());
+        let mut last_number = 0;
         loop {
             let connections = self.table.established(last_number, CONNECTIONS_PER_STEP);
             let mut selected = Vec::new();
@@ -92,7 +130,9 @@ impl LocalConnections {
                 let held: Vec<_> = consumers.iter().map(|one| (&**one, count(one))).collect();
                 page.response.total += 1;
                 page.response.unsettled += held.iter().map(|(_, count)| count).sum::<u64>();
-                if query.after.is_none_or(|after| id > after) {
+                if query.after.is_none_or(|after| id > after)
+                    && highest.as_ref().is_none_or(|numbers| numbers.contains(&id.number))
+                {
                     page.push(|| connection_to_proto(id, connection, &held, clock, query));
                 }
             }
@@ -103,11 +143,40 @@ impl LocalConnections {
         }
     }
 
+    /// The numbers of the `count` matching connections that rank highest. `None` if the query has no ranking.
+    async fn highest(&self, query: &Query, count: usize) -> Option<BTreeSet<u64>> {
+        let figure: fn(&ConnectionDetails) -> f64 = match query.ranking {
+            ConnectionRanking::Unspecified => return None,
+            ConnectionRanking::PublishRate => |connection| connection.published().per_second,
+            ConnectionRanking::Channels => |connection| connection.channel_count().into(),
+        };
+
+        let mut ranked: Vec<(f64, u64)> = Vec::new();
+        let mut last_number = 0;
+        loop {
+            let connections = self.table.established(last_number, CONNECTIONS_PER_STEP);
+            let matching =
+                connections.iter().filter(|one| query.select(self.id_of(one.number), one).is_some());
+            ranked.extend(matching.map(|one| (figure(one), one.number)));
+            ranked.sort_by(|(a, _), (b, _)| b.total_cmp(a));
+            ranked.truncate(count);
+
+            let Some(last) = connections.get(CONNECTIONS_PER_STEP - 1) else { break };
+            last_number = last.number;
+            tokio::task::yield_now().await;
+        }
+
+        Some(ranked.into_iter().map(|(_, number)| number).collect())
+    }
+
     /// # Errors
     /// `CONNECTION_NOT_FOUND`, or `INVALID_ARGUMENT` for a malformed ID.
-    pub(crate) fn close(&self, id: &str) -> Result<(), Refusal> {
+    pub(crate) fn close(&self, id: &str, reason: &str) -> Result<(), Refusal> {
         let id: ConnectionId = id.parse()?;
-        let was_open = id == self.id_of(id.number) && self.table.close(id.number);
+        let reason = if reason.is_empty() { DEFAULT_CLOSE_REASON } else { reason };
+        let reason = wire::sanitize_client_name(reason.as_bytes());
+
+        let was_open = id == self.id_of(id.number) && self.table.close(id.number, reason);
         if was_open { Ok(()) } else { Err(id.not_found()) }
     }
 
@@ -154,7 +223,7 @@ fn connection_to_proto(
     let consumers =
         held.iter().take(CONSUMERS_SHOWN_MAX).map(|&(consumer, outstanding)| v1::ConnectedConsumer {
             namespace: consumer.namespace.to_string(),
-            subscription: consumer.subscription.to_string(),
+            queue: consumer.queue.to_string(),
             consumer: consumer.id.to_string(),
             outstanding,
             last_ack_ms: consumer.last_ack.get().map(|at| clock.ms_at(at)),
@@ -178,7 +247,11 @@ fn connection_to_proto(
             .and_then(|amqp| amqp.relayed_for)
             .map(|client| client.to_string())
             .unwrap_or_default(),
-        channels: amqp.filter(|_| query.with_channels).map(|amqp| amqp.channels()).unwrap_or_default(),
+        channels: if query.with_channels { connection.channels() } else { Vec::new() },
+        channels_total: connection.channel_count(),
+        published: Some(connection.published()),
+        last_publish: connection.last_publish().filter(|_| query.queue.is_none()),
+        is_blocked: amqp.is_some_and(|amqp| amqp.is_blocked.load(Ordering::Relaxed)),
         connected_at_ms: clock.ms_at(connection.opened_at),
         consumers: consumers.collect(),
         consumers_total: held.len() as u64,

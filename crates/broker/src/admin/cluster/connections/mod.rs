@@ -25,15 +25,19 @@ impl ClusterService {
         &self,
         request: &v1::ListConnectionsRequest,
     ) -> Result<v1::ListConnectionsResponse, Refusal> {
-        let only = Query::new(request)?.id;
+        let query = Query::new(request)?;
         let mut records = self.local.state.read(|system| system.nodes()).unwrap_or_default();
-        records.retain(|record| only.is_none_or(|id| id.node == record.node));
+        records.retain(|record| query.id.is_none_or(|id| id.node == record.node));
         records.sort_by_key(|record| record.node);
         let pages = join_all(records.iter().map(|record| self.connections_of(record, request))).await;
+        let pages = records.iter().map(|record| record.node).zip(pages);
+
         let mut merged = Page::new(request.limit);
-        for (record, page) in records.iter().zip(pages) {
-            merged.append(record.node, page);
+        if query.ranking != v1::ConnectionRanking::Unspecified {
+            return Ok(merged.merge_ranked(pages.collect(), query.ranking));
         }
+
+        pages.for_each(|(node, page)| merged.append(node, page));
         Ok(merged.response)
     }
 
@@ -53,17 +57,44 @@ impl ClusterService {
         v1::ListConnectionsResponse::decode(pending.await.ok()?.page).ok()
     }
 
+    /// Closes a connection on the node that serves it. A node that only relays the bytes cannot tell the client the reason.
+    pub(crate) async fn close_at_server(
+        &self,
+        request: &v1::CloseConnectionRequest,
+    ) -> Result<v1::CloseConnectionResponse, Refusal> {
+        let id = Box::pin(self.relayed_as(&request.id)).await.unwrap_or_else(|| request.id.clone());
+
+        self.close_connection(&v1::CloseConnectionRequest { id, reason: request.reason.clone() }).await
+    }
+
+    /// The ID that a relayed connection has on the node that serves it.
+    async fn relayed_as(&self, id: &str) -> Option<String> {
+        let by_id = v1::ListConnectionsRequest { id: id.to_owned(), ..Default::default() };
+        let mut found = self.list_connections(&by_id).await.ok()?.connections.into_iter();
+        let first =
+            found.find(|one| one.id == id && !one.virtual_host.is_empty() && one.channels_total == 0)?;
+
+        let by_address = v1::ListConnectionsRequest { contains: first.address.clone(), ..Default::default() };
+        let mut found = self.list_connections(&by_address).await.ok()?.connections.into_iter();
+        found.find(|one| one.relayed_for == first.address).map(|one| one.id)
+    }
+
     pub(crate) async fn close_connection(
         &self,
         request: &v1::CloseConnectionRequest,
     ) -> Result<v1::CloseConnectionResponse, Refusal> {
         let id: ConnectionId = request.id.parse()?;
         if id.node == self.local.me() {
-            return self.local.connections.close(&request.id).map(|()| v1::CloseConnectionResponse {});
+            return self
+                .local
+                .connections
+                .close(&request.id, &request.reason)
+                .map(|()| v1::CloseConnectionResponse {});
         }
         let record = self.local.record_of(id.node).ok_or_else(|| id.not_found())?;
+        let reason = request.reason.clone();
         let pending = call_peer(&self.local, &record, |mut peer, link| async move {
-            peer.close_connection(peer::CloseConnectionRequest { link, id: id.to_string() }).await
+            peer.close_connection(peer::CloseConnectionRequest { link, id: id.to_string(), reason }).await
         });
         match pending.await {
             Ok(_) => Ok(v1::CloseConnectionResponse {}),

@@ -3,7 +3,7 @@
 use quorate_types::NodeId;
 use quorate_wire::v1;
 
-/// Maximum number of connections on a page. The lists of topics and subscriptions have the same limit.
+/// Maximum number of connections on a page. The lists of topics and queues have the same limit.
 const CONNECTIONS_MAX: usize = 1_000;
 /// A page ends when it lists this many consumers and channels. Each takes up to 800 bytes, so the page fits into one response.
 const CONSUMERS_MAX: usize = 5_000;
@@ -11,7 +11,7 @@ const CONSUMERS_MAX: usize = 5_000;
 /// A page that is being filled.
 pub(super) struct Page {
     pub(super) response: v1::ListConnectionsResponse,
-    connections_max: usize,
+    pub(super) connections_max: usize,
     consumers: usize,
 }
 
@@ -35,6 +35,27 @@ impl Page {
                 connection.channels.iter().map(|channel| 1 + channel.consumers.len()).sum::<usize>();
             self.response.connections.push(connection);
         }
+    }
+
+    /// Merges the pages of all nodes, each of which has the node's highest connections.
+    pub(super) fn merge_ranked(
+        mut self,
+        mut pages: Vec<(NodeId, Option<v1::ListConnectionsResponse>)>,
+        ranking: v1::ConnectionRanking,
+    ) -> v1::ListConnectionsResponse {
+        let figure = |connection: &v1::ClientConnection| match ranking {
+            v1::ConnectionRanking::Channels => f64::from(connection.channels_total),
+            _ => connection.published.unwrap_or_default().per_second,
+        };
+
+        let answers = pages.iter_mut().filter_map(|(_, page)| page.as_mut());
+        let mut connections: Vec<_> =
+            answers.flat_map(|page| std::mem::take(&mut page.connections)).collect();
+        connections.sort_by(|a, b| figure(b).total_cmp(&figure(a)));
+
+        connections.into_iter().for_each(|connection| self.push(|| connection));
+        pages.into_iter().for_each(|(node, page)| self.append(node, page));
+        v1::ListConnectionsResponse { has_more: false, ..self.response }
     }
 
     /// Appends the page of the next node, or `None` if that node did not answer. Nodes must be appended in ascending order.

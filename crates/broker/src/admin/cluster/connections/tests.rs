@@ -24,11 +24,11 @@ fn connect(node: &LocalConnections) -> Arc<Admission> {
     admission
 }
 
-fn consumer(number: u64, namespace: &str, subscription: &str) -> ConsumerDetails {
+fn consumer(number: u64, namespace: &str, queue: &str) -> ConsumerDetails {
     ConsumerDetails {
         id: ConsumerId { session: SessionId::NONE, number },
         namespace: quorate_wire::namespace(namespace).unwrap(),
-        subscription: quorate_wire::subscription(subscription).unwrap(),
+        queue: quorate_wire::queue(queue).unwrap(),
         shard: 0,
         group: GroupId::new(1),
         user: Some("ann".to_owned()),
@@ -107,7 +107,7 @@ async fn each_group_is_read_once_for_all_its_consumers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn subscription_filter_hides_other_subscriptions() {
+async fn queue_filter_hides_other_queues() {
     let nodes = [node(1)];
     let open = [connect(&nodes[0]), connect(&nodes[0]), connect(&nodes[0])];
     let mailer = consumer(1, "default", "mailer");
@@ -119,7 +119,7 @@ async fn subscription_filter_hides_other_subscriptions() {
         open[0].details().list_consumer(consumer(20, "default", "billing")),
         open[1].details().list_consumer(consumer(300, "other", "mailer")),
     ];
-    let request = v1::ListConnectionsRequest { subscription: "mailer".to_owned(), ..Default::default() };
+    let request = v1::ListConnectionsRequest { queue: "mailer".to_owned(), ..Default::default() };
     let page = list(&nodes, &request).await;
     assert_eq!((page.connections.len(), page.total, page.unsettled), (1, 1, 1));
     let connection = &page.connections[0];
@@ -130,15 +130,46 @@ async fn subscription_filter_hides_other_subscriptions() {
 
     let by_id = v1::ListConnectionsRequest { id: "1-b7-2".to_owned(), ..request };
     assert_eq!(list(&nodes, &by_id).await.total, 0);
-    let page = list(&nodes, &v1::ListConnectionsRequest { subscription: String::new(), ..by_id }).await;
+    let page = list(&nodes, &v1::ListConnectionsRequest { queue: String::new(), ..by_id }).await;
     assert_eq!((page.total, page.unsettled), (1, 300));
+}
+
+#[tokio::test]
+async fn ranking_finds_the_most_channels_among_the_matching_connections() {
+    let nodes = [node(1), node(2)];
+    let open: Vec<_> = nodes.iter().flat_map(|node| (0..600).map(move |_| connect(node))).collect();
+    for (index, name, channels) in [(3, "web", 2), (599, "web", 4), (700, "cron", 9), (1_199, "web", 3)] {
+        let details = open[index].details();
+        details.set_amqp("/", Some(name), None);
+        (1..=channels).for_each(|number| details.set_channel(number, Some(v1::AmqpChannel::default())));
+    }
+
+    let ranking = v1::ConnectionRanking::Channels;
+    for (contains, total, expected) in [("", 1_200, [9, 4]), ("web", 3, [4, 3])] {
+        let request = v1::ListConnectionsRequest {
+            contains: contains.to_owned(),
+            ranking: ranking.into(),
+            limit: 2,
+            ..Default::default()
+        };
+        let query = Query::new(&request).unwrap();
+        let mut pages = Vec::new();
+        for node in &nodes {
+            pages
+                .push((node.node, Some(node.list(&query, Millis::new(NOW_MS), |_, ids| numbers(ids)).await)));
+        }
+
+        let merged = Page::new(request.limit).merge_ranked(pages, ranking);
+        let channels: Vec<u32> = merged.connections.iter().map(|one| one.channels_total).collect();
+        assert_eq!((channels, merged.total), (expected.to_vec(), total));
+    }
 }
 
 #[tokio::test]
 async fn id_of_another_node_or_an_earlier_start_closes_nothing() {
     let node = node(1);
     let _open = connect(&node);
-    let close = |id| node.close(id).map_err(|refusal| refusal.reason);
+    let close = |id| node.close(id, "").map_err(|refusal| refusal.reason);
     for malformed in ["", "1", "1-b7", "1-b7-x", "1-b7-1-1", "1-b7-99999999999999999999"] {
         assert_eq!(close(malformed), Err(Reason::InvalidArgument), "{malformed}");
     }

@@ -1,4 +1,4 @@
-//! Reads the *catalog* of a shard, on this node or on another: its topics and subscriptions with their settings, annotations,
+//! Reads the *catalog* of a shard, on this node or on another: its topics and queues with their settings, annotations,
 //! bindings and counters. The management API and the definitions need all of these for many objects at once.
 
 use super::{Source, list_shards, query, sources};
@@ -6,11 +6,13 @@ use crate::data::gateway::{Gateway, ShardLocation};
 use crate::data::host_settings::HostSettings;
 use futures::future::BoxFuture;
 use quorate_amqp::topology::Route;
-use quorate_machine::{Annotations, MessageCounters, Shard, SubscriptionConfig, TopicConfig};
 use quorate_machine::{
-    NamespaceConfig, NamespaceProperties, NamespaceSetting, Policy, PolicyKind, delay_subscription,
+    Annotations, ConsumerMode, MessageCounters, QueueBytes, QueueConfig, Shard, TopicConfig,
 };
-use quorate_types::{Reason, Refusal, SubscriptionName, TopicName};
+use quorate_machine::{
+    NamespaceConfig, NamespaceProperties, NamespaceSetting, Policy, PolicyKind, delay_queue,
+};
+use quorate_types::{Millis, QueueName, Reason, Refusal, TopicName};
 use quorate_wire::peer::ListResponse;
 use quorate_wire::peer::list_query::Kind;
 use serde::{Deserialize, Serialize};
@@ -21,13 +23,16 @@ use std::sync::Arc;
 /// fit into one response.
 const QUERY_NAMES_MAX: usize = 250;
 
-/// Topics and subscriptions of one shard.
+/// The blocks that one query examines for the sizes of all its queues. They take a few milliseconds.
+const SIZE_BLOCKS_MAX: usize = 10_000;
+
+/// Topics and queues of one shard.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Catalog {
     /// The topics that were read, by name.
     pub topics: BTreeMap<TopicName, TopicEntry>,
-    /// The subscriptions that were read, by name.
-    pub subscriptions: BTreeMap<SubscriptionName, SubscriptionEntry>,
+    /// The queues that were read, by name.
+    pub queues: BTreeMap<QueueName, QueueEntry>,
     /// Set only in the answer to a query for the settings of the namespace.
     namespace: Option<(NamespaceProperties, Vec<Arc<Policy>>)>,
 }
@@ -47,15 +52,17 @@ pub struct TopicEntry {
     pub unrouted: u64,
     /// Number of retained messages.
     pub messages: u64,
+    /// Stored size of the retained messages.
+    pub bytes: u64,
     /// Number of messages that the topic holds until they are due.
     pub delayed: u64,
 }
 
-/// A subscription in a [`Catalog`].
+/// A queue in a [`Catalog`].
 #[derive(Serialize, Deserialize)]
-pub struct SubscriptionEntry {
+pub struct QueueEntry {
     /// The declared settings.
-    pub config: SubscriptionConfig,
+    pub config: QueueConfig,
     /// The annotations, which include an AMQP declaration.
     pub annotations: Annotations,
     /// Number of messages in each state.
@@ -66,9 +73,19 @@ pub struct SubscriptionEntry {
     pub unmoved: u64,
     /// Whether an operator has paused the deliveries.
     pub is_paused: bool,
+    /// The size of the messages.
+    pub bytes: QueueBytes,
+    /// When the oldest unsettled message was stored.
+    pub oldest_stored: Option<Millis>,
+    /// Number of messages that the consumers can hold together.
+    pub credit: u64,
+    /// The ID of the active consumer, if only one is active at a time.
+    pub active_consumer: Option<String>,
+    /// Whether the only consumer keeps others out.
+    pub has_exclusive_consumer: bool,
 }
 
-/// The topics, or the subscriptions, to read. Names that do not exist are left out.
+/// The topics, or the queues, to read. Names that do not exist are left out.
 pub enum Names {
     /// Every object of the shard.
     All,
@@ -97,7 +114,7 @@ impl Catalog {
         namespace: &'a str,
         shard: u32,
         topics: Names,
-        subscriptions: Names,
+        queues: Names,
     ) -> BoxFuture<'a, Result<Self, Refusal>> {
         Box::pin(async move {
             let source = Box::pin(sources(gateway, namespace, Some(shard))).await?;
@@ -106,7 +123,7 @@ impl Catalog {
                 Names::Only(names) => names,
                 Names::All => ask(gateway, &source, Kind::TopicNames, &[]).await?.topic_names,
             };
-            let subscriptions = match subscriptions {
+            let queues = match queues {
                 Names::Only(names) => names,
                 Names::All => {
                     let summaries = ask(gateway, &source, Kind::Summaries, &[]).await?.summaries;
@@ -115,11 +132,11 @@ impl Catalog {
             };
 
             let mut catalog = Self::default();
-            for (kind, names) in [(Kind::TopicCatalog, topics), (Kind::SubscriptionCatalog, subscriptions)] {
+            for (kind, names) in [(Kind::TopicCatalog, topics), (Kind::QueueCatalog, queues)] {
                 for names in names.chunks(QUERY_NAMES_MAX) {
                     let part = Self::decode(&ask(gateway, &source, kind, names).await?.catalog)?;
                     catalog.topics.extend(part.topics);
-                    catalog.subscriptions.extend(part.subscriptions);
+                    catalog.queues.extend(part.queues);
 
                     tokio::task::yield_now().await;
                 }
@@ -162,21 +179,20 @@ impl Catalog {
         let mut catalog = Self::default();
 
         for view in shard.topics_named(names.iter().map(String::as_str)) {
-            let to_subscriptions =
-                view.bindings.into_iter().map(|to| Route::ToSubscription(to.subscription, to.selector));
+            let to_queues = view.bindings.into_iter().map(|to| Route::ToQueue(to.queue, to.selector));
             let to_topics =
                 view.topic_bindings.into_iter().map(|binding| Route::ToTopic(binding.to, binding.selector));
 
-            let holder = delay_subscription(view.name.as_str())
-                .and_then(|name| shard.subscription_summary(name.as_str()));
+            let holder = delay_queue(view.name.as_str()).and_then(|name| shard.queue_summary(name.as_str()));
             let entry = TopicEntry {
                 config: shard.declared_topic_config(view.name.as_str()).cloned().unwrap_or(view.config),
                 delayed: holder.map_or(0, |holder| holder.unleased + holder.dead),
                 annotations: shard.topic_annotations(view.name.as_str()).cloned().unwrap_or_default(),
-                routes: to_subscriptions.chain(to_topics).collect(),
+                routes: to_queues.chain(to_topics).collect(),
                 received: view.next_offset,
                 unrouted: view.unrouted,
                 messages: view.messages,
+                bytes: view.bytes,
             };
             catalog.topics.insert(view.name, entry);
         }
@@ -184,22 +200,28 @@ impl Catalog {
         catalog
     }
 
-    pub(super) fn of_subscriptions(shard: &Shard, names: &[String]) -> Self {
+    pub(super) fn of_queues(shard: &Shard, names: &[String]) -> Self {
         let mut catalog = Self::default();
 
-        for view in names.iter().filter_map(|name| shard.subscription(&SubscriptionName::parse(name).ok()?)) {
-            let entry = SubscriptionEntry {
-                config: shard
-                    .declared_subscription_config(view.name.as_str())
-                    .cloned()
-                    .unwrap_or(view.config),
+        for view in names.iter().filter_map(|name| shard.queue(&QueueName::parse(name).ok()?)) {
+            let only_consumer =
+                (view.consumers == 1).then(|| shard.consumers_of_queue(&view.name).pop()).flatten();
+            let entry = QueueEntry {
+                config: shard.declared_queue_config(view.name.as_str()).cloned().unwrap_or(view.config),
                 unmoved: view.dead_letters.unmoved,
                 is_paused: view.pause.is_some(),
-                annotations: shard.subscription_annotations(view.name.as_str()).cloned().unwrap_or_default(),
+                annotations: shard.queue_annotations(view.name.as_str()).cloned().unwrap_or_default(),
                 counters: view.counters,
                 consumers: view.consumers,
+                bytes: shard
+                    .queue_bytes(view.name.as_str(), SIZE_BLOCKS_MAX / names.len())
+                    .unwrap_or_default(),
+                oldest_stored: view.oldest_stored,
+                credit: view.credit,
+                active_consumer: view.active.map(|id| id.to_string()),
+                has_exclusive_consumer: only_consumer.is_some_and(|one| one.mode == ConsumerMode::Exclusive),
             };
-            catalog.subscriptions.insert(view.name, entry);
+            catalog.queues.insert(view.name, entry);
         }
 
         catalog

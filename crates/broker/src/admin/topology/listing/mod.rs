@@ -1,9 +1,10 @@
-//! Serves `Admin.ListTopics` and `Admin.ListSubscriptions`.
+//! Serves `Admin.ListTopics` and `Admin.ListQueues`.
 //!
 //! A listing takes two steps. It first fetches names or small summaries from every shard, and selects the page from the
 //! merged values. It then fetches full descriptions for that page only.
 
 pub(crate) mod catalog;
+pub(crate) mod search;
 mod selection;
 pub(crate) mod shard;
 
@@ -59,11 +60,11 @@ pub(crate) fn fetch_topics<'a>(
     })
 }
 
-pub(crate) fn fetch_subscriptions<'a>(
+pub(crate) fn fetch_queues<'a>(
     gateway: &'a Gateway,
-    request: &'a v1::ListSubscriptionsRequest,
+    request: &'a v1::ListQueuesRequest,
     caller: Caller,
-) -> BoxFuture<'a, Result<v1::ListSubscriptionsResponse, Refusal>> {
+) -> BoxFuture<'a, Result<v1::ListQueuesResponse, Refusal>> {
     Box::pin(async move {
         let query = query(Kind::Summaries, &request.name_contains, distinct_names(&request.names)?);
         let visible = VisibleNames::new(caller.grants()?, &request.namespace);
@@ -75,16 +76,10 @@ pub(crate) fn fetch_subscriptions<'a>(
                 summaries.push(shard::summary_from_proto(summary)?);
             }
         }
-        let page = selection::subscriptions(summaries, request, gateway.leader_clock().wall())?;
-        let parts =
-            fetch_page(gateway, &sources, Kind::Subscriptions, &page, |r| r.subscriptions, |s| &s.name)
-                .await?;
-        Ok(v1::ListSubscriptionsResponse {
-            subscriptions: as_seen_by(
-                parts.into_iter().map(merge::subscription).collect(),
-                &caller,
-                &request.namespace,
-            )?,
+        let page = selection::queues(summaries, request, gateway.leader_clock().wall())?;
+        let parts = fetch_page(gateway, &sources, Kind::Queues, &page, |r| r.queues, |s| &s.name).await?;
+        Ok(v1::ListQueuesResponse {
+            queues: as_seen_by(parts.into_iter().map(merge::queue).collect(), &caller, &request.namespace)?,
             has_more: page.has_more(),
             total: page.total,
             skipped: page.skipped,
@@ -167,12 +162,12 @@ fn query(kind: Kind, name_contains: &str, names: Vec<String>) -> ListQuery {
     ListQuery { kind: kind.into(), name_contains, names }
 }
 
-/// Validates the subscription names of a request, and removes duplicates.
+/// Validates the queue names of a request, and removes duplicates.
 fn distinct_names(names: &[String]) -> Result<Vec<String>, Refusal> {
     if names.len() > PAGE_MAX as usize {
         let text = format!("the request has {} names; the limit is {PAGE_MAX}: split it", names.len());
         return Err(Refusal::invalid(text));
     }
-    let names = names.iter().map(|name| wire::subscription(name)).collect::<Result<BTreeSet<_>, _>>()?;
+    let names = names.iter().map(|name| wire::queue(name)).collect::<Result<BTreeSet<_>, _>>()?;
     Ok(names.iter().map(ToString::to_string).collect())
 }

@@ -1,9 +1,9 @@
 //! Selects the page of a listing: merges the shards' values, then filters and sorts them.
 
 use crate::admin::topology::merge::page_size;
-use quorate_machine::SubscriptionSummary;
+use quorate_machine::QueueSummary;
 use quorate_types::{Millis, Refusal};
-use quorate_wire::v1::{self, SubscriptionOrder, SubscriptionState};
+use quorate_wire::v1::{self, QueueOrder, QueueState};
 
 /// The names on one page, and the place of the page in the whole list.
 #[derive(Debug)]
@@ -46,14 +46,14 @@ pub(super) fn topics(names: &[String], request: &v1::ListTopicsRequest) -> Page 
 ///
 /// # Errors
 /// `INVALID_ARGUMENT` for an unknown order or state.
-pub(super) fn subscriptions(
-    mut summaries: Vec<SubscriptionSummary>,
-    request: &v1::ListSubscriptionsRequest,
+pub(super) fn queues(
+    mut summaries: Vec<QueueSummary>,
+    request: &v1::ListQueuesRequest,
     now: Millis,
 ) -> Result<Page, Refusal> {
     let unknown = |field: &str, value: i32| Refusal::invalid(format!("{value} is not a known {field}"));
-    let order = SubscriptionOrder::try_from(request.order).map_err(|_| unknown("order", request.order))?;
-    let state = SubscriptionState::try_from(request.state).map_err(|_| unknown("state", request.state))?;
+    let order = QueueOrder::try_from(request.order).map_err(|_| unknown("order", request.order))?;
+    let state = QueueState::try_from(request.state).map_err(|_| unknown("state", request.state))?;
     summaries.sort_by(|a, b| a.name.cmp(&b.name));
     summaries.dedup_by(|next, first| {
         let is_same = next.name == first.name;
@@ -62,32 +62,32 @@ pub(super) fn subscriptions(
         }
         is_same
     });
-    // The page starts after the current place of `request.after`, even if that subscription has left the requested
+    // The page starts after the current place of `request.after`, even if that queue has left the requested
     // state. If it was deleted, a list that is not sorted by name starts again from the top.
     let after = match order {
-        SubscriptionOrder::Unspecified => Some((0, request.after.as_str())),
+        QueueOrder::Unspecified => Some((0, request.after.as_str())),
         _ => summaries.iter().find(|s| s.name.as_str() == request.after).map(|s| sort_key(s, order)),
     };
     let keys = summaries.iter().filter(|s| is_in_state(s, state, now)).map(|s| sort_key(s, order));
     Ok(Page::select(keys.collect(), after, request.limit))
 }
 
-fn sort_key(summary: &SubscriptionSummary, order: SubscriptionOrder) -> SortKey<'_> {
+fn sort_key(summary: &QueueSummary, order: QueueOrder) -> SortKey<'_> {
     let rank = match order {
-        SubscriptionOrder::Unspecified => 0,
-        SubscriptionOrder::Oldest => summary.behind_key().get(),
-        SubscriptionOrder::Unsettled => u64::MAX - summary.unsettled(),
+        QueueOrder::Unspecified => 0,
+        QueueOrder::Oldest => summary.behind_key().get(),
+        QueueOrder::Unsettled => u64::MAX - summary.unsettled(),
     };
     (rank, summary.name.as_str())
 }
 
-fn is_in_state(summary: &SubscriptionSummary, state: SubscriptionState, now: Millis) -> bool {
+fn is_in_state(summary: &QueueSummary, state: QueueState, now: Millis) -> bool {
     match state {
-        SubscriptionState::Unspecified => true,
-        SubscriptionState::Behind => summary.is_behind(now),
-        SubscriptionState::NoConsumer => !summary.has_consumers,
-        SubscriptionState::Paused => summary.is_paused,
-        SubscriptionState::DeadLetters => summary.dead_letters() > 0,
+        QueueState::Unspecified => true,
+        QueueState::Behind => summary.is_behind(now),
+        QueueState::NoConsumer => !summary.has_consumers,
+        QueueState::Paused => summary.is_paused,
+        QueueState::DeadLetters => summary.dead_letters > 0,
     }
 }
 
@@ -95,76 +95,72 @@ fn is_in_state(summary: &SubscriptionSummary, state: SubscriptionState, now: Mil
 mod tests {
     use super::*;
 
-    fn summary(name: &str, unleased: u64, oldest_due_ms: Option<u64>) -> SubscriptionSummary {
-        SubscriptionSummary {
-            name: quorate_wire::subscription(name).unwrap(),
+    fn summary(name: &str, unleased: u64, oldest_due_ms: Option<u64>) -> QueueSummary {
+        QueueSummary {
+            name: quorate_wire::queue(name).unwrap(),
             routed: unleased,
             delivered: 0,
             unleased,
             leased: 0,
             dead: 0,
             oldest_due: oldest_due_ms.map(Millis::new),
-            holds_dead_letters: false,
+            waiting: unleased,
+            dead_letters: 0,
             has_consumers: false,
             is_paused: false,
         }
     }
 
-    /// Lists four subscriptions on two shards at the time 100,000. Returns the names, `skipped` and `total`.
-    fn list(
-        order: SubscriptionOrder,
-        state: SubscriptionState,
-        after: &str,
-        limit: u32,
-    ) -> (String, u64, u64) {
+    /// Lists four queues on two shards at the time 100,000. Returns the names, `skipped` and `total`.
+    fn list(order: QueueOrder, state: QueueState, after: &str, limit: u32) -> (String, u64, u64) {
         let summaries = vec![
-            SubscriptionSummary { holds_dead_letters: true, ..summary("d", 1, Some(1)) },
+            QueueSummary { dead_letters: 1, ..summary("d", 1, None) },
             summary("c", 3, Some(90_000)),
             summary("b", 5, Some(30_000)),
-            SubscriptionSummary { has_consumers: true, ..summary("a", 7, Some(40_000)) },
+            QueueSummary { has_consumers: true, ..summary("a", 7, Some(40_000)) },
             summary("a", 0, None),
-            SubscriptionSummary { is_paused: true, ..summary("b", 0, None) },
+            QueueSummary { is_paused: true, ..summary("b", 0, None) },
             summary("c", 3, Some(20_000)),
-            SubscriptionSummary { holds_dead_letters: true, ..summary("d", 0, None) },
+            summary("d", 0, None),
         ];
         let (order, state, after) = (order.into(), state.into(), after.to_owned());
-        let request = v1::ListSubscriptionsRequest { order, state, after, limit, ..Default::default() };
-        let page = subscriptions(summaries, &request, Millis::new(100_000)).unwrap();
+        let request = v1::ListQueuesRequest { order, state, after, limit, ..Default::default() };
+        let page = queues(summaries, &request, Millis::new(100_000)).unwrap();
         (page.names.concat(), page.skipped, page.total)
     }
 
     #[test]
     fn order_uses_the_merged_values() {
-        let names = |order| list(order, SubscriptionState::Unspecified, "", 0).0;
-        assert_eq!(names(SubscriptionOrder::Unspecified), "abcd");
-        assert_eq!(names(SubscriptionOrder::Oldest), "cbad");
-        assert_eq!(names(SubscriptionOrder::Unsettled), "acbd");
+        let names = |order| list(order, QueueState::Unspecified, "", 0).0;
+        assert_eq!(names(QueueOrder::Unspecified), "abcd");
+        assert_eq!(names(QueueOrder::Oldest), "cbad");
+        assert_eq!(names(QueueOrder::Unsettled), "acbd");
     }
 
     #[test]
     fn state_uses_the_merged_values() {
-        let names = |state| list(SubscriptionOrder::Unspecified, state, "", 0).0;
-        assert_eq!(names(SubscriptionState::Behind), "bc");
-        assert_eq!(names(SubscriptionState::NoConsumer), "bcd");
-        assert_eq!(names(SubscriptionState::Paused), "b");
-        assert_eq!(names(SubscriptionState::DeadLetters), "d");
+        let names = |state| list(QueueOrder::Unspecified, state, "", 0).0;
+        assert_eq!(names(QueueState::Behind), "bc");
+        assert_eq!(names(QueueState::NoConsumer), "bcd");
+        assert_eq!(names(QueueState::Paused), "b");
+        assert_eq!(names(QueueState::DeadLetters), "d");
     }
 
     #[test]
     fn page_continues_after_the_place_of_a_name() {
-        let (by_name, oldest) = (SubscriptionOrder::Unspecified, SubscriptionOrder::Oldest);
-        let any = SubscriptionState::Unspecified;
+        let (by_name, oldest) = (QueueOrder::Unspecified, QueueOrder::Oldest);
+        let any = QueueState::Unspecified;
         assert_eq!(list(oldest, any, "c", 2), ("ba".to_owned(), 1, 4));
         assert_eq!(list(oldest, any, "deleted", 1), ("c".to_owned(), 0, 4));
         assert_eq!(list(by_name, any, "bb", 1), ("c".to_owned(), 2, 4));
         // `a` is not in the requested state, but still has a place in the order.
-        assert_eq!(list(oldest, SubscriptionState::NoConsumer, "a", 0), ("d".to_owned(), 2, 3));
+        assert_eq!(list(oldest, QueueState::NoConsumer, "a", 0), ("d".to_owned(), 2, 3));
     }
 
     #[test]
     fn unknown_state_is_refused() {
-        let request = v1::ListSubscriptionsRequest { state: 99, ..Default::default() };
-        assert!(subscriptions(Vec::new(), &request, Millis::new(0)).is_err());
+        let request = v1::ListQueuesRequest { state: 99, ..Default::default() };
+        assert!(queues(Vec::new(), &request, Millis::new(0)).is_err());
     }
 
     #[test]

@@ -1,10 +1,10 @@
 //! Answers the queries of a listing from one replica, for this node or for another.
 
 use super::catalog::Catalog;
-use crate::admin::topology::convert::{subscription_to_proto, topic_to_proto};
+use crate::admin::topology::convert::{queue_to_proto, topic_to_proto};
 use quorate_consensus::Group;
-use quorate_machine::{Shard, SubscriptionSummary};
-use quorate_types::{Millis, Reason, Refusal, SubscriptionName, TopicName};
+use quorate_machine::{QueueSummary, Shard, TopicView};
+use quorate_types::{Millis, QueueName, Reason, Refusal, TopicName};
 use quorate_wire::peer::list_query::Kind;
 use quorate_wire::peer::{self, ListQuery, ListResponse};
 use quorate_wire::{self as wire};
@@ -13,7 +13,7 @@ use quorate_wire::{self as wire};
 /// after the read.
 ///
 /// # Errors
-/// `UPGRADING` if this version does not know the kind of query; `INVALID_ARGUMENT` for a malformed subscription name.
+/// `UPGRADING` if this version does not know the kind of query; `INVALID_ARGUMENT` for a malformed queue name.
 pub(crate) fn answer(replica: &Group, query: &ListQuery) -> Result<ListResponse, Refusal> {
     let names = || query.names.iter().map(String::as_str);
     let matches = |name: &str| name.contains(&query.name_contains);
@@ -25,20 +25,25 @@ pub(crate) fn answer(replica: &Group, query: &ListQuery) -> Result<ListResponse,
         Kind::Summaries => {
             let summaries = read(replica, |shard| {
                 if query.names.is_empty() {
-                    shard.subscription_summaries()
+                    shard.queue_summaries()
                 } else {
-                    names().filter_map(|name| shard.subscription_summary(name)).collect()
+                    names().filter_map(|name| shard.queue_summary(name)).collect()
                 }
             });
             response.summaries =
                 summaries.iter().filter(|s| matches(s.name.as_str())).map(summary_to_proto).collect();
         }
-        Kind::Subscriptions => {
-            let names: Vec<SubscriptionName> = names().map(wire::subscription).collect::<Result<_, _>>()?;
-            let views =
-                read(replica, |shard| names.iter().filter_map(|name| shard.subscription(name)).collect());
-            response.subscriptions =
-                views.iter().map(|view| subscription_to_proto(replica.id(), view)).collect();
+        Kind::Queues => {
+            let names: Vec<QueueName> = names().map(wire::queue).collect::<Result<_, _>>()?;
+            let views = read(replica, |shard| {
+                let annotated =
+                    |name: &QueueName| shard.queue(name).zip(shard.queue_annotations(name.as_str()).cloned());
+                names.iter().filter_map(annotated).collect()
+            });
+            response.queues = views
+                .iter()
+                .map(|(view, annotations)| queue_to_proto(replica.id(), view, annotations))
+                .collect();
         }
         Kind::TopicNames => {
             response.topic_names = matching(read(replica, |shard| shard.topic_names().cloned().collect()));
@@ -48,14 +53,22 @@ pub(crate) fn answer(replica: &Group, query: &ListQuery) -> Result<ListResponse,
                 matching(read(replica, |shard| shard.dead_letter_topic_names().cloned().collect()));
         }
         Kind::Topics => {
-            let views = read(replica, |shard| shard.topics_named(names()));
-            response.topics = views.iter().map(|view| topic_to_proto(replica.id(), view)).collect();
+            let views = read(replica, |shard| {
+                let annotated = |view: TopicView| {
+                    shard.topic_annotations(view.name.as_str()).cloned().map(|found| (view, found))
+                };
+                shard.topics_named(names()).into_iter().filter_map(annotated).collect()
+            });
+            response.topics = views
+                .iter()
+                .map(|(view, annotations)| topic_to_proto(replica.id(), view, annotations))
+                .collect();
         }
-        Kind::TopicCatalog | Kind::SubscriptionCatalog | Kind::NamespaceCatalog => {
+        Kind::TopicCatalog | Kind::QueueCatalog | Kind::NamespaceCatalog => {
             let catalog = replica.read(|machine| {
                 machine.shard().map(|shard| match query.kind() {
                     Kind::TopicCatalog => Catalog::of_topics(shard, &query.names),
-                    Kind::SubscriptionCatalog => Catalog::of_subscriptions(shard, &query.names),
+                    Kind::QueueCatalog => Catalog::of_queues(shard, &query.names),
                     _ => Catalog::of_namespace(shard),
                 })
             });
@@ -73,32 +86,31 @@ fn read<T>(replica: &Group, items: impl FnOnce(&Shard) -> Vec<T>) -> Vec<T> {
     replica.read(|machine| machine.shard().map(items)).unwrap_or_default()
 }
 
-fn summary_to_proto(summary: &SubscriptionSummary) -> peer::SubscriptionSummary {
-    peer::SubscriptionSummary {
+fn summary_to_proto(summary: &QueueSummary) -> peer::QueueSummary {
+    peer::QueueSummary {
         name: summary.name.as_str().to_owned(),
         unleased: summary.unleased,
         leased: summary.leased,
         dead: summary.dead,
         oldest_due_ms: summary.oldest_due.map(Millis::get),
-        holds_dead_letters: summary.holds_dead_letters,
+        dead_letters: summary.dead_letters,
         has_consumers: summary.has_consumers,
         paused: summary.is_paused,
     }
 }
 
-pub(super) fn summary_from_proto(
-    summary: &peer::SubscriptionSummary,
-) -> Result<SubscriptionSummary, Refusal> {
-    Ok(SubscriptionSummary {
-        name: wire::subscription(&summary.name)?,
+pub(super) fn summary_from_proto(summary: &peer::QueueSummary) -> Result<QueueSummary, Refusal> {
+    Ok(QueueSummary {
+        name: wire::queue(&summary.name)?,
         // A listing neither filters nor sorts by these counters, so they are not sent.
         routed: 0,
         delivered: 0,
+        waiting: 0,
         unleased: summary.unleased,
         leased: summary.leased,
         dead: summary.dead,
         oldest_due: summary.oldest_due_ms.map(Millis::new),
-        holds_dead_letters: summary.holds_dead_letters,
+        dead_letters: summary.dead_letters,
         has_consumers: summary.has_consumers,
         is_paused: summary.paused,
     })

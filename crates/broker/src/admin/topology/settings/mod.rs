@@ -1,20 +1,18 @@
-//! Converts the settings of topics and subscriptions between `quorate.v1` and the state machine.
+//! Converts the settings of topics and queues between `quorate.v1` and the state machine.
 //!
 //! Each setting has one entry in a [`Table`], which serves creating, changing and describing. Names and enum values are
 //! checked here. The state machine checks numeric ranges and combinations of settings.
 
-mod subscription;
+mod queue;
 mod topic;
 
-pub(crate) use subscription::{
-    SUBSCRIPTION_SETTINGS, parse_subscription_config, subscription_config_to_proto,
-};
+pub(crate) use queue::{QUEUE_SETTINGS, parse_queue_config, queue_config_to_proto};
 pub(crate) use topic::{TOPIC_SETTINGS, parse_topic_config, topic_config_to_proto};
 
 use quorate_types::{Refusal, TopicName};
 use quorate_wire as wire;
 
-/// All settings of a topic or of a subscription.
+/// All settings of a topic or of a queue.
 ///
 /// `Proto` is their protobuf message, `Config` is their struct in the state machine, and `Change` is the state machine's
 /// enum for a new value of one setting.

@@ -38,7 +38,7 @@ impl Leader {
         }
     }
 
-    /// Applies one entry for each subscription with pending dead letters, and returns the output of these entries.
+    /// Applies one entry for each queue with pending dead letters, and returns the output of these entries.
     pub(super) fn move_dead_letters(&self, driver: &mut Driver) -> Vec<String> {
         let mut output = Vec::new();
         while let Some(op) = driver.machine.shard().and_then(common::measure) {

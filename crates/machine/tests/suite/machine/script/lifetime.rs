@@ -1,7 +1,7 @@
 //! Parses the options for lifetimes, conditional deletes and consumer modes.
 
 use super::{number, number_option, text_option};
-use crate::common::sub;
+use crate::common::queue_name;
 use quorate_machine::{ConsumerMode, DeleteConditions, Lifetime, Owner, ShardOp};
 use quorate_types::SessionId;
 use std::time::Duration;
@@ -20,7 +20,7 @@ pub(super) fn delete(name: &str, options: &[&str]) -> ShardOp {
         if_empty: options.contains(&"if-empty"),
         owner: owner(options),
     };
-    ShardOp::DeleteSubscription { subscription: sub(name), conditions }
+    ShardOp::DeleteQueue { queue: queue_name(name), conditions }
 }
 
 pub(super) fn consumer_mode(options: &[&str]) -> ConsumerMode {

@@ -1,6 +1,6 @@
 //! The interpreter of the command language of the golden scenarios (see `scenarios.rs`).
 //!
-//! Each line is one log entry, unless the table says "no entry". `T` is a topic, `S` a subscription, `P` a producer,
+//! Each line is one log entry, unless the table says "no entry". `T` is a topic, `S` a queue, `P` a producer,
 //! `M` a mark, and `MS` a number of milliseconds.
 //!
 //! | command | meaning |
@@ -11,14 +11,14 @@
 //! | `as ID: OP`, `as ID#N: OP` | run OP in session ID (default 1), with the next sequence number or with number N |
 //! | `again` | apply the operations of the previous entry again, unchanged |
 //! | `create-topic T [age=MS] [bytes=N] [ttl=MS] [alternate=T] [window=MS] [compacted] [spread] [by-name] [by-hash] [delete-when-unused]`, `configure-topic …`, `delete-topic T [if-unused]` | manage topics |
-//! | `create-subscription S [lease=MS] [lease=none] [attempts=N] [no-isolation] [backoff=KIND:MS[:MAX_MS]] [ttl=MS] [dead=T] [dead-subject=SUBJECT] [expired] [dead-letters-max=N] [dead-letters-bytes=N] [dead-letters-age=MS] [priority-max=N] [KIND] [messages-max=N] [bytes-max=N] [excludes-leased] [drop-oldest] [dead-letter-oldest] [auto]`, `delete-subscription S`, `purge S` | manage subscriptions |
-//! | `create-subscription S … [owner=SESSION.CONNECTION] [delete-when-unused] [expires=MS]`, `renew S` | limit and renew the lifetime of a subscription |
-//! | `delete-subscription S [if-unused] [if-empty] [owner=SESSION.CONNECTION]` | delete a subscription under conditions |
-//! | `change-topic T OPTION… [yes] [dry-run]`, `change-subscription S …` | change only the named settings; `!OPTION` resets one |
+//! | `create-queue S [lease=MS] [lease=none] [attempts=N] [no-isolation] [backoff=KIND:MS[:MAX_MS]] [ttl=MS] [dead=T] [dead-subject=SUBJECT] [expired] [dead-letters-max=N] [dead-letters-bytes=N] [dead-letters-age=MS] [priority-max=N] [KIND] [messages-max=N] [bytes-max=N] [excludes-leased] [drop-oldest] [dead-letter-oldest] [auto]`, `delete-queue S`, `purge S` | manage queues |
+//! | `create-queue S … [owner=SESSION.CONNECTION] [delete-when-unused] [expires=MS]`, `renew S` | limit and renew the lifetime of a queue |
+//! | `delete-queue S [if-unused] [if-empty] [owner=SESSION.CONNECTION]` | delete a queue under conditions |
+//! | `change-topic T OPTION… [yes] [dry-run]`, `change-queue S …` | change only the named settings; `!OPTION` resets one |
 //! | `@KEY=VALUE`, `@KEY` | options of `create-…` and `change-…` that set or remove an annotation |
 //! | `redrive S [FIRST-LAST]…`, `discard S [FIRST-LAST]…` | redrive or discard dead letters by number, or all if no range is given |
 //! | `pause S [user=NAME]`, `resume S`, `purge S before=POSITION` | pause and resume deliveries, and purge older messages |
-//! | `redrive-to-origin S [FIRST-LAST]…`, `discard-queued S [FIRST-LAST]…` | redrive or discard messages of a subscription of a dead-letter topic, by position |
+//! | `redrive-to-origin S [FIRST-LAST]…`, `discard-queued S [FIRST-LAST]…` | redrive or discard messages of a queue of a dead-letter topic, by position |
 //! | `seek S latest`, `seek S offset=N`, `seek S time=MS`, `seek S mark=M`, `mark S M`, `unmark S M` | seek, and manage marks |
 //! | `bind T S FILTER[,FILTER]… [start=OFFSET] [time=MS] [auto]`, `unbind T S FILTER` | manage bindings; a filter is a pattern, `exact:TEXT` or `all:TEXT`, and may match headers: `#{all:K=V&K=V}`, `a.*{any:K=V}` |
 //! | `bind-topic FROM TO FILTER[,FILTER]…`, `unbind-topic FROM TO FILTER` | manage bindings between topics |
@@ -45,8 +45,8 @@
 //! | `hold-dead-letters`, `move-dead-letters` | stop and resume the moves of pending dead letters, which otherwise follow each entry |
 //! | `reload` | no entry: reload the state machine from its rows |
 //! | `show` | no entry: print the state |
-//! | `peek S [from=N] [limit=N] [ready] [leased] [delayed] [dead]` | no entry: print the messages of a subscription |
-//! | `trace T OFFSET SUBJECT` | no entry: print the state or outcome of a message in each subscription |
+//! | `peek S [from=N] [limit=N] [ready] [leased] [delayed] [dead]` | no entry: print the messages of a queue |
+//! | `trace T OFFSET SUBJECT` | no entry: print the state or outcome of a message in each queue |
 //! | `blocks T` | no entry: print the location and provenance of each block of a topic |
 
 mod annotations;
@@ -54,17 +54,16 @@ mod leader;
 mod lifetime;
 mod show;
 
-use crate::common::{self, Driver, Step, mark, node_record, sub, topic};
+use crate::common::{self, Driver, Step, mark, node_record, queue_name, topic};
 use bytes::Bytes;
 use quorate_machine::{
     BacklogLimit, Backoff, CommitSettle, ConfigureMode, ConsumerIdentity, DeadLetterLimits, DeadLetterRange,
-    Envelope, KeyHash, Machine, Match, MessageOptions, Op, Origin, Publish, Routing, SeekTo, SessionOp,
-    SessionOwner, Settlement, ShardOp, Start, SubscriptionConfig, SubscriptionKind, SystemOp, TopicConfig,
-    Verdict, WhenFull,
+    Envelope, KeyHash, Machine, Match, MessageOptions, Op, Origin, Publish, QueueConfig, QueueKind, Routing,
+    SeekTo, SessionOp, SessionOwner, Settlement, ShardOp, Start, SystemOp, TopicConfig, Verdict, WhenFull,
 };
 use quorate_types::{
-    BootId, ConsumerId, GroupId, Millis, NamespaceId, NamespaceName, NodeId, SessionId, ShardPlace, Shards,
-    Subject, SubscriptionId, TopicId, UserName,
+    BootId, ConsumerId, GroupId, Millis, NamespaceId, NamespaceName, NodeId, QueueId, SessionId, ShardPlace,
+    Shards, Subject, TopicId, UserName,
 };
 use std::time::Duration;
 
@@ -101,7 +100,9 @@ impl Script {
                 return Vec::new();
             }
             ["show"] => return show::state(&self.driver),
-            ["peek", name, ref options @ ..] => return show::peek(self.driver.state(), &sub(name), options),
+            ["peek", name, ref options @ ..] => {
+                return show::peek(self.driver.state(), &queue_name(name), options);
+            }
             ["trace", name, offset, subject] => {
                 return show::trace(&self.driver, &topic(name), number(offset), subject);
             }
@@ -233,7 +234,7 @@ fn parse_operation(line: &str, session: SessionId) -> (Op, Bytes) {
                 [name @ ("ack" | "nack" | "reject"), s, identity, ranges @ ..] => {
                     let (identity, epoch) = identity.split_once(':').unwrap_or((identity, "0"));
                     settles.push(CommitSettle {
-                        subscription: sub(s),
+                        queue: queue_name(s),
                         token: common::identity(u8::try_from(number(identity)).unwrap(), 0).unwrap().token,
                         epoch: number(epoch),
                         settlements: settlements(parse_verdict(name), ranges),
@@ -345,10 +346,10 @@ fn metadata_op(name: &str, args: &[&str]) -> Option<Op> {
                 annotations: annotations::parse_changes(options),
             })
         }
-        ("change-subscription", [s, options @ ..]) => {
-            let settings = named_settings(options, |options| subscription_config(options).into_settings());
-            Op::Shard(ShardOp::ConfigureSubscription {
-                subscription: sub(s),
+        ("change-queue", [s, options @ ..]) => {
+            let settings = named_settings(options, |options| queue_config(options).into_settings());
+            Op::Shard(ShardOp::ConfigureQueue {
+                queue: queue_name(s),
                 settings,
                 mode: mode(options),
                 annotations: annotations::parse_changes(options),
@@ -357,36 +358,38 @@ fn metadata_op(name: &str, args: &[&str]) -> Option<Op> {
         ("delete-topic", [t, options @ ..]) => {
             Op::Shard(ShardOp::DeleteTopic { topic: topic(t), if_unused: options.contains(&"if-unused") })
         }
-        ("create-subscription", [s, options @ ..]) => {
+        ("create-queue", [s, options @ ..]) => {
             let create_topic = options.contains(&"auto");
-            Op::Shard(ShardOp::CreateSubscription {
-                subscription: sub(s),
-                config: Box::new(subscription_config(options)),
+            Op::Shard(ShardOp::CreateQueue {
+                queue: queue_name(s),
+                config: Box::new(queue_config(options)),
                 create_topic,
                 annotations: annotations::parse(options),
             })
         }
-        ("delete-subscription", [s, options @ ..]) => lifetime::delete(s, options).into(),
-        ("renew", [s]) => ShardOp::RenewSubscription { subscription: sub(s) }.into(),
+        ("delete-queue", [s, options @ ..]) => lifetime::delete(s, options).into(),
+        ("renew", [s]) => ShardOp::RenewQueue { queue: queue_name(s) }.into(),
         ("cancel", [t, offset]) => Op::Shard(ShardOp::Cancel { topic: topic(t), offset: number(offset) }),
-        ("redrive", [s, ranges @ ..]) => common::redrive(sub(s), dead_letters(ranges)),
-        ("redrive-to-origin", [s, ranges @ ..]) => common::redrive_to_origin(sub(s), dead_letters(ranges)),
-        ("discard", [s, ranges @ ..]) => common::discard(sub(s), dead_letters(ranges)),
-        ("discard-queued", [s, ranges @ ..]) => common::discard_queued(sub(s), dead_letters(ranges)),
+        ("redrive", [s, ranges @ ..]) => common::redrive(queue_name(s), dead_letters(ranges)),
+        ("redrive-to-origin", [s, ranges @ ..]) => {
+            common::redrive_to_origin(queue_name(s), dead_letters(ranges))
+        }
+        ("discard", [s, ranges @ ..]) => common::discard(queue_name(s), dead_letters(ranges)),
+        ("discard-queued", [s, ranges @ ..]) => common::discard_queued(queue_name(s), dead_letters(ranges)),
         ("purge", [s, options @ ..]) => {
-            Op::Shard(ShardOp::Purge { subscription: sub(s), before: number_option(options, "before") })
+            Op::Shard(ShardOp::Purge { queue: queue_name(s), before: number_option(options, "before") })
         }
         ("pause", [s, options @ ..]) => {
             let user = text_option(options, "user").map(|name| UserName::parse(name).unwrap());
-            Op::Shard(ShardOp::SetPaused { subscription: sub(s), paused: true, user })
+            Op::Shard(ShardOp::SetPaused { queue: queue_name(s), paused: true, user })
         }
-        ("resume", [s]) => Op::Shard(ShardOp::SetPaused { subscription: sub(s), paused: false, user: None }),
-        ("seek", [s, to]) => Op::Shard(ShardOp::Seek { subscription: sub(s), to: seek_to(to) }),
-        ("mark", [s, m]) => Op::Shard(ShardOp::Mark { subscription: sub(s), mark: mark(m) }),
-        ("unmark", [s, m]) => Op::Shard(ShardOp::DeleteMark { subscription: sub(s), mark: mark(m) }),
+        ("resume", [s]) => Op::Shard(ShardOp::SetPaused { queue: queue_name(s), paused: false, user: None }),
+        ("seek", [s, to]) => Op::Shard(ShardOp::Seek { queue: queue_name(s), to: seek_to(to) }),
+        ("mark", [s, m]) => Op::Shard(ShardOp::Mark { queue: queue_name(s), mark: mark(m) }),
+        ("unmark", [s, m]) => Op::Shard(ShardOp::DeleteMark { queue: queue_name(s), mark: mark(m) }),
         ("bind", [t, s, filters, rest @ ..]) => Op::Shard(ShardOp::Bind {
             topic: topic(t),
-            subscription: sub(s),
+            queue: queue_name(s),
             selectors: filters.split(',').map(common::selector).collect(),
             start: start(rest),
             create_topic: rest.contains(&"auto"),
@@ -395,7 +398,7 @@ fn metadata_op(name: &str, args: &[&str]) -> Option<Op> {
             let (from, to) = range.split_once('-').unwrap();
             Op::Shard(ShardOp::Backfill {
                 topic: TopicId::new(number(t)),
-                subscription: SubscriptionId::new(number(s)),
+                queue: QueueId::new(number(s)),
                 version: number(version),
                 from: number(from),
                 to: number(to),
@@ -404,7 +407,7 @@ fn metadata_op(name: &str, args: &[&str]) -> Option<Op> {
         }
         ("unbind", [t, s, f]) => Op::Shard(ShardOp::Unbind {
             topic: topic(t),
-            subscription: sub(s),
+            queue: queue_name(s),
             selector: common::selector(f),
         }),
         ("bind-topic", [from, to, filters]) => Op::Shard(ShardOp::BindTopic {
@@ -426,7 +429,7 @@ fn delivery_op(name: &str, args: &[&str], session: SessionId) -> Option<Op> {
     Some(match (name, args) {
         ("attach", [n, s, credit, options @ ..]) => Op::Shard(ShardOp::Attach {
             consumer: consumer(n),
-            subscription: sub(s),
+            queue: queue_name(s),
             credit: number_u32(credit),
             priority: priority(options),
             identity: identity(options),
@@ -571,9 +574,9 @@ fn topic_config(options: &[&str]) -> TopicConfig {
     }
 }
 
-fn subscription_config(options: &[&str]) -> SubscriptionConfig {
-    let default = SubscriptionConfig::default();
-    SubscriptionConfig {
+fn queue_config(options: &[&str]) -> QueueConfig {
+    let default = QueueConfig::default();
+    QueueConfig {
         lease_timeout: match text_option(options, "lease") {
             None => default.lease_timeout,
             Some("none") => None,
@@ -607,7 +610,7 @@ fn subscription_config(options: &[&str]) -> SubscriptionConfig {
         priority_max: number_option(options, "priority-max").map_or(0, |max| u8::try_from(max).unwrap()),
         kind: options.iter().find_map(|o| kind(o)).unwrap_or_default(),
         lifetime: lifetime::parse(options),
-        ..SubscriptionConfig::default()
+        ..QueueConfig::default()
     }
 }
 
@@ -643,12 +646,12 @@ fn parse_match(word: &str) -> Match {
     Match { offset: number(offset), count: u64::from(count), options }
 }
 
-fn kind(word: &str) -> Option<SubscriptionKind> {
+fn kind(word: &str) -> Option<QueueKind> {
     match word {
-        "shared" => Some(SubscriptionKind::Shared),
-        "exclusive" => Some(SubscriptionKind::Exclusive),
-        "failover" => Some(SubscriptionKind::Failover),
-        "key-shared" => Some(SubscriptionKind::KeyShared),
+        "shared" => Some(QueueKind::Shared),
+        "exclusive" => Some(QueueKind::Exclusive),
+        "failover" => Some(QueueKind::Failover),
+        "key-shared" => Some(QueueKind::KeyShared),
         _ => None,
     }
 }

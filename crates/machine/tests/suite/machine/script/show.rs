@@ -7,7 +7,7 @@ use quorate_machine::{
     LeaseRun, Machine, MessageCounters, OpError, Outcome, PeekStates, PeekedRun, PeekedState, Reply, Scan,
     Shard, System, TraceRoute,
 };
-use quorate_types::{FailureText, Millis, NodeId, SubscriptionName, TopicName};
+use quorate_types::{FailureText, Millis, NodeId, QueueName, TopicName};
 use std::fmt::Display;
 
 /// Ids of the nodes whose consumers `show` lists.
@@ -53,7 +53,7 @@ fn reply(reply: &Reply) -> String {
         Ok(Answer::Pulled { run: None, .. }) => "nothing to pull".to_owned(),
         Ok(Answer::Resumed { kept }) => format!("kept {kept}"),
         Ok(Answer::Purged { messages }) => format!("purged {messages}"),
-        Ok(Answer::Cancelled { subscriptions }) => format!("cancelled in {subscriptions} subscriptions"),
+        Ok(Answer::Cancelled { queues }) => format!("cancelled in {queues} queues"),
         Ok(Answer::NamespaceCreated { id, groups, revision }) => {
             format!("namespace {id}: groups {} revision {revision}", join(groups, " "))
         }
@@ -170,52 +170,49 @@ fn shard(shard: &Shard, lines: &mut Vec<String>) {
         if topic.message_ids > 0 {
             lines.push(format!("  message ids: {}", topic.message_ids));
         }
-        lines.extend(topic.bindings.iter().map(|b| format!("  {} -> {}", b.selector, b.subscription)));
+        lines.extend(topic.bindings.iter().map(|b| format!("  {} -> {}", b.selector, b.queue)));
         lines.extend(topic.topic_bindings.iter().map(|b| format!("  {} -> topic {}", b.selector, b.to)));
         lines.extend(topic.config.alternate_topic.iter().map(|to| format!("  alternate topic {to}")));
     }
-    for subscription in shard.subscriptions() {
-        let oldest = subscription.oldest_unsettled.map_or("none".to_owned(), |p| p.to_string());
-        lines.push(format!(
-            "subscription {}: {} oldest {oldest}",
-            subscription.name,
-            format_counters(&subscription.counters)
-        ));
-        lines.extend(annotations::lines(shard.subscription_annotations(subscription.name.as_str())));
-        if let Some(pause) = &subscription.pause {
+    for queue in shard.queues() {
+        let oldest = queue.oldest_unsettled.map_or("none".to_owned(), |p| p.to_string());
+        lines.push(format!("queue {}: {} oldest {oldest}", queue.name, format_counters(&queue.counters)));
+        lines.extend(annotations::lines(shard.queue_annotations(queue.name.as_str())));
+        if let Some(pause) = &queue.pause {
             let user = pause.user.as_ref().map(|user| format!(" by {user}")).unwrap_or_default();
             lines.push(format!("  paused{user} at {}", pause.at.get()));
         }
-        if subscription.dead_letters.is_full {
+        if queue.dead_letters.is_full {
             lines.push("  dead letters are full".to_owned());
         }
-        if let Some(bytes) = subscription.backlog_bytes {
+        if let Some(bytes) = queue.backlog_bytes {
             lines.push(format!("  backlog {bytes} bytes"));
         }
-        for at in &subscription.backfills {
+        for at in &queue.backfills {
             lines.push(format!("  backfill of {} from {} to {}", at.topic, at.offset, at.next_offset));
         }
-        for mark in &subscription.marks {
+        for mark in &queue.marks {
             let offsets = mark.offsets.iter().map(|(topic, offset)| format!("{topic} {offset}"));
             lines.push(format!("  mark {} at {}: {}", mark.name, mark.at.get(), join(offsets, ", ")));
         }
-        if let Some(active) = subscription.active {
-            let line = shard.consumers_of_subscription(&subscription.name).into_iter().map(|c| c.consumer);
+        if let Some(active) = queue.active {
+            let line = shard.consumers_of_queue(&queue.name).into_iter().map(|c| c.consumer);
             lines.push(format!("  active {active} of {}", join(line, " ")));
         }
     }
     if let Some(scan) = shard.scans(None, 1).pop() {
-        let Scan { topic, subscription, version, from, to, selectors } = scan;
+        let Scan { topic, queue, version, from, to, selectors } = scan;
         let selectors = join(selectors, " ");
         lines.push(format!(
-            "scan: topic {topic} for subscription {subscription} from {from} to {to}, version {version}: {selectors}"
+            "scan: topic {topic} for queue {queue} from {from} to {to}, version {version}: {selectors}"
         ));
     }
     for view in NODES.flat_map(|n| shard.consumers_on_node(NodeId::new(n))) {
-        let (id, name, held, credit) = (view.consumer, view.subscription_name, view.outstanding, view.credit);
+        let (id, name, held, credit) = (view.consumer, view.queue_name, view.outstanding, view.credit);
         lines.push(match view.mode {
             ConsumerMode::Normal => format!("consumer {id} of {name}: holds {held} of {credit}"),
             ConsumerMode::Exclusive => format!("exclusive consumer {id} of {name}: holds {held} of {credit}"),
+            ConsumerMode::Mover => format!("mover {id} of {name}: holds {held} of {credit}"),
             ConsumerMode::Passive => format!("passive consumer {id} of {name}: holds {held}"),
         });
         lines.extend(shard.leases_of(id).iter().map(|lease| format!("  {}", run(lease))));
@@ -233,7 +230,7 @@ pub(super) fn blocks(shard: &Shard, name: &TopicName) -> Vec<String> {
         let origin = slice.provenance.as_ref().map_or("published here".to_owned(), |from| {
             let (origin_offsets, stored) = (span(from.offset, u64::from(slice.count)), from.stored.get());
             let death = |(nth, death): (usize, &Death)| {
-                let (by, reason, attempts) = (&death.subscription, death.reason.code(), death.attempts);
+                let (by, reason, attempts) = (&death.queue, death.reason.code(), death.attempts);
                 let times = if death.count > 1 { format!(" {} times", death.count) } else { String::new() };
                 let before = if nth > 0 { ", earlier" } else { "" };
                 format!(
@@ -249,8 +246,8 @@ pub(super) fn blocks(shard: &Shard, name: &TopicName) -> Vec<String> {
     slices.iter().map(line).collect()
 }
 
-/// The output of `peek`: the messages of a subscription, and the position of the next page.
-pub(super) fn peek(shard: &Shard, name: &SubscriptionName, options: &[&str]) -> Vec<String> {
+/// The output of `peek`: the messages of a queue, and the position of the next page.
+pub(super) fn peek(shard: &Shard, name: &QueueName, options: &[&str]) -> Vec<String> {
     let has = |state| options.contains(&state);
     let states =
         PeekStates { ready: has("ready"), leased: has("leased"), delayed: has("delayed"), dead: has("dead") };
@@ -292,7 +289,7 @@ fn failure_suffix(failure: Option<&FailureText>) -> String {
     failure.map(|failure| format!(" ({failure})")).unwrap_or_default()
 }
 
-/// The output of `trace`: the state or outcome of a message in each subscription.
+/// The output of `trace`: the state or outcome of a message in each queue.
 pub(super) fn trace(driver: &Driver, name: &TopicName, offset: u64, subject: &str) -> Vec<String> {
     let shard = driver.state();
     let mut history = History::new(Millis::default());
@@ -315,7 +312,7 @@ pub(super) fn trace(driver: &Driver, name: &TopicName, offset: u64, subject: &st
             if route.awaits_backfill && !route.occurrences.is_empty() { ", and awaits backfill" } else { "" };
         let filters = join(&route.selectors, " ");
         let part = if route.is_complete { "" } else { " (incomplete)" };
-        format!("{} [{filters}]: {outcomes}{unsettled}{ahead}{part}", route.subscription)
+        format!("{} [{filters}]: {outcomes}{unsettled}{ahead}{part}", route.queue)
     };
     shard
         .trace(topic, offset, subject, &Default::default(), &history.outcomes_of(topic, offset))

@@ -1,0 +1,162 @@
+//! Collects the values of RabbitMQ's series on this node.
+
+use super::node_status::NodeStatus;
+use crate::cluster::liveness::quorum_age;
+use crate::config::Config;
+use crate::observe::metrics::rabbitmq::{
+    Churn, Endpoint, QueueFigures, QueueTable, RabbitMqScrape, Resources,
+};
+use parking_lot::Mutex;
+use quorate_amqp::topology::{stream_name, virtual_host_of};
+use quorate_consensus::Group;
+use quorate_machine::Shard;
+use quorate_types::GroupId;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Reports the queues of the virtual hosts that this node leads.
+pub(crate) struct RabbitMqReporter {
+    /// A follower votes for no other node for this long after it has acknowledged its leader.
+    leader_lease: Duration,
+    disk_free_bytes_min: u64,
+    queue_churn: Mutex<QueueChurn>,
+}
+
+/// A virtual host that this node leads.
+struct LedHost {
+    name: Arc<str>,
+    group: Group,
+    term: u64,
+}
+
+/// Counts the queues that were created and deleted while this node led their group. The totals of the groups themselves would
+/// make the counters jump whenever a leadership moves.
+#[derive(Default)]
+struct QueueChurn {
+    sum: Churn,
+    /// The totals at the last scrape, by group and term.
+    seen: BTreeMap<(GroupId, u64), Churn>,
+}
+
+impl RabbitMqReporter {
+    pub(crate) fn new(config: &Config) -> Self {
+        Self {
+            leader_lease: config.consensus.election_timeout_max,
+            disk_free_bytes_min: config.disk_free_bytes_min,
+            queue_churn: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn scrape(&self, status: &NodeStatus, endpoint: Endpoint) -> RabbitMqScrape {
+        let hosts = self.led_hosts(status);
+
+        let mut queues = QueueTable::new(&endpoint);
+        let needs_ages = endpoint != Endpoint::Aggregated;
+        for host in hosts.iter().filter(|host| endpoint.includes(&host.name)) {
+            host.group.read(|machine| {
+                if let Some(shard) = machine.shard() {
+                    add_queues(&mut queues, &host.name, shard, needs_ages);
+                }
+            });
+        }
+        queues.keep_longest();
+
+        let queue_churn = self.queue_churn.lock().update(&hosts);
+        let clients = *status.gateway.metrics().amqp.lock();
+        RabbitMqScrape {
+            endpoint,
+            cluster: status.gateway.cluster().to_string(),
+            node: status.me().get(),
+            uptime: status.uptime(),
+            resources: self.resources(status),
+            clients,
+            queues,
+            queue_churn,
+        }
+    }
+
+    /// A leader that is cut off does not learn of its successor. It stops reporting before one can be elected.
+    fn led_hosts(&self, status: &NodeStatus) -> Vec<LedHost> {
+        let mut groups = status.registry.groups();
+        groups.retain(|group| quorum_age(group).is_some_and(|age| age < self.leader_lease));
+
+        let hosts = groups.into_iter().filter_map(|group| {
+            let name = status.state.read(|system| {
+                let namespace = system.namespace_of(group.id())?;
+                (namespace.groups.len() == 1).then(|| virtual_host_of(namespace.name.as_str()).into())
+            })??;
+
+            Some(LedHost { name, term: group.leading_term()?, group })
+        });
+        hosts.collect()
+    }
+
+    fn resources(&self, status: &NodeStatus) -> Resources {
+        let pressure = status.gateway.pressure();
+        let shortage = pressure.own();
+
+        Resources {
+            memory_bytes: pressure.memory().used_bytes,
+            memory_bytes_max: pressure.memory_bytes_max().unwrap_or(0),
+            is_memory_high: shortage.memory || !pressure.groups_over_share().is_empty(),
+            disk_free_bytes: pressure.free_bytes(),
+            disk_free_bytes_min: self.disk_free_bytes_min,
+            is_disk_low: shortage.disk,
+            files: (status.open_files)(),
+            sockets: status.gateway.metrics().node_stats().client_connections,
+            sockets_max: status.connections.table.established_max() as u64,
+        }
+    }
+}
+
+impl QueueChurn {
+    fn update(&mut self, hosts: &[LedHost]) -> Churn {
+        let seen = std::mem::take(&mut self.seen);
+
+        for host in hosts {
+            let key = (host.group.id(), host.term);
+            let totals = host.group.read(|machine| {
+                machine
+                    .shard()
+                    .map(|shard| Churn { opened: shard.queues_created(), closed: shard.queues_deleted() })
+            });
+            let totals = totals.unwrap_or_default();
+
+            let previous = seen.get(&key).unwrap_or(&totals);
+            self.sum.opened += totals.opened.saturating_sub(previous.opened);
+            self.sum.closed += totals.closed.saturating_sub(previous.closed);
+            self.seen.insert(key, totals);
+        }
+
+        self.sum
+    }
+}
+
+/// Adds the queues and streams that the management API lists.
+fn add_queues(table: &mut QueueTable, virtual_host: &Arc<str>, shard: &Shard, needs_ages: bool) {
+    for queue in shard.queue_lengths() {
+        let has_age = needs_ages && queue.counters.held() > 0;
+        let figures = QueueFigures {
+            messages: queue.counters.held(),
+            ready: queue.counters.ready,
+            unacked: queue.counters.leased,
+            consumers: queue.consumers as u64,
+            oldest_stored: if has_age { shard.oldest_stored(queue.name.as_str()) } else { None },
+        };
+        table.add(virtual_host, queue.name.as_str(), figures);
+    }
+
+    for topic in shard.topic_names() {
+        let Some(name) = stream_name(topic.as_str()) else { continue };
+        let Some(view) = shard.topic(topic) else { continue };
+
+        let figures = QueueFigures {
+            messages: view.messages,
+            ready: view.messages,
+            consumers: view.bindings.len() as u64,
+            ..QueueFigures::default()
+        };
+        table.add(virtual_host, name, figures);
+    }
+}

@@ -1,0 +1,158 @@
+//! Reads all namespaces at once, to find a name or to count their messages.
+//!
+//! It reads each replica as it is. Asking a majority first would wake a thousand idle groups for one search.
+
+use super::{query, shard};
+use crate::admin::read_system;
+use crate::admin::topology::merge::PAGE_MAX;
+use crate::auth::Requirement::AnyInNamespace;
+use crate::auth::{Caller, VisibleNames};
+use crate::data::gateway::Gateway;
+use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream, StreamExt};
+use quorate_amqp::topology::{is_stream_reader, stream_name, virtual_host_of};
+use quorate_machine::{NamespaceView, System};
+use quorate_types::{GroupId, Refusal};
+use quorate_wire::peer::list_query::Kind;
+use quorate_wire::peer::{ListQuery, ListResponse};
+use quorate_wire::v1::{self, ObjectKind};
+use std::collections::BTreeMap;
+
+/// The namespaces that are read at the same time. It hides the latency of other nodes, and bounds the memory.
+const IN_FLIGHT_MAX: usize = 8;
+
+/// The matching objects of one namespace.
+struct Found {
+    namespace: String,
+    objects: Result<Objects, Refusal>,
+}
+
+/// Objects by kind and name. A queue has its number of messages.
+type Objects = BTreeMap<(ObjectKind, String), Option<u64>>;
+
+/// Serves `VirtualHosts.Search`.
+pub(crate) async fn search(
+    gateway: &Gateway,
+    request: &v1::SearchRequest,
+    caller: Caller,
+) -> Result<v1::SearchResponse, Refusal> {
+    let limit = if request.limit == 0 { PAGE_MAX } else { request.limit.min(PAGE_MAX) } as usize;
+    let mut response = v1::SearchResponse::default();
+    let mut all = scan(gateway, &caller, &request.text).await?;
+
+    while let Some(Found { namespace, objects }) = all.next().await {
+        let Ok(objects) = objects else {
+            response.unavailable_namespaces.push(namespace);
+            continue;
+        };
+
+        for ((kind, name), messages) in objects {
+            if response.results.len() == limit {
+                return Ok(v1::SearchResponse { has_more: true, ..response });
+            }
+            response.results.push(v1::SearchResult {
+                namespace: namespace.clone(),
+                kind: kind.into(),
+                name,
+                messages,
+            });
+        }
+    }
+
+    Ok(response)
+}
+
+/// Serves `VirtualHosts.ListVirtualHosts`.
+pub(crate) async fn summarize(
+    gateway: &Gateway,
+    _: &v1::ListVirtualHostsRequest,
+    caller: Caller,
+) -> Result<v1::ListVirtualHostsResponse, Refusal> {
+    let mut virtual_hosts = Vec::new();
+    let mut all = scan(gateway, &caller, "").await?;
+
+    while let Some(Found { namespace, objects }) = all.next().await {
+        let is_available = objects.is_ok();
+        let queues: Vec<u64> = objects.unwrap_or_default().into_values().flatten().collect();
+
+        virtual_hosts.push(v1::VirtualHostSummary {
+            namespace,
+            is_available,
+            queues: queues.len() as u64,
+            messages: queues.iter().sum(),
+        });
+    }
+
+    Ok(v1::ListVirtualHostsResponse { virtual_hosts })
+}
+
+/// Finds the visible names that contain `text`, in the order of the namespaces.
+async fn scan<'a>(
+    gateway: &'a Gateway,
+    caller: &'a Caller,
+    text: &'a str,
+) -> Result<BoxStream<'a, Found>, Refusal> {
+    let mut views = read_system(gateway, System::usable_namespaces).await?;
+    views.retain(|view| caller.may(AnyInNamespace(view.name.as_str())));
+    views.sort_by(|a, b| a.name.cmp(&b.name));
+
+    let grants = caller.grants()?;
+    let mut scans: Vec<BoxFuture<'a, Found>> = Vec::new();
+    for view in views {
+        let applying =
+            grants.iter().filter(|grant| grant.namespace.as_ref().is_none_or(|name| *name == view.name));
+        let visible = VisibleNames::new(applying.cloned().collect(), view.name.as_str());
+
+        scans.push(Box::pin(async move {
+            let objects = find(gateway, &view, &visible, text).await;
+            Found { namespace: view.name.to_string(), objects }
+        }));
+        tokio::task::consume_budget().await;
+    }
+
+    Ok(stream::iter(scans).buffered(IN_FLIGHT_MAX).boxed())
+}
+
+async fn find(
+    gateway: &Gateway,
+    view: &NamespaceView,
+    visible: &VisibleNames,
+    text: &str,
+) -> Result<Objects, Refusal> {
+    let mut objects = Objects::new();
+
+    let virtual_host = virtual_host_of(view.name.as_str());
+    if virtual_host.contains(text) {
+        objects.insert((ObjectKind::VirtualHost, virtual_host.to_owned()), None);
+    }
+
+    for group in &view.groups {
+        for queue in ask(gateway, *group, query(Kind::Summaries, text, Vec::new())).await?.summaries {
+            if visible.contains(&queue.name) && !is_stream_reader(&queue.name) {
+                let messages = objects.entry((ObjectKind::Queue, queue.name)).or_default();
+                *messages.get_or_insert(0) += queue.unleased + queue.leased;
+            }
+        }
+
+        for topic in ask(gateway, *group, query(Kind::TopicNames, text, Vec::new())).await?.topic_names {
+            let (kind, name) = match stream_name(&topic) {
+                Some(stream) => (ObjectKind::Stream, stream),
+                None => (ObjectKind::Exchange, topic.as_str()),
+            };
+            if visible.contains(&topic) && name.contains(text) {
+                objects.insert((kind, name.to_owned()), None);
+            }
+        }
+    }
+
+    Ok(objects)
+}
+
+async fn ask(gateway: &Gateway, group: GroupId, query: ListQuery) -> Result<ListResponse, Refusal> {
+    tokio::task::yield_now().await;
+
+    match gateway.node_with_replicas(&[group]) {
+        Some(node) => gateway.list_remote(&node, group, query).await,
+        None => shard::answer(&gateway.local_group(group)?.group, &query),
+    }
+}

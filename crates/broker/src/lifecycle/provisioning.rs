@@ -1,0 +1,188 @@
+//! Creates the first user and imports the definitions file. The node is not ready until both steps are done.
+
+use super::failure::{Failure, FailureSignal};
+use super::first_user::create_first_user;
+use crate::admin::access::AccessService;
+use crate::admin::node_status::NodeStatus;
+use crate::admin::{definitions, read_system};
+use crate::config::Config;
+use quorate_machine::System;
+use quorate_types::{Reason, Refusal};
+use quorate_wire::v1;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The first pause after a retryable refusal. A single node forms its cluster within a few of these.
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+/// The longest pause, and the pause while an operator must correct a file.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The pause grows with the time already spent, so it adds at most a tenth to that time.
+const PAUSE_DIVISOR: u32 = 10;
+
+const NO_USERS: &str = "there are no users, so no client could log in: set the environment variables RABBITMQ_DEFAULT_USER and RABBITMQ_DEFAULT_PASS, or auth.admin_password_file, or import users with QUORATE_DEFINITIONS_FILE";
+
+/// The steps that fill a cluster from the settings of this node.
+pub(super) struct Provisioning {
+    pub(super) status: Arc<NodeStatus>,
+    pub(super) service: AccessService,
+    pub(super) config: Config,
+    /// Whether the data directory already belonged to a cluster when this process started.
+    pub(super) is_restart: bool,
+    pub(super) failure: FailureSignal,
+}
+
+impl Provisioning {
+    /// The first value of [`NodeStatus::provisioning`]. `None` if the settings ask for no step.
+    pub(super) fn initial_status(config: &Config) -> Option<String> {
+        let has_steps =
+            config.auth.enabled || config.auth.default_user.is_some() || config.definitions_file.is_some();
+
+        has_steps.then(|| "the users and definitions have not been set up yet".to_owned())
+    }
+
+    /// Returns when all steps are done, or when the node must stop.
+    pub(super) async fn run(self) {
+        let auth = &self.config.auth;
+        let needs_user = auth.default_user.is_some() || (auth.enabled && auth.needs_first_user());
+
+        if needs_user && !self.has_users_locally() {
+            self.repeat("the first user has not been created", || create_first_user(&self.service, auth))
+                .await;
+        } else if auth.default_user.is_some() {
+            tracing::info!("users already exist, so RABBITMQ_DEFAULT_USER, _PASS and _VHOST change nothing");
+        }
+
+        if let Some(file) = &self.config.definitions_file {
+            self.repeat("the definitions have not been imported", || self.import(file)).await;
+        }
+
+        if auth.enabled && !self.has_users_locally() {
+            let read = || read_system(&self.service.gateway, System::has_users);
+            let has_users = self.repeat("the users have not been read", read).await;
+
+            match (has_users, needs_user) {
+                (true, _) => {}
+                (false, true) if self.config.is_single_node() => {
+                    return self.failure.fail(Failure::Start(NO_USERS.to_owned()));
+                }
+                // Another node may have the settings for the first user.
+                (false, true) => tracing::warn!("{NO_USERS}"),
+                (false, false) => {
+                    tracing::warn!("there are no users: only tokens with the admin role can create one")
+                }
+            }
+        }
+
+        *self.status.provisioning.lock() = None;
+    }
+
+    /// Needs no majority. A replica that lags can miss the first user.
+    fn has_users_locally(&self) -> bool {
+        self.status.state.read(System::has_users) == Some(true)
+    }
+
+    /// Repeats a step until it succeeds, and reports each failure as the reason why the node is not ready.
+    async fn repeat<T, F>(&self, problem: &str, step: impl Fn() -> F) -> T
+    where
+        F: Future<Output = Result<T, Refusal>>,
+    {
+        let started = Instant::now();
+        let mut last_logged = None;
+
+        loop {
+            // The first leader creates the default namespace when it has recorded the nodes.
+            let has_formed = self.status.state.read(|system| !system.namespaces().is_empty()) == Some(true);
+            let outcome = if has_formed {
+                Box::pin(step()).await
+            } else {
+                Err(Refusal::new(Reason::NotReady, "the cluster has not formed yet"))
+            };
+            let refusal = match outcome {
+                Ok(result) => return result,
+                Err(refusal) => refusal,
+            };
+
+            *self.status.provisioning.lock() = Some(format!("{problem}: {}", refusal.message));
+            if refusal.is_retryable() {
+                sleep((started.elapsed() / PAUSE_DIVISOR).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+                continue;
+            }
+
+            if last_logged.as_ref() != Some(&refusal) {
+                tracing::error!(%refusal, "{problem}, so the node is not ready: retrying");
+                last_logged = Some(refusal);
+            }
+            sleep(PAUSE_MAX).await;
+        }
+    }
+
+    /// After a restart, a conflict with the existing queues is only logged. Otherwise a file that once worked could keep all
+    /// nodes from serving after a power cut.
+    async fn import(&self, file: &Path) -> Result<(), Refusal> {
+        let unreadable = |error| Refusal::invalid(format!("cannot read {}: {error}", file.display()));
+        let text = tokio::fs::read(file).await.map_err(unreadable)?;
+        let request = v1::ImportDefinitionsRequest { file: text.into(), ..Default::default() };
+
+        let report = match self.import_and_recheck(&request).await {
+            Err(refusal) if self.is_restart && refusal.reason == Reason::WouldDeleteMessages => {
+                tracing::error!(%refusal, "kept the existing definitions: apply the file with `quorate definitions import --yes`");
+                return Ok(());
+            }
+            outcome => outcome?,
+        };
+
+        let (skipped, applied): (Vec<_>, Vec<_>) =
+            report.objects.iter().partition(|object| is_skipped(object));
+        if report.missing_objects > 0 && !self.is_restart {
+            return Err(incomplete(&skipped));
+        }
+
+        for object in skipped {
+            tracing::warn!("the import skipped {}", describe(object));
+        }
+        tracing::info!(target: "audit", file = %file.display(), changes = applied.len(), "imported the definitions");
+        Ok(())
+    }
+
+    /// Nodes that start together import at the same time, and each skips objects that another has just created. A second import
+    /// skips only the objects that are really wrong.
+    async fn import_and_recheck(
+        &self,
+        request: &v1::ImportDefinitionsRequest,
+    ) -> Result<v1::ImportDefinitionsResponse, Refusal> {
+        let mut first = definitions::import(&self.service, request).await?;
+        if !first.objects.iter().any(is_skipped) {
+            return Ok(first);
+        }
+
+        let second = definitions::import(&self.service, request).await?;
+        first.objects.retain(|object| !is_skipped(object));
+        first.objects.extend(second.objects);
+
+        Ok(v1::ImportDefinitionsResponse { missing_objects: second.missing_objects, ..first })
+    }
+}
+
+fn is_skipped(object: &v1::ImportedObject) -> bool {
+    object.action == "skip"
+}
+
+fn incomplete(skipped: &[&v1::ImportedObject]) -> Refusal {
+    /// Keeps the line in the log and in `/readyz` readable.
+    const NAMED_MAX: usize = 10;
+
+    let named: Vec<String> = skipped.iter().take(NAMED_MAX).map(|object| describe(object)).collect();
+    Refusal::invalid(format!("correct the file, because the import skips {}", named.join("; ")))
+}
+
+fn describe(object: &v1::ImportedObject) -> String {
+    let v1::ImportedObject { kind, name, virtual_host, detail, .. } = object;
+
+    if virtual_host.is_empty() {
+        format!("the {kind} {name:?} ({detail})")
+    } else {
+        format!("the {kind} {name:?} in {virtual_host:?} ({detail})")
+    }
+}

@@ -1,0 +1,131 @@
+//! Chooses the queues that the metrics page reports by name, and combines all others.
+//!
+//! A node can have more queues than a scrape can carry. Queues that need attention are named first, and the others
+//! of each group share one set of series. An alert therefore fires for any queue, usually with its name.
+
+use quorate_machine::QueueStats;
+use quorate_types::{BEHIND_AFTER, GroupId, Millis};
+use std::collections::BTreeMap;
+
+/// The queues of one group.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct QueueReport {
+    pub(crate) named: Vec<QueueStats>,
+    pub(crate) unnamed: AlertValues,
+}
+
+/// The values that alerts need, for any number of queues: the sums of their counts, and their earliest times.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct AlertValues {
+    pub(crate) queues: u64,
+    pub(crate) ready: u64,
+    pub(crate) dead: u64,
+    pub(crate) dead_lettered: u64,
+    pub(crate) failed: u64,
+    pub(crate) has_full_dead_letters: bool,
+    pub(crate) dead_letter_expiry: Option<Millis>,
+    pub(crate) oldest_due: Option<Millis>,
+}
+
+impl AlertValues {
+    pub(crate) fn of(queue: &QueueStats) -> Self {
+        Self {
+            queues: 1,
+            ready: queue.counters.ready,
+            dead: queue.counters.dead,
+            dead_lettered: queue.counters.dead_lettered,
+            failed: queue.health.failed,
+            has_full_dead_letters: queue.dead_letters.is_full,
+            dead_letter_expiry: queue.dead_letters.next_expiry,
+            oldest_due: queue.oldest_due,
+        }
+    }
+
+    fn merge(&mut self, other: Self) {
+        self.queues += other.queues;
+        self.ready += other.ready;
+        self.dead += other.dead;
+        self.dead_lettered += other.dead_lettered;
+        self.failed += other.failed;
+        self.has_full_dead_letters |= other.has_full_dead_letters;
+        self.dead_letter_expiry = self.dead_letter_expiry.into_iter().chain(other.dead_letter_expiry).min();
+        self.oldest_due = self.oldest_due.into_iter().chain(other.oldest_due).min();
+    }
+}
+
+/// Why a queue deserves its own series, the strongest reason first. These change rarely, so the series are stable.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Priority {
+    RefusesPublishes,
+    HasDeadLetters,
+    Behind,
+    HasFailedMessages,
+    Used,
+    Unused,
+}
+
+impl Priority {
+    fn of(queue: &QueueStats, now: Millis) -> Self {
+        let values = AlertValues::of(queue);
+
+        if values.has_full_dead_letters {
+            Self::RefusesPublishes
+        } else if queue.health.dead_letters() > 0 {
+            Self::HasDeadLetters
+        } else if values.oldest_due.is_some_and(|due| due.after(BEHIND_AFTER) < now) {
+            Self::Behind
+        } else if values.failed > 0 {
+            Self::HasFailedMessages
+        } else if queue.counters.routed > 0 {
+            Self::Used
+        } else {
+            Self::Unused
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    priority: Priority,
+    /// Counts the queues of the group with this priority, so that the groups share the series evenly.
+    number: usize,
+    group: GroupId,
+}
+
+/// Receives all queues of a node, and keeps a bounded number of them.
+pub(crate) struct QueueSelection {
+    named_max: usize,
+    now: Millis,
+    named: BTreeMap<Rank, QueueStats>,
+    counts: BTreeMap<(GroupId, Priority), usize>,
+    reports: BTreeMap<GroupId, QueueReport>,
+}
+
+impl QueueSelection {
+    pub(crate) fn new(named_max: usize, now: Millis) -> Self {
+        Self { named_max, now, named: BTreeMap::new(), counts: BTreeMap::new(), reports: BTreeMap::new() }
+    }
+
+    /// Adds a queue. The queues of one group must be added in the same order at every scrape.
+    pub(crate) fn add(&mut self, group: GroupId, queue: QueueStats) {
+        let priority = Priority::of(&queue, self.now);
+        let count = self.counts.entry((group, priority)).or_default();
+        *count += 1;
+        self.named.insert(Rank { priority, number: *count, group }, queue);
+
+        if self.named.len() > self.named_max
+            && let Some((rank, lowest)) = self.named.pop_last()
+        {
+            self.reports.entry(rank.group).or_default().unnamed.merge(AlertValues::of(&lowest));
+        }
+    }
+
+    /// The report of each group that has a queue.
+    pub(crate) fn finish(mut self) -> BTreeMap<GroupId, QueueReport> {
+        for (rank, queue) in self.named {
+            self.reports.entry(rank.group).or_default().named.push(queue);
+        }
+
+        self.reports
+    }
+}

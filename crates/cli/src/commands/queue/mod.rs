@@ -1,0 +1,359 @@
+//! `quorate queue`: the arguments of its subcommands, and the implementation of the simple ones.
+//!
+//! A *dead letter* is a message that a queue no longer delivers, for example because it was rejected.
+
+pub(super) mod binding;
+mod consumer_clients;
+mod list;
+mod purge;
+mod seek;
+mod settings;
+mod show;
+
+use super::choices::{Choices, one_of};
+use super::declaration::{QueueDeclarationArgs, mixed_with_settings};
+use super::inspect::{self, PeekArgs};
+use binding::{Binding, MATCH_ALL, bindings_document};
+use clap::{Args, Subcommand};
+use quorate_amqp::topology::stream_topic;
+use quorate_cli_core::connect::clients::ClientArgs;
+use quorate_cli_core::output::counters::{counters_of, unsettled};
+use quorate_cli_core::output::failure::Failure;
+use quorate_cli_core::output::{Output, counted};
+use quorate_client::syntax::{Command, format_binding, parse_seek_target, parse_start};
+use quorate_client::{Client, QueueSettings, SeekTo, Start, v1};
+use quorate_types::{QueueName, Reason};
+use serde_json::json;
+use settings::{ConfigureArgs, Settings};
+
+/// `create` names at most this many bindings, so that its output stays one readable line.
+const LISTED_BINDINGS_MAX: usize = 5;
+
+const EXAMPLES: &str = "\
+A queue receives each message that matches one of its bindings, once. A binding is a topic and a
+filter for routing keys: '*' matches one word, and '#' any number of words.
+
+Examples:
+  quorate queue create emails --type quorum --argument x-dead-letter-exchange=failed     for AMQP
+  quorate queue create packing orders '*.paid'              create, and bind to orders where *.paid matches
+  quorate queue create archive orders                       all messages of orders
+  quorate queue create careful orders --max-attempts 5 --backoff exponential:1s:10m --dead-letter-topic failed
+  quorate queue create ledger orders --kind failover        one consumer at a time, others stand by
+  quorate queue create billing orders --kind key-shared     many consumers, ordered per key
+  quorate queue create latest orders --backlog-messages-max 1000 --when-full drop-oldest
+  quorate queue create audit orders --start earliest        including retained messages
+  quorate queue bind archive returns '#'
+  quorate queue bind vip orders --header tier=gold --header tier=platinum --match any
+  quorate queue configure packing --max-attempts 5 --lease-timeout 2m
+  quorate queue configure packing --topic orders --filter '*.paid' --filter '*.free'
+  quorate queue list --state behind --sort oldest
+  quorate queue describe packing
+  quorate queue pause packing
+  quorate queue resume packing
+  quorate queue purge packing                               count the messages
+  quorate queue purge packing --yes
+  quorate queue purge packing --before-position 1200 --yes  keep newer messages
+  quorate queue mark packing before-release
+  quorate queue seek packing mark:before-release
+  quorate queue seek audit time:2026-01-31T12:00:00Z
+  quorate queue peek packing --state unacked
+  quorate queue peek packing --header correlation_id=order-42
+  quorate queue peek packing --state dead                   dead letters; see `quorate redrive`";
+
+#[derive(Debug, Subcommand)]
+#[command(after_help = EXAMPLES, mut_subcommands = ClientArgs::add_to)]
+pub(crate) enum QueueCommand {
+    /// Create a queue, and optionally bind it to a topic.
+    ///
+    /// If the queue already exists with the same settings, the binding is added to its other bindings.
+    ///
+    /// For an AMQP application, give --type or --argument. Otherwise the queue has the defaults for gRPC clients: it
+    /// delays retries, and keeps rejected messages.
+    #[command(alias = "declare")]
+    Create(CreateArgs),
+    /// List the queues of the namespace.
+    List(list::ListArgs),
+    /// Show a queue's settings, bindings, consumers and counters.
+    Describe {
+        /// Name of the queue.
+        queue: String,
+    },
+    /// Change the given settings of a queue, and keep all others.
+    Configure(ConfigureArgs),
+    /// Delete a queue and close its consumers.
+    Delete {
+        /// Name of the queue.
+        queue: String,
+        /// Delete the queue even if it has messages or dead letters.
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Route a topic's matching messages to a queue.
+    Bind {
+        #[command(flatten)]
+        binding: Binding,
+        /// First message to receive: latest, earliest, offset:N or time:T.
+        ///
+        /// `earliest` is the oldest retained message. T is in RFC 3339, or milliseconds since 1970. Only the first
+        /// binding to a topic can start in the past.
+        #[arg(long, value_name = "WHERE", default_value = "latest", value_parser = parse_start)]
+        start: Start,
+    },
+    /// Remove a binding; messages that were already routed stay.
+    Unbind(Binding),
+    /// Stop delivering the messages of a queue.
+    ///
+    /// Consumers stay attached and can settle the messages that they hold. New messages wait in the queue. Times
+    /// to live and backlog limits still apply.
+    Pause {
+        /// Name of the queue.
+        queue: String,
+    },
+    /// Deliver the messages of a paused queue again.
+    Resume {
+        /// Name of the queue.
+        queue: String,
+    },
+    /// Delete the waiting messages of a queue.
+    ///
+    /// Unacked messages and dead letters are not deleted. If the queue is still catching up with a topic,
+    /// the messages that it has not reached yet are still delivered.
+    Purge {
+        /// Name of the queue.
+        queue: String,
+        /// Delete only messages below this position.
+        ///
+        /// `describe` shows the next position, and `peek` shows the position of each message. Requires --shard if the
+        /// namespace has several shards.
+        #[arg(long, value_name = "N")]
+        before_position: Option<u64>,
+        /// Delete the messages, instead of only counting them.
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Move a queue to another position in its topics.
+    ///
+    /// Removes all unsettled messages, including unacked messages. Then delivers all retained messages from
+    /// the new position, even if they were acked before. Returns when the queue has caught up.
+    Seek {
+        /// Name of the queue.
+        queue: String,
+        /// New position: latest, earliest, offset:N, time:T or mark:NAME.
+        ///
+        /// `earliest` is the oldest retained message. An offset requires a queue with one topic. T is in RFC
+        /// 3339, or milliseconds since 1970.
+        #[arg(value_name = "WHERE", value_parser = parse_seek_target)]
+        to: SeekTo,
+        /// Seek even if that deletes unsettled messages for good.
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Save a queue's position for a later `seek`.
+    ///
+    /// Replaces a mark with the same name. A mark does not retain messages.
+    Mark {
+        /// Name of the queue.
+        queue: String,
+        /// Name of the mark.
+        mark: String,
+    },
+    /// Delete a mark.
+    Unmark {
+        /// Name of the queue.
+        queue: String,
+        /// Name of the mark.
+        mark: String,
+    },
+    /// Show a queue's unsettled messages without consuming them.
+    Peek(PeekArgs),
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct CreateArgs {
+    /// Name of the queue.
+    queue: String,
+    /// Topic to bind the queue to.
+    topic: Option<String>,
+    /// Filter of the binding, for routing keys.
+    #[arg(default_value = MATCH_ALL)]
+    filter: String,
+    #[command(flatten)]
+    settings: Settings,
+    /// Deliver higher priorities first, up to this one (at most 255).
+    ///
+    /// Priorities above N count as N. With 0, priorities are ignored.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    priority_max: u8,
+    /// How messages are divided among consumers.
+    #[arg(long, default_value = "shared", value_parser = one_of(KINDS))]
+    kind: v1::QueueKind,
+    /// First message to receive: latest, earliest, offset:N or time:T.
+    ///
+    /// `earliest` is the oldest retained message. T is in RFC 3339, or milliseconds since 1970.
+    #[arg(long, value_name = "WHERE", default_value = "latest", value_parser = parse_start)]
+    start: Start,
+    #[command(flatten)]
+    declaration: QueueDeclarationArgs,
+}
+
+/// The ways in which a queue divides messages among its consumers.
+const KINDS: Choices<v1::QueueKind> = &[
+    ("shared", v1::QueueKind::Shared, "Each message goes to any one consumer"),
+    ("exclusive", v1::QueueKind::Exclusive, "Only one consumer may attach"),
+    ("failover", v1::QueueKind::Failover, "One consumer receives all messages; the others stand by"),
+    ("key-shared", v1::QueueKind::KeyShared, "Messages with the same key go to the same consumer"),
+];
+
+pub(crate) async fn run(command: QueueCommand, args: ClientArgs, output: Output) -> Result<(), Failure> {
+    // Wrong usage is reported even if no node is reachable.
+    if matches!(&command, QueueCommand::Configure(change) if change.is_empty()) {
+        return Err(super::configure::nothing_to_change("queue"));
+    }
+    let client = args.connect().await?;
+    match command {
+        QueueCommand::Create(new) => create(&client, new, output).await,
+        QueueCommand::List(query) => list::run(&client, query, output).await,
+        QueueCommand::Describe { queue } => describe(&client, &queue, output).await,
+        QueueCommand::Delete { queue: name, yes } => {
+            if !yes {
+                check_empty(&client, &name).await?;
+            }
+            client.delete_queue(&name).await?;
+            output.result(format!("deleted queue {name}"), &json!({ "queue": name }))
+        }
+        QueueCommand::Bind { binding, start } => binding.add(&client, start, output).await,
+        QueueCommand::Unbind(binding) => binding.remove(&client, output).await,
+        QueueCommand::Pause { queue: name } => {
+            client.pause_queue(&name).await?;
+            let resume = Command::new("queue resume").argument(&name);
+            let text = format!("paused queue {name}; resume it with `{resume}`");
+            output.result(text, &json!({ "queue": name, "paused": true }))
+        }
+        QueueCommand::Resume { queue: name } => {
+            client.resume_queue(&name).await?;
+            let document = json!({ "queue": name, "paused": false });
+            output.result(format!("resumed queue {name}"), &document)
+        }
+        QueueCommand::Purge { queue, before_position, yes } => {
+            if !yes {
+                purge::refuse_deletion(&client, &queue, before_position).await?;
+            }
+            purge::run(&client, &queue, before_position, output).await
+        }
+        QueueCommand::Seek { queue: name, to, yes } => {
+            seek::refuse_without_bindings(&client, &name, &to).await?;
+            if !yes {
+                seek::refuse_deletion(&client, &name, to.clone()).await?;
+            }
+            seek::run(&client, &name, to, args.timeout, output).await
+        }
+        QueueCommand::Mark { queue: name, mark } => {
+            client.mark_queue(&name, &mark).await?;
+            let seek = Command::new("queue seek").argument(&name).argument(format!("mark:{mark}"));
+            let text = format!("saved mark {mark}; return to it with `{seek}`");
+            output.result(text, &json!({ "queue": name, "mark": mark }))
+        }
+        QueueCommand::Unmark { queue: name, mark } => {
+            client.delete_mark(&name, &mark).await?;
+            let text = format!("deleted mark {mark} of queue {name}");
+            output.result(text, &json!({ "queue": name, "mark": mark }))
+        }
+        QueueCommand::Configure(change) => settings::configure(&client, change, output).await,
+        QueueCommand::Peek(query) => inspect::peek(&client, query, output).await,
+    }
+}
+
+/// Refuses to delete a queue that has unsettled messages or dead letters.
+async fn check_empty(client: &Client, name: &str) -> Result<(), Failure> {
+    let counters = counters_of(&client.describe_queue(name).await?);
+    let amounts = [(unsettled(&counters), "unsettled message"), (counters.dead, "dead letter")];
+    let contents: Vec<String> =
+        amounts.iter().filter(|(count, _)| *count > 0).map(|(count, noun)| counted(*count, noun)).collect();
+    if contents.is_empty() {
+        return Ok(());
+    }
+
+    let contents = contents.join(" and ");
+    Err(Failure::Usage(format!(
+        "queue {name} has {contents}, which would be deleted with it: add --yes to delete them"
+    )))
+}
+
+async fn create(client: &Client, args: CreateArgs, output: Output) -> Result<(), Failure> {
+    let CreateArgs { queue: name, topic, filter, settings, priority_max, kind, start, declaration } = args;
+
+    let has_only_name = topic.is_none()
+        && settings == Settings::default()
+        && priority_max == 0
+        && kind == v1::QueueKind::Shared
+        && start == Start::Latest;
+    if declaration.is_given() {
+        if !has_only_name {
+            return Err(mixed_with_settings("queue"));
+        }
+        return declaration.declare(client, &name, output).await;
+    }
+
+    let settings = QueueSettings::from(settings);
+    let config = v1::QueueConfig { priority_max: priority_max.into(), kind: kind.into(), ..settings.into() };
+
+    match &topic {
+        Some(topic) => client.create_bound_queue(&name, config, topic, &filter, start).await?,
+        None => client.create_queue(&name, config, &[]).await?,
+    }
+
+    // The queue may have existed before, with other bindings.
+    let bindings = client.describe_queue(&name).await?.bindings;
+    let document = json!({
+        "queue": name,
+        "topic": topic,
+        "filter": topic.is_some().then_some(&filter),
+        "bindings": bindings_document(&bindings),
+    });
+    output.result(ready_text(&name, &bindings), &document)?;
+
+    if has_only_name {
+        output.note("it has the defaults for gRPC clients; for a queue as AMQP declares it, use --type");
+    }
+    if let Some(topic) = topic
+        && bindings.iter().filter(|binding| binding.topic == topic && binding.headers.is_none()).count() > 1
+    {
+        let replace =
+            Command::new("queue configure").argument(&name).option("topic", topic).option("filter", filter);
+        output.note(format!("its earlier filters still apply; to replace them, run `{replace}`"));
+    }
+    Ok(())
+}
+
+/// Describes a queue, or else the topic of the stream with this name.
+async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Failure> {
+    let result = show::describe(client, name, output).await;
+    let is_missing =
+        matches!(&result, Err(Failure::Refused(refusal)) if refusal.reason == Reason::QueueNotFound);
+
+    if is_missing
+        && let Some(topic) = QueueName::parse(name).ok().as_ref().and_then(stream_topic)
+        && client.describe_topic(topic.as_str()).await.is_ok()
+    {
+        output.note(format!("{name} is a stream, which is stored as the topic {topic}"));
+        return super::topic::describe(client, topic.as_str(), output).await;
+    }
+    result
+}
+
+/// Says which messages a queue receives.
+fn ready_text(name: &str, bindings: &[v1::Binding]) -> String {
+    if bindings.is_empty() {
+        let bind = Command::new("queue bind").argument(name).argument("TOPIC");
+        return format!("queue {name} is ready; to receive messages, run `{bind}`");
+    }
+
+    let listed = bindings.iter().take(LISTED_BINDINGS_MAX);
+    let mut sources: Vec<String> =
+        listed.map(|binding| format!("{} from {}", format_binding(binding), binding.topic)).collect();
+    if bindings.len() > LISTED_BINDINGS_MAX {
+        sources.push(format!("and {} more", bindings.len() - LISTED_BINDINGS_MAX));
+    }
+
+    format!("queue {name} is ready and receives {}", sources.join(", "))
+}

@@ -1,0 +1,331 @@
+//! `quorate queue describe`, and the text and JSON forms of a queue that `list` also uses.
+
+use super::KINDS;
+use super::binding::bindings_document;
+use super::consumer_clients::ConsumerClients;
+use crate::commands::annotations::{format_annotations, policies_cell};
+use crate::commands::choices::word_for;
+use crate::commands::queue_state::current_state;
+use crate::commands::time;
+use quorate_cli_core::output::failure::Failure;
+use quorate_cli_core::output::{Column, Output, counted};
+use quorate_client::{Client, QueueSettings, SettingTable, syntax, v1};
+use serde_json::{Value, json};
+
+pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Failure> {
+    let description = client.describe_queue(name).await?;
+    let clients = ConsumerClients::fetch(client, name, &description.consumers).await;
+    let queue = description.queue.clone().unwrap_or_default();
+    let counters = queue.counters.unwrap_or_default();
+    let config = queue.config.clone().unwrap_or_default();
+    let mut lines = Vec::new();
+    let mut line = |label: &str, value: String| lines.push(format!("{label:<15}{value}"));
+    line("queue", queue.name.clone());
+    line("type", syntax::format_queue_type(&queue).to_owned());
+    line("state", state_text(&queue));
+    if let Some(pause) = &queue.pause {
+        line("paused", pause_text(pause));
+    }
+    line("kind", word_for(KINDS, config.kind()).to_owned());
+    line("priorities", priorities_text(&config));
+    if description.key_window_full {
+        line("key window", "FULL: later keys wait until earlier messages are settled".to_owned());
+    }
+    line("consumers", queue.consumers.to_string());
+    line("unsettled", unsettled_text(&queue));
+    if let Some(position) = queue.next_position {
+        line("next position", position.to_string());
+    }
+    line("group", queue.group.to_string());
+    if let Some(bytes) = queue.backlog_bytes {
+        line("backlog size", syntax::format_rounded_size(bytes));
+    }
+    if let Some(text) = queue.dead_letters.as_ref().and_then(dead_letters_text) {
+        line("dead letters", text);
+    }
+    for (label, text) in format_annotations(&config.annotations) {
+        line(&label, text);
+    }
+    for condition in syntax::format_lifetime(&config, description.owner.as_ref()) {
+        line("deleted", condition);
+    }
+    for (label, count) in named_counters(&counters) {
+        line(if label == "leased" { "unacked" } else { label }, count.to_string());
+    }
+    for binding in &description.bindings {
+        line("binding", format!("{} {}", binding.topic, syntax::format_binding(binding)));
+    }
+    for shard in &queue.shards {
+        line(&format!("shard {}", shard.shard), shard_text(shard));
+    }
+    let is_sharded = !queue.shards.is_empty();
+    let on_shard = |name: &str, shard: u32| {
+        if is_sharded { format!("{name} on shard {shard}") } else { name.to_owned() }
+    };
+    // A backfill routes retained messages after a bind or seek. A mark is a saved position.
+    for v1::Backfill { topic, shard, offset, next_offset, paused } in &description.backfills {
+        let state = if *paused { ", as consumers take the ready messages" } else { "" };
+        line("catching up", format!("{} from {offset} to {next_offset}{state}", on_shard(topic, *shard)));
+    }
+    for mark in &description.marks {
+        let offsets = mark.topics.iter().map(|t| format!("{} {}", on_shard(&t.topic, t.shard), t.offset));
+        line("mark", format!("{}: {}", mark.name, offsets.collect::<Vec<_>>().join(", ")));
+    }
+    for consumer in &description.consumers {
+        let v1::AttachedConsumer { node, outstanding, credit, priority, .. } = consumer;
+        let name = on_shard(&consumer.consumer, consumer.shard);
+        let active = if consumer.active { ", active" } else { "" };
+        let state = format!("holds {outstanding} of {credit}, priority {priority}{active}");
+        line("consumer", format!("{name} on node {node}: {state}{}", clients.text(consumer)));
+    }
+
+    let text = format!("{}\n\n{}", lines.join("\n"), settings_text(&config));
+    output.result(text, &description_document(&description, &clients))
+}
+
+/// Lists the settings with the names and values that `quorate queue configure` accepts.
+fn settings_text(config: &v1::QueueConfig) -> String {
+    let settings = QueueSettings::ALL;
+    let width = settings.iter().map(|setting| setting.option.len()).max().unwrap_or_default();
+
+    let mut lines = vec!["settings".to_owned()];
+    for setting in settings {
+        lines.push(format!("  {:<width$}  {}", setting.option, setting.value_in(config)));
+    }
+
+    lines.join("\n")
+}
+
+fn description_document(description: &v1::DescribeQueueResponse, clients: &ConsumerClients) -> Value {
+    let queue = description.queue.clone().unwrap_or_default();
+    let annotations = queue.config.as_ref().map(|config| config.annotations.clone());
+
+    let mut document = document(&queue);
+    document["owner"] = description.owner.as_ref().map(owner_document).into();
+    document["key_window_full"] = description.key_window_full.into();
+    document["annotations"] = json!(annotations.unwrap_or_default());
+    document["catching_up"] = description.backfills.iter().map(backfill_document).collect();
+    document["marks"] = description.marks.iter().map(mark_document).collect();
+    document["attached"] =
+        description.consumers.iter().map(|c| clients.add_fields(c, consumer_document(c))).collect();
+    document["bindings"] = bindings_document(&description.bindings);
+
+    document
+}
+
+fn priorities_text(config: &v1::QueueConfig) -> String {
+    if config.queue_type() == v1::QueueType::Quorum
+        && config.priority_max == 0
+        && config.kind() != v1::QueueKind::KeyShared
+    {
+        return "normal (0 to 4) and high".to_owned();
+    }
+
+    if config.priority_max > 0 { format!("0 to {}", config.priority_max) } else { "no".to_owned() }
+}
+
+/// The state, with the number of dead letters, and with the destination of a delay queue.
+fn state_text(queue: &v1::Queue) -> String {
+    let health = queue.health.unwrap_or_default();
+    let mut text = current_state(queue);
+
+    if let Some(config) = queue.config.as_ref().filter(|_| health.purpose() == v1::QueuePurpose::Delay) {
+        text += &format!(", then sends them to topic {}", config.dead_letter_topic);
+    }
+    if let Some(at_ms) = health.next_release_ms {
+        text += &format!("; the next leaves at {}", time::format_seconds(at_ms));
+    }
+    if health.dead_letters() > 0 {
+        text += &format!("; {} failed", counted(health.dead_letters(), "message"));
+    }
+    text
+}
+
+/// Describes who paused a queue, and when.
+fn pause_text(pause: &v1::Pause) -> String {
+    let time = time::format_millis(pause.at_ms);
+    match pause.user.as_str() {
+        "" => format!("at {time}"),
+        user => format!("by {user} at {time}"),
+    }
+}
+
+/// Describes the oldest unsettled message.
+fn unsettled_text(queue: &v1::Queue) -> String {
+    let since = queue.oldest_stored_ms.map(|ms| format!(", stored at {}", time::format_millis(ms)));
+    match (queue.oldest_unsettled, since) {
+        (Some(position), since) => format!("from position {position}{}", since.unwrap_or_default()),
+        // With several shards there is no single position, because each shard counts its own.
+        (None, Some(since)) => format!("some messages{since}"),
+        (None, None) => "none".to_owned(),
+    }
+}
+
+/// Says when the oldest dead letter expires, and whether the dead letters are at their limit.
+fn dead_letters_text(dead_letters: &v1::DeadLetterStats) -> Option<String> {
+    let mut parts = Vec::new();
+    if let Some(expires_ms) = dead_letters.oldest_expires_at_ms {
+        parts.push(format!("the oldest expires at {}", time::format_millis(expires_ms)));
+    }
+    if dead_letters.full {
+        parts.push("FULL: publishes are refused".to_owned());
+    }
+
+    (!parts.is_empty()).then(|| parts.join("; "))
+}
+
+fn shard_text(shard: &v1::QueueShard) -> String {
+    let v1::QueueCounters { routed, ready, leased, acked, .. } = shard.counters.unwrap_or_default();
+    let oldest =
+        shard.oldest_unsettled.map_or("none".to_owned(), |position| format!("from position {position}"));
+    let group = shard.group;
+    format!(
+        "routed {routed}, ready {ready}, unacked {leased}, acked {acked}; unsettled {oldest}; group {group}"
+    )
+}
+
+fn backfill_document(backfill: &v1::Backfill) -> Value {
+    let v1::Backfill { topic, shard, offset, next_offset, paused } = backfill;
+    json!({ "topic": topic, "shard": shard, "offset": offset, "next_offset": next_offset, "paused": paused })
+}
+
+fn mark_document(mark: &v1::Mark) -> Value {
+    let topic = |t: &v1::MarkedTopic| json!({ "topic": t.topic, "shard": t.shard, "offset": t.offset });
+    json!({ "mark": mark.name, "at_ms": mark.at_ms, "topics": mark.topics.iter().map(topic).collect::<Vec<_>>() })
+}
+
+fn consumer_document(consumer: &v1::AttachedConsumer) -> Value {
+    json!({
+        "consumer": consumer.consumer,
+        "node": consumer.node,
+        "credit": consumer.credit,
+        "outstanding": consumer.outstanding,
+        "priority": consumer.priority,
+        "active": consumer.active,
+        "shard": consumer.shard,
+    })
+}
+
+/// Returns the name and value of each counter, in the order of a message's life cycle.
+fn named_counters(counters: &v1::QueueCounters) -> [(&'static str, u64); 11] {
+    [
+        ("routed", counters.routed),
+        ("ready", counters.ready),
+        ("leased", counters.leased),
+        ("delayed", counters.delayed),
+        ("dead", counters.dead),
+        ("acked", counters.acked),
+        ("expired", counters.expired),
+        ("dead_lettered", counters.dead_lettered),
+        ("dropped", counters.dropped),
+        ("purged", counters.purged),
+        ("redelivered", counters.redelivered),
+    ]
+}
+
+pub(super) const COLUMNS: &[Column<v1::Queue>] = &[
+    ("QUEUE", |queue| queue.name.clone()),
+    ("TYPE", |queue| syntax::format_queue_type(queue).to_owned()),
+    ("POLICY", |queue| policies_cell(&queue.policies)),
+    ("READY", |queue| queue.counters.unwrap_or_default().ready.to_string()),
+    ("UNACKED", |queue| queue.counters.unwrap_or_default().leased.to_string()),
+    ("DEAD", |queue| queue.health.unwrap_or_default().dead_letters().to_string()),
+    ("ACKED", |queue| queue.counters.unwrap_or_default().acked.to_string()),
+    ("REDELIVERED", |queue| queue.counters.unwrap_or_default().redelivered.to_string()),
+    ("CONSUMERS", |queue| queue.consumers.to_string()),
+    ("GROUP", |queue| queue.group.to_string()),
+    ("OLDEST", |queue| queue.oldest_due_ms.map_or_else(|| "-".to_owned(), time::format_seconds)),
+    ("STATE", current_state),
+];
+
+pub(super) fn document(queue: &v1::Queue) -> Value {
+    let config = queue.config.clone().unwrap_or_default();
+    let mut document = json!({
+        "queue": queue.name,
+        "consumers": queue.consumers,
+        "kind": word_for(KINDS, config.kind()),
+        "lease_timeout_ms": lease_timeout_ms(&config),
+        "max_attempts": config.max_attempts,
+        "isolate_last_attempt": config.isolate_last_attempt,
+        "backoff": config.backoff.as_ref().map(|backoff| syntax::format_backoff(Some(backoff))),
+        "dead_letter_expired": config.dead_letter_expired,
+        "dead_letter_at_least_once": config.dead_letter_at_least_once,
+        "drop_rejected": config.drop_rejected,
+        "message_id_window_ms": config.message_id_window_ms,
+        "message_ids_max": config.message_ids_max,
+        "dead_letter_subject": config.dead_letter_subject,
+        "ttl_ms": config.ttl_ms,
+        "backlog": backlog_document(config.backlog.as_ref()),
+        "backlog_bytes": queue.backlog_bytes,
+        "priority_max": config.priority_max,
+        "delete_when_unused": config.delete_when_unused,
+        "expires_after_ms": config.expires_after_ms,
+        "dead_letters": dead_letters_document(queue, config.dead_letters.unwrap_or_default()),
+        "dead_letter_topic": Some(config.dead_letter_topic).filter(|topic| !topic.is_empty()),
+        "oldest_unsettled": queue.oldest_unsettled,
+        "oldest_stored_ms": queue.oldest_stored_ms,
+        "oldest_due_ms": queue.oldest_due_ms,
+        "credit": queue.credit,
+        "next_position": queue.next_position,
+        "pause": queue.pause.as_ref().map(pause_document),
+        "group": queue.group,
+    });
+    document["type"] = syntax::format_queue_type(queue).into();
+    document["policies"] = json!(queue.policies);
+    document["state"] = current_state(queue).into();
+    document["queued_dead_letters"] = queue.health.unwrap_or_default().queued_dead_letters.into();
+    for (name, count) in named_counters(&queue.counters.unwrap_or_default()) {
+        document[name] = count.into();
+    }
+    document["shards"] = queue.shards.iter().map(shard_document).collect();
+    document
+}
+
+fn backlog_document(limit: Option<&v1::BacklogLimit>) -> Value {
+    let Some(limit) = limit else { return Value::Null };
+    json!({
+        "messages_max": limit.messages_max,
+        "bytes_max": limit.bytes_max,
+        "when_full": syntax::format_when_full(limit.when_full()),
+        "excludes_leased": limit.excludes_leased,
+    })
+}
+
+fn owner_document(owner: &v1::QueueOwner) -> Value {
+    json!({ "node": owner.node, "connection": owner.connection })
+}
+
+/// `None` if leases do not expire.
+fn lease_timeout_ms(config: &v1::QueueConfig) -> Option<u64> {
+    config.lease_timeout_ms.filter(|ms| *ms > 0)
+}
+
+fn pause_document(pause: &v1::Pause) -> Value {
+    json!({ "user": Some(&pause.user).filter(|user| !user.is_empty()), "at_ms": pause.at_ms })
+}
+
+fn dead_letters_document(queue: &v1::Queue, limits: v1::DeadLetterLimits) -> Value {
+    let dead_letters = queue.dead_letters.unwrap_or_default();
+    json!({
+        "age_ms": limits.age_ms,
+        "messages_max": limits.messages_max,
+        "bytes_max": limits.bytes_max,
+        "bytes": dead_letters.bytes,
+        "first_ends_ms": dead_letters.oldest_expires_at_ms,
+        "full": dead_letters.full,
+    })
+}
+
+fn shard_document(shard: &v1::QueueShard) -> Value {
+    let mut document = json!({
+        "shard": shard.shard,
+        "group": shard.group,
+        "consumers": shard.consumers,
+        "oldest_unsettled": shard.oldest_unsettled,
+        "oldest_stored_ms": shard.oldest_stored_ms,
+    });
+    for (name, count) in named_counters(&shard.counters.unwrap_or_default()) {
+        document[name] = count.into();
+    }
+    document
+}

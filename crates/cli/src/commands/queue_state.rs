@@ -1,0 +1,37 @@
+//! Puts the [`Condition`] of a queue into the few words that `top`, `queue list` and `queue describe` show.
+
+use quorate_client::stats::{Backlog, Condition, stats_of};
+use quorate_client::v1;
+use quorate_node::SystemClock;
+use quorate_types::Clock;
+
+/// Such as `keeps up`, or `no consumer, behind`.
+pub(super) fn format_state(backlog: &Backlog) -> String {
+    let cause = match backlog.condition {
+        Condition::NoLeader if backlog.stats.pause.is_some() => "no leader, paused",
+        Condition::NoLeader => "no leader",
+        Condition::Paused => "paused",
+        Condition::HoldsDeadLetters => "holds dead letters",
+        Condition::Delays => "delays messages",
+        Condition::ReadsStream => "reads a stream",
+        Condition::Losing { .. } => "more fail than are acked",
+        Condition::NoConsumer => "no consumer",
+        Condition::Measuring if backlog.is_behind() => return "behind".to_owned(),
+        Condition::KeepsUp if backlog.rates.is_some() => "keeps up",
+        Condition::KeepsUp | Condition::Measuring => "not behind",
+        Condition::Stuck => "stuck",
+        Condition::HoldsOldMessage => "old message held",
+        Condition::Unserved => "not served",
+        Condition::Failing { .. } => "failing",
+        Condition::TooSlow { .. } if backlog.is_behind() => "too slow",
+        Condition::TooSlow { .. } => "falling behind",
+        Condition::CatchingUp { .. } => "catching up",
+    };
+
+    if backlog.is_behind() { format!("{cause}, behind") } else { cause.to_owned() }
+}
+
+/// The state of a queue by the clock of this machine. Without rates, it cannot say why consumers are behind.
+pub(super) fn current_state(queue: &v1::Queue) -> String {
+    format_state(&Backlog::without_rates(stats_of(queue), SystemClock.now().get()))
+}

@@ -1,0 +1,55 @@
+//! `quorate search`: finds a name in all virtual hosts.
+
+use clap::Args;
+use quorate_amqp::topology::virtual_host_of;
+use quorate_cli_core::connect::clients::ClientArgs;
+use quorate_cli_core::output::failure::Failure;
+use quorate_cli_core::output::{Column, Output};
+use quorate_client::syntax::format_object_kind;
+use quorate_client::v1;
+use serde_json::{Value, json};
+
+/// The most results that a node returns.
+const RESULTS_MAX: u32 = 1_000;
+
+const EXAMPLES: &str = "\
+Examples:
+  quorate search orders";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct SearchArgs {
+    /// Text that the names contain.
+    text: String,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+pub(crate) async fn run(args: SearchArgs, output: Output) -> Result<(), Failure> {
+    let found = args.client.connect().await?.search(&args.text, RESULTS_MAX).await?;
+    output.list(&found.results, COLUMNS, document)?;
+
+    if found.has_more {
+        output.note(format!("these are the first {RESULTS_MAX} names: search for a longer text"));
+    }
+    for namespace in &found.unavailable_namespaces {
+        output.note(format!("warning: virtual host {} did not answer", virtual_host_of(namespace)));
+    }
+    Ok(())
+}
+
+const COLUMNS: &[Column<v1::SearchResult>] = &[
+    ("VHOST", |result| virtual_host_of(&result.namespace).to_owned()),
+    ("KIND", |result| format_object_kind(result.kind()).to_owned()),
+    ("NAME", |result| result.name.clone()),
+    ("MESSAGES", |result| result.messages.map_or_else(|| "-".to_owned(), |messages| messages.to_string())),
+];
+
+fn document(result: &v1::SearchResult) -> Value {
+    json!({
+        "vhost": virtual_host_of(&result.namespace),
+        "kind": format_object_kind(result.kind()),
+        "name": result.name,
+        "messages": result.messages,
+    })
+}

@@ -1,0 +1,94 @@
+//! Pauses, resumes, marks and deletes a queue.
+
+use super::dialog::{Dialog, Field};
+use super::{Done, queue_to_change, require_typed_name};
+use crate::view::{Count, shorten};
+use crate::visit::{Failure, Visit};
+
+fn done(visit: &Visit, text: String) -> Done {
+    Done::new(visit.link_to("/queue", visit.name()), text)
+}
+
+pub(super) async fn pause_dialog(visit: &Visit) -> Result<Dialog, Failure> {
+    queue_to_change(visit).await?;
+    Ok(Dialog::of_queue(visit, "Pause")
+        .asking(
+            format!("Pause {}?", shorten(visit.name())),
+            "Its consumers receive no messages until you resume it.",
+        )
+        .fact(
+            "Continues",
+            "Consumers stay attached and can settle what they hold. New messages wait, and can still expire.",
+        )
+        .fact("Undo", "Resume it on its page.")
+        .command(visit.command("queue pause", visit.name())))
+}
+
+pub(super) async fn pause(visit: &Visit) -> Result<Done, Failure> {
+    visit.client.pause_queue(visit.name()).await?;
+    Ok(done(visit, format!("{} is paused.", shorten(visit.name()))))
+}
+
+pub(super) async fn resume_dialog(visit: &Visit) -> Result<Dialog, Failure> {
+    queue_to_change(visit).await?;
+    Ok(Dialog::of_queue(visit, "Resume")
+        .asking(
+            format!("Resume {}?", shorten(visit.name())),
+            "Its consumers receive the ready messages immediately.",
+        )
+        .command(visit.command("queue resume", visit.name())))
+}
+
+pub(super) async fn resume(visit: &Visit) -> Result<Done, Failure> {
+    visit.client.resume_queue(visit.name()).await?;
+    let command = visit.command("queue resume", visit.name());
+    Ok(done(visit, format!("{} delivers messages again.", shorten(visit.name()))).with_command(&command))
+}
+
+pub(super) async fn mark_dialog(visit: &Visit) -> Result<Dialog, Failure> {
+    queue_to_change(visit).await?;
+    let consequence = "You can return to the mark with Seek, while the topics retain the messages. A mark itself retains nothing.";
+    let suggestion = format!("mark-{}", visit.now().stamp());
+    Ok(Dialog::of_queue(visit, "Mark")
+        .asking(format!("Mark the position of {}?", shorten(visit.name())), consequence)
+        .field(
+            Field::new(visit, "mark", "Name of the mark", &suggestion)
+                .hint("It replaces a mark with the same name."),
+        )
+        .command(visit.command("queue mark", visit.name()).argument(suggestion)))
+}
+
+pub(super) async fn mark(visit: &Visit) -> Result<Done, Failure> {
+    let mark = visit.params.get("mark").trim();
+    visit.client.mark_queue(visit.name(), mark).await?;
+    let command = visit.command("queue mark", visit.name()).argument(mark);
+    Ok(done(visit, format!("The mark {} is set.", shorten(mark))).with_command(&command))
+}
+
+pub(super) async fn delete_dialog(visit: &Visit) -> Result<Dialog, Failure> {
+    let (queue, _) = queue_to_change(visit).await?;
+    let counters = queue.counters.unwrap_or_default();
+    let unsettled =
+        (counters.ready + counters.leased + counters.delayed).counted_exactly("unsettled message");
+    let oldest = visit.oldest_from(queue.oldest_stored_ms);
+    let dead_letters = counters.dead.counted_exactly("dead letter");
+    let also = if counters.dead > 0 { format!(" and {dead_letters}") } else { String::new() };
+    let question = format!("Delete {} and its {unsettled}{also}?", shorten(visit.name()));
+    Ok(Dialog::of_queue(visit, "Delete")
+        .asking(question, "It will never process them, and receives no more. Other queues keep their copies.")
+        .fact("Deleted", format!("{unsettled}{}; {dead_letters}; its settings, bindings and marks", oldest))
+        .fact("Disconnected", u64::from(queue.consumers).counted_exactly("consumer"))
+        .fact("Undo", "This cannot be undone.")
+        .dangerous(visit, "name of the queue", "Delete the queue")
+        .command(
+            visit
+                .command("queue delete", visit.name())
+                .flag("yes", counters.dead + counters.ready + counters.leased + counters.delayed > 0),
+        ))
+}
+
+pub(super) async fn delete(visit: &Visit) -> Result<Done, Failure> {
+    require_typed_name(visit)?;
+    visit.client.delete_queue(visit.name()).await?;
+    Ok(Done::new(visit.link("/queues"), format!("The queue {} is deleted.", shorten(visit.name()))))
+}

@@ -1,0 +1,186 @@
+//! Creates, changes and deletes users and their permissions. The request parameter `name` is the user.
+
+use super::dialog::{Dialog, Field};
+use super::{Done, require_typed_name};
+use crate::pages::{Tab, find_user};
+use crate::view::{Command, shorten};
+use crate::visit::{Failure, Visit};
+use quorate_amqp::topology::{namespace_of, virtual_host_of};
+use quorate_client::v1;
+
+/// The fields of the three patterns: the name, the label and the hint.
+const PATTERNS: [(&str, &str, &str); 3] = [
+    ("configure", "Configure", "The queues and exchanges that the user may declare and delete."),
+    ("write", "Write", "The exchanges that the user may publish to."),
+    ("read", "Read", "The queues that the user may consume."),
+];
+
+pub(super) async fn add_dialog(visit: &Visit) -> Result<Dialog, Failure> {
+    visit.require_administrator()?;
+
+    let dialog = Dialog::new(visit, Tab::Access, "Add")
+        .asking(
+            "Add a user",
+            "To use a virtual host, the user also needs permissions in it. You can set them next.",
+        )
+        .field(Field::new(visit, "name", "Name", ""))
+        .field(Field::password(
+            "At least 8 characters. If it is empty, the user needs a token or a certificate.",
+        ))
+        .command(Command::new("user add").argument("NAME").option("tag", "monitoring"));
+    Ok(with_tags_and_roles(dialog, visit, &v1::User::default()))
+}
+
+pub(super) async fn add(visit: &Visit) -> Result<Done, Failure> {
+    let name = visit.name().trim();
+    let tags = words(visit, "tags");
+    let roles = words(visit, "roles");
+    visit.client.create_user_with_tags(name, password(visit), &roles, &tags).await?;
+
+    let command = Command::new("user add")
+        .argument(name)
+        .options("tag", &tags)
+        .options("role", &roles)
+        .flag("no-password", password(visit).is_none());
+    Ok(Done::new(visit.link_to("/user", name), format!("The user {} is ready.", shorten(name)))
+        .with_command(&command))
+}
+
+pub(super) async fn edit_dialog(visit: &Visit) -> Result<Dialog, Failure> {
+    let user = find_user(visit).await?;
+
+    let dialog = Dialog::of_user(visit, "Save")
+        .asking(
+            format!("Change the user {}", shorten(&user.name)),
+            "The change also applies to open connections.",
+        )
+        .field(Field::password(
+            "If it is empty, the password is kept. A new one closes the user's connections.",
+        ))
+        .command(Command::new("user tags").argument(&user.name).argument("TAG"))
+        .command(Command::new("user roles").argument(&user.name).argument("ROLE"))
+        .command(Command::new("user password").argument(&user.name));
+    Ok(with_tags_and_roles(dialog, visit, &user))
+}
+
+pub(super) async fn edit(visit: &Visit) -> Result<Done, Failure> {
+    let request = v1::UpdateUserRequest {
+        user: visit.name().to_owned(),
+        password: password(visit).map(str::to_owned),
+        tags: Some(v1::Tags { names: words(visit, "tags") }),
+        roles: Some(v1::Roles { names: words(visit, "roles") }),
+        ..Default::default()
+    };
+    visit.client.update_user(request).await?;
+
+    Ok(done(visit, format!("The user {} is changed.", shorten(visit.name()))))
+}
+
+pub(super) async fn delete_dialog(visit: &Visit) -> Result<Dialog, Failure> {
+    let user = find_user(visit).await?;
+
+    Ok(Dialog::of_user(visit, "Delete")
+        .asking(
+            format!("Delete the user {}?", shorten(&user.name)),
+            "Its connections are closed. Their unacked messages return to their queues.",
+        )
+        .fact(
+            "Deleted",
+            "the user, its password and its permissions, and the exclusive queues of its connections",
+        )
+        .dangerous(visit, "name of the user", "Delete the user")
+        .command(Command::new("user delete").argument(&user.name)))
+}
+
+pub(super) async fn delete(visit: &Visit) -> Result<Done, Failure> {
+    require_typed_name(visit)?;
+    visit.client.delete_user(visit.name()).await?;
+
+    Ok(Done::new(visit.link("/access"), format!("The user {} is deleted.", shorten(visit.name()))))
+}
+
+pub(super) async fn permit_dialog(visit: &Visit) -> Result<Dialog, Failure> {
+    let user = find_user(visit).await?;
+    let host = visit.params.given("vhost").unwrap_or(virtual_host_of(&visit.namespace));
+
+    let current = user.permissions.iter().find(|permissions| permissions.namespace == namespace_of(host));
+    let patterns =
+        current.map_or([".*"; 3], |old| [old.configure.as_str(), old.write.as_str(), old.read.as_str()]);
+    let hosts = visit.sample.namespaces.keys().map(|name| virtual_host_of(name));
+
+    let mut dialog = Dialog::of_user(visit, "Save")
+        .asking(
+            format!("What may {} do in a virtual host?", shorten(&user.name)),
+            "Each pattern is a regular expression. .* matches all names, and an empty pattern matches none.",
+        )
+        .field(Field::with_value("vhost", "Virtual host", host).choice(&hosts.collect::<Vec<_>>()))
+        .command(permit_command(&user.name, host, patterns));
+    for ((name, label, hint), pattern) in PATTERNS.into_iter().zip(patterns) {
+        dialog = dialog.field(Field::new(visit, name, label, pattern).hint(hint));
+    }
+    Ok(dialog)
+}
+
+pub(super) async fn permit(visit: &Visit) -> Result<Done, Failure> {
+    let host = host_of(visit)?;
+    let patterns = PATTERNS.map(|(name, ..)| visit.params.get(name));
+
+    let [configure, write, read] = patterns.map(str::to_owned);
+    let permissions = v1::Permissions { namespace: namespace_of(host).to_owned(), configure, write, read };
+    visit.client.set_permissions(visit.name(), permissions).await?;
+
+    let text = format!("The permissions of {} in {} are set.", shorten(visit.name()), shorten(host));
+    Ok(done(visit, text).with_command(&permit_command(visit.name(), host, patterns)))
+}
+
+pub(super) async fn revoke_dialog(visit: &Visit) -> Result<Dialog, Failure> {
+    let user = find_user(visit).await?;
+    let host = host_of(visit)?;
+
+    Ok(Dialog::of_user(visit, "Remove")
+        .asking(
+            format!("Remove the permissions of {} in {}?", shorten(&user.name), shorten(host)),
+            "Unless a role permits them, the user's connections to this virtual host are closed.",
+        )
+        .command(Command::new("permission delete").argument(&user.name).option("vhost", host)))
+}
+
+pub(super) async fn revoke(visit: &Visit) -> Result<Done, Failure> {
+    let host = host_of(visit)?;
+    visit.client.revoke_grants(visit.name(), &[namespace_of(host).to_owned()]).await?;
+
+    Ok(done(visit, format!("The permissions of {} in {} are removed.", shorten(visit.name()), shorten(host))))
+}
+
+fn with_tags_and_roles(dialog: Dialog, visit: &Visit, user: &v1::User) -> Dialog {
+    let tags = Field::new(visit, "tags", "Tags", &user.tags.join(", "))
+        .hint("Any of administrator, monitoring, policymaker, management and impersonator, with commas between them.");
+    let roles = Field::new(visit, "roles", "Roles", &user.roles.join(", "))
+        .hint("Optional. A role is a set of permissions that several users share.");
+
+    dialog.field(tags).field(roles)
+}
+
+fn words(visit: &Visit, field: &str) -> Vec<String> {
+    let words = visit.params.get(field).split(',').map(str::trim);
+
+    words.filter(|word| !word.is_empty()).map(str::to_owned).collect()
+}
+
+fn password(visit: &Visit) -> Option<&str> {
+    visit.params.find("password").filter(|password| !password.is_empty())
+}
+
+fn host_of(visit: &Visit) -> Result<&str, Failure> {
+    visit.params.given("vhost").ok_or_else(|| Failure::invalid("the virtual host is missing"))
+}
+
+fn permit_command(user: &str, host: &str, patterns: [&str; 3]) -> Command {
+    let command = Command::new("permission set").argument(user).option("vhost", host);
+
+    patterns.into_iter().fold(command, Command::argument)
+}
+
+fn done(visit: &Visit, text: String) -> Done {
+    Done::new(visit.link_to("/user", visit.name()), text)
+}

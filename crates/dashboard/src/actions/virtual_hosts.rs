@@ -1,0 +1,107 @@
+//! Creates, changes and deletes virtual hosts. The request parameter `name` is the name in AMQP.
+
+use super::dialog::{Dialog, Field};
+use super::{Done, require_typed_name};
+use crate::pages::Tab;
+use crate::view::{Command, Count, Params, Url, shorten};
+use crate::visit::{Failure, Visit};
+use quorate_amqp::topology::namespace_of;
+use quorate_client::{Client, v1};
+
+pub(super) async fn add_dialog(visit: &Visit) -> Result<Dialog, Failure> {
+    visit.require_administrator()?;
+
+    let dialog = Dialog::new(visit, Tab::VirtualHosts, "Add")
+        .asking(
+            "Add a virtual host",
+            "It keeps its queues and exchanges apart from those of other virtual hosts.",
+        )
+        .field(Field::new(visit, "name", "Name", ""))
+        .command(Command::new("vhost add").argument("NAME"));
+    Ok(with_metadata(dialog, visit, &v1::DescribeVirtualHostResponse::default()))
+}
+
+pub(super) async fn add(visit: &Visit) -> Result<Done, Failure> {
+    visit.require_administrator()?;
+
+    // The form would overwrite the metadata of an existing virtual host.
+    if visit.sample.namespaces.contains_key(namespace_of(visit.name().trim())) {
+        return Err(Failure::invalid("a virtual host with this name already exists"));
+    }
+    store(visit, visit.name().trim(), "/virtual-hosts").await
+}
+
+pub(super) async fn edit_dialog(visit: &Visit) -> Result<Dialog, Failure> {
+    visit.require_that(visit.viewer.administers(namespace_of(visit.name())), "administer")?;
+    let current = client_of(visit, visit.name())?.describe_virtual_host().await?;
+
+    let dialog = Dialog::new(visit, Tab::VirtualHosts, "Save").asking(
+        format!("Change the virtual host {}", shorten(visit.name())),
+        "Existing queues keep their types.",
+    );
+    Ok(with_metadata(dialog, visit, &current))
+}
+
+pub(super) async fn edit(visit: &Visit) -> Result<Done, Failure> {
+    store(visit, visit.name(), "/policies").await
+}
+
+pub(super) async fn delete_dialog(visit: &Visit) -> Result<Dialog, Failure> {
+    let contents = client_of(visit, visit.name())?.preview_virtual_host_deletion().await?;
+    let messages = contents.messages.counted_exactly("message");
+    let queues = contents.queues.counted_exactly("queue");
+    let exchanges = contents.exchanges.counted_exactly("exchange");
+
+    Ok(Dialog::new(visit, Tab::VirtualHosts, "Delete")
+        .asking(
+            format!("Delete {} and its {messages}?", shorten(visit.name())),
+            "Its applications are disconnected, and cannot connect again.",
+        )
+        .fact(
+            "Deleted",
+            format!("{messages}, {queues}, {exchanges}, its policies, and all permissions for it"),
+        )
+        .fact("Undo", "This cannot be undone.")
+        .dangerous(visit, "name of the virtual host", "Delete the virtual host")
+        .command(Command::new("vhost delete").argument(visit.name()).flag("yes", true)))
+}
+
+pub(super) async fn delete(visit: &Visit) -> Result<Done, Failure> {
+    require_typed_name(visit)?;
+    client_of(visit, visit.name())?.delete_virtual_host().await?;
+
+    let next = Url::new("/virtual-hosts", Params::default());
+    Ok(Done::new(next, format!("The virtual host {} is deleted.", shorten(visit.name()))))
+}
+
+fn with_metadata(dialog: Dialog, visit: &Visit, current: &v1::DescribeVirtualHostResponse) -> Dialog {
+    let queue_type =
+        Field::new(visit, "default-queue-type", "Default queue type", &current.default_queue_type)
+            .choice(&["classic", "quorum"])
+            .hint("For the durable queues that are declared without a type.");
+
+    dialog.field(Field::new(visit, "description", "Description", &current.description)).field(queue_type)
+}
+
+/// Stores the form's metadata, and continues with the page at `path`.
+async fn store(visit: &Visit, name: &str, path: &str) -> Result<Done, Failure> {
+    let description = visit.params.get("description").trim();
+    let queue_type = visit.params.given("default-queue-type");
+    client_of(visit, name)?.put_virtual_host(Some(description), queue_type).await?;
+
+    let command = Command::new("vhost add")
+        .argument(name)
+        .option("description", description)
+        .options("default-queue-type", queue_type);
+    let next = visit.link(path).with("namespace", namespace_of(name));
+    Ok(Done::new(next, format!("The virtual host {} is ready.", shorten(name))).with_command(&command))
+}
+
+/// Refuses an empty name, which the node would take for the default namespace.
+fn client_of(visit: &Visit, name: &str) -> Result<Client, Failure> {
+    if name.is_empty() {
+        return Err(Failure::invalid("the name of the virtual host is missing"));
+    }
+
+    Ok(visit.client.namespace(namespace_of(name)))
+}

@@ -1,0 +1,257 @@
+//! The page of one queue: "Is it behind, and why?"
+
+use super::queue_messages::Messages;
+use super::routes::{describe_dead_letters, describe_delay, topic_label};
+use super::{Page, Tab, remedies};
+use crate::diagnosis::Explain;
+use crate::view::{
+    Advice, Button, Count, Fact, Level, Sentence, ThroughputChart, UNKNOWN, Url, Verdict, format_duration_ms,
+    shorten,
+};
+use crate::visit::{Failure, Search, Visit};
+use askama::Template;
+use quorate_client::stats::{Backlog, Condition, Counter, Key, stats_of};
+use quorate_client::syntax::{format_backoff, format_binding, format_lifetime, format_queue_type};
+use quorate_client::v1;
+use quorate_types::HIDDEN_NAME;
+use quorate_types::Permission::{Configure, Consume, Publish};
+use std::cmp::Reverse;
+
+/// The page lists at most this many consumers, and this many bindings.
+const LISTED_MAX: usize = 50;
+
+#[derive(Template)]
+#[template(path = "pages/queue.html")]
+struct Queue<'a> {
+    visit: &'a Visit,
+    name: String,
+    backlog: Backlog,
+    remedies: Vec<Advice>,
+    chart: ThroughputChart,
+    consumers: Vec<Consumer>,
+    consumers_total: u64,
+    /// An error if the viewer may not consume the queue, or if the peek failed.
+    messages: Result<Messages, Failure>,
+    changes: Vec<(Button, String)>,
+    facts: Vec<Fact>,
+}
+
+struct Consumer {
+    attached: v1::AttachedConsumer,
+    user: String,
+    address: String,
+    /// Empty if the client has not named itself.
+    client_name: String,
+    last_ack: String,
+    level: Level,
+}
+
+pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
+    visit.require_shard_leaders()?;
+    let mut details = visit.client.describe_queue(visit.name()).await?;
+    let queue = details.queue.take().unwrap_or_default();
+    let (backlog, config) = (visit.backlog(stats_of(&queue)), queue.config.clone().unwrap_or_default());
+    let (connections, messages) = tokio::join!(connections(visit, &queue), Messages::load(visit, &queue));
+    let holder = connections
+        .iter()
+        .filter(|connection| connection.unsettled > 0)
+        .max_by_key(|connection| connection.unsettled);
+
+    let (name, now) = (shorten(visit.name()), visit.now());
+    let evidence =
+        remedies::evidence(&backlog, now) + visit.read_only_note(visit.may(Configure, visit.name()));
+    let question = Tab::Queues.link(visit).text(format!(" / {name}: is it behind, and why?"));
+    let route = if backlog.condition == Condition::Delays {
+        describe_delay(visit, &config)
+    } else {
+        Sentence::default()
+    };
+    let verdict = Verdict::new(question, name.clone() + &backlog.verdict(now), route.text(evidence));
+
+    let series =
+        |counter| visit.sample.history.rate_series(Key::Queue(&visit.namespace, visit.name()), counter);
+    let facts = facts(visit, &queue, &details);
+    details.consumers.sort_by_key(|consumer| Reverse(consumer.outstanding == u64::from(consumer.credit)));
+    let consumers = details.consumers.iter().take(LISTED_MAX);
+    let body = Queue {
+        visit,
+        remedies: remedies::remedies(visit, &backlog, &config, holder),
+        chart: ThroughputChart::new(
+            &series(Counter::Routed),
+            &series(Counter::Acked),
+            backlog.is_behind(),
+            now,
+        ),
+        consumers: consumers.map(|attached| Consumer::new(visit, attached, &connections, &backlog)).collect(),
+        consumers_total: queue.consumers.into(),
+        changes: changes(visit, &backlog, queue.can_replay),
+        name,
+        backlog,
+        messages,
+        facts,
+    };
+
+    let verdict = Verdict { buttons: message_buttons(visit, &queue), ..verdict };
+    Ok(Page { is_live: Search::of(&visit.params).is_empty(), ..Page::new(verdict, &body)? })
+}
+
+/// Both actions use the default exchange, which cannot reach the broker's own queues or those on several shards.
+fn message_buttons(visit: &Visit, queue: &v1::Queue) -> Vec<Button> {
+    let is_internal =
+        queue.config.as_ref().is_some_and(|config| config.queue_type() == v1::QueueType::Internal);
+    if is_internal || visit.shards() > 1 || !visit.may(Publish, quorate_types::DEFAULT_EXCHANGE) {
+        return Vec::new();
+    }
+
+    let mut buttons =
+        vec![Button::link("Publish a message", visit.link_to("/actions/publish-to-queue", &queue.name))];
+    if visit.may(Consume, &queue.name) {
+        buttons.push(Button::link("Move messages", visit.link_to("/actions/move", &queue.name)));
+    }
+    buttons
+}
+
+/// The connections of the queue's consumers. The page is useful without them, so a failure is ignored.
+async fn connections(visit: &Visit, queue: &v1::Queue) -> Vec<v1::ClientConnection> {
+    if queue.consumers == 0 {
+        return Vec::new();
+    }
+    let request = v1::ListConnectionsRequest { queue: queue.name.clone(), ..Default::default() };
+    visit.client.list_connections(request).await.map(|list| list.connections).unwrap_or_default()
+}
+
+impl Consumer {
+    fn new(
+        visit: &Visit,
+        attached: &v1::AttachedConsumer,
+        connections: &[v1::ClientConnection],
+        backlog: &Backlog,
+    ) -> Self {
+        let mut all = connections.iter().flat_map(|connection| &connection.consumers);
+        let found =
+            all.find(|consumer| (&consumer.consumer, consumer.shard) == (&attached.consumer, attached.shard));
+        let or_unknown = |text: Option<&String>| {
+            text.filter(|text| !text.is_empty()).map_or(UNKNOWN, |text| text).to_owned()
+        };
+        Self {
+            attached: attached.clone(),
+            user: or_unknown(found.map(|consumer| &consumer.user)),
+            client_name: found.map(|consumer| consumer.client_name.clone()).unwrap_or_default(),
+            address: or_unknown(found.map(|consumer| &consumer.address)),
+            last_ack: match found.map(|consumer| consumer.last_ack_ms) {
+                None => UNKNOWN.to_owned(),
+                Some(None) => "never".to_owned(),
+                Some(Some(at)) => format!("{} ago", visit.now().age(at)),
+            },
+            level: Level::Bad.when(backlog.condition == Condition::Stuck && attached.outstanding > 0),
+        }
+    }
+}
+
+/// The buttons that change the queue, each with its explanation.
+fn changes(visit: &Visit, backlog: &Backlog, can_replay: bool) -> Vec<(Button, String)> {
+    let waiting = (backlog.stats.ready + backlog.stats.delayed).counted("waiting message");
+    let changes = [
+        match backlog.stats.pause {
+            None => ("Pause", "/actions/pause", "Consumers receive no messages until you resume.".to_owned()),
+            Some(_) => ("Resume", "/actions/resume", "Consumers receive messages again.".to_owned()),
+        },
+        ("Mark", "/actions/mark", "Remember this position, to return to it later with Seek.".to_owned()),
+        (
+            "Seek",
+            "/actions/seek",
+            "Deliver retained messages again, from a mark, a time or an offset.".to_owned(),
+        ),
+        ("Purge", "/actions/purge", format!("Delete its {waiting}.")),
+        ("Delete", "/actions/delete-queue", "Delete the queue with all of its messages.".to_owned()),
+    ];
+    let offer = |(label, path, text)| Some((visit.configure_button(label, path, visit.name())?, text));
+    let is_useful = |(label, ..): &(&str, &str, String)| can_replay || !["Mark", "Seek"].contains(label);
+
+    changes.into_iter().filter(is_useful).filter_map(offer).collect()
+}
+
+fn facts(visit: &Visit, queue: &v1::Queue, details: &v1::DescribeQueueResponse) -> Vec<Fact> {
+    let (config, counters) = (queue.config.clone().unwrap_or_default(), queue.counters.unwrap_or_default());
+
+    let mut facts = vec![Fact::new("Type", format_queue_type(queue))];
+    facts.extend(details.bindings.iter().take(LISTED_MAX).map(|binding| binding_fact(visit, binding)));
+    match details.bindings.len() {
+        0 if config.queue_type() != v1::QueueType::Internal => {
+            facts.push(
+                Fact::new("Binding", "only the default exchange")
+                    .note("It receives the messages whose routing key is its name."),
+            );
+        }
+        count if count > LISTED_MAX => facts.push(Fact::new("Bindings", format!("{count} in all"))),
+        _ => {}
+    }
+    let kind = config.kind().as_str_name().trim_start_matches("QUEUE_KIND_").to_lowercase().replace('_', "-");
+    let outcomes = [
+        (counters.acked, "acked"),
+        (counters.ready, "ready"),
+        (counters.leased, "unacked"),
+        (counters.delayed, "delayed"),
+        (counters.dead + counters.dead_lettered, "dead-lettered"),
+        (counters.expired, "expired"),
+        (counters.dropped, "dropped"),
+        (counters.purged, "purged"),
+    ];
+    let outcomes = outcomes.into_iter().filter(|(count, _)| *count > 0);
+    let outcomes: Vec<String> =
+        outcomes.map(|(count, outcome)| format!("{} {outcome}", count.grouped())).collect();
+    facts.extend([
+        Fact::new("Kind", kind),
+        Fact::new("Max attempts", config.max_attempts.map_or("no limit".to_owned(), |max| max.to_string())),
+        Fact::new("Backoff", format_backoff(config.backoff.as_ref())),
+        Fact::new("Dead letters", describe_dead_letters(visit, &config)),
+        Fact::new("Routed so far", counters.routed.grouped()).note(outcomes.join(", ")),
+    ]);
+    let durations =
+        [("Ack timeout", config.lease_timeout_ms.filter(|ms| *ms > 0)), ("Time to live", config.ttl_ms)];
+    facts.extend(
+        durations.into_iter().filter_map(|(name, ms)| Some(Fact::new(name, format_duration_ms(ms?)))),
+    );
+
+    let lifetime = format_lifetime(&config, details.owner.as_ref());
+    facts.extend(lifetime.into_iter().map(|condition| Fact::new("Deleted", condition)));
+    if config.priority_max > 0 {
+        facts.push(Fact::new("Priorities", format!("0 to {}", config.priority_max)));
+    }
+    facts.extend(Fact::annotations(&config.annotations));
+    facts.extend(
+        details
+            .marks
+            .iter()
+            .map(|mark| Fact::new("Mark", mark.name.clone()).note(visit.now().time(mark.at_ms))),
+    );
+    facts
+}
+
+fn binding_fact(visit: &Visit, binding: &v1::Binding) -> Fact {
+    let topic =
+        Sentence::default().link(topic_label(&binding.topic), visit.link_to("/topic", &binding.topic));
+    let mut text = topic.text(" ").code(format_binding(binding));
+
+    if visit.may(Configure, visit.name()) && binding.topic != HIDDEN_NAME {
+        let unbind = visit.link_to("/actions/unbind", &binding.topic).with("target", visit.name());
+        text = text.text(" ").link("Remove", unbind);
+    }
+    Fact::new("Binding", text)
+}
+
+impl Queue<'_> {
+    /// The same search among the queue's dead letters.
+    fn dead_letter_search(&self) -> Url {
+        let params = &self.visit.params;
+        self.visit
+            .link_to("/dead-letters", self.visit.name())
+            .with("text", params.get("text"))
+            .with("header", params.get("header"))
+    }
+
+    /// This page, with the list of messages back at its start and one parameter changed.
+    fn list_with(&self, name: &str, value: impl std::fmt::Display) -> Url {
+        self.visit.url.clone().with("position", "").with(name, value)
+    }
+}

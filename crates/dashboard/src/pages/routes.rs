@@ -1,0 +1,53 @@
+//! Names the places that messages come from and go to, in the words of AMQP.
+
+use crate::view::{Sentence, format_duration_ms};
+use crate::visit::Visit;
+use quorate_amqp::topology::{DEFAULT_EXCHANGE, stream_name};
+use quorate_client::v1;
+
+/// The name under which AMQP clients know a topic. A stream has no prefix.
+pub(super) fn topic_label(topic: &str) -> &str {
+    stream_name(topic).unwrap_or(topic)
+}
+
+/// Where a queue sends its dead letters, such as "the exchange work, with the routing key retry".
+fn dead_letter_destination(visit: &Visit, config: &v1::QueueConfig) -> Sentence {
+    let topic = config.dead_letter_topic.as_str();
+    let exchange = Sentence::from("the exchange ").link(topic, visit.link_to("/topic", topic));
+
+    match (topic, &config.dead_letter_subject) {
+        (DEFAULT_EXCHANGE, Some(queue)) => {
+            Sentence::from("the queue ").link(queue, visit.link_to("/queue", queue))
+        }
+        (DEFAULT_EXCHANGE, None) => "the queue that the routing key names".into(),
+        (_, Some(key)) => exchange.text(", with the routing key ").code(key),
+        (_, None) => exchange,
+    }
+}
+
+/// Says when the messages of a delay queue leave it, and where they go.
+pub(super) fn describe_delay(visit: &Visit, config: &v1::QueueConfig) -> Sentence {
+    let when = match config.ttl_ms {
+        Some(ms) => format!("After at most {}", format_duration_ms(ms)),
+        None => "When its own delay ends".to_owned(),
+    };
+
+    Sentence::from(when + ", each message goes to ").then(dead_letter_destination(visit, config)).text(". ")
+}
+
+/// Says what happens to the messages that a queue gives up on.
+pub(super) fn describe_dead_letters(visit: &Visit, config: &v1::QueueConfig) -> Sentence {
+    let limits = config.dead_letters.unwrap_or_default();
+    let mut text = if !config.dead_letter_topic.is_empty() {
+        Sentence::from("sent to ").then(dead_letter_destination(visit, config))
+    } else if limits.messages_max == Some(0) {
+        return "dropped".into();
+    } else {
+        format!("kept for {}", format_duration_ms(limits.age_ms.unwrap_or_default())).into()
+    };
+
+    if config.drop_rejected {
+        text = text.text(", but rejected messages are dropped");
+    }
+    text
+}

@@ -1,0 +1,68 @@
+//! One user, with its tags, roles and permissions: "What may this user do?"
+
+use super::{Page, Tab};
+use crate::view::{Button, Count, Verdict, shorten};
+use crate::visit::{Failure, Visit};
+use askama::Template;
+use quorate_amqp::topology::virtual_host_of;
+use quorate_client::{Reason, Refusal, v1};
+
+#[derive(Template)]
+#[template(path = "pages/user.html")]
+struct User<'a> {
+    visit: &'a Visit,
+    user: v1::User,
+}
+
+/// Fetches the user that the request is about. Only an administrator may.
+pub(crate) async fn find_user(visit: &Visit) -> Result<v1::User, Failure> {
+    let user = visit.client.users().await?.into_iter().find(|user| user.name == visit.name());
+    let missing =
+        || Refusal::new(Reason::UserNotFound, format!("user {} does not exist", shorten(visit.name())));
+
+    user.ok_or_else(|| Failure::Refused(missing()))
+}
+
+pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
+    let user = find_user(visit).await?;
+    let name = shorten(&user.name);
+
+    let answer = match user.permissions.len() as u64 {
+        0 => format!("{name} has no permissions of its own."),
+        hosts => format!("{name} has permissions in {}.", hosts.counted("virtual host")),
+    };
+    let question = Tab::Access.link(visit).text(format!(" / {name}: what may this user do?"));
+    let mut verdict = Verdict::new(question, answer, "Its tags and roles can permit more.");
+
+    let actions = [
+        ("Set permissions", "/actions/set-permissions"),
+        ("Change tags or password", "/actions/edit-user"),
+        ("Delete", "/actions/delete-user"),
+    ];
+    verdict.buttons =
+        actions.map(|(label, path)| Button::link(label, visit.link_to(path, &user.name))).into();
+
+    Ok(Page { is_live: false, ..Page::new(verdict, &User { visit, user })? })
+}
+
+/// Shows a pattern of a permission. An empty one matches no name.
+pub(super) fn format_pattern(pattern: &str) -> &str {
+    if pattern.is_empty() { "(nothing)" } else { pattern }
+}
+
+/// The template calls this function.
+fn join_or_none(words: &[String]) -> String {
+    if words.is_empty() { "none".to_owned() } else { words.join(", ") }
+}
+
+impl User<'_> {
+    fn buttons(&self, permissions: &v1::Permissions) -> [Button; 2] {
+        let host = virtual_host_of(&permissions.namespace);
+
+        [("Change", "/actions/set-permissions"), ("Remove", "/actions/remove-permissions")].map(
+            |(label, path)| {
+                Button::link(label, self.visit.link_to(path, &self.user.name).with("vhost", host)).about(host)
+            },
+        )
+    }
+}

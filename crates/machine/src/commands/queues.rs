@@ -1,0 +1,330 @@
+//! Creates, purges, deletes and configures queues.
+//!
+//! The *backlog* is a queue's unsettled messages. It is measured one topic block at a time.
+
+use crate::QueueType;
+use crate::config::annotations::{AnnotationChange, Annotations};
+use crate::config::backlog::BacklogLimit;
+use crate::config::settings::{ConfigureMode, Deletion, QueueSetting};
+use crate::config::{QueueConfig, QueueKind, TopicConfig};
+use crate::context::Context;
+use crate::expected::Expected;
+use crate::op::DeleteConditions;
+use crate::op::applied::{Answer, Reply};
+use crate::op_error::{Entity, Invalid, InvalidSetting, Limit, OpError, refuse_if};
+use crate::shard::messages_for_bytes;
+use crate::shard::{Annotated, BlockPart, Queue, Shard};
+use quorate_types::{QueueId, QueueName, Shards, TopicName};
+use std::time::Duration;
+
+/// The retention of an automatically created dead-letter topic. It may have no queue yet, and would lose its
+/// dead letters without retention. A week gives an operator time to investigate.
+const DEAD_LETTER_TOPIC_RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+
+/// Steps for each block of a backlog that is measured against a new limit. Dropping a block costs about as much as
+/// ending a lease.
+const STEPS_PER_BLOCK: u64 = crate::context::STEPS_PER_LEASE;
+
+impl Shard {
+    /// Creates a queue, without bindings. Only renews it if it already exists with the same settings.
+    pub(crate) fn create_queue(
+        &mut self,
+        name: &QueueName,
+        config: &QueueConfig,
+        annotations: &Annotations,
+        create_topic: bool,
+        ctx: &mut Context,
+    ) -> Reply {
+        validate(name, config, self.place.shards)?;
+
+        // An abandoned queue would be deleted right after the answer that it exists.
+        if let Some(abandoned) = self.find_queue(name.as_str()).filter(|s| s.abandonment.is_some()) {
+            ctx.count_steps(abandoned.deletion_steps());
+            self.start_queue_deletion(abandoned.id, ctx);
+        }
+
+        if let Some(existing) = self.find_queue(name.as_str()) {
+            let declared = existing.declared().with(&[QueueSetting::Policy(config.policy.clone())]);
+            refuse_if!(declared != *config, OpError::QueueExists(name.clone()));
+            self.renew(existing.id, ctx);
+            return Ok(Answer::Created { is_new: false });
+        }
+
+        self.check_open(Entity::Queue(name.clone()))?;
+        let max = ctx.limits.queues_max;
+        refuse_if!(self.queue_names.len() >= max as usize, Limit::Queues { max });
+        if !config.queue_type.is_internal() {
+            self.check_can_add_queue(name.as_str())?;
+        }
+        self.annotations.check_room(None, annotations, &ctx.limits)?;
+        if let Some(topic) = &config.dead_letter_topic {
+            self.ensure_dead_letter_topic(name, topic, create_topic, ctx)?;
+        }
+
+        self.last_queue_id += 1;
+        let id = QueueId::new(self.last_queue_id);
+        let mut queue = Queue::new(id, name.clone(), config.clone());
+        queue.next_position = self.first_position;
+        queue.restart_expiry(ctx.now);
+
+        self.lifetimes.update(&queue);
+        self.config_counts.add(id, &queue.config);
+        self.queues.insert(id, queue);
+        self.queue_names.insert(name.clone(), id);
+        self.annotations.set(Annotated::Queue(id), annotations.clone(), ctx);
+        ctx.touch_queue(id);
+        Ok(Answer::Created { is_new: true })
+    }
+
+    /// Restarts the time after which an unused queue expires.
+    pub(crate) fn renew_queue(&mut self, name: &QueueName, ctx: &mut Context) -> Reply {
+        let id = self.queue_id(name)?;
+        self.renew(id, ctx);
+        Ok(Answer::Done)
+    }
+
+    /// Checks that the dead-letter topic is usable, after creating it if `create` is set. It need not exist. In a
+    /// namespace with several shards it must be spread by key, because the queue exists on every shard.
+    fn ensure_dead_letter_topic(
+        &mut self,
+        name: &QueueName,
+        topic: &TopicName,
+        create: bool,
+        ctx: &mut Context,
+    ) -> Result<(), OpError> {
+        let topic_config = TopicConfig {
+            retention_age: Some(DEAD_LETTER_TOPIC_RETENTION),
+            spread_by_key: self.place.shards.is_sharded(),
+            ..TopicConfig::default()
+        };
+        if create {
+            self.get_or_create_topic(topic.as_str(), Some(&topic_config), ctx)?;
+        }
+
+        let sender = Entity::Queue(name.clone());
+        match self.optional_target_topic(topic, sender.clone())? {
+            Some(id) => self.check_on_every_shard(id, sender),
+            None => Ok(()),
+        }
+    }
+
+    /// Removes the ready and delayed messages of a queue. Leased messages stay with their consumers.
+    ///
+    /// The queue grants no leases until the purge is complete. A leased message that is requeued before then is
+    /// purged too.
+    ///
+    /// With `before`, only messages below that position are removed, and the reply does not count messages that an
+    /// unfinished purge or seek already covers.
+    pub(crate) fn purge(&mut self, name: &QueueName, before: Option<u64>, ctx: &mut Context) -> Reply {
+        let queue = self.named_queue_mut(name)?;
+        let id = queue.id;
+
+        // A large purge lasts several entries, and must not cover messages that are routed during that time.
+        let end = before.unwrap_or(u64::MAX).min(queue.next_position);
+        let mut messages = 0;
+        if before.is_none() {
+            messages = queue.counters.ready + queue.counters.delayed;
+        } else {
+            for count in queue.unleased_counts(queue.purge_below..end) {
+                ctx.count_steps(1);
+                refuse_if!(ctx.steps_left() == 0, Limit::PurgeWork(name.clone()));
+                messages += count;
+            }
+        }
+
+        if messages > 0 {
+            queue.purge_below = end;
+            queue.turn = 0;
+            self.start_purge(id, ctx);
+        }
+        Ok(Answer::Purged { messages })
+    }
+
+    /// Deletes a queue if it meets the conditions. Answers with the number of its ready and delayed messages.
+    ///
+    /// The name is freed and the consumers are closed immediately. The messages are removed within the work budget of
+    /// this log entry and of later ticks.
+    pub(crate) fn delete_queue(
+        &mut self,
+        name: &QueueName,
+        conditions: DeleteConditions,
+        ctx: &mut Context,
+    ) -> Reply {
+        let queue = self.find_queue(name.as_str()).ok_or_else(|| OpError::QueueNotFound(name.clone()))?;
+        let messages = queue.unleased_after_purge(ctx);
+        let consumers = queue.consumers.len();
+
+        if conditions.owner.is_some() && conditions.owner != queue.config.lifetime.owner {
+            return Err(OpError::WrongOwner(name.clone()));
+        }
+        let unmoved = if queue.must_move_dead_letters() { queue.dead_letters.unmoved() } else { 0 };
+        if conditions.if_empty && messages + unmoved > 0 {
+            let messages = messages + unmoved;
+            return Err(OpError::QueueNotEmpty { queue: name.clone(), messages });
+        }
+        if conditions.if_unused && consumers > 0 {
+            return Err(OpError::QueueInUse { queue: name.clone(), consumers });
+        }
+
+        self.start_queue_deletion(queue.id, ctx);
+        Ok(Answer::Purged { messages })
+    }
+
+    /// Changes some settings of a queue while it is in use.
+    ///
+    /// Existing leases and delays keep their deadlines. Dead letters that exceed a lowered message or byte limit are
+    /// retained.
+    pub(crate) fn configure_queue(
+        &mut self,
+        name: &QueueName,
+        settings: &[QueueSetting],
+        annotation_changes: &[AnnotationChange],
+        mode: ConfigureMode,
+        ctx: &mut Context,
+    ) -> Reply {
+        let queue = self.named_queue(name)?;
+        let id = queue.id;
+        let declared = queue.declared().with(settings);
+        let config = declared.effective();
+        validate(name, &declared, self.place.shards)?;
+        if let Some(topic) = &config.dead_letter_topic {
+            self.ensure_dead_letter_topic(name, topic, false, ctx)?;
+        }
+
+        let queue = self.named_queue(name)?;
+        ctx.count_steps(u64::from(queue.binding_count));
+
+        let annotations = self.annotations.changed(Annotated::Queue(id), annotation_changes, &ctx.limits)?;
+        let mut deletion = self.beyond_backlog_limit(queue, &config.backlog, ctx)?;
+        if config.dead_letters.age < queue.config.dead_letters.age {
+            let (now, age) = (ctx.now, config.dead_letters.age);
+            let runs = queue.dead_letters.runs().map(|(_, dead_run)| dead_run);
+            for dead_run in runs.take_while(|dead_run| dead_run.dead_lettered_at.after(age) <= now) {
+                ctx.count_steps(1);
+                deletion.add(dead_run.run.count, dead_run.bytes);
+            }
+        }
+        // A shorter expiry removes no message at once, but later deletes a queue that has no consumer.
+        let expiry = |config: &QueueConfig| config.lifetime.expires_after.unwrap_or(Duration::MAX);
+        if queue.consumers.is_empty() && expiry(&config) < expiry(&queue.config) {
+            deletion.messages = queue.backlog() + queue.counters.dead;
+        }
+
+        let answer = deletion.reply(mode, Entity::Queue(name.clone()))?;
+        if mode != ConfigureMode::DryRun {
+            self.annotations.set(Annotated::Queue(id), annotations, ctx);
+            self.replace_config(id, declared, ctx);
+        }
+        Ok(answer)
+    }
+
+    /// Counts the oldest messages that a new backlog limit would remove from the queue. The stored size stands for the payload of
+    /// a message that was not measured.
+    ///
+    /// Refuses a limit if that is too much work for one entry.
+    fn beyond_backlog_limit(
+        &self,
+        queue: &Queue,
+        limit: &BacklogLimit,
+        ctx: &mut Context,
+    ) -> Result<Deletion, OpError> {
+        let mut deletion = Deletion::default();
+        if !limit.evicts_oldest() || *limit == queue.config.backlog {
+            return Ok(deletion);
+        }
+
+        let mut count_block = || {
+            ctx.count_steps(STEPS_PER_BLOCK);
+            if ctx.steps_left() > 0 { Ok(()) } else { Err(Limit::BacklogChange(queue.name.clone())) }
+        };
+        let mut messages = queue.backlog() - if limit.excludes_leased { queue.counters.leased } else { 0 };
+        let mut bytes = 0;
+        for (part, size) in self.counted_parts(queue, *limit).take_while(|_| limit.tracks_bytes()) {
+            count_block()?;
+            bytes += part.count * size;
+        }
+
+        for (part, size) in self.counted_parts(queue, *limit) {
+            let Some((excess_messages, excess_bytes)) = limit.exceeded_by(messages, bytes) else { break };
+            count_block()?;
+
+            let count = part.count.min(excess_messages.max(messages_for_bytes(size, excess_bytes)));
+            deletion.add(count, part.block.byte_share(part.skipped, count));
+            messages -= count;
+            bytes = bytes.saturating_sub(count * size);
+        }
+        Ok(deletion)
+    }
+
+    /// Splits the messages that count towards a limit by block. Each part comes with the size of one of its messages.
+    fn counted_parts(
+        &self,
+        queue: &Queue,
+        limit: BacklogLimit,
+    ) -> impl Iterator<Item = (BlockPart<'_>, u64)> {
+        let counted =
+            queue.runs_from(0).filter(move |(_, queued)| !(limit.excludes_leased && queued.is_leased()));
+        let runs = counted
+            .map(|(_, queued)| queued.messages())
+            .filter_map(|run| Some((self.topics.get(&run.topic)?, run)));
+
+        runs.flat_map(|(topic, run)| {
+            topic.split_by_block(run.offset, run.count).map(move |part| {
+                let size = run.label.payload_bytes.unwrap_or(part.block.average_bytes());
+                (part, size.into())
+            })
+        })
+    }
+
+    fn replace_config(&mut self, id: QueueId, declared: QueueConfig, ctx: &mut Context) {
+        let Some(queue) = self.queues.get_mut(&id).expected() else { return };
+        let config = declared.effective();
+
+        if config.backlog.tracks_bytes() != queue.tracks_bytes() {
+            queue.unmeasured_from = config.backlog.tracks_bytes().then_some(0);
+        }
+        queue.message_ids.reconfigure(queue.config.message_id_window, config.message_id_window, ctx.now);
+        queue.dead_letters.start_retry();
+
+        self.config_counts.remove(id, &queue.config);
+        self.config_counts.add(id, &config);
+
+        let has_new_expiry = config.lifetime.expires_after != queue.config.lifetime.expires_after;
+        queue.declared = (declared != config).then(|| Box::new(declared));
+        queue.config = config;
+        ctx.touch_queue(id);
+        if has_new_expiry {
+            self.renew(id, ctx);
+        }
+    }
+}
+
+/// Checks the settings of a new or reconfigured queue.
+fn validate(name: &QueueName, config: &QueueConfig, shards: Shards) -> Result<(), Invalid> {
+    check_settings(config, shards)
+        .and_then(|()| check_settings(&config.effective(), shards))
+        .map_err(|problem| Invalid::Setting { queue: name.clone(), problem })
+}
+
+fn check_settings(config: &QueueConfig, shards: Shards) -> Result<(), InvalidSetting> {
+    refuse_if!(
+        config.lease_timeout.is_some_and(|timeout| timeout.as_millis() == 0),
+        InvalidSetting::ZeroLeaseTimeout
+    );
+    refuse_if!(config.max_attempts == Some(0), InvalidSetting::ZeroAttempts);
+    let has_key_order = config.kind == QueueKind::KeyShared;
+    refuse_if!(config.has_priorities() && has_key_order, InvalidSetting::PrioritiesWithKeyOrder);
+    config.dead_letters.check()?;
+    refuse_if!(config.ttl.is_some_and(|ttl| ttl.as_millis() == 0), InvalidSetting::ZeroTtl);
+
+    let has_zero_window = config.message_id_window.is_some_and(|window| window.as_millis() == 0);
+    refuse_if!(has_zero_window || config.message_ids_max == Some(0), InvalidSetting::ZeroMessageIdWindow);
+    let has_dead_letters = config.has_dead_letters();
+    refuse_if!(config.dead_letter_expired && !has_dead_letters, InvalidSetting::ExpiredWithoutDeadLetters);
+    if config.queue_type == QueueType::Native || config.backlog.is_set() {
+        config.backlog.check(has_dead_letters)?;
+    }
+
+    config.lifetime.check(shards)?;
+    config.backoff.check()
+}

@@ -1,0 +1,242 @@
+//! The rows (key-value records of the state) that store a queue.
+//!
+//! One row has the queue's settings and counters, and each mark and each consumer has a row of its
+//! own. The leases and the dead letters are split into pages of one row each. The ready and the delayed
+//! messages are in a [`PagedMap`](crate::paged::PagedMap), which encodes its own rows.
+
+use super::page_entries;
+use crate::codec::{DecodeError, check_counters, decode_row, encode_row};
+use crate::message::counters::MessageCounters;
+use crate::paged::PagedMap;
+use crate::shard::{DeadLetters, DeadRun, Lease, Mark, Queue};
+use quorate_types::{MarkName, QueueId, simulation};
+
+/// Positions per page. In the worst case each is a separate lease of up to 100 bytes, so the row stays within 64 KiB.
+pub(crate) fn positions_per_page() -> u64 {
+    simulation::page_size(512)
+}
+
+/// Dead letters per page; a queue numbers them consecutively. In the worst case each is a separate run of up to
+/// 100 bytes with a failure text of its own, so the row stays within 64 KiB.
+pub(crate) fn numbers_per_page() -> u64 {
+    simulation::page_size(128)
+}
+
+/// A mark (a saved point to seek to) with its name. Each mark is a row, because a queue may have a hundred, each
+/// with offsets for a thousand topics.
+pub(crate) type MarkRow = (MarkName, Mark);
+
+/// The runs of dead letters that begin in a fixed range of numbers. The numbers are relative to the start of the page.
+pub(crate) type DeadLetterPage = Vec<(u16, DeadRun)>;
+
+/// The leases that begin in a fixed range of positions. The positions are relative to the start of the page.
+pub(crate) type LeasePage = Vec<(u16, Lease)>;
+
+/// Decodes a queue without its messages, marks and consumers.
+pub(crate) fn decode(id: QueueId, bytes: &[u8]) -> Result<Queue, DecodeError> {
+    let row: Queue = decode_row(bytes)?;
+    let (MessageCounters { routed, redelivered, .. }, next_dead_letter) =
+        (row.counters, row.dead_letters.next_number);
+    check_counters(&[row.next_position, row.last_rewind_position, next_dead_letter])?;
+    check_counters(&[row.attach_count, row.message_ids.numbers().0, routed, redelivered])?;
+    Ok(Queue { id, ready: PagedMap::new(id.get()), delayed: PagedMap::new(id.get()), ..row })
+}
+
+/// Encodes the page of leases with this number; `None` if no lease begins in it.
+pub(crate) fn encode_lease_page(queue: &Queue, page: u64) -> Option<Vec<u8>> {
+    let first = page.checked_mul(positions_per_page())?;
+    let leases = queue.leases.range(first..=first.saturating_add(positions_per_page() - 1));
+    let row: LeasePage = page_entries(first, leases.map(|(position, lease)| (*position, *lease)));
+
+    (!row.is_empty()).then(|| encode_row(&row))
+}
+
+/// Encodes the page of dead letters with this number; `None` if no run begins in it.
+pub(crate) fn encode_dead_letter_page(dead_letters: &DeadLetters, page: u64) -> Option<Vec<u8>> {
+    let first = page.checked_mul(numbers_per_page())?;
+    let runs = dead_letters.starting_in(first, first.saturating_add(numbers_per_page() - 1));
+    let row = page_entries(first, runs);
+    (!row.is_empty()).then(|| encode_row(&row))
+}
+
+/// Stores a queue's counters with zeros for ready, leased, delayed and dead messages. Loading the pages counts
+/// those messages again.
+pub(crate) mod stored_counters {
+    use super::MessageCounters;
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    pub(crate) fn serialize<S: Serializer>(counters: &MessageCounters, out: S) -> Result<S::Ok, S::Error> {
+        without_derived_counts(*counters).serialize(out)
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(input: D) -> Result<MessageCounters, D::Error> {
+        MessageCounters::deserialize(input).map(without_derived_counts)
+    }
+
+    fn without_derived_counts(counters: MessageCounters) -> MessageCounters {
+        MessageCounters { ready: 0, leased: 0, delayed: 0, dead: 0, ..counters }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{QueueConfig, QueueKind};
+    use crate::message::options::{KeyHash, Label};
+    use crate::message::provenance::DeathReason;
+    use crate::op::ConsumerIdentity;
+    use crate::shard::{Consumer, Holding, MarkedOffset, Pause, ReadyRun};
+    use quorate_types::{ConsumerId, FailureText, Millis, NodeId, QueueName, SessionId, TopicId, UserName};
+    use serde::{Deserialize, Serialize};
+
+    #[test]
+    fn queue_round_trip() {
+        let name = QueueName::parse("billing").unwrap();
+        let config = QueueConfig { kind: QueueKind::Failover, ..QueueConfig::default() };
+        let mut queue = Queue::new(QueueId::new(4), name, config);
+        queue.attach_count = 1 << 40;
+        queue.unmeasured_from = Some(1 << 50);
+        queue.counters = MessageCounters { routed: 10, acked: 10, ..MessageCounters::default() };
+        (queue.next_position, queue.deleting, queue.purge_below) = (10, true, 5);
+        (queue.leases_revoked, queue.last_rewind_position) = (true, 300);
+        queue.dead_letters.next_number = 17;
+        queue.has_deferred_grants = true;
+        queue.pause = Some(Pause { user: UserName::parse("ops").ok(), at: Millis::new(9) });
+        queue.last_served = Some(ConsumerId { session: SessionId::new(1), number: 2 });
+        assert_eq!(decode(queue.id, &encode_row(&queue)), Ok(queue));
+    }
+
+    #[test]
+    fn counts_that_the_pages_provide_are_neither_stored_nor_loaded() {
+        #[derive(Debug, PartialEq, Serialize, Deserialize)]
+        struct Stored(#[serde(with = "stored_counters")] MessageCounters);
+        let zeroed = MessageCounters { routed: 10, ..MessageCounters::default() };
+        let counters = MessageCounters { ready: 1, leased: 2, delayed: 3, dead: 4, ..zeroed };
+        assert_eq!(encode_row(&Stored(counters)), encode_row(&zeroed));
+        assert_eq!(decode_row(&encode_row(&counters)), Ok(Stored(zeroed)));
+    }
+
+    #[test]
+    fn consumer_round_trip() {
+        let id = ConsumerId { session: SessionId::new(3), number: 4 };
+        for identity in [None, Some(ConsumerIdentity { token: [7; 16], epoch: 1 << 50 })] {
+            let mut consumer = Consumer {
+                id,
+                node: NodeId::new(1),
+                queue: QueueId::new(2),
+                credit: 1_000,
+                priority: -7,
+                attach_order: 1 << 40,
+                identity,
+                ..Consumer::default()
+            };
+            consumer.granted = 1 << 40;
+            consumer.holding = Holding::Isolated;
+            let decoded = decode_row(&encode_row(&consumer)).unwrap();
+            assert_eq!(Consumer { id, ..decoded }, consumer);
+        }
+    }
+
+    #[test]
+    fn mark_round_trip() {
+        let name = MarkName::parse("before-the-release").unwrap();
+        let mark = Mark {
+            number: 7,
+            at: Millis::new(1 << 41),
+            offsets: vec![MarkedOffset { topic: TopicId::new(3), offset: 1 << 40 }],
+        };
+        let (decoded_name, decoded): MarkRow = decode_row(&encode_row(&(&name, &mark))).unwrap();
+        assert_eq!((decoded_name, Mark { number: 7, ..decoded }), (name, mark));
+    }
+
+    #[test]
+    fn mark_with_a_thousand_topics_fits_in_a_row() {
+        let name = MarkName::parse(&"m".repeat(255)).unwrap();
+        let offsets = (0..1_000)
+            .map(|i| MarkedOffset { topic: TopicId::new(u64::MAX - i), offset: u64::MAX })
+            .collect();
+        let mark = Mark { number: 0, at: Millis::new(u64::MAX), offsets };
+        assert!(encode_row(&(name, mark)).len() <= 64 << 10);
+    }
+
+    fn queue() -> Queue {
+        let name = QueueName::parse("s").unwrap();
+        Queue::new(QueueId::new(1), name, QueueConfig::default())
+    }
+
+    fn lease(offset: u64) -> Lease {
+        Lease {
+            topic: TopicId::new(u64::from(u32::MAX)),
+            offset,
+            count: 1,
+            attempt: 3,
+            consumer: ConsumerId { session: SessionId::new(u64::from(u32::MAX)), number: u64::MAX },
+            deadline: Some(Millis::new(1 << 42)),
+            granted_before: u64::MAX - 2,
+            granted_in: 7,
+            label: label(),
+        }
+    }
+
+    fn label() -> Label {
+        Label {
+            key: KeyHash::of(b"k").into(),
+            priority: 9,
+            expires: Millis::new(1 << 42),
+            due_after_secs: u32::MAX,
+            rest_due_after_secs: u32::MAX,
+            revocations: u32::MAX,
+            redriven: Some(DeathReason::Rejected),
+            payload_bytes: Some(u32::MAX),
+        }
+    }
+
+    #[test]
+    fn lease_page_round_trip() {
+        let mut queue = queue();
+        queue.leases.insert(positions_per_page() + 3, lease(5));
+
+        assert_eq!(decode_row::<LeasePage>(&encode_lease_page(&queue, 1).unwrap()), Ok(vec![(3, lease(5))]));
+        assert_eq!(encode_lease_page(&queue, 0), None);
+    }
+
+    #[test]
+    fn full_lease_page_fits_in_a_row() {
+        let mut queue = queue();
+        queue.leases.extend((0..positions_per_page()).map(|p| (p, lease(u64::MAX - p))));
+        assert!(encode_lease_page(&queue, 0).unwrap().len() <= 64 << 10);
+    }
+
+    #[test]
+    fn full_dead_letter_page_fits_in_a_row() {
+        let mut dead_letters = DeadLetters::default();
+        (0..numbers_per_page()).for_each(|number| dead_letters.insert(number, largest_dead_run()));
+
+        assert!(encode_dead_letter_page(&dead_letters, 0).unwrap().len() <= 64 << 10);
+    }
+
+    fn largest_dead_run() -> DeadRun {
+        let label = label().without_expiry();
+        let run = ReadyRun { topic: TopicId::new(7), offset: u64::MAX - 3, count: 2, attempts: 5, label };
+
+        DeadRun {
+            run,
+            failure: FailureText::sanitize(&"x".repeat(FailureText::BYTES_MAX)),
+            reason: DeathReason::MaxAttempts,
+            dead_lettered_at: Millis::new(1 << 42),
+            state: crate::shard::MoveState::Pending,
+            bytes: 1 << 40,
+        }
+    }
+
+    #[test]
+    fn dead_letter_page_round_trip() {
+        let mut dead_letters = DeadLetters::default();
+        dead_letters.insert(numbers_per_page() + 3, largest_dead_run());
+        assert_eq!(encode_dead_letter_page(&dead_letters, 0), None);
+        assert_eq!(
+            decode_row::<DeadLetterPage>(&encode_dead_letter_page(&dead_letters, 1).unwrap()),
+            Ok(vec![(3, largest_dead_run())])
+        );
+    }
+}

@@ -1,0 +1,87 @@
+//! A cheap look at one queue, for requests that need only its settings and two counts.
+
+use crate::TopicConfig;
+use crate::config::QueueConfig;
+use crate::shard::Shard;
+use crate::shard::{Queue, Topic};
+use quorate_types::{Limits, QueueId, QueueName, SessionId};
+
+/// The settings of a queue, and how much it is used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct QueueState<'a> {
+    /// The queue's ID.
+    pub id: QueueId,
+    /// The queue's settings.
+    pub config: &'a QueueConfig,
+    /// Number of ready messages that no unfinished purge covers.
+    pub ready: u64,
+    /// Number of attached consumers that are not passive.
+    pub consumers: u32,
+}
+
+impl Shard {
+    /// Looks up a queue by name. Unlike [`Self::queue`], this allocates nothing and visits no bindings.
+    pub fn queue_state(&self, name: &str) -> Option<QueueState<'_>> {
+        let queue = self.find_queue(name)?;
+
+        Some(QueueState {
+            id: queue.id,
+            config: &queue.config,
+            ready: queue.ready_after_purge(),
+            consumers: u32::try_from(queue.consumers.len()).unwrap_or(u32::MAX),
+        })
+    }
+
+    /// The node sessions of a queue's consumers that are not passive, without duplicates.
+    pub fn sessions_of_consumers(&self, name: &str) -> Vec<SessionId> {
+        let consumers = self.find_queue(name).into_iter().flat_map(|queue| &queue.consumers);
+        let mut sessions: Vec<SessionId> = consumers.map(|consumer| consumer.session).collect();
+
+        sessions.dedup();
+        sessions
+    }
+
+    /// The queues whose deletion would leave a topic unused, and so delete it. Empty if the topic would stay.
+    ///
+    /// The search stops after `bindings_max` bindings, so the result can be a sample.
+    pub fn queues_that_keep(&self, topic: &str, bindings_max: usize) -> Vec<&QueueName> {
+        let mut topics = Vec::from_iter(self.find_topic(topic));
+        let mut names = Vec::new();
+        let mut remaining = bindings_max;
+
+        while let Some(topic) = topics.pop() {
+            if !topic.config.delete_when_unused {
+                return Vec::new();
+            }
+
+            let bound = topic.bindings.keys().take(remaining);
+            remaining -= bound.len();
+            names.extend(bound.filter_map(|id| Some(&self.queues.get(id)?.name)));
+
+            let targets = topic.topic_bindings.keys().take(remaining);
+            remaining -= targets.len();
+            topics.extend(targets.filter_map(|id| self.topics.get(id)));
+        }
+        names
+    }
+
+    /// The settings of a queue, even if it was deleted and only its dead letters remain.
+    pub fn queue_config(&self, id: QueueId) -> Option<&QueueConfig> {
+        self.queues.get(&id).map(|queue| &queue.config)
+    }
+
+    /// The settings of a queue before its policies are applied.
+    pub fn declared_queue_config(&self, name: &str) -> Option<&QueueConfig> {
+        self.find_queue(name).map(Queue::declared)
+    }
+
+    /// The settings of a topic before its policies are applied.
+    pub fn declared_topic_config(&self, name: &str) -> Option<&TopicConfig> {
+        self.find_topic(name).map(Topic::declared)
+    }
+
+    /// Whether a key-shared queue has ready messages for which its key window has no room.
+    pub fn is_key_window_full(&self, name: &str, limits: &Limits) -> bool {
+        self.find_queue(name).is_some_and(|queue| queue.is_key_window_full(limits))
+    }
+}

@@ -1,0 +1,194 @@
+//! Backlog limits: evicts the oldest messages from queues that have too many unsettled messages or bytes. A
+//! queue that rejects publishes instead is handled in `routing/admission.rs`.
+//!
+//! Eviction runs after each operation, so its result does not depend on how the operations
+//! were batched into entries. One large publish can displace millions of small blocks from many queues, so eviction has
+//! a budget of its own, and ticks continue where it ran out.
+//!
+//! The messages that *count* towards the limit are all unsettled ones, or only the waiting ones.
+
+use super::packed_runs::BYTES;
+use super::search::clip;
+use crate::config::backlog::WhenFull;
+use crate::context::Context;
+use crate::message::finished::Outcome;
+use crate::message::options::Label;
+use crate::message::provenance::DeathReason;
+use crate::shard::sets::wrapping_after;
+use crate::shard::{Queue, QueuedRun, ReadyRun, RemovedRun, Shard};
+use crate::{PendingRun, QueueType};
+use quorate_types::{QueueId, simulation};
+
+/// Messages whose sizes the leader must read and propose in [`crate::ShardOp::Measure`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unmeasured {
+    /// The queue, which has a limit in bytes.
+    pub queue: QueueId,
+    /// The messages. Their numbers are their positions. Even an empty list needs a proposal.
+    pub runs: Vec<PendingRun>,
+}
+
+impl Queue {
+    /// Number of unsettled messages.
+    pub(crate) fn backlog(&self) -> u64 {
+        self.counters.ready + self.counters.leased + self.counters.delayed
+    }
+
+    /// Number of messages that count towards the limit.
+    pub(crate) fn counted_messages(&self) -> u64 {
+        let excluded = if self.config.backlog.excludes_leased { self.counters.leased } else { 0 };
+        self.backlog() - excluded
+    }
+
+    /// Size of the messages that count towards the limit, if it limits bytes.
+    pub(crate) fn counted_bytes(&self) -> u64 {
+        let excluded = if self.config.backlog.excludes_leased { self.leased_bytes } else { 0 };
+        self.backlog_bytes().saturating_sub(excluded)
+    }
+
+    /// Size of the payloads of the unsettled messages that were measured.
+    pub(crate) fn backlog_bytes(&self) -> u64 {
+        self.ready.total(BYTES).saturating_add(self.delayed.total(BYTES)).saturating_add(self.leased_bytes)
+    }
+
+    /// The run that is evicted next, with its position. RabbitMQ evicts the message that it would deliver next.
+    fn next_to_evict(&self) -> Option<(u64, QueuedRun)> {
+        if !self.config.backlog.excludes_leased {
+            return self.first_run();
+        }
+
+        let front = self
+            .front()
+            .filter(|_| self.config.has_priorities() && self.config.queue_type != QueueType::Native);
+        self.unleased_ending_after(front.unwrap_or(0)).next()
+    }
+
+    /// Whether the queue counts backlog bytes.
+    pub(crate) fn tracks_bytes(&self) -> bool {
+        self.config.backlog.tracks_bytes()
+    }
+
+    /// Has the leader measure the waiting messages at `position`, if the limit needs their size.
+    pub(super) fn request_measurement(&mut self, position: u64, label: Label, ctx: &mut Context) {
+        if self.tracks_bytes()
+            && label.payload_bytes.is_none()
+            && self.unmeasured_from.is_none_or(|from| position < from)
+        {
+            self.unmeasured_from = Some(position);
+            ctx.touch_queue(self.id);
+        }
+    }
+
+    /// The number of messages and bytes that must be evicted. `None` if the backlog is within its limit, if the
+    /// queue rejects publishes instead, or if it is deleted and drops all messages anyway.
+    pub(crate) fn excess(&self) -> Option<(u64, u64)> {
+        if self.deleting || !self.config.backlog.evicts_oldest() {
+            return None;
+        }
+
+        // Messages that a consumer is about to get must not be evicted.
+        if self.has_deferred_grants && self.config.backlog.excludes_leased {
+            return None;
+        }
+
+        self.config.backlog.exceeded_by(self.counted_messages(), self.counted_bytes())
+    }
+}
+
+impl Shard {
+    /// Removes up to `count` messages from the start of the run at `position`. If they were leased, their consumer gets
+    /// its credit back.
+    pub(crate) fn take_first(
+        &mut self,
+        (id, position): (QueueId, u64),
+        count: u64,
+        ctx: &mut Context,
+    ) -> Option<RemovedRun> {
+        let queue = self.queues.get_mut(&id)?;
+        ctx.touch_queue(id);
+        if let Some(run) = queue.take_from_run(position, (0, count), ctx) {
+            return Some(RemovedRun::from(&run));
+        }
+        let last = position.saturating_add(count - 1);
+        let part = queue.take_lease_part(position, (position, last), ctx)?;
+        self.restore_credit(id, &part);
+
+        Some(RemovedRun::from(&part.lease))
+    }
+
+    /// Whether the leader has messages to measure.
+    pub fn has_unmeasured(&self) -> bool {
+        !self.with_unmeasured.is_empty()
+    }
+
+    /// The unmeasured messages among the next `messages_max` of one queue. Starts with the first queue after `after`
+    /// and wraps around, so that none starves.
+    pub fn unmeasured(&self, after: Option<QueueId>, messages_max: u64) -> Option<Unmeasured> {
+        let queue = wrapping_after(&self.with_unmeasured, after).next()?;
+        let state = self.queues.get(&queue)?;
+        let from = state.unmeasured_from?;
+
+        let mut runs = Vec::new();
+        let mut messages_left = messages_max;
+        for (number, queued) in state.unleased_ending_after(from).map(|run| clip(run, from)) {
+            let ReadyRun { topic, offset, count, label, .. } = queued.messages();
+            let count = count.min(messages_left);
+            if count == 0 {
+                break;
+            }
+
+            if label.payload_bytes.is_none() {
+                runs.push(PendingRun { number, topic, offset, count, death: None });
+            }
+            messages_left -= count;
+        }
+        Some(Unmeasured { queue, runs })
+    }
+
+    /// Evicts the oldest messages until the backlog is within its limit, or the entry's eviction budget is exhausted.
+    pub(crate) fn enforce_backlog_limit(&mut self, id: QueueId, ctx: &mut Context) {
+        while let Some(queue) = self.queues.get_mut(&id) {
+            let Some((excess_messages, excess_bytes)) = queue.excess() else { return };
+            if simulation::bug_enabled("a full backlog does not evict") || !ctx.eviction_budget.spend() {
+                return;
+            }
+
+            let Some((position, oldest)) = queue.next_to_evict() else { return };
+            let ReadyRun { topic, offset, count, label, .. } = oldest.messages();
+            let block = self.topics.get(&topic).and_then(|topic| topic.block_at(offset));
+            let Some((first, block)) = block else { return };
+
+            let skipped = offset - first;
+            let excess_count = excess_messages.max(messages_for_bytes(label.bytes_of(1), excess_bytes));
+            let mut count = count.min(u64::from(block.count) - skipped).min(excess_count);
+
+            // Messages that a purge covers count as purged, so stop at the end of the purge.
+            let purged_count = queue.purge_end(oldest.is_leased()).saturating_sub(position);
+            if purged_count > 0 {
+                count = count.min(purged_count);
+            }
+
+            let count = queue.take_turns(position, count, ctx);
+            let should_dead_letter = queue.config.backlog.when_full == WhenFull::DeadLetterOldest;
+            let Some(removed) = self.take_first((id, position), count, ctx) else { return };
+            if oldest.is_leased() {
+                simulation::reached("leased message evicted");
+            }
+
+            if purged_count > 0 {
+                self.finish_messages(id, removed, Outcome::Purged, ctx);
+            } else if should_dead_letter {
+                simulation::reached("oldest message dead-lettered");
+                self.dead_letter_or_drop(id, removed, DeathReason::BacklogFull.into(), ctx);
+            } else {
+                simulation::reached("oldest message dropped");
+                self.finish_messages(id, removed, Outcome::dropped(DeathReason::BacklogFull), ctx);
+            }
+        }
+    }
+}
+
+/// How many messages with `size` bytes each are needed to reach `bytes`.
+pub(crate) fn messages_for_bytes(size: u64, bytes: u64) -> u64 {
+    if size == 0 { bytes.saturating_mul(u64::MAX) } else { bytes.div_ceil(size) }
+}

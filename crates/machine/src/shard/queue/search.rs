@@ -1,0 +1,208 @@
+//! Finds runs in a queue: by position, by priority, by time and by offset.
+
+use super::Queue;
+use super::packed_runs::{BY_BACKOFF, BY_DUE_TIME, BY_EXPIRY, BY_PRIORITY, priority_rank};
+use super::run::{QueuedRun, ReadyRun};
+use crate::context::Context;
+use crate::paged::Ranked;
+use quorate_types::{Millis, TopicId, simulation};
+use std::ops::Range;
+
+/// Expiry pauses at this many runs of pending dead letters. The leader moves up to as many in one operation.
+const PENDING_RUNS_MAX: usize = 10_000;
+
+/// A run with its first position.
+pub(crate) type PlacedRun = (u64, QueuedRun);
+
+/// The time at which something happens to the run at a position.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Deadline {
+    pub(crate) at: Millis,
+    pub(crate) position: u64,
+}
+
+impl Deadline {
+    /// The position, if the time is not after `now`.
+    pub(crate) fn if_due(self, now: Millis) -> Option<u64> {
+        (self.at <= now).then_some(self.position)
+    }
+}
+
+impl From<Ranked> for Deadline {
+    fn from(Ranked { rank, key }: Ranked) -> Self {
+        Self { at: Millis::new(rank), position: key }
+    }
+}
+
+impl Queue {
+    /// Position of the first ready run, by priority and then by position. `None` if no message is ready, or if a run in
+    /// backoff holds it back. If only one consumer is active at a time, such a run holds back later messages of its
+    /// priority, and all messages of a lower priority.
+    pub(crate) fn front(&self) -> Option<u64> {
+        let front = match self.ready.first_by(BY_PRIORITY) {
+            Some(front) if !self.is_turn_of_oldest(front.key) => front,
+            _ => Ranked { rank: priority_rank(0), key: self.ready.first_key()? },
+        };
+        let backing_off =
+            self.delayed.first_by(BY_BACKOFF).filter(|_| self.config.kind.has_single_active_consumer());
+
+        backing_off.is_none_or(|waiting| front < waiting).then_some(front.key)
+    }
+
+    /// The ready or delayed run whose time to live ends first.
+    pub(crate) fn next_expiry(&self) -> Option<Deadline> {
+        let first =
+            self.ready.first_by(BY_EXPIRY).into_iter().chain(self.delayed.first_by(BY_EXPIRY)).min()?;
+
+        (!simulation::bug_enabled("deliver expired messages")).then(|| first.into())
+    }
+
+    /// Like [`Self::next_expiry`], but `None` while too many dead letters wait for the leader. A large backlog would otherwise
+    /// expire faster than it can be moved, and a dead letter takes more memory than a waiting message.
+    pub(crate) fn next_removable_expiry(&self) -> Option<Deadline> {
+        self.next_expiry().filter(|_| self.dead_letters.pending_run_count() < PENDING_RUNS_MAX)
+    }
+
+    /// The delayed run that becomes ready first.
+    pub(crate) fn next_delay_end(&self) -> Option<Deadline> {
+        self.delayed.first_by(BY_DUE_TIME).map(Deadline::from)
+    }
+
+    /// The lease that expires first.
+    pub(crate) fn next_lease_end(&self) -> Option<Deadline> {
+        self.lease_deadlines.first().map(|&(at, position)| Deadline { at, position })
+    }
+
+    /// Whether the ready messages at `position` have no attempts left. That happens if their last failure could not be
+    /// attributed to them, or if there was no room to dead-letter them. Each is then delivered alone, so that its next
+    /// failure is certainly its own.
+    pub(crate) fn must_isolate(&self, position: u64) -> bool {
+        let has_no_attempts_left =
+            |run: &ReadyRun| self.config.isolates_after(run.label.attempts_used(run.attempts));
+
+        // Most queues have no limit on attempts, and need no lookup.
+        self.config.max_attempts.is_some()
+            && self.ready.get(position).is_some_and(|run| has_no_attempts_left(&run))
+    }
+
+    /// First positions of the scheduled runs that contain a message: delayed runs that were never delivered. There are
+    /// several if the queue was rewound. Each run that has to be examined costs one step.
+    pub(crate) fn scheduled_at(&self, topic: TopicId, offset: u64, ctx: &mut Context) -> Vec<u64> {
+        let candidates =
+            self.delayed.candidates(offset..offset.saturating_add(1)).inspect(|_| ctx.count_steps(1));
+        let scheduled = candidates
+            .filter(|(_, delayed)| delayed.run.attempts == 0 && delayed.run.contains(topic, offset));
+
+        scheduled.map(|(position, _)| position).collect()
+    }
+
+    /// The runs that may contain a message with this offset, in order of position.
+    pub(crate) fn runs_near_offset(&self, offset: u64) -> impl Iterator<Item = PlacedRun> {
+        let offsets = offset..offset.saturating_add(1);
+        let ready =
+            self.ready.candidates(offsets.clone()).map(|(start, run)| (start, QueuedRun::Ready(*run)));
+        let delayed = self.delayed.candidates(offsets).map(|(start, run)| (start, QueuedRun::Delayed(*run)));
+
+        merge(merge(ready, delayed), self.leases_ending_after(0))
+    }
+
+    /// The first ready or delayed messages at or after `position`. They may start in the middle of a run.
+    pub(crate) fn next_unleased(&self, position: u64) -> Option<(u64, ReadyRun)> {
+        let (position, queued) = clip(self.unleased_ending_after(position).next()?, position);
+
+        Some((position, queued.messages()))
+    }
+
+    /// For each ready or delayed run that overlaps `positions`, the number of its messages in that range.
+    pub(crate) fn unleased_counts(&self, positions: Range<u64>) -> impl Iterator<Item = u64> {
+        counts_in(self.unleased_ending_after(positions.start), positions)
+    }
+
+    /// Number of ready messages that no unfinished purge covers.
+    pub(crate) fn ready_after_purge(&self) -> u64 {
+        if self.purge_below == 0 {
+            return self.counters.ready;
+        }
+
+        counts_in(self.ready_ending_after(self.purge_below), self.purge_below..self.next_position).sum()
+    }
+
+    /// Number of ready and delayed messages that no unfinished purge covers. During a purge, each run costs one step.
+    pub(crate) fn unleased_after_purge(&self, ctx: &mut Context) -> u64 {
+        if self.purge_below == 0 {
+            return self.counters.ready + self.counters.delayed;
+        }
+
+        self.unleased_counts(self.purge_below..self.next_position).inspect(|_| ctx.count_steps(1)).sum()
+    }
+
+    /// The run with the lowest position.
+    pub(crate) fn first_run(&self) -> Option<PlacedRun> {
+        self.runs_from(0).next()
+    }
+
+    /// The runs that start at or after `position`, in order of position.
+    pub(crate) fn runs_from(&self, position: u64) -> impl Iterator<Item = PlacedRun> {
+        let runs = merge(self.unleased_ending_after(position), self.leases_ending_after(position));
+
+        runs.skip_while(move |(start, _)| *start < position)
+    }
+
+    /// All unsettled messages, in order of position.
+    pub(crate) fn runs(&self) -> impl Iterator<Item = ReadyRun> {
+        self.runs_from(0).map(|(_, queued)| queued.messages())
+    }
+
+    /// The ready run that contains `position`, if there is one, and all later ready runs.
+    pub(crate) fn ready_ending_after(&self, position: u64) -> impl Iterator<Item = PlacedRun> {
+        self.ready.ending_after(position).map(|(start, run)| (start, QueuedRun::Ready(*run)))
+    }
+
+    /// Like [`Self::ready_ending_after`], for delayed runs.
+    pub(crate) fn delayed_ending_after(&self, position: u64) -> impl Iterator<Item = PlacedRun> {
+        self.delayed.ending_after(position).map(|(start, run)| (start, QueuedRun::Delayed(*run)))
+    }
+
+    /// Like [`Self::ready_ending_after`], for leases.
+    pub(crate) fn leases_ending_after(&self, position: u64) -> impl Iterator<Item = PlacedRun> {
+        let previous = self.leases.range(..position).next_back();
+        let containing = previous.filter(|(start, lease)| *start + lease.count > position);
+        let leases = containing.into_iter().chain(self.leases.range(position..));
+
+        leases.map(|(start, lease)| (*start, QueuedRun::Leased(*lease)))
+    }
+
+    /// Like [`Self::ready_ending_after`], for ready and delayed runs.
+    pub(super) fn unleased_ending_after(&self, position: u64) -> impl Iterator<Item = PlacedRun> {
+        merge(self.ready_ending_after(position), self.delayed_ending_after(position))
+    }
+}
+
+/// Merges two sequences that are in order of position.
+pub(crate) fn merge(
+    one: impl Iterator<Item = PlacedRun>,
+    other: impl Iterator<Item = PlacedRun>,
+) -> impl Iterator<Item = PlacedRun> {
+    let mut one = one.peekable();
+    let mut other = other.peekable();
+
+    std::iter::from_fn(move || {
+        let other_start = other.peek().map_or(u64::MAX, |(start, _)| *start);
+        one.next_if(|(start, _)| *start <= other_start).or_else(|| other.next())
+    })
+}
+
+/// Leaves out the messages of a run that are before `position`. The run must end after it.
+pub(crate) fn clip((start, queued): PlacedRun, position: u64) -> PlacedRun {
+    let skipped = position.saturating_sub(start);
+
+    (start + skipped, queued.part(skipped, queued.messages().count - skipped))
+}
+
+/// For each run that overlaps `positions`, the number of its messages in that range.
+fn counts_in(runs: impl Iterator<Item = PlacedRun>, positions: Range<u64>) -> impl Iterator<Item = u64> {
+    let Range { start: from, end } = positions;
+    let overlapping = runs.take_while(move |(start, _)| from.max(*start) < end);
+
+    overlapping.map(move |(start, queued)| end.min(start + queued.messages().count) - from.max(start))
+}

@@ -1,0 +1,66 @@
+//! Tests that an operator's move costs no message.
+
+use crate::common::{Driver, bind, create_queue, identity, queue_name, reason};
+use quorate_machine::{
+    BacklogLimit, CommitSettle, ConsumerMode, QueueConfig, Settlement, ShardOp, Verdict, WhenFull,
+};
+use quorate_types::{ConsumerId, Reason};
+
+/// A mover that holds the three messages of the queue `from`. They have one attempt. The queue `to` evicts its third message.
+fn start_move() -> (Driver, ConsumerId) {
+    let (mut driver, session) = Driver::shard();
+    let one_attempt =
+        QueueConfig { max_attempts: Some(1), isolate_last_attempt: false, ..Default::default() };
+    let backlog =
+        BacklogLimit { messages_max: Some(2), when_full: WhenFull::DropOldest, ..Default::default() };
+
+    driver.create_topic(session, "t");
+    for (name, config) in [("from", one_attempt), ("to", QueueConfig { backlog, ..Default::default() })] {
+        driver.run_ok(session, create_queue(name, config));
+        driver.run_ok(session, bind("t", name, name));
+    }
+    driver.publish(session, "t", &[("from", 3)]);
+
+    let consumer = ConsumerId { session, number: 1 };
+    let attach = ShardOp::Attach {
+        consumer,
+        queue: queue_name("from"),
+        credit: 10,
+        priority: 0,
+        identity: identity(1, 1),
+        mode: ConsumerMode::Mover,
+        held: Vec::new(),
+    };
+    driver.run_ok(session, attach);
+    (driver, consumer)
+}
+
+#[test]
+fn crashed_mover_uses_up_no_attempt() {
+    let (mut driver, consumer) = start_move();
+
+    driver.run_ok(consumer.session, ShardOp::Detach { consumer, written: 3 });
+    assert_eq!(driver.queue("from").counters.ready, 3);
+    driver.check();
+}
+
+#[test]
+fn mover_evicts_no_message_from_a_full_queue() {
+    let (mut driver, consumer) = start_move();
+
+    for (count, expected) in [(3, Some(Reason::BacklogFull)), (2, None)] {
+        let ack = Settlement {
+            first: 0,
+            last: u64::from(count) - 1,
+            attempt: 1,
+            verdict: Verdict::Ack,
+            failure: None,
+        };
+        let token = identity(1, 1).unwrap().token;
+        let settle = CommitSettle { queue: queue_name("from"), token, epoch: 0, settlements: vec![ack] };
+
+        let step = driver.commit_step(consumer.session, vec![settle], &[("t", vec![("to", count)])]);
+        assert_eq!(reason(&driver.run_step(&step).0), expected);
+    }
+    assert_eq!(driver.queue("to").counters.ready, 2);
+}

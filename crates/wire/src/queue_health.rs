@@ -1,0 +1,19 @@
+//! Sums over the counts of a [`v1::QueueHealth`].
+
+use crate::v1;
+
+impl v1::QueueHealth {
+    /// Number of dead letters that wait for an operator.
+    pub fn dead_letters(&self) -> u64 {
+        self.kept_dead_letters + self.queued_dead_letters
+    }
+
+    /// Adds the same queue on another shard. A shard without messages looks like a work queue, so another purpose wins.
+    pub fn add_shard(&mut self, other: Self) {
+        self.purpose = self.purpose.max(other.purpose);
+        self.kept_dead_letters += other.kept_dead_letters;
+        self.queued_dead_letters += other.queued_dead_letters;
+        self.failed += other.failed;
+        self.next_release_ms = self.next_release_ms.into_iter().chain(other.next_release_ms).min();
+    }
+}

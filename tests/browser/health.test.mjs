@@ -1,0 +1,144 @@
+// In a shop with RabbitMQ's usual topologies, each unhealthy queue is reported, and no healthy one is.
+
+import assert from "node:assert/strict";
+import { after, test } from "node:test";
+import { eventually } from "./support/eventually.mjs";
+import { Shop } from "./support/shop.mjs";
+import { startSuite } from "./support/suite.mjs";
+
+/** A queue is behind after a minute, and its consumers are stuck after a minute in the history, whose points are 10 s apart. */
+const DIAGNOSIS_MS = 120_000;
+
+const { cluster, newTab } = await startSuite();
+const cli = await cluster.namespace("shop");
+const shop = await Shop.open(cluster, cli);
+after(() => shop.close());
+
+const declare = (name, settings = {}) => shop.publisher.assertQueue(name, { arguments: settings });
+const toQueue = (name) => ({ "x-dead-letter-exchange": "", "x-dead-letter-routing-key": name });
+
+// The consumer of billing hangs, and the mailer rejects three messages.
+await shop.consume("billing", () => {});
+await shop.failEmails(3);
+
+// The consumer of payments never starts. Its first message has passed through a delay queue.
+await declare("payments");
+await declare("payments.delay", { "x-message-ttl": 1, ...toQueue("payments") });
+shop.publish("", "payments.delay", "delayed");
+await eventually(async () => assert.equal((await cli.queue("payments")).ready, 1));
+shop.publish("", "payments", "direct");
+
+// The consumer of exports has stopped. The queue has the same arguments as a delay queue.
+await declare("exports", { "x-message-ttl": 300_000, ...toQueue("mailer.dlq") });
+await (await shop.consume("exports")).close();
+shop.publish("", "exports", "export");
+
+// The consumer of sms rejects every message, so that none gets old.
+await declare("sms", toQueue("sms.retry"));
+await declare("sms.retry", { "x-message-ttl": 1_000, ...toQueue("sms") });
+await shop.consume("sms", (channel, message) => channel.reject(message, false));
+shop.publish("", "sms", "text");
+
+shop.startTraffic(4);
+
+/** Each unhealthy queue, with its state in the dashboard and in `top`. */
+const UNHEALTHY = {
+  billing: [/only consumer is stuck/, /behind$/],
+  exports: [/no consumer/, /^no consumer, behind$/],
+  "mailer.dlq": [/holds 3 dead letters/, /^holds dead letters$/],
+  payments: [/no consumer/, /^no consumer, behind$/],
+  sms: [/are rejected, expire or overflow/, /^more fail than are acked$/],
+};
+const row = (name) => `[id="queue-${name}"]`;
+
+test("lists and the drawing show types, policies, header conditions and streams", async (t) => {
+  const tab = await newTab(t, cli);
+
+  await tab.open("/queues");
+  await tab.audit();
+  assert.match(await tab.text(row("packing")), /orders: order\.paid.*quorum policy limit/s);
+  assert.match(await tab.text(row("printer")), /documents: format=pdf.*classic/s);
+  assert.match(await tab.text("#streams tbody"), /^\s*audit\s+It retains messages for 7d\./);
+
+  await tab.open("/topics");
+  assert.match(await tab.text("#topic-notifications"), /fanout/);
+  await tab.open("/topic?name=orders");
+  assert.match(await tab.text("#bindings svg"), /topic exchange.*billing\s+quorum queue.*audit\s+stream/s);
+  assert.doesNotMatch(await tab.text("main"), /leased|subject/i);
+});
+
+test("page of a plain queue states only what applies to it", async (t) => {
+  const tab = await newTab(t, cli);
+
+  await tab.open("/queue?name=payments");
+  assert.match(await tab.text("#about"), /only the default exchange.*Dead lettersdropped/s);
+  assert.doesNotMatch(await tab.text("#changes"), /Seek|Mark/);
+  await assert.rejects(cli.run("queue seek payments earliest --yes"), /can only delete/);
+});
+
+test("delayed message has not failed, and its queue says where it goes and when", async (t) => {
+  const tab = await newTab(t, cli);
+
+  await tab.open("/queue?name=reminders.delay", { heading: /^reminders\.delay delays its messages/ });
+  await tab.waitFor("main", /After at most 5m, each message goes to the exchange notifications\. It holds \d+ messages?\. The next leaves at/);
+  assert.equal(await tab.text("#remedies"), "");
+
+  await tab.open("/dead-letters", { heading: /^3 messages failed, and wait in mailer\.dlq\.$/ });
+  await cli.run("discard payments --queued --yes");
+  assert.deepEqual(await cli.peek("payments"), ['"delayed"', '"direct"']);
+
+  await tab.open("/queue?name=payments");
+  await tab.page.locator("#messages tbody a").first().click();
+  await tab.waitFor("h1", /waiting for a consumer in payments/);
+});
+
+test("dashboard, top, describe and the metrics report the unhealthy queues, and no others", async (t) => {
+  const tab = await newTab(t, cli);
+  await tab.open("/queues");
+
+  await eventually(async () => {
+    for (const [name, [state]] of Object.entries(UNHEALTHY)) assert.match(await tab.text(`${row(name)} span:is(.warn, .bad)`), state);
+  }, DIAGNOSIS_MS);
+  const reported = await tab.text("tbody tr:has(.warn, .bad) th a");
+  assert.deepEqual(reported.split("\n").sort(), Object.keys(UNHEALTHY));
+
+  await tab.open("/", { heading: /3 queues are behind/ });
+  assert.match(await tab.text("#problems"), /sms is failing/);
+  assert.match(await tab.text("#problems"), /3 messages failed/);
+
+  await tab.open("/queue?name=billing");
+  assert.match(await tab.text("#remedies"), /when the channel or connection of that consumer closes/);
+
+  const [{ queues }] = await cli.run("top --once --rows 100 --interval 3s");
+  for (const { queue, state, behind } of queues.filter(({ namespace }) => namespace === "shop")) {
+    assert.match(state, UNHEALTHY[queue]?.[1] ?? /^(keeps up|delays messages|reads a stream)$/, queue);
+    assert.equal(/(^|, )behind$/.test((await cli.queue(queue)).state), behind, queue);
+  }
+
+  const metrics = await (await fetch(`http://${cluster.nodes[0].address("http")}/metrics`)).text();
+  const queuesWhere = (metric, test) => {
+    const samples = metrics.matchAll(new RegExp(`^quorate_queue_${metric}{.*namespace="shop",queue="(.+)"} (\\d+)`, "gm"));
+    return [...samples].filter(([, , value]) => test(Number(value))).map(([, name]) => name).sort();
+  };
+  assert.deepEqual(queuesWhere("oldest_due_timestamp_seconds", (due) => Date.now() / 1_000 - due > 60), ["billing", "exports", "payments"]);
+  assert.deepEqual(queuesWhere("failed_messages", (count) => count > 0), ["mailer", "sms", "webhooks"]);
+});
+
+test("retried dead letter arrives with the exchange and routing key that it was published with", async (t) => {
+  await declare("refunds", toQueue("refunds.dlq"));
+  await declare("refunds.dlq");
+  await shop.publisher.bindQueue("refunds", "amq.topic", "refund.*");
+  const addresses = [];
+  await shop.consume("refunds", (channel, message) => {
+    addresses.push(`${message.fields.exchange} ${message.fields.routingKey}`);
+    if (addresses.length === 1) channel.reject(message, false);
+    else channel.ack(message);
+  });
+  shop.publish("amq.topic", "refund.due", "refund");
+
+  const tab = await newTab(t, cli);
+  await tab.open("/dead-letters?name=refunds.dlq", { heading: /^1 message failed/ });
+  await cli.paste(await tab.text("main .cmd"));
+
+  await eventually(() => assert.deepEqual(addresses, ["amq.topic refund.due", "amq.topic refund.due"]));
+});
