@@ -116,6 +116,19 @@ tests:
           - { labels: '{alertname="QuorateQueueBehind"}', value: 1 }
           - { labels: '{alertname="QuorateVersionsMixed"}', value: 1 }
 
+  # A consumer that requeues every message is failing. One that also acks most of them is not.
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_queue_redelivered_total{job="q", group="1", queue="loop"}', values: 0+40x30 }
+      - { series: 'quorate_queue_messages{job="q", group="1", queue="loop", state="acked"}', values: 0x30 }
+      - { series: 'quorate_queue_redelivered_total{job="q", group="1", queue="busy"}', values: 0+40x30 }
+      - { series: 'quorate_queue_messages{job="q", group="1", queue="busy", state="acked"}', values: 0+400x30 }
+    promql_expr_test:
+      - expr: count by (queue) (ALERTS{alertstate="firing", alertname="QuorateQueueFailing"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{queue="loop"}', value: 1 }
+
   # Queues that are reported without a name trigger the same alerts as named ones.
   - interval: 1m
     input_series:

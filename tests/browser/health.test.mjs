@@ -6,7 +6,7 @@ import { eventually } from "./support/eventually.mjs";
 import { Shop } from "./support/shop.mjs";
 import { startSuite } from "./support/suite.mjs";
 
-/** A queue is behind after a minute, and its consumers are stuck after a minute in the history, whose points are 10 s apart. */
+/** A queue is behind after a minute, and the stuck reader of the stream first needs some seconds to use up its prefetch. */
 const DIAGNOSIS_MS = 120_000;
 
 const { cluster, newTab } = await startSuite();
@@ -39,12 +39,26 @@ await declare("sms.retry", { "x-message-ttl": 1_000, ...toQueue("sms") });
 await shop.consume("sms", (channel, message) => channel.reject(message, false));
 shop.publish("", "sms", "text");
 
+// The consumer of imports has never started. The queue has the same arguments as a delay queue.
+await declare("imports.dlq");
+await declare("imports", { "x-message-ttl": 300_000, ...toQueue("imports.dlq") });
+shop.publish("", "imports", "import");
+
+// The key of this delay queue has a typing error.
+await declare("invoices.delay", { "x-message-ttl": 1, ...toQueue("invocies") });
+shop.publish("", "invoices.delay", "invoice");
+
+// One consumer of the stream hangs.
+await shop.consume("audit", () => {}, { arguments: { "x-stream-offset": "first" } });
+
 shop.startTraffic(4);
 
 /** Each unhealthy queue, with its state in the dashboard and in `top`. */
 const UNHEALTHY = {
-  billing: [/only consumer is stuck/, /behind$/],
+  billing: [/only consumer is stuck/, /^stuck, behind$/],
   exports: [/no consumer/, /^no consumer, behind$/],
+  imports: [/no consumer/, /^no consumer, behind$/],
+  "invoices.delay": [/reach no queue/, /^expired messages reach no queue$/],
   "mailer.dlq": [/holds 3 dead letters/, /^holds dead letters$/],
   payments: [/no consumer/, /^no consumer, behind$/],
   sms: [/are rejected, expire or overflow/, /^more fail than are acked$/],
@@ -97,22 +111,25 @@ test("dashboard, top, describe and the metrics report the unhealthy queues, and 
   await tab.open("/queues");
 
   await eventually(async () => {
+    const reader = (await cli.run("queue list")).flat().find(({ type, state }) => type === "stream-reader" && state !== "reads a stream");
+    UNHEALTHY[reader.queue] = UNHEALTHY.billing;
     for (const [name, [state]] of Object.entries(UNHEALTHY)) assert.match(await tab.text(`${row(name)} span:is(.warn, .bad)`), state);
   }, DIAGNOSIS_MS);
   const reported = await tab.text("tbody tr:has(.warn, .bad) th a");
-  assert.deepEqual(reported.split("\n").sort(), Object.keys(UNHEALTHY));
+  assert.deepEqual(reported.split("\n").sort(), Object.keys(UNHEALTHY).sort());
 
-  await tab.open("/", { heading: /3 queues are behind/ });
-  assert.match(await tab.text("#problems"), /sms is failing/);
+  await tab.open("/", { heading: /5 queues are behind/ });
+  assert.match(await tab.text("#problems"), /is failing/);
   assert.match(await tab.text("#problems"), /3 messages failed/);
 
   await tab.open("/queue?name=billing");
   assert.match(await tab.text("#remedies"), /when the channel or connection of that consumer closes/);
 
-  const [{ queues }] = await cli.run("top --once --rows 100 --interval 3s");
-  for (const { queue, state, behind } of queues.filter(({ namespace }) => namespace === "shop")) {
-    assert.match(state, UNHEALTHY[queue]?.[1] ?? /^(keeps up|delays messages|reads a stream)$/, queue);
-    assert.equal(/(^|, )behind$/.test((await cli.queue(queue)).state), behind, queue);
+  const [{ queues }] = await cli.run("top --once --rows 100 --interval 1s");
+  for (const { queue, state } of queues.filter(({ namespace }) => namespace === "shop")) {
+    const healthy = queue === "imports.dlq" ? /^no consumer$/ : /^(keeps up|delays messages|reads a stream)$/;
+    assert.match(state, UNHEALTHY[queue]?.[1] ?? healthy, queue);
+    assert.equal((await cli.queue(queue)).state, state, queue);
   }
 
   const metrics = await (await fetch(`http://${cluster.nodes[0].address("http")}/metrics`)).text();
@@ -120,8 +137,22 @@ test("dashboard, top, describe and the metrics report the unhealthy queues, and 
     const samples = metrics.matchAll(new RegExp(`^quorate_queue_${metric}{.*namespace="shop",queue="(.+)"} (\\d+)`, "gm"));
     return [...samples].filter(([, , value]) => test(Number(value))).map(([, name]) => name).sort();
   };
-  assert.deepEqual(queuesWhere("oldest_due_timestamp_seconds", (due) => Date.now() / 1_000 - due > 60), ["billing", "exports", "payments"]);
-  assert.deepEqual(queuesWhere("failed_messages", (count) => count > 0), ["mailer", "sms", "webhooks"]);
+  assert.deepEqual(queuesWhere("oldest_due_timestamp_seconds", (due) => Date.now() / 1_000 - due > 60), Object.keys(UNHEALTHY).filter((name) => /behind/.test(UNHEALTHY[name][1])).sort());
+  assert.deepEqual(queuesWhere("failed_messages", (count) => count > 0), ["invoices.delay", "mailer", "sms", "webhooks"]);
+
+  const perObject = (await Promise.all(cluster.nodes.map(async (node) => (await fetch(`http://${node.address("http")}/metrics/per-object`)).text()))).join();
+  assert.match(perObject, /^rabbitmq_queue_messages_unacked{vhost="shop",queue="audit"} [1-9]/m);
+
+});
+
+test("connections of a queue include its publishers", async () => {
+  await declare("flooded");
+  await shop.publisher.bindQueue("flooded", "amq.topic", "flood.*");
+  const channel = await shop.channel("flooder");
+  channel.publish("amq.topic", "flood.now", Buffer.from("more"));
+  await channel.waitForConfirms();
+
+  assert.deepEqual((await cli.run("connection list --queue flooded")).flat().map(({ name }) => name), ["flooder"]);
 });
 
 test("retried dead letter arrives with the exchange and routing key that it was published with", async (t) => {
@@ -141,4 +172,15 @@ test("retried dead letter arrives with the exchange and routing key that it was 
   await cli.paste(await tab.text("main .cmd"));
 
   await eventually(() => assert.deepEqual(addresses, ["amq.topic refund.due", "amq.topic refund.due"]));
+});
+
+test("messages that expire before any consumer has started are dead letters, with a caution", async (t) => {
+  await declare("reports.dlq");
+  await declare("reports", { "x-message-ttl": 1, ...toQueue("reports.dlq") });
+  shop.publish("", "reports", "report");
+  await eventually(async () => assert.equal((await cli.queue("reports.dlq")).ready, 1));
+
+  const tab = await newTab(t, cli);
+  await tab.open("/dead-letters?name=reports.dlq", { heading: /^1 message failed/ });
+  await tab.waitFor("main", /reports has never had a consumer\. If it only delays messages, do not discard them/);
 });

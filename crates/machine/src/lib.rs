@@ -85,10 +85,11 @@ pub use sessions::NodeSession;
 pub use sessions::owner::SessionOwner;
 pub use sessions::producers::ProducerView;
 pub use shard::{
-    BackfillView, BindingView, BlockSlice, CompactableBlock, ConsumerView, DeadLettersView, MarkView, Pause,
-    PeekPage, PeekStates, PeekedRun, PeekedState, PendingDeadLetters, PendingRun, QueueBytes, QueueHealth,
-    QueueLength, QueuePurpose, QueueState, QueueStats, QueueSummary, QueueView, Scan, Shard, ShardStats,
-    SparseSearch, TopicBindingView, TopicStats, TopicView, TraceRoute, Unmeasured, Violation, entries_in_row,
+    BackfillView, BindingView, BlockSlice, CompactableBlock, ConsumerView, DeadLettersView, EventCounts,
+    MarkView, Pause, PeekPage, PeekStates, PeekedRun, PeekedState, PendingDeadLetters, PendingRun,
+    QueueActivity, QueueBytes, QueueHealth, QueueLength, QueuePurpose, QueueState, QueueStats, QueueSummary,
+    QueueView, Scan, Shard, ShardStats, SparseSearch, TopicBindingView, TopicStats, TopicView, TraceRoute,
+    Unmeasured, Violation, entries_in_row,
 };
 pub use system::quota::{Quota, QuotaTarget};
 pub use system::users::{AccessChange, Grant, PasswordHash, RoleRecord, UserChange, UserRecord};

@@ -44,7 +44,9 @@ impl QueueTotals {
     pub(crate) fn add(&mut self, request: &ApiRequest<'_>, host: &VirtualHost, queue: &Queue<'_>) {
         let MessageCounters { routed, ready, leased, acked, redelivered, .. } = queue.counters;
         let delivered = queue.counters.delivered();
-        let totals = [queue.counters.held(), ready, leased, routed, delivered, delivered, acked, redelivered];
+        // The unacked messages of a stream are among its ready ones.
+        let held = if queue.entry.is_some() { queue.counters.held() } else { ready };
+        let totals = [held, ready, leased, routed, delivered, delivered, acked, redelivered];
 
         let mut counters =
             request.api.rates.observe(Counted::Queue(host.group, queue.name.to_owned()), totals);
@@ -111,6 +113,7 @@ impl<'a> Queue<'a> {
             counters: MessageCounters {
                 routed: topic.received,
                 ready: topic.messages,
+                leased: topic.unacked,
                 ..MessageCounters::default()
             },
             bytes: QueueBytes { ready: topic.bytes, leased: 0, total: topic.bytes },

@@ -1,4 +1,4 @@
-//! Sums over the counts of a [`v1::QueueHealth`].
+//! Sums over the counts of a [`v1::QueueHealth`] and a [`v1::QueueActivity`].
 
 use crate::v1;
 
@@ -15,5 +15,13 @@ impl v1::QueueHealth {
         self.queued_dead_letters += other.queued_dead_letters;
         self.failed += other.failed;
         self.next_release_ms = self.next_release_ms.into_iter().chain(other.next_release_ms).min();
+    }
+}
+
+impl v1::QueueActivity {
+    /// Adds the same queue on another shard.
+    pub fn add_shard(&mut self, other: Self) {
+        self.intervals.extend(other.intervals);
+        self.last_progress_ms = self.last_progress_ms.max(other.last_progress_ms);
     }
 }

@@ -154,6 +154,7 @@ fn add_queues(table: &mut QueueTable, virtual_host: &Arc<str>, shard: &Shard, ne
         let figures = QueueFigures {
             messages: view.messages,
             ready: view.messages,
+            unacked: view.unacked,
             consumers: view.bindings.len() as u64,
             ..QueueFigures::default()
         };

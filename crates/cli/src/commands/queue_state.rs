@@ -13,12 +13,12 @@ pub(super) fn format_state(backlog: &Backlog) -> String {
         Condition::Paused => "paused",
         Condition::HoldsDeadLetters => "holds dead letters",
         Condition::Delays => "delays messages",
+        Condition::DeadEnd => "expired messages reach no queue",
         Condition::ReadsStream => "reads a stream",
         Condition::Losing { .. } => "more fail than are acked",
         Condition::NoConsumer => "no consumer",
-        Condition::Measuring if backlog.is_behind() => return "behind".to_owned(),
-        Condition::KeepsUp if backlog.rates.is_some() => "keeps up",
-        Condition::KeepsUp | Condition::Measuring => "not behind",
+        Condition::Starting => "just attached",
+        Condition::KeepsUp => "keeps up",
         Condition::Stuck => "stuck",
         Condition::HoldsOldMessage => "old message held",
         Condition::Unserved => "not served",
@@ -31,7 +31,7 @@ pub(super) fn format_state(backlog: &Backlog) -> String {
     if backlog.is_behind() { format!("{cause}, behind") } else { cause.to_owned() }
 }
 
-/// The state of a queue by the clock of this machine. Without rates, it cannot say why consumers are behind.
+/// The state of a queue by the clock of this machine.
 pub(super) fn current_state(queue: &v1::Queue) -> String {
-    format_state(&Backlog::without_rates(stats_of(queue), SystemClock.now().get()))
+    format_state(&Backlog::at(stats_of(queue), SystemClock.now().get()))
 }

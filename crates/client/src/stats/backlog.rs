@@ -1,22 +1,20 @@
 //! Decides whether a queue is behind, and why. A queue is *behind* if its oldest ready or leased message
 //! has been due for longer than [`BEHIND_AFTER`], which is one minute. The node decides which messages are due, and which
-//! have failed: see [`v1::QueueHealth`].
+//! have failed: see [`v1::QueueHealth`]. It also counts the recent events, so one answer suffices for a diagnosis.
 
-use super::history::{Counter, Key, Rates};
+use super::activity::EventRates;
+use super::history::{Key, Rates};
 use super::sample::ClusterSample;
-use quorate_types::BEHIND_AFTER;
+use quorate_types::{ACTIVITY_INTERVAL, BEHIND_AFTER};
 use quorate_wire::v1;
-use std::time::Duration;
 
 /// Messages younger than this do not affect the order of queues.
 const NEW_MESSAGE_MS: u64 = 2_000;
 /// A backlog whose messages are all younger than this may be just a burst, or the result of an election.
 const QUEUE_AGE_MS_MIN: u64 = 5_000;
-/// Arrivals and acks are compared over this time, which evens out batches but still shows a recovery soon.
-const TREND_WINDOW: Duration = Duration::from_secs(15);
 /// Consumers keep up if they ack at least this part of the arrivals. The rest allows for noise in the rates.
 const ACKED_SHARE_MIN: f64 = 0.9;
-/// Fewer failed messages per second than this, which is six a minute, do not make a queue unhealthy.
+/// Fewer failures or retries per second than this, which is six a minute, do not make a queue unhealthy.
 const FAILED_RATE_MIN: f64 = 0.1;
 
 /// Consumers that hold a message for less than this on average before it is redelivered are failing, not stuck. The
@@ -28,29 +26,19 @@ const STUCK_HOLD_SECONDS_MIN: f64 = 10.0;
 pub struct Backlog {
     /// The counters of the queue, summed over its shards.
     pub stats: v1::QueueStats,
-    /// Messages routed, acked and redelivered per second. `None` if they have not been measured.
+    /// Messages routed, acked and redelivered in the last few seconds, for display. `None` if they have not been measured.
     pub rates: Option<Rates>,
     /// How long the oldest ready or leased message has been due. `None` without such a message, or if
-    /// this is no work queue.
+    /// the queue cannot be behind.
     pub age_ms: Option<u64>,
-    /// The current consumers have acked no message since this time. `None` if they have acked one or attached in the last
-    /// few seconds, or if the rates have not been measured.
-    pub no_ack_since_ms: Option<u64>,
+    /// When a consumer last attached or acked.
+    pub last_progress_ms: u64,
     /// The diagnosis.
     pub condition: Condition,
 }
 
-/// The recent rates and acks of a queue.
-#[derive(Clone, Copy)]
-struct Activity {
-    current: Rates,
-    trend: Rates,
-    last_minute: Rates,
-    no_ack_since_ms: Option<u64>,
-}
-
 /// The state of a queue. The variants up to `NoConsumer` take precedence, in their order. Otherwise a queue that is not
-/// behind is `KeepsUp`, `Measuring`, `Failing` or `TooSlow`. One that is behind is never `KeepsUp`.
+/// behind is `KeepsUp`, `Failing` or `TooSlow`. One that is behind is never `KeepsUp`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Condition {
     /// At least one shard of the namespace has no leader.
@@ -59,22 +47,24 @@ pub enum Condition {
     Paused,
     /// The queue only holds messages that have failed in other queues.
     HoldsDeadLetters,
-    /// The queue holds messages until they expire into its dead-letter topic.
-    Delays,
-    /// The queue is the position of a consumer in a stream.
-    ReadsStream,
+    /// The messages wait until they expire, and then reach no queue.
+    DeadEnd,
     /// More messages are rejected, expire or overflow than are acked. They may leave too soon to make the queue behind.
     /// A queue that is behind and has no consumer is `NoConsumer` instead.
     Losing {
         /// Such messages per second.
         failed: f64,
     },
+    /// The queue holds messages until they expire into its dead-letter topic.
+    Delays,
+    /// The queue is the position of a consumer in a stream, which is not stuck.
+    ReadsStream,
     /// No consumer is attached.
     NoConsumer,
     /// The queue is not behind, and no backlog is building up.
     KeepsUp,
-    /// The history is too short to tell.
-    Measuring,
+    /// A consumer has attached in the last minute, and none has acked yet.
+    Starting,
     /// The consumers have used up their credit, and have acked nothing for a minute.
     Stuck,
     /// The consumers could take more, but one of them keeps an old message.
@@ -100,66 +90,27 @@ pub enum Condition {
     },
 }
 
-impl Activity {
-    fn measure(key: Key<'_>, sample: &ClusterSample) -> Option<Self> {
-        let [acked, attached] = [Counter::Acked, Counter::Consumers]
-            .map(|counter| sample.history.unchanged_since_ms(key, counter));
-
-        Some(Self {
-            current: sample.history.rates(key)?,
-            trend: sample.history.rates_over(key, TREND_WINDOW)?,
-            last_minute: sample.history.rates_over(key, BEHIND_AFTER)?,
-            no_ack_since_ms: acked.zip(attached).map(|(acked, attached)| acked.max(attached)),
-        })
-    }
-}
-
 impl Backlog {
-    /// Judges a queue of `namespace` by the rates in `sample`.
+    /// Judges a queue of `namespace` at the time of `sample`, and takes its [`Backlog::rates`] from there.
     pub fn new(stats: v1::QueueStats, namespace: &str, sample: &ClusterSample) -> Self {
-        let activity = Activity::measure(Key::Queue(namespace, &stats.name), sample);
-        let has_leader =
-            sample.namespaces.get(namespace).is_none_or(|found| found.shards_without_leader == 0);
-        Self::diagnose(stats, activity, has_leader, sample.clock_ms)
+        let rates = sample.history.rates(Key::Queue(namespace, &stats.name));
+        let mut backlog = Self { rates, ..Self::at(stats, sample.clock_ms) };
+
+        if sample.namespaces.get(namespace).is_some_and(|found| found.shards_without_leader > 0) {
+            backlog.condition = Condition::NoLeader;
+        }
+        backlog
     }
 
-    /// Judges a queue whose rates are not known, at the time `now_ms`.
-    pub fn without_rates(stats: v1::QueueStats, now_ms: u64) -> Self {
-        Self::diagnose(stats, None, true, now_ms)
-    }
-
-    fn diagnose(stats: v1::QueueStats, activity: Option<Activity>, has_leader: bool, now_ms: u64) -> Self {
-        let age_ms = age_ms(&stats, now_ms);
-        // On another shard, the same queue can hold ordinary messages.
-        let purpose = stats.health.filter(|_| age_ms.is_none()).unwrap_or_default().purpose();
-
-        let condition = match activity {
-            _ if !has_leader => Condition::NoLeader,
-            _ if stats.pause.is_some() => Condition::Paused,
-            _ if purpose == v1::QueuePurpose::DeadLetters => Condition::HoldsDeadLetters,
-            _ if purpose == v1::QueuePurpose::Delay => Condition::Delays,
-            _ if purpose == v1::QueuePurpose::StreamReader => Condition::ReadsStream,
-            _ if stats.consumers == 0 && is_too_old(age_ms) => Condition::NoConsumer,
-            Some(Activity { last_minute: rates, .. })
-                if rates[Counter::Failed] > rates[Counter::Acked].max(FAILED_RATE_MIN) =>
-            {
-                Condition::Losing { failed: rates[Counter::Failed] }
-            }
-            _ if stats.consumers == 0 => Condition::NoConsumer,
-            // Messages that wait for a retry count as delayed, so a queue can fail without falling behind.
-            Some(Activity { last_minute: rates, .. })
-                if !is_too_old(age_ms)
-                    && stats.delayed > 0
-                    && rates[Counter::Redelivered] > rates[Counter::Acked] =>
-            {
-                Condition::Failing { retried: rates[Counter::Redelivered] }
-            }
-            _ if !is_too_old(age_ms) => trend_of_queue(&stats, activity, age_ms.unwrap_or_default()),
-            None => Condition::Measuring,
-            Some(activity) => cause_of_delay(&stats, activity, now_ms),
-        };
-        let no_ack_since_ms = activity.and_then(|activity| activity.no_ack_since_ms);
-        Self { stats, rates: activity.map(|activity| activity.current), age_ms, no_ack_since_ms, condition }
+    /// Judges a queue at the time `now_ms`.
+    pub fn at(stats: v1::QueueStats, now_ms: u64) -> Self {
+        Self {
+            rates: None,
+            age_ms: age_ms(&stats, now_ms),
+            last_progress_ms: last_progress_ms(&stats),
+            condition: diagnose(&stats, now_ms),
+            stats,
+        }
     }
 
     /// A key that is lowest for the queue that is furthest behind. It is the same for all queues whose messages
@@ -168,12 +119,15 @@ impl Backlog {
         stats.oldest_due_ms.filter(|_| age_ms(stats, now_ms) >= Some(NEW_MESSAGE_MS)).unwrap_or(u64::MAX)
     }
 
-    /// Whether the consumers fail or are too slow, although the queue is not behind yet.
+    /// Whether messages fail or the consumers are too slow, although the queue is not behind yet.
     pub fn is_at_risk(&self) -> bool {
         !self.is_behind()
             && matches!(
                 self.condition,
-                Condition::Failing { .. } | Condition::Losing { .. } | Condition::TooSlow { .. }
+                Condition::DeadEnd
+                    | Condition::Failing { .. }
+                    | Condition::Losing { .. }
+                    | Condition::TooSlow { .. }
             )
     }
 
@@ -206,18 +160,52 @@ fn is_too_old(age_ms: Option<u64>) -> bool {
     age_ms.is_some_and(|age_ms| u128::from(age_ms) > BEHIND_AFTER.as_millis())
 }
 
+fn last_progress_ms(stats: &v1::QueueStats) -> u64 {
+    stats.activity.as_ref().map_or(0, |activity| activity.last_progress_ms)
+}
+
+fn diagnose(stats: &v1::QueueStats, now_ms: u64) -> Condition {
+    let is_behind = Backlog::is_behind_at(stats, now_ms);
+    let purpose = stats.health.unwrap_or_default().purpose();
+    let minute = EventRates::over(stats, BEHIND_AFTER, now_ms);
+
+    match purpose {
+        _ if stats.pause.is_some() => Condition::Paused,
+        v1::QueuePurpose::DeadEnd if stats.routed > 0 => Condition::DeadEnd,
+        // A delay queue or a dead-letter queue can hold ordinary messages on another shard.
+        _ if is_behind && stats.consumers == 0 => Condition::NoConsumer,
+        v1::QueuePurpose::DeadLetters if !is_behind => Condition::HoldsDeadLetters,
+        _ if minute.failed > minute.acked.max(FAILED_RATE_MIN) => Condition::Losing { failed: minute.failed },
+        _ if is_behind => cause_of_delay(stats, minute, now_ms),
+        v1::QueuePurpose::Delay => Condition::Delays,
+        v1::QueuePurpose::StreamReader => Condition::ReadsStream,
+        _ if stats.consumers == 0 => Condition::NoConsumer,
+        // Messages that wait for a retry count as delayed, so a queue can fail without falling behind.
+        _ if minute.retried > FAILED_RATE_MIN && is_failing(stats, minute) => {
+            Condition::Failing { retried: minute.retried }
+        }
+        _ => trend_of_queue(stats, now_ms),
+    }
+}
+
+fn is_failing(stats: &v1::QueueStats, rates: EventRates) -> bool {
+    let has_messages = stats.ready + stats.leased + stats.delayed > 0;
+
+    // `leased / retried` estimates how many seconds a consumer holds a message before it is redelivered.
+    has_messages
+        && rates.retried > rates.acked
+        && rates.retried * STUCK_HOLD_SECONDS_MIN > stats.leased as f64
+}
+
 /// Decides whether a queue that has consumers and is not behind keeps up.
-fn trend_of_queue(stats: &v1::QueueStats, activity: Option<Activity>, age_ms: u64) -> Condition {
+fn trend_of_queue(stats: &v1::QueueStats, now_ms: u64) -> Condition {
     // Leased messages count too: with a large credit, the backlog builds up inside the consumers.
     let has_queue = stats.ready > 0 || stats.leased > u64::from(stats.consumers);
-    if !has_queue || age_ms < QUEUE_AGE_MS_MIN {
+    if !has_queue || age_ms(stats, now_ms) < Some(QUEUE_AGE_MS_MIN) {
         return Condition::KeepsUp;
     }
 
-    let Some(Activity { trend, .. }) = activity else { return Condition::Measuring };
-    let routed = trend[Counter::Routed];
-    let acked = trend[Counter::Acked];
-
+    let EventRates { routed, acked, .. } = EventRates::over(stats, ACTIVITY_INTERVAL, now_ms);
     let stands_still = acked == 0.0 && stats.ready > 0;
     if stands_still || acked < ACKED_SHARE_MIN * routed {
         Condition::TooSlow { acked, routed }
@@ -226,20 +214,18 @@ fn trend_of_queue(stats: &v1::QueueStats, activity: Option<Activity>, age_ms: u6
     }
 }
 
-/// Explains why a queue with consumers is behind.
-fn cause_of_delay(stats: &v1::QueueStats, activity: Activity, now_ms: u64) -> Condition {
-    // The current rates show a recovery sooner, but they cover only a few seconds. Slow consumers may ack nothing in
-    // that time.
-    let rates = if activity.current[Counter::Acked] > 0.0 { activity.current } else { activity.last_minute };
-    let [routed, acked, retried] =
-        [Counter::Routed, Counter::Acked, Counter::Redelivered].map(|counter| rates[counter]);
-    // `leased / retried` estimates how many seconds a consumer holds a message before it is redelivered.
-    let is_failing = retried > acked && retried * STUCK_HOLD_SECONDS_MIN > stats.leased as f64;
-    let has_stopped_acking = is_too_old(activity.no_ack_since_ms.map(|since| now_ms.saturating_sub(since)));
-    if is_failing {
+/// Explains why a queue with consumers is behind. `minute` has the rates of the last minute.
+fn cause_of_delay(stats: &v1::QueueStats, minute: EventRates, now_ms: u64) -> Condition {
+    // A short window shows a recovery sooner, but slow consumers may ack nothing in that time.
+    let recent = EventRates::over(stats, ACTIVITY_INTERVAL, now_ms);
+    let rates = if recent.acked > 0.0 { recent } else { minute };
+    let EventRates { routed, acked, retried, .. } = rates;
+    let has_stopped_acking = is_too_old(Some(now_ms.saturating_sub(last_progress_ms(stats))));
+
+    if is_failing(stats, rates) {
         Condition::Failing { retried }
     } else if acked == 0.0 && !has_stopped_acking {
-        Condition::Measuring
+        Condition::Starting
     } else if has_stopped_acking && stats.leased == 0 {
         Condition::Unserved
     } else if has_stopped_acking && stats.leased >= stats.credit {
@@ -279,59 +265,72 @@ mod tests {
         v1::QueueStats { oldest_due_ms: Some(NOW_MS - age_ms), ..behind() }
     }
 
-    /// The rates of routed, acked and redelivered messages have been steady for four minutes.
-    fn steady(rates: [f64; 3]) -> Activity {
-        let no_ack_since_ms = (rates[1] == 0.0).then_some(NOW_MS - 240_000);
-        let rates = Rates([rates[0], rates[1], rates[2], 0.0, 0.0]);
+    /// The queue has had these numbers of routed, acked, redelivered and failed messages per second for four minutes.
+    fn steady(stats: &v1::QueueStats, rates: [u64; 4]) -> v1::QueueStats {
+        let [routed, acked, redelivered, failed] = rates.map(|rate| 10 * rate);
+        let interval = |age: u64| v1::ActivityInterval {
+            start_ms: NOW_MS - 10_000 * age,
+            routed,
+            acked,
+            redelivered,
+            failed,
+        };
+        let last_progress_ms = if acked > 0 { NOW_MS } else { NOW_MS - 240_000 };
+        let activity = v1::QueueActivity { intervals: (1..=6).map(interval).collect(), last_progress_ms };
 
-        Activity { current: rates, trend: rates, last_minute: rates, no_ack_since_ms }
+        v1::QueueStats { activity: Some(activity), ..stats.clone() }
     }
 
-    fn condition(stats: &v1::QueueStats, rates: [f64; 3]) -> Condition {
-        Backlog::diagnose(stats.clone(), Some(steady(rates)), true, NOW_MS).condition
+    fn condition(stats: &v1::QueueStats, rates: [u64; 4]) -> Condition {
+        diagnose(&steady(stats, rates), NOW_MS)
+    }
+
+    fn with_purpose(purpose: v1::QueuePurpose, stats: v1::QueueStats) -> v1::QueueStats {
+        v1::QueueStats {
+            health: Some(v1::QueueHealth { purpose: purpose.into(), ..Default::default() }),
+            ..stats
+        }
     }
 
     #[test]
-    fn consumers_with_spare_credit_or_a_short_history_are_not_called_stuck() {
+    fn consumers_with_spare_credit_or_that_have_just_attached_are_not_called_stuck() {
         let one_long_job = v1::QueueStats { consumers: 3, ready: 0, leased: 1, ..behind() };
-        assert_eq!(condition(&one_long_job, [0.0; 3]), Condition::HoldsOldMessage);
-        assert_eq!(condition(&one_long_job, [95.0, 95.0, 0.0]), Condition::HoldsOldMessage);
+        assert_eq!(condition(&one_long_job, [0; 4]), Condition::HoldsOldMessage);
+        assert_eq!(condition(&one_long_job, [95, 95, 0, 0]), Condition::HoldsOldMessage);
 
         let unserved = v1::QueueStats { leased: 0, ..behind() };
-        assert_eq!(condition(&unserved, [0.0; 3]), Condition::Unserved);
+        assert_eq!(condition(&unserved, [0; 4]), Condition::Unserved);
 
-        let just_started = Activity { no_ack_since_ms: Some(NOW_MS - 5_000), ..steady([0.0; 3]) };
-        assert_eq!(
-            Backlog::diagnose(behind(), Some(just_started), true, NOW_MS).condition,
-            Condition::Measuring
-        );
+        let activity = Some(v1::QueueActivity { last_progress_ms: NOW_MS - 5_000, ..Default::default() });
+        assert_eq!(diagnose(&v1::QueueStats { activity, ..behind() }, NOW_MS), Condition::Starting);
     }
 
     #[test]
     fn rates_explain_why_a_queue_is_behind() {
-        assert_eq!(condition(&behind(), [95.0, 0.0, 0.0]), Condition::Stuck);
-        assert_eq!(condition(&behind(), [95.0, 0.0, 1.6]), Condition::Stuck);
-        assert_eq!(condition(&behind(), [95.0, 0.0, 12.0]), Condition::Failing { retried: 12.0 });
-        assert_eq!(condition(&behind(), [95.0, 80.0, 0.0]), Condition::TooSlow { acked: 80.0, routed: 95.0 });
-        assert_eq!(condition(&behind(), [95.0, 195.0, 0.0]), Condition::CatchingUp { remaining_ms: 180_000 });
+        assert_eq!(condition(&behind(), [95, 0, 0, 0]), Condition::Stuck);
+        assert_eq!(condition(&behind(), [95, 0, 2, 0]), Condition::Stuck);
+        assert_eq!(condition(&behind(), [95, 0, 12, 0]), Condition::Failing { retried: 12.0 });
+        assert_eq!(condition(&behind(), [95, 80, 0, 0]), Condition::TooSlow { acked: 80.0, routed: 95.0 });
+        assert_eq!(condition(&behind(), [95, 195, 0, 0]), Condition::CatchingUp { remaining_ms: 180_000 });
     }
 
     #[test]
-    fn missing_leader_pause_and_missing_consumer_come_first_in_this_order() {
+    fn pause_comes_before_a_missing_consumer() {
         let abandoned = v1::QueueStats { consumers: 0, ..behind() };
-        assert_eq!(condition(&abandoned, [0.0; 3]), Condition::NoConsumer);
+        assert_eq!(condition(&abandoned, [0; 4]), Condition::NoConsumer);
 
         let paused = v1::QueueStats { pause: Some(v1::Pause::default()), ..abandoned };
-        assert_eq!(condition(&paused, [0.0; 3]), Condition::Paused);
-        assert_eq!(Backlog::diagnose(paused, None, false, NOW_MS).condition, Condition::NoLeader);
+        assert_eq!(condition(&paused, [0; 4]), Condition::Paused);
     }
 
     #[test]
-    fn waiting_retries_are_reported_as_failing() {
-        let delayed = v1::QueueStats { ready: 0, leased: 0, delayed: 1_440, oldest_due_ms: None, ..behind() };
+    fn retry_loop_is_failing_whether_its_messages_are_delayed_or_leased() {
+        let delayed = v1::QueueStats { ready: 0, leased: 0, delayed: 3, oldest_due_ms: None, ..behind() };
+        let leased = v1::QueueStats { ready: 0, leased: 3, ..aged(9_000) };
 
-        assert_eq!(condition(&delayed, [5.0, 0.0, 49.0]), Condition::Failing { retried: 49.0 });
-        assert_eq!(condition(&delayed, [95.0, 95.0, 1.0]), Condition::KeepsUp);
+        assert_eq!(condition(&delayed, [0, 0, 3, 0]), Condition::Failing { retried: 3.0 });
+        assert_eq!(condition(&leased, [0, 0, 3, 0]), Condition::Failing { retried: 3.0 });
+        assert_eq!(condition(&delayed, [95, 95, 1, 0]), Condition::KeepsUp);
     }
 
     #[test]
@@ -339,19 +338,18 @@ mod tests {
         let too_slow = Condition::TooSlow { acked: 30.0, routed: 90.0 };
         let prefetched = v1::QueueStats { ready: 0, leased: 900, ..aged(10_000) };
 
-        assert_eq!(condition(&aged(10_000), [90.0, 30.0, 0.0]), too_slow);
-        assert_eq!(condition(&prefetched, [90.0, 30.0, 0.0]), too_slow);
-        assert_eq!(condition(&aged(10_000), [0.0; 3]), Condition::TooSlow { acked: 0.0, routed: 0.0 });
-        assert_eq!(Backlog::diagnose(aged(10_000), None, true, NOW_MS).condition, Condition::Measuring);
+        assert_eq!(condition(&aged(10_000), [90, 30, 0, 0]), too_slow);
+        assert_eq!(condition(&prefetched, [90, 30, 0, 0]), too_slow);
+        assert_eq!(condition(&aged(10_000), [0; 4]), Condition::TooSlow { acked: 0.0, routed: 0.0 });
     }
 
     #[test]
     fn bursts_noise_and_long_jobs_are_not_called_too_slow() {
         let one_long_job = v1::QueueStats { ready: 0, leased: 1, ..aged(30_000) };
 
-        assert_eq!(condition(&aged(1_000), [900.0, 30.0, 0.0]), Condition::KeepsUp);
-        assert_eq!(condition(&aged(10_000), [90.0, 88.0, 0.0]), Condition::KeepsUp);
-        assert_eq!(condition(&one_long_job, [0.1, 0.0, 0.0]), Condition::KeepsUp);
+        assert_eq!(condition(&aged(1_000), [900, 30, 0, 0]), Condition::KeepsUp);
+        assert_eq!(condition(&aged(10_000), [90, 88, 0, 0]), Condition::KeepsUp);
+        assert_eq!(condition(&one_long_job, [1, 0, 0, 0]), Condition::KeepsUp);
     }
 
     #[test]
@@ -361,24 +359,26 @@ mod tests {
     }
 
     #[test]
-    fn purpose_explains_a_missing_consumer_unless_a_message_is_due() {
-        let health = Some(v1::QueueHealth { purpose: v1::QueuePurpose::Delay.into(), ..Default::default() });
-        let due = v1::QueueStats { health, consumers: 0, ..behind() };
+    fn purpose_explains_a_queue_unless_it_is_behind_or_loses_messages() {
+        let due =
+            with_purpose(v1::QueuePurpose::Delay, v1::QueueStats { consumers: 0, routed: 1, ..behind() });
+        let delay = v1::QueueStats { oldest_due_ms: None, ..due.clone() };
+        assert_eq!(condition(&due, [0; 4]), Condition::NoConsumer);
+        assert_eq!(condition(&delay, [9, 0, 0, 0]), Condition::Delays);
+        assert_eq!(condition(&delay, [9, 0, 0, 9]), Condition::Losing { failed: 9.0 });
+        assert_eq!(condition(&with_purpose(v1::QueuePurpose::DeadEnd, delay), [0; 4]), Condition::DeadEnd);
 
-        assert_eq!(condition(&due, [0.0; 3]), Condition::NoConsumer);
-        assert_eq!(condition(&v1::QueueStats { oldest_due_ms: None, ..due }, [0.0; 3]), Condition::Delays);
+        let reader = |stats| with_purpose(v1::QueuePurpose::StreamReader, stats);
+        assert_eq!(condition(&reader(aged(30_000)), [0; 4]), Condition::ReadsStream);
+        assert_eq!(condition(&reader(behind()), [0; 4]), Condition::Stuck);
     }
 
     #[test]
-    fn queue_whose_messages_fail_before_they_are_old_is_at_risk() {
-        let judge = |acked, failed| {
-            let activity =
-                Activity { last_minute: Rates([9.0, acked, 0.0, failed, 0.0]), ..steady([9.0, acked, 0.0]) };
-            Backlog::diagnose(aged(1_000), Some(activity), true, NOW_MS)
-        };
+    fn queue_with_quickly_failing_messages_is_at_risk() {
+        let judge = |acked, failed| Backlog::at(steady(&aged(1_000), [9, acked, 0, failed]), NOW_MS);
 
-        assert_eq!(judge(0.0, 9.0).condition, Condition::Losing { failed: 9.0 });
-        assert!(judge(0.0, 9.0).is_at_risk());
-        assert!(!judge(8.0, 1.0).is_at_risk() && !judge(0.0, 0.02).is_at_risk());
+        assert_eq!(judge(0, 9).condition, Condition::Losing { failed: 9.0 });
+        assert!(judge(0, 9).is_at_risk());
+        assert!(!judge(8, 1).is_at_risk());
     }
 }

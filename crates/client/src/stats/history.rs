@@ -15,7 +15,7 @@ const RATE_WINDOW: Duration = Duration::from_secs(3);
 /// By default, no rate is computed for a time shorter than this.
 const RATE_WINDOW_MIN: Duration = Duration::from_millis(900);
 /// The most counters of one key. A queue has this many.
-const COUNTERS_MAX: usize = 5;
+const COUNTERS_MAX: usize = 3;
 
 /// Values over time, oldest first. Each time is in milliseconds since 1970.
 pub type Series = Vec<(u64, f64)>;
@@ -27,7 +27,7 @@ pub enum Key<'a> {
     Traffic(&'a str),
     /// Waiting messages and dead letters of a namespace. These are current values, not counters.
     Amounts(&'a str),
-    /// Messages routed, acked, redelivered and failed in a queue, and its consumers, by namespace and name.
+    /// Messages routed, acked and redelivered in a queue, by namespace and name.
     Queue(&'a str, &'a str),
     /// Messages published and unrouted in a topic, by namespace and name.
     Topic(&'a str, &'a str),
@@ -44,10 +44,6 @@ pub enum Counter {
     Acked,
     /// Deliveries after the first attempt.
     Redelivered,
-    /// Messages that left a queue because they were rejected, expired or did not fit.
-    Failed,
-    /// The current number of consumers.
-    Consumers,
     /// Messages that were published.
     Published,
     /// Deliveries to consumers.
@@ -67,15 +63,13 @@ impl Counter {
             Self::Routed | Self::Published | Self::Waiting => 0,
             Self::Acked | Self::Delivered | Self::Unrouted | Self::DeadLetters => 1,
             Self::Redelivered => 2,
-            Self::Failed => 3,
-            Self::Consumers => 4,
         }
     }
 }
 
 /// The increase per second of each counter of a [`Key`].
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Rates(pub(super) [f64; COUNTERS_MAX]);
+pub struct Rates([f64; COUNTERS_MAX]);
 
 impl std::ops::Index<Counter> for Rates {
     type Output = f64;
@@ -185,16 +179,6 @@ impl History {
         self.rates(key).map(|rates| rates[counter])
     }
 
-    /// The earliest known time from which a counter has had its current value.
-    /// `None` if the counter has changed since the newest point of the ring.
-    pub fn unchanged_since_ms(&self, key: Key<'_>, counter: Counter) -> Option<u64> {
-        let id = id_of(key);
-        let value = |point: &Point| point.get(id).map(|counters| counters.values[counter.index()]);
-        let current = value(self.recent.back()?)?;
-        let unchanged = self.ring.iter().rev().take_while(|point| value(point) == Some(current));
-        unchanged.last().map(|point| point.clock_ms)
-    }
-
     /// The rates over at least `window`, or over all of the object's history if that is shorter.
     pub fn rates_over(&self, key: Key<'_>, window: Duration) -> Option<Rates> {
         let (id, newest, oldest_recent) = (id_of(key), self.recent.back()?, self.recent.front()?);
@@ -252,9 +236,8 @@ mod tests {
     async fn current_rate_follows_a_change_that_a_longer_window_averages() {
         let history = history((0..=100).map(|second| (second, 1, 10 * second.min(70))));
         assert_eq!(history.rates(KEY), Some(Rates([0.0; COUNTERS_MAX])));
-        assert_eq!(history.rates_over(KEY, Duration::from_secs(60)), Some(Rates([5.0, 0.0, 0.0, 0.0, 0.0])));
+        assert_eq!(history.rates_over(KEY, Duration::from_secs(60)), Some(Rates([5.0, 0.0, 0.0])));
         assert_eq!(history.rate_series(KEY, Counter::Routed)[6..8], [(70_000, 10.0), (80_000, 0.0)]);
-        assert_eq!(history.unchanged_since_ms(KEY, Counter::Routed), Some(70_000));
     }
 
     #[tokio::test]
@@ -262,10 +245,7 @@ mod tests {
         assert_eq!(history([(0, 1, 5)]).rates(KEY), None);
         assert_eq!(history([(0, 1, 500), (10, 1, 5)]).rates(KEY), None);
         assert_eq!(history([(0, 1, 5), (10, 2, 500)]).rates(KEY), None);
-        assert_eq!(
-            history([(0, 1, 500), (10, 1, 5), (11, 1, 7)]).rates(KEY),
-            Some(Rates([2.0, 0.0, 0.0, 0.0, 0.0]))
-        );
+        assert_eq!(history([(0, 1, 500), (10, 1, 5), (11, 1, 7)]).rates(KEY), Some(Rates([2.0, 0.0, 0.0])));
     }
 
     #[tokio::test]

@@ -1,7 +1,8 @@
 //! The statistics of a cluster: sums over shards, rates, and the judgement whether a queue keeps up.
 //!
-//! The dashboard and `quorate top` both show these results, so they agree. Start with [`ClusterSample::take`].
+//! The dashboard and the commands show these results, so they agree. Start with [`ClusterSample::take`].
 
+mod activity;
 mod backlog;
 mod history;
 mod namespace;

@@ -91,6 +91,9 @@ fn add_queue(sum: &mut v1::QueueStats, part: v1::QueueStats) {
     if let Some(health) = part.health {
         sum.health.get_or_insert_default().add_shard(health);
     }
+    if let Some(activity) = part.activity {
+        sum.activity.get_or_insert_default().add_shard(activity);
+    }
     sum.pause = sum.pause.take().or(part.pause);
 }
 
@@ -116,6 +119,7 @@ pub fn stats_of(queue: &v1::Queue) -> v1::QueueStats {
         dead: counters.dead,
         oldest_due_ms: queue.oldest_due_ms,
         health: queue.health,
+        activity: queue.activity.clone(),
         credit: queue.credit,
         pause: queue.pause.clone(),
     }

@@ -100,8 +100,7 @@ impl ClusterSample {
                 (Backlog::sort_key(&sum.stats, self.clock_ms), Backlog::dead_letters(&sum.stats) == 0)
             });
             for Sum { stats, shards } in queues.into_iter().take(queue_shares[index]) {
-                let failed = stats.health.unwrap_or_default().failed;
-                let values = [stats.routed, stats.acked, stats.redelivered, failed, stats.consumers.into()];
+                let values = [stats.routed, stats.acked, stats.redelivered];
                 counters.push(Counters::new(Key::Queue(&name, &stats.name), shards, values));
                 namespace.queues.push(stats);
             }

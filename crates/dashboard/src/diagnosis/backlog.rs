@@ -54,7 +54,8 @@ impl Explain for Backlog {
             }
             Condition::NoConsumer => "it has no consumer".to_owned(),
             Condition::KeepsUp => "it keeps up".to_owned(),
-            Condition::Measuring => "its rates are being measured".to_owned(),
+            Condition::Starting => "a consumer has just attached".to_owned(),
+            Condition::DeadEnd => "its messages expire, and then reach no queue".to_owned(),
             Condition::Stuck if self.stats.consumers == 1 => "its only consumer is stuck".to_owned(),
             Condition::Stuck => {
                 format!("all {} are stuck", u64::from(self.stats.consumers).counted("consumer"))
@@ -88,11 +89,12 @@ impl Explain for Backlog {
             (false, Condition::NoConsumer) if self.unsettled() == 0 => {
                 " is empty, and has no consumer.".to_owned()
             }
-            (false, Condition::Losing { .. }) => format!(" is failing: {}.", self.reason(now)),
+            (_, Condition::DeadEnd) | (false, Condition::Losing { .. }) => {
+                format!(" is failing: {}.", self.reason(now))
+            }
             (false, Condition::TooSlow { .. }) => format!(" is falling behind because {}.", self.reason(now)),
-            (false, Condition::Measuring) => " is not behind. Its rates are being measured.".to_owned(),
             (false, _) => format!(" is not behind, but {}.", self.reason(now)),
-            (true, Condition::Measuring) => {
+            (true, Condition::Starting) => {
                 format!(" is {} behind.", format_rough_duration(self.age_ms.unwrap_or_default()))
             }
             (true, Condition::CatchingUp { .. }) => format!(" is behind, but {}.", self.reason(now)),
@@ -111,14 +113,14 @@ mod tests {
         let health = Some(v1::QueueHealth { queued_dead_letters: 17_950, ..Default::default() });
         let stats = v1::QueueStats { consumers: 3, ready: 17_950, health, pause, ..Default::default() };
 
-        Backlog { stats, rates: None, age_ms: Some(age_ms), no_ack_since_ms: None, condition }
+        Backlog { stats, rates: None, age_ms: Some(age_ms), last_progress_ms: 0, condition }
             .verdict(Now(50_700_000))
     }
 
     #[test]
     fn verdict_says_why_a_queue_is_behind() {
         let verdicts = [
-            (Condition::Measuring, " is 4 minutes behind."),
+            (Condition::Starting, " is 4 minutes behind."),
             (Condition::Stuck, " is behind because all 3 consumers are stuck."),
             (Condition::Paused, " is behind because ops paused it at 14:02:00."),
             (Condition::Failing { retried: 12.0 }, " is behind because its messages fail: 12/s are retried."),

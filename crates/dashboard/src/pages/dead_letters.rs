@@ -423,6 +423,14 @@ impl Source<'_> {
             section.explanation =
                 Sentence::from(count.choose("It waits in ", "They wait in ")).name(self.name).text(". ");
         }
+        if reason == "expired" && self.is_queued && self.visit.has_never_had_consumer(origin) {
+            let doubt = format!(
+                "{name} has never had a consumer. If it only delays messages, do not discard them: start the consumer of {}. ",
+                shorten(self.name)
+            );
+            section.explanation = section.explanation.text(doubt);
+        }
+
         let contents: Vec<&Message> = messages.iter().map(|(_, peeked)| &peeked.stored.message).collect();
         section.explanation = section.explanation.then(shared_properties(&contents));
         if section.rows.len() < messages.len() {

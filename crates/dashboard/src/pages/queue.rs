@@ -61,7 +61,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     let evidence =
         remedies::evidence(&backlog, now) + visit.read_only_note(visit.may(Configure, visit.name()));
     let question = Tab::Queues.link(visit).text(format!(" / {name}: is it behind, and why?"));
-    let route = if backlog.condition == Condition::Delays {
+    let route = if matches!(backlog.condition, Condition::Delays | Condition::DeadEnd) {
         describe_delay(visit, &config)
     } else {
         Sentence::default()

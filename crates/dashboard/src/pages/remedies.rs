@@ -18,13 +18,13 @@ pub(super) fn evidence(backlog: &Backlog, now: Now) -> String {
     let (consumers, held) = (u64::from(consumers), leased.counted("message"));
     let (holders, have) =
         (consumers.choose("Its consumer holds", "Its consumers hold"), consumers.choose("has", "have"));
-    let held = match backlog.no_ack_since_ms.filter(|_| backlog.condition == Condition::Stuck) {
+    let held = match backlog.condition {
         _ if leased == 0 => String::new(),
-        Some(since) => format!(
+        Condition::Stuck => format!(
             "{holders} {held}, which is the limit, and {have} acknowledged none for at least {}. ",
-            format_rough_duration(now.0.saturating_sub(since))
+            format_rough_duration(now.0.saturating_sub(backlog.last_progress_ms))
         ),
-        None => format!("{holders} {held}. "),
+        _ => format!("{holders} {held}. "),
     };
     let waiting = match (ready, delayed) {
         (0, 0) => "No message is waiting.".to_owned(),
@@ -58,9 +58,13 @@ pub(super) fn remedies(
                 "They reject the messages, or do not take them in time.",
             )]
         }
-        Condition::NoConsumer | Condition::Losing { .. } => {
-            vec![Advice::new("Start a consumer.", "It receives the waiting messages at once, on any node.")]
+        Condition::DeadEnd => {
+            vec![Advice::new(
+                "Check its dead-letter exchange and routing key.",
+                "No other queue is bound there. If this queue should not delay messages, start its consumer.",
+            )]
         }
+        Condition::NoConsumer | Condition::Losing { .. } => vec![for_missing_consumer(backlog, config)],
         Condition::Unserved => {
             vec![Advice::new(
                 "Start another consumer.",
@@ -96,7 +100,7 @@ pub(super) fn remedies(
         | Condition::Delays
         | Condition::ReadsStream
         | Condition::KeepsUp
-        | Condition::Measuring => Vec::new(),
+        | Condition::Starting => Vec::new(),
     };
     if let count @ 1.. = Backlog::dead_letters(&backlog.stats) {
         let advice = Advice::new(
@@ -106,6 +110,18 @@ pub(super) fn remedies(
         remedies.push(advice.button(Button::link("Review them", visit.link_to("/dead-letters", name))));
     }
     remedies
+}
+
+fn for_missing_consumer(backlog: &Backlog, config: &v1::QueueConfig) -> Advice {
+    let has_never_had_one = backlog.last_progress_ms == 0;
+    let explanation = if has_never_had_one && config.ttl_ms.is_some() && !config.dead_letter_topic.is_empty()
+    {
+        "If this queue only delays messages, start the consumer of the queue to which they expire."
+    } else {
+        "It receives the waiting messages at once, on any node."
+    };
+
+    Advice::new("Start a consumer.", explanation)
 }
 
 /// Says when a consumer loses a message that it does not ack.
@@ -169,4 +185,26 @@ fn for_failing_messages(visit: &Visit, name: &str, config: &v1::QueueConfig) -> 
         advice.button(visit.configure_button("Set max attempts", "/actions/configure-queue", name))
     });
     [Some(look), limit].into_iter().flatten().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stuck_consumer_is_timed_from_its_attach_and_not_from_the_oldest_message() {
+        let now_ms = 50_700_000;
+        let stats = v1::QueueStats {
+            consumers: 1,
+            leased: 5,
+            credit: 5,
+            oldest_due_ms: Some(now_ms - 200_000),
+            activity: Some(v1::QueueActivity { last_progress_ms: now_ms - 88_000, ..Default::default() }),
+            ..Default::default()
+        };
+
+        let text = evidence(&Backlog::at(stats, now_ms), Now(now_ms));
+
+        assert!(text.contains("has acknowledged none for at least 1 minute."), "{text}");
+    }
 }

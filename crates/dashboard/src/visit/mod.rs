@@ -181,6 +181,13 @@ impl Visit {
             .unwrap_or_default()
     }
 
+    /// Whether no consumer has ever attached to a queue of the namespace. `false` unless the queue is tracked.
+    pub(crate) fn has_never_had_consumer(&self, name: &str) -> bool {
+        let stats = self.tracked(&self.namespace).find(|stats| stats.name == name);
+
+        stats.and_then(|stats| stats.activity.as_ref()).is_some_and(|activity| activity.last_progress_ms == 0)
+    }
+
     /// The tracked queues whose consumers fail or are too slow, although they are not behind yet.
     pub(crate) fn at_risk(&self) -> impl Iterator<Item = Backlog> {
         let used = self.tracked(&self.namespace).filter(|stats| stats.routed > stats.acked);

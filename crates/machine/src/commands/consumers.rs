@@ -62,6 +62,9 @@ impl Shard {
             return Ok(Answer::Done);
         };
         state.attach_count += u64::from(matches!(mode, ConsumerMode::Normal | ConsumerMode::Exclusive));
+        if mode != ConsumerMode::Passive {
+            state.activity.last_progress = ctx.now;
+        }
         let attach_order = former_order.unwrap_or(state.attach_count);
         let ignores_priority =
             state.config.queue_type == QueueType::Classic && state.config.kind.has_single_active_consumer();

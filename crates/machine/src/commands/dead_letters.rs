@@ -155,7 +155,7 @@ impl Shard {
                 // A message that has returned to its origin is no longer a dead letter.
                 let Some(death) = death.filter(|death| death.queue != *name) else { continue };
                 if action == DeadLetterAction::Discard {
-                    if !self.is_failure(&death) {
+                    if !self.is_failure(&death, self.queues.get(&id)) {
                         continue;
                     }
                     self.purge_unleased(id, position, run, ctx);

@@ -15,7 +15,7 @@ use crate::op::applied::{Answer, Reply, SettleResult};
 use crate::op::settlement::{Settlement, Verdict};
 use crate::op::{ConsumerIdentity, ShardOp};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
-use crate::shard::{Lease, LeaseEndReason, LeasePart, Queue, QueuedRun, Shard};
+use crate::shard::{Consumer, Lease, LeaseEndReason, LeasePart, Queue, QueuedRun, Shard};
 use quorate_types::{ConsumerId, Millis, QueueId, simulation};
 use std::ops::Bound::{Excluded, Included};
 use std::time::Duration;
@@ -75,6 +75,14 @@ impl Shard {
         let mut settled = 0;
         for position in self.candidate_leases(consumer_id, settlement.first, settlement.last) {
             settled += self.settle_lease(queue_id, position, settlement, ctx);
+        }
+
+        if matches!(settlement.verdict, Verdict::Ack | Verdict::Reject)
+            && self.consumers.get(&consumer_id).is_some_and(Consumer::is_passive)
+            && let Some(queue) = self.queues.get_mut(&queue_id)
+        {
+            queue.usage.pulled += settled;
+            ctx.touch_queue(queue_id);
         }
         SettleResult { settled, stale: requested - settled }
     }

@@ -244,6 +244,10 @@ fn queue_rows() -> Vec<Example> {
         (queue.leases_revoked, queue.last_rewind_position) = (true, 300);
         queue.dead_letters.next_number = 70_000;
         queue.last_served = Some(consumer());
+        queue.usage.was_published_to = true;
+        queue.usage.pulled = 5;
+        queue.usage.expired = 310;
+        queue.record_activity(Millis::new(1 << 41));
         let bytes = encode_row(&queue);
         let decode = |bytes: &[u8]| rows::queue::decode(QUEUE, bytes);
         all.extend(Example::row((RowKey::Queue(QUEUE), name), queue, bytes, decode));

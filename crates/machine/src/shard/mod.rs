@@ -62,6 +62,7 @@ pub use query::view::{
 use queue::ConfigCounts;
 pub use queue::Pause;
 pub(crate) use queue::Queue;
+pub use queue::activity::{EventCounts, QueueActivity};
 pub use queue::backlog::Unmeasured;
 pub(crate) use queue::backlog::messages_for_bytes;
 pub(crate) use queue::changes::LeasePart;
@@ -69,8 +70,9 @@ pub use queue::dead_letter_store::DeadLettersView;
 pub(crate) use queue::dead_letter_store::{DeadLetters, DeadRun, MoveState};
 pub use queue::dead_lettering::{PendingDeadLetters, PendingRun};
 pub(crate) use queue::finish::RemovedRun;
-pub use queue::health::{QueueHealth, QueuePurpose};
+pub use queue::health::QueueHealth;
 pub(crate) use queue::mark::{Mark, MarkedOffset};
+pub use queue::purpose::QueuePurpose;
 pub(crate) use queue::run::{DelayedRun, Lease, QueuedRun, ReadyRun};
 pub(crate) use routing::admission::{Admission, Projection, Room};
 #[cfg(test)]
@@ -254,6 +256,7 @@ impl Shard {
             debug_assert!(self.queues.get(&id).is_none_or(|s| s.counters.is_conserved()));
             self.schedule_queue(id);
             if let Some(queue) = self.queues.get_mut(&id) {
+                queue.record_activity(ctx.now);
                 queue.shrink_if_idle();
             }
         }

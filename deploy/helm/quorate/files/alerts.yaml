@@ -158,11 +158,14 @@ groups:
           max by (namespace, exported_namespace, job, group, queue) (delta(quorate_queue_failed_messages[5m])) > 30
           and max by (namespace, exported_namespace, job, group, queue) (delta(quorate_queue_failed_messages[5m]))
           > max by (namespace, exported_namespace, job, group, queue) (delta(quorate_queue_messages{state="acked"}[5m]))
+          or max by (namespace, exported_namespace, job, group, queue) (increase(quorate_queue_redelivered_total[5m])) > 30
+          and max by (namespace, exported_namespace, job, group, queue) (increase(quorate_queue_redelivered_total[5m]))
+          > max by (namespace, exported_namespace, job, group, queue) (delta(quorate_queue_messages{state="acked"}[5m]))
         for: 15m
         labels: { severity: warning }
         annotations:
           summary: More messages fail than are acked in queue {{ $labels.queue }} of {{ $labels.job }}
-          description: "In five minutes, {{ $value | humanize }} messages were rejected, expired or did not fit."
+          description: "In five minutes, {{ $value | humanize }} messages were rejected, were requeued, expired or did not fit."
 
       - alert: QuorateDeadLettersExpiring
         expr: |

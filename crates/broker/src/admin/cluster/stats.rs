@@ -4,7 +4,7 @@ use super::ClusterService;
 use super::reports::{call_peer, role};
 use crate::admin::millis;
 use crate::admin::node_status::NodeStatus;
-use crate::admin::topology::convert::{health_to_proto, pause_to_proto};
+use crate::admin::topology::convert::{activity_to_proto, health_to_proto, pause_to_proto};
 use crate::observe::stats::{GroupStats, REPORTED_MAX};
 use futures::future::join_all;
 use prost::Message as _;
@@ -164,6 +164,7 @@ fn queue_to_proto(queue: &QueueStats) -> v1::QueueStats {
         dead: counters.dead,
         oldest_due_ms: queue.oldest_due.map(Millis::get),
         health: Some(health_to_proto(&queue.health)),
+        activity: Some(activity_to_proto(&queue.activity, queue.health.purpose)),
         credit: queue.credit,
         pause: queue.pause.as_ref().map(pause_to_proto),
     }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use quorate_amqp::topology::{EffectivePolicy, ExchangeDeclaration, is_stream_topic};
 use quorate_machine::{
     Annotations, BackfillView, BindingView, ConsumerView, MarkView, NodeSession, Owner, Pause, ProducerView,
-    QueueHealth, QueuePurpose, QueueView, TopicBindingView, TopicView,
+    QueueActivity, QueueHealth, QueuePurpose, QueueView, TopicBindingView, TopicView,
 };
 use quorate_types::message::{Header, HeaderValue};
 use quorate_types::{ClusterId, Filter, FilterKind, GroupId, HeaderMatch, MatchRule, Millis, NamespaceId};
@@ -108,6 +108,7 @@ pub(crate) fn topic_to_proto(group: GroupId, topic: &TopicView, annotations: &An
         type_name: type_name.to_owned(),
         policies: policy_names(annotations),
         dead_letters: topic.dead_letters,
+        unacked: topic.unacked,
         bound_queues: u32::try_from(queues).unwrap_or(u32::MAX),
         bound_topics: u32::try_from(topics).unwrap_or(u32::MAX),
         shards: Vec::new(),
@@ -209,6 +210,7 @@ pub(crate) fn health_to_proto(health: &QueueHealth) -> v1::QueueHealth {
         QueuePurpose::DeadLetters => v1::QueuePurpose::DeadLetters,
         QueuePurpose::Delay => v1::QueuePurpose::Delay,
         QueuePurpose::StreamReader => v1::QueuePurpose::StreamReader,
+        QueuePurpose::DeadEnd => v1::QueuePurpose::DeadEnd,
     };
 
     v1::QueueHealth {
@@ -218,6 +220,18 @@ pub(crate) fn health_to_proto(health: &QueueHealth) -> v1::QueueHealth {
         failed: health.failed,
         next_release_ms: health.next_release.map(Millis::get),
     }
+}
+
+pub(crate) fn activity_to_proto(activity: &QueueActivity, purpose: QueuePurpose) -> v1::QueueActivity {
+    let intervals = activity.intervals.iter().map(|(start, counts)| v1::ActivityInterval {
+        start_ms: start.get(),
+        routed: counts.routed,
+        acked: counts.acked,
+        redelivered: counts.redelivered,
+        failed: counts.failed(purpose),
+    });
+
+    v1::QueueActivity { intervals: intervals.collect(), last_progress_ms: activity.last_progress.get() }
 }
 
 pub(crate) fn queue_to_proto(group: GroupId, view: &QueueView, annotations: &Annotations) -> v1::Queue {
@@ -244,6 +258,7 @@ pub(crate) fn queue_to_proto(group: GroupId, view: &QueueView, annotations: &Ann
         oldest_due_ms: view.oldest_due.map(Millis::get),
         pause: view.pause.as_ref().map(pause_to_proto),
         health: Some(health_to_proto(&view.health)),
+        activity: Some(activity_to_proto(&view.activity, view.health.purpose)),
         policies: policy_names(annotations),
         can_replay: view.can_replay,
         credit: view.credit,

@@ -113,6 +113,7 @@ pub(crate) fn queue(parts: Vec<(ShardLocation, v1::Queue)>) -> v1::Queue {
         merged.credit += part.credit;
         merged.can_replay |= part.can_replay;
         merged.health.get_or_insert_default().add_shard(part.health.unwrap_or_default());
+        merged.activity.get_or_insert_default().add_shard(part.activity.unwrap_or_default());
         for binding in part.first_bindings {
             if !merged.first_bindings.contains(&binding) {
                 merged.first_bindings.push(binding);

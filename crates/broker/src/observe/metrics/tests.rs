@@ -31,6 +31,7 @@ fn full() -> NodeStats {
         backlog_bytes: Some(10),
         oldest_due: Some(Millis::new(5_000)),
         health: quorate_machine::QueueHealth::default(),
+        activity: quorate_machine::QueueActivity::default(),
         credit: 10,
         pause: None,
         dead_letters: DeadLettersView { next_expiry: Some(Millis::new(9_000)), ..DeadLettersView::default() },

@@ -103,7 +103,7 @@ fn alert_values(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
         rows.iter().filter_map(move |(labels, values)| Some((&labels[..], value(values)?)))
     };
 
-    let help = "Messages that the queue has dead-lettered, dropped or let expire; 0 for a delay queue";
+    let help = "Messages that the queue has dead-lettered, dropped or let expire, except to end a delay";
     page.gauges("quorate_queue_failed_messages", help, each(|values| Some(values.failed)))?;
 
     let full = each(|values| Some(values.has_full_dead_letters.into()));

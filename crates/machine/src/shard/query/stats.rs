@@ -1,7 +1,7 @@
 //! Statistics of a shard for monitoring. They are cheap to compute even for a large shard, and their size is bounded.
 
 use crate::message::counters::MessageCounters;
-use crate::shard::{DeadLettersView, Pause, Queue, QueueHealth, Shard, Topic};
+use crate::shard::{DeadLettersView, Pause, Queue, QueueActivity, QueueHealth, Shard, Topic};
 use quorate_types::{Millis, QueueName, TopicName};
 
 /// Point-in-time statistics of a shard.
@@ -59,6 +59,8 @@ pub struct QueueStats {
     pub oldest_due: Option<Millis>,
     /// The purpose of the queue, and its failed messages.
     pub health: QueueHealth,
+    /// The events of the last minute.
+    pub activity: QueueActivity,
     /// Number of messages that the consumers can hold together. Consumers on standby do not count.
     pub credit: u64,
     /// Set while deliveries are paused.
@@ -116,6 +118,7 @@ impl Shard {
             backlog_bytes: queue.tracks_bytes().then_some(queue.backlog_bytes()),
             oldest_due: self.oldest_due(queue, health.purpose),
             health,
+            activity: queue.activity.clone(),
             credit: self.total_credit(queue),
             pause: queue.pause.clone(),
             dead_letters: queue.view_dead_letters(),

@@ -99,13 +99,19 @@ impl Shard {
 
     /// See [`crate::QueueView::oldest_due`].
     pub(super) fn oldest_due(&self, queue: &Queue, purpose: QueuePurpose) -> Option<Millis> {
-        if purpose != QueuePurpose::Work {
-            return None;
-        }
+        let leased = || self.earliest_due(queue.leases.values().map(|lease| lease.to_ready(lease.attempt)));
 
-        let ready = self.earliest_due(queue.ready.iter().map(|(_, run)| *run));
-        let leased = self.earliest_due(queue.leases.values().map(|lease| lease.to_ready(lease.attempt)));
-        ready.into_iter().chain(leased).min()
+        match purpose {
+            QueuePurpose::Work | QueuePurpose::DeadEnd => {
+                let ready = self.earliest_due(queue.ready.iter().map(|(_, run)| *run));
+                ready.into_iter().chain(leased()).min()
+            }
+            // A reader may ack old messages in batches. Only a reader without credit keeps messages waiting.
+            QueuePurpose::StreamReader if queue.counters.leased >= self.total_credit(queue) => {
+                leased().map(|due| due.max(queue.activity.last_progress))
+            }
+            QueuePurpose::StreamReader | QueuePurpose::Delay | QueuePurpose::DeadLetters => None,
+        }
     }
 
     /// The earliest due time among the first few runs. `runs` must be in order of position.

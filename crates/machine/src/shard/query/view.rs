@@ -1,12 +1,15 @@
 //! Read-only queries on a shard, and the point-in-time views of topics, queues and consumers that they return.
 
+use crate::QueueType;
 use crate::config::{QueueConfig, TopicConfig};
 use crate::message::counters::MessageCounters;
 use crate::message::provenance::Provenance;
 use crate::op::ConsumerMode;
 use crate::op::applied::LeaseRun;
 use crate::shard::topic::BlockPart;
-use crate::shard::{Consumer, DeadLettersView, Mark, MarkedOffset, Pause, Queue, QueueHealth, Shard, Topic};
+use crate::shard::{
+    Consumer, DeadLettersView, Mark, MarkedOffset, Pause, Queue, QueueActivity, QueueHealth, Shard, Topic,
+};
 use quorate_types::{ConsumerId, MarkName, Millis, NodeId, QueueId, QueueName, Selector, TopicId, TopicName};
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
@@ -48,6 +51,8 @@ pub struct TopicView {
     pub next_offset: u64,
     /// Number of messages in retained blocks.
     pub messages: u64,
+    /// Number of messages that the readers of a stream hold. 0 for other topics.
+    pub unacked: u64,
     /// Bytes in retained blocks.
     pub bytes: u64,
     /// Number of messages that matched no binding, were not forwarded, and were not retained for retention or as the
@@ -105,7 +110,8 @@ pub struct QueueView {
     /// Log time at which the oldest unsettled message was stored.
     pub oldest_stored: Option<Millis>,
     /// Log time at which the oldest ready or leased message became due: when it was stored, reached its scheduled time, or
-    /// was redriven. A retry does not reset it, and priorities do not affect it. `None` unless this is a work queue.
+    /// was redriven. A retry does not reset it, and priorities do not affect it. `None` in a queue that delays messages
+    /// or holds only dead letters. For the reader of a stream, it is the time since which the reader has had no credit.
     ///
     /// Only the front of the queue is examined. A replayed message, or a message behind many scheduled messages, may be
     /// older than this time. Among consecutive messages with different delays, the time can be too late by the longest
@@ -113,6 +119,8 @@ pub struct QueueView {
     pub oldest_due: Option<Millis>,
     /// The purpose of the queue, and its failed messages.
     pub health: QueueHealth,
+    /// The events of the last minute.
+    pub activity: QueueActivity,
     /// Whether a bound topic retains settled messages, which a seek can deliver again.
     pub can_replay: bool,
     /// Number of messages that the consumers can hold together. Consumers on standby do not count.
@@ -362,6 +370,7 @@ impl Shard {
 
     fn view_topic(&self, topic: &Topic) -> TopicView {
         let queues = topic.bindings.keys().filter_map(|id| self.queues.get(id));
+        let readers = queues.clone().filter(|queue| queue.config.queue_type == QueueType::StreamReader);
         let selectors = topic.topic_bindings.iter().flat_map(|(id, all)| all.keys().map(move |f| (id, f)));
         let topic_binding = |(id, selector): (&TopicId, &Selector)| {
             let to = self.topics.get(id)?.name.clone();
@@ -374,6 +383,7 @@ impl Shard {
             first_offset: topic.first_offset(),
             next_offset: topic.next_offset,
             messages: topic.messages(),
+            unacked: readers.map(|reader| reader.counters.leased).sum(),
             bytes: topic.bytes(),
             unrouted: topic.unrouted,
             dead_letters: self.dead_letters_in_topic(topic),
@@ -413,6 +423,7 @@ impl Shard {
             oldest_stored: queue.first_run().and_then(|(_, run)| self.stored_at(&run.messages())),
             oldest_due: self.oldest_due(queue, health.purpose),
             health,
+            activity: queue.activity.clone(),
             can_replay: topics.iter().any(|topic| topic.has_retention() || topic.config.compacted),
             credit: self.total_credit(queue),
             next_position: queue.next_position,

@@ -35,6 +35,7 @@ impl Shard {
             if purged_count > 0 {
                 self.finish_messages(id, &run, Outcome::Purged, ctx);
             } else {
+                queue.usage.expired += run.count;
                 self.dead_letter_or_drop(id, &run, DeathReason::Expired.into(), ctx);
             }
         }

@@ -6,6 +6,7 @@
 //!
 //! A run's [`Label`] holds its key, priority, due time and expiry time.
 
+pub(super) mod activity;
 pub(super) mod backlog;
 pub(super) mod changes;
 mod dead_letter_retry;
@@ -17,6 +18,7 @@ pub(super) mod finish;
 pub(super) mod health;
 pub(super) mod mark;
 pub(super) mod packed_runs;
+pub(super) mod purpose;
 mod quorum_priorities;
 pub(super) mod run;
 pub(super) mod search;
@@ -37,9 +39,10 @@ use crate::paged::PagedMap;
 use crate::rows::RowKey;
 use crate::rows::queue::{positions_per_page, stored_counters};
 use crate::shard::MessageIds;
+use activity::QueueActivity;
 use dead_letter_store::DeadLetters;
 use mark::Mark;
-
+use purpose::Usage;
 use quorate_types::{ConsumerId, MarkName, Millis, QueueId, QueueName, TopicId, UserName, simulation};
 use run::{DelayedRun, Lease, QueuedRun, ReadyRun};
 use serde::{Deserialize, Serialize};
@@ -88,6 +91,8 @@ pub(crate) struct Queue {
     pub(crate) last_served: Option<ConsumerId>,
     /// Number of times that a consumer has attached, unless it was passive. Gives each its place in the attach order.
     pub(crate) attach_count: u64,
+    pub(crate) usage: Usage,
+    pub(crate) activity: QueueActivity,
     /// Set while the queue is paused. A paused queue grants no leases.
     pub(crate) pause: Option<Pause>,
     /// An entry used up its grant budget while messages were ready, so the next tick must grant again.
@@ -177,6 +182,8 @@ impl Queue {
             last_unbind_position: 0,
             last_served: None,
             attach_count: 0,
+            usage: Usage::default(),
+            activity: QueueActivity::default(),
             keys_indexed_below: 0,
             ready: PagedMap::new(id.get()),
             leases: BTreeMap::new(),

@@ -110,7 +110,11 @@ impl Shard {
 
         for &StoredRoute { route, topic, offset, ttl } in routes {
             let queue_id = route.queue;
-            let Some(queue) = self.queues.get(&queue_id).expected() else { continue };
+            let Some(queue) = self.queues.get_mut(&queue_id).expected() else { continue };
+            if admission != Admission::Move && !queue.usage.was_published_to {
+                queue.usage.was_published_to = true;
+                ctx.touch_queue(queue_id);
+            }
 
             for &Arrival { messages, label, due, id } in arrivals.of(route.messages, queue, ttl) {
                 let offset = offset + (messages.start - route.messages.start);

@@ -51,6 +51,7 @@ fn stats_agree_with_views() {
             backlog_bytes: view.backlog_bytes,
             oldest_due: view.oldest_due,
             health: view.health,
+            activity: view.activity,
             credit: view.credit,
             pause: view.pause,
             dead_letters: view.dead_letters,

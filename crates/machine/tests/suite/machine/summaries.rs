@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use crate::common::{Driver, bind, create_queue, delete_queue, discard_queued, queue_name, redrive, topic};
 use quorate_machine::{
-    DeadLetterRange, MessageOptions, QueueConfig, QueueKind, QueuePurpose, QueueSummary, Verdict,
+    ConsumerMode, DeadLetterRange, MessageOptions, QueueConfig, QueueKind, QueuePurpose, QueueSummary,
+    QueueType, ShardOp, Verdict,
 };
-use quorate_types::{Millis, SessionId};
+use quorate_types::{ConsumerId, Millis, SessionId};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -102,7 +103,9 @@ fn dead_letters_to(name: &str) -> QueueConfig {
 
 /// Publishes one message to a new topic `jobs`. Its queue `work` rejects the message into the topic `t`.
 fn reject_into_t(driver: &mut Driver, session: SessionId) {
-    driver.create_topic(session, "jobs");
+    if driver.state().topic_config("jobs").is_none() {
+        driver.create_topic(session, "jobs");
+    }
     driver.run_ok(session, create_queue("work", dead_letters_to("t")));
     driver.run_ok(session, bind("jobs", "work", "#"));
     driver.publish(session, "jobs", &[("a", 1)]);
@@ -167,6 +170,7 @@ fn consumer_of_dead_letters_can_be_behind() {
 fn delayed_message_has_not_failed_and_is_not_discarded() {
     let (mut driver, session) = setup();
     create_delay(&mut driver, session, "t");
+    driver.publish(session, "t", &[("a", 1)]);
     driver.publish(session, "later", &[("a", 1)]);
 
     let release = driver.queue("delay").health.next_release.unwrap();
@@ -175,7 +179,7 @@ fn delayed_message_has_not_failed_and_is_not_discarded() {
 
     end_delay(&mut driver);
     driver.run_ok(session, discard_queued(queue_name("s"), vec![DeadLetterRange::ALL]));
-    assert_eq!(backlog(&driver, "s"), (true, 1, 0));
+    assert_eq!(backlog(&driver, "s"), (true, 2, 0));
     assert_eq!(driver.queue("delay").health.failed, 0);
 }
 
@@ -196,12 +200,151 @@ fn work_queue_with_the_settings_of_a_delay_queue_is_behind_and_its_messages_fail
 #[test]
 fn queue_that_delays_the_retries_of_a_loop_holds_no_dead_letters() {
     let (mut driver, session) = setup();
-    driver.create_topic(session, "next");
-    create_delay(&mut driver, session, "next");
+    driver.create_topic(session, "jobs");
+    create_delay(&mut driver, session, "jobs");
     driver.run_ok(session, bind("t", "delay", "#"));
     reject_into_t(&mut driver, session);
 
     assert_eq!(backlog(&driver, "delay"), (false, 1, 0));
+}
+
+fn purpose(driver: &Driver, name: &str) -> QueuePurpose {
+    driver.queue(name).health.purpose
+}
+
+/// Attaches a consumer of the queue `delay` in any mode.
+fn attach_as(driver: &mut Driver, session: SessionId, mode: ConsumerMode) -> ConsumerId {
+    let consumer = ConsumerId { session, number: 9 };
+    let queue = queue_name("delay");
+
+    driver.run_ok(
+        session,
+        ShardOp::Attach { consumer, queue, credit: 10, priority: 0, identity: None, mode, held: Vec::new() },
+    );
+    consumer
+}
+
+#[test]
+fn queue_without_any_worker_is_behind_and_its_messages_fail() {
+    let (mut driver, session) = setup();
+    create_delay(&mut driver, session, "t");
+    driver.publish(session, "later", &[("a", 3)]);
+    assert_eq!(backlog(&driver, "delay"), (true, 3, 0));
+
+    end_delay(&mut driver);
+    assert_eq!(driver.queue("delay").health.failed, 3);
+    assert_eq!(backlog(&driver, "s"), (false, 0, 3));
+
+    driver.attach(session, 1, "s", 1);
+    assert_eq!(purpose(&driver, "delay"), QueuePurpose::Delay);
+}
+
+#[test]
+fn queue_delays_only_if_all_of_its_messages_expire() {
+    let (mut driver, session) = setup();
+    driver.attach(session, 1, "s", 1);
+    driver.create_topic(session, "later");
+    driver.run_ok(
+        session,
+        create_queue("delay", QueueConfig { dead_letter_expired: true, ..dead_letters_to("t") }),
+    );
+    driver.run_ok(session, bind("later", "delay", "#"));
+
+    let options = MessageOptions { ttl_ms: HOUR_MS, ..MessageOptions::default() };
+    let step = driver.publish_with_step(session, "later", &[("a", 1, options)]);
+    driver.run_step(&step).0.unwrap();
+    assert_eq!(purpose(&driver, "delay"), QueuePurpose::Delay);
+
+    driver.publish(session, "later", &[("a", 50)]);
+    assert_eq!(backlog(&driver, "delay"), (true, 51, 0));
+}
+
+#[test]
+fn application_that_pulls_makes_a_work_queue_but_a_move_does_not() {
+    let cases = [
+        (ConsumerMode::Passive, Verdict::Reject, QueuePurpose::Work),
+        (ConsumerMode::Passive, Verdict::Ack, QueuePurpose::Work),
+        (ConsumerMode::Passive, Verdict::Nack, QueuePurpose::Delay),
+        (ConsumerMode::Mover, Verdict::Ack, QueuePurpose::Delay),
+    ];
+
+    for (mode, verdict, expected) in cases {
+        let (mut driver, session) = setup();
+        driver.attach(session, 1, "s", 1);
+        create_delay(&mut driver, session, "t");
+        driver.publish(session, "later", &[("a", 1)]);
+
+        let consumer = attach_as(&mut driver, session, mode);
+        if mode == ConsumerMode::Passive {
+            driver.run_ok(session, ShardOp::Pull { consumer });
+        }
+        driver.settle(consumer, 0, 0, 1, verdict);
+        driver.run_ok(session, ShardOp::Detach { consumer, written: 1 });
+
+        assert_eq!(purpose(&driver, "delay"), expected, "{mode:?} {verdict:?}");
+    }
+}
+
+#[test]
+fn delay_queue_without_a_destination_is_a_dead_end() {
+    let (mut driver, session) = Driver::shard();
+    driver.create_topic(session, "t");
+    driver.subscribe(session, "s", "t", "paid");
+    driver.attach(session, 1, "s", 1);
+
+    for (subject, expected) in
+        [("paid", QueuePurpose::Delay), ("payed", QueuePurpose::DeadEnd), ("again", QueuePurpose::DeadEnd)]
+    {
+        let config = QueueConfig {
+            ttl: Some(Duration::from_secs(1)),
+            dead_letter_expired: true,
+            dead_letter_subject: Some(subject.parse().unwrap()),
+            ..dead_letters_to("t")
+        };
+        driver.run_ok(session, create_queue("delay", config));
+        driver.run_ok(session, bind("t", "delay", "again"));
+
+        assert_eq!(purpose(&driver, "delay"), expected, "{subject}");
+        driver.run_ok(session, delete_queue("delay"));
+    }
+}
+
+#[test]
+fn reader_of_a_stream_is_behind_only_while_it_has_no_credit_and_acks_nothing() {
+    let (mut driver, session) = setup();
+    driver.run_ok(
+        session,
+        create_queue("reader", QueueConfig { queue_type: QueueType::StreamReader, ..QueueConfig::default() }),
+    );
+    driver.run_ok(session, bind("t", "reader", "#"));
+    driver.publish(session, "t", &[("a", 3)]);
+    driver.advance(HOUR_MS);
+
+    let (consumer, _) = driver.attach(session, 1, "reader", 2);
+    driver.advance(90_000);
+    assert_eq!((age_secs(&driver, "reader"), driver.topic_view("t").unacked), (Some(90), 2));
+
+    driver.settle(consumer, 0, 0, 1, Verdict::Ack);
+    assert_eq!(age_secs(&driver, "reader"), Some(0));
+    driver.settle(consumer, 1, 1, 1, Verdict::Ack);
+    assert_eq!(age_secs(&driver, "reader"), None);
+}
+
+#[test]
+fn activity_is_counted_and_survives_a_restart() {
+    let (mut driver, session) = setup();
+    driver.publish(session, "t", &[("a", 4)]);
+    let (consumer, _) = driver.attach(session, 1, "s", 4);
+    driver.advance(20_000);
+    driver.settle(consumer, 0, 1, 1, Verdict::Ack);
+    driver.settle(consumer, 2, 2, 1, Verdict::Reject);
+    driver.settle(consumer, 3, 3, 1, Verdict::Nack);
+
+    let activity = driver.reloaded().shard().unwrap().queue(&queue_name("s")).unwrap().activity;
+    let counts = activity.intervals.iter().map(|(_, counts)| {
+        [counts.routed, counts.acked, counts.redelivered, counts.failed(QueuePurpose::Work)]
+    });
+    assert_eq!(Vec::from_iter(counts), [[4, 0, 0, 0], [0, 2, 1, 1]]);
 }
 
 #[test]

@@ -10,9 +10,13 @@ use std::collections::BTreeSet;
 
 impl ModelQueue {
     fn was_consumed(&self) -> bool {
-        let count = |state| self.messages.iter().filter(|message| message.state == state).count();
+        self.attach_count > 0 || self.pulled > self.expired
+    }
 
-        self.attach_count > 0 || count(MessageState::Acked) > count(MessageState::DeadLettered)
+    fn only_collects_dead_letters(&self) -> bool {
+        let passes_them_on = self.config.dead_letter_expired && self.config.dead_letter_topic.is_some();
+
+        !self.was_consumed() && !self.was_published_to && !passes_them_on
     }
 
     fn has_room_for_dead_letter(&self) -> bool {
@@ -222,8 +226,10 @@ impl Model {
             let letter = self.provenance.get(&(message.topic, message.offset));
             let has_failed =
                 letter.and_then(|letter| letter.deaths.first()).is_some_and(|(origin, reason, ..)| {
-                    let was_consumed = self.queues.get(origin).is_some_and(ModelQueue::was_consumed);
-                    *origin != name && (*reason != DeathReason::Expired || was_consumed)
+                    let is_last_stop = self.queues[name].only_collects_dead_letters();
+                    let was_missed =
+                        self.queues.get(origin).is_some_and(|origin| origin.was_consumed() || is_last_stop);
+                    *origin != name && (*reason != DeathReason::Expired || was_missed)
                 });
             if is_selected && waits && has_failed {
                 messages += 1;

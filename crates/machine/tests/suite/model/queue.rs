@@ -122,6 +122,12 @@ pub(crate) struct ModelQueue {
     pub(crate) marks: BTreeMap<&'static str, BTreeMap<TopicId, u64>>,
     pub(crate) id: QueueId,
     pub(crate) attach_count: u64,
+    /// Whether a message other than a dead letter has arrived without a backfill.
+    pub(crate) was_published_to: bool,
+    /// Number of messages that passive consumers have acked or rejected.
+    pub(crate) pulled: u64,
+    /// Number of messages whose time to live has ended.
+    pub(crate) expired: u64,
     pub(crate) is_paused: bool,
     /// When the queue was last created, renewed or pulled from, or a consumer left it.
     pub(crate) last_used: u64,

@@ -86,6 +86,10 @@ impl Model {
                 continue;
             }
             settled += 1;
+            let is_pulled =
+                self.consumers[&id].is_passive() && matches!(s.verdict, Verdict::Ack | Verdict::Reject);
+            self.queues.get_mut(queue).unwrap().pulled += u64::from(is_pulled);
+
             match s.verdict {
                 Verdict::Ack => self.set_state(queue, position, MessageState::Acked),
                 Verdict::Reject => {
@@ -232,6 +236,7 @@ impl Model {
             })
             .collect();
         expired.sort_unstable();
+        self.queues.get_mut(queue).unwrap().expired += expired.len() as u64;
         for (_, position, attempts) in expired {
             self.dead_letter_or_drop(queue, position, attempts, DeathReason::Expired);
         }

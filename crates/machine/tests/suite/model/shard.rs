@@ -315,6 +315,7 @@ impl Model {
                     || (routes_by_name && message.subject == queue.name)
                 {
                     queue.messages.push(message.to_message((topic, offset), queue.ttl_with(ttl), now));
+                    queue.was_published_to |= !message.is_dead_letter;
                 }
             }
             routed += u32::from(queue.messages.len() > before);

@@ -52,6 +52,8 @@ pub struct TopicEntry {
     pub unrouted: u64,
     /// Number of retained messages.
     pub messages: u64,
+    /// Number of messages that the consumers of a stream hold.
+    pub unacked: u64,
     /// Stored size of the retained messages.
     pub bytes: u64,
     /// Number of messages that the topic holds until they are due.
@@ -192,6 +194,7 @@ impl Catalog {
                 received: view.next_offset,
                 unrouted: view.unrouted,
                 messages: view.messages,
+                unacked: view.unacked,
                 bytes: view.bytes,
             };
             catalog.topics.insert(view.name, entry);
