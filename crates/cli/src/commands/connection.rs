@@ -7,7 +7,7 @@ use quorate_cli_core::connect::clients::ClientArgs;
 use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::output::{Column, Output};
 use quorate_client::syntax::format_address;
-use quorate_client::{CallError, Client, v1};
+use quorate_client::{CallError, Client, Reason, v1};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 const EXAMPLES: &str = "\
 Examples:
   quorate connection list
-  quorate connection list --sort publish-rate --contains emails      who floods emails?
+  quorate connection list --sort publish-rate --queue emails         who floods emails?
   quorate connection list --sort channels                            who leaks channels?
   quorate connection list --queue mailer --output json
   quorate connection close 2-19b59f6a2c4-17 --reason 'too many messages'";
@@ -28,7 +28,9 @@ const QUEUES_SHOWN_MAX: usize = 3;
 pub(crate) enum ConnectionCommand {
     /// List the client connections of all nodes.
     List {
-        /// List only the connections that consume this queue.
+        /// List only the connections that consume this queue, or publish to it.
+        ///
+        /// A publisher is found by a recent message. Seeing publishers needs `observe` for all namespaces.
         #[arg(long, value_name = "NAME")]
         queue: Option<String>,
         /// List only the connections that show this text.
@@ -64,11 +66,23 @@ pub(crate) async fn run(command: ConnectionCommand, args: ClientArgs, output: Ou
     match command {
         ConnectionCommand::List { queue, contains, sort } => {
             let filter = v1::ListConnectionsRequest {
+                with_publishers: queue.is_some(),
                 queue: queue.unwrap_or_default(),
                 contains: contains.unwrap_or_default(),
                 ..Default::default()
             };
-            let (mut connections, unreachable) = list_all(&client, filter).await?;
+            let (mut connections, unreachable) = match list_all(&client, filter.clone()).await {
+                Err(error)
+                    if filter.with_publishers && error.refusal().reason == Reason::PermissionDenied =>
+                {
+                    let consumers =
+                        list_all(&client, v1::ListConnectionsRequest { with_publishers: false, ..filter })
+                            .await?;
+                    output.note("publishers are not listed, because that needs `observe` for all namespaces");
+                    consumers
+                }
+                listed => listed?,
+            };
 
             match sort {
                 v1::ConnectionRanking::Unspecified => {}

@@ -76,6 +76,7 @@ calls! {
 fn to_list_connections(request: &v1::ListConnectionsRequest) -> Requirement<'_> {
     match request.queue.as_str() {
         "" => Global(Observe),
+        _ if request.with_publishers => Global(Observe),
         queue => OneOfOnName(&[Consume, Configure, Observe], &request.namespace, queue),
     }
 }

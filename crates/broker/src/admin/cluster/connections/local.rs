@@ -19,9 +19,13 @@ const CONSUMERS_SHOWN_MAX: usize = 100;
 /// A client receives this text if the operator has given no reason.
 const DEFAULT_CLOSE_REASON: &str = "closed by an operator";
 
+type AddressFilter = dyn Fn(&v1::PublishAddress) -> bool + Send + Sync;
+
 /// A validated request for a list.
 pub(super) struct Query {
     queue: Option<(NamespaceName, QueueName)>,
+    /// Tells whether an address leads to `queue`. `None` if only its consumers are wanted.
+    pub(super) reaches_queue: Option<Box<AddressFilter>>,
     pub(super) id: Option<ConnectionId>,
     after: Option<ConnectionId>,
     limit: u32,
@@ -49,6 +53,7 @@ impl Query {
             contains,
             ranking: request.ranking(),
             queue,
+            reaches_queue: None,
             with_channels,
             id: id(&request.id)?,
             after: id(&request.after)?,
@@ -66,7 +71,15 @@ impl Query {
             return self.has_text(connection, &consumers).then_some(consumers);
         };
         consumers.retain(|consumer| consumer.namespace == *namespace && consumer.queue == *queue);
-        (!consumers.is_empty()).then_some(consumers)
+        (!consumers.is_empty() || self.is_publisher(connection, namespace)).then_some(consumers)
+    }
+
+    fn is_publisher(&self, connection: &ConnectionDetails, namespace: &NamespaceName) -> bool {
+        let Some(reaches_queue) = &self.reaches_queue else { return false };
+
+        connection
+            .last_publish()
+            .is_some_and(|address| address.namespace == namespace.as_str() && reaches_queue(&address))
     }
 
     fn has_text(&self, connection: &ConnectionDetails, consumers: &[Arc<ConsumerDetails>]) -> bool {
@@ -250,7 +263,9 @@ fn connection_to_proto(
         channels: if query.with_channels { connection.channels() } else { Vec::new() },
         channels_total: connection.channel_count(),
         published: Some(connection.published()),
-        last_publish: connection.last_publish().filter(|_| query.queue.is_none()),
+        last_publish: connection
+            .last_publish()
+            .filter(|_| query.queue.is_none() || query.reaches_queue.is_some()),
         is_blocked: amqp.is_some_and(|amqp| amqp.is_blocked.load(Ordering::Relaxed)),
         connected_at_ms: clock.ms_at(connection.opened_at),
         consumers: consumers.collect(),

@@ -16,7 +16,7 @@ use id::ConnectionId;
 use local::Query;
 use page::Page;
 use prost::Message as _;
-use quorate_machine::NodeRecord;
+use quorate_machine::{NodeRecord, Shard};
 use quorate_types::{ConsumerId, GroupId, Reason, Refusal};
 use quorate_wire::{peer, v1};
 
@@ -115,7 +115,11 @@ pub(crate) async fn list_local(
     status: &NodeStatus,
     request: &v1::ListConnectionsRequest,
 ) -> Result<v1::ListConnectionsResponse, Refusal> {
-    let query = Query::new(request)?;
+    let mut query = Query::new(request)?;
+    if request.with_publishers {
+        query.reaches_queue = Some(Box::new(routes_to_queue(status, request)));
+    }
+
     let outstanding = |group: GroupId, consumers: &[ConsumerId]| -> Vec<u64> {
         let Some(replica) = status.registry.group(group) else { return Vec::new() };
         replica.read(|machine| match machine.shard() {
@@ -124,4 +128,22 @@ pub(crate) async fn list_local(
         })
     };
     Ok(status.connections.list(&query, status.wall_clock(), outstanding).await)
+}
+
+/// Asks this node's replicas whether an address leads to the queue of a request. A node without a replica passes its
+/// publishers on to another node, which lists them.
+fn routes_to_queue(
+    status: &NodeStatus,
+    request: &v1::ListConnectionsRequest,
+) -> impl Fn(&v1::PublishAddress) -> bool + use<> {
+    let namespace = quorate_wire::namespace(&request.namespace).ok();
+    let groups = namespace
+        .and_then(|name| status.state.read(|system| Some(system.namespace(&name)?.groups)).flatten());
+    let replicas: Vec<_> = groups.into_iter().flatten().filter_map(|id| status.registry.group(id)).collect();
+    let queue = request.queue.clone();
+
+    move |address: &v1::PublishAddress| {
+        let routes = |shard: &Shard| shard.may_route_to(&address.topic, &address.subject, &queue);
+        replicas.iter().any(|replica| replica.read(|machine| machine.shard().is_some_and(routes)))
+    }
 }
