@@ -19,6 +19,7 @@ const PUBLIC: &[&str] = &[
     "quorate/v1/access.proto",
     "quorate/v1/definitions.proto",
     "quorate/v1/virtual_hosts.proto",
+    "quorate/v1/links.proto",
 ];
 const PEER: &[&str] = &["quorate/peer/v1/peer.proto"];
 

@@ -34,6 +34,7 @@ impl Channel {
         cluster -> v1::cluster_client::ClusterClient<Self>;
         consumer -> v1::consumer_client::ConsumerClient<Self>;
         definitions -> v1::definitions_client::DefinitionsClient<Self>;
+        links -> v1::links_client::LinksClient<Self>;
         publisher -> v1::publisher_client::PublisherClient<Self>;
         quotas -> v1::quotas_client::QuotasClient<Self>;
         reader -> v1::reader_client::ReaderClient<Self>;

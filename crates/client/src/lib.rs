@@ -54,6 +54,7 @@ mod error;
 mod fuzz;
 mod inspect;
 mod layout;
+mod links;
 mod liveness;
 mod login;
 mod message;

@@ -32,6 +32,7 @@ pub(crate) async fn import(request: &ApiRequest<'_>, host: Option<&str>) -> Repl
         dry_run: request.flag("dry_run"),
         allow_deletion: request.flag("yes"),
         is_restore: false,
+        pause_links: request.flag("pause_links"),
     };
     request.wait_for_large_read().await;
 

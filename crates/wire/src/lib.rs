@@ -24,6 +24,7 @@ mod headers;
 mod in_process;
 mod known_addresses;
 mod limits;
+mod links;
 mod log_limit;
 mod net;
 mod parse;
@@ -48,6 +49,7 @@ pub use limits::{
     CLIENT_BYTES_MAX, CONCURRENT_STREAMS_MAX, CONNECTION_WINDOW_BYTES, KEEP_ALIVE_INTERVAL,
     KEEP_ALIVE_TIMEOUT, PEER_BYTES_MAX, PEER_STREAMS_MAX, STREAM_WINDOW_BYTES, slow_transfer_time,
 };
+pub use links::local_uri;
 pub use log_limit::LogLimit;
 pub use net::{
     APPEND_MARKER, AddressError, ChannelOptions, Connect, Connection, ConnectionInfo, EXIT_WATCH_MARKER, Io,

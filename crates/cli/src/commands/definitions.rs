@@ -24,7 +24,7 @@ const FILE_BYTES_MAX: usize = 19 << 20;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 const EXAMPLES: &str = "\
-Definitions are namespaces, topics, queues, bindings, policies, users, roles and quotas. The import reads
+Definitions are namespaces, topics, queues, bindings, policies, links, users, roles and quotas. The import reads
 RabbitMQ's exports and Quorate's own. It deletes nothing, and lists what it skips. With --vhost, both commands
 apply to one virtual host, without users.
 
@@ -37,7 +37,7 @@ Examples:
 #[derive(Debug, Subcommand)]
 #[command(after_help = EXAMPLES, mut_subcommands = ClientArgs::add_to)]
 pub(crate) enum DefinitionsCommand {
-    /// Write the definitions as JSON, including password hashes.
+    /// Write the definitions as JSON, including passwords and their hashes.
     Export {
         /// Output file, or `-` for standard output.
         #[arg(long, short, value_name = "PATH", default_value = "-")]
@@ -60,6 +60,9 @@ pub(crate) enum DefinitionsCommand {
         /// Succeed even if a virtual host, queue, exchange or binding is skipped.
         #[arg(long)]
         allow_skipped: bool,
+        /// Pause the shovels and other links that the import creates.
+        #[arg(long)]
+        pause_links: bool,
     },
 }
 
@@ -76,7 +79,7 @@ pub(crate) async fn run(
             write_export(&args.connect().await?.export_definitions(request).await?, &file, overwrite, output)
                 .await
         }
-        DefinitionsCommand::Import { file, dry_run, yes, allow_skipped } => {
+        DefinitionsCommand::Import { file, dry_run, yes, allow_skipped, pause_links } => {
             let mut text = Vec::new();
             input::open(&file).await?.read_to_end(&mut text).await.map_err(Failure::cannot_read(&file))?;
 
@@ -96,6 +99,7 @@ pub(crate) async fn run(
                 dry_run,
                 allow_deletion: yes,
                 is_restore: false,
+                pause_links,
             };
             let report = import(&args.connect().await?, request, output).await?;
 
