@@ -276,7 +276,6 @@ class Garden(RulesForEveryFile, ClusterTest):
         "parameter shovel to-market",
         "parameter federation-upstream allotment",
         "parameter federation-upstream-set street",
-        "policy key federation-upstream-set of unrouted",
     ]
 
     def setUp(self):

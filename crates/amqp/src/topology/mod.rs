@@ -10,6 +10,7 @@ mod arguments;
 mod binding;
 mod consumer_arguments;
 mod exchange;
+mod federation;
 mod labels;
 mod names;
 mod policy;
@@ -25,6 +26,7 @@ pub use arguments::{Arguments, is_declared, is_durable};
 pub use binding::{Binding, Destination};
 pub(crate) use consumer_arguments::ConsumerArguments;
 pub use exchange::{ExchangeDeclaration, ExchangeKind};
+pub use federation::Upstreams;
 pub use labels::label_annotations;
 pub use names::{DEFAULT_EXCHANGE, is_reply_address, is_reserved, namespace_of, virtual_host_of};
 pub(crate) use names::{

@@ -2,6 +2,7 @@
 
 use super::argument_reader::ArgumentReader;
 use super::exchange::ALTERNATE_EXCHANGE;
+use super::federation::{self, FEDERATION_KEYS};
 use super::queue_arguments::DEAD_LETTER_EXCHANGE;
 use super::{Resource, exchange, queue_arguments, stream};
 use crate::codec::TableBuilder;
@@ -53,7 +54,6 @@ pub fn problem_with_key(kind: PolicyKind, key: &str) -> Option<&'static str> {
         _ if TUNING_KEYS.contains(&key) || LIMIT_KEYS.contains(&key) || key == "overflow" => None,
         _ if is_known => (kind == PolicyKind::Operator).then_some("an operator policy cannot have this key"),
         _ if key.starts_with("ha-") => Some("every queue is replicated, so it needs no mirroring"),
-        _ if key.starts_with("federation-") => Some("Quorate has no federation"),
         _ => Some("Quorate does not know this key"),
     }
 }
@@ -90,8 +90,9 @@ impl ObjectType {
     /// Whether a key of a policy has an effect on such an object.
     pub(super) fn has_key(self, key: &str) -> bool {
         match self {
-            Self::Exchange => EXCHANGE_KEYS.contains(&key),
             Self::Stream => STREAM_KEYS.contains(&key),
+            _ if FEDERATION_KEYS.contains(&key) => true,
+            Self::Exchange => EXCHANGE_KEYS.contains(&key),
             // RabbitMQ ignores this key, so an imported policy must not begin to drop messages.
             Self::ClassicQueue if key == "delivery-limit" => false,
             Self::ClassicQueue | Self::QuorumQueue => {
@@ -131,6 +132,7 @@ pub fn check_policy_values(policy: &Policy, virtual_host: &str) -> Result<(), Ex
         ArgumentReader { table: table.table(), resource: Resource::policy(&policy.name, virtual_host) };
     exchange::parse_arguments(reader, "topic")?;
     stream::parse_arguments(reader)?;
+    federation::check_arguments(reader)?;
 
     match queue_arguments::parse(reader)?.backoff {
         Backoff::Linear { step, max } if !(step..=Limits::NACK_DELAY_MAX).contains(&max) => {
