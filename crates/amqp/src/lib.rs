@@ -25,6 +25,7 @@ pub use connection::{
 pub use death_headers::first_and_last_death;
 pub use exception::{Exception, ReplyCode};
 pub use message::properties_with_deaths;
+pub use publish_options::{EXPIRATION_MS_MAX, IncomingMessage, PublishOptions};
 pub use request::{
     AttachedConsumer, Call, ConsumeRequest, Credentials, Deliveries, PublishTarget, Pulled, QueueStatus,
     Reply, Request, Secret,

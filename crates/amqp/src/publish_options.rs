@@ -10,28 +10,35 @@ use quorate_types::message::{DELAY_HEADER, ID_HEADER, KEY_HEADER, parse_delay_ms
 use std::borrow::Cow;
 
 /// The longest `expiration` that RabbitMQ accepts: ten years.
-pub(crate) const EXPIRATION_MS_MAX: u64 = 315_360_000_000;
+pub const EXPIRATION_MS_MAX: u64 = 315_360_000_000;
 
 /// A message whose content header has arrived.
-pub(crate) struct IncomingMessage<'a> {
-    pub(crate) routing_key: &'a [u8],
-    pub(crate) properties: Properties<'a>,
-    pub(crate) body_bytes: u64,
+pub struct IncomingMessage<'a> {
+    /// The routing key with which the message is published.
+    pub routing_key: &'a [u8],
+    /// The properties, including the headers.
+    pub properties: Properties<'a>,
+    /// The size of the body.
+    pub body_bytes: u64,
 }
 
 /// The options of a published message.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct PublishOptions {
-    pub(crate) options: MessageOptions,
+pub struct PublishOptions {
+    /// The options that the state machine needs.
+    pub options: MessageOptions,
     /// The key whose hash is in `options`. Empty if the message has none.
-    pub(crate) key: Vec<u8>,
+    pub key: Vec<u8>,
     /// The keys in `CC` and `BCC`, as the rest of a [subject list](quorate_types::SUBJECT_SEPARATOR). Usually empty.
     pub(crate) further_subjects: String,
 }
 
 impl IncomingMessage<'_> {
     /// Returns the options of the message in an exchange with these rules.
-    pub(crate) fn options(&self, rules: PublishRules) -> Result<PublishOptions, Exception> {
+    ///
+    /// # Errors
+    /// 406 if the expiration, the delay or the further routing keys are invalid.
+    pub fn options(&self, rules: PublishRules) -> Result<PublishOptions, Exception> {
         let properties = &self.properties;
         let mut key = rules.has_routing_key_as_key.then_some(Cow::Borrowed(self.routing_key));
         let mut id = properties.message_id.filter(|_| rules.has_message_id_as_id).map(Cow::Borrowed);

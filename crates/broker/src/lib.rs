@@ -50,7 +50,7 @@ pub use environment::{Environment, OpenFiles};
 pub use lifecycle::{Failure, RebuildError, RunningBroker, StartError, cancel_rebuild, request_rebuild};
 pub use messaging::{
     AttachRequest, Consumer, DeliveryRun, EncodedPublish, Holders, Namespace, OpenOptions, PendingPublish,
-    PendingSettle, Published, ReadLimits, Sequence, ShardClient, Shortage,
+    PendingSettle, Published, PullRequest, Pulled, ReadLimits, Sequence, ShardClient, Shortage,
 };
 pub use net::{
     Admission, BoundPort, Charge, Chunk, Client, ConnectionDetails, ConnectionTable, Origin, Port,
@@ -59,4 +59,4 @@ pub use net::{
 pub use observe::metrics::AmqpMeter;
 pub use peers::forward::check_forwarded;
 pub use peers::port::Protocols;
-pub use web::{WebConnection, WebServer};
+pub use web::{RequestBody, WebConnection, WebServer, is_from_web_page};

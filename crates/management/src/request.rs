@@ -4,28 +4,24 @@ use crate::ManagementApi;
 use crate::error::ApiError;
 use axum::body::Body;
 use bytes::Bytes;
-use futures::StreamExt;
 use parking_lot::Mutex;
 use quorate_amqp::topology::{ExchangeDeclaration, namespace_of};
 use quorate_broker::definitions::fields::decode_json;
-use quorate_broker::{Admin, Caller, Catalog, Charge, Names, Requirement, TopicEntry, VirtualHost};
+use quorate_broker::{
+    Admin, Caller, Catalog, Charge, Names, RequestBody, Requirement, TopicEntry, VirtualHost,
+};
 use quorate_types::{NamespaceName, NodeId, Permission, Refusal};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::atomic::AtomicBool;
-use std::time::Duration;
 use tokio::sync::{OnceCell, SemaphorePermit};
-use tokio::time::timeout;
 
 /// The largest body, except for definitions. Publishing over HTTP is meant for tests, and not for large messages.
 const BODY_BYTES_MAX: usize = 1 << 20;
 
 /// Parsed JSON can take this many times the size of its text, if it consists of tiny objects.
 const JSON_EXPANSION: usize = 100;
-
-/// The longest pause in a body.
-const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The context of a handler.
 pub(crate) struct ApiRequest<'a> {
@@ -78,24 +74,11 @@ impl<'a> ApiRequest<'a> {
     }
 
     pub(crate) async fn bytes(&self, bytes_max: usize) -> Result<Bytes, ApiError> {
-        let mut chunks = std::mem::take(&mut *self.body.lock()).into_data_stream();
-        let mut body = Vec::new();
+        let body = std::mem::take(&mut *self.body.lock());
+        let RequestBody { bytes, memory } = RequestBody::read(body, bytes_max, self.admin.client()).await?;
 
-        while let Some(chunk) = timeout(BODY_TIMEOUT, chunks.next())
-            .await
-            .map_err(|_| ApiError::invalid("the body did not arrive in time"))?
-        {
-            body.extend_from_slice(&chunk.map_err(ApiError::invalid)?);
-            self.body_memory.lock().set(body.capacity());
-
-            if body.len() > bytes_max {
-                return Err(ApiError::invalid(format_args!(
-                    "the body has more than {bytes_max} bytes: remove its white space, or split it"
-                )));
-            }
-        }
-
-        Ok(body.into())
+        *self.body_memory.lock() = memory;
+        Ok(bytes)
     }
 
     /// Checks that the user has a permission for the whole cluster.

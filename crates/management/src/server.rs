@@ -6,14 +6,14 @@ use crate::request::ApiRequest;
 use crate::routes;
 use axum::Router;
 use axum::extract::Request;
-use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, ORIGIN, X_CONTENT_TYPE_OPTIONS};
-use axum::http::{HeaderMap, Method};
+use axum::http::Method;
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 use futures::future::BoxFuture;
 use percent_encoding::percent_decode_str;
 use quorate_amqp_server::AmqpServer;
-use quorate_broker::{Broker, Protocol, Requirement, WebConnection};
+use quorate_broker::{Broker, Protocol, Requirement, WebConnection, is_from_web_page};
 use quorate_types::{Reason, Refusal};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -118,11 +118,6 @@ impl ManagementApi {
         }
         reply
     }
-}
-
-/// A browser adds remembered passwords and client certificates to the requests of any page. Tools send neither header.
-fn is_from_web_page(headers: &HeaderMap) -> bool {
-    headers.contains_key(ORIGIN) || headers.get("sec-fetch-site").is_some_and(|site| site != "none")
 }
 
 /// The decoded segments after `/api`. A final slash is ignored.

@@ -15,6 +15,8 @@ impl Protocol {
     pub(crate) const PROXY: Self = Self("proxy");
     /// HTTP for operators: the dashboard and the management API.
     pub const WEB: Self = Self("dashboard");
+    /// The HTTP API for messages. It has no port of its own, and arrives on the ports of [`Self::WEB`].
+    pub const HTTP: Self = Self("http-api");
     /// Raft and the other calls between nodes.
     pub const PEER: Self = Self("peer");
     /// The health and metrics pages.

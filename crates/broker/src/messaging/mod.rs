@@ -17,7 +17,7 @@ pub(crate) mod sessions;
 mod settle;
 mod shard_client;
 
-pub use consumer::{AttachRequest, Consumer, DeliveryRun, ReadLimits};
+pub use consumer::{AttachRequest, Consumer, DeliveryRun, PullRequest, Pulled, ReadLimits};
 pub use holders::Holders;
 pub use namespace::Namespace;
 pub use options::OpenOptions;

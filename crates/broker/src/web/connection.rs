@@ -27,6 +27,8 @@ struct Inner {
     server: Arc<WebServer>,
     info: ConnectionInfo,
     admission: Arc<Admission>,
+    /// The sender of all requests, if another node has logged it in and relays them.
+    relayed: Option<Client>,
     /// `None` while the connection is anonymous.
     established: Mutex<Option<Established>>,
 }
@@ -40,8 +42,18 @@ struct Established {
 }
 
 impl WebConnection {
-    pub(super) fn new(server: Arc<WebServer>, info: ConnectionInfo, admission: Arc<Admission>) -> Self {
-        Self(Arc::new(Inner { server, info, admission, established: Mutex::new(None) }))
+    pub(super) fn new(
+        server: Arc<WebServer>,
+        info: ConnectionInfo,
+        admission: Arc<Admission>,
+        relayed: Option<Client>,
+    ) -> Self {
+        Self(Arc::new(Inner { server, info, admission, relayed, established: Mutex::new(None) }))
+    }
+
+    /// Whether another node passes its client's requests on through this connection.
+    pub fn is_relayed(&self) -> bool {
+        self.0.relayed.is_some()
     }
 
     /// Whether the connection is encrypted.
@@ -80,6 +92,11 @@ impl WebConnection {
     /// # Errors
     /// As [`Self::log_in`] and [`Self::services`].
     pub async fn authenticate(&self, headers: &HeaderMap) -> Result<Client, Refusal> {
+        if let Some(client) = &self.0.relayed {
+            self.establish(client.caller.user())?;
+            return Ok(client.clone());
+        }
+
         let mut extensions = Extensions::new();
         extensions.insert(self.0.info.clone());
 

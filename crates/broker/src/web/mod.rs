@@ -6,9 +6,11 @@
 mod connection;
 mod host;
 pub(crate) mod monitoring;
+mod request;
 mod server;
 #[cfg(test)]
 mod tests;
 
 pub use connection::WebConnection;
+pub use request::{RequestBody, is_from_web_page};
 pub use server::WebServer;

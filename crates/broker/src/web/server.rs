@@ -11,6 +11,7 @@ use axum::body::Body;
 use axum::http::header::CONNECTION;
 use axum::http::{HeaderValue, Request, StatusCode};
 use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use http_body::{Frame, SizeHint};
@@ -41,6 +42,9 @@ pub(super) const ANONYMOUS_KEEP_ALIVE: Duration = Duration::from_secs(30);
 /// How long the last request of an anonymous connection may take. A login waits up to 5 s for its password check.
 pub(super) const LAST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The paths of the management API and of the HTTP API.
+const API_PREFIXES: [&str; 2] = ["/api/", "/v1/"];
+
 /// Serves the ports for browsers and for HTTP tools.
 pub struct WebServer {
     /// Returns the node's gRPC services, called as a client.
@@ -62,19 +66,16 @@ impl Server for WebServer {
     }
 
     fn serve(self: Arc<Self>, connection: Connection, admission: Arc<Admission>) -> BoxFuture<'static, ()> {
-        let stop = self.stop.clone();
-        let serving = async move {
-            let Ok(router) = self.router.clone().await else { return };
-            let remote = connection.info().remote;
+        self.serve_until_stopped(connection, admission, None)
+    }
 
-            let serve = Box::pin(self.serve_connection(connection, router, Arc::clone(&admission)));
-            if let Err(error) = admission.run_in_turns(serve).await {
-                tracing::debug!(%remote, %error, "a web connection failed");
-            }
-        };
-
-        // A stop closes the connection at once, because an event stream never ends.
-        Box::pin(stop.run_until_cancelled_owned(serving).map(drop))
+    fn take_over(
+        self: Arc<Self>,
+        connection: Connection,
+        client: Client,
+        _state: Bytes,
+    ) -> BoxFuture<'static, ()> {
+        self.serve_until_stopped(connection, Arc::clone(&client.admission), Some(client))
     }
 }
 
@@ -94,13 +95,36 @@ impl WebServer {
         })
     }
 
+    fn serve_until_stopped(
+        self: Arc<Self>,
+        connection: Connection,
+        admission: Arc<Admission>,
+        relayed: Option<Client>,
+    ) -> BoxFuture<'static, ()> {
+        let stop = self.stop.clone();
+        let serving = async move {
+            let Ok(router) = self.router.clone().await else { return };
+            let remote = connection.info().remote;
+
+            let serve = Box::pin(self.serve_connection(connection, router, Arc::clone(&admission), relayed));
+            if let Err(error) = admission.run_in_turns(serve).await {
+                tracing::debug!(%remote, %error, "a web connection failed");
+            }
+        };
+
+        // A stop closes the connection at once, because an event stream never ends.
+        Box::pin(stop.run_until_cancelled_owned(serving).map(drop))
+    }
+
     async fn serve_connection(
         self: Arc<Self>,
         connection: Connection,
         router: Router,
         admission: Arc<Admission>,
+        relayed: Option<Client>,
     ) -> hyper::Result<()> {
-        let web = WebConnection::new(Arc::clone(&self), connection.info().clone(), Arc::clone(&admission));
+        let web =
+            WebConnection::new(Arc::clone(&self), connection.info().clone(), Arc::clone(&admission), relayed);
         let responder = Responder { server: self, router, web, admission: Arc::clone(&admission) };
         let http = http1::Builder::new()
             .timer(TokioTimer::new())
@@ -144,16 +168,20 @@ impl Responder {
     async fn respond(self, mut request: Request<Incoming>) -> Result<Response<ChargedBody>, Infallible> {
         let Self { server, router, web, admission } = self;
         admission.note_request();
-        // Over TLS, the browser has already checked the host against the node's certificate. The management API needs credentials
+        // Over TLS, the browser has already checked the host against the node's certificate. An API needs credentials
         // with each request, which a browser does not send to another host name.
-        let has_own_login = server.access.is_some() && request.uri().path().starts_with("/api/");
-        let mut response =
-            if web.is_tls() || has_own_login || is_known_host(request.headers(), &server.advertised_hosts) {
-                request.extensions_mut().insert(web.clone());
-                router.oneshot(request).await?
-            } else {
-                (StatusCode::MISDIRECTED_REQUEST, UNKNOWN_HOST).into_response()
-            };
+        let has_own_login = server.access.is_some()
+            && API_PREFIXES.iter().any(|prefix| request.uri().path().starts_with(prefix));
+        let mut response = if web.is_tls()
+            || web.is_relayed()
+            || has_own_login
+            || is_known_host(request.headers(), &server.advertised_hosts)
+        {
+            request.extensions_mut().insert(web.clone());
+            router.oneshot(request).await?
+        } else {
+            (StatusCode::MISDIRECTED_REQUEST, UNKNOWN_HOST).into_response()
+        };
         if web.must_reconnect() {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }

@@ -77,9 +77,10 @@ async fn serve(settings: Settings, exit_with_parent: bool, output: Output) -> Re
         }
         started = Node::start(settings.node.clone(), environment) => started?,
     };
-    if node.ports().iter().any(|port| port.protocol == Protocol::WEB) {
-        node.serve_web(quorate_dashboard::router(node.services()));
-    }
+    // A node without a web port still serves the requests to the HTTP API that other nodes relay.
+    let has_web_port = node.ports().iter().any(|port| port.protocol == Protocol::WEB);
+    let pages = has_web_port.then(|| quorate_dashboard::router(node.services()));
+    node.serve_web(pages.unwrap_or_default());
 
     let ports = node
         .ports()

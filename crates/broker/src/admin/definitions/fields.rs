@@ -26,8 +26,9 @@ pub fn decode_json(text: &[u8]) -> Result<Json, Refusal> {
     if json.is_object() { Ok(json) } else { Err(Refusal::invalid("the JSON text must be an object")) }
 }
 
-/// The smallest object takes one node of a `BTreeMap`, which is ninety times the size of its text.
-fn estimate_parsed_bytes(text: &[u8]) -> usize {
+/// Estimates the memory that [`decode_json`] needs apart from strings. The smallest object takes one node of a `BTreeMap`, which
+/// is ninety times the size of its text.
+pub fn estimate_parsed_bytes(text: &[u8]) -> usize {
     let cost = |byte: &u8| match byte {
         b'{' => 700,
         b'[' | b',' => 128,

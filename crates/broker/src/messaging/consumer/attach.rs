@@ -68,7 +68,7 @@ impl ShardClient {
     }
 
     /// Refuses a queue that is exclusive to another connection.
-    async fn check_owner(&self, name: &QueueName) -> Result<(), Refusal> {
+    pub(super) async fn check_owner(&self, name: &QueueName) -> Result<(), Refusal> {
         let owner_in =
             |shard: &Shard| shard.queue_state(name.as_str()).map(|state| state.config.lifetime.owner);
         let is_open = |owner: Option<Owner>| owner.is_none() || owner == self.owner();

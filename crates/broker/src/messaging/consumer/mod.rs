@@ -10,9 +10,11 @@
 mod attach;
 mod granted_runs;
 mod handle;
+mod pull;
 mod registration;
 mod unsent;
 mod window;
 
 pub use attach::AttachRequest;
 pub use handle::{Consumer, DeliveryRun, ReadLimits};
+pub use pull::{PullRequest, Pulled};

@@ -1,0 +1,233 @@
+//! Leases messages to a client that has no connection between its requests.
+//!
+//! A pull attaches a passive consumer of its own. The client settles with a commit that names the consumer's token, so any node can
+//! take that request. The pulling node keeps the consumer attached until then.
+
+use super::{AttachRequest, Consumer, DeliveryRun, ReadLimits};
+use crate::data::quotas::OpenStream;
+use crate::messaging::ShardClient;
+use futures::future::{BoxFuture, try_join_all};
+use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, ConsumerToken, OpError, Shard, ShardOp};
+use quorate_types::{QueueName, Reason, Refusal};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+
+/// How often a waiting pull looks at the local replica. Waking it for each entry would cost more on a busy shard.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The longest pause between two attempts to lease ready messages that are held back, for example in a paused queue. Each
+/// attempt writes to the log.
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// The longest time for which a node keeps a consumer whose messages are all settled.
+const LINGER_MAX: Duration = Duration::from_millis(400);
+
+/// The settings of one pull.
+#[derive(Clone, Debug)]
+pub struct PullRequest {
+    /// The queue to pull from.
+    pub queue: QueueName,
+    /// A random token, which the client must name in its commits, with the epoch 0.
+    pub token: ConsumerToken,
+    /// How much the pull may return.
+    pub limits: ReadLimits,
+    /// How long to wait for the first message.
+    pub wait: Duration,
+}
+
+/// The result of a pull. Dropping it requeues the messages.
+pub struct Pulled {
+    /// At least one message.
+    pub runs: Vec<DeliveryRun>,
+    consumer: Consumer,
+}
+
+/// The facts about a queue that a waiting pull needs.
+struct Supply {
+    ready: u64,
+    expires_after: Option<Duration>,
+}
+
+impl ShardClient {
+    /// Waits for ready messages, and leases them. Returns `None` if none arrived in time. Waiting writes nothing to the log, except
+    /// to keep a queue from expiring. The pull counts as a stream in quotas.
+    ///
+    /// If the future is dropped, the messages are requeued, and no delivery attempt is used up.
+    ///
+    /// # Errors
+    /// As [`Self::attach`]. `QUEUE_EXCLUSIVE` if the queue allows only one active consumer.
+    pub fn pull(
+        self: &Arc<Self>,
+        request: PullRequest,
+    ) -> BoxFuture<'static, Result<Option<Pulled>, Refusal>> {
+        let shard = Arc::clone(self);
+        let deadline = Instant::now() + request.wait;
+
+        Box::pin(async move {
+            let PullRequest { queue, token, limits, .. } = request;
+            shard.check_consume(&queue)?;
+            shard.check_owner(&queue).await?;
+
+            let waiting = shard.open_stream_for_pull().await?;
+            let mut ready = shard.wait_for_messages(&queue, deadline).await?;
+            if ready == 0 {
+                return Ok(None);
+            }
+            drop(waiting);
+
+            let mut consumer = shard.attach(passive_consumer(&queue, token)).await?;
+            let mut pause = CHECK_INTERVAL;
+            while ready > 0 {
+                let runs = consumer.pull(ready.min(limits.messages_max), limits.bytes_max).await?;
+                if !runs.is_empty() {
+                    return Ok(Some(Pulled { runs, consumer }));
+                }
+                if Instant::now() + pause > deadline {
+                    sleep_until(deadline).await;
+                    break;
+                }
+
+                sleep(pause).await;
+                pause = RETRY_PAUSE_MAX.min(2 * pause);
+                ready = shard.wait_for_messages(&queue, deadline).await?;
+            }
+            Ok(None)
+        })
+    }
+
+    /// The client's previous pull may still count as a stream for a moment after its settle.
+    async fn open_stream_for_pull(&self) -> Result<OpenStream, Refusal> {
+        let deadline = Instant::now() + 2 * LINGER_MAX;
+
+        loop {
+            match self.gateway.quotas().open_stream(self.quota_keys.clone()) {
+                Err(_) if Instant::now() < deadline => sleep(CHECK_INTERVAL).await,
+                opened => return opened,
+            }
+        }
+    }
+
+    /// Returns the number of ready messages, which is 0 only after the deadline.
+    async fn wait_for_messages(&self, queue: &QueueName, deadline: Instant) -> Result<u64, Refusal> {
+        if !self.read(|shard| Supply::of(shard, queue))?.is_ok_and(|supply| supply.ready > 0) {
+            self.catch_up().await?;
+        }
+
+        let mut renew_at = Instant::now();
+        loop {
+            self.check_consume(queue)?;
+            if !self.is_serving() {
+                return Err(Refusal::new(
+                    Reason::Unavailable,
+                    "this node has stopped serving the queue: pull again",
+                ));
+            }
+            if !self.local_group.delivery.replica().may_deliver() {
+                self.wait_until_deliverable().await?;
+            }
+
+            let Supply { ready, expires_after } = self.read(|shard| Supply::of(shard, queue))??;
+            if let Some(expires_after) = expires_after.filter(|_| ready == 0 && Instant::now() >= renew_at) {
+                self.change(ShardOp::RenewQueue { queue: queue.clone() }).await?;
+                renew_at = Instant::now() + expires_after / 2;
+            }
+            if ready > 0 || Instant::now() >= deadline {
+                return Ok(ready);
+            }
+
+            sleep_until(deadline.min(Instant::now() + CHECK_INTERVAL)).await;
+        }
+    }
+}
+
+impl Supply {
+    fn of(shard: &Shard, queue: &QueueName) -> Result<Self, Refusal> {
+        let state = shard.queue_state(queue.as_str()).ok_or_else(|| OpError::QueueNotFound(queue.clone()))?;
+
+        // Two pulls would hold messages at the same time, which breaks the order that such a queue promises.
+        if state.config.kind.has_single_active_consumer() {
+            let text = format!(
+                "queue {queue} allows only one active consumer: consume it over AMQP or gRPC instead"
+            );
+            return Err(Refusal::new(Reason::QueueExclusive, text));
+        }
+        Ok(Self { ready: state.ready, expires_after: state.config.lifetime.expires_after })
+    }
+}
+
+fn passive_consumer(queue: &QueueName, token: ConsumerToken) -> AttachRequest {
+    AttachRequest {
+        queue: queue.clone(),
+        permission_name: Some(queue.clone()),
+        credit: 1,
+        priority: 0,
+        // Unlike the last epoch, this one keeps the leases for a while if the node dies.
+        identity: Some(ConsumerIdentity { token, epoch: 1 }),
+        mode: ConsumerMode::Passive,
+        held: Vec::new(),
+    }
+}
+
+impl Consumer {
+    /// Leases up to `count` messages, and reads about `bytes_max` of them. [`Pulled::hold`] releases the others.
+    async fn pull(&mut self, count: u64, bytes_max: usize) -> Result<Vec<DeliveryRun>, Refusal> {
+        let shard = Arc::clone(self.shard());
+        let consumer = self.id();
+
+        let answers = try_join_all((0..count).map(|_| shard.change(ShardOp::Pull { consumer }))).await?;
+        let leased =
+            answers.iter().filter(|answer| matches!(answer, Answer::Pulled { run: Some(_), .. })).count();
+        if self.outstanding() < leased as u64 {
+            shard.catch_up().await?;
+        }
+
+        let deadline = shard.gateway.deadline();
+        let mut runs = Vec::new();
+        let mut messages = 0;
+        let mut bytes = 0;
+        while messages < self.outstanding() && bytes < bytes_max && (messages == 0 || !self.lacks_room()) {
+            timeout_at(deadline, self.ready()).await.map_err(|_| {
+                Refusal::new(Reason::Overloaded, "this node has no room for the messages now: try again")
+            })??;
+
+            for run in self.read(ReadLimits { messages_max: count, bytes_max: bytes_max - bytes }).await? {
+                messages += run.count();
+                bytes += run.messages.bytes;
+                runs.push(run);
+            }
+        }
+        Ok(runs)
+    }
+}
+
+impl Pulled {
+    /// Records that the client receives [`Self::runs`], and keeps them leased until they are settled. After `lease`, or when
+    /// the node stops serving, the unsettled messages are requeued, and have used up a delivery attempt.
+    pub fn hold(self, lease: Duration) -> BoxFuture<'static, ()> {
+        let Self { runs, mut consumer } = self;
+        let admission = Arc::clone(&consumer.shard().client.admission);
+        consumer.set_sent(runs.last().map_or(0, DeliveryRun::granted_end));
+
+        Box::pin(async move {
+            if consumer.held() < consumer.outstanding() && consumer.release_unsent().await.is_err() {
+                return;
+            }
+
+            let settled = async {
+                let mut pause = CHECK_INTERVAL;
+                while consumer.outstanding() > 0 {
+                    sleep(pause).await;
+                    pause = LINGER_MAX.min(2 * pause);
+                }
+            };
+
+            tokio::select! {
+                biased;
+                _ = consumer.closed() => {}
+                () = admission.evicted() => {}
+                _ = timeout(lease, settled) => {}
+            }
+        })
+    }
+}
