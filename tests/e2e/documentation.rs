@@ -20,6 +20,9 @@ const WILDCARD: &str = "...";
 /// The client port of the first node of `quorate dev`.
 const DEV_PORT: u16 = 7411;
 
+/// The dashboard port of that node, which also serves the HTTP API.
+const DEV_WEB_ADDRESS: &str = "127.0.0.1:7441";
+
 /// A command and the output that its page shows.
 #[derive(Debug, PartialEq)]
 struct Example {
@@ -50,23 +53,22 @@ fn root() -> PathBuf {
 async fn run_pages(nodes: usize, pages: &[PathBuf]) -> Result<()> {
     let cluster = Cluster::start(nodes).await?;
     cluster.wait_converged().await?;
-    let addresses = cluster.addresses();
-    try_join_all(pages.iter().map(|page| run_page(page, &addresses))).await?;
+    try_join_all(pages.iter().map(|page| run_page(page, &cluster))).await?;
     cluster.finish().await
 }
 
-async fn run_page(page: &Path, addresses: &[String]) -> Result<()> {
+async fn run_page(page: &Path, cluster: &Cluster) -> Result<()> {
     let examples = examples(&std::fs::read_to_string(page)?);
     ensure!(!examples.is_empty(), "{} has no commands", page.display());
     // Dropping a child process kills it.
     let mut background = Vec::new();
     for Example { command, output: expected } in examples {
         if let Some(command) = command.strip_suffix(" &") {
-            background.push(shell(&format!("exec {command}"), addresses)?.spawn()?);
+            background.push(shell(&format!("exec {command}"), cluster)?.spawn()?);
             continue;
         }
         let place = format!("{}: `{command}`", page.display());
-        let running = shell(&format!("exec 2>&1; {command}"), addresses)?.output();
+        let running = shell(&format!("exec 2>&1; {command}"), cluster)?.output();
         let output = timeout(WAIT_TIMEOUT, running).await.with_context(|| format!("{place} timed out"))??;
         let actual = String::from_utf8_lossy(&output.stdout);
         ensure!(
@@ -79,10 +81,12 @@ async fn run_page(page: &Path, addresses: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// Prepares a shell in which `quorate` is the binary under test and connects to `addresses`.
-fn shell(script: &str, addresses: &[String]) -> Result<Command> {
-    let mut script = script.to_owned();
-    for (port, address) in (DEV_PORT..).zip(addresses) {
+/// Prepares a shell in which `quorate` is the binary under test and connects to the cluster.
+fn shell(script: &str, cluster: &Cluster) -> Result<Command> {
+    let addresses = cluster.addresses();
+    let mut script =
+        script.replace(DEV_WEB_ADDRESS, &format!("127.0.0.1:{}", cluster.nodes[0].ports.dashboard));
+    for (port, address) in (DEV_PORT..).zip(&addresses) {
         script = script.replace(&format!("127.0.0.1:{port}"), address);
     }
     let directory = quorate().parent().context("the binary has no parent directory")?;

@@ -29,6 +29,7 @@ mod durability;
 mod endpoints;
 mod formation;
 mod harness;
+mod http_api;
 mod inspecting;
 mod membership;
 mod monitoring;

@@ -11,13 +11,13 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("sled", &["storage"]),
     // The simulator supplies its own network.
     ("tonic", &["wire", "broker", "grpc", "grpc-admin", "client", "consensus", "tests"]),
-    ("prost", &["wire", "amqp", "broker", "grpc", "amqp-server", "client", "consensus"]),
+    ("prost", &["wire", "amqp", "broker", "grpc", "amqp-server", "http-api", "client", "consensus"]),
     ("rustls", &["wire"]),
     ("tokio-rustls", &["wire"]),
     ("argon2", &["broker"]),
     ("fancy-regex", &["broker", "management"]),
     ("ring", &["broker", "management", "dashboard", "cli-core", "cli"]),
-    ("axum", &["broker", "management", "node", "dashboard"]),
+    ("axum", &["broker", "http-api", "management", "node", "dashboard"]),
     ("askama", &["dashboard"]),
     ("prometheus-client", &["broker"]),
     // A test collects the spans that nodes export.

@@ -9,6 +9,7 @@ use quorate_broker::{
 };
 use quorate_consensus::Group;
 use quorate_grpc::Grpc;
+use quorate_http_api::HttpApi;
 use quorate_management::ManagementApi;
 use quorate_wire::InProcess;
 use std::sync::Arc;
@@ -21,6 +22,7 @@ pub struct Node {
     running: RunningBroker,
     grpc: Grpc,
     management: Arc<ManagementApi>,
+    http_api: Arc<HttpApi>,
     /// Passes the router to the web ports. `None` once it is used.
     web_router: Option<oneshot::Sender<Router>>,
 }
@@ -44,6 +46,7 @@ impl Node {
         let grpc = Grpc::new(&broker, routes);
 
         let management = ManagementApi::new(broker.clone(), Arc::clone(&amqp));
+        let http_api = HttpApi::new(broker.clone(), Arc::clone(&environment.entropy));
 
         let (web_router, router) = oneshot::channel();
         let services = grpc.clone();
@@ -57,7 +60,7 @@ impl Node {
         let mut running = broker.start(environment, protocols).await?;
         running.spawn("health reports", health_reports);
 
-        Ok(Self { broker, running, grpc, management, web_router: Some(web_router) })
+        Ok(Self { broker, running, grpc, management, http_api, web_router: Some(web_router) })
     }
 
     /// The ports that the node has bound.
@@ -70,11 +73,14 @@ impl Node {
         self.broker.dashboard_url()
     }
 
-    /// Serves `router`, and the management API under `/api`, on the dashboard and management ports until the node stops.
+    /// Serves `router`, the management API under `/api`, and the HTTP API under `/v1`, on the dashboard and management ports
+    /// until the node stops.
     ///
     /// Each request has a [`quorate_broker::WebConnection`] in its extensions. Only the first call has an effect.
     pub fn serve_web(&mut self, router: Router) {
         if let Some(sender) = self.web_router.take() {
+            let router = Arc::clone(&self.http_api).in_front_of(router);
+
             // This fails only if the node has stopped.
             drop(sender.send(Arc::clone(&self.management).in_front_of(router)));
         }

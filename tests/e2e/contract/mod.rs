@@ -5,6 +5,7 @@
 mod amqp;
 mod fixture;
 mod grpc;
+mod http;
 mod namespace_rules;
 mod rules;
 
@@ -63,9 +64,10 @@ fn encode(properties: Properties<'_>) -> Bytes {
     encoded.freeze()
 }
 
-/// Defines one test for each rule, each with a node of its own.
+/// Defines one test for each rule, each with a node of its own. The limits on connections and on publishers do not count single
+/// requests, so a protocol that has nothing else passes `requests of`.
 macro_rules! contract {
-    ($adapter:ty) => {
+    (requests of $adapter:ty) => {
         super::contract! {
             $adapter:
             publishes_deliveries_and_acks_are_counted,
@@ -80,12 +82,18 @@ macro_rules! contract {
             only_an_impersonator_publishes_as_another_user,
             refusal_hides_a_name_that_the_user_may_not_see,
             rate_quota_slows_a_publisher_down,
-            stream_quota_counts_publishers_and_consumers,
-            connection_limit_of_a_namespace_holds,
             queue_limit_of_a_namespace_holds,
             shortage_stops_publishers_but_lets_a_worker_drain,
             critical_shortage_also_stops_transactions,
             errors_are_logged_at_a_limited_rate,
+        }
+    };
+    ($adapter:ty) => {
+        super::contract!(requests of $adapter);
+        super::contract! {
+            $adapter:
+            stream_quota_counts_publishers_and_consumers,
+            connection_limit_of_a_namespace_holds,
         }
     };
     ($adapter:ty: $($rule:ident,)*) => {$(

@@ -16,6 +16,7 @@ pub async fn publishes_deliveries_and_acks_are_counted<A: Adapter>(node: &mut Fi
     for _ in 0..3 {
         app.publish(JOBS, PLAIN).await?;
         let delivery = app.receive(JOBS).await?;
+        node.expect_metric("consumers", 1).await?;
         app.ack(delivery).await?;
     }
 
@@ -29,7 +30,7 @@ pub async fn publishes_deliveries_and_acks_are_counted<A: Adapter>(node: &mut Fi
         node.expect_metric(counter, 3).await?;
     }
     ensure!(node.metric("published_bytes_total").await? >= 3 * super::PAYLOAD.len() as u64);
-    node.expect_metric("consumers", 1).await
+    Ok(())
 }
 
 pub async fn transactions_are_counted<A: Adapter>(node: &mut Fixture) -> Result<()> {

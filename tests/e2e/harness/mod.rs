@@ -16,7 +16,7 @@ mod wait;
 pub use binary::{quorate, run, run_with_timeout};
 pub use certificates::Authority;
 pub use cluster::{Cluster, DEFAULT_GROUP, group};
-pub use http::{get, get_at};
+pub use http::{HttpClient, get, get_at};
 pub use network::{Network, Partition};
 pub use node::{Location, Node};
 pub use ports::{free_block, free_ports};

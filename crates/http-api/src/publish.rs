@@ -1,0 +1,121 @@
+//! Publishes one message, and encodes and submits the messages of a settle.
+
+use crate::message::Outgoing;
+use crate::problem::{Problem, Reply, ok};
+use axum::http::request::Parts as Head;
+use bytes::Bytes;
+use quorate_amqp::topology::{DEFAULT_EXCHANGE, PublishRules};
+use quorate_broker::{EncodedPublish, ShardClient};
+use quorate_machine::{
+    Appended, OpError, PublishView, Publishes, PublishesBuilder, RunView, Runs, Shard, ShardOp, block,
+};
+use quorate_types::{Parts, Refusal, Rope, TopicName};
+use serde_json::{Value as Json, json};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Answers after the confirm, so a stored message is on the disks of a majority.
+pub(crate) async fn publish(
+    shard: &Arc<ShardClient>,
+    topic: TopicName,
+    head: &Head,
+    payload: Bytes,
+) -> Reply {
+    let request = async {
+        let message = Outgoing::from_request(topic, head.uri.query(), &head.headers, payload)?;
+        let (publishes, payloads) = encode(shard, vec![message]).await?;
+
+        Ok(EncodedPublish { op: ShardOp::Publish(publishes), payloads, refused: BTreeMap::new() })
+    };
+
+    let mut receipts = submit(shard, request.await).await?;
+    Ok(ok(&receipts.pop().unwrap_or_default()))
+}
+
+/// Returns one publish for each message, and their fragments.
+pub(crate) async fn encode(
+    shard: &ShardClient,
+    messages: Vec<Outgoing>,
+) -> Result<(Publishes, Rope), Refusal> {
+    let mut publishes = PublishesBuilder::default();
+    let mut fragments = Parts::default();
+
+    for message in messages {
+        let topic = message.topic.as_str();
+        shard.check_publish(topic)?;
+
+        let stored = message.encode(find_rules(shard, &message).await?)?;
+        let bodies = std::slice::from_ref(&stored.bytes);
+        shard.check_user_ids(topic, bodies)?;
+
+        block::append_fragment_in_parts(&mut fragments, bodies);
+        publishes.push(&PublishView {
+            topic,
+            runs: Runs::Listed(&[RunView {
+                subject: message.subject.as_str(),
+                count: 1,
+                options: stored.options,
+            }]),
+            fragment_bytes: u32::try_from(block::fragment_bytes(1, stored.bytes.len())).unwrap_or(u32::MAX),
+            message_bytes_max: u32::try_from(stored.bytes.len()).unwrap_or(u32::MAX),
+            create_topic: shard.limits().auto_create_topics,
+            mandatory: message.mandatory,
+            allow_partial: false,
+        });
+    }
+    Ok((publishes.build(), fragments.into()))
+}
+
+/// Submits a publish or a commit, and returns the receipt of each message. The broker reports all refusals.
+pub(crate) async fn submit(
+    shard: &Arc<ShardClient>,
+    request: Result<EncodedPublish, Refusal>,
+) -> Result<Vec<Json>, Problem> {
+    let pending = shard.publish(request, None).await;
+    let retry_after = pending.retry_after();
+
+    let published = pending.outcome().await.map_err(|refusal| Problem::Refused { refusal, retry_after })?;
+    published.outcomes.into_iter().map(|outcome| Ok(receipt(&outcome?))).collect()
+}
+
+fn receipt(appended: &Appended) -> Json {
+    json!({
+        "offset": appended.first_offset,
+        "duplicate": appended.duplicate_of.is_some(),
+        "discarded": !appended.discarded.is_empty(),
+    })
+}
+
+/// The local replica can lag, so an error is reported only after it has caught up.
+async fn find_rules(shard: &ShardClient, message: &Outgoing) -> Result<PublishRules, Refusal> {
+    let may_create = shard.limits().auto_create_topics;
+    if let Ok(rules) = shard.read(|state| rules_in(state, message, may_create))? {
+        return Ok(rules);
+    }
+
+    shard.catch_up().await?;
+    shard.read(|state| rules_in(state, message, may_create))?
+}
+
+fn rules_in(shard: &Shard, message: &Outgoing, may_create: bool) -> Result<PublishRules, Refusal> {
+    let topic = message.topic.as_str();
+    let is_default = topic == DEFAULT_EXCHANGE;
+    let config = shard.topic_config(topic);
+    if config.is_none() && !is_default && !may_create {
+        return Err(OpError::TopicNotFound(topic.to_owned()).into());
+    }
+
+    // A key that is silently ignored would make the client's retries unsafe.
+    let queue = shard.queue_state(message.subject.as_str()).filter(|_| is_default);
+    let has_window = config.is_some_and(|config| config.message_id_window.is_some())
+        || queue.is_some_and(|queue| queue.config.message_id_window.is_some());
+    if message.idempotency_key.is_some() && !has_window {
+        let (kind, name) = if is_default { ("queue", message.subject.as_str()) } else { ("topic", topic) };
+        return Err(Refusal::invalid(format_args!(
+            "{kind} {name} does not remember idempotency keys: run `quorate {kind} configure {name} --message-id-window 10m`"
+        )));
+    }
+
+    let rules = config.zip(shard.topic_annotations(topic));
+    Ok(rules.map(|(config, annotations)| PublishRules::of(config, annotations)).unwrap_or_default())
+}
