@@ -17,6 +17,7 @@ const PUBLIC: &[&str] = &[
     "quorate/v1/cluster.proto",
     "quorate/v1/backup.proto",
     "quorate/v1/access.proto",
+    "quorate/v1/mqtt.proto",
     "quorate/v1/definitions.proto",
     "quorate/v1/virtual_hosts.proto",
     "quorate/v1/links.proto",
