@@ -38,6 +38,7 @@ const IN_DEFINITIONS: &[&str] = &[
     "Header",
     "UserRole",
     "Grant",
+    "TopicPermission",
     "ImportedObject",
 ];
 

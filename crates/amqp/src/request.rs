@@ -1,5 +1,6 @@
 //! The requests of a [`crate::Connection`], and the node's replies.
 
+use crate::exception::Exception;
 use crate::topology::{
     Binding, ExchangeDeclaration, PublishRules, QueueDeclaration, StreamDeclaration, StreamStart,
 };
@@ -7,6 +8,7 @@ use bytes::Bytes;
 use quorate_machine::{ConsumerToken, Death, ShardOp};
 use quorate_types::{ConsumerId, QueueName, TopicName};
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Work for the node. The node must start requests in their order: a detach that overtakes an ack requeues the message.
@@ -189,6 +191,28 @@ pub struct PublishTarget {
     pub may_impersonate: bool,
     /// How the exchange's messages get their options.
     pub rules: PublishRules,
+    /// Set if the user may not use every routing key.
+    pub key_check: Option<KeyCheck>,
+}
+
+/// Decides whether the user may publish with a routing key, or with a key in `CC` or `BCC`. It must not block.
+#[derive(Clone)]
+pub struct KeyCheck(pub Arc<CheckKey>);
+
+type CheckKey = dyn Fn(&str) -> Result<(), Exception> + Send + Sync;
+
+impl PartialEq for KeyCheck {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for KeyCheck {}
+
+impl fmt::Debug for KeyCheck {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("KeyCheck")
+    }
 }
 
 /// The numbers that `queue.declare-ok` reports.

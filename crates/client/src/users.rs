@@ -40,14 +40,22 @@ impl Client {
         roles: &[String],
         tags: &[String],
     ) -> Result<(), CallError> {
-        let client = self.for_password(password)?;
         let request = v1::CreateUserRequest {
             user: user.to_owned(),
             roles: roles.to_vec(),
             password: password.map(str::to_owned),
             tags: tags.to_vec(),
+            password_is_random: false,
         };
+        self.create_user_from(request).await
+    }
 
+    /// Like [`Client::create_user`], with all fields of the request.
+    ///
+    /// # Errors
+    /// As for [`Client::create_user`].
+    pub async fn create_user_from(&self, request: v1::CreateUserRequest) -> Result<(), CallError> {
+        let client = self.for_password(request.password.as_deref())?;
         client.call(request, async |node, r| node.access().create_user(r).await).await.map(drop)
     }
 
@@ -103,6 +111,48 @@ impl Client {
         self.update_user(request).await
     }
 
+    /// Restricts the subjects that a user may use in one topic. Replaces the user's previous permission for that topic.
+    ///
+    /// # Errors
+    /// As for [`Client::set_permissions`].
+    pub async fn set_topic_permission(
+        &self,
+        user: &str,
+        permission: v1::TopicPermission,
+    ) -> Result<(), CallError> {
+        let topic_permission = Some(permission);
+        self.update_user(v1::UpdateUserRequest {
+            user: user.to_owned(),
+            topic_permission,
+            ..Default::default()
+        })
+        .await
+    }
+
+    /// Removes a user's topic permission, if it has one. The user's grants then apply to all subjects of the topic.
+    ///
+    /// # Errors
+    /// As for [`Client::revoke_grants`].
+    pub async fn remove_topic_permission(
+        &self,
+        user: &str,
+        namespace: &str,
+        topic: &str,
+    ) -> Result<(), CallError> {
+        let permission = v1::TopicPermission {
+            namespace: namespace.to_owned(),
+            topic: topic.to_owned(),
+            ..Default::default()
+        };
+        let remove_topic_permission = Some(permission);
+        self.update_user(v1::UpdateUserRequest {
+            user: user.to_owned(),
+            remove_topic_permission,
+            ..Default::default()
+        })
+        .await
+    }
+
     /// Makes several changes to a user at once.
     ///
     /// # Errors
@@ -130,16 +180,55 @@ impl Client {
     /// # Errors
     /// [`CallError`]: `PERMISSION_DENIED`, or no answer.
     pub async fn users(&self) -> Result<Vec<v1::User>, CallError> {
-        let request = v1::ListUsersRequest {};
-        Ok(self.call(request, async |node, r| node.access().list_users(r).await).await?.users)
+        let mut users: Vec<v1::User> = Vec::new();
+
+        loop {
+            let after = users.last().map(|user| user.name.clone()).unwrap_or_default();
+            let page = self.users_page(v1::ListUsersRequest { after, ..Default::default() }).await?;
+            users.extend(page.users);
+
+            if !page.has_more {
+                return Ok(users);
+            }
+        }
     }
 
-    /// Creates a role, or replaces its grants.
+    /// Returns one page of users.
+    ///
+    /// # Errors
+    /// As for [`Client::users`].
+    pub async fn users_page(
+        &self,
+        request: v1::ListUsersRequest,
+    ) -> Result<v1::ListUsersResponse, CallError> {
+        self.call(request, async |node, r| node.access().list_users(r).await).await
+    }
+
+    /// Looks up a user.
+    ///
+    /// # Errors
+    /// [`CallError`]: `INVALID_ARGUMENT`, `PERMISSION_DENIED`, or no answer.
+    pub async fn user(&self, name: &str) -> Result<Option<v1::User>, CallError> {
+        let request = v1::ListUsersRequest { name: name.to_owned(), limit: 1, ..Default::default() };
+
+        Ok(self.users_page(request).await?.users.into_iter().find(|user| user.name == name))
+    }
+
+    /// Creates a role without topic permissions, or replaces an existing role.
     ///
     /// # Errors
     /// [`CallError`]: `INVALID_ARGUMENT`, `LIMIT_REACHED`, `PERMISSION_DENIED`, or no answer.
     pub async fn put_role(&self, name: &str, grants: Vec<v1::Grant>) -> Result<(), CallError> {
-        let request = v1::PutRoleRequest { role: Some(v1::UserRole { name: name.to_owned(), grants }) };
+        self.put_role_from(v1::UserRole { name: name.to_owned(), grants, topic_permissions: Vec::new() })
+            .await
+    }
+
+    /// Like [`Client::put_role`], for a role that can have topic permissions.
+    ///
+    /// # Errors
+    /// As for [`Client::put_role`].
+    pub async fn put_role_from(&self, role: v1::UserRole) -> Result<(), CallError> {
+        let request = v1::PutRoleRequest { role: Some(role) };
         self.call(request, async |node, r| node.access().put_role(r).await).await.map(drop)
     }
 

@@ -92,5 +92,8 @@ pub use shard::{
     Unmeasured, Violation, entries_in_row,
 };
 pub use system::quota::{Quota, QuotaTarget};
-pub use system::users::{AccessChange, Grant, PasswordHash, RoleRecord, UserChange, UserRecord};
+pub use system::users::{
+    AccessChange, Grant, PasswordHash, RoleRecord, TopicPermission, TopicPermissionChange, UserChange,
+    UserRecord,
+};
 pub use system::{Drain, Move, NamespaceView, NodeStatus, Placement, RecoverySource, System};

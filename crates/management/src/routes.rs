@@ -69,6 +69,13 @@ fn get_object<'a>(r: &'a ApiRequest<'_>, path: &'a [&str]) -> Option<Handler<'a>
         ["users", user, "permissions"] => users::list_permissions(r, None, Some(user)).boxed(),
         ["permissions"] => users::list_permissions(r, None, None).boxed(),
         ["permissions", host, user] => users::get_permission(r, host, user).boxed(),
+        ["topic-permissions"] => users::list_topic_permissions(r, None, None).boxed(),
+        ["vhosts", host, "topic-permissions"] => users::list_topic_permissions(r, Some(host), None).boxed(),
+        ["users", user, "topic-permissions"] => users::list_topic_permissions(r, None, Some(user)).boxed(),
+        ["topic-permissions", host, user] => users::get_topic_permissions(r, host, user, None).boxed(),
+        ["topic-permissions", host, user, name] => {
+            users::get_topic_permissions(r, host, user, Some(name)).boxed()
+        }
 
         ["connections"] => connections::list(r, Selection::All).boxed(),
         ["connections", "username", user] => connections::list(r, Selection::User(user)).boxed(),
@@ -108,6 +115,7 @@ fn put<'a>(r: &'a ApiRequest<'_>, path: &'a [&str]) -> Option<Handler<'a>> {
         ["operator-policies", host, name] => policies::put(r, Operator, host, name).boxed(),
         ["users", user] => users::put(r, user).boxed(),
         ["permissions", host, user] => users::put_permission(r, host, user).boxed(),
+        ["topic-permissions", host, user] => users::put_topic_permission(r, host, user).boxed(),
         ["feature-flags", flag, "enable"] => ready(cluster::enable_feature_flag(r, flag)).boxed(),
         _ => return None,
     })
@@ -139,6 +147,10 @@ fn delete<'a>(r: &'a ApiRequest<'_>, path: &'a [&str]) -> Option<Handler<'a>> {
         ["operator-policies", host, name] => policies::delete(r, Operator, host, name).boxed(),
         ["users", user] => users::delete(r, user).boxed(),
         ["permissions", host, user] => users::delete_permission(r, host, user).boxed(),
+        ["topic-permissions", host, user] => users::delete_topic_permissions(r, host, user, None).boxed(),
+        ["topic-permissions", host, user, name] => {
+            users::delete_topic_permissions(r, host, user, Some(name)).boxed()
+        }
         ["connections", "username", user] => connections::close(r, Selection::User(user)).boxed(),
         ["connections", name] => connections::close(r, Selection::Name(name)).boxed(),
         _ => return None,
@@ -155,9 +167,6 @@ fn unknown(method: &Method, path: &[&str]) -> Reply {
         }
         ["parameters", rest @ ..] => ("runtime parameters", rest.len() <= 2),
         ["global-parameters" | "cluster-name", rest @ ..] => ("global parameters", rest.is_empty()),
-        ["topic-permissions", rest @ ..] | ["users" | "vhosts", _, "topic-permissions", rest @ ..] => {
-            ("topic permissions", rest.is_empty())
-        }
         ["user-limits", rest @ ..] => ("user limits: use `quorate quota set`", rest.len() <= 1),
         ["deprecated-features" | "extensions" | "stream", ..] => ("this part of the API", true),
         _ if method == Method::GET => return Err(ApiError::NotFound),

@@ -1,15 +1,19 @@
-//! `/api/users`, `/api/permissions` and `/api/whoami`. Except for the last, they are for administrators of the cluster.
+//! `/api/users`, `/api/permissions`, `/api/topic-permissions` and `/api/whoami`. Except for the last, they are for administrators of the cluster.
 
 use crate::error::{ApiError, Reply, no_content, ok, stored};
 use crate::list::List;
 use crate::request::ApiRequest;
 use quorate_broker::definitions::fields::Fields;
-use quorate_broker::definitions::users::{add_permissions, permissions_json, user_json};
+use quorate_broker::definitions::users::{
+    add_permissions, add_topic_permission, permissions_json, topic_permissions_json, user_json,
+};
 use quorate_broker::shown_tags;
-use quorate_machine::{AccessChange, UserChange, UserRecord};
+use quorate_machine::{AccessChange, TopicPermissionChange, UserChange, UserRecord};
 use quorate_types::Permission::Administer;
 use quorate_types::{NamespaceName, Refusal, UserName};
 use serde_json::{Value as Json, json};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// The name of every caller while authentication is off.
 const GUEST: &str = "guest";
@@ -21,8 +25,14 @@ pub(crate) fn who_am_i(request: &ApiRequest<'_>) -> Reply {
 }
 
 pub(crate) async fn list(request: &ApiRequest<'_>, is_wanted: fn(&UserRecord) -> bool) -> Reply {
-    let users =
-        request.admin.user_records().await?.iter().filter(|user| is_wanted(user)).map(describe).collect();
+    let users = request
+        .admin
+        .user_records()
+        .await?
+        .iter()
+        .filter(|user| is_wanted(user))
+        .map(|user| describe(user))
+        .collect();
 
     List::of(request, users).await
 }
@@ -48,10 +58,11 @@ pub(crate) async fn delete_many(request: &ApiRequest<'_>) -> Reply {
     let body = request.json().await?;
     let names =
         body["users"].as_array().ok_or_else(|| ApiError::invalid("the field users must be a list"))?;
+    let names: BTreeSet<&str> = names.iter().filter_map(Json::as_str).collect();
 
     for user in users {
-        if names.contains(&json!(user.name)) {
-            request.admin.change_access(AccessChange::DeleteUser { user: user.name }).await?;
+        if names.contains(user.name.as_str()) {
+            request.admin.change_access(AccessChange::DeleteUser { user: user.name.clone() }).await?;
         }
     }
 
@@ -95,6 +106,65 @@ pub(crate) async fn delete_permission(request: &ApiRequest<'_>, host: &str, name
     no_content()
 }
 
+pub(crate) async fn list_topic_permissions(
+    request: &ApiRequest<'_>,
+    host: Option<&str>,
+    user: Option<&str>,
+) -> Reply {
+    List::of(request, select(request, host, user, topic_permissions_json).await?).await
+}
+
+/// Answers with a list, because a user has one topic permission for each exchange.
+pub(crate) async fn get_topic_permissions(
+    request: &ApiRequest<'_>,
+    host: &str,
+    user: &str,
+    exchange: Option<&str>,
+) -> Reply {
+    ok(&find_topic_permissions(request, host, user, exchange).await?.into())
+}
+
+pub(crate) async fn put_topic_permission(request: &ApiRequest<'_>, host: &str, name: &str) -> Reply {
+    let is_new = match select(request, Some(host), Some(name), topic_permissions_json).await {
+        Err(ApiError::NotFound) => return Err(ApiError::invalid("vhost_or_user_not_found")),
+        permissions => permissions?.is_empty(),
+    };
+
+    let mut change = UserChange::default();
+    add_topic_permission(&mut change, &request.host(host).await?.namespace, Fields(&request.json().await?))?;
+
+    change_user(request, name, change).await?;
+    stored(is_new)
+}
+
+pub(crate) async fn delete_topic_permissions(
+    request: &ApiRequest<'_>,
+    host: &str,
+    name: &str,
+    exchange: Option<&str>,
+) -> Reply {
+    find_topic_permissions(request, host, name, exchange).await?;
+
+    let namespace = request.host(host).await?.namespace;
+    let topic = exchange.map(quorate_wire::topic).transpose()?;
+    let topic_permissions = vec![TopicPermissionChange::Remove { namespace, topic }];
+
+    change_user(request, name, UserChange { topic_permissions, ..UserChange::default() }).await?;
+    no_content()
+}
+
+async fn find_topic_permissions(
+    request: &ApiRequest<'_>,
+    host: &str,
+    user: &str,
+    exchange: Option<&str>,
+) -> Result<Vec<Json>, ApiError> {
+    let mut found = select(request, Some(host), Some(user), topic_permissions_json).await?;
+    found.retain(|permission| exchange.is_none_or(|exchange| permission["exchange"] == exchange));
+
+    if found.is_empty() { Err(ApiError::NotFound) } else { Ok(found) }
+}
+
 fn revocation(namespace: &NamespaceName) -> UserChange {
     UserChange { revoked: [namespace.clone()].into(), ..UserChange::default() }
 }
@@ -106,14 +176,23 @@ fn describe(user: &UserRecord) -> Json {
     json
 }
 
-/// Checks the permission, and lists the permissions of the virtual host and the user, which must exist if they are named.
 async fn permissions(
     request: &ApiRequest<'_>,
     host: Option<&str>,
     user: Option<&str>,
 ) -> Result<Vec<Json>, ApiError> {
+    select(request, host, user, permissions_json).await
+}
+
+/// Checks the permission, and lists the entries of the virtual host and the user, which must exist if they are named.
+async fn select(
+    request: &ApiRequest<'_>,
+    host: Option<&str>,
+    user: Option<&str>,
+    entries_of: fn(&UserRecord) -> Vec<Json>,
+) -> Result<Vec<Json>, ApiError> {
     let users = match user {
-        Some(name) => vec![request.admin.user_record(name).await?.ok_or(ApiError::NotFound)?],
+        Some(name) => vec![Arc::new(request.admin.user_record(name).await?.ok_or(ApiError::NotFound)?)],
         None => request.admin.user_records().await?,
     };
     if let Some(host) = host {
@@ -122,7 +201,7 @@ async fn permissions(
 
     Ok(users
         .iter()
-        .flat_map(permissions_json)
+        .flat_map(|user| entries_of(user))
         .filter(|permission| host.is_none_or(|host| permission["vhost"] == host))
         .collect())
 }

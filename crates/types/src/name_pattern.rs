@@ -26,8 +26,13 @@ impl NamePattern {
     pub fn matches_all(&self) -> bool {
         match self {
             Self::Filter(filter) => filter.matches_all(),
-            Self::Regex(regex) => MATCH_ALL.contains(&regex.as_str()),
+            Self::Regex(regex) => Self::is_match_all(regex),
         }
+    }
+
+    /// Like [`Self::matches_all`], for the text of a regular expression.
+    pub fn is_match_all(regex: &str) -> bool {
+        MATCH_ALL.contains(&regex)
     }
 
     /// Returns whether the pattern is the empty regular expression, which matches no name.

@@ -11,6 +11,8 @@ use quorate_types::{Reason, Refusal};
 impl VirtualHost {
     pub(crate) async fn bind(&self, binding: &Binding) -> Result<(), Exception> {
         let route = self.check_binding("bind", binding).await?;
+        let (Route::ToQueue(_, selector) | Route::ToTopic(_, selector)) = &route;
+        self.check_may_bind(&binding.source, &selector.filter)?;
 
         let op = route.bind(binding.source.clone());
 

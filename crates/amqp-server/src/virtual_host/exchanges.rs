@@ -76,7 +76,7 @@ impl VirtualHost {
             None => default_exchange()?,
         };
         let resource = self.exchange(&topic);
-        self.check_may_publish(&topic)?;
+        let key_check = self.check_may_publish(&topic)?;
 
         let may_impersonate = self.shard.may_impersonate();
 
@@ -96,6 +96,7 @@ impl VirtualHost {
                 steps_per_message: shard.publish_steps_per_message_bound(topic.as_str()),
                 steps_per_word: shard.publish_steps_per_word_bound(topic.as_str()),
                 may_impersonate,
+                key_check: key_check.clone(),
                 rules: publish_rules(shard, &topic),
             })
         });

@@ -127,7 +127,10 @@ pub(crate) fn unavailable(refusal: &Refusal) -> Exception {
 
 /// The exception for a final refusal for which RabbitMQ has no words, such as a limit of the shard.
 fn refused(refusal: &Refusal) -> Exception {
-    ReplyCode::PreconditionFailed.for_refusal(refusal)
+    match refusal.reason {
+        Reason::PermissionDenied => ReplyCode::AccessRefused.for_refusal(refusal),
+        _ => ReplyCode::PreconditionFailed.for_refusal(refusal),
+    }
 }
 
 pub(crate) fn open_exception(name: &str, caller: &Caller, refusal: &Refusal) -> Exception {

@@ -5,9 +5,11 @@
 
 use super::{VirtualHost, unavailable};
 use quorate_amqp::topology::Resource;
-use quorate_amqp::{Exception, ReplyCode};
-use quorate_broker::Requirement;
-use quorate_types::{Permission, QueueName, Reason, Refusal, TopicName};
+use quorate_amqp::{Exception, KeyCheck, ReplyCode};
+use quorate_broker::{Requirement, ShardClient};
+use quorate_types::{Filter, Permission, QueueName, Reason, Refusal, TopicName};
+use std::fmt::Display;
+use std::sync::Arc;
 
 /// A way to use a queue or an exchange.
 #[derive(Clone, Copy)]
@@ -33,10 +35,38 @@ impl VirtualHost {
         self.shard.check_consume(queue).map_err(|refusal| self.denial("read", self.queue(queue), &refusal))
     }
 
-    pub(super) fn check_may_publish(&self, exchange: &TopicName) -> Result<(), Exception> {
-        self.shard
-            .check_publish(exchange.as_str())
-            .map_err(|refusal| self.denial("write", self.exchange(exchange), &refusal))
+    /// Returns a check for each routing key, if a topic permission restricts them.
+    pub(super) fn check_may_publish(&self, exchange: &TopicName) -> Result<Option<KeyCheck>, Exception> {
+        let resource = self.exchange(exchange);
+        let restricts = self.shard.restricts_subjects(exchange.as_str());
+        if !restricts.map_err(|refusal| self.denial("write", resource, &refusal))? {
+            return Ok(None);
+        }
+
+        // The protocol outlives the virtual host while the connection closes, and must not keep the shard open.
+        let shard = Arc::downgrade(&self.shard);
+        let place = resource.to_string();
+        let exchange = exchange.clone();
+
+        Ok(Some(KeyCheck(Arc::new(move |key: &str| {
+            let Some(shard) = shard.upgrade() else { return Ok(()) };
+
+            shard.check_subjects(exchange.as_str(), key).map_err(|refusal| {
+                denial(&shard, "write", format_args!("topic '{key}' in {place}"), &refusal)
+            })
+        }))))
+    }
+
+    /// Checks the topic permission for the routing key of a new binding. The broker does that too, but in its own words.
+    pub(super) fn check_may_bind(&self, exchange: &TopicName, filter: &Filter) -> Result<(), Exception> {
+        self.shard.check_filter(exchange.as_str(), filter).map_err(|refusal| {
+            denial(
+                &self.shard,
+                "read",
+                format_args!("topic '{}' in {}", filter.as_str(), self.exchange(exchange)),
+                &refusal,
+            )
+        })
     }
 
     /// `act` names the action in the audit log.
@@ -62,13 +92,7 @@ impl VirtualHost {
     }
 
     fn denial(&self, permission: &str, resource: Resource<'_>, refusal: &Refusal) -> Exception {
-        if refusal.reason != Reason::PermissionDenied {
-            return unavailable(refusal);
-        }
-
-        let user = self.shard.client().caller.user().unwrap_or_default();
-        ReplyCode::AccessRefused
-            .because(format_args!("{permission} access to {resource} refused for user '{user}'"))
+        denial(&self.shard, permission, resource, refusal)
     }
 
     pub(super) fn queue<'a>(&'a self, name: &'a QueueName) -> Resource<'a> {
@@ -78,4 +102,14 @@ impl VirtualHost {
     pub(super) fn exchange<'a>(&'a self, name: &'a TopicName) -> Resource<'a> {
         Resource::exchange(name.as_str(), &self.name)
     }
+}
+
+fn denial(shard: &ShardClient, permission: &str, object: impl Display, refusal: &Refusal) -> Exception {
+    if refusal.reason != Reason::PermissionDenied {
+        return unavailable(refusal);
+    }
+
+    let user = shard.client().caller.user().unwrap_or_default();
+    ReplyCode::AccessRefused
+        .because(format_args!("{permission} access to {object} refused for user '{user}'"))
 }

@@ -1,16 +1,21 @@
 //! `quorate.v1.Access`: manages users and roles, which are stored in the system group (group 0).
 
 use crate::admin::definitions::fields::Fields;
-use crate::admin::definitions::users::{add_permissions, permissions_json};
+use crate::admin::definitions::users::{add_permissions, permissions_json, topic_permission};
 use crate::admin::read_system;
+use crate::admin::topology::merge::page_size;
 use crate::auth::{NameMatcher, Passwords, tags};
 use crate::data::gateway::Gateway;
 use quorate_amqp::topology::namespace_of;
-use quorate_machine::{AccessChange, Grant, RoleRecord, SystemOp, UserChange, UserRecord};
+use quorate_machine::{
+    AccessChange, Grant, PasswordHash, RoleRecord, SystemOp, TopicPermission, TopicPermissionChange,
+    UserChange, UserRecord,
+};
 use quorate_types::{GroupId, NamePattern, NamespaceName, Permission, Reason, Refusal, RoleName, UserName};
-use quorate_wire::v1;
+use quorate_wire::{self as wire, v1};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// Serves `quorate.v1.Access`.
 #[derive(Clone)]
@@ -34,7 +39,7 @@ impl AccessService {
     ) -> Result<v1::CreateUserResponse, Refusal> {
         let (name, roles) = (user(&request.user)?, roles(&request.roles)?);
         let password = match &request.password {
-            Some(password) => Some(self.passwords.hash_new_password(password).await?),
+            Some(password) => Some(self.hash(password, request.password_is_random).await?),
             None => None,
         };
         let tags = UserChange { tags: Some(parse_tags(&request.tags)?), ..UserChange::default() };
@@ -50,6 +55,14 @@ impl AccessService {
             return Ok(v1::CreateUserResponse {});
         }
         created
+    }
+
+    async fn hash(&self, password: &str, is_random: bool) -> Result<PasswordHash, Refusal> {
+        if is_random {
+            self.passwords.hash_random_password(password)
+        } else {
+            self.passwords.hash_new_password(password).await
+        }
     }
 
     /// Whether `wanted` is already stored. Each hash has its own salt, so the password is verified instead.
@@ -76,7 +89,7 @@ impl AccessService {
         let user = user(&request.user)?;
         let password = match (&request.password, request.remove_password) {
             (Some(_), true) => return Err(Refusal::invalid("cannot both set and remove the password")),
-            (Some(password), false) => Some(Some(self.passwords.hash_new_password(password).await?)),
+            (Some(password), false) => Some(Some(self.hash(password, request.password_is_random).await?)),
             (None, true) => Some(None),
             (None, false) => None,
         };
@@ -85,12 +98,24 @@ impl AccessService {
         let revoked = parse_namespaces(&request.revoke_namespaces)?;
 
         let keeps_logins = self.is_current_password(&user, request.password.as_deref()).await?;
-        let mut change = UserChange { password, roles, tags, revoked, granted: Vec::new(), keeps_logins };
+        let mut change = UserChange { password, roles, tags, revoked, keeps_logins, ..UserChange::default() };
 
         if let Some(v1::Permissions { namespace, configure, write, read }) = &request.permissions {
             let namespace = self.gateway.namespace(namespace).await?.name;
             let patterns = json!({ "configure": configure, "write": write, "read": read });
             add_permissions(&mut change, &namespace, Fields(&patterns))?;
+        }
+
+        if let Some(v1::TopicPermission { namespace, topic, .. }) = &request.remove_topic_permission {
+            let topic = (!topic.is_empty()).then(|| wire::topic(topic)).transpose()?;
+            change
+                .topic_permissions
+                .push(TopicPermissionChange::Remove { namespace: wire::namespace(namespace)?, topic });
+        }
+        if let Some(proto) = &request.topic_permission {
+            let namespace = self.gateway.namespace(&proto.namespace).await?.name;
+            let permission = topic_permission(Some(namespace), &proto.topic, &proto.write, &proto.read)?;
+            change.topic_permissions.push(TopicPermissionChange::Set(permission));
         }
 
         self.change(AccessChange::ChangeUser { user, change }).await
@@ -114,11 +139,21 @@ impl AccessService {
 
     pub(crate) async fn list_users(
         &self,
-        _: &v1::ListUsersRequest,
+        request: &v1::ListUsersRequest,
     ) -> Result<v1::ListUsersResponse, Refusal> {
-        let users =
-            read_system(&self.gateway, |system| system.users().iter().map(user_to_proto).collect()).await?;
-        Ok(v1::ListUsersResponse { users })
+        let name = (!request.name.is_empty()).then(|| user(&request.name)).transpose()?;
+
+        // The replica is locked only while pointers are copied.
+        let (users, roles) = read_system(&self.gateway, |system| {
+            let users = match &name {
+                Some(name) => system.user(name).cloned().map(Arc::new).into_iter().collect(),
+                None => system.users().cloned().collect(),
+            };
+            (users, system.roles().cloned().collect::<Vec<_>>())
+        })
+        .await?;
+
+        Ok(select_users(users, &roles, request))
     }
 
     pub(crate) async fn put_role(
@@ -142,8 +177,38 @@ impl AccessService {
         _: &v1::ListRolesRequest,
     ) -> Result<v1::ListRolesResponse, Refusal> {
         let roles =
-            read_system(&self.gateway, |system| system.roles().iter().map(role_to_proto).collect()).await?;
+            read_system(&self.gateway, |system| system.roles().map(|role| role_to_proto(role)).collect())
+                .await?;
         Ok(v1::ListRolesResponse { roles })
+    }
+}
+
+fn select_users(
+    mut users: Vec<Arc<UserRecord>>,
+    roles: &[Arc<RoleRecord>],
+    request: &v1::ListUsersRequest,
+) -> v1::ListUsersResponse {
+    users.retain(|user| user.name.as_str().contains(&request.name_contains));
+    let skipped = users.partition_point(|user| user.name.as_str() <= request.after.as_str());
+    let page: Vec<_> =
+        users[skipped..].iter().take(page_size(request.limit)).map(|user| user_to_proto(user)).collect();
+
+    let administers = |role: &&Arc<RoleRecord>| {
+        role.grants.iter().any(|grant| grant.permits_everywhere(Permission::Administer))
+    };
+    let admin_roles: BTreeSet<&str> =
+        roles.iter().filter(administers).map(|role| role.name.as_str()).chain([RoleName::ADMIN]).collect();
+    let administrators = users.iter().filter(|user| {
+        tags::is_administrator(&user.tags)
+            || user.roles.iter().any(|role| admin_roles.contains(role.as_str()))
+    });
+
+    v1::ListUsersResponse {
+        has_more: skipped + page.len() < users.len(),
+        total: users.len() as u64,
+        skipped: skipped as u64,
+        administrators: administrators.count() as u64,
+        users: page,
     }
 }
 
@@ -173,7 +238,12 @@ fn parse_namespaces(names: &[String]) -> Result<BTreeSet<NamespaceName>, Refusal
 pub(crate) fn parse_role(proto: &v1::UserRole) -> Result<RoleRecord, Refusal> {
     let grants = proto.grants.iter().map(grant).collect::<Result<_, _>>()?;
 
-    Ok(RoleRecord { name: role(&proto.name)?, grants })
+    let mut topic_permissions = Vec::new();
+    for v1::TopicPermission { namespace, topic, write, read } in &proto.topic_permissions {
+        topic_permissions.push(topic_permission(parse_scope(namespace)?, topic, write, read)?);
+    }
+
+    Ok(RoleRecord { name: role(&proto.name)?, grants, topic_permissions })
 }
 
 pub(crate) fn roles(names: &[String]) -> Result<Vec<RoleName>, Refusal> {
@@ -186,17 +256,34 @@ pub(crate) fn grant(proto: &v1::Grant) -> Result<Grant, Refusal> {
         Permission::from_text(text)
             .ok_or_else(|| Refusal::invalid(format!("unknown permission {text:?}: choose from {known}")))
     };
-    let namespace = match proto.namespace.as_str() {
-        NamespaceName::EVERY => None,
-        name => Some(NamespaceName::parse(name).map_err(Refusal::invalid)?),
-    };
+    let namespace = parse_scope(&proto.namespace)?;
     let names = NameMatcher::of_grant(proto)?.pattern().clone();
     let permissions = proto.permissions.iter().map(permission).collect::<Result<_, _>>()?;
     Ok(Grant { permissions, namespace, names })
 }
 
+/// Parses the namespace of a grant or a topic permission. `None` means all namespaces.
+fn parse_scope(namespace: &str) -> Result<Option<NamespaceName>, Refusal> {
+    (namespace != NamespaceName::EVERY)
+        .then(|| NamespaceName::parse(namespace).map_err(Refusal::invalid))
+        .transpose()
+}
+
+fn format_scope(namespace: Option<&NamespaceName>) -> String {
+    namespace.map_or(NamespaceName::EVERY, NamespaceName::as_str).to_owned()
+}
+
+fn topic_permission_to_proto(permission: &TopicPermission) -> v1::TopicPermission {
+    v1::TopicPermission {
+        namespace: format_scope(permission.namespace.as_ref()),
+        topic: permission.topic.to_string(),
+        write: permission.write.clone(),
+        read: permission.read.clone(),
+    }
+}
+
 pub(crate) fn grant_to_proto(grant: &Grant) -> v1::Grant {
-    let namespace = grant.namespace.as_ref().map_or(NamespaceName::EVERY, |n| n.as_str()).to_owned();
+    let namespace = format_scope(grant.namespace.as_ref());
     let permissions = grant.permissions.iter().map(ToString::to_string).collect();
     let unnamed = v1::Grant { permissions, namespace, ..v1::Grant::default() };
 
@@ -214,6 +301,7 @@ fn user_to_proto(user: &UserRecord) -> v1::User {
         tags: user.tags.clone(),
         grants: tags::personal_grants(user).iter().map(grant_to_proto).collect(),
         permissions: permissions_json(user).iter().map(permissions_to_proto).collect(),
+        topic_permissions: user.topic_permissions.iter().map(topic_permission_to_proto).collect(),
     }
 }
 
@@ -229,5 +317,9 @@ fn permissions_to_proto(json: &Json) -> v1::Permissions {
 }
 
 pub(crate) fn role_to_proto(role: &RoleRecord) -> v1::UserRole {
-    v1::UserRole { name: role.name.to_string(), grants: role.grants.iter().map(grant_to_proto).collect() }
+    v1::UserRole {
+        name: role.name.to_string(),
+        grants: role.grants.iter().map(grant_to_proto).collect(),
+        topic_permissions: role.topic_permissions.iter().map(topic_permission_to_proto).collect(),
+    }
 }

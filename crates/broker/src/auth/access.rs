@@ -3,18 +3,19 @@
 //! A login yields a [`Proof`], which records how the user authenticated. Each permission check compares the proof with
 //! the current view, so a changed password or role takes effect without a new login.
 
+use super::account::Account;
 use super::caller::{AuthenticatedUser, Caller, Proof, Requirement, unauthenticated};
 use super::credential_cache::{Fingerprints, LastLogin, Recent};
 use super::credentials::{self, Credentials};
+use super::expressions::Expressions;
 use super::password::Passwords;
 use super::password_logins::{Attempt, PasswordLogins};
 use super::renewal::RenewableCalls;
-use super::tags;
 use super::token::{KeyFingerprint, TokenKeys};
-use super::view::AccessView;
-use parking_lot::RwLock;
-use quorate_machine::Grant;
-use quorate_types::{Clock, Entropy, Reason, Refusal};
+use super::view::{AccessView, ViewChanges};
+use parking_lot::{MappedRwLockReadGuard, RwLock, RwLockReadGuard};
+use quorate_machine::{System, UserRecord};
+use quorate_types::{Clock, Entropy, Reason, Refusal, RoleName};
 use quorate_wire::{ConnectionInfo, LogLimit};
 use std::fmt::Display;
 use std::net::SocketAddr;
@@ -28,15 +29,21 @@ use tonic::codegen::http::{Extensions, HeaderMap, HeaderValue};
 /// An open stream compares its token's expiry with the wall clock at least this often, because that clock can jump.
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Users share this many counters of changes. The creation of one user then makes few connections check their permissions again.
+const USER_REVISIONS: usize = 256;
+
 /// Authenticates callers and checks their permissions. Refuses all of them until the node has its replica of group 0,
 /// which stores the users and roles. Cheap to clone.
 #[derive(Clone)]
 pub struct AccessControl(Arc<Inner>);
 
 struct Inner {
-    view: RwLock<Option<Arc<AccessView>>>,
-    /// Incremented whenever the view or the token keys change.
+    view: RwLock<Option<AccessView>>,
+    /// Incremented whenever the roles or the token keys change.
     revision: watch::Sender<u64>,
+    /// Each is incremented whenever one of its users changes.
+    user_revisions: Vec<watch::Sender<u64>>,
+    expressions: Expressions,
     password_logins: PasswordLogins,
     tokens: Option<TokenKeys>,
     renewable_calls: RenewableCalls,
@@ -53,6 +60,8 @@ impl AccessControl {
         Self(Arc::new(Inner {
             view: RwLock::new(None),
             revision: watch::Sender::new(0),
+            user_revisions: (0..USER_REVISIONS).map(|_| watch::Sender::new(0)).collect(),
+            expressions: Expressions::default(),
             password_logins: PasswordLogins::new(Arc::clone(&entropy)),
             tokens,
             fingerprints: Fingerprints::new(&*entropy),
@@ -68,10 +77,21 @@ impl AccessControl {
         self.0.password_logins.passwords.clone()
     }
 
-    /// Replaces the users and roles.
-    pub(crate) fn set_view(&self, view: AccessView) {
-        *self.0.view.write() = Some(Arc::new(view));
-        self.0.revision.send_modify(|revision| *revision += 1);
+    /// Compares the view with the state of group 0.
+    pub(crate) fn changes_to(&self, system: &System) -> ViewChanges {
+        self.0.view.read().as_ref().unwrap_or(&AccessView::default()).changes_to(system)
+    }
+
+    /// Changes the view, and wakes the callers that the changes may concern.
+    pub(crate) fn update(&self, changes: &ViewChanges) {
+        self.0.view.write().get_or_insert_default().apply(changes);
+
+        if changes.roles.is_some() {
+            self.0.revision.send_modify(|revision| *revision += 1);
+        }
+        for name in changes.user_names() {
+            self.0.user_revisions[revision_index(name.as_str())].send_modify(|revision| *revision += 1);
+        }
     }
 
     /// Whether this node has loaded the users, and so can check credentials.
@@ -90,9 +110,8 @@ impl AccessControl {
         &self.0.renewable_calls
     }
 
-    fn view(&self) -> Result<Arc<AccessView>, Refusal> {
-        let view = self.0.view.read().clone();
-        view.ok_or_else(|| {
+    fn view(&self) -> Result<MappedRwLockReadGuard<'_, AccessView>, Refusal> {
+        RwLockReadGuard::try_map(self.0.view.read(), Option::as_ref).map_err(|_| {
             let text = "this node has not loaded the users yet, or the first user does not exist yet: retry, or use another node";
             Refusal::new(Reason::NotReady, text)
         })
@@ -109,13 +128,13 @@ impl AccessControl {
         headers: &HeaderMap,
         extensions: &Extensions,
     ) -> Result<Caller, Refusal> {
-        let view = self.view()?;
+        drop(self.view()?);
         let connection = extensions.get::<ConnectionInfo>();
         let remote = connection.map(|connection| connection.remote);
         let Some(header) = headers.get(AUTHORIZATION).map(HeaderValue::as_bytes) else {
             let certified = connection.and_then(|connection| connection.certified.as_deref());
             let mut names = certified.into_iter().flat_map(|names| names.user_names());
-            let user = names.find(|name| view.users.contains_key(*name));
+            let user = names.find(|name| self.user(name).is_some());
             return Ok(self.caller(user.ok_or_else(unauthenticated)?.to_owned(), Proof::Certificate, remote));
         };
         let Some(credentials) = Credentials::parse(header) else {
@@ -128,25 +147,24 @@ impl AccessControl {
         };
         let (user, proof) = match credentials {
             Credentials::Password { user, password } => {
-                let proof = self.check_password(&view, &user, &password, extensions).await?;
+                let proof = self.check_password(&user, &password, extensions).await?;
                 (user, proof)
             }
-            Credentials::Token(token) => self.check_token(&view, &token, remote)?,
+            Credentials::Token(token) => self.check_token(&token, remote)?,
         };
         Ok(self.caller(user, proof, remote))
     }
 
     async fn check_password(
         &self,
-        view: &AccessView,
         user: &str,
         password: &[u8],
         extensions: &Extensions,
     ) -> Result<Proof, Refusal> {
         let connection = extensions.get::<ConnectionInfo>();
         let last_login = extensions.get::<LastLogin>();
-        let account = view.users.get(user);
-        let hash = account.and_then(|account| account.password.as_ref());
+        let account = self.user(user);
+        let hash = account.as_ref().and_then(|account| account.password.as_ref());
 
         let attempt = Attempt { user, password, hash, source: connection.map(ConnectionInfo::source) };
         let fingerprint = self.0.password_logins.fingerprint(&attempt);
@@ -163,15 +181,10 @@ impl AccessControl {
         Ok(Proof::Password(account.password_epoch))
     }
 
-    fn check_token(
-        &self,
-        view: &AccessView,
-        token: &str,
-        remote: Option<SocketAddr>,
-    ) -> Result<(String, Proof), Refusal> {
+    fn check_token(&self, token: &str, remote: Option<SocketAddr>) -> Result<(String, Proof), Refusal> {
         let fingerprint = self.0.fingerprints.of(&[token.as_bytes()]);
         if let Some((user, proof)) = self.0.verified_tokens.get(&fingerprint)
-            && self.current_roles(view, &user, &proof).is_ok()
+            && self.account(&user, None, &proof).is_ok()
         {
             return Ok((user, proof));
         }
@@ -210,8 +223,20 @@ impl AccessControl {
     }
 
     pub(super) fn caller(&self, user: String, proof: Proof, remote: Option<SocketAddr>) -> Caller {
+        self.caller_with_client_id(user, proof, remote, None)
+    }
+
+    pub(super) fn caller_with_client_id(
+        &self,
+        user: String,
+        proof: Proof,
+        remote: Option<SocketAddr>,
+        client_id: Option<String>,
+    ) -> Caller {
         Caller::User(Arc::new(AuthenticatedUser {
+            revision_index: revision_index(&user),
             user,
+            client_id,
             remote,
             proof: RwLock::new(proof),
             renewals: watch::Sender::new(0),
@@ -232,54 +257,69 @@ impl AccessControl {
         matches!(proof, Proof::Token { until, .. } if *until <= self.now_seconds())
     }
 
-    /// The user's roles, or `UNAUTHENTICATED` if the proof is no longer valid. A token's `roles` claim replaces the
-    /// user's roles, and a token is valid even if its user does not exist.
-    fn current_roles(&self, view: &AccessView, user: &str, proof: &Proof) -> Result<Arc<[String]>, Refusal> {
-        let user = view.users.get(user);
-        let user_roles = user.map(|user| &user.roles);
-        let roles = match proof {
-            Proof::Password(epoch) if user.is_none_or(|user| user.password_epoch != *epoch) => None,
-            Proof::Password(_) | Proof::Certificate => user_roles.cloned(),
-            Proof::Token { signed_by, .. } if self.has_expired(proof) || !self.has_key(signed_by) => None,
-            Proof::Token { roles, .. } => Some(roles.as_ref().or(user_roles).cloned().unwrap_or_default()),
-        };
-        roles.ok_or_else(unauthenticated)
+    fn user(&self, name: &str) -> Option<Arc<UserRecord>> {
+        self.view().ok()?.users.get(name).cloned()
     }
 
-    pub(super) fn roles_of(&self, identity: &AuthenticatedUser) -> Result<Arc<[String]>, Refusal> {
-        self.current_roles(&*self.view()?, &identity.user, &identity.proof.read())
-    }
-
-    pub(super) fn grants_of(&self, identity: &AuthenticatedUser) -> Result<Vec<Grant>, Refusal> {
+    /// The records that apply to a login, or `UNAUTHENTICATED` if the proof is no longer valid. A token's `roles` claim replaces
+    /// the user's record, and a token is valid even if its user does not exist.
+    fn account<'a>(
+        &'a self,
+        name: &'a str,
+        client_id: Option<&'a str>,
+        proof: &Proof,
+    ) -> Result<Account<'a>, Refusal> {
         let view = self.view()?;
+        let user = view.users.get(name);
 
-        let proof = identity.proof.read();
-        let mut grants = view.grants(&self.current_roles(&view, &identity.user, &proof)?);
-        grants.extend(proof.account(&view, &identity.user).into_iter().flat_map(|user| user.grants()));
+        let is_valid = match proof {
+            Proof::Password(epoch) => user.is_some_and(|user| user.password_epoch == *epoch),
+            Proof::Certificate => user.is_some(),
+            Proof::Token { signed_by, .. } => !self.has_expired(proof) && self.has_key(signed_by),
+        };
+        if !is_valid {
+            return Err(unauthenticated());
+        }
 
-        Ok(grants)
+        let user = user.filter(|_| proof.claimed_roles().is_none());
+        let roles = || role_names(user, proof);
+        Ok(Account {
+            name,
+            client_id,
+            is_admin: roles().any(|role| role == RoleName::ADMIN),
+            roles: roles().filter_map(|role| view.roles.get(role).cloned()).collect(),
+            user: user.cloned(),
+            expressions: &self.0.expressions,
+        })
     }
 
-    pub(super) fn tags_of(&self, identity: &AuthenticatedUser) -> Vec<String> {
-        let Ok(view) = self.view() else { return Vec::new() };
+    pub(super) fn account_of<'a>(&'a self, identity: &'a AuthenticatedUser) -> Result<Account<'a>, Refusal> {
+        self.account(&identity.user, identity.client_id.as_deref(), &identity.proof.read())
+    }
+
+    pub(super) fn roles_of(&self, identity: &AuthenticatedUser) -> Result<Vec<String>, Refusal> {
+        let account = self.account_of(identity)?;
         let proof = identity.proof.read();
 
-        proof.account(&view, &identity.user).map(|user| user.tags.clone()).unwrap_or_default()
+        Ok(role_names(account.user.as_ref(), &proof).map(str::to_owned).collect())
     }
 
     pub(super) fn check(&self, identity: &AuthenticatedUser, need: Requirement<'_>) -> Result<(), Refusal> {
-        let view = self.view()?;
-        let proof = identity.proof.read();
-        let roles = self.current_roles(&view, &identity.user, &proof)?;
-        let account = proof.account(&view, &identity.user);
-        let is_granted = |need| view.permits(&roles, need) || account.is_some_and(|user| user.permits(need));
-
-        if is_granted(need) || account.is_some_and(|user| tags::permit(&user.tags, need, is_granted)) {
+        let account = self.account_of(identity)?;
+        if account.permits(need) {
             return Ok(());
         }
+
         let user = &identity.user;
-        let text = format!("user {user} may not do this: it needs {need}, which none of its roles permits");
-        Err(Refusal::new(Reason::PermissionDenied, text))
+        let cause = if account.is_granted(need) || need.is_for_subjects() {
+            "a topic permission excludes"
+        } else {
+            "none of its roles permits"
+        };
+        Err(Refusal::new(
+            Reason::PermissionDenied,
+            format!("user {user} may not do this: it needs {need}, which {cause}"),
+        ))
     }
 
     /// # Errors
@@ -288,13 +328,16 @@ impl AccessControl {
         if self.has_expired(&identity.proof.read()) { Err(unauthenticated()) } else { Ok(()) }
     }
 
-    pub(super) fn revision(&self) -> u64 {
-        *self.0.revision.borrow()
+    pub(super) fn revision(&self, identity: &AuthenticatedUser) -> u64 {
+        let of_all = *self.0.revision.borrow();
+
+        of_all + *self.0.user_revisions[identity.revision_index].borrow()
     }
 
     /// Completes when the user's [revision](AuthenticatedUser::revision) differs from `revision`, or when its token expires.
     pub(super) async fn changed(&self, identity: &AuthenticatedUser, revision: u64) {
         let mut changes = self.0.revision.subscribe();
+        let mut user_changes = self.0.user_revisions[identity.revision_index].subscribe();
         let mut renewals = identity.renewals.subscribe();
         if identity.revision() != revision {
             return;
@@ -304,6 +347,7 @@ impl AccessControl {
         tokio::select! {
             biased;
             _ = changes.changed() => {}
+            _ = user_changes.changed() => {}
             _ = renewals.changed() => {}
             () = self.wait_for_expiry(&proof) => {}
         }
@@ -317,4 +361,15 @@ impl AccessControl {
             sleep(Duration::from_millis(remaining_ms).min(EXPIRY_CHECK_INTERVAL)).await;
         }
     }
+}
+
+/// The roles that a token names, followed by the user's roles.
+fn role_names<'a>(user: Option<&'a Arc<UserRecord>>, proof: &'a Proof) -> impl Iterator<Item = &'a str> {
+    let claimed = proof.claimed_roles().into_iter().flatten().map(String::as_str);
+
+    claimed.chain(user.into_iter().flat_map(|user| &user.roles).map(RoleName::as_str))
+}
+
+fn revision_index(user: &str) -> usize {
+    user.bytes().fold(0, |hash, byte| (hash * 31 + usize::from(byte)) % USER_REVISIONS)
 }

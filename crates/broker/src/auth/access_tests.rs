@@ -3,12 +3,13 @@
 use super::caller::{Caller, Requirement};
 use super::layer::AuthLayer;
 use super::password::hash;
-use super::{AccessControl, AccessView, CALLER_HEADER, LastLogin, Login, LoginCredentials};
+use super::view::ViewChanges;
+use super::{AccessControl, CALLER_HEADER, LastLogin, Login, LoginCredentials};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use quorate_machine::PasswordHash;
+use quorate_machine::{PasswordHash, UserRecord};
 use quorate_types::{Clock, Entropy, Millis, Permission, Reason, Refusal};
 use quorate_wire::ConnectionInfo;
 use std::convert::Infallible;
@@ -31,7 +32,7 @@ impl Entropy for FixedClockAndEntropy {
 }
 
 /// A node with the user `admin`.
-fn node() -> AccessControl {
+pub(super) fn node() -> AccessControl {
     let access = AccessControl::new(None, Arc::new(FixedClockAndEntropy), Arc::new(FixedClockAndEntropy));
     set_password(&access, "correct horse");
     access
@@ -39,9 +40,12 @@ fn node() -> AccessControl {
 
 fn set_password(access: &AccessControl, password: &str) {
     let hashed = hash(password.as_bytes(), [7; 16], &mut Vec::new());
-    let mut view = AccessView::with_user("admin", hashed.map(PasswordHash), Vec::new());
-    view.users.get_mut("admin").unwrap().password_epoch = access.revision();
-    access.set_view(view);
+    let user =
+        UserRecord::new("admin".parse().unwrap(), hashed.map(PasswordHash), vec!["admin".parse().unwrap()]);
+
+    // The passwords of these tests differ in length.
+    let user = Arc::new(UserRecord { password_epoch: password.len() as u64, ..user });
+    access.update(&ViewChanges { stored: vec![user], ..ViewChanges::default() });
 }
 
 fn request(host: u8, user_and_password: String) -> http::Request<()> {
@@ -157,4 +161,22 @@ async fn storm_with_an_old_and_a_new_password_overloads_nobody() {
         assert!(pair[0].is_ok());
         assert_eq!(pair[1].as_ref().err().unwrap().reason, Reason::Unauthenticated);
     }
+}
+
+#[tokio::test]
+async fn storm_of_devices_with_random_passwords_waits_for_no_slow_hash() {
+    let access = node();
+    let password = |device| format!("{device:032}");
+    let record = |device| {
+        let hash = access.passwords().hash_random_password(&password(device)).unwrap();
+        Arc::new(UserRecord::new(format!("device-{device}").parse().unwrap(), Some(hash), Vec::new()))
+    };
+    access.update(&ViewChanges { stored: (0..10_000).map(record).collect(), ..ViewChanges::default() });
+
+    for device in 0..10_000 {
+        let login = log_in(&access, 1, format!("device-{device}:{}", password(device)));
+        assert!(tokio::task::unconstrained(login).now_or_never().unwrap().is_ok());
+    }
+    assert!(log_in(&access, 1, format!("device-1:{}", password(2))).await.is_err());
+    assert!(access.passwords().hash_random_password("too short for that").is_err());
 }

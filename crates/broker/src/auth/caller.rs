@@ -1,17 +1,17 @@
 //! The caller of a method, and the checks of its permissions.
 
 use super::access::AccessControl;
+use super::account::{namespace_or_default, unlimited_grant};
 use super::renewal::CallKey;
 use super::tags;
 use super::token::KeyFingerprint;
-use super::view::{AccessView, User};
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use quorate_amqp::topology::DEFAULT_EXCHANGE;
 use quorate_machine::Grant;
-use quorate_types::{NAME_BYTES_MAX, Permission, Reason, Refusal};
+use quorate_types::{NAME_BYTES_MAX, Permission, Reason, Refusal, subjects};
 use serde::{Deserialize, Serialize};
-use std::collections::HashSet;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -43,9 +43,20 @@ pub enum Requirement<'a> {
     ChangePolicies(&'a str),
     /// Logging in to the management API.
     UseManagementApi,
+    /// The caller's topic permissions for the named topic accept the last field. That is the subject of a message for
+    /// [`Permission::Publish`], and the filter of a binding for [`Permission::Consume`]. Grants are not considered.
+    OnSubject(Permission, &'a str, &'a str, &'a str),
+    /// The caller's topic permissions for the named topic accept every subject. Grants are not considered.
+    AllSubjects(Permission, &'a str, &'a str),
+    /// No topic permission restricts the caller in the namespace.
+    Unrestricted(&'a str),
 }
 
 impl Requirement<'_> {
+    pub(super) fn is_for_subjects(self) -> bool {
+        matches!(self, Self::OnSubject(..) | Self::AllSubjects(..) | Self::Unrestricted(_))
+    }
+
     /// The topic of AMQP's default exchange holds the messages of all queues. Reading or changing it therefore needs the
     /// permission for all names. Patterns that were written for RabbitMQ often include `amq.default` by accident.
     pub(super) fn widened(self) -> Self {
@@ -62,7 +73,7 @@ impl Requirement<'_> {
 
 impl fmt::Display for Requirement<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ns = |namespace| quoted(super::view::namespace_or_default(namespace));
+        let ns = |namespace| quoted(namespace_or_default(namespace));
         match self.widened() {
             Self::OnName(permission, namespace, name) => {
                 write!(f, "{permission} for {} in namespace {}", quoted(name), ns(namespace))
@@ -93,6 +104,26 @@ impl fmt::Display for Requirement<'_> {
                 ns(namespace)
             ),
             Self::UseManagementApi => write!(f, "observe in a namespace, or the tag {}", tags::MANAGEMENT),
+            Self::OnSubject(permission, namespace, topic, subject) => {
+                write!(
+                    f,
+                    "{permission} for {} in topic {} of namespace {}",
+                    quoted(subject),
+                    quoted(topic),
+                    ns(namespace)
+                )
+            }
+            Self::AllSubjects(permission, namespace, topic) => {
+                write!(
+                    f,
+                    "{permission} for all subjects in topic {} of namespace {}",
+                    quoted(topic),
+                    ns(namespace)
+                )
+            }
+            Self::Unrestricted(namespace) => {
+                write!(f, "all subjects of all topics in namespace {}", ns(namespace))
+            }
         }
     }
 }
@@ -128,6 +159,10 @@ pub enum Caller {
 /// An authenticated user, and how it authenticated.
 pub struct AuthenticatedUser {
     pub(super) user: String,
+    /// The value of `{client_id}` in permissions.
+    pub(super) client_id: Option<String>,
+    /// Selects the counter of changes that this user shares with others.
+    pub(super) revision_index: usize,
     pub(super) remote: Option<SocketAddr>,
     /// Changes only when a token is renewed.
     pub(super) proof: RwLock<Proof>,
@@ -141,14 +176,17 @@ pub struct AuthenticatedUser {
 impl AuthenticatedUser {
     /// Increases whenever earlier permission checks of this user may have become wrong.
     pub(super) fn revision(&self) -> u64 {
-        self.access.revision() + *self.renewals.borrow()
+        self.access.revision(self) + *self.renewals.borrow()
     }
 }
 
 impl Proof {
-    /// The user whose personal grants and tags apply. A token that names roles has only those roles.
-    pub(super) fn account<'v>(&self, view: &'v AccessView, user: &str) -> Option<&'v User> {
-        view.users.get(user).filter(|_| !matches!(self, Self::Token { roles: Some(_), .. }))
+    /// The roles that a token names. The login then has only those roles.
+    pub(super) fn claimed_roles(&self) -> Option<&[String]> {
+        match self {
+            Self::Token { roles, .. } => roles.as_deref(),
+            Self::Password(_) | Self::Certificate => None,
+        }
     }
 }
 
@@ -158,6 +196,20 @@ impl Caller {
             Self::User(identity) => Some(identity),
             Self::Unrestricted | Self::Anonymous => None,
         }
+    }
+
+    /// The same caller as an MQTT client, whose ID replaces `{client_id}` in permissions.
+    #[must_use]
+    pub fn with_client_id(&self, client_id: &str) -> Self {
+        let Self::User(identity) = self else { return self.clone() };
+        let proof = identity.proof.read().clone();
+
+        identity.access.caller_with_client_id(
+            identity.user.clone(),
+            proof,
+            identity.remote,
+            Some(client_id.to_owned()),
+        )
     }
 
     /// The user's name, if the caller is a user.
@@ -189,13 +241,13 @@ impl Caller {
 
     /// The caller's current roles. Empty if it is not a user, or if its credentials are no longer valid.
     pub fn roles(&self) -> Vec<String> {
-        let roles = self.as_user().and_then(|identity| identity.access.roles_of(identity).ok());
-        roles.map(|roles| roles.to_vec()).unwrap_or_default()
+        self.as_user().and_then(|identity| identity.access.roles_of(identity).ok()).unwrap_or_default()
     }
 
     /// The caller's current [tags](super::tags). Empty if it is not a user.
     pub(super) fn tags(&self) -> Vec<String> {
-        self.as_user().map(|identity| identity.access.tags_of(identity)).unwrap_or_default()
+        let user = self.as_user().and_then(|identity| identity.access.account_of(identity).ok()?.user);
+        user.map(|user| user.tags.clone()).unwrap_or_default()
     }
 
     /// Whether the caller currently has the required permission.
@@ -209,9 +261,9 @@ impl Caller {
     /// `UNAUTHENTICATED` if the credentials are no longer valid.
     pub fn grants(&self) -> Result<Vec<Grant>, Refusal> {
         match self {
-            Self::Unrestricted => Ok(vec![super::view::unlimited_grant()]),
+            Self::Unrestricted => Ok(vec![unlimited_grant()]),
             Self::Anonymous => Err(unauthenticated()),
-            Self::User(identity) => identity.access.grants_of(identity),
+            Self::User(identity) => Ok(identity.access.account_of(identity)?.grants()),
         }
     }
 
@@ -229,7 +281,12 @@ impl Caller {
 
     /// Wraps the caller for a long-lived stream, so that the results of permission checks are cached.
     pub fn with_cache(&self) -> CachedCaller {
-        CachedCaller { caller: self.clone(), revision: self.revision(), permitted: HashSet::new() }
+        CachedCaller {
+            caller: self.clone(),
+            revision: self.revision(),
+            permitted: HashSet::new(),
+            writable: BTreeMap::new(),
+        }
     }
 
     fn revision(&self) -> u64 {
@@ -243,7 +300,18 @@ pub struct CachedCaller {
     revision: u64,
     /// Never iterated, so its order does not matter.
     permitted: HashSet<(Permission, String, String)>,
+    /// The subjects that the caller may publish, by topic. All topics are in one namespace.
+    writable: BTreeMap<String, Subjects>,
 }
+
+enum Subjects {
+    All,
+    /// The subjects that were recently found to be permitted.
+    Recent(BTreeSet<String>),
+}
+
+/// Enough for the topic names of a device. A gateway with more needs one match for each message, which takes a microsecond.
+const CACHED_SUBJECTS_MAX: usize = 32;
 
 /// Bounds the cache of a client that keeps naming new topics.
 const CACHED_PERMISSIONS_MAX: usize = 1_024;
@@ -275,8 +343,47 @@ impl CachedCaller {
         Ok(())
     }
 
+    /// Checks that the caller may publish a message with this subject list to a topic. Always pass the same namespace.
+    ///
+    /// # Errors
+    /// As [`Self::check`].
+    pub(crate) fn check_subjects(&mut self, namespace: &str, topic: &str, list: &str) -> Result<(), Refusal> {
+        self.restricts_subjects(namespace, topic)?;
+        let Some(Subjects::Recent(recent)) = self.writable.get_mut(topic) else { return Ok(()) };
+
+        for subject in subjects(list) {
+            if recent.contains(subject) {
+                continue;
+            }
+            self.caller.check(Requirement::OnSubject(Permission::Publish, namespace, topic, subject))?;
+
+            if recent.len() >= CACHED_SUBJECTS_MAX {
+                recent.clear();
+            }
+            recent.insert(subject.to_owned());
+        }
+        Ok(())
+    }
+
+    /// Checks that the caller may publish to a topic, and returns whether [`Self::check_subjects`] can refuse a message.
+    pub(crate) fn restricts_subjects(&mut self, namespace: &str, topic: &str) -> Result<bool, Refusal> {
+        self.check(Permission::Publish, namespace, topic)?;
+        if self.caller.user().is_none() {
+            return Ok(false);
+        }
+        if let Some(subjects) = self.writable.get(topic) {
+            return Ok(matches!(subjects, Subjects::Recent(_)));
+        }
+
+        let is_restricted = !self.caller.may(Requirement::AllSubjects(Permission::Publish, namespace, topic));
+        let subjects = if is_restricted { Subjects::Recent(BTreeSet::new()) } else { Subjects::All };
+        self.writable.insert(topic.to_owned(), subjects);
+        Ok(is_restricted)
+    }
+
     /// Forgets the results of earlier checks.
     pub(super) fn clear_cache(&mut self) {
+        self.writable.clear();
         self.permitted.clear();
         self.revision = self.caller.revision();
     }
@@ -289,7 +396,7 @@ impl CachedCaller {
         match &self.caller {
             Caller::Unrestricted => Ok(()),
             Caller::Anonymous => Err(unauthenticated()),
-            Caller::User(identity) => identity.access.roles_of(identity).map(drop),
+            Caller::User(identity) => identity.access.account_of(identity).map(drop),
         }
     }
 

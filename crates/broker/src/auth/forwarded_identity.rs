@@ -44,14 +44,20 @@ struct ForwardedIdentity {
     user: String,
     proof: Proof,
     remote: Option<SocketAddr>,
+    client_id: Option<String>,
 }
 
 impl Caller {
     /// The header's value for this caller. `None` unless the caller is a user.
     pub fn to_header(&self) -> Option<HeaderValue> {
         let Self::User(caller) = self else { return None };
-        let AuthenticatedUser { user, proof, remote, .. } = &**caller;
-        let identity = ForwardedIdentity { user: user.clone(), proof: proof.read().clone(), remote: *remote };
+        let AuthenticatedUser { user, proof, remote, client_id, .. } = &**caller;
+        let identity = ForwardedIdentity {
+            user: user.clone(),
+            proof: proof.read().clone(),
+            remote: *remote,
+            client_id: client_id.clone(),
+        };
         let mut header = HeaderValue::try_from(STANDARD.encode(serde_json::to_vec(&identity).ok()?)).ok()?;
         header.set_sensitive(true);
         Some(header)
@@ -66,7 +72,9 @@ impl AccessControl {
         }
         let decoded = STANDARD.decode(header).ok();
         let identity = decoded.and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        let Some(ForwardedIdentity { user, proof, remote }) = identity else { return Caller::Anonymous };
-        self.caller(user, proof, remote)
+        let Some(ForwardedIdentity { user, proof, remote, client_id }) = identity else {
+            return Caller::Anonymous;
+        };
+        self.caller_with_client_id(user, proof, remote, client_id)
     }
 }

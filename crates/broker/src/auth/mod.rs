@@ -2,14 +2,18 @@
 //!
 //! [`AuthLayer`] identifies the caller before any service sees a call. The broker's calls (`api::calls`) and
 //! [`crate::ShardClient`] then check the permissions.
-//! Users and roles are stored in the system group (group 0), and each node keeps a copy in memory ([`AccessView`]).
+//! Users and roles are stored in the system group (group 0), and each node keeps a copy in memory (`view`).
 
 mod access;
 #[cfg(test)]
 mod access_tests;
+mod account;
+#[cfg(test)]
+mod account_tests;
 mod caller;
 mod credential_cache;
 mod credentials;
+mod expressions;
 mod forwarded_identity;
 #[cfg(test)]
 mod fuzz;
@@ -24,13 +28,17 @@ mod regex_cost;
 mod renewal;
 #[cfg(test)]
 mod renewal_tests;
+mod routes;
+mod simple_regex;
 pub(crate) mod tags;
 mod token;
+mod variables;
 mod view;
 
 mod login;
 
 pub use access::AccessControl;
+pub use account::{VisibleNames, namespace_or_default};
 pub use caller::{CachedCaller, Caller, Requirement};
 pub use credential_cache::LastLogin;
 pub use forwarded_identity::{AsNode, CALLER_HEADER};
@@ -42,5 +50,3 @@ pub(crate) use password::Passwords;
 pub(crate) use rabbitmq_hash::{Digest, RabbitMqHash};
 pub(crate) use regex_cost::RegexCost;
 pub use token::{TokenKeys, TokenKeysError};
-pub(crate) use view::AccessView;
-pub use view::{VisibleNames, namespace_or_default};

@@ -18,7 +18,7 @@ const MATCH_CACHE_BYTES_MAX: usize = 64 << 10;
 #[derive(Clone, Debug)]
 pub struct NameMatcher {
     pattern: NamePattern,
-    /// Compiled on first use, because a node reloads all roles whenever the system group changes. `None` if the
+    /// Compiled on first use, because many patterns are never matched. `None` if the
     /// expression is invalid.
     regex: OnceLock<Option<Regex>>,
 }
@@ -52,6 +52,15 @@ impl NameMatcher {
         let regex = compile(text)?;
 
         Ok(Self { pattern: NamePattern::Regex(text.to_owned()), regex: OnceLock::from(Some(regex)) })
+    }
+
+    /// Like [`Self::of_regex`], but does not compile the usual expressions for all names and for none.
+    pub(crate) fn check_regex(text: &str) -> Result<(), Refusal> {
+        if text.is_empty() || NamePattern::is_match_all(text) {
+            Ok(())
+        } else {
+            Self::of_regex(text).map(drop)
+        }
     }
 
     /// The cost of a regular expression. An invalid one costs nothing, because it is never compiled.

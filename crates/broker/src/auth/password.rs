@@ -1,7 +1,7 @@
 //! Hashes and checks passwords. This happens outside the state machine, which cannot draw a random salt.
 
 use super::queues::KeyedQueues;
-use super::rabbitmq_hash::matches_imported_hash;
+use super::rabbitmq_hash::{matches_imported_hash, salted_sha256};
 use argon2::password_hash::phc;
 use argon2::{Algorithm, Argon2, Block, Params, Version};
 use parking_lot::Mutex;
@@ -18,6 +18,8 @@ const LANES: u32 = 1;
 
 /// The minimum of NIST SP 800-63B §5.1.1.2.
 const BYTES_MIN: usize = 8;
+/// The length of 128 bits in Base64.
+const RANDOM_BYTES_MIN: usize = 22;
 /// A longer password probably means that the user passed the wrong password file.
 const BYTES_MAX: usize = 1_024;
 
@@ -64,13 +66,19 @@ impl Passwords {
     /// `INVALID_ARGUMENT` if the password is too short or too long; `UNAVAILABLE` if hashing fails or the node is
     /// stopping.
     pub(crate) async fn hash_new_password(&self, password: &str) -> Result<PasswordHash, Refusal> {
-        if !(BYTES_MIN..=BYTES_MAX).contains(&password.len()) {
-            let text =
-                format!("the password has {} bytes; it must have {BYTES_MIN} to {BYTES_MAX}", password.len());
-            return Err(Refusal::invalid(text));
-        }
-
+        check_length(password, BYTES_MIN)?;
         self.hash_password(password).await
+    }
+
+    /// Hashes a password that cannot be guessed. A slow hash would add no safety, and would delay the logins of many devices.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` if the password is too short or too long.
+    pub(crate) fn hash_random_password(&self, password: &str) -> Result<PasswordHash, Refusal> {
+        check_length(password, RANDOM_BYTES_MIN)?;
+
+        let random = self.0.entropy.next_u64().to_le_bytes();
+        Ok(salted_sha256(password.as_bytes(), std::array::from_fn(|index| random[index])))
     }
 
     /// Returns `current` if it is a hash of the password, so that the user's connections stay open, and otherwise a new hash.
@@ -155,6 +163,17 @@ impl HashPermit {
         });
         task.await.map_err(|_| stopping())
     }
+}
+
+fn check_length(password: &str, bytes_min: usize) -> Result<(), Refusal> {
+    if (bytes_min..=BYTES_MAX).contains(&password.len()) {
+        return Ok(());
+    }
+
+    Err(Refusal::invalid(format!(
+        "the password has {} bytes; it must have {bytes_min} to {BYTES_MAX}",
+        password.len()
+    )))
 }
 
 fn stopping() -> Refusal {

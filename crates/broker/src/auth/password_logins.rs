@@ -8,6 +8,7 @@
 use super::credential_cache::{Fingerprint, Fingerprints, Recent};
 use super::password::Passwords;
 use super::queues::KeyedQueues;
+use super::rabbitmq_hash::matches_imported_hash;
 
 use quorate_machine::PasswordHash;
 use quorate_types::{Entropy, Reason, Refusal};
@@ -122,8 +123,12 @@ impl PasswordLogins {
             return Ok(is_right);
         }
 
-        let permit = wait(deadline, self.passwords.acquire_permit(attempt.source)).await??;
-        let is_right = permit.verify(attempt.password.to_vec(), attempt.hash.cloned()).await?;
+        // The right password for a fast hash must not wait behind the slow hashes of other users.
+        let is_right =
+            attempt.hash.and_then(|hash| matches_imported_hash(attempt.password, &hash.0)) == Some(true) || {
+                let permit = wait(deadline, self.passwords.acquire_permit(attempt.source)).await??;
+                permit.verify(attempt.password.to_vec(), attempt.hash.cloned()).await?
+            };
 
         let results = if is_right { &self.right } else { &self.wrong };
         results.insert(fingerprint, ());

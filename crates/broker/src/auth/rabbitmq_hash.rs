@@ -1,6 +1,6 @@
 //! Password hashes in the form that RabbitMQ's definitions have (<https://www.rabbitmq.com/docs/passwords>).
 //!
-//! An imported hash is kept until the password changes.
+//! An imported hash is kept until the password changes. A random password gets such a hash too, because it is fast.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -113,6 +113,17 @@ pub(super) fn matches_imported_hash(password: &[u8], stored: &str) -> Option<boo
 
     let is_equal: bool = digest.of(&[salt, password].concat()).ct_eq(expected).into();
     Some(is_equal && !password.is_empty())
+}
+
+/// Hashes a password as RabbitMQ does by default.
+pub(super) fn salted_sha256(password: &[u8], salt: [u8; SALT_BYTES]) -> PasswordHash {
+    let hash = Digest::Sha256.of(&[&salt, password].concat());
+
+    PasswordHash(format!(
+        "{}{}",
+        Digest::Sha256.stored_prefix(),
+        STANDARD.encode([&salt[..], &hash].concat())
+    ))
 }
 
 fn algorithm_and_salt(stored: &str) -> Option<Vec<u8>> {

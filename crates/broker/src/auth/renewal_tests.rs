@@ -1,7 +1,8 @@
 //! Tests of open calls whose token expires, is renewed, or loses its key.
 
 use super::token::tests::Issuer;
-use super::{AccessControl, AccessView, Caller, TokenKeys};
+use super::view::ViewChanges;
+use super::{AccessControl, Caller, TokenKeys};
 use quorate_types::{Clock, Entropy, Millis, Permission};
 use quorate_wire::RENEWAL_ID_KEY;
 use serde_json::json;
@@ -45,7 +46,7 @@ impl Node {
         let keys = TokenKeys::new(key_file.path(), "idp", "quorate").unwrap();
         let access =
             AccessControl::new(Some(keys), Arc::new(TestClock(Instant::now())), Arc::new(FixedEntropy));
-        access.set_view(AccessView::default());
+        access.update(&ViewChanges::default());
 
         Self { access, issuer, key_file }
     }

@@ -18,6 +18,12 @@ pub(super) const IMPERSONATOR: &str = "impersonator";
 
 /// A user's own grants, and the grants of the user's tags.
 pub(crate) fn personal_grants(user: &UserRecord) -> Vec<Grant> {
+    let mut grants = grants_of_tags(user);
+    grants.extend_from_slice(&user.grants);
+    grants
+}
+
+pub(super) fn grants_of_tags(user: &UserRecord) -> Vec<Grant> {
     let has_tag = |wanted| user.tags.iter().any(|tag| tag == wanted);
     let grant =
         |permission, namespace| Grant { permissions: vec![permission], namespace, names: NamePattern::all() };
@@ -32,7 +38,6 @@ pub(crate) fn personal_grants(user: &UserRecord) -> Vec<Grant> {
         grants.extend(namespaces.into_iter().map(|namespace| grant(Permission::Observe, Some(namespace))));
     }
 
-    grants.extend_from_slice(&user.grants);
     grants
 }
 

@@ -5,7 +5,7 @@ use crate::admin::definitions::fields::Fields;
 use crate::admin::definitions::users::add_permissions;
 use crate::admin::read_system;
 use crate::admin::topology::namespaces::create_and_open_namespace;
-use crate::auth::{AccessControl, AccessView, tags};
+use crate::auth::{AccessControl, tags};
 use crate::cluster::state::ClusterState;
 use crate::config::auth::{AuthConfig, DefaultUser};
 use quorate_amqp::topology::namespace_of;
@@ -42,11 +42,14 @@ pub(super) async fn create_first_user(service: &AccessService, config: &AuthConf
 /// refusal of the correct password.
 pub(super) async fn follow_users(state: ClusterState, access: AccessControl, needs_first_user: bool) {
     state
-        .follow(AccessView::from_system, |view| {
-            if !needs_first_user || view.has_users() || access.is_ready() {
-                access.set_view(view);
-            }
-        })
+        .follow(
+            |system| access.changes_to(system),
+            |changes| {
+                if !needs_first_user || changes.stores_users() || access.is_ready() {
+                    access.update(&changes);
+                }
+            },
+        )
         .await;
 }
 

@@ -12,7 +12,7 @@ impl ShardClient {
     /// log. It is durable when this returns.
     ///
     /// Call [`Self::authorize`] first. The permissions for a change are part of a protocol's definition: RabbitMQ lets a
-    /// consumer purge its queue, for example.
+    /// consumer purge its queue, for example. Topic permissions are checked here.
     ///
     /// # Errors
     /// The outcome is unknown unless the refusal is [final](Refusal::is_final).
@@ -21,7 +21,7 @@ impl ShardClient {
         let audited = audited_act(&op).map(|(act, name)| (act, format!("{}/{name}", self.namespace)));
 
         Box::pin(async move {
-            let mut reply = self.apply(op.into()).await;
+            let mut reply = self.apply(op).await;
 
             if let Err(refusal) = &mut reply {
                 hide_in_refusal(refusal, &self.client.caller, self.namespace.as_str());
@@ -33,7 +33,10 @@ impl ShardClient {
         })
     }
 
-    async fn apply(&self, op: Op) -> Result<Answer, Refusal> {
+    async fn apply(&self, op: ShardOp) -> Result<Answer, Refusal> {
+        self.client.caller.check_routes(self.namespace.as_str(), &op)?;
+
+        let op = Op::from(op);
         self.gateway.pressure().admit(&self.local_group.group, &op)?;
 
         let answer = self.submit(Operation::new(self.numbering(), op, Rope::new())).await?;

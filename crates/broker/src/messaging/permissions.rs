@@ -7,7 +7,8 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_machine::ConsumerToken;
 use quorate_machine::{CommitSettle, Publishes};
-use quorate_types::{Permission, QueueName, Reason, Refusal};
+use quorate_types::{Filter, Permission, QueueName, Reason, Refusal};
+use quorate_wire::MessageView;
 use ring::digest::{SHA256, digest};
 
 impl ShardClient {
@@ -32,6 +33,37 @@ impl ShardClient {
     /// Checks that the client may publish to a topic. [`Self::publish`] does this too, but refuses all of its topics together.
     pub fn check_publish(&self, topic: &str) -> Result<(), Refusal> {
         self.check_cached(Permission::Publish, topic)
+    }
+
+    /// Checks that the client may publish a message with this [subject list](quorate_types::SUBJECT_SEPARATOR) to a topic.
+    /// [`Self::publish`] does this too, but refuses all of its messages together.
+    pub fn check_subjects(&self, topic: &str, subject_list: &str) -> Result<(), Refusal> {
+        let checked = self.permissions.lock().check_subjects(self.namespace.as_str(), topic, subject_list);
+        checked.inspect_err(|refusal| self.audit_denial(Permission::Publish.as_str(), topic, refusal))
+    }
+
+    /// Like [`Self::check_publish`], and returns whether a topic permission restricts the subjects.
+    pub fn restricts_subjects(&self, topic: &str) -> Result<bool, Refusal> {
+        let checked = self.permissions.lock().restricts_subjects(self.namespace.as_str(), topic);
+        checked.inspect_err(|refusal| self.audit_denial(Permission::Publish.as_str(), topic, refusal))
+    }
+
+    /// Checks that the client may publish these encoded messages to a topic: the topic, their subjects and their publisher.
+    pub fn check_messages(&self, topic: &str, messages: &[Bytes]) -> Result<(), Refusal> {
+        if self.restricts_subjects(topic)? {
+            for view in messages.iter().filter_map(|message| MessageView::parse(message).ok()) {
+                self.check_subjects(topic, &amqp_properties::subject_list(&view))?;
+            }
+        }
+        self.check_user_ids(topic, messages)
+    }
+
+    /// Checks that the client may receive the messages of a topic that match a filter.
+    pub fn check_filter(&self, topic: &str, filter: &Filter) -> Result<(), Refusal> {
+        self.check_cached(Permission::Consume, topic)?;
+
+        let checked = self.client.caller.check_filter(self.namespace.as_str(), topic, filter);
+        checked.inspect_err(|refusal| self.audit_denial("bind", topic, refusal))
     }
 
     /// Checks that the client may consume from a queue. [`Self::attach`] does this too.
@@ -83,7 +115,7 @@ impl ShardClient {
         std::array::from_fn(|index| hash.as_ref()[index])
     }
 
-    /// Checks the topics and queues of a publish or commit.
+    /// Checks the topics, subjects and queues of a publish or commit.
     pub(super) fn check_operation(
         &self,
         publishes: &Publishes,
@@ -101,9 +133,16 @@ impl ShardClient {
         }
 
         let mut previous = None;
+        let mut is_restricted = false;
         for publish in publishes.iter().filter(|publish| publish.fragment_bytes > 0) {
             if previous.replace(publish.topic) != Some(publish.topic) {
-                self.check_publish(publish.topic)?;
+                is_restricted = self.restricts_subjects(publish.topic)?;
+            }
+            if is_restricted {
+                publish
+                    .runs
+                    .into_iter()
+                    .try_for_each(|run| self.check_subjects(publish.topic, run.subject))?;
             }
         }
         Ok(())

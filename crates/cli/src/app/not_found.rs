@@ -142,7 +142,11 @@ async fn list_existing_names(
         Reason::QueueNotFound => client.queues().await?.into_iter().map(|s| s.name).collect(),
         Reason::ProducerNotFound => client.producers().await?.into_iter().map(|p| p.name).collect(),
         Reason::NamespaceNotFound => client.namespaces().await?.into_iter().map(|n| n.name).collect(),
-        Reason::UserNotFound => client.users().await?.into_iter().map(|user| user.name).collect(),
+        Reason::UserNotFound => {
+            // A cluster with more users than one page has too many similar names for a suggestion.
+            let page = client.users_page(quorate_client::v1::ListUsersRequest::default()).await?;
+            page.users.into_iter().filter(|_| !page.has_more).map(|user| user.name).collect()
+        }
         Reason::RoleNotFound => {
             // The built-in role is not part of the list.
             let created = client.roles().await?.into_iter().map(|role| role.name);

@@ -132,9 +132,9 @@ async fn write_backup<W: AsyncWrite + Unpin>(
 
     if args.all {
         let request = v1::ExportDefinitionsRequest {
-            virtual_host: None,
             access_only: true,
             from_replica: args.from_replica,
+            ..Default::default()
         };
         backup.access(&client.export_definitions(request).await?).await.map_err(BackupError::from)?;
     }

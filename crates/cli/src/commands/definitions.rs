@@ -17,9 +17,6 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-/// Leaves room for the other fields in the largest request.
-const FILE_BYTES_MAX: usize = 19 << 20;
-
 /// Most imports end before the first note.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -82,13 +79,6 @@ pub(crate) async fn run(
         DefinitionsCommand::Import { file, dry_run, yes, allow_skipped, pause_links } => {
             let mut text = Vec::new();
             input::open(&file).await?.read_to_end(&mut text).await.map_err(Failure::cannot_read(&file))?;
-
-            if text.len() > FILE_BYTES_MAX {
-                return Err(Failure::Usage(format!(
-                    "the file is larger than {} MiB: remove its white space with `jq -c`, or split it by virtual host",
-                    FILE_BYTES_MAX >> 20
-                )));
-            }
 
             // The file can contain passwords.
             args.lazy_client()?.check_can_send_password()?;

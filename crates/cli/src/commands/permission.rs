@@ -17,7 +17,14 @@ Examples:
   quorate permission set ann '.*' '.*' '.*' --vhost shop
   quorate permission set mailer '' '' '^emails' --vhost shop
   quorate permission list                       of all virtual hosts, unless --vhost is given
-  quorate permission delete ann --vhost shop";
+  quorate permission delete ann --vhost shop
+
+A topic permission restricts the routing keys and MQTT topics that a user may use in one exchange. Its patterns see '.' between
+the levels. All patterns can contain {username}, {vhost} and {client_id}.
+
+  quorate permission set-topic ann amq.topic '^sensors\\.{client_id}\\.' '^commands\\.{client_id}\\.'
+  quorate permission list-topic
+  quorate permission delete-topic ann amq.topic";
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = EXAMPLES, mut_subcommands = ClientArgs::add_to)]
@@ -41,6 +48,31 @@ pub(crate) enum PermissionCommand {
         /// Name of the user.
         name: String,
     },
+    /// Restrict the routing keys that a user may use in an exchange.
+    SetTopic {
+        /// Name of the user.
+        name: String,
+        /// Name of the exchange, such as amq.topic.
+        exchange: String,
+        /// Pattern of the routing keys that the user may publish with.
+        write: String,
+        /// Pattern of the keys that the user may bind or subscribe with.
+        read: String,
+    },
+    /// List the topic permissions of all users.
+    ListTopic,
+    /// Let a user use all routing keys of an exchange again.
+    DeleteTopic {
+        /// Name of the user.
+        name: String,
+        /// Name of the exchange.
+        exchange: String,
+    },
+}
+
+struct TopicRow {
+    user: String,
+    permission: v1::TopicPermission,
 }
 
 struct Row {
@@ -75,7 +107,52 @@ pub(crate) async fn run(command: PermissionCommand, args: ClientArgs, output: Ou
             output.list(&rows, COLUMNS, document)
         }
         PermissionCommand::Delete { name } => revoke(&client, &name, &[namespace], output).await,
+        PermissionCommand::SetTopic { name, exchange, write, read } => {
+            let text = format!("set the topic permission of user {name} for exchange {exchange}");
+            let permission = v1::TopicPermission { namespace, topic: exchange, write, read };
+            client.set_topic_permission(&name, permission.clone()).await?;
+
+            output.result(text, &topic_document(&TopicRow { user: name, permission }))
+        }
+        PermissionCommand::ListTopic => {
+            let mut rows = Vec::new();
+            for v1::User { name, topic_permissions, .. } in client.users().await? {
+                rows.extend(
+                    topic_permissions
+                        .into_iter()
+                        .map(|permission| TopicRow { user: name.clone(), permission }),
+                );
+            }
+            rows.retain(|row| args.vhost.is_none() || row.permission.namespace == namespace);
+
+            output.list(&rows, TOPIC_COLUMNS, topic_document)
+        }
+        PermissionCommand::DeleteTopic { name, exchange } => {
+            // The request reads an empty name as all exchanges.
+            quorate_types::TopicName::parse(&exchange).map_err(|error| Failure::Usage(error.to_string()))?;
+            client.remove_topic_permission(&name, &namespace, &exchange).await?;
+
+            let text = format!("user {name} has no topic permission of its own for exchange {exchange}");
+            output.result(
+                text,
+                &json!({ "user": name, "vhost": virtual_host_of(&namespace), "exchange": exchange }),
+            )
+        }
     }
+}
+
+const TOPIC_COLUMNS: &[Column<TopicRow>] = &[
+    ("USER", |row| row.user.clone()),
+    ("VHOST", |row| virtual_host_of(&row.permission.namespace).to_owned()),
+    ("EXCHANGE", |row| row.permission.topic.clone()),
+    ("WRITE", |row| format_pattern(&row.permission.write)),
+    ("READ", |row| format_pattern(&row.permission.read)),
+];
+
+fn topic_document(row: &TopicRow) -> Value {
+    let v1::TopicPermission { namespace, topic, write, read } = &row.permission;
+
+    json!({ "user": row.user, "vhost": virtual_host_of(namespace), "exchange": topic, "write": write, "read": read })
 }
 
 const COLUMNS: &[Column<Row>] = &[

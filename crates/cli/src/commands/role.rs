@@ -22,6 +22,7 @@ Examples:
   quorate role put ops configure,consume@shop administer@*
   quorate role put reader consume
   quorate role put app 'configure,publish,consume@shop~^app-'
+  quorate role put device publish,consume,configure --topic-permission amq.topic '^up\\.{client_id}\\.' '^down\\.{client_id}\\.'
   quorate role list
   quorate role show clerk
   quorate role delete clerk";
@@ -29,7 +30,7 @@ Examples:
 #[derive(Debug, Subcommand)]
 #[command(after_help = EXAMPLES, mut_subcommands = ClientArgs::add_to)]
 pub(crate) enum RoleCommand {
-    /// Create a role, or replace its grants.
+    /// Create a role, or replace its grants and topic permissions.
     ///
     /// The change also applies to open streams.
     Put {
@@ -38,6 +39,11 @@ pub(crate) enum RoleCommand {
         /// Grants, each as PERMISSIONS@NAMESPACE:NAMES or PERMISSIONS@NAMESPACE~REGEX.
         #[arg(value_name = "GRANT", value_parser = parse_grant)]
         grants: Vec<v1::Grant>,
+        /// Restrict the subjects of TOPIC or TOPIC@NAMESPACE; may be repeated.
+        ///
+        /// WRITE and READ are regular expressions, as for `quorate permission set-topic`.
+        #[arg(long, num_args = 3, value_names = ["TOPIC", "WRITE", "READ"])]
+        topic_permission: Vec<String>,
     },
     /// List all roles except the built-in role `admin`.
     List,
@@ -56,9 +62,12 @@ pub(crate) enum RoleCommand {
 pub(crate) async fn run(command: RoleCommand, args: ClientArgs, output: Output) -> Result<(), Failure> {
     let client = args.connect().await?;
     match command {
-        RoleCommand::Put { name, grants } => {
-            client.put_role(&name, grants.clone()).await?;
-            let role = v1::UserRole { name, grants };
+        RoleCommand::Put { name, grants, topic_permission } => {
+            let topic_permissions =
+                topic_permission.as_chunks().0.iter().map(parse_topic_permission).collect();
+            let role = v1::UserRole { name, grants, topic_permissions };
+            client.put_role_from(role.clone()).await?;
+
             output.result(format!("saved role {}", role.name), &document(&role))
         }
         RoleCommand::List => {
@@ -86,7 +95,7 @@ fn admin_role() -> v1::UserRole {
     let permissions = Permission::ALL.map(|permission| permission.as_str().to_owned()).to_vec();
     let grant =
         v1::Grant { permissions, namespace: "*".to_owned(), name_filter: "#".to_owned(), name_regex: None };
-    v1::UserRole { name: RoleName::ADMIN.to_owned(), grants: vec![grant] }
+    v1::UserRole { name: RoleName::ADMIN.to_owned(), grants: vec![grant], topic_permissions: Vec::new() }
 }
 
 fn parse_grant(text: &str) -> Result<v1::Grant, String> {
@@ -107,6 +116,17 @@ fn parse_grant(text: &str) -> Result<v1::Grant, String> {
     })
 }
 
+fn parse_topic_permission([topic, write, read]: &[String; 3]) -> v1::TopicPermission {
+    let (topic, namespace) = topic.rsplit_once('@').unwrap_or((topic, "default"));
+
+    v1::TopicPermission {
+        namespace: namespace.to_owned(),
+        topic: topic.to_owned(),
+        write: write.clone(),
+        read: read.clone(),
+    }
+}
+
 /// Formats a grant as `PERMISSIONS@NAMESPACE:NAMES` or `PERMISSIONS@NAMESPACE~REGEX`.
 pub(super) fn format_grant(grant: &v1::Grant) -> String {
     let permissions = grant.permissions.join(",");
@@ -117,7 +137,12 @@ pub(super) fn format_grant(grant: &v1::Grant) -> String {
 }
 
 fn format_grants(role: &v1::UserRole) -> Vec<String> {
-    role.grants.iter().map(format_grant).collect()
+    let restrictions =
+        role.topic_permissions.iter().map(|v1::TopicPermission { namespace, topic, write, read }| {
+            format!("--topic-permission {topic}@{namespace} '{write}' '{read}'")
+        });
+
+    role.grants.iter().map(format_grant).chain(restrictions).collect()
 }
 
 pub(super) fn grant_document(grant: &v1::Grant) -> Value {
@@ -130,7 +155,7 @@ pub(super) fn grant_document(grant: &v1::Grant) -> Value {
 }
 
 fn document(role: &v1::UserRole) -> Value {
-    json!({ "role": role.name, "grants": role.grants.iter().map(grant_document).collect::<Vec<_>>() })
+    json!({ "role": role.name, "grants": role.grants.iter().map(grant_document).collect::<Vec<_>>(), "topic_permissions": role.topic_permissions })
 }
 
 #[cfg(test)]
@@ -139,7 +164,11 @@ mod tests {
 
     #[test]
     fn grant_is_parsed_with_defaults_and_formatted() {
-        let role = |text| v1::UserRole { name: "r".to_owned(), grants: vec![parse_grant(text).unwrap()] };
+        let role = |text| v1::UserRole {
+            name: "r".to_owned(),
+            grants: vec![parse_grant(text).unwrap()],
+            ..Default::default()
+        };
         for (given, expected) in [
             ("consume", "consume@default:#"),
             ("publish,consume@shop:orders.#", "publish,consume@shop:orders.#"),

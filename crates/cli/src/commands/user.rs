@@ -18,6 +18,7 @@ Examples:
   quorate user add ann --role clerk --user admin --password-file admin.txt --ca ca.crt
   quorate user add robot --role clerk --new-password-file robot.txt
   quorate user add shop.example.com --role clerk --no-password      logs in with a certificate or a token
+  quorate user add sensor-17 --role device --generate-password
   quorate user add shovel --tag impersonator      then see `quorate permission`
   quorate user password ann
   quorate user roles ann clerk reader
@@ -34,6 +35,11 @@ pub(crate) struct NewPassword {
     /// Set no password; the user needs a token or certificate.
     #[arg(long, conflicts_with = "new_password_file")]
     no_password: bool,
+    /// Generate a random password, and print it.
+    ///
+    /// Use this for devices. A random password needs no slow hash, so thousands can log in within a second.
+    #[arg(long, conflicts_with_all = ["new_password_file", "no_password"])]
+    generate_password: bool,
 }
 
 impl NewPassword {
@@ -42,7 +48,26 @@ impl NewPassword {
             return Ok(None);
         }
         client.check_can_send_password()?;
+
+        if self.generate_password {
+            return Ok(Some(secrets::random_password().map_err(Failure::Output)?.trim_end().to_owned()));
+        }
         secrets::new_password(user, self.new_password_file.as_deref()).map(Some)
+    }
+
+    /// Prints the result of a command, with the password if it was generated.
+    fn report(
+        &self,
+        mut text: String,
+        mut document: Value,
+        password: Option<String>,
+        output: Output,
+    ) -> Result<(), Failure> {
+        if let Some(password) = password.filter(|_| self.generate_password) {
+            text += &format!("\npassword: {password}");
+            document["password"] = password.into();
+        }
+        output.result(text, &document)
     }
 }
 
@@ -111,20 +136,42 @@ pub(crate) enum UserCommand {
 
 pub(crate) async fn run(command: UserCommand, args: ClientArgs, output: Output) -> Result<(), Failure> {
     match command {
-        UserCommand::Add { name, roles, tags, password } => {
+        UserCommand::Add { name, roles, tags, password: source } => {
             let client = args.lazy_client()?;
-            let password = password.read(&name, &client)?;
-            client.create_user_with_tags(&name, password.as_deref(), &roles, &tags).await?;
-            output.result(
-                format!("user {name} is ready"),
-                &json!({ "user": name, "roles": roles, "tags": tags }),
-            )
+            let password = source.read(&name, &client)?;
+            let text = format!("user {name} is ready");
+            let document = json!({ "user": name, "roles": roles, "tags": tags });
+
+            let password_is_random = source.generate_password;
+            client
+                .create_user_from(v1::CreateUserRequest {
+                    user: name,
+                    roles,
+                    password: password.clone(),
+                    tags,
+                    password_is_random,
+                })
+                .await?;
+            source.report(text, document, password, output)
         }
-        UserCommand::Password { name, password } => {
+        UserCommand::Password { name, password: source } => {
             let client = args.lazy_client()?;
-            let password = password.read(&name, &client)?;
-            client.change_password(&name, password.as_deref()).await?;
-            output.result(format!("changed the password of user {name}"), &json!({ "user": name }))
+            let password = source.read(&name, &client)?;
+
+            let request = v1::UpdateUserRequest {
+                user: name.clone(),
+                password: password.clone(),
+                remove_password: password.is_none(),
+                password_is_random: source.generate_password,
+                ..Default::default()
+            };
+            client.update_user(request).await?;
+            source.report(
+                format!("changed the password of user {name}"),
+                json!({ "user": name }),
+                password,
+                output,
+            )
         }
         UserCommand::Roles { name, roles } => {
             args.connect().await?.set_roles(&name, &roles).await?;
@@ -158,20 +205,16 @@ pub(super) async fn revoke(
     namespaces: &[String],
     output: Output,
 ) -> Result<(), Failure> {
-    if let Some(user) = find_user(client, name).await? {
+    if let Some(user) = client.user(name).await? {
         check_has_grants(&user, namespaces).map_err(Failure::Refused)?;
     }
     client.revoke_grants(name, namespaces).await?;
 
-    let user = find_user(client, name).await?.unwrap_or_default();
+    let user = client.user(name).await?.unwrap_or_default();
     let grants: Vec<String> = user.grants.iter().map(format_grant).collect();
     let text = format!("remaining grants of user {name}, without its roles: {}", join_or_none(&grants));
 
     output.result(text, &document(&user))
-}
-
-async fn find_user(client: &Client, name: &str) -> Result<Option<v1::User>, Failure> {
-    Ok(client.users().await?.into_iter().find(|user| user.name == name))
 }
 
 fn check_has_grants(user: &v1::User, namespaces: &[String]) -> Result<(), Refusal> {
@@ -219,5 +262,6 @@ fn document(user: &v1::User) -> Value {
         "has_password": user.has_password,
         "tags": user.tags,
         "grants": user.grants.iter().map(grant_document).collect::<Value>(),
+        "topic_permissions": user.topic_permissions,
     })
 }

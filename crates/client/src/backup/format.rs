@@ -12,7 +12,7 @@
 //! change that an older version would misread needs a new format number.
 
 use super::error::FormatError;
-use super::frames::{FrameReader, FrameWriter};
+use super::frames::{BODY_BYTES_MAX, FrameReader, FrameWriter};
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_wire::v1::{self, backup_part::Part};
@@ -113,7 +113,10 @@ impl<W: AsyncWrite + Unpin> BackupWriter<W> {
     /// # Errors
     /// [`FormatError::Io`].
     pub async fn access(&mut self, definitions: &[u8]) -> Result<(), FormatError> {
-        self.frames.write_frame(ACCESS, definitions).await
+        for part in definitions.chunks(BODY_BYTES_MAX) {
+            self.frames.write_frame(ACCESS, part).await?;
+        }
+        Ok(())
     }
 
     /// Starts a namespace. The parts of its shards must follow in order.
@@ -235,9 +238,14 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
     /// [`FormatError`] if the backup is truncated or damaged.
     pub async fn next(&mut self) -> Result<BackupItem, FormatError> {
         let (mut kind, mut body) = self.frames.next().await?;
-        if kind == ACCESS && self.namespaces.is_empty() {
-            self.access = Some(body);
+
+        let mut access = Vec::new();
+        while kind == ACCESS && self.namespaces.is_empty() {
+            access.push(body);
             (kind, body) = self.frames.next().await?;
+        }
+        if !access.is_empty() {
+            self.access = Some(access.concat().into());
         }
 
         match kind {

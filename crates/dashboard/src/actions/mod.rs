@@ -81,6 +81,8 @@ pub(crate) const ACTIONS: &[Action] = actions! {
     "delete-user": users::delete_dialog, users::delete;
     "set-permissions": users::permit_dialog, users::permit;
     "remove-permissions": users::revoke_dialog, users::revoke;
+    "set-topic-permission": users::restrict_dialog, users::restrict;
+    "remove-topic-permission": users::unrestrict_dialog, users::unrestrict;
     "drain": cluster::drain_dialog, cluster::drain;
     "undrain": cluster::undrain_dialog, cluster::undrain;
     "move-leader": cluster::move_leader_dialog, cluster::move_leader;

@@ -152,6 +152,86 @@ pub(super) async fn revoke(visit: &Visit) -> Result<Done, Failure> {
     Ok(done(visit, format!("The permissions of {} in {} are removed.", shorten(visit.name()), shorten(host))))
 }
 
+pub(super) async fn restrict_dialog(visit: &Visit) -> Result<Dialog, Failure> {
+    let user = find_user(visit).await?;
+    let host = visit.params.given("vhost").unwrap_or(virtual_host_of(&visit.namespace));
+    let exchange = visit.params.given("exchange").unwrap_or("amq.topic");
+
+    let current = user
+        .topic_permissions
+        .iter()
+        .find(|old| old.namespace == namespace_of(host) && old.topic == exchange);
+    let [write, read] = current.map_or([".*"; 2], |old| [old.write.as_str(), old.read.as_str()]);
+    let hosts = visit.sample.namespaces.keys().map(|name| virtual_host_of(name));
+
+    Ok(Dialog::of_user(visit, "Save")
+        .asking(
+            format!("Which routing keys may {} use in an exchange?", shorten(&user.name)),
+            "Each pattern is a regular expression, and can contain {username}, {vhost} and {client_id}. \
+             The levels of an MQTT topic are separated by dots here.",
+        )
+        .field(Field::with_value("vhost", "Virtual host", host).choice(&hosts.collect::<Vec<_>>()))
+        .field(Field::with_value("exchange", "Exchange", exchange))
+        .field(
+            Field::new(visit, "write", "Write", write)
+                .hint("The routing keys that the user may publish with."),
+        )
+        .field(
+            Field::new(visit, "read", "Read", read)
+                .hint("The keys that the user may bind or subscribe with."),
+        )
+        .command(restrict_command(&user.name, host, [exchange, write, read])))
+}
+
+pub(super) async fn restrict(visit: &Visit) -> Result<Done, Failure> {
+    let host = host_of(visit)?;
+    let values = ["exchange", "write", "read"].map(|name| visit.params.get(name));
+
+    let [topic, write, read] = values.map(str::to_owned);
+    let text = format!("The topic permission of {} for {} is set.", shorten(visit.name()), shorten(&topic));
+    let permission = v1::TopicPermission { namespace: namespace_of(host).to_owned(), topic, write, read };
+    visit.client.set_topic_permission(visit.name(), permission).await?;
+
+    Ok(done(visit, text).with_command(&restrict_command(visit.name(), host, values)))
+}
+
+pub(super) async fn unrestrict_dialog(visit: &Visit) -> Result<Dialog, Failure> {
+    let user = find_user(visit).await?;
+    let exchange = exchange_of(visit)?;
+
+    Ok(Dialog::of_user(visit, "Remove")
+        .asking(
+            format!("Remove the topic permission of {} for {}?", shorten(&user.name), shorten(exchange)),
+            "Unless a role restricts them, the user may then use all routing keys of this exchange.",
+        )
+        .command(
+            Command::new("permission delete-topic")
+                .argument(&user.name)
+                .argument(exchange)
+                .option("vhost", host_of(visit)?),
+        ))
+}
+
+pub(super) async fn unrestrict(visit: &Visit) -> Result<Done, Failure> {
+    let exchange = exchange_of(visit)?;
+    visit.client.remove_topic_permission(visit.name(), namespace_of(host_of(visit)?), exchange).await?;
+
+    Ok(done(
+        visit,
+        format!("The topic permission of {} for {} is removed.", shorten(visit.name()), shorten(exchange)),
+    ))
+}
+
+fn exchange_of(visit: &Visit) -> Result<&str, Failure> {
+    visit.params.given("exchange").ok_or_else(|| Failure::invalid("the exchange is missing"))
+}
+
+fn restrict_command(user: &str, host: &str, values: [&str; 3]) -> Command {
+    let command = Command::new("permission set-topic").argument(user).option("vhost", host);
+
+    values.into_iter().fold(command, Command::argument)
+}
+
 fn with_tags_and_roles(dialog: Dialog, visit: &Visit, user: &v1::User) -> Dialog {
     let tags = Field::new(visit, "tags", "Tags", &user.tags.join(", "))
         .hint("Any of administrator, monitoring, policymaker, management and impersonator, with commas between them.");

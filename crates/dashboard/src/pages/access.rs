@@ -3,11 +3,11 @@
 use super::Page;
 use super::user::format_pattern;
 use crate::view::{Button, Count, Pager, UNKNOWN, Verdict, join_with_and};
-use crate::visit::{Failure, Viewer, Visit};
+use crate::visit::{Failure, Visit};
 use askama::Template;
 use quorate_amqp::topology::virtual_host_of;
 use quorate_client::v1;
-use quorate_types::{NamespaceName, RoleName};
+use quorate_types::RoleName;
 
 /// Maximum number of lines in a user's row. The user's page and the table of roles show the others.
 const LINES_PER_USER_MAX: usize = 4;
@@ -39,10 +39,17 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
             Verdict::new(question, answer, "To see the other users, you need the permission administer.");
         return Ok(Page { is_live: false, ..Page::new(verdict, &Access { visit, lists: None })? });
     }
-    let (mut users, roles, quotas) =
-        tokio::try_join!(visit.client.users(), visit.client.roles(), visit.client.quotas())?;
-    let total = users.len() as u64;
-    let admins = users.iter().filter(|user| is_administrator(user, &roles)).count() as u64;
+    let contains = visit.params.get("contains").trim();
+    let request = v1::ListUsersRequest {
+        after: visit.params.get("after").to_owned(),
+        limit: Pager::ROWS,
+        name_contains: contains.to_owned(),
+        name: String::new(),
+    };
+    let (page, roles, quotas) =
+        tokio::try_join!(visit.client.users_page(request), visit.client.roles(), visit.client.quotas())?;
+    let v1::ListUsersResponse { users, total, skipped, administrators: admins, .. } = page;
+
     let mut verdict = if viewer.user.is_empty() {
         Verdict::new(
             question,
@@ -52,16 +59,13 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     } else {
         let answer = format!(
             "{admins} of {} {}.",
-            total.counted("user"),
+            total.counted(if contains.is_empty() { "user" } else { "matching user" }),
             admins.choose("is an administrator", "are administrators")
         );
         Verdict::new(question, answer, "The others may do only what their permissions, tags and roles allow.")
     };
     verdict.buttons.push(Button::link("Add a user", visit.link("/actions/add-user")));
 
-    users.retain(|user| user.name.as_str() > visit.params.get("after"));
-    let skipped = total - users.len() as u64;
-    users.truncate(Pager::ROWS as usize);
     let pager =
         Pager::new(visit.url.clone(), users.iter().map(|user| user.name.as_str()), (skipped, total), "user");
     let lists = Some(Lists { users, pager, roles, quotas });
@@ -78,7 +82,13 @@ impl Lists {
         // The user's own grants with a regular expression are its permissions. The others come from its tags.
         let of_tags = user.grants.iter().filter(|grant| grant.name_regex.is_none());
         let others = of_tags.chain(grants_of_roles(user, &self.roles)).map(describe);
-        let mut grants = user.permissions.iter().map(describe_permissions).chain(others);
+        let roles = self.roles.iter().filter(|role| user.roles.contains(&role.name));
+        let restrictions = user
+            .topic_permissions
+            .iter()
+            .chain(roles.flat_map(|role| &role.topic_permissions))
+            .map(describe_restriction);
+        let mut grants = user.permissions.iter().map(describe_permissions).chain(others).chain(restrictions);
 
         let mut lines: Vec<String> = grants.by_ref().take(LINES_PER_USER_MAX).collect();
         match grants.count() as u64 {
@@ -94,22 +104,6 @@ fn is_admin(user: &v1::User) -> bool {
     user.roles.iter().any(|role| role == RoleName::ADMIN)
 }
 
-/// Whether a tag or a role lets the user administer the cluster.
-fn is_administrator(user: &v1::User, roles: &[v1::UserRole]) -> bool {
-    let identity = v1::WhoAmIResponse {
-        grants: user
-            .grants
-            .iter()
-            .chain(grants_of_roles(user, roles))
-            .filter(|grant| grant.namespace == NamespaceName::EVERY)
-            .cloned()
-            .collect(),
-        ..Default::default()
-    };
-
-    is_admin(user) || Viewer::new(identity).is_administrator()
-}
-
 fn grants_of_roles<'a>(user: &'a v1::User, roles: &'a [v1::UserRole]) -> impl Iterator<Item = &'a v1::Grant> {
     roles.iter().filter(|role| user.roles.contains(&role.name)).flat_map(|role| &role.grants)
 }
@@ -122,6 +116,13 @@ fn describe_permissions(permissions: &v1::Permissions) -> String {
         "in {}: configure {configure}, write {write}, read {read}",
         virtual_host_of(&permissions.namespace)
     )
+}
+
+fn describe_restriction(permission: &v1::TopicPermission) -> String {
+    let v1::TopicPermission { namespace, topic, write, read } = permission;
+    let place = if namespace == "*" { "all virtual hosts" } else { virtual_host_of(namespace) };
+
+    format!("in {topic} of {place} only: write {}, read {}", format_pattern(write), format_pattern(read))
 }
 
 /// Describes a grant, such as "publish and consume orders.# in shop".

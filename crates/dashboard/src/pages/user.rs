@@ -6,6 +6,7 @@ use crate::visit::{Failure, Visit};
 use askama::Template;
 use quorate_amqp::topology::virtual_host_of;
 use quorate_client::{Reason, Refusal, v1};
+use quorate_types::UserName;
 
 #[derive(Template)]
 #[template(path = "pages/user.html")]
@@ -16,7 +17,8 @@ struct User<'a> {
 
 /// Fetches the user that the request is about. Only an administrator may.
 pub(crate) async fn find_user(visit: &Visit) -> Result<v1::User, Failure> {
-    let user = visit.client.users().await?.into_iter().find(|user| user.name == visit.name());
+    let user =
+        if UserName::parse(visit.name()).is_ok() { visit.client.user(visit.name()).await? } else { None };
     let missing =
         || Refusal::new(Reason::UserNotFound, format!("user {} does not exist", shorten(visit.name())));
 
@@ -36,6 +38,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
 
     let actions = [
         ("Set permissions", "/actions/set-permissions"),
+        ("Restrict routing keys", "/actions/set-topic-permission"),
         ("Change tags or password", "/actions/edit-user"),
         ("Delete", "/actions/delete-user"),
     ];
@@ -56,6 +59,21 @@ fn join_or_none(words: &[String]) -> String {
 }
 
 impl User<'_> {
+    fn topic_buttons(&self, permission: &v1::TopicPermission) -> [Button; 2] {
+        let host = virtual_host_of(&permission.namespace);
+
+        [("Change", "/actions/set-topic-permission"), ("Remove", "/actions/remove-topic-permission")].map(
+            |(label, path)| {
+                let link = self
+                    .visit
+                    .link_to(path, &self.user.name)
+                    .with("vhost", host)
+                    .with("exchange", &permission.topic);
+                Button::link(label, link).about(format!("{} in {host}", permission.topic))
+            },
+        )
+    }
+
     fn buttons(&self, permissions: &v1::Permissions) -> [Button; 2] {
         let host = virtual_host_of(&permissions.namespace);
 

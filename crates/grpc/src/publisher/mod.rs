@@ -73,8 +73,7 @@ fn find_denied(shard: &ShardClient, request: &v1::PublishRequest) -> BTreeMap<us
         // A name that is not UTF-8 is also refused when it is encoded.
         let topic = std::str::from_utf8(topic).unwrap_or_default();
 
-        if let Err(refusal) = shard.check_publish(topic).and_then(|()| shard.check_user_ids(topic, messages))
-        {
+        if let Err(refusal) = shard.check_messages(topic, messages) {
             denied.insert(index, refusal);
         }
     }

@@ -8,9 +8,10 @@ use crate::rows::RowKey;
 use crate::system::System;
 use crate::system::users::{PasswordHash, RoleRecord, UserChange, UserRecord};
 use quorate_types::{Permission, RoleName, UserName};
+use std::sync::Arc;
 
-/// The most users in a cluster. Every node holds two copies of all users in memory.
-const USERS_MAX: usize = 10_000;
+/// The most users in a cluster. Every node holds them in memory, at about 1 KiB each.
+const USERS_MAX: usize = 250_000;
 /// The most roles of one user. With more, the user's permissions would be hard to understand.
 const ROLES_OF_USER_MAX: usize = 32;
 /// The maximum length of a password hash. A typical hash with its parameters has about 100 bytes.
@@ -21,7 +22,7 @@ const USER_BYTES_MAX: usize = 256 << 10;
 
 /// The most roles in a cluster: enough for one per team and application.
 const ROLES_MAX: usize = 1_000;
-/// The most grants in a role. They are searched whenever a connection first uses a topic, and a role must fit in one
+/// The most grants and topic permissions in a role. They are searched whenever a connection first uses a topic, and a role must fit in one
 /// row.
 const GRANTS_MAX: usize = 100;
 
@@ -57,7 +58,7 @@ impl System {
         self.check_roles(&user.roles)?;
         refuse_if!(encode_row(&user).len() > USER_BYTES_MAX, Limit::UserSize { max: USER_BYTES_MAX });
 
-        ctx.touch_and_notify(RowKey::User(self.users.put(user.name.clone(), user)));
+        ctx.touch_and_notify(RowKey::User(self.users.put(user.name.clone(), Arc::new(user))));
         Ok(Answer::Done)
     }
 
@@ -78,13 +79,14 @@ impl System {
     /// Creates a role, or replaces its grants. The change applies immediately to all users with the role.
     pub(crate) fn put_role(&mut self, role: &RoleRecord, ctx: &mut Context) -> Reply {
         refuse_if!(role.name.as_str() == RoleName::ADMIN, Invalid::AdminRoleChanged);
-        refuse_if!(role.grants.len() > GRANTS_MAX, Limit::GrantsOfRole { max: GRANTS_MAX });
+        let grants = role.grants.len() + role.topic_permissions.len();
+        refuse_if!(grants > GRANTS_MAX, Limit::GrantsOfRole { max: GRANTS_MAX });
         let is_invalid =
             |permissions: &[Permission]| permissions.is_empty() || permissions.len() > Permission::ALL.len();
         refuse_if!(role.grants.iter().any(|grant| is_invalid(&grant.permissions)), Invalid::GrantPermissions);
         let is_new = self.roles.get(&role.name).is_none();
         refuse_if!(is_new && self.roles.records().len() >= ROLES_MAX, Limit::Roles { max: ROLES_MAX });
-        ctx.touch_and_notify(RowKey::Role(self.roles.put(role.name.clone(), role.clone())));
+        ctx.touch_and_notify(RowKey::Role(self.roles.put(role.name.clone(), Arc::new(role.clone()))));
         Ok(Answer::Done)
     }
 

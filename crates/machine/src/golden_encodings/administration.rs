@@ -18,7 +18,10 @@ use crate::op::applied::Answer;
 use crate::op::{ShardOp, SystemOp};
 use crate::rows::RowKey;
 use crate::system::quota::{Quota, QuotaTarget};
-use crate::system::users::{AccessChange, Grant, PasswordHash, RoleRecord, UserChange, UserRecord};
+use crate::system::users::{
+    AccessChange, Grant, PasswordHash, RoleRecord, TopicPermission, TopicPermissionChange, UserChange,
+    UserRecord,
+};
 use crate::system::{Drain, NodeStatus};
 use quorate_types::{
     Filter, GroupId, Incarnation, Millis, NamePattern, NamespaceId, NodeId, Permission, RoleName, ShardPlace,
@@ -44,6 +47,16 @@ fn user() -> UserRecord {
         roles: vec![role_name()],
         grants: role().grants,
         tags: vec!["monitoring".to_owned()],
+        topic_permissions: vec![topic_permission()],
+    }
+}
+
+fn topic_permission() -> TopicPermission {
+    TopicPermission {
+        namespace: Some(namespace()),
+        topic: "amq.topic".parse().unwrap(),
+        write: "^{client_id}".to_owned(),
+        read: String::new(),
     }
 }
 
@@ -53,7 +66,7 @@ fn role() -> RoleRecord {
         grant(None, NamePattern::Filter(Filter::parse("orders.*").unwrap())),
         grant(Some(namespace()), NamePattern::Regex("^app-".to_owned())),
     ];
-    RoleRecord { name: role_name(), grants }
+    RoleRecord { name: role_name(), grants, topic_permissions: vec![topic_permission()] }
 }
 
 fn quota() -> Quota {
@@ -101,6 +114,10 @@ fn access_changes() -> [AccessChange; 5] {
         revoked: [namespace()].into(),
         granted: role().grants,
         keeps_logins: true,
+        topic_permissions: vec![
+            TopicPermissionChange::Set(topic_permission()),
+            TopicPermissionChange::Remove { namespace: namespace(), topic: Some(topic_permission().topic) },
+        ],
     };
     [
         AccessChange::CreateUser { user: user(), only_if_first: true },

@@ -6,6 +6,7 @@ use crate::context::Context;
 use crate::op::applied::Reply;
 use quorate_types::UserName;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// Records by name. Each also has a row number, because row keys are numeric.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,17 +73,17 @@ impl System {
 
     /// Looks up a user by name.
     pub fn user(&self, name: &UserName) -> Option<&UserRecord> {
-        self.users.get(name)
+        self.users.get(name).map(Arc::as_ref)
     }
 
-    /// All users, ordered by name.
-    pub fn users(&self) -> Vec<UserRecord> {
-        self.users.records().cloned().collect()
+    /// All users, ordered by name. A change replaces a record, so [`Arc::ptr_eq`] finds the unchanged ones without reading them.
+    pub fn users(&self) -> impl ExactSizeIterator<Item = &Arc<UserRecord>> {
+        self.users.records()
     }
 
     /// All roles except the built-in `admin`, ordered by name.
-    pub fn roles(&self) -> Vec<RoleRecord> {
-        self.roles.records().cloned().collect()
+    pub fn roles(&self) -> impl ExactSizeIterator<Item = &Arc<RoleRecord>> {
+        self.roles.records()
     }
 
     /// Whether any user exists.

@@ -23,6 +23,7 @@ use quorate_types::{
 use quota::{Quota, QuotaTarget};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use users::{RoleRecord, UserRecord};
 
 /// A namespace and its groups.
@@ -100,8 +101,8 @@ pub struct System {
     pub(crate) drain: Option<Drain>,
     pub(crate) last_namespace: u64,
     pub(crate) last_group: u64,
-    pub(crate) users: NamedRows<UserName, UserRecord>,
-    pub(crate) roles: NamedRows<RoleName, RoleRecord>,
+    pub(crate) users: NamedRows<UserName, Arc<UserRecord>>,
+    pub(crate) roles: NamedRows<RoleName, Arc<RoleRecord>>,
     /// Quotas by row number.
     pub(crate) quotas: BTreeMap<u64, (QuotaTarget, Quota)>,
 }
@@ -265,11 +266,11 @@ impl System {
             }
             RowKey::User(number) => {
                 let user: UserRecord = rows::decode(key, bytes)?;
-                self.users.insert(number, user.name.clone(), user);
+                self.users.insert(number, user.name.clone(), Arc::new(user));
             }
             RowKey::Role(number) => {
                 let role: RoleRecord = rows::decode(key, bytes)?;
-                self.roles.insert(number, role.name.clone(), role);
+                self.roles.insert(number, role.name.clone(), Arc::new(role));
             }
             RowKey::Quota(number) => _ = self.quotas.insert(number, rows::decode(key, bytes)?),
             RowKey::NodeStatus(id) => _ = self.node_statuses.insert(id, rows::decode(key, bytes)?),

@@ -1,6 +1,6 @@
 //! Users, roles and the permissions that roles grant. They are stored in the system group.
 
-use quorate_types::{NamePattern, NamespaceName, Permission, RoleName, UserName};
+use quorate_types::{NamePattern, NamespaceName, Permission, RoleName, TopicName, UserName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -32,23 +32,43 @@ pub struct UserRecord {
     /// The index of the log entry that created the user, or last set a different password. Logins with a password end when it
     /// changes. The state machine sets it.
     pub password_epoch: u64,
+    /// The user's own topic permissions, sorted by namespace and topic. Each names a namespace.
+    pub topic_permissions: Vec<TopicPermission>,
 }
 
 impl UserRecord {
     /// Creates a user without grants of its own, and without tags.
     pub fn new(name: UserName, password: Option<PasswordHash>, roles: Vec<RoleName>) -> Self {
-        Self { name, password, roles, grants: Vec::new(), tags: Vec::new(), password_epoch: 0 }
+        Self {
+            name,
+            password,
+            roles,
+            grants: Vec::new(),
+            tags: Vec::new(),
+            password_epoch: 0,
+            topic_permissions: Vec::new(),
+        }
     }
 
     /// A copy to which a change is applied. Its grants are sorted by namespace.
     #[must_use]
     pub fn with(&self, change: &UserChange) -> Self {
-        let UserChange { password, roles, tags, revoked, granted, .. } = change.clone();
+        let UserChange { password, roles, tags, revoked, granted, topic_permissions: topic_changes, .. } =
+            change.clone();
 
         let mut grants = self.grants.clone();
         grants.retain(|grant| grant.namespace.as_ref().is_none_or(|namespace| !revoked.contains(namespace)));
         grants.extend(granted);
         grants.sort_by(|a, b| a.namespace.cmp(&b.namespace));
+
+        let mut topic_permissions = self.topic_permissions.clone();
+        for change in topic_changes {
+            topic_permissions.retain(|permission| !change.replaces(permission));
+            if let TopicPermissionChange::Set(permission) = change {
+                topic_permissions.push(permission);
+            }
+        }
+        topic_permissions.sort();
 
         Self {
             name: self.name.clone(),
@@ -57,6 +77,7 @@ impl UserRecord {
             grants,
             tags: tags.unwrap_or_else(|| self.tags.clone()),
             password_epoch: self.password_epoch,
+            topic_permissions,
         }
     }
 }
@@ -68,6 +89,57 @@ pub struct RoleRecord {
     pub name: RoleName,
     /// The role permits whatever any of these grants permits.
     pub grants: Vec<Grant>,
+    /// These restrict all users who have the role.
+    pub topic_permissions: Vec<TopicPermission>,
+}
+
+/// Restricts the subjects that a user may use in one topic, like RabbitMQ's topic permission
+/// (<https://www.rabbitmq.com/docs/access-control#topic-authorisation>). It grants nothing.
+///
+/// The expressions follow the rules of [`NamePattern::Regex`].
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct TopicPermission {
+    /// The namespace of the topic. `None` means all namespaces.
+    pub namespace: Option<NamespaceName>,
+    /// The topic, which need not exist.
+    pub topic: TopicName,
+    /// The regular expression for the subjects of published messages.
+    pub write: String,
+    /// The regular expression for the filters of new bindings.
+    pub read: String,
+}
+
+impl TopicPermission {
+    /// Whether the permission is for a topic of this namespace.
+    pub fn applies_in(&self, namespace: &str) -> bool {
+        self.namespace.as_ref().is_none_or(|name| name.as_str() == namespace)
+    }
+}
+
+/// A change of a user's own topic permissions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TopicPermissionChange {
+    /// Adds a permission, in place of the one for the same topic.
+    Set(TopicPermission),
+    /// Removes permissions, if they exist.
+    Remove {
+        /// The namespace of the permissions.
+        namespace: NamespaceName,
+        /// Their topic. `None` means all topics.
+        topic: Option<TopicName>,
+    },
+}
+
+impl TopicPermissionChange {
+    fn replaces(&self, old: &TopicPermission) -> bool {
+        match self {
+            Self::Set(new) => new.namespace == old.namespace && new.topic == old.topic,
+            Self::Remove { namespace, topic } => {
+                old.namespace.as_ref() == Some(namespace)
+                    && topic.as_ref().is_none_or(|topic| *topic == old.topic)
+            }
+        }
+    }
 }
 
 /// Permissions for the topics and queues whose names match a pattern.
@@ -112,6 +184,8 @@ pub struct UserChange {
     pub granted: Vec<Grant>,
     /// The new hash may be of the current password, so existing logins continue.
     pub keeps_logins: bool,
+    /// These are applied in order.
+    pub topic_permissions: Vec<TopicPermissionChange>,
 }
 
 /// A change of users or roles.
@@ -156,6 +230,7 @@ mod tests {
     fn debug_output_hides_the_password_hash() {
         let user = UserRecord {
             password_epoch: 0,
+            topic_permissions: Vec::new(),
             grants: Vec::new(),
             tags: Vec::new(),
             name: UserName::parse("ann@example.com").unwrap(),

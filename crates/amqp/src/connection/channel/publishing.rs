@@ -11,11 +11,11 @@ use crate::connection::batch::{Message, Publish};
 use crate::exception::{Exception, ReplyCode};
 use crate::message::{self, StoredMessage};
 use crate::publish_options::IncomingMessage;
-use crate::request::Call;
+use crate::request::{Call, KeyCheck};
 use crate::topology::{Resource, exchange_of_topic, parse_exchange_name};
 use bytes::Bytes;
 use quorate_machine::{Appended, Discarded, MessageOptions, block};
-use quorate_types::{Reason, Refusal, Subject};
+use quorate_types::{Reason, Refusal, Subject, subjects};
 
 /// The largest body, as in RabbitMQ. The shard's limit for a message leaves room for the largest properties.
 const BODY_BYTES_MAX: u64 = 16 << 20;
@@ -69,6 +69,12 @@ impl Content {
         }
         let published = incoming.options(target.rules)?;
         *options = published.options;
+
+        if let Some(KeyCheck(check)) = &target.key_check {
+            let list =
+                format!("{}{}", String::from_utf8_lossy(incoming.routing_key), published.further_subjects);
+            subjects(&list).try_for_each(|key| check(key))?;
+        }
 
         let with_address = with_reply_address(properties, consumers)?;
         let encoded = with_address.as_deref().unwrap_or(header.properties);

@@ -4,17 +4,20 @@ use super::fields::Fields;
 use super::file::File;
 use super::native::parse_quota;
 use super::steps::{Object, Report, Step, final_outcome};
-use super::users::{PATTERN_FIELDS, add_permissions, parse_user, permissions_json};
+use super::users::{
+    add_permissions, add_topic_permission, parse_user, permissions_json, topic_permissions_json,
+};
 use crate::admin::access::{AccessService, parse_role, roles};
 use crate::admin::read_system;
-use crate::auth::{Digest, NameMatcher, Passwords, tags};
+use crate::auth::{Digest, Passwords, tags};
 use quorate_amqp::topology::namespace_of;
 use quorate_machine::{
     AccessChange, Quota, QuotaTarget, RoleRecord, System, SystemOp, UserChange, UserRecord,
 };
-use quorate_types::{NamePattern, NamespaceName, Refusal, RoleName, UserName};
-use quorate_wire as wire;
+use quorate_types::{NamespaceName, Refusal, RoleName, UserName};
+use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 const KEPT: &str = "it already exists with other settings, and a restore overwrites nothing";
 
@@ -23,16 +26,16 @@ const GUEST: &str = "guest";
 
 /// The users, roles and quotas of the cluster.
 pub(super) struct Access {
-    pub(super) users: BTreeMap<UserName, UserRecord>,
-    pub(super) roles: Vec<RoleRecord>,
+    pub(super) users: BTreeMap<UserName, Arc<UserRecord>>,
+    pub(super) roles: Vec<Arc<RoleRecord>>,
     pub(super) quotas: BTreeMap<QuotaTarget, Quota>,
 }
 
 impl Access {
     pub(super) fn of(system: &System) -> Self {
-        let users = system.users().into_iter().map(|user| (user.name.clone(), user)).collect();
+        let users = system.users().map(|user| (user.name.clone(), Arc::clone(user))).collect();
 
-        Self { users, roles: system.roles(), quotas: system.quotas() }
+        Self { users, roles: system.roles().cloned().collect(), quotas: system.quotas() }
     }
 }
 
@@ -66,7 +69,8 @@ pub(super) async fn plan(
             .unless_skipped(&Object::new("permission", fields.label("vhost"), fields.label("user")), added);
     }
     for fields in file.cluster.list("topic_permissions") {
-        planner.add_topic_permission(fields);
+        let added = planner.add_topic_permission(fields);
+        planner.report.unless_skipped(&topic_permission_object(fields), added);
     }
 
     let users = std::mem::take(&mut planner.users);
@@ -93,7 +97,7 @@ impl Planner<'_> {
             .roles
             .iter()
             .find(|current| current.name == role.name)
-            .map(|current| *current == role);
+            .map(|current| **current == role);
         self.put(object, is_equal, SystemOp::Access(AccessChange::PutRole { role }))
     }
 
@@ -125,7 +129,7 @@ impl Planner<'_> {
         passwords: &Passwords,
     ) -> Result<(), Refusal> {
         let name = UserName::parse(fields.text("name")?).map_err(Refusal::invalid)?;
-        let current = self.current.users.get(&name);
+        let current = self.current.users.get(&name).map(Arc::as_ref);
 
         let mut change =
             parse_user(fields, current.and_then(|user| user.password.as_ref()), digest, passwords).await?;
@@ -159,7 +163,8 @@ impl Planner<'_> {
         Ok(())
     }
 
-    fn add_permission(&mut self, fields: Fields<'_>) -> Result<(), Refusal> {
+    /// The change of the user that a permission names, and its namespace.
+    fn change_for(&mut self, fields: Fields<'_>) -> Result<(&mut UserChange, NamespaceName), Refusal> {
         let name = UserName::parse(fields.text("user")?).map_err(Refusal::invalid)?;
         let namespace =
             NamespaceName::parse(namespace_of(fields.text("vhost")?)).map_err(Refusal::invalid)?;
@@ -171,43 +176,31 @@ impl Planner<'_> {
             return Err(Refusal::invalid("its user does not exist"));
         }
 
-        add_permissions(self.users.entry(name).or_default(), &namespace, fields)
+        Ok((self.users.entry(name).or_default(), namespace))
     }
 
-    /// Quorate cannot restrict routing keys. So that nobody gains access, the user loses the permission for the whole exchange.
-    fn add_topic_permission(&mut self, fields: Fields<'_>) {
-        let user = fields.label("user");
-        let exchange = fields.label("exchange");
-        let namespace = wire::namespace(namespace_of(fields.label("vhost"))).ok();
+    fn add_permission(&mut self, fields: Fields<'_>) -> Result<(), Refusal> {
+        let (change, namespace) = self.change_for(fields)?;
 
-        for (field, permission) in PATTERN_FIELDS {
-            // The default exchange is not a topic exchange, so RabbitMQ never checks its routing keys.
-            if field == "configure"
-                || exchange.is_empty()
-                || NamePattern::Regex(fields.label(field).to_owned()).matches_all()
-            {
-                continue;
-            }
+        add_permissions(change, &namespace, fields)
+    }
 
-            let mut reason = "Quorate cannot restrict routing keys".to_owned();
-            let mut grants = self.users.get_mut(user).into_iter().flat_map(|change| &mut change.granted);
-            if let Some(grant) =
-                grants.find(|grant| grant.namespace == namespace && grant.permissions == [permission])
-            {
-                grant.names = without_name(&grant.names, exchange);
-                reason += &format!(", so the user loses the permission {field} for this exchange");
-            }
+    /// A user who lost a topic permission would gain access. So an invalid one is replaced by one that permits nothing.
+    fn add_topic_permission(&mut self, fields: Fields<'_>) -> Result<(), Refusal> {
+        let (change, namespace) = self.change_for(fields)?;
+        let Err(refusal) = add_topic_permission(change, &namespace, fields) else { return Ok(()) };
 
-            self.report.skip(
-                Object::new("topic permission", fields.label("vhost"), format!("{user} on {exchange}")),
-                reason,
-            );
-        }
+        let nothing = json!({ "exchange": fields.label("exchange"), "write": "", "read": "" });
+        add_topic_permission(change, &namespace, Fields(&nothing))?;
+        Err(Refusal::invalid(format_args!(
+            "{}; the user may use no routing key of this exchange",
+            refusal.message
+        )))
     }
 
     fn user_step(&mut self, name: UserName, change: UserChange) -> Option<Step> {
         let object = Object::new("user", "", &name);
-        let current = self.current.users.get(&name);
+        let current = self.current.users.get(&name).map(Arc::as_ref);
 
         let old = current.cloned().unwrap_or_else(|| UserRecord::new(name.clone(), None, Vec::new()));
         let new = old.with(&change);
@@ -219,6 +212,16 @@ impl Planner<'_> {
         {
             let exists = old_permissions.iter().any(|old| old["vhost"] == permission["vhost"]);
             let object = Object::new("permission", Fields(permission).label("vhost"), &name);
+            lines.push(if exists { object.changed("") } else { object.created() });
+        }
+
+        let old_topic_permissions = topic_permissions_json(&old);
+        for permission in
+            topic_permissions_json(&new).iter().filter(|new| !old_topic_permissions.contains(new))
+        {
+            let object = topic_permission_object(Fields(permission));
+            let exists =
+                old_topic_permissions.iter().any(|old| topic_permission_object(Fields(old)) == object);
             lines.push(if exists { object.changed("") } else { object.created() });
         }
 
@@ -269,32 +272,8 @@ fn takes_over_roles(current: &UserRecord, change: &UserChange) -> bool {
     new.password != current.password && keeps_roles && (!is_administrator || locks_out_administrator)
 }
 
-/// A pattern for the same names except one. It matches no name if it would be too large.
-fn without_name(names: &NamePattern, name: &str) -> NamePattern {
-    let narrowed = match names {
-        NamePattern::Regex(regex) if !regex.is_empty() => {
-            format!("^(?!{}$).*?(?:{regex})", fancy_regex::escape(name))
-        }
-        _ => String::new(),
-    };
+fn topic_permission_object(fields: Fields<'_>) -> Object {
+    let name = format!("{} on {}", fields.label("user"), fields.label("exchange"));
 
-    NamePattern::Regex(if NameMatcher::of_regex(&narrowed).is_ok() { narrowed } else { String::new() })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn pattern_without_two_names_still_matches_the_others() {
-        let pattern = NamePattern::Regex(r"^app\.|log$".to_owned());
-        let matcher = NameMatcher::new(without_name(&without_name(&pattern, "app.a"), "b.log"));
-
-        for name in ["app.ab", "bxlog", "app.b"] {
-            assert!(matcher.matches(name), "{name}");
-        }
-        for name in ["app.a", "b.log", "my.app.c"] {
-            assert!(!matcher.matches(name), "{name}");
-        }
-    }
+    Object::new("topic permission", fields.label("vhost"), name)
 }

@@ -12,7 +12,7 @@ use super::objects::limits_json;
 use super::objects::{RABBITMQ_VERSION, binding_json, exchange_json, host_json, queue_json};
 use super::policies::policy_json;
 use super::steps::Object;
-use super::users::{permissions_json, user_json};
+use super::users::{permissions_json, topic_permissions_json, user_json};
 use super::wanted::Wanted;
 use crate::admin::access::role_to_proto;
 use crate::admin::read_system;
@@ -25,20 +25,24 @@ use quorate_machine::{NamespaceView, System};
 use quorate_types::{GroupId, Reason, Refusal};
 use quorate_wire::v1;
 use serde_json::{Value as Json, json};
+use std::ops::Bound;
 
 /// The lists that RabbitMQ's tools expect even if they are empty.
 const HOST_LISTS: [&str; 5] = ["parameters", "policies", "queues", "exchanges", "bindings"];
 const CLUSTER_LISTS: [&str; 5] = ["vhosts", "users", "permissions", "topic_permissions", "global_parameters"];
 
+/// The users and permissions in one part of an export. They take about 2 MiB, and a response can have 20 MiB.
+const PART_OBJECTS_MAX: usize = 15_000;
+
 pub(super) async fn build(
     gateway: &Gateway,
     request: &v1::ExportDefinitionsRequest,
-) -> Result<Json, Refusal> {
+) -> Result<v1::ExportDefinitionsResponse, Refusal> {
     let mut export = Export::new(request.virtual_host.is_some());
 
     if let Some(virtual_host) = &request.virtual_host {
         export.add_namespace(gateway, &gateway.namespace(namespace_of(virtual_host)).await?).await?;
-        return Ok(export.file);
+        return Ok(export.into_response());
     }
 
     let access = if request.access_only && request.from_replica {
@@ -48,7 +52,12 @@ pub(super) async fn build(
     } else {
         read_system(gateway, Access::of).await?
     };
-    export.add_access(&access);
+
+    export.add_users(&access, request.users_after.as_deref());
+    if !request.users_after().is_empty() {
+        return Ok(export.into_response());
+    }
+    export.add_roles_and_quotas(&access);
 
     if !request.access_only {
         for namespace in read_system(gateway, System::usable_namespaces).await? {
@@ -56,13 +65,15 @@ pub(super) async fn build(
         }
     }
 
-    Ok(export.file)
+    Ok(export.into_response())
 }
 
 struct Export {
     file: Json,
     /// The objects in the export of one virtual host do not name it.
     is_for_one_host: bool,
+    /// The last user in the file, if more follow.
+    next_users_after: Option<String>,
 }
 
 impl Export {
@@ -78,13 +89,40 @@ impl Export {
             file[list] = json!([]);
         }
 
-        Self { file, is_for_one_host }
+        Self { file, is_for_one_host, next_users_after: None }
     }
 
-    fn add_access(&mut self, access: &Access) {
-        self.file["users"] = access.users.values().map(user_json).collect();
-        self.file["permissions"] = access.users.values().flat_map(permissions_json).collect();
+    fn into_response(self) -> v1::ExportDefinitionsResponse {
+        v1::ExportDefinitionsResponse {
+            file: self.file.to_string().into(),
+            next_users_after: self.next_users_after,
+        }
+    }
 
+    /// Adds all users, or one part of them that begins `after` a name.
+    fn add_users(&mut self, access: &Access, after: Option<&str>) {
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let mut users = access.users.range::<str, _>((start, Bound::Unbounded)).peekable();
+        let mut objects = 0;
+
+        while let Some((name, user)) = users.next() {
+            for (list, items) in [
+                ("users", vec![user_json(user)]),
+                ("permissions", permissions_json(user)),
+                ("topic_permissions", topic_permissions_json(user)),
+            ] {
+                objects += items.len();
+                items.into_iter().for_each(|item| self.push(list, item));
+            }
+
+            if after.is_some() && objects >= PART_OBJECTS_MAX && users.peek().is_some() {
+                self.next_users_after = Some(name.to_string());
+                return;
+            }
+        }
+    }
+
+    fn add_roles_and_quotas(&mut self, access: &Access) {
         for role in &access.roles {
             self.push_native("roles", json!(role_to_proto(role)));
         }

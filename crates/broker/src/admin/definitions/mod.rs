@@ -32,8 +32,7 @@ pub(crate) async fn export(
     service: &AccessService,
     request: &v1::ExportDefinitionsRequest,
 ) -> Result<v1::ExportDefinitionsResponse, Refusal> {
-    let file = Box::pin(export::build(&service.gateway, request)).await?;
-    Ok(v1::ExportDefinitionsResponse { file: file.to_string().into() })
+    Box::pin(export::build(&service.gateway, request)).await
 }
 
 pub(crate) async fn import(

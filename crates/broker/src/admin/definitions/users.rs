@@ -3,12 +3,12 @@
 use super::fields::Fields;
 use crate::auth::{Digest, NameMatcher, Passwords, RabbitMqHash};
 use quorate_amqp::topology::virtual_host_of;
-use quorate_machine::{Grant, PasswordHash, UserChange, UserRecord};
+use quorate_machine::{Grant, PasswordHash, TopicPermission, TopicPermissionChange, UserChange, UserRecord};
 use quorate_types::{NamePattern, NamespaceName, Permission, Refusal};
 use serde_json::{Value as Json, json};
 
 /// RabbitMQ's name for each permission.
-pub(super) const PATTERN_FIELDS: [(&str, Permission); 3] =
+const PATTERN_FIELDS: [(&str, Permission); 3] =
     [("configure", Permission::Configure), ("write", Permission::Publish), ("read", Permission::Consume)];
 
 /// Describes a user with its password hash, which only an administrator may see.
@@ -56,7 +56,10 @@ pub fn add_permissions(
 ) -> Result<(), Refusal> {
     let mut grants = Vec::new();
     for (field, permission) in PATTERN_FIELDS {
-        let names = NameMatcher::of_regex(fields.text(field)?)?.pattern().clone();
+        let regex = fields.text(field)?;
+        NameMatcher::check_regex(regex)?;
+
+        let names = NamePattern::Regex(regex.to_owned());
         grants.push(Grant { permissions: vec![permission], namespace: Some(namespace.clone()), names });
     }
 
@@ -65,6 +68,53 @@ pub fn add_permissions(
     change.granted.extend(grants);
 
     Ok(())
+}
+
+/// Describes the topic permissions of a user.
+pub fn topic_permissions_json(user: &UserRecord) -> Vec<Json> {
+    let describe = |TopicPermission { namespace, topic, write, read }: &TopicPermission| {
+        let virtual_host = virtual_host_of(namespace.as_ref()?.as_str());
+        Some(
+            json!({ "user": user.name, "vhost": virtual_host, "exchange": topic, "write": write, "read": read }),
+        )
+    };
+
+    user.topic_permissions.iter().filter_map(describe).collect()
+}
+
+/// Adds a topic permission to a change, in place of the previous one for its exchange.
+pub fn add_topic_permission(
+    change: &mut UserChange,
+    namespace: &NamespaceName,
+    fields: Fields<'_>,
+) -> Result<(), Refusal> {
+    let permission = topic_permission(
+        Some(namespace.clone()),
+        fields.text("exchange")?,
+        fields.text("write")?,
+        fields.text("read")?,
+    )?;
+    change.topic_permissions.push(TopicPermissionChange::Set(permission));
+
+    Ok(())
+}
+
+/// Validates a topic permission.
+pub(crate) fn topic_permission(
+    namespace: Option<NamespaceName>,
+    topic: &str,
+    write: &str,
+    read: &str,
+) -> Result<TopicPermission, Refusal> {
+    NameMatcher::check_regex(write)?;
+    NameMatcher::check_regex(read)?;
+
+    Ok(TopicPermission {
+        namespace,
+        topic: quorate_wire::topic(topic)?,
+        write: write.to_owned(),
+        read: read.to_owned(),
+    })
 }
 
 /// Parses the password and the tags of a user. A missing field changes nothing.

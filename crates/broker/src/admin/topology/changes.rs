@@ -53,7 +53,13 @@ pub(crate) async fn change<Q: ShardChange>(
         is_administrator: is_administrator(&caller, request.namespace()),
     };
     // Validate the request before contacting any shard.
-    if let Some(name) = request.operations(context)?.first().and_then(changed_queue) {
+    let operations = request.operations(context)?;
+    for op in &operations {
+        if let Op::Shard(op) = op {
+            caller.check_routes(request.namespace(), op)?;
+        }
+    }
+    if let Some(name) = operations.first().and_then(changed_queue) {
         check_unowned(gateway, &caller, request.namespace(), name.as_str()).await?;
     }
     let namespace = gateway.shards(request.namespace()).await?;

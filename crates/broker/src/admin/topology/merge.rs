@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) const PAGE_MAX: u32 = 1_000;
 
 /// Number of items on a page, for the `limit` of a request.
-pub(super) fn page_size(limit: u32) -> usize {
+pub(crate) fn page_size(limit: u32) -> usize {
     (if limit == 0 { PAGE_MAX } else { limit.min(PAGE_MAX) }) as usize
 }
 

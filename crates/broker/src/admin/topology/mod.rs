@@ -5,7 +5,7 @@ pub(crate) mod annotations;
 pub(crate) mod changes;
 pub(crate) mod convert;
 pub(crate) mod listing;
-mod merge;
+pub(super) mod merge;
 pub(crate) mod namespaces;
 mod operations;
 pub(crate) mod parse;

@@ -29,7 +29,8 @@ pub fn definitions_requirements<'a>(caller: &Caller, virtual_host: Option<&'a st
 
     match virtual_host.filter(|_| !caller.may(global)).map(namespace_of) {
         Some(namespace) => {
-            Permission::ALL.map(|permission| Requirement::OnAllNames(permission, namespace)).into()
+            let grants = Permission::ALL.map(|permission| Requirement::OnAllNames(permission, namespace));
+            grants.into_iter().chain([Requirement::Unrestricted(namespace)]).collect()
         }
         None => vec![global],
     }

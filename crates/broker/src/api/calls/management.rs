@@ -7,16 +7,17 @@ use crate::admin::definitions::users::parse_user;
 use crate::admin::read_system;
 use crate::auth::Digest;
 use crate::auth::Requirement::Global;
-use quorate_machine::{AccessChange, System, UserRecord};
+use quorate_machine::{AccessChange, UserRecord};
 use quorate_types::Permission::{Administer, Observe};
 use quorate_types::{Refusal, UserName};
 use quorate_wire::v1;
+use std::sync::Arc;
 
 impl Admin {
     /// All stored users, with their password hashes.
-    pub async fn user_records(&self) -> Result<Vec<UserRecord>, Refusal> {
+    pub async fn user_records(&self) -> Result<Vec<Arc<UserRecord>>, Refusal> {
         self.check([Global(Administer)])?;
-        read_system(self.gateway(), System::users).await
+        read_system(self.gateway(), |system| system.users().cloned().collect()).await
     }
 
     /// One stored user, with its password hash.

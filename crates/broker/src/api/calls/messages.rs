@@ -5,7 +5,7 @@ use super::{Admin, calls};
 use crate::admin::reader::{self, inspect};
 use crate::admin::topology::changes::check_unowned;
 use crate::admin::{Responses, requests};
-use crate::auth::Requirement::{self, MessagingIn, OnName, OnSomeName};
+use crate::auth::Requirement::{self, AllSubjects, MessagingIn, OnName, OnSomeName};
 use crate::messaging::sessions;
 use quorate_types::Permission::{Consume, Publish};
 use quorate_types::Refusal;
@@ -40,13 +40,13 @@ calls! {
     }
 
     trace(v1::TraceRequest) -> v1::TraceResponse {
-        needs: [OnName(Consume, &request.namespace, &request.topic)],
+        needs: to_read(&request.namespace, &request.topic),
         audit: None,
         handler: inspect::trace(admin.gateway(), request, admin.admission(), admin.caller()),
     }
 
     read(v1::ReadRequest) -> Responses<v1::ReadResponse> {
-        needs: [to_read(request)],
+        needs: to_read(&request.namespace, &request.topic),
         audit: None,
         handler: read_while_permitted(admin, request.clone()),
     }
@@ -65,8 +65,9 @@ calls! {
     }
 }
 
-fn to_read(request: &v1::ReadRequest) -> Requirement<'_> {
-    OnName(Consume, &request.namespace, &request.topic)
+/// Reading a topic shows the messages of all subjects.
+fn to_read<'a>(namespace: &'a str, topic: &'a str) -> [Requirement<'a>; 2] {
+    [OnName(Consume, namespace, topic), AllSubjects(Consume, namespace, topic)]
 }
 
 async fn read_while_permitted(
@@ -74,7 +75,9 @@ async fn read_while_permitted(
     request: v1::ReadRequest,
 ) -> Result<Responses<v1::ReadResponse>, Refusal> {
     let messages = reader::read(admin.gateway(), &request, admin.admission()).await?;
-    Ok(while_permitted(messages, admin.caller(), move |caller| caller.check(to_read(&request))))
+    Ok(while_permitted(messages, admin.caller(), move |caller| {
+        to_read(&request.namespace, &request.topic).into_iter().try_for_each(|need| caller.check(need))
+    }))
 }
 
 async fn open_inbox_while_logged_in(

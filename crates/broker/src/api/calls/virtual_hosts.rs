@@ -15,7 +15,7 @@ use crate::data::host_settings::HostSettings;
 use quorate_amqp::topology::virtual_host_of;
 use quorate_machine::{
     AccessChange, ConfigureMode, DeleteConditions, NamespaceSetting, NamespaceView, Op, OpError, ShardOp,
-    System, UserChange,
+    System, SystemOp, TopicPermissionChange, UserChange,
 };
 use quorate_machine::{Policy, PolicyKind};
 use quorate_types::Permission::Administer;
@@ -267,17 +267,29 @@ impl Admin {
     }
 
     async fn revoke_all(&self, namespace: &NamespaceName) -> Result<(), Refusal> {
-        let mut users = read_system(self.gateway(), System::users).await?;
-        users.retain(|user| user.grants.iter().any(|grant| grant.namespace.as_ref() == Some(namespace)));
+        let change = UserChange {
+            revoked: [namespace.clone()].into(),
+            topic_permissions: vec![TopicPermissionChange::Remove {
+                namespace: namespace.clone(),
+                topic: None,
+            }],
+            ..UserChange::default()
+        };
 
-        for user in users {
-            let change = UserChange { revoked: [namespace.clone()].into(), ..UserChange::default() };
-            match self.access().change::<()>(AccessChange::ChangeUser { user: user.name, change }).await {
+        let users: Vec<_> = read_system(self.gateway(), |system| system.users().cloned().collect()).await?;
+        let mut ops = Vec::new();
+        for user in users.iter().filter(|user| user.with(&change) != ***user) {
+            let change = AccessChange::ChangeUser { user: user.name.clone(), change: change.clone() };
+            ops.push(SystemOp::Access(change).into());
+        }
+
+        for reply in call_all(self.gateway(), GroupId::SYSTEM, &ops).await? {
+            match reply {
                 Err(refusal) if refusal.reason != Reason::UserNotFound => return Err(refusal),
                 _ => {}
             }
         }
-        Ok(())
+        self.gateway().caught_up_replica(GroupId::SYSTEM, self.gateway().deadline()).await.map(drop)
     }
 
     /// A namespace with several shards is not a virtual host.

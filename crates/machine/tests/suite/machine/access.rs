@@ -2,8 +2,8 @@
 
 use crate::common::Driver;
 use quorate_machine::{
-    AccessChange, Answer, Effect, Grant, Machine, Op, PasswordHash, Reply, RoleRecord, SystemOp, UserChange,
-    UserRecord,
+    AccessChange, Answer, Effect, Grant, Machine, Op, PasswordHash, Reply, RoleRecord, SystemOp,
+    TopicPermission, TopicPermissionChange, UserChange, UserRecord,
 };
 use quorate_types::{Filter, GroupId, NamePattern, Permission, Reason, RoleName, UserName};
 
@@ -30,7 +30,11 @@ fn put_role(role: &str, grants: usize) -> Op {
         namespace: None,
         names: NamePattern::Filter(Filter::parse("orders.#").unwrap()),
     };
-    let role = RoleRecord { name: roles(&[role])[0].clone(), grants: vec![grant; grants] };
+    let role = RoleRecord {
+        name: roles(&[role])[0].clone(),
+        grants: vec![grant; grants],
+        topic_permissions: Vec::new(),
+    };
     Op::System(SystemOp::Access(AccessChange::PutRole { role }))
 }
 
@@ -73,7 +77,7 @@ fn roles_must_exist_and_cannot_be_deleted_while_in_use() {
     assert_eq!(reason(run(change_user("ann", change))), Reason::InvalidArgument);
     assert_eq!(run(delete_role("clerk")), Ok(Answer::Done));
     assert_eq!(reason(run(delete_role("clerk"))), Reason::RoleNotFound);
-    let user = driver.machine.system().unwrap().users().remove(0);
+    let user = driver.machine.system().unwrap().user(&name("ann")).unwrap().clone();
     assert_eq!((user.password, user.roles), (Some(hash("ann")), Vec::new()));
 }
 
@@ -84,7 +88,7 @@ fn password_epoch_changes_with_the_password_and_with_a_new_user_of_the_same_name
         for op in ops {
             driver.run_leader(op).0.unwrap();
         }
-        driver.reloaded().system().unwrap().users()[0].password_epoch
+        driver.reloaded().system().unwrap().users().next().unwrap().password_epoch
     };
     let store = |password, keeps_logins| {
         let change =
@@ -127,8 +131,8 @@ fn access_changes_notify_nodes_and_survive_a_reload() {
     driver.run_leader(create_user("cid", &["clerk"], false)).0.unwrap();
     let loaded = Machine::load(GroupId::SYSTEM, driver.machine.image()).unwrap();
     assert_eq!(loaded.image(), driver.machine.image());
-    assert_eq!(loaded.system().unwrap().users(), driver.machine.system().unwrap().users());
-    assert_eq!(loaded.system().unwrap().roles(), driver.machine.system().unwrap().roles());
+    assert!(loaded.system().unwrap().users().eq(driver.machine.system().unwrap().users()));
+    assert!(loaded.system().unwrap().roles().eq(driver.machine.system().unwrap().roles()));
     // The incremental row changes must add up to the full image.
     let mut rows = std::collections::BTreeMap::new();
     for (key, value) in driver.machine.take_changes() {
@@ -138,4 +142,30 @@ fn access_changes_notify_nodes_and_survive_a_reload() {
         };
     }
     assert_eq!(rows.into_iter().collect::<Vec<_>>(), driver.machine.image());
+}
+
+#[test]
+fn topic_permission_replaces_only_the_one_for_its_topic() {
+    let set = |namespace: &str, topic: &str, write: &str| {
+        TopicPermissionChange::Set(TopicPermission {
+            namespace: Some(namespace.parse().unwrap()),
+            topic: topic.parse().unwrap(),
+            write: write.to_owned(),
+            read: String::new(),
+        })
+    };
+    let remove = |topic: Option<&str>| TopicPermissionChange::Remove {
+        namespace: "shop".parse().unwrap(),
+        topic: topic.map(|topic| topic.parse().unwrap()),
+    };
+    let mut user = UserRecord::new(name("ann"), None, Vec::new());
+    let mut apply = |topic_permissions| {
+        user = user.with(&UserChange { topic_permissions, ..UserChange::default() });
+        user.topic_permissions.iter().map(|permission| permission.write.as_str()).collect::<String>()
+    };
+
+    assert_eq!(apply(vec![set("shop", "b", "1"), set("shop", "a", "2"), set("bank", "a", "3")]), "321");
+    assert_eq!(apply(vec![set("shop", "a", "4")]), "341");
+    assert_eq!(apply(vec![remove(Some("b"))]), "34");
+    assert_eq!(apply(vec![set("shop", "c", "5"), remove(None)]), "3");
 }

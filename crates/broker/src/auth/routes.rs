@@ -1,0 +1,59 @@
+//! Checks topic permissions for the changes that make messages flow: bindings, alternate topics and dead-letter topics.
+
+use super::caller::{Caller, Requirement};
+use quorate_machine::{QueueSetting, ShardOp, TopicSetting};
+use quorate_types::Permission::{Consume, Publish};
+use quorate_types::{Filter, FilterKind, Refusal, Selector, TopicName};
+
+impl Caller {
+    /// Checks that the topic permissions allow a binding with this filter.
+    pub(crate) fn check_filter(&self, namespace: &str, topic: &str, filter: &Filter) -> Result<(), Refusal> {
+        self.check(match filter.kind() {
+            FilterKind::All => Requirement::AllSubjects(Consume, namespace, topic),
+            FilterKind::Pattern | FilterKind::Exact => {
+                Requirement::OnSubject(Consume, namespace, topic, filter.as_str())
+            }
+        })
+    }
+
+    /// Checks that a change lets the caller neither read nor write a subject that its topic permissions exclude.
+    ///
+    /// A message that the shard passes to another topic can have any subject, so the caller must be allowed to write all.
+    pub(crate) fn check_routes(&self, namespace: &str, op: &ShardOp) -> Result<(), Refusal> {
+        let all = |permission, topic: &TopicName| {
+            self.check(Requirement::AllSubjects(permission, namespace, topic.as_str()))
+        };
+        let bind = |topic: &TopicName, selectors: &[Selector]| {
+            selectors
+                .iter()
+                .try_for_each(|selector| self.check_filter(namespace, topic.as_str(), &selector.filter))
+        };
+        let forward = |from: &TopicName, to: &TopicName| all(Consume, from).and_then(|()| all(Publish, to));
+
+        match op {
+            ShardOp::Bind { topic, selectors, .. } => bind(topic, selectors),
+            ShardOp::BindTopic { from, to, selectors } => {
+                bind(from, selectors).and_then(|()| all(Publish, to))
+            }
+            ShardOp::CreateTopic { topic, config, .. } => {
+                config.alternate_topic.iter().try_for_each(|to| forward(topic, to))
+            }
+            ShardOp::ConfigureTopic { topic, settings, .. } => {
+                settings.iter().try_for_each(|setting| match setting {
+                    TopicSetting::AlternateTopic(Some(to)) => forward(topic, to),
+                    _ => Ok(()),
+                })
+            }
+            ShardOp::CreateQueue { config, .. } => {
+                config.dead_letter_topic.iter().try_for_each(|to| all(Publish, to))
+            }
+            ShardOp::ConfigureQueue { settings, .. } => {
+                settings.iter().try_for_each(|setting| match setting {
+                    QueueSetting::DeadLetterTopic(Some(to)) => all(Publish, to),
+                    _ => Ok(()),
+                })
+            }
+            _ => Ok(()),
+        }
+    }
+}
