@@ -119,8 +119,8 @@ test("dashboard, top, describe and the metrics report the unhealthy queues, and 
   assert.deepEqual(reported.split("\n").sort(), Object.keys(UNHEALTHY).sort());
 
   await tab.open("/", { heading: /5 queues are behind/ });
-  assert.match(await tab.text("#problems"), /is failing/);
-  assert.match(await tab.text("#problems"), /3 messages failed/);
+  assert.match(await tab.text("#problems"), /invoices\.delay is failing.*sms is failing/s);
+  assert.match(await tab.text("main"), /Dead letters\s+3/);
 
   await tab.open("/queue?name=billing");
   assert.match(await tab.text("#remedies"), /when the channel or connection of that consumer closes/);
@@ -153,6 +153,8 @@ test("connections of a queue include its publishers", async () => {
   await channel.waitForConfirms();
 
   assert.deepEqual((await cli.run("connection list --queue flooded")).flat().map(({ name }) => name), ["flooder"]);
+  const ofStream = (await cli.run("connection list --queue audit")).flat().map(({ name }) => name);
+  assert.equal(ofStream.filter((name) => name === "audit-1").length, 2);
 });
 
 test("retried dead letter arrives with the exchange and routing key that it was published with", async (t) => {

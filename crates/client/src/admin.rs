@@ -89,6 +89,19 @@ impl Client {
         self.call(request, async |node, r| node.admin().describe_topic(r).await).await
     }
 
+    /// Returns a topic without its bindings. `None` if it does not exist, or if the user may not see it.
+    ///
+    /// # Errors
+    /// [`CallError`]: `NAMESPACE_NOT_FOUND`, `INVALID_ARGUMENT`, or no answer.
+    pub async fn find_topic(&self, topic: &str) -> Result<Option<v1::Topic>, CallError> {
+        let found = self.describe_topic(topic).await;
+        if is_refused(&found, Reason::TopicNotFound) || is_refused(&found, Reason::PermissionDenied) {
+            return Ok(None);
+        }
+
+        Ok(found?.topic)
+    }
+
     /// Returns one page of the topics for which the user has a permission. The client sets `namespace` and `shard`.
     ///
     /// # Errors
@@ -107,8 +120,18 @@ impl Client {
     /// # Errors
     /// [`CallError`]: `NAMESPACE_NOT_FOUND`, or no answer.
     pub async fn topics(&self) -> Result<Vec<v1::Topic>, CallError> {
+        self.topics_containing("").await
+    }
+
+    /// Like [`Client::topics`], for the topics whose names contain `text`.
+    ///
+    /// # Errors
+    /// As [`Client::topics`].
+    pub async fn topics_containing(&self, text: &str) -> Result<Vec<v1::Topic>, CallError> {
         let page = |after| async move {
-            let request = v1::ListTopicsRequest { after, limit: PAGE_SIZE, ..Default::default() };
+            let name_contains = text.to_owned();
+            let request =
+                v1::ListTopicsRequest { after, name_contains, limit: PAGE_SIZE, ..Default::default() };
             let page = self.list_topics(request).await?;
             Ok((page.topics, page.has_more))
         };

@@ -3,7 +3,7 @@
 use crate::client::Client;
 use crate::error::{CallError, is_refused};
 use crate::message::Message;
-use quorate_types::{DEFAULT_EXCHANGE, Reason, Refusal, STREAM_PREFIX};
+use quorate_types::{DEFAULT_EXCHANGE, Reason, Refusal};
 
 /// Where to publish or move messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,8 +58,7 @@ impl Client {
                 Err(CallError::Refused(Refusal::invalid(text)))
             }
             Err(error) if error.refusal().reason == Reason::QueueNotFound => {
-                let stream = self.describe_topic(&format!("{STREAM_PREFIX}{name}")).await;
-                if stream.is_ok() { Ok(()) } else { Err(error) }
+                self.find_stream(name).await.map(drop).ok_or(error)
             }
             found if is_refused(&found, Reason::PermissionDenied) => Ok(()),
             found => found.map(drop),

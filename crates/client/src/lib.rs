@@ -70,6 +70,7 @@ mod readme;
 mod requester;
 mod routing;
 mod settings;
+mod streams;
 mod topic_contents;
 mod transport;
 mod users;

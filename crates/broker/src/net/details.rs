@@ -242,6 +242,8 @@ pub(crate) struct ConsumerDetails {
     pub(crate) id: ConsumerId,
     pub(crate) namespace: NamespaceName,
     pub(crate) queue: QueueName,
+    /// See [`crate::AttachRequest::permission_name`]. For the reader of a stream, it is the name of that stream.
+    pub(crate) permission_name: Option<QueueName>,
     pub(crate) shard: u32,
     pub(crate) group: GroupId,
     /// `None` if authentication is off.

@@ -12,7 +12,7 @@ use futures::future::Either;
 use quorate_client::syntax::Metadata;
 use quorate_client::{
     Client, Destination, Message, OsEntropy, Producer, ProducerOptions, PublishError, Publisher,
-    PublisherOptions, Reason, Receipt, Refusal, TraceParent, syntax,
+    PublisherOptions, Reason, Receipt, Refusal, TraceParent, syntax, v1,
 };
 use quorate_types::{Entropy, Millis};
 use serde::Serialize;
@@ -253,7 +253,7 @@ async fn publish_one(
         let reason = format!("no queue matched, and topic {topic} has no retention");
         ("discarded", format!("discarded: {reason} (offset {offset})"))
     } else if receipt.routed == 0 {
-        ("stored", format!("stored at {location}, no queue matched"))
+        ("stored", format!("stored at {location}, {}", describe_unrouted(client, &destination).await))
     } else {
         ("stored", format!("stored at {location}, routed to {}", counted(receipt.routed, "queue")))
     };
@@ -274,6 +274,28 @@ async fn publish_one(
         return Err(not_stored("the message was", topic));
     }
     Ok(())
+}
+
+/// Says what became of a stored message that reached no queue directly. A receipt does not count forwarded messages.
+async fn describe_unrouted(client: &Client, destination: &Destination) -> String {
+    if let Destination::Queue(name) = destination
+        && client.find_stream(name).await.is_some()
+    {
+        return format!("appended to the stream {name}");
+    }
+
+    let topic = client.find_topic(destination.topic()).await.ok().flatten().unwrap_or_default();
+    let config = topic.config.unwrap_or_default();
+    let is_kept_here = config.retention_ms.is_some() || config.retention_bytes.is_some() || config.compacted;
+
+    let has_other_ways =
+        topic.bound_topics > 0 || !config.alternate_topic.is_empty() || config.routing() == v1::Routing::Name;
+    match (has_other_ways, is_kept_here) {
+        (true, false) => "forwarded to another topic",
+        (true, true) => "no queue of this topic matched",
+        (false, _) => "no queue matched",
+    }
+    .to_owned()
 }
 
 /// The error for messages that their topic has discarded. `subject` names them, with a verb.

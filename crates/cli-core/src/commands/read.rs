@@ -7,7 +7,7 @@ use crate::output::message_text::{message_document, message_line, raw_line};
 use crate::process::runtime::Work;
 use clap::Args;
 use quorate_client::{ReadFrom, ReadOptions, syntax};
-use quorate_types::Millis;
+use quorate_types::{Millis, Reason};
 
 const EXAMPLES: &str = "\
 Reading changes nothing and needs no queue. A message that all queues have settled can be read
@@ -24,7 +24,7 @@ Examples:
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct ReadArgs {
-    /// Topic to read.
+    /// Topic or stream to read.
     topic: String,
     /// Start at this offset, or the next retained one.
     ///
@@ -66,17 +66,29 @@ async fn execute(args: ReadArgs, output: Output) -> Result<(), Failure> {
     let key = args.key.map(Into::into);
     let options = ReadOptions { from, limit: args.limit, linearizable: args.linearizable, key };
     let client = args.client.connect().await?;
-    let mut reader = client.read(&args.topic, options);
-    while let Some(stored) = reader.next().await.transpose()? {
+
+    let mut topic = args.topic;
+    let mut reader = client.read(&topic, options.clone());
+    let mut next = reader.next().await;
+    if matches!(&next, Some(Err(error)) if error.refusal().reason == Reason::TopicNotFound)
+        && let Some(stream) = client.find_stream(&topic).await
+    {
+        topic = stream.name;
+        reader = client.read(&topic, options);
+        next = reader.next().await;
+    }
+
+    while let Some(stored) = next.transpose()? {
         if output.is_json() {
-            let mut document = message_document(&args.topic, &stored);
+            let mut document = message_document(&topic, &stored);
             document["shard"] = stored.shard.into();
             output.document(&document)?;
         } else if args.raw {
             output.bytes(&raw_line(&stored.message))?;
         } else {
-            output.line(message_line(&args.topic, stored.offset, &stored.message))?;
+            output.line(message_line(&topic, stored.offset, &stored.message))?;
         }
+        next = reader.next().await;
     }
     Ok(())
 }

@@ -71,11 +71,24 @@ pub(crate) async fn explain(failure: Failure, invocation: &Invocation) -> Failur
         // The name was not typed, or it is listed: the object was just created, or is missing on only some shards.
         return failure;
     };
-    let mut message = kind.message(name, &invocation.command, client.namespace(), existing.as_deref());
+    let mut message = if is_stream(kind.reason, client, name).await {
+        let read = Command::new("read").argument(name).namespace(client.namespace());
+        format!("`{name}` is a stream, which this command does not support; show its messages with `{read}`")
+    } else {
+        kind.message(name, &invocation.command, client.namespace(), existing.as_deref())
+    };
     if COMMANDS_REPORTING_PROGRESS.contains(&invocation.command.as_str()) {
         message = format!("{} (hint: {message})", refusal.message);
     }
     Failure::Refused(Refusal::new(refusal.reason, message))
+}
+
+/// Whether the missing queue or topic is a stream.
+async fn is_stream(reason: Reason, args: &ClientArgs, name: &str) -> bool {
+    let Ok(client) = args.lazy_client() else { return false };
+
+    matches!(reason, Reason::QueueNotFound | Reason::TopicNotFound)
+        && matches!(tokio::time::timeout(LIST_TIMEOUT, client.find_stream(name)).await, Ok(Some(_)))
 }
 
 /// Returns the first typed name that is not in `existing` and appears as a word in the node's error `message`. The

@@ -28,14 +28,14 @@ Examples:
   quorate redrive packing --reason max_attempts --dry-run
   quorate redrive packing --subject '*.paid' --limit 10
   quorate redrive packing --number 17 --number 20-29
-  quorate redrive failed --to-origin --yes           failed is bound to the dead-letter topic of packing";
+  quorate redrive failed --yes                       failed is bound to the dead-letter topic of packing";
 
 const DISCARD_EXAMPLES: &str = "\
 Examples:
   quorate discard packing --reason rejected --dry-run     show what would be deleted
   quorate discard packing --number 17 --yes
   quorate discard packing --yes                           delete all dead letters
-  quorate discard failed --queued --yes                   failed is bound to the dead-letter topic of packing";
+  quorate discard failed --yes                            failed is bound to the dead-letter topic of packing";
 
 #[derive(Args, Debug)]
 #[command(after_help = REDRIVE_EXAMPLES)]
@@ -44,7 +44,7 @@ pub(crate) struct RedriveArgs {
     selection: Selection,
     /// Return messages from a dead-letter topic to their original queues.
     ///
-    /// QUEUE is bound to the dead-letter topic.
+    /// This is the default if QUEUE holds only the dead letters of other queues.
     #[arg(long)]
     to_origin: bool,
     /// Deliver the dead letters again, instead of only counting them.
@@ -61,7 +61,7 @@ pub(crate) struct DiscardArgs {
     selection: Selection,
     /// Delete the dead letters that arrived from a dead-letter topic.
     ///
-    /// QUEUE is bound to the dead-letter topic. Messages that are leased to consumers are not deleted.
+    /// This is the default if QUEUE holds only the dead letters of other queues. Unacked messages are not deleted.
     #[arg(long)]
     queued: bool,
     /// Delete the dead letters, instead of only counting them.
@@ -76,7 +76,7 @@ struct Selection {
     queue: String,
     /// Only these dead letters, such as 17 or 20-29; may be repeated.
     ///
-    /// Requires --shard if the namespace has several shards. With --to-origin or --queued, the numbers are positions.
+    /// Requires --shard if the namespace has several shards. For the dead letters of other queues, the numbers are positions.
     #[arg(long, value_name = "N", value_parser = parse_range)]
     number: Vec<(u64, u64)>,
     /// Only dead letters with this reason.
@@ -215,7 +215,7 @@ fn print_dead_letter(shard: Option<u32>, dead_letter: &PeekedMessage, output: Ou
 
 /// Returns why and when a message was dead-lettered. For a message from a dead-letter topic, reads both from its
 /// headers. Returns `None` if the message is not a dead letter.
-fn dead_letter_cause(dead_letter: &PeekedMessage) -> Option<(String, Millis)> {
+pub(super) fn dead_letter_cause(dead_letter: &PeekedMessage) -> Option<(String, Millis)> {
     if let PeekedState::Dead { reason, dead_lettered_at, .. } = &dead_letter.state {
         return Some((reason.clone(), *dead_lettered_at));
     }
@@ -226,6 +226,13 @@ fn dead_letter_cause(dead_letter: &PeekedMessage) -> Option<(String, Millis)> {
     let dead_lettered_at =
         header("quorate-dead-letter-at-ms").and_then(|at| at.parse().ok()).map(Millis::new);
     Some((header("quorate-dead-letter-reason")?.to_owned(), dead_lettered_at?))
+}
+
+/// Whether a queue holds the dead letters of other queues, and keeps none of its own. The commands then work on those.
+pub(super) async fn has_only_queued_dead_letters(client: &Client, queue: &str) -> Result<bool, Failure> {
+    let health = client.describe_queue(queue).await?.queue.and_then(|queue| queue.health).unwrap_or_default();
+
+    Ok(health.kept_dead_letters == 0 && health.queued_dead_letters > 0)
 }
 
 /// The operation to apply to the selected dead letters.
@@ -264,7 +271,9 @@ impl Action {
 
 pub(crate) async fn redrive(args: RedriveArgs, output: Output) -> Result<(), Failure> {
     let name = &args.selection.queue;
-    let action = if args.to_origin { Action::RedriveToOrigin } else { Action::Redrive };
+    let to_origin =
+        args.to_origin || has_only_queued_dead_letters(&args.selection.client.connect().await?, name).await?;
+    let action = if to_origin { Action::RedriveToOrigin } else { Action::Redrive };
 
     let selection = &args.selection;
     if !args.yes && !selection.dry_run && selection.number.is_empty() && selection.limit.is_none() {
@@ -280,7 +289,7 @@ pub(crate) async fn redrive(args: RedriveArgs, output: Output) -> Result<(), Fai
     let result = apply_to_selection(&args.selection, action, output).await?;
     let Some(RedriveResult { messages, is_full }) = result else { return Ok(()) };
     let amount = counted(messages, "dead letter");
-    let mut text = if args.to_origin {
+    let mut text = if to_origin {
         format!("returned {amount} from {name} to the original queues")
     } else {
         format!("requeued {amount} in {name}")
@@ -288,7 +297,9 @@ pub(crate) async fn redrive(args: RedriveArgs, output: Output) -> Result<(), Fai
     if is_full {
         text += "; the rest did not fit because a backlog is full: retry after consumers have settled some messages";
     }
-    if messages == 0 && !args.to_origin {
+    if messages == 0 && to_origin {
+        text += "; a message stays if its queue was deleted, or if it has expired there and that queue has no consumer";
+    } else if messages == 0 {
         text += "; if this queue is bound to a dead-letter topic, use --to-origin to redrive its messages";
     }
     output.result(text, &json!({ "queue": name, "redriven": messages, "backlog_full": is_full }))
@@ -296,7 +307,9 @@ pub(crate) async fn redrive(args: RedriveArgs, output: Output) -> Result<(), Fai
 
 pub(crate) async fn discard(args: DiscardArgs, output: Output) -> Result<(), Failure> {
     let name = &args.selection.queue;
-    let action = if args.queued { Action::DiscardQueued } else { Action::Discard };
+    let queued =
+        args.queued || has_only_queued_dead_letters(&args.selection.client.connect().await?, name).await?;
+    let action = if queued { Action::DiscardQueued } else { Action::Discard };
     if !args.yes && !args.selection.dry_run {
         let selected = counted(args.selection.count(action, output).await?, "dead letter");
         return Err(Failure::Usage(format!(
@@ -307,7 +320,7 @@ pub(crate) async fn discard(args: DiscardArgs, output: Output) -> Result<(), Fai
     let result = apply_to_selection(&args.selection, action, output).await?;
     let Some(RedriveResult { messages, .. }) = result else { return Ok(()) };
     let mut text = format!("deleted {} from {name}", counted(messages, "dead letter"));
-    if messages == 0 && !args.queued {
+    if messages == 0 && !queued {
         text += "; if this queue is bound to a dead-letter topic, use --queued to delete its messages";
     }
     output.result(text, &json!({ "queue": name, "discarded": messages }))

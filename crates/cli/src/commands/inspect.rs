@@ -4,6 +4,7 @@
 //! reports the state of that message in one queue.
 
 use super::choices::{Choices, one_of, word_for};
+use super::dead_letters::{dead_letter_cause, has_only_queued_dead_letters};
 use super::time;
 use clap::Args;
 use quorate_cli_core::connect::clients::clients_by_shard;
@@ -12,15 +13,16 @@ use quorate_cli_core::output::Output;
 use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::output::message_text::{message_document, message_line};
 use quorate_client::{
-    Client, ClientNames, Message, MessageTrace, PeekOptions, PeekedMessage, PeekedState, TraceRoute, v1,
+    Client, ClientNames, Message, MessageTrace, PeekOptions, PeekedMessage, PeekedState, ReadFrom,
+    ReadOptions, TraceRoute, v1,
 };
 use quorate_types::message::is_death_header;
 use serde_json::{Value, json};
 
 #[derive(Args, Debug)]
 pub(crate) struct PeekArgs {
-    /// Queue to inspect.
-    queue: String,
+    /// Queue or stream to inspect.
+    pub(super) queue: String,
     /// Start at this position; each shard counts its own positions.
     #[arg(long, value_name = "N", default_value_t = 0)]
     position: u64,
@@ -70,17 +72,53 @@ const STATES: Choices<v1::PeekState> = &[
     ("unacked", v1::PeekState::Leased, "Held by a consumer"),
     ("leased", v1::PeekState::Leased, "The same as unacked"),
     ("delayed", v1::PeekState::Delayed, "Waiting for its delivery time"),
-    ("dead", v1::PeekState::Dead, "A dead letter; cannot be combined with other states"),
+    (
+        "dead",
+        v1::PeekState::Dead,
+        "A dead letter, also from another queue; cannot be combined with other states",
+    ),
 ];
 
-pub(super) async fn peek(client: &Client, args: PeekArgs, output: Output) -> Result<(), Failure> {
-    let states = args.state.clone();
-    let options = PeekOptions { position: args.position, limit: 0, states, linearizable: args.linearizable };
+pub(super) async fn peek(client: &Client, args: &PeekArgs, output: Output) -> Result<(), Failure> {
     let shards = clients_by_shard(client).await?;
-    let mut is_empty = true;
-    for (shard, client) in &shards {
+    let wants_dead_letters = args.state.contains(&v1::PeekState::Dead);
+
+    let mut shown = show_matching(&shards, args, &args.state, |_| true, output).await?;
+    if shown == 0 && wants_dead_letters && has_only_queued_dead_letters(client, &args.queue).await? {
+        let waiting = [v1::PeekState::Ready, v1::PeekState::Delayed];
+        shown = show_matching(&shards, args, &waiting, |peeked| dead_letter_cause(peeked).is_some(), output)
+            .await?;
+    }
+
+    if shown == 0 && args.limit > 0 && !output.is_json() {
+        let mut note = no_messages_text(args, client.shard());
+        if !wants_dead_letters && has_dead_letters(args, shards).await? {
+            note += "; show its dead letters with `--state dead`";
+        }
+        output.note(note);
+    }
+    Ok(())
+}
+
+/// Prints the messages in `states` that match the search and `is_wanted`. Returns their number.
+async fn show_matching(
+    shards: &[(Option<u32>, Client)],
+    args: &PeekArgs,
+    states: &[v1::PeekState],
+    is_wanted: fn(&PeekedMessage) -> bool,
+    output: Output,
+) -> Result<u64, Failure> {
+    let options = PeekOptions {
+        position: args.position,
+        limit: 0,
+        states: states.to_vec(),
+        linearizable: args.linearizable,
+    };
+    let page_size = if args.is_search() { u64::MAX } else { args.limit };
+
+    let mut total = 0;
+    for (shard, client) in shards {
         let shard_prefix = shard.map(|shard| format!("{shard}/")).unwrap_or_default();
-        let page_size = if args.is_search() { u64::MAX } else { args.limit };
         let mut peeker = Peeker::new(client.clone(), &args.queue, options.clone(), page_size);
         let mut names = ClientNames::default();
 
@@ -88,36 +126,67 @@ pub(super) async fn peek(client: &Client, args: PeekArgs, output: Output) -> Res
         while shown < args.limit
             && let Some(peeked) = peeker.next().await?
         {
-            if !args.matches(&peeked.stored.message) {
+            if !is_wanted(&peeked) || !args.matches(&peeked.stored.message) {
                 continue;
             }
 
             shown += 1;
-            is_empty = false;
             if output.is_json() {
                 output.document(&peeked_document(&peeked))?;
-            } else {
-                if matches!(peeked.state, PeekedState::Leased { .. }) {
-                    names.look_up(client, &args.queue, shard.unwrap_or_default()).await;
-                }
-
-                let line = message_line(&peeked.topic, peeked.stored.offset, &peeked.stored.message);
-                let state = state_text(peeked.attempts, &peeked.state, &names);
-                output.line(format!("{shard_prefix}{}  {line}  ({state})", peeked.position))?;
-                amqp_lines(&peeked.stored.message)
-                    .iter()
-                    .try_for_each(|line| output.line(format!("    {line}")))?;
+                continue;
             }
+            if matches!(peeked.state, PeekedState::Leased { .. }) {
+                names.look_up(client, &args.queue, shard.unwrap_or_default()).await;
+            }
+
+            let line = message_line(&peeked.topic, peeked.stored.offset, &peeked.stored.message);
+            let state = state_text(peeked.attempts, &peeked.state, &names);
+            output.line(format!("{shard_prefix}{}  {line}  ({state})", peeked.position))?;
+            print_amqp_lines(&peeked.stored.message, output)?;
+        }
+        total += shown;
+    }
+    Ok(total)
+}
+
+/// Shows the messages that the topic of a stream retains. They are all ready, and their offsets are their positions.
+pub(super) async fn peek_stream(
+    client: &Client,
+    topic: &str,
+    args: &PeekArgs,
+    output: Output,
+) -> Result<(), Failure> {
+    let from = if args.position > 0 { ReadFrom::Offset(args.position) } else { ReadFrom::Oldest };
+    let mut reader =
+        client.read(topic, ReadOptions { from, linearizable: args.linearizable, ..Default::default() });
+    let wants_ready = args.state.is_empty() || args.state.contains(&v1::PeekState::Ready);
+
+    let mut shown = 0;
+    while wants_ready
+        && shown < args.limit
+        && let Some(stored) = reader.next().await.transpose()?
+    {
+        if !args.matches(&stored.message) {
+            continue;
+        }
+
+        shown += 1;
+        if output.is_json() {
+            output.document(&message_document(topic, &stored))?;
+        } else {
+            output.line(message_line(topic, stored.offset, &stored.message))?;
+            print_amqp_lines(&stored.message, output)?;
         }
     }
-    if is_empty && args.limit > 0 && !output.is_json() {
-        let mut note = no_messages_text(&args, client.shard());
-        if !args.state.contains(&v1::PeekState::Dead) && has_dead_letters(&args, shards).await? {
-            note += "; show its dead letters with `--state dead`";
-        }
-        output.note(note);
+
+    if shown == 0 && args.limit > 0 {
+        output.note(format!("stream `{}` has no matching messages", args.queue));
     }
     Ok(())
+}
+
+fn print_amqp_lines(message: &Message, output: Output) -> Result<(), Failure> {
+    amqp_lines(message).iter().try_for_each(|line| output.line(format!("    {line}")))
 }
 
 /// One line for the AMQP properties of a message, one for its AMQP headers, and one for each death.

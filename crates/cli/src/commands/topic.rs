@@ -211,7 +211,9 @@ pub(crate) async fn run(command: TopicCommand, args: ClientArgs, output: Output)
             client.create_topic(&topic, config).await?;
             output.result(format!("topic {topic} is ready"), &json!({ "topic": topic }))
         }
-        TopicCommand::List { contains } => list(&client, contains, output).await,
+        TopicCommand::List { contains } => {
+            output.list(&client.topics_containing(&contains.unwrap_or_default()).await?, COLUMNS, document)
+        }
         TopicCommand::Describe { topic } => describe(&client, &topic, output).await,
         TopicCommand::Configure { topic, settings, confirmation } => {
             let deleted = client.configure_topic(&topic, &settings.into(), confirmation.mode()).await;
@@ -252,7 +254,7 @@ pub(crate) async fn run(command: TopicCommand, args: ClientArgs, output: Output)
 }
 
 /// Refuses to delete a topic that has messages of its own.
-async fn check_empty(client: &Client, name: &str) -> Result<(), Failure> {
+pub(super) async fn check_empty(client: &Client, name: &str) -> Result<(), Failure> {
     let contents = match TopicContents::of(&client.describe_topic(name).await?) {
         TopicContents { retained: 0, delayed: 0 } => return Ok(()),
         TopicContents { retained, delayed: 0 } => counted(retained, "retained message"),
@@ -263,21 +265,6 @@ async fn check_empty(client: &Client, name: &str) -> Result<(), Failure> {
     Err(Failure::Usage(format!(
         "topic {name} has {contents}, which would be deleted with it: add --yes to delete them"
     )))
-}
-
-async fn list(client: &Client, contains: Option<String>, output: Output) -> Result<(), Failure> {
-    let mut request =
-        v1::ListTopicsRequest { name_contains: contains.unwrap_or_default(), ..Default::default() };
-    let mut topics = Vec::new();
-    loop {
-        let page = client.list_topics(request.clone()).await?;
-        let next_after = page.topics.last().filter(|_| page.has_more).map(|last| last.name.clone());
-        topics.extend(page.topics);
-        match next_after {
-            Some(after) => request.after = after,
-            None => return output.list(&topics, COLUMNS, document),
-        }
-    }
 }
 
 /// The names of up to 1,000 paused queues. A failure is ignored, because the list needs all shards of the namespace,

@@ -6,10 +6,8 @@ use super::dialog::{Dialog, Field, Input};
 use crate::pages::Tab;
 use crate::view::{Command, Sentence, shorten};
 use crate::visit::{Failure, Visit};
-use quorate_amqp::topology::stream_topic;
 use quorate_client::syntax::{format_arguments, parse_arguments};
 use quorate_client::v1;
-use quorate_types::QueueName;
 
 /// The choice that leaves the type of a queue to its virtual host.
 const DEFAULT_TYPE: &str = "default";
@@ -68,18 +66,12 @@ pub(super) async fn queue(visit: &Visit) -> Result<Done, Failure> {
     visit.client.declare_queue(request).await?;
 
     // An argument can have made it a stream too.
-    let mut next = visit.link_to("/queue", name);
-    if let Some(topic) = QueueName::parse(name).ok().as_ref().and_then(stream_topic)
-        && visit.client.describe_topic(topic.as_str()).await.is_ok()
-    {
-        next = visit.link_to("/topic", topic.as_str());
-    }
-
-    // Without any option of a declaration, the command would create a queue for gRPC clients.
-    let command = match queue_type {
-        Some(queue_type) => visit.command("queue create", name).option("type", queue_type),
-        None => visit.command("queue create", name).option("argument", "{}"),
+    let next = match visit.client.find_stream(name).await {
+        Some(stream) => visit.link_to("/topic", &stream.name),
+        None => visit.link_to("/queue", name),
     };
+
+    let command = visit.command("queue create", name).options("type", queue_type);
     Ok(Done::new(next, format!("The queue {} is ready.", shorten(name)))
         .with_command(&common.add_to(command)))
 }

@@ -12,7 +12,7 @@ use crate::visit::{Failure, Search, Visit};
 use askama::Template;
 use quorate_client::stats::{Backlog, Condition, Counter, Key, stats_of};
 use quorate_client::syntax::{format_backoff, format_binding, format_lifetime, format_queue_type};
-use quorate_client::v1;
+use quorate_client::{CallError, Reason, v1};
 use quorate_types::HIDDEN_NAME;
 use quorate_types::Permission::{Configure, Consume, Publish};
 use std::cmp::Reverse;
@@ -48,7 +48,10 @@ struct Consumer {
 
 pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     visit.require_shard_leaders()?;
-    let mut details = visit.client.describe_queue(visit.name()).await?;
+    let mut details = match visit.client.describe_queue(visit.name()).await {
+        Ok(details) => details,
+        Err(error) => return Err(explain_missing(visit, error).await),
+    };
     let queue = details.queue.take().unwrap_or_default();
     let (backlog, config) = (visit.backlog(stats_of(&queue)), queue.config.clone().unwrap_or_default());
     let (connections, messages) = tokio::join!(connections(visit, &queue), Messages::load(visit, &queue));
@@ -93,6 +96,19 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
 
     let verdict = Verdict { buttons: message_buttons(visit, &queue), ..verdict };
     Ok(Page { is_live: Search::of(&visit.params).is_empty(), ..Page::new(verdict, &body)? })
+}
+
+async fn explain_missing(visit: &Visit, error: CallError) -> Failure {
+    if error.refusal().reason == Reason::QueueNotFound
+        && visit.client.find_stream(visit.name()).await.is_some()
+    {
+        return Failure::invalid(format_args!(
+            "{} is a stream: open it in the list of queues",
+            shorten(visit.name())
+        ));
+    }
+
+    error.into()
 }
 
 /// Both actions use the default exchange, which cannot reach the broker's own queues or those on several shards.

@@ -265,7 +265,7 @@ impl Shard {
             fragment = fragment.saturating_add(publish.fragment_bytes);
             self.check_key_limits(publish.runs, routing.as_ref(), &mut new_keys, &ctx.limits)?;
             if publish.mandatory && !is_duplicate {
-                Self::check_routable(&publish, routing.as_ref())?;
+                self.check_routable(&publish, routing.as_ref())?;
             }
             if commit.must_store {
                 refuse_if!(is_duplicate, OpError::AlreadyPublished(publish.topic.to_owned()));

@@ -61,7 +61,7 @@ impl Shard {
 
         let routing = self.routing_of(publish, fragment, Some(&mut NewIds::new()), ctx)?;
         if publish.mandatory && (publish.create_topic || routing.is_some()) {
-            Self::check_routable(publish, routing.as_ref())?;
+            self.check_routable(publish, routing.as_ref())?;
         }
         if let Some(routing) = routing.as_ref().filter(|_| !publish.allow_partial) {
             self.project_publish(publish.runs, routing, &mut Projection::default(), ctx.now)?;

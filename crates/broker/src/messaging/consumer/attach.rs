@@ -143,7 +143,7 @@ impl ShardClient {
         let active = self.local_group.consumers.insert(ActiveConsumer {
             keys: token.into_iter().chain([ConsumerKey::Number(number)]).collect(),
             queue: queue.clone(),
-            permission_name,
+            permission_name: permission_name.clone(),
             last_ack: Arc::clone(&channel.last_ack),
             traced: Mutex::default(),
         });
@@ -152,6 +152,7 @@ impl ShardClient {
             id,
             namespace: self.namespace.clone(),
             queue,
+            permission_name,
             shard: self.location.place.shard,
             group,
             user: self.client.caller.user().map(str::to_owned),

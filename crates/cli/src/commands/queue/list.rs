@@ -2,6 +2,7 @@
 
 use crate::commands::choices::{Choices, one_of};
 use clap::Args;
+use quorate_amqp::topology::stream_name;
 use quorate_cli_core::output::Output;
 use quorate_cli_core::output::counters::unsettled;
 use quorate_cli_core::output::failure::Failure;
@@ -46,8 +47,35 @@ pub(super) async fn run(client: &Client, args: ListArgs, output: Output) -> Resu
         limit: args.limit.map_or(u32::MAX, NonZeroU32::get),
         ..Default::default()
     };
-    let queues = fetch(request, |request| client.list_queues(request)).await?;
+    let mut queues = fetch(request.clone(), |request| client.list_queues(request)).await?;
+
+    // A stream has none of the states. Its consumers have them.
+    if args.state.is_none() {
+        queues.extend(client.streams(&request.name_contains).await?.into_iter().map(stream_as_queue));
+        queues.sort_by_cached_key(|queue| (rank(queue, args.sort), queue.name.clone()));
+        queues.truncate(request.limit as usize);
+    }
     output.list(&queues, super::show::COLUMNS, super::show::document)
+}
+
+/// Shows a stream as RabbitMQ does: all retained messages are ready. It has no settings of a queue.
+fn stream_as_queue(topic: v1::Topic) -> v1::Queue {
+    let counters = v1::QueueCounters {
+        routed: topic.next_offset,
+        ready: topic.messages,
+        leased: topic.unacked,
+        ..Default::default()
+    };
+
+    v1::Queue {
+        name: stream_name(&topic.name).unwrap_or(&topic.name).to_owned(),
+        config: None,
+        counters: Some(counters),
+        consumers: topic.bound_queues,
+        group: topic.group,
+        policies: topic.policies,
+        ..Default::default()
+    }
 }
 
 /// Returns the first `request.limit` queues in the requested order. `list` fetches one page.

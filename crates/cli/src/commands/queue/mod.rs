@@ -9,22 +9,22 @@ mod purge;
 mod seek;
 mod settings;
 mod show;
+mod stream;
 
 use super::choices::{Choices, one_of};
 use super::declaration::{QueueDeclarationArgs, mixed_with_settings};
 use super::inspect::{self, PeekArgs};
 use binding::{Binding, MATCH_ALL, bindings_document};
 use clap::{Args, Subcommand};
-use quorate_amqp::topology::stream_topic;
 use quorate_cli_core::connect::clients::ClientArgs;
 use quorate_cli_core::output::counters::{counters_of, unsettled};
 use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::output::{Output, counted};
 use quorate_client::syntax::{Command, format_binding, parse_seek_target, parse_start};
 use quorate_client::{Client, QueueSettings, SeekTo, Start, v1};
-use quorate_types::{QueueName, Reason};
 use serde_json::json;
 use settings::{ConfigureArgs, Settings};
+use stream::or_stream;
 
 /// `create` names at most this many bindings, so that its output stays one readable line.
 const LISTED_BINDINGS_MAX: usize = 5;
@@ -71,7 +71,7 @@ pub(crate) enum QueueCommand {
     /// delays retries, and keeps rejected messages.
     #[command(alias = "declare")]
     Create(CreateArgs),
-    /// List the queues of the namespace.
+    /// List the queues and streams of the namespace.
     List(list::ListArgs),
     /// Show a queue's settings, bindings, consumers and counters.
     Describe {
@@ -213,14 +213,11 @@ pub(crate) async fn run(command: QueueCommand, args: ClientArgs, output: Output)
     match command {
         QueueCommand::Create(new) => create(&client, new, output).await,
         QueueCommand::List(query) => list::run(&client, query, output).await,
-        QueueCommand::Describe { queue } => describe(&client, &queue, output).await,
-        QueueCommand::Delete { queue: name, yes } => {
-            if !yes {
-                check_empty(&client, &name).await?;
-            }
-            client.delete_queue(&name).await?;
-            output.result(format!("deleted queue {name}"), &json!({ "queue": name }))
+        QueueCommand::Describe { queue } => {
+            let on_stream = async |topic: String| stream::describe(&client, &queue, &topic, output).await;
+            or_stream(&client, &queue, show::describe(&client, &queue, output).await, on_stream).await
         }
+        QueueCommand::Delete { queue, yes } => delete(&client, &queue, yes, output).await,
         QueueCommand::Bind { binding, start } => binding.add(&client, start, output).await,
         QueueCommand::Unbind(binding) => binding.remove(&client, output).await,
         QueueCommand::Pause { queue: name } => {
@@ -259,8 +256,24 @@ pub(crate) async fn run(command: QueueCommand, args: ClientArgs, output: Output)
             output.result(text, &json!({ "queue": name, "mark": mark }))
         }
         QueueCommand::Configure(change) => settings::configure(&client, change, output).await,
-        QueueCommand::Peek(query) => inspect::peek(&client, query, output).await,
+        QueueCommand::Peek(query) => {
+            let on_stream = async |topic: String| inspect::peek_stream(&client, &topic, &query, output).await;
+            or_stream(&client, &query.queue, inspect::peek(&client, &query, output).await, on_stream).await
+        }
     }
+}
+
+async fn delete(client: &Client, name: &str, yes: bool, output: Output) -> Result<(), Failure> {
+    let of_queue = async {
+        if !yes {
+            check_empty(client, name).await?;
+        }
+        client.delete_queue(name).await?;
+        output.result(format!("deleted queue {name}"), &json!({ "queue": name }))
+    };
+
+    let of_stream = async |topic: String| stream::delete(client, name, &topic, yes, output).await;
+    or_stream(client, name, of_queue.await, of_stream).await
 }
 
 /// Refuses to delete a queue that has unsettled messages or dead letters.
@@ -323,22 +336,6 @@ async fn create(client: &Client, args: CreateArgs, output: Output) -> Result<(),
         output.note(format!("its earlier filters still apply; to replace them, run `{replace}`"));
     }
     Ok(())
-}
-
-/// Describes a queue, or else the topic of the stream with this name.
-async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Failure> {
-    let result = show::describe(client, name, output).await;
-    let is_missing =
-        matches!(&result, Err(Failure::Refused(refusal)) if refusal.reason == Reason::QueueNotFound);
-
-    if is_missing
-        && let Some(topic) = QueueName::parse(name).ok().as_ref().and_then(stream_topic)
-        && client.describe_topic(topic.as_str()).await.is_ok()
-    {
-        output.note(format!("{name} is a stream, which is stored as the topic {topic}"));
-        return super::topic::describe(client, topic.as_str(), output).await;
-    }
-    result
 }
 
 /// Says which messages a queue receives.

@@ -225,7 +225,7 @@ fn named_counters(counters: &v1::QueueCounters) -> [(&'static str, u64); 11] {
 
 pub(super) const COLUMNS: &[Column<v1::Queue>] = &[
     ("QUEUE", |queue| queue.name.clone()),
-    ("TYPE", |queue| syntax::format_queue_type(queue).to_owned()),
+    ("TYPE", |queue| type_name(queue).to_owned()),
     ("POLICY", |queue| policies_cell(&queue.policies)),
     ("READY", |queue| queue.counters.unwrap_or_default().ready.to_string()),
     ("UNACKED", |queue| queue.counters.unwrap_or_default().leased.to_string()),
@@ -235,8 +235,17 @@ pub(super) const COLUMNS: &[Column<v1::Queue>] = &[
     ("CONSUMERS", |queue| queue.consumers.to_string()),
     ("GROUP", |queue| queue.group.to_string()),
     ("OLDEST", |queue| queue.oldest_due_ms.map_or_else(|| "-".to_owned(), time::format_seconds)),
-    ("STATE", current_state),
+    ("STATE", state_of_row),
 ];
+
+/// In a list, a stream is a queue without settings.
+fn type_name(queue: &v1::Queue) -> &'static str {
+    if queue.config.is_some() { syntax::format_queue_type(queue) } else { "stream" }
+}
+
+fn state_of_row(queue: &v1::Queue) -> String {
+    if queue.config.is_some() { current_state(queue) } else { "retains messages".to_owned() }
+}
 
 pub(super) fn document(queue: &v1::Queue) -> Value {
     let config = queue.config.clone().unwrap_or_default();
@@ -270,9 +279,9 @@ pub(super) fn document(queue: &v1::Queue) -> Value {
         "pause": queue.pause.as_ref().map(pause_document),
         "group": queue.group,
     });
-    document["type"] = syntax::format_queue_type(queue).into();
+    document["type"] = type_name(queue).into();
     document["policies"] = json!(queue.policies);
-    document["state"] = current_state(queue).into();
+    document["state"] = state_of_row(queue).into();
     document["queued_dead_letters"] = queue.health.unwrap_or_default().queued_dead_letters.into();
     for (name, count) in named_counters(&queue.counters.unwrap_or_default()) {
         document[name] = count.into();

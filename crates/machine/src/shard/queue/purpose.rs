@@ -5,8 +5,8 @@
 
 use crate::op::publishes::{RunView, Runs};
 use crate::shard::{Content, Messages, Queue, Shard, Topic};
-use crate::{MessageOptions, QueueType, stream_name};
-use quorate_types::{Millis, QueueId};
+use crate::{MessageOptions, QueueType};
+use quorate_types::{Millis, QueueId, TopicId};
 use serde::{Deserialize, Serialize};
 
 /// The most runs, and the most destinations, that are examined for one queue. It bounds the cost of a summary.
@@ -45,6 +45,7 @@ pub(crate) struct Usage {
 #[derive(Default)]
 struct Destinations {
     queues: Vec<QueueId>,
+    streams: Vec<TopicId>,
     /// A topic retains the message.
     is_retained: bool,
 }
@@ -84,14 +85,20 @@ impl Queue {
 }
 
 impl Shard {
-    /// Whether a message with this address would reach a queue. Bindings that select by headers are assumed to match.
-    pub fn may_route_to(&self, topic: &str, subject: &str, queue: &str) -> bool {
-        let Some((topic, queue)) = self.find_topic(topic).zip(self.find_queue(queue)) else { return false };
+    /// Whether a message with this address would reach a queue or a stream. Bindings that select by headers are assumed to
+    /// match.
+    pub fn may_route_to(&self, topic: &str, subject: &str, name: &str) -> bool {
+        let Some(topic) = self.find_topic(topic) else { return false };
+        let queue = self.find_queue(name).map(|queue| queue.id);
+        let stream = self.topic_names.streams().get(name).copied();
 
-        match self.destinations(topic, subject) {
-            Some(destinations) => destinations.queues.contains(&queue.id),
-            None => topic.bindings.contains_key(&queue.id),
-        }
+        let destinations = self.destinations(topic, subject).unwrap_or_else(|| Destinations {
+            queues: Vec::from_iter(queue.filter(|id| topic.bindings.contains_key(id))),
+            streams: Vec::from_iter(stream.filter(|id| topic.topic_bindings.contains_key(id))),
+            is_retained: false,
+        });
+        queue.is_some_and(|id| destinations.queues.contains(&id))
+            || stream.is_some_and(|id| destinations.streams.contains(&id))
     }
 
     /// The purpose of a queue, except that a queue with dead letters is still a work queue here.
@@ -111,7 +118,9 @@ impl Shard {
 
         let mut next = 0;
         while let Some(&queue) = visited.get(next) {
-            let Some(destinations) = self.destinations_of_expired(queue) else { return QueuePurpose::Delay };
+            // A stream counts as used, because its readers exist only while they are attached.
+            let destinations = self.destinations_of_expired(queue).filter(|found| found.streams.is_empty());
+            let Some(destinations) = destinations else { return QueuePurpose::Delay };
             is_retained |= destinations.is_retained;
 
             for destination in destinations.queues.iter().filter_map(|id| self.queues.get(id)) {
@@ -144,28 +153,28 @@ impl Shard {
         subject.and_then(|subject| self.destinations(topic, subject)).or_else(|| {
             let has_only_bindings = !topic.routes_by_name() && !self.forwards(topic);
             let queues = topic.bindings.keys().copied().take(EXAMINED_MAX + 1).collect();
-            has_only_bindings.then(|| Destinations { queues, is_retained: topic.has_retention() })
+            has_only_bindings.then(|| Destinations {
+                queues,
+                streams: Vec::new(),
+                is_retained: topic.has_retention(),
+            })
         })
     }
 
-    /// `None` if the destinations depend on the headers of the message, or include the unknown readers of a stream.
+    /// `None` if the destinations depend on the headers of the message.
     fn destinations(&self, topic: &Topic, subject: &str) -> Option<Destinations> {
         let runs = [RunView { subject, count: 1, options: MessageOptions::default() }];
         let messages = Messages::new(Runs::Listed(&runs), Content::UNKNOWN);
         let mut steps_left = ROUTING_STEPS_MAX;
         let routing = self.route_within(topic.id, messages, &mut steps_left)?;
 
-        let mut topics = routing.topics.iter().filter_map(|reached| self.topics.get(&reached.topic));
-        if routing.depends_on_content
-            || topics.clone().any(|topic| stream_name(topic.name.as_str()).is_some())
-        {
-            return None;
-        }
-
+        let topics = routing.topics.iter().map(|reached| reached.topic);
         let routes = routing.topics.iter().flat_map(|reached| &reached.routes);
-        Some(Destinations {
+
+        (!routing.depends_on_content).then(|| Destinations {
             queues: routes.map(|route| route.queue).collect(),
-            is_retained: topics.any(Topic::has_retention),
+            streams: topics.clone().filter(|id| self.is_stream(*id)).collect(),
+            is_retained: topics.filter_map(|id| self.topics.get(&id)).any(Topic::has_retention),
         })
     }
 }

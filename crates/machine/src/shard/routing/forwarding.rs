@@ -225,13 +225,21 @@ impl Shard {
         Err(OpError::WouldDiscard { topic: publish.topic.to_owned(), index, subject })
     }
 
-    /// Refuses a mandatory publish if one of its messages matches no queue. `routing` is `None` if the topic
+    /// Refuses a mandatory publish if one of its messages matches no queue or stream. `routing` is `None` if the topic
     /// does not exist yet.
     pub(crate) fn check_routable(
+        &self,
         publish: &PublishView<'_>,
         routing: Option<&RoutingPlan>,
     ) -> Result<(), OpError> {
-        let routed = routing.map(RoutingPlan::routed);
+        let routed = routing.map(|routing| {
+            let in_streams = routing
+                .topics
+                .iter()
+                .filter(|reached| self.is_stream(reached.topic))
+                .flat_map(|stream| &stream.received);
+            union(routing.routed().into_iter().chain(in_streams.copied()).collect())
+        });
         let Some((index, subject)) = first_message_outside(publish, routed) else { return Ok(()) };
         simulation::reached("mandatory publish refused");
         Err(OpError::Unroutable { topic: publish.topic.to_owned(), index, subject })

@@ -37,6 +37,10 @@ impl Shard {
         self.queues.get(&id).is_some_and(|reader| reader.config.queue_type == QueueType::StreamReader)
     }
 
+    pub(crate) fn is_stream(&self, id: TopicId) -> bool {
+        self.topics.get(&id).is_some_and(Topic::is_stream)
+    }
+
     /// Moves the readers of a stream past the messages whose retention has ended, within the entry's budget.
     pub(crate) fn trim_stream(&mut self, id: TopicId, ctx: &mut Context) {
         while let Some(topic) = self.topics.get_mut(&id)

@@ -70,7 +70,10 @@ impl Query {
         let Some((namespace, queue)) = &self.queue else {
             return self.has_text(connection, &consumers).then_some(consumers);
         };
-        consumers.retain(|consumer| consumer.namespace == *namespace && consumer.queue == *queue);
+        consumers.retain(|consumer| {
+            consumer.namespace == *namespace
+                && (consumer.queue == *queue || consumer.permission_name.as_ref() == Some(queue))
+        });
         (!consumers.is_empty() || self.is_publisher(connection, namespace)).then_some(consumers)
     }
 

@@ -26,6 +26,7 @@ fn connect(node: &LocalConnections) -> Arc<Admission> {
 
 fn consumer(number: u64, namespace: &str, queue: &str) -> ConsumerDetails {
     ConsumerDetails {
+        permission_name: None,
         id: ConsumerId { session: SessionId::NONE, number },
         namespace: quorate_wire::namespace(namespace).unwrap(),
         queue: quorate_wire::queue(queue).unwrap(),
