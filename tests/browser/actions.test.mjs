@@ -91,6 +91,21 @@ test("message page, retry and purge cover both shards of a namespace", async (t)
   assert.deepEqual((await sharded.peek("counter")).sort(), numbered("later key", 6));
 });
 
+test("form binds to an exchange as its type says", async (t) => {
+  const tab = await newTab(t, shop);
+  await shop.run("queue create sorted");
+  for (const [type, fields] of [["direct", { "Routing key": "#" }], ["headers", { Headers: "format=pdf" }], ["fanout", {}]]) {
+    await shop.run(`exchange create by-${type} --type ${type}`);
+    await tab.open(`/actions/bind?name=by-${type}`);
+    await tab.fill({ "Its name": "sorted", ...fields });
+    await tab.press("Bind");
+  }
+
+  for (const target of ["by-direct --routing-key paid", "by-headers --header format=txt"]) await assert.rejects(shop.run(`publish ${target} lost`), /UNROUTABLE/);
+  for (const target of ["by-direct --routing-key #", "by-headers --header format=pdf", "by-fanout --routing-key any"]) await shop.run(`publish ${target} kept`);
+  assert.deepEqual(await shop.peek("sorted"), ["kept", "kept", "kept"]);
+});
+
 test("message is published to a queue with properties, found by them, copied and moved", async (t) => {
   await Promise.all(["letters", "letters_error"].map((name) => shop.run(`queue create ${name}`)));
   const tab = await newTab(t, shop);

@@ -21,6 +21,7 @@ mod web;
 pub use admin::backup::check::BackupCheck;
 pub use admin::hidden_names::HideNames;
 pub use admin::topology::listing::catalog::{Catalog, Names, QueueEntry, TopicEntry};
+pub use admin::topology::typed_binding::{exchange_kind, typed_binding};
 pub use admin::{Responses, definitions};
 pub use api::{
     Admin, Broker, CallTarget, Handover, HostReplicas, Opened, PeerPortError, Proxy, Relay, VirtualHost,

@@ -164,18 +164,29 @@ impl Client {
         bindings: &[(&str, &str)],
         start: Start,
     ) -> Result<(), CallError> {
+        let bindings = bindings.iter().map(|&(topic, filter)| binding(topic, queue, filter)).collect();
+        self.create_queue_with(queue, config, bindings, start).await
+    }
+
+    async fn create_queue_with(
+        &self,
+        queue: &str,
+        config: v1::QueueConfig,
+        bindings: Vec<v1::Binding>,
+        start: Start,
+    ) -> Result<(), CallError> {
         let request = v1::CreateQueueRequest {
             namespace: self.namespace_name(),
             queue: queue.to_owned(),
             config: Some(config),
-            bindings: bindings.iter().map(|&(topic, filter)| binding(topic, queue, filter)).collect(),
+            bindings,
             start: start.to_proto(),
             ..Default::default()
         };
         self.change(request, async |node, r| node.admin().create_queue(r).await).await.map(drop)
     }
 
-    /// Like [`Client::create_queue_from`] with one binding, but deletes a new queue again if the binding is
+    /// Creates the queue of `binding` as [`Client::create_queue_from`] does, but deletes it again if the binding is
     /// refused and the queue is still unused. These are separate steps, so do not use this method if other clients
     /// create the same queue at the same moment.
     ///
@@ -183,19 +194,18 @@ impl Client {
     /// [`CallError`]: as `create_queue_from`.
     pub async fn create_bound_queue(
         &self,
-        queue: &str,
         config: v1::QueueConfig,
-        topic: &str,
-        filter: &str,
+        binding: v1::Binding,
         start: Start,
     ) -> Result<(), CallError> {
+        let queue = binding.queue.as_str();
         let is_new = match self.describe_queue(queue).await {
             Ok(_) => false,
             Err(CallError::Refused(refusal)) => refusal.reason == Reason::QueueNotFound,
             Err(error) => return Err(error),
         };
 
-        let created = self.create_queue_from(queue, config, &[(topic, filter)], start).await;
+        let created = self.create_queue_with(queue, config, vec![binding.clone()], start).await;
 
         if is_new
             && matches!(&created, Err(CallError::Refused(refusal)) if refusal.reason != Reason::QueueExists)

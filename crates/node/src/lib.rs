@@ -11,7 +11,7 @@ pub use quorate_broker::{
     DefaultUser, Environment, EnvironmentError, ExposureError, Failure, IdentityError, ListenConfig,
     NameMatcher, PeerPortError, Protocol, RebuildError, RecoverableGroup, Recovery, RecoveryError,
     StartError, SystemClock, TlsConfig, TokenKeys, TokenKeysError, TraceConfig, WAITING_TO_DRAIN,
-    cancel_rebuild, connect_as_node, request_rebuild,
+    cancel_rebuild, connect_as_node, exchange_kind, request_rebuild, typed_binding,
 };
 pub use quorate_consensus::ConsensusOptions;
 pub use quorate_storage::{DiskOpenError, Mirror, StorageOptions};

@@ -12,6 +12,7 @@ pub mod unbuffered_stream;
 pub mod v1;
 pub mod vectored_body;
 
+mod binding;
 mod change;
 mod client_name;
 mod closed_port;

@@ -223,8 +223,9 @@ impl VirtualHost {
             };
         };
 
+        let declared = shard.declared_queue_config(name).unwrap_or(state.config);
         declaration
-            .check_equivalent(state.config, annotations, self.shard.owner(), &self.name)
+            .check_equivalent(declared, annotations, self.shard.owner(), &self.name)
             .map_err(|exception| self.hide_names(exception))?;
         Ok(Some(state.into()))
     }

@@ -113,7 +113,8 @@ impl QueueDeclaration {
             .collect()
     }
 
-    /// Compares the declaration with the existing queue. Like RabbitMQ, this ignores unknown arguments.
+    /// Compares the declaration with the existing queue, whose `config` has no policy applied. Like RabbitMQ, this ignores
+    /// unknown arguments.
     ///
     /// # Errors
     /// 405 if only one of them is exclusive, or if the owner is not `connection`. 406 for any other difference.
@@ -136,8 +137,11 @@ impl QueueDeclaration {
         let auto_delete = self.config.lifetime.delete_when_unused;
         resource.check_equal("auto_delete", auto_delete, config.lifetime.delete_when_unused)?;
 
+        // After an administrator's change, an application still has the first arguments, and a tool reads the current ones.
         let current = Arguments::from_annotations(annotations);
-        self.arguments.check_equal(&current, &COMPARED, resource)?;
+        if self.arguments.check_equal(&current, &COMPARED, resource).is_err() {
+            self.arguments.check_equal(&Self::current_arguments(config, annotations), &COMPARED, resource)?;
+        }
 
         // A missing type equals both types, because RabbitMQ would take it from the virtual host's settings.
         if self.arguments.get(QUEUE_TYPE).is_some() && current.get(QUEUE_TYPE).is_some() {

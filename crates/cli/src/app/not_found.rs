@@ -72,8 +72,9 @@ pub(crate) async fn explain(failure: Failure, invocation: &Invocation) -> Failur
         return failure;
     };
     let mut message = if is_stream(kind.reason, client, name).await {
-        let read = Command::new("read").argument(name).namespace(client.namespace());
-        format!("`{name}` is a stream, which this command does not support; show its messages with `{read}`")
+        format!(
+            "`{name}` is a stream, which this command does not support; show its messages with `quorate read`"
+        )
     } else {
         kind.message(name, &invocation.command, client.namespace(), existing.as_deref())
     };

@@ -50,7 +50,7 @@ impl QueueDeclarationArgs {
         *self != Self::default()
     }
 
-    pub(super) async fn declare(self, client: &Client, name: &str, output: Output) -> Result<(), Failure> {
+    pub(super) async fn declare(self, client: &Client, name: &str) -> Result<(), Failure> {
         let request = v1::DeclareQueueRequest {
             queue: name.to_owned(),
             queue_type: self.queue_type.clone().unwrap_or_default(),
@@ -59,9 +59,8 @@ impl QueueDeclarationArgs {
             arguments: self.common.arguments_json()?,
             ..Default::default()
         };
-        client.declare_queue(request).await?;
 
-        output.result(format!("queue {name} is ready"), &json!({ "queue": name, "type": self.queue_type }))
+        Ok(client.declare_queue(request).await?)
     }
 }
 
@@ -97,9 +96,8 @@ impl DeclarationArgs {
 }
 
 /// The error for a declaration that is combined with Quorate's own settings, which an application could not declare.
-pub(super) fn mixed_with_settings(kind: &str) -> Failure {
-    Failure::Usage(format!(
-        "an AMQP declaration has only a name, a type and arguments: write the settings as --argument NAME=VALUE, and add \
-         bindings with `quorate {kind} bind`"
-    ))
+pub(super) fn mixed_with_settings() -> Failure {
+    let text = "an AMQP declaration cannot have Quorate's own settings: write them as --argument NAME=VALUE";
+
+    Failure::Usage(text.to_owned())
 }

@@ -137,6 +137,17 @@ async fn write_export(
     let json: Value = serde_json::from_slice(definitions).map_err(|error| Failure::Output(error.into()))?;
     let text = format!("{json:#}\n");
 
+    let [queues, topics] =
+        ["queues", "topics"].map(|list| json["quorate"][list].as_array().map_or(0, Vec::len) as u64);
+    if queues + topics > 0 {
+        output.note(format!(
+            "warning: the section `quorate` has {} and {}, which were created or changed with Quorate's own settings; \
+             RabbitMQ ignores that section",
+            counted(queues, "queue"),
+            counted(topics, "topic")
+        ));
+    }
+
     match OutputFile::open(path, overwrite).await? {
         OutputFile::Stdout => return output.bytes(text.as_bytes()),
         OutputFile::Stream(mut stream) => {

@@ -5,7 +5,7 @@ use super::choices::{Choices, one_of, word_for};
 use super::configure::{Confirmation, nothing_to_change, suggest_yes};
 use super::declaration::{ExchangeDeclarationArgs, mixed_with_settings};
 use super::inspect::{self, TraceArgs};
-use super::queue::binding::{FilterArgs, HeaderArgs, bindings_document, filter_kind_word, with_headers};
+use super::queue::binding::{ConditionArgs, bindings_document, filter_kind_word, with_headers};
 use super::setting_args::SettingArgs;
 use clap::{Args, Subcommand};
 use quorate_cli_core::connect::clients::ClientArgs;
@@ -142,23 +142,34 @@ pub(crate) struct TopicBinding {
     /// Topic that receives the messages.
     to: String,
     #[command(flatten)]
-    filter: FilterArgs,
-    #[command(flatten)]
-    headers: HeaderArgs,
+    condition: ConditionArgs,
 }
 
 impl TopicBinding {
-    async fn into_proto(self, client: &Client) -> v1::TopicBinding {
-        let filter_kind = self.filter.kind(client, &self.from).await.into();
-        v1::TopicBinding {
-            from: self.from,
-            to: self.to,
-            filter_kind,
-            filter: self.filter.filter,
-            headers: self.headers.to_proto(),
-            arguments: self.headers.arguments.clone().unwrap_or_default(),
-        }
+    async fn to_proto(&self, client: &Client) -> Result<v1::TopicBinding, Failure> {
+        Ok(self.condition.binding(client, &self.from, "").await?.into_topic_binding(&self.to))
     }
+}
+
+pub(super) async fn add_forwarding(
+    client: &Client,
+    binding: v1::TopicBinding,
+    output: Output,
+) -> Result<(), Failure> {
+    let existing = client.describe_topic(&binding.from).await.unwrap_or_default().topic_bindings;
+    let exists = existing.iter().any(|other| format_forwarding(other) == format_forwarding(&binding));
+
+    client.add_topic_binding(binding.clone()).await?;
+    report_forwarding(if exists { "kept the existing" } else { "added" }, &binding, output)
+}
+
+pub(super) async fn remove_forwarding(
+    client: &Client,
+    binding: v1::TopicBinding,
+    output: Output,
+) -> Result<(), Failure> {
+    client.remove_topic_binding(binding.clone()).await?;
+    report_forwarding("removed", &binding, output)
 }
 
 pub(super) fn forwarding_document(binding: &v1::TopicBinding) -> Value {
@@ -197,7 +208,7 @@ pub(crate) async fn run(command: TopicCommand, args: ClientArgs, output: Output)
                 || routing != v1::Routing::Filters
                 || hash_input.is_some()
             {
-                return Err(mixed_with_settings("topic"));
+                return Err(mixed_with_settings());
             }
             declaration.declare(&client, &topic, output).await
         }
@@ -221,18 +232,10 @@ pub(crate) async fn run(command: TopicCommand, args: ClientArgs, output: Output)
         }
         TopicCommand::Trace(trace) => inspect::trace(&client, trace, output).await,
         TopicCommand::Bind(binding) => {
-            let binding = binding.into_proto(&client).await;
-            let existing = client.describe_topic(&binding.from).await.unwrap_or_default().topic_bindings;
-            let exists =
-                existing.iter().any(|other| forwarding_document(other) == forwarding_document(&binding));
-
-            client.add_topic_binding(binding.clone()).await?;
-            report_forwarding(if exists { "kept the existing" } else { "added" }, &binding, output)
+            add_forwarding(&client, binding.to_proto(&client).await?, output).await
         }
         TopicCommand::Unbind(binding) => {
-            let binding = binding.into_proto(&client).await;
-            client.remove_topic_binding(binding.clone()).await?;
-            report_forwarding("removed", &binding, output)
+            remove_forwarding(&client, binding.to_proto(&client).await?, output).await
         }
         TopicCommand::Delete { topic, if_unused, yes } => {
             if !yes {

@@ -37,6 +37,15 @@ impl Dev {
         dev
     }
 
+    /// Starts one node, and runs the commands.
+    pub(crate) fn prepare(commands: &[&str]) -> Self {
+        let dev = Self::start(&["--nodes=1"]);
+        for command in commands {
+            dev.run(command);
+        }
+        dev
+    }
+
     /// A command for this cluster. `line` is split at spaces.
     pub(crate) fn command(&self, line: &str) -> Command {
         let mut command = command(&line.split(' ').collect::<Vec<_>>());

@@ -1,6 +1,7 @@
 //! Tests of the binary: help, exit statuses, configuration, profiles, and commands against `quorate dev`.
 #![allow(clippy::unwrap_used, reason = "helper functions of tests may panic")]
 
+mod amqp_objects;
 mod dev;
 mod help;
 mod messages;

@@ -7,18 +7,9 @@ use std::time::Duration;
 /// Longer than the time to live that the tests use.
 const AFTER_EXPIRY: Duration = Duration::from_millis(2_100);
 
-/// Starts a node, and runs the commands.
-fn prepare(commands: &[&str]) -> Dev {
-    let dev = Dev::start(&["--nodes=1"]);
-    for command in commands {
-        dev.run(command);
-    }
-    dev
-}
-
 #[test]
 fn seek_after_a_change_of_the_filter_keeps_redriven_messages_and_asks_about_the_others() {
-    let dev = prepare(&[
+    let dev = Dev::prepare(&[
         "queue create s t old",
         "publish t failed --subject old",
         "consume s --reject --count 1",
@@ -35,7 +26,7 @@ fn seek_after_a_change_of_the_filter_keeps_redriven_messages_and_asks_about_the_
 
 #[test]
 fn seek_asks_before_its_replay_overflows_the_backlog() {
-    let dev = prepare(&[
+    let dev = Dev::prepare(&[
         "topic create t --retention-age 1d",
         "queue create s t --backlog-messages-max 1 --when-full drop-oldest",
         "publish t failed",
@@ -50,7 +41,7 @@ fn seek_asks_before_its_replay_overflows_the_backlog() {
 #[test]
 #[expect(clippy::disallowed_methods, reason = "the node runs on the real clock")]
 fn time_to_live_follows_the_original_in_a_replay_and_an_export() {
-    let dev = prepare(&[
+    let dev = Dev::prepare(&[
         "topic create t --ttl 2s",
         "queue create s t",
         "publish t failed",
@@ -73,7 +64,7 @@ fn time_to_live_follows_the_original_in_a_replay_and_an_export() {
 
 #[test]
 fn cancelled_message_is_not_exported_and_takes_no_key_with_it() {
-    let dev = prepare(&[
+    let dev = Dev::prepare(&[
         "topic create t --retention-age 1d",
         "queue create s t",
         "publish t cancelled --delay 1h",
@@ -91,7 +82,7 @@ fn cancelled_message_is_not_exported_and_takes_no_key_with_it() {
 
 #[test]
 fn message_that_no_header_filter_matches_is_not_reported_as_stored() {
-    let dev = prepare(&["topic create t", "queue create s", "queue bind s t --header a=1"]);
+    let dev = Dev::prepare(&["topic create t", "queue create s", "queue bind s t --header a=1"]);
     let lines = crate::write_file(dev.dir(), "lines", "{\"payload\":\"x\"}\n");
 
     dev.assert_refused("publish t x", "UNROUTABLE");

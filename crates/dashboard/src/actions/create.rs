@@ -1,12 +1,14 @@
 //! Creates topics, queues and bindings.
 
 use super::Done;
-use super::dialog::{Dialog, Field};
+use super::dialog::{Dialog, Field, Input};
 use crate::pages::Tab;
 use crate::view::shorten;
 use crate::visit::{Failure, Visit};
-use quorate_client::syntax::{parse_duration, parse_start};
-use quorate_client::{TopicSettings, v1};
+use quorate_amqp::topology::ExchangeKind;
+use quorate_broker::{exchange_kind, typed_binding};
+use quorate_client::syntax::{parse_arguments, parse_duration, parse_start};
+use quorate_client::{Start, TopicSettings, v1};
 use quorate_types::Permission::Configure;
 
 const FILTER_HINT: &str = "Words are separated by dots. * matches one word, and # any number of words.";
@@ -80,11 +82,11 @@ pub(super) async fn queue(visit: &Visit) -> Result<Done, Failure> {
         ..Default::default()
     };
     // Otherwise a mistyped topic could be created automatically.
-    visit.client.describe_topic(topic).await?;
-    visit
-        .client
-        .create_bound_queue(name, config, topic, filter, parse_start(start).map_err(Failure::invalid)?)
-        .await?;
+    let source = visit.client.describe_topic(topic).await?.topic;
+    let binding = typed_binding(exchange_kind(source.as_ref()), topic, name, Some(filter), "")
+        .map_err(Failure::Refused)?;
+    visit.client.create_bound_queue(config, binding, parse_start(start).map_err(Failure::invalid)?).await?;
+
     let command = visit
         .command("queue create", name)
         .argument(topic)
@@ -97,31 +99,61 @@ pub(super) async fn queue(visit: &Visit) -> Result<Done, Failure> {
 
 pub(super) async fn bind_dialog(visit: &Visit) -> Result<Dialog, Failure> {
     require_some_name(visit)?;
-    Ok(Dialog::of_topic(visit, "Bind")
+    let kind = exchange_kind(visit.client.find_topic(visit.name()).await?.as_ref());
+
+    let key = |label, default| Field::new(visit, "filter", label, default);
+    let condition = match kind {
+        ExchangeKind::Topic => Some(key("Routing key", "#").hint(FILTER_HINT)),
+        ExchangeKind::Direct => {
+            Some(key("Routing key", "").hint("A message must have exactly this key. There are no wildcards."))
+        }
+        ExchangeKind::ConsistentHash => {
+            Some(key("Weight", "1").hint("A binding with twice the weight receives twice as many keys."))
+        }
+        ExchangeKind::Headers => {
+            let hint = "One NAME=VALUE per line. With x-match=any, one matching header is enough.";
+            Some(Field::new(visit, "arguments", "Headers", "").input(Input::Lines).hint(hint))
+        }
+        ExchangeKind::Fanout | ExchangeKind::ModulusHash => None,
+    };
+
+    let mut dialog = Dialog::of_topic(visit, "Bind")
         .asking(
             format!("Who should receive the messages of {}?", shorten(visit.name())),
             "The binding applies to the messages that are published from now on.",
         )
         .field(Field::new(visit, "kind", "Send them to a", "queue").choice(&["queue", "topic"]))
         .field(Field::new(visit, "target", "Its name", "").hint("It must already exist."))
-        .field(Field::new(visit, "filter", "Routing key", "#").hint(FILTER_HINT))
-        .command(visit.command("queue bind", "QUEUE").argument(visit.name()).argument("#"))
-        .command(visit.command("topic bind", visit.name()).argument("TOPIC").argument("#")))
+        .command(visit.command("queue bind", "QUEUE").argument(visit.name()).argument("KEY"))
+        .command(visit.command("topic bind", visit.name()).argument("TOPIC").argument("KEY"));
+    dialog.fields.extend(condition);
+    Ok(dialog)
 }
 
 pub(super) async fn bind(visit: &Visit) -> Result<Done, Failure> {
-    let (topic, target, filter) = (
-        visit.name(),
-        visit.params.get("target").trim(),
-        visit.params.given("filter").map(str::trim).unwrap_or("#"),
-    );
+    let topic = visit.name();
+    let target = visit.params.get("target").trim();
+    let key = visit.params.find("filter").map(str::trim);
+    let arguments = visit.params.given("arguments").map(|lines| parse_arguments(lines.lines()));
+    let arguments = arguments.transpose().map_err(Failure::invalid)?;
+
+    let kind = exchange_kind(visit.client.find_topic(topic).await?.as_ref());
+    let binding = typed_binding(kind, topic, target, key, arguments.as_deref().unwrap_or_default())
+        .map_err(Failure::Refused)?;
+    let filter = binding.filter.clone();
+
     let command = if visit.params.get("kind") == "topic" {
-        visit.client.bind_topic(topic, target, filter).await?;
+        visit.client.add_topic_binding(binding.into_topic_binding(target)).await?;
         visit.command("topic bind", topic).argument(target)
     } else {
-        visit.client.bind(topic, target, filter).await?;
+        match visit.client.find_stream(target).await {
+            Some(stream) => visit.client.add_topic_binding(binding.into_topic_binding(&stream.name)).await?,
+            None => visit.client.add_binding(binding, Start::Latest).await?,
+        }
         visit.command("queue bind", target).argument(topic)
     };
+
     let text = format!("{} now receives the matching messages of {}.", shorten(target), shorten(topic));
-    Ok(Done::new(visit.link_to("/topic", topic), text).with_command(&command.argument(filter)))
+    let command = command.argument(filter).options("arguments", arguments);
+    Ok(Done::new(visit.link_to("/topic", topic), text).with_command(&command))
 }

@@ -11,7 +11,9 @@ use quorate_machine::{
     QueueActivity, QueueHealth, QueuePurpose, QueueView, TopicBindingView, TopicView,
 };
 use quorate_types::message::{Header, HeaderValue};
-use quorate_types::{ClusterId, Filter, FilterKind, GroupId, HeaderMatch, MatchRule, Millis, NamespaceId};
+use quorate_types::{
+    ClusterId, Filter, FilterKind, GroupId, HeaderMatch, MatchRule, Millis, NamespaceId, Selector,
+};
 use quorate_wire::v1;
 
 /// Length of `Queue.first_bindings`: enough for a row of a list to show where messages come from.
@@ -63,14 +65,7 @@ fn header_match_to_proto(header_match: &HeaderMatch) -> v1::HeaderMatch {
 pub(crate) fn topic_binding_to_proto(
     TopicBindingView { from, to, selector }: &TopicBindingView,
 ) -> v1::TopicBinding {
-    v1::TopicBinding {
-        from: from.to_string(),
-        to: to.to_string(),
-        filter: selector.filter.as_str().to_owned(),
-        filter_kind: filter_kind_to_proto(&selector.filter).into(),
-        headers: selector.headers.as_ref().map(header_match_to_proto),
-        arguments: selector.arguments.to_string(),
-    }
+    v1::Binding { topic: from.to_string(), ..selector_to_proto(selector) }.into_topic_binding(to.as_str())
 }
 
 pub(crate) fn namespace_to_proto(name: &str, id: NamespaceId, groups: &[GroupId]) -> v1::Namespace {
@@ -119,10 +114,18 @@ pub(crate) fn binding_to_proto(binding: &BindingView) -> v1::Binding {
     v1::Binding {
         topic: binding.topic.to_string(),
         queue: binding.queue.to_string(),
-        filter: binding.selector.filter.as_str().to_owned(),
-        filter_kind: filter_kind_to_proto(&binding.selector.filter).into(),
-        headers: binding.selector.headers.as_ref().map(header_match_to_proto),
-        arguments: binding.selector.arguments.to_string(),
+        ..selector_to_proto(&binding.selector)
+    }
+}
+
+/// A binding without its topic and its queue.
+pub(super) fn selector_to_proto(selector: &Selector) -> v1::Binding {
+    v1::Binding {
+        filter: selector.filter.as_str().to_owned(),
+        filter_kind: filter_kind_to_proto(&selector.filter).into(),
+        headers: selector.headers.as_ref().map(header_match_to_proto),
+        arguments: selector.arguments.to_string(),
+        ..v1::Binding::default()
     }
 }
 

@@ -11,4 +11,5 @@ mod operations;
 pub(crate) mod parse;
 pub(crate) mod queries;
 pub(crate) mod settings;
+pub(crate) mod typed_binding;
 mod update_mask;

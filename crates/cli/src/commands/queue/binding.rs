@@ -1,7 +1,9 @@
 //! `quorate queue bind` and `unbind`, and the JSON output of bindings. A binding routes those messages of a topic
 //! to a queue that match a subject filter and, optionally, headers.
 
+use super::stream::or_stream;
 use crate::commands::choices::{Choices, one_of, word_for};
+use crate::commands::topic::{add_forwarding, remove_forwarding};
 use clap::{ArgGroup, Args};
 use quorate_amqp::topology::ExchangeKind;
 use quorate_cli_core::output::Output;
@@ -9,25 +11,23 @@ use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::output::message_text::parse_header;
 use quorate_client::syntax::format_binding;
 use quorate_client::{Client, Start, v1};
-use quorate_types::FilterKind;
+use quorate_node::{exchange_kind, typed_binding};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-/// The filter that matches every routing key.
-pub(in crate::commands) const MATCH_ALL: &str = "#";
-
-// The subject filter of a binding to a queue or to a topic.
+// The condition of a binding to a queue or to a topic.
 #[derive(Args, Debug)]
-pub(in crate::commands) struct FilterArgs {
-    /// Filter for routing keys.
-    #[arg(default_value = MATCH_ALL)]
-    pub(in crate::commands) filter: String,
+pub(in crate::commands) struct ConditionArgs {
+    /// Filter for routing keys [default: '#', or the empty key of an exchange without patterns].
+    filter: Option<String>,
     /// How the filter is compared with a routing key.
     ///
     /// Without this option the filter is a pattern, in which '*' and '#' must be whole words. For an AMQP exchange, its type
     /// decides.
     #[arg(long, value_name = "KIND", value_parser = one_of(FILTER_KINDS))]
     filter_kind: Option<v1::FilterKind>,
+    #[command(flatten)]
+    headers: HeaderArgs,
 }
 
 const FILTER_KINDS: Choices<v1::FilterKind> = &[
@@ -36,23 +36,31 @@ const FILTER_KINDS: Choices<v1::FilterKind> = &[
     ("all", v1::FilterKind::All, "Every routing key matches"),
 ];
 
-impl FilterArgs {
-    /// The kind that was given, or else the kind that an AMQP client would get for a binding from `topic`.
-    pub(in crate::commands) async fn kind(&self, client: &Client, topic: &str) -> v1::FilterKind {
+impl ConditionArgs {
+    /// The binding that an AMQP client would get, with the kind of filter and the headers that were given.
+    pub(in crate::commands) async fn binding(
+        &self,
+        client: &Client,
+        topic: &str,
+        queue: &str,
+    ) -> Result<v1::Binding, Failure> {
+        let kind = match self.filter_kind {
+            Some(_) => ExchangeKind::Topic,
+            None => exchange_kind(client.find_topic(topic).await?.as_ref()),
+        };
+        let arguments = self.headers.arguments.clone().unwrap_or_default();
+        let mut binding = typed_binding(kind, topic, queue, self.filter.as_deref(), &arguments)
+            .map_err(Failure::Refused)?;
+
         if let Some(kind) = self.filter_kind {
-            return kind;
+            binding.set_filter_kind(kind);
+            binding.arguments.clone_from(&arguments);
         }
-
-        // If the topic cannot be described, the binding itself reports why.
-        let config =
-            client.describe_topic(topic).await.ok().and_then(|description| description.topic?.config);
-        let annotations = config.unwrap_or_default().annotations.into_iter().collect();
-
-        match ExchangeKind::of(&annotations).filter_kind() {
-            FilterKind::Exact if self.filter != MATCH_ALL => v1::FilterKind::Exact,
-            FilterKind::All => v1::FilterKind::All,
-            FilterKind::Exact | FilterKind::Pattern => v1::FilterKind::default(),
+        if let Some(headers) = self.headers.to_proto() {
+            binding.headers = Some(headers);
+            binding.arguments = arguments;
         }
+        Ok(binding)
     }
 }
 
@@ -63,20 +71,18 @@ pub(in crate::commands) fn filter_kind_word(kind: v1::FilterKind) -> &'static st
 
 #[derive(Args, Debug)]
 pub(crate) struct Binding {
-    /// Name of the queue.
+    /// Name of the queue or stream.
     queue: String,
     /// Name of the topic.
     topic: String,
     #[command(flatten)]
-    filter: FilterArgs,
-    #[command(flatten)]
-    headers: HeaderArgs,
+    condition: ConditionArgs,
 }
 
 // The header filter of a binding to a queue or to a topic.
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("any_header").multiple(true)))]
-pub(in crate::commands) struct HeaderArgs {
+struct HeaderArgs {
     /// Also require this header; may be repeated up to 16 times.
     #[arg(long = "header", value_name = "NAME=VALUE", value_parser = parse_header, group = "any_header")]
     headers: Vec<(String, String)>,
@@ -86,13 +92,13 @@ pub(in crate::commands) struct HeaderArgs {
     /// Whether all headers must match, or any of them.
     #[arg(long = "match", default_value = "all", value_parser = one_of(RULES), requires = "any_header")]
     rule: v1::MatchRule,
-    /// The arguments of an AMQP binding, as `describe` shows them.
+    /// The arguments of an AMQP binding, as a JSON object.
     #[arg(long, value_name = "JSON")]
-    pub(crate) arguments: Option<String>,
+    arguments: Option<String>,
 }
 
 impl HeaderArgs {
-    pub(in crate::commands) fn to_proto(&self) -> Option<v1::HeaderMatch> {
+    fn to_proto(&self) -> Option<v1::HeaderMatch> {
         let is_empty = self.headers.is_empty() && self.json_headers.is_empty();
 
         (!is_empty).then(|| v1::HeaderMatch {
@@ -117,37 +123,38 @@ const RULES: Choices<v1::MatchRule> = &[
 
 impl Binding {
     pub(super) async fn add(&self, client: &Client, start: Start, output: Output) -> Result<(), Failure> {
-        let binding = self.to_proto(client).await;
-        // If the queue cannot be described, the binding itself reports why.
-        let existing = client.describe_queue(&self.queue).await.unwrap_or_default().bindings;
-        let exists = existing
-            .iter()
-            .any(|other| other.topic == binding.topic && format_binding(other) == format_binding(&binding));
+        let binding = self.condition.binding(client, &self.topic, &self.queue).await?;
+        let result = add(client, &binding, start, output).await;
 
-        client.add_binding(binding.clone(), start).await?;
-
-        if exists && start != Start::Latest {
-            output.note("--start does not apply to an existing binding; use `quorate queue seek`");
-        }
-        report(if exists { "kept the existing" } else { "added" }, &binding, output)
+        let to_stream =
+            async |topic: String| add_forwarding(client, binding.into_topic_binding(&topic), output).await;
+        or_stream(client, &self.queue, result, to_stream).await
     }
 
     pub(super) async fn remove(&self, client: &Client, output: Output) -> Result<(), Failure> {
-        let binding = self.to_proto(client).await;
-        client.remove_binding(binding.clone()).await?;
-        report("removed", &binding, output)
-    }
+        let binding = self.condition.binding(client, &self.topic, &self.queue).await?;
+        let removed = client.remove_binding(binding.clone()).await;
+        let result = removed.map_err(Failure::from).and_then(|()| report("removed", &binding, output));
 
-    async fn to_proto(&self, client: &Client) -> v1::Binding {
-        v1::Binding {
-            topic: self.topic.clone(),
-            queue: self.queue.clone(),
-            filter: self.filter.filter.clone(),
-            filter_kind: self.filter.kind(client, &self.topic).await.into(),
-            headers: self.headers.to_proto(),
-            arguments: self.headers.arguments.clone().unwrap_or_default(),
-        }
+        let from_stream =
+            async |topic: String| remove_forwarding(client, binding.into_topic_binding(&topic), output).await;
+        or_stream(client, &self.queue, result, from_stream).await
     }
+}
+
+async fn add(client: &Client, binding: &v1::Binding, start: Start, output: Output) -> Result<(), Failure> {
+    // If the queue cannot be described, the binding itself reports why.
+    let existing = client.describe_queue(&binding.queue).await.unwrap_or_default().bindings;
+    let exists = existing
+        .iter()
+        .any(|other| other.topic == binding.topic && format_binding(other) == format_binding(binding));
+
+    client.add_binding(binding.clone(), start).await?;
+
+    if exists && start != Start::Latest {
+        output.note("--start does not apply to an existing binding; use `quorate queue seek`");
+    }
+    report(if exists { "kept the existing" } else { "added" }, binding, output)
 }
 
 /// Prints a binding. `verb` says what happened to it.

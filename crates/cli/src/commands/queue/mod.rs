@@ -4,6 +4,7 @@
 
 pub(super) mod binding;
 mod consumer_clients;
+mod create;
 mod list;
 mod purge;
 mod seek;
@@ -11,30 +12,26 @@ mod settings;
 mod show;
 mod stream;
 
-use super::choices::{Choices, one_of};
-use super::declaration::{QueueDeclarationArgs, mixed_with_settings};
+use super::choices::Choices;
 use super::inspect::{self, PeekArgs};
-use binding::{Binding, MATCH_ALL, bindings_document};
-use clap::{Args, Subcommand};
+use binding::Binding;
+use clap::Subcommand;
 use quorate_cli_core::connect::clients::ClientArgs;
 use quorate_cli_core::output::counters::{counters_of, unsettled};
 use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::output::{Output, counted};
-use quorate_client::syntax::{Command, format_binding, parse_seek_target, parse_start};
-use quorate_client::{Client, QueueSettings, SeekTo, Start, v1};
+use quorate_client::syntax::{Command, parse_seek_target, parse_start};
+use quorate_client::{Client, SeekTo, Start, v1};
 use serde_json::json;
-use settings::{ConfigureArgs, Settings};
+use settings::ConfigureArgs;
 use stream::or_stream;
-
-/// `create` names at most this many bindings, so that its output stays one readable line.
-const LISTED_BINDINGS_MAX: usize = 5;
 
 const EXAMPLES: &str = "\
 A queue receives each message that matches one of its bindings, once. A binding is a topic and a
 filter for routing keys: '*' matches one word, and '#' any number of words.
 
 Examples:
-  quorate queue create emails --type quorum --argument x-dead-letter-exchange=failed     for AMQP
+  quorate queue create emails --type quorum --argument x-dead-letter-exchange=failed
   quorate queue create packing orders '*.paid'              create, and bind to orders where *.paid matches
   quorate queue create archive orders                       all messages of orders
   quorate queue create careful orders --max-attempts 5 --backoff exponential:1s:10m --dead-letter-topic failed
@@ -67,10 +64,10 @@ pub(crate) enum QueueCommand {
     ///
     /// If the queue already exists with the same settings, the binding is added to its other bindings.
     ///
-    /// For an AMQP application, give --type or --argument. Otherwise the queue has the defaults for gRPC clients: it
-    /// delays retries, and keeps rejected messages.
+    /// The queue is the one that an AMQP application would declare. With one of Quorate's own settings, or with a topic that
+    /// is no AMQP exchange, it has the defaults for gRPC clients instead: it delays retries, and keeps rejected messages.
     #[command(alias = "declare")]
-    Create(CreateArgs),
+    Create(create::CreateArgs),
     /// List the queues and streams of the namespace.
     List(list::ListArgs),
     /// Show a queue's settings, bindings, consumers and counters.
@@ -168,34 +165,6 @@ pub(crate) enum QueueCommand {
     Peek(PeekArgs),
 }
 
-#[derive(Args, Debug)]
-pub(crate) struct CreateArgs {
-    /// Name of the queue.
-    queue: String,
-    /// Topic to bind the queue to.
-    topic: Option<String>,
-    /// Filter of the binding, for routing keys.
-    #[arg(default_value = MATCH_ALL)]
-    filter: String,
-    #[command(flatten)]
-    settings: Settings,
-    /// Deliver higher priorities first, up to this one (at most 255).
-    ///
-    /// Priorities above N count as N. With 0, priorities are ignored.
-    #[arg(long, value_name = "N", default_value_t = 0)]
-    priority_max: u8,
-    /// How messages are divided among consumers.
-    #[arg(long, default_value = "shared", value_parser = one_of(KINDS))]
-    kind: v1::QueueKind,
-    /// First message to receive: latest, earliest, offset:N or time:T.
-    ///
-    /// `earliest` is the oldest retained message. T is in RFC 3339, or milliseconds since 1970.
-    #[arg(long, value_name = "WHERE", default_value = "latest", value_parser = parse_start)]
-    start: Start,
-    #[command(flatten)]
-    declaration: QueueDeclarationArgs,
-}
-
 /// The ways in which a queue divides messages among its consumers.
 const KINDS: Choices<v1::QueueKind> = &[
     ("shared", v1::QueueKind::Shared, "Each message goes to any one consumer"),
@@ -211,7 +180,7 @@ pub(crate) async fn run(command: QueueCommand, args: ClientArgs, output: Output)
     }
     let client = args.connect().await?;
     match command {
-        QueueCommand::Create(new) => create(&client, new, output).await,
+        QueueCommand::Create(new) => create::run(&client, new, output).await,
         QueueCommand::List(query) => list::run(&client, query, output).await,
         QueueCommand::Describe { queue } => {
             let on_stream = async |topic: String| stream::describe(&client, &queue, &topic, output).await;
@@ -290,67 +259,4 @@ async fn check_empty(client: &Client, name: &str) -> Result<(), Failure> {
     Err(Failure::Usage(format!(
         "queue {name} has {contents}, which would be deleted with it: add --yes to delete them"
     )))
-}
-
-async fn create(client: &Client, args: CreateArgs, output: Output) -> Result<(), Failure> {
-    let CreateArgs { queue: name, topic, filter, settings, priority_max, kind, start, declaration } = args;
-
-    let has_only_name = topic.is_none()
-        && settings == Settings::default()
-        && priority_max == 0
-        && kind == v1::QueueKind::Shared
-        && start == Start::Latest;
-    if declaration.is_given() {
-        if !has_only_name {
-            return Err(mixed_with_settings("queue"));
-        }
-        return declaration.declare(client, &name, output).await;
-    }
-
-    let settings = QueueSettings::from(settings);
-    let config = v1::QueueConfig { priority_max: priority_max.into(), kind: kind.into(), ..settings.into() };
-
-    match &topic {
-        Some(topic) => client.create_bound_queue(&name, config, topic, &filter, start).await?,
-        None => client.create_queue(&name, config, &[]).await?,
-    }
-
-    // The queue may have existed before, with other bindings.
-    let bindings = client.describe_queue(&name).await?.bindings;
-    let document = json!({
-        "queue": name,
-        "topic": topic,
-        "filter": topic.is_some().then_some(&filter),
-        "bindings": bindings_document(&bindings),
-    });
-    output.result(ready_text(&name, &bindings), &document)?;
-
-    if has_only_name {
-        output.note("it has the defaults for gRPC clients; for a queue as AMQP declares it, use --type");
-    }
-    if let Some(topic) = topic
-        && bindings.iter().filter(|binding| binding.topic == topic && binding.headers.is_none()).count() > 1
-    {
-        let replace =
-            Command::new("queue configure").argument(&name).option("topic", topic).option("filter", filter);
-        output.note(format!("its earlier filters still apply; to replace them, run `{replace}`"));
-    }
-    Ok(())
-}
-
-/// Says which messages a queue receives.
-fn ready_text(name: &str, bindings: &[v1::Binding]) -> String {
-    if bindings.is_empty() {
-        let bind = Command::new("queue bind").argument(name).argument("TOPIC");
-        return format!("queue {name} is ready; to receive messages, run `{bind}`");
-    }
-
-    let listed = bindings.iter().take(LISTED_BINDINGS_MAX);
-    let mut sources: Vec<String> =
-        listed.map(|binding| format!("{} from {}", format_binding(binding), binding.topic)).collect();
-    if bindings.len() > LISTED_BINDINGS_MAX {
-        sources.push(format!("and {} more", bindings.len() - LISTED_BINDINGS_MAX));
-    }
-
-    format!("queue {name} is ready and receives {}", sources.join(", "))
 }

@@ -6,7 +6,9 @@ use crate::commands::setting_args::SettingArgs;
 use clap::Args;
 use quorate_cli_core::output::Output;
 use quorate_cli_core::output::failure::Failure;
-use quorate_client::{Client, QueueSettings, v1};
+use quorate_client::syntax::format_binding;
+use quorate_client::{Client, QueueSettings, Start};
+use quorate_node::{exchange_kind, typed_binding};
 use quorate_types::Filter;
 
 /// The settings that can be changed after creation.
@@ -74,13 +76,17 @@ async fn replace_filters(
     queue: &str,
     filters: &[Filter],
 ) -> Result<(), Failure> {
-    let filters: Vec<String> = filters.iter().map(ToString::to_string).collect();
-    for filter in &filters {
-        client.bind(topic, queue, filter).await?;
+    let kind = exchange_kind(client.find_topic(topic).await?.as_ref());
+    let mut added = Vec::new();
+    for filter in filters {
+        let binding =
+            typed_binding(kind, topic, queue, Some(filter.as_str()), "").map_err(Failure::Refused)?;
+        added.push(format_binding(&binding));
+        client.add_binding(binding, Start::Latest).await?;
     }
+
     for old in client.describe_queue(queue).await?.bindings {
-        let is_kept = old.filter_kind() == v1::FilterKind::Pattern && filters.contains(&old.filter);
-        if old.topic == topic && old.headers.is_none() && !is_kept {
+        if old.topic == topic && old.headers.is_none() && !added.contains(&format_binding(&old)) {
             client.remove_binding(old).await?;
         }
     }

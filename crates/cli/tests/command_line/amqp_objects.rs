@@ -1,0 +1,125 @@
+//! The commands treat exchanges, streams and dead-letter queues as RabbitMQ's users expect.
+
+use crate::dev::Dev;
+use crate::stderr;
+use serde_json::Value;
+
+fn json(dev: &Dev, line: &str) -> Value {
+    serde_json::from_str(&dev.run(&format!("{line} --output json"))).unwrap()
+}
+
+#[test]
+fn binding_matches_as_the_type_of_its_exchange_says() {
+    let dev = Dev::prepare(&[
+        "exchange create direct --type direct",
+        "exchange create headers --type headers",
+        "queue create created direct #",
+        "queue create bound",
+        "queue bind bound direct #",
+        "queue create configured direct old",
+        "queue configure configured --topic direct --filter #",
+        r#"queue bind bound headers --arguments {"format":"pdf"}"#,
+    ]);
+
+    dev.assert_refused("publish direct x --routing-key paid", "UNROUTABLE");
+    assert!(dev.run("publish direct x --routing-key #").contains("routed to 3 queues"));
+    dev.assert_refused("publish headers x --header format=txt", "UNROUTABLE");
+    dev.run("publish headers x --header format=pdf");
+
+    dev.run("queue unbind bound direct #");
+    dev.run(r#"queue unbind bound headers --arguments {"format":"pdf"}"#);
+}
+
+#[test]
+fn plain_queue_equals_a_declared_one() {
+    let dev = Dev::prepare(&[
+        "queue create plain",
+        "queue create bound amq.direct key",
+        "queue create declared --argument {}",
+    ]);
+    let settings =
+        |name| dev.run(&format!("queue describe {name}")).split_once("settings").unwrap().1.to_owned();
+
+    assert_eq!([settings("plain"), settings("bound")], [settings("declared"), settings("declared")]);
+
+    let warning = || stderr(&dev.command("definitions export").output().unwrap());
+    assert_eq!(warning(), "");
+    dev.run("queue create native orders");
+    assert!(warning().contains("1 queue and 1 topic"), "{}", warning());
+}
+
+#[test]
+fn queue_is_declared_again_with_its_first_or_its_current_arguments() {
+    let dev = Dev::prepare(&[
+        "queue create q --argument x-max-length=5",
+        "queue configure q --backlog-messages-max 9",
+    ]);
+
+    dev.run("queue create q --argument x-max-length=5");
+    dev.run("queue create q --argument x-max-length=9");
+    dev.assert_refused("queue create q --argument x-max-length=7", "current is '9'");
+}
+
+#[test]
+fn commands_for_queues_find_a_stream() {
+    let dev = Dev::prepare(&["queue create audit --type stream", "queue bind audit amq.fanout"]);
+
+    assert!(dev.run("publish audit first --queue").contains("appended to the stream audit"));
+    assert!(dev.run("publish amq.fanout second").contains("forwarded"));
+    assert_eq!(dev.run("read audit --raw"), "first\nsecond\n");
+    assert_eq!(json(&dev, "queue peek audit --contains sec")["payload"], "second");
+
+    let listed = &json(&dev, "queue list")[0];
+    assert_eq!([&listed["queue"], &listed["type"]], ["audit", "stream"]);
+    assert_eq!(listed["ready"], 2);
+
+    dev.assert_refused("queue purge audit", "`audit` is a stream");
+    dev.assert_refused("queue delete audit", "2 retained messages");
+    dev.run("queue delete audit --yes");
+    dev.assert_refused("read audit", "does not exist");
+}
+
+#[test]
+fn commands_for_dead_letters_work_on_a_dead_letter_queue() {
+    let dev = Dev::prepare(&[
+        "queue create dlq",
+        "queue create work --argument x-dead-letter-exchange= --argument x-dead-letter-routing-key=dlq",
+        "publish work a --queue",
+        "publish work b --queue",
+        "consume work --reject --count 2",
+    ]);
+    let have_arrived = (0..500).any(|_| json(&dev, "queue describe dlq")["ready"] == 2);
+    assert!(have_arrived, "the dead letters did not arrive");
+
+    assert_eq!(dev.run("queue peek dlq --state dead --output json").lines().count(), 2);
+    dev.assert_refused("discard dlq", "2 dead letters");
+    assert_eq!(json(&dev, "redrive dlq --limit 1")["redriven"], 1);
+    assert_eq!(json(&dev, "discard dlq --yes")["discarded"], 1);
+    assert_eq!(dev.run("consume work --count 1 --raw"), "a\n");
+}
+
+#[test]
+fn connection_options_may_precede_the_command() {
+    let dev = Dev::prepare(&[
+        "vhost add shop",
+        "-p shop queue create first",
+        "queue --vhost=shop -o json create second",
+    ]);
+
+    assert_eq!(json(&dev, "-pshop --timeout 5s queue list").as_array().unwrap().len(), 2);
+    assert_eq!(json(&dev, "queue list"), Value::Array(Vec::new()));
+}
+
+#[test]
+fn last_administrator_is_not_removed_by_accident() {
+    let dev = Dev::start(&["--nodes=1", "--auth"]);
+
+    for line in ["user delete admin", "user roles admin"] {
+        dev.assert_refused(line, "last administrator");
+    }
+
+    dev.run("user add ann --no-password --tag administrator");
+    dev.run("user tags ann");
+    dev.run("user delete ann");
+    dev.run("user delete admin --yes");
+}
