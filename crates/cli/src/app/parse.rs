@@ -6,7 +6,7 @@
 use crate::app::args::Cli;
 use crate::app::help;
 use clap::parser::ValueSource;
-use clap::{ArgMatches, Command, FromArgMatches};
+use clap::{Arg, ArgMatches, Command, FromArgMatches};
 use quorate_cli_core::connect::clients::ClientArgs;
 use quorate_cli_core::connect::profiles::{Profile, Profiles};
 use quorate_cli_core::output::failure::{Exit, Failure};
@@ -34,8 +34,9 @@ impl Invocation {
 }
 
 /// Parses the arguments. If there is no command to run, prints the error, help or version and returns the exit status.
-pub(crate) fn parse(mut arguments: Vec<OsString>) -> Result<(Cli, Invocation), Exit> {
+pub(crate) fn parse(arguments: Vec<OsString>) -> Result<(Cli, Invocation), Exit> {
     let mut command = help::command();
+    let mut arguments = move_options_behind_command(&command, arguments);
     let profile_command = without_connection_variables(command.clone());
     // Errors are ignored here, because the profile may supply an option that another option requires.
     if let Ok(first) = profile_command.clone().ignore_errors(true).try_get_matches_from(&arguments)
@@ -53,6 +54,39 @@ pub(crate) fn parse(mut arguments: Vec<OsString>) -> Result<(Cli, Invocation), E
     let (command, typed) = innermost_subcommand(&matches);
     let client = has_client_args(typed).then(|| ClientArgs::from_arg_matches(typed).ok()).flatten();
     Ok((cli, Invocation { command, client, arguments: typed.clone() }))
+}
+
+/// Lets the connection options precede the command, as in `quorate -p shop queue list`. They are not global options, because
+/// some commands have other options with the same names.
+fn move_options_behind_command(mut command: &Command, arguments: Vec<OsString>) -> Vec<OsString> {
+    let common = ClientArgs::add_to(Command::default().args(command.get_arguments()));
+    let mut rest = arguments.into_iter().peekable();
+    let mut names = Vec::from_iter(rest.next());
+    let mut options = Vec::new();
+
+    while command.has_subcommands()
+        && let Some(word) = rest.peek().and_then(|word| word.to_str())
+    {
+        if let Some(subcommand) = command.find_subcommand(word) {
+            command = subcommand;
+            names.extend(rest.next());
+        } else if let Some(count) = common.get_arguments().find_map(|option| words_of_option(option, word)) {
+            options.extend(rest.by_ref().take(count));
+        } else {
+            break;
+        }
+    }
+
+    names.into_iter().chain(options).chain(rest).collect()
+}
+
+/// How many words an option has, with its value. `None` if `word` does not start this option.
+fn words_of_option(option: &Arg, word: &str) -> Option<usize> {
+    let long = option.get_long().and_then(|long| word.strip_prefix("--")?.strip_prefix(long));
+    let short = option.get_short().and_then(|short| word.strip_prefix('-')?.strip_prefix(short));
+    let value = long.filter(|value| value.is_empty() || value.starts_with('=')).or(short)?;
+
+    Some(if value.is_empty() && option.get_action().takes_values() { 2 } else { 1 })
 }
 
 /// clap also reports `--help` and `--version` as errors.
