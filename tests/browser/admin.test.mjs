@@ -169,6 +169,22 @@ test("virtual host is added, and its deletion first counts its messages", async 
   assert.deepEqual(await cli.run("permission list -p doomed"), []);
 });
 
+test("user without a tag or a role cannot use the dashboard, and the last administrator has a warning", async (t) => {
+  await cli.run("vhost add plain");
+  await addUser("app", "management", "plain", ".*", ".*", ".*");
+  const tab = await newTab(t, cli, { user: "app" });
+  await cli.run("user tags app");
+  await eventually(() => assert.match(tab.page.url(), /sign-in/));
+
+  await tab.fill({ User: "app", Password: cluster.password });
+  await tab.press("Sign in", { status: 403 });
+  await tab.waitFor("main", /may not use the dashboard/);
+
+  await tab.signIn("admin");
+  await tab.open("/actions/delete-user?name=admin");
+  assert.match(await tab.text("main"), /This is the last administrator/);
+});
+
 test("search covers all virtual hosts and their streams, but only the names that the user may see", async (t) => {
   for (const vhost of ["east", "west"]) await cli.run(`vhost add ${vhost}`);
   await cli.run("queue create audit -p east --type stream");

@@ -67,8 +67,9 @@ test("form is refused with a foreign Origin, a foreign Host, or without its sess
 
   for (const origin of ["https://evil.example", cluster.nodes[1].url, "null"]) assert.equal(await post(origin, { origin }, { token }), 403, origin);
   const host = `evil.example:${tab.node.ports.dashboard}`;
-  assert.equal(await post("foreign host", { host, origin: `http://${host}` }, { token }), 421);
-  assert.equal((await request(tab.url("/"), { headers: { cookie: own.cookie, host } })).status, 421);
+  // A browser sends no cookie to another host name, so a page that has rebound its name must sign in.
+  assert.equal(await post("foreign host", { host, origin: `http://${host}`, cookie: "" }, { token }), 303);
+  assert.equal((await request(tab.url("/sign-in"), { headers: { host } })).status, 200);
   assert.equal(await post("no token"), 403);
   assert.equal(await post("token of another session", {}, { token: otherToken }), 403);
   assert.equal(await post("genuine", {}, { token }), 303);

@@ -6,6 +6,18 @@ use quorate_types::Reason;
 use quorate_wire::v1;
 
 impl Client {
+    /// Whether this is the only user who may administer the cluster.
+    ///
+    /// # Errors
+    /// [`CallError`]: `INVALID_ARGUMENT`, `PERMISSION_DENIED`, or no answer.
+    pub async fn is_last_administrator(&self, name: &str) -> Result<bool, CallError> {
+        let all = v1::ListUsersRequest { limit: 1, ..Default::default() };
+        let named = v1::ListUsersRequest { name: name.to_owned(), ..all.clone() };
+
+        Ok(self.users_page(named).await?.administrators == 1
+            && self.users_page(all).await?.administrators == 1)
+    }
+
     /// Returns the user and the roles that this client is authenticated as.
     ///
     /// # Errors

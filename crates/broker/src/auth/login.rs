@@ -90,6 +90,12 @@ impl Login {
         self.0.with_cache().check_authenticated().is_ok()
     }
 
+    /// Whether the user may use the dashboard. As in RabbitMQ, the permissions of an application do not suffice: the user
+    /// needs a tag for the management API. A role, which RabbitMQ's users do not have, also permits it.
+    pub fn may_use_dashboard(&self) -> bool {
+        self.0.may(super::Requirement::UseManagementApi) || !self.0.roles().is_empty()
+    }
+
     /// The caller for requests from `remote`, which need not be the address that logged in.
     ///
     /// # Errors

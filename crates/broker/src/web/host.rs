@@ -1,4 +1,4 @@
-//! Protects a port without TLS against DNS rebinding.
+//! Protects a port without TLS and without authentication against DNS rebinding.
 //!
 //! A web page can make its own host name resolve to 127.0.0.1. The browser then lets the page read the dashboard's
 //! responses. Such a request still names the page's host in its `Host` header, so the node refuses names that it does not know.
@@ -11,8 +11,9 @@ use tonic::codegen::http::uri::Authority;
 /// The response to a request for an unknown host.
 pub(super) const UNKNOWN_HOST: &str = "This node does not serve its dashboard under this host name. Open the dashboard by its IP address, or set advertise.dashboard to the URL that you use.\n";
 
-/// The endings of names that nobody can register: this machine (RFC 6761 §6.3), and the services of Kubernetes.
-const PRIVATE_SUFFIXES: [&str; 3] = [".localhost", ".svc", ".svc.cluster.local"];
+/// The endings of names that nobody can register: this machine (RFC 6761 §6.3), private networks such as Docker's, and the
+/// services of Kubernetes.
+const PRIVATE_SUFFIXES: [&str; 4] = [".localhost", ".internal", ".svc", ".svc.cluster.local"];
 
 /// Whether the `Host` header is an IP address, one of the `advertised` names, or a name that public DNS cannot answer. A name
 /// without a dot, such as that of a Compose service, is of the last kind.
@@ -35,16 +36,20 @@ mod tests {
     fn only_addresses_private_names_and_advertised_names_are_known() {
         let is_known = |host: &str| {
             let headers = HeaderMap::from_iter([(HOST, host.parse().unwrap())]);
-            is_known_host(&headers, &["One.internal".to_owned()])
+            is_known_host(&headers, &["One.example".to_owned()])
         };
         for host in
-            ["127.0.0.1:7441", "10.0.0.1", "[::1]:7441", "LOCALHOST:1", "a.localhost", "one.internal:80"]
+            ["127.0.0.1:7441", "10.0.0.1", "[::1]:7441", "LOCALHOST:1", "a.localhost", "one.example:80"]
         {
             assert!(is_known(host), "{host}");
         }
-        for host in
-            ["rabbitmq:15672", "my_broker", "quorate.shop.svc:15672", "quorate.shop.svc.cluster.local"]
-        {
+        for host in [
+            "rabbitmq:15672",
+            "my_broker",
+            "host.docker.internal",
+            "quorate.shop.svc:15672",
+            "quorate.shop.svc.cluster.local",
+        ] {
             assert!(is_known(host), "{host}");
         }
 
@@ -53,7 +58,7 @@ mod tests {
             "a.evillocalhost",
             "a.svc.evil.test",
             "127.0.0.1.evil.test",
-            "a.one.internal",
+            "a.one.example",
         ];
         for host in lookalikes.into_iter().chain(["evil.test:7441", "", "a b"]) {
             assert!(!is_known(host), "{host}");

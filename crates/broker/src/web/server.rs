@@ -42,9 +42,6 @@ pub(super) const ANONYMOUS_KEEP_ALIVE: Duration = Duration::from_secs(30);
 /// How long the last request of an anonymous connection may take. A login waits up to 5 s for its password check.
 pub(super) const LAST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The paths of the management API and of the HTTP API.
-const API_PREFIXES: [&str; 2] = ["/api/", "/v1/"];
-
 /// Serves the ports for browsers and for HTTP tools.
 pub struct WebServer {
     /// Returns the node's gRPC services, called as a client.
@@ -168,15 +165,10 @@ impl Responder {
     async fn respond(self, mut request: Request<Incoming>) -> Result<Response<ChargedBody>, Infallible> {
         let Self { server, router, web, admission } = self;
         admission.note_request();
-        // Over TLS, the browser has already checked the host against the node's certificate. An API needs credentials
-        // with each request, which a browser does not send to another host name.
-        let has_own_login = server.access.is_some()
-            && API_PREFIXES.iter().any(|prefix| request.uri().path().starts_with(prefix));
-        let mut response = if web.is_tls()
-            || web.is_relayed()
-            || has_own_login
-            || is_known_host(request.headers(), &server.advertised_hosts)
-        {
+        // Over TLS, the browser has already checked the host against the node's certificate. With authentication, a page under
+        // another host name gets neither the session cookie nor remembered credentials.
+        let is_protected = web.is_tls() || web.is_relayed() || server.access.is_some();
+        let mut response = if is_protected || is_known_host(request.headers(), &server.advertised_hosts) {
             request.extensions_mut().insert(web.clone());
             router.oneshot(request).await?
         } else {

@@ -7,7 +7,7 @@ use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::output::{Column, Output};
 use quorate_cli_core::process::secrets;
 use quorate_client::{Client, v1};
-use quorate_types::Refusal;
+use quorate_types::{Refusal, RoleName};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
@@ -71,6 +71,41 @@ impl NewPassword {
     }
 }
 
+#[derive(Args, Debug)]
+pub(crate) struct Consent {
+    /// Continue even if that removes the last administrator.
+    #[arg(long)]
+    yes: bool,
+}
+
+impl Consent {
+    /// Connects, unless `change` would remove the last administrator without `--yes`.
+    async fn connect(
+        &self,
+        args: &ClientArgs,
+        name: &str,
+        change: impl FnOnce(v1::User) -> Option<v1::User>,
+    ) -> Result<Client, Failure> {
+        let client = args.connect().await?;
+
+        // If the users cannot be listed, the change itself reports why.
+        if !self.yes
+            && client.is_last_administrator(name).await.unwrap_or(false)
+            && !client.user(name).await?.and_then(change).is_some_and(|user| has_admin_role_or_tag(&user))
+        {
+            return Err(Failure::Usage(format!(
+                "{name} is the last administrator, and no other user could manage users: add another one first, or add --yes"
+            )));
+        }
+        Ok(client)
+    }
+}
+
+fn has_admin_role_or_tag(user: &v1::User) -> bool {
+    user.roles.iter().any(|role| role == RoleName::ADMIN)
+        || user.tags.iter().any(|tag| tag == "administrator")
+}
+
 #[derive(Debug, Subcommand)]
 #[command(after_help = EXAMPLES, mut_subcommands = ClientArgs::add_to)]
 pub(crate) enum UserCommand {
@@ -101,6 +136,8 @@ pub(crate) enum UserCommand {
         name: String,
         /// New roles; omit them to remove all roles.
         roles: Vec<String>,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Replace a user's RabbitMQ tags.
     Tags {
@@ -112,6 +149,8 @@ pub(crate) enum UserCommand {
         /// are stored and ignored.
         #[arg(value_name = "TAG")]
         tags: Vec<String>,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Remove a user's personal grants in some namespaces.
     ///
@@ -129,6 +168,8 @@ pub(crate) enum UserCommand {
     Delete {
         /// Name of the user.
         name: String,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Show the user, roles and grants of your credentials.
     Whoami,
@@ -173,13 +214,15 @@ pub(crate) async fn run(command: UserCommand, args: ClientArgs, output: Output) 
                 output,
             )
         }
-        UserCommand::Roles { name, roles } => {
-            args.connect().await?.set_roles(&name, &roles).await?;
+        UserCommand::Roles { name, roles, consent } => {
+            let change = |user| Some(v1::User { roles: roles.clone(), ..user });
+            consent.connect(&args, &name, change).await?.set_roles(&name, &roles).await?;
             let text = join_or_none(&roles);
             output.result(format!("roles of user {name}: {text}"), &json!({ "user": name, "roles": roles }))
         }
-        UserCommand::Tags { name, tags } => {
-            args.connect().await?.set_tags(&name, &tags).await?;
+        UserCommand::Tags { name, tags, consent } => {
+            let change = |user| Some(v1::User { tags: tags.clone(), ..user });
+            consent.connect(&args, &name, change).await?.set_tags(&name, &tags).await?;
             let text = join_or_none(&tags);
             output.result(format!("tags of user {name}: {text}"), &json!({ "user": name, "tags": tags }))
         }
@@ -187,8 +230,8 @@ pub(crate) async fn run(command: UserCommand, args: ClientArgs, output: Output) 
             revoke(&args.connect().await?, &name, &namespaces, output).await
         }
         UserCommand::List => output.list(&args.connect().await?.users().await?, COLUMNS, document),
-        UserCommand::Delete { name } => {
-            args.connect().await?.delete_user(&name).await?;
+        UserCommand::Delete { name, consent } => {
+            consent.connect(&args, &name, |_| None).await?.delete_user(&name).await?;
             output.result(format!("deleted user {name}"), &json!({ "user": name }))
         }
         UserCommand::Whoami => show_caller(&args.connect().await?, output).await,

@@ -60,7 +60,7 @@ pub(super) async fn edit_dialog(visit: &Visit) -> Result<Dialog, Failure> {
         .command(Command::new("user tags").argument(&user.name).argument("TAG"))
         .command(Command::new("user roles").argument(&user.name).argument("ROLE"))
         .command(Command::new("user password").argument(&user.name));
-    Ok(with_tags_and_roles(dialog, visit, &user))
+    with_warning(with_tags_and_roles(dialog, visit, &user), visit).await
 }
 
 pub(super) async fn edit(visit: &Visit) -> Result<Done, Failure> {
@@ -79,7 +79,7 @@ pub(super) async fn edit(visit: &Visit) -> Result<Done, Failure> {
 pub(super) async fn delete_dialog(visit: &Visit) -> Result<Dialog, Failure> {
     let user = find_user(visit).await?;
 
-    Ok(Dialog::of_user(visit, "Delete")
+    let dialog = Dialog::of_user(visit, "Delete")
         .asking(
             format!("Delete the user {}?", shorten(&user.name)),
             "Its connections are closed. Their unacked messages return to their queues.",
@@ -89,7 +89,19 @@ pub(super) async fn delete_dialog(visit: &Visit) -> Result<Dialog, Failure> {
             "the user, its password and its permissions, and the exclusive queues of its connections",
         )
         .dangerous(visit, "name of the user", "Delete the user")
-        .command(Command::new("user delete").argument(&user.name)))
+        .command(Command::new("user delete").argument(&user.name));
+    with_warning(dialog, visit).await
+}
+
+async fn with_warning(dialog: Dialog, visit: &Visit) -> Result<Dialog, Failure> {
+    if !visit.client.is_last_administrator(visit.name()).await? {
+        return Ok(dialog);
+    }
+
+    Ok(dialog.fact(
+        "Warning",
+        "This is the last administrator. Without one, no user can manage users, roles or nodes.",
+    ))
 }
 
 pub(super) async fn delete(visit: &Visit) -> Result<Done, Failure> {

@@ -2,7 +2,7 @@
 //!
 //! This module refuses requests from other sites, and sets headers that forbid foreign content and framing. The other
 //! defences are elsewhere: forms carry a token (`sessions`), cookies are `SameSite=Strict` (`cookies`), and on a port
-//! without TLS the node refuses a `Host` that could be DNS rebinding.
+//! without TLS and authentication the node refuses a `Host` that could be DNS rebinding.
 
 use axum::extract::Request;
 use axum::http::header::{CACHE_CONTROL, HOST, ORIGIN};

@@ -47,7 +47,12 @@ pub(super) async fn submit(
         None => LoginCredentials::Password { user, password: params.get("password") },
     };
     let login = match connection.log_in(credentials).await {
-        Ok(login) => login,
+        Ok(login) if login.may_use_dashboard() => login,
+        Ok(login) => {
+            tracing::warn!(target: "audit", user = login.user(), remote = %connection.remote(), "denied the dashboard");
+            let text = "This user may not use the dashboard. It needs a role, or a tag such as management.";
+            return refuse(StatusCode::FORBIDDEN, text.into());
+        }
         Err(refusal) if refusal.reason == Reason::Unauthenticated => {
             return refuse(
                 StatusCode::FORBIDDEN,

@@ -56,6 +56,10 @@ impl FromRequestParts<Arc<Dashboard>> for User {
             Some(login) => (login, cookies.session.clone()),
             None => (connection.log_in(LoginCredentials::Connection).await.map_err(reject)?, None),
         };
+        if !login.may_use_dashboard() {
+            return Err(Rejection::SignedOut(next));
+        }
+
         // Called for its side effect: the node now treats the connection as authenticated. The stricter limits
         // for anonymous connections must be lifted before the request's body is read.
         connection.services(&login).map_err(reject)?;
@@ -78,7 +82,8 @@ impl User {
     /// password. [`Rejection::Other`] if the node is at its connection limit or does not answer.
     pub(super) async fn identify(&self, timeout: Duration) -> Result<(Client, Viewer), Rejection> {
         let next = self.uri.to_string();
-        if self.session.as_ref().is_some_and(|id| self.dashboard.sessions.get(id).is_none()) {
+        let has_ended = self.session.as_ref().is_some_and(|id| self.dashboard.sessions.get(id).is_none());
+        if has_ended || !self.login.may_use_dashboard() {
             return Err(Rejection::SignedOut(next));
         }
         let client = client(
