@@ -144,7 +144,7 @@ test("message is published to a queue with properties, found by them, copied and
 
 test("publisher with the highest rate is listed first, and the filter hides the others", async (t) => {
   await createTopic(shop, "flood");
-  shop.startPublisher("flood --subject eu", 100, String);
+  shop.startPublisher("flood --routing-key eu", 100, String);
   const tab = await newTab(t, shop);
   await tab.open("/connections");
   await tab.press("Highest publish rate");
@@ -241,7 +241,7 @@ test("topic and queue are created and bound, and the queue is deleted", async (t
   await tab.press("Bind");
   await tab.fill({ "Its name": "packing", "Routing key": "*.free" });
   await tab.press("Bind");
-  for (const subject of ["7.paid", "8.open", "9.free"]) await shop.publish(`orders --subject ${subject}`, subject);
+  for (const subject of ["7.paid", "8.open", "9.free"]) await shop.publish(`orders --routing-key ${subject}`, subject);
   assert.deepEqual(await shop.peek("packing"), ["7.paid", "9.free"]);
 
   await tab.open("/queue?name=packing");

@@ -12,7 +12,7 @@ const { cluster, newTab } = await startSuite();
 const shop = await cluster.namespace("shop");
 const LONG_NAME = "a-queue-with-a-generated-name-" + "0123456789abcdef".repeat(3);
 await createTopic(shop, "orders", "billing", "mailer", "paused", LONG_NAME);
-await shop.publish("orders --subject web.paid --key customer-7 --header region=eu", '{"order":1}', '{"order":2}');
+await shop.publish("orders --routing-key web.paid --key customer-7 --header region=eu", '{"order":1}', '{"order":2}');
 await shop.publish("orders --delay 1h", "later");
 await shop.consume("mailer --reject", 1);
 await shop.run("queue pause paused");

@@ -33,7 +33,7 @@ test("hostile message harms no page, and its copy command publishes an identical
   const controls = "\n\r\t\x07\x1b[2J\n\ndata: x\n";
   const hostile = markup + shell + controls;
   await createTopic(traffic, "hostile", "waiting", "failing");
-  await traffic.run("publish hostile", `--subject=${markup}$(touch harmed)`, `--key=${hostile}`, `--header=<b id\u202e>=${hostile}`, "--", `-${hostile}${"x".repeat(500)}\n`);
+  await traffic.run("publish hostile", `--routing-key=${markup}$(touch harmed)`, `--key=${hostile}`, `--header=<b id\u202e>=${hostile}`, "--", `-${hostile}${"x".repeat(500)}\n`);
   await traffic.consume("failing --reject", 1);
 
   for (const variant of [VARIANTS.light, VARIANTS.narrow]) {
@@ -50,7 +50,7 @@ test("hostile message harms no page, and its copy command publishes an identical
     await traffic.paste(await tab.text("#copy .cmd"));
   }
   const messages = await traffic.run("read hostile --linearizable");
-  const [original, ...copies] = messages.map(({ subject, key, headers, payload }) => ({ subject, key, headers, payload }));
+  const [original, ...copies] = messages.map(({ routing_key: subject, key, headers, payload }) => ({ subject, key, headers, payload }));
   assert.equal(original.key, hostile);
   assert.deepEqual(copies, [original, original]);
   assert.ok(!fs.existsSync(cluster.file("harmed")));

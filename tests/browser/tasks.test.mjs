@@ -45,7 +45,7 @@ for (const [name, variant] of Object.entries(VARIANTS)) {
     if (variant.javaScriptEnabled) assert.equal(reloads, 0);
     assert.deepEqual(other.errors, []);
 
-    const [{ payload, subject, key, headers }] = await shop.run(`consume ${packing} --count 1`);
+    const [{ payload, routing_key: subject, key, headers }] = await shop.run(`consume ${packing} --count 1`);
     assert.deepEqual([payload, subject, key, headers], ["a book\nand a pen", "7.paid", "customer-7", [{ name: "region", value: "eu" }]]);
     await tab.waitFor("h1", new RegExp(`${packing} acknowledged it`));
   });

@@ -30,7 +30,7 @@ const EXAMPLES: &str = "\
 Returns when a majority of nodes has the message on disk.
 
 Examples:
-  quorate publish orders 'a book' --subject 7.paid
+  quorate publish orders 'a book' --routing-key 7.paid
   quorate publish orders --file order.json --key customer-7 --header content-type=application/json
   quorate publish --queue emails '{}' --property content_type=application/json --header retries:=3
   seq 1000 | quorate publish numbers                each line is a message
@@ -62,7 +62,7 @@ pub struct PublishArgs {
     #[arg(long, requires = "file")]
     lines: bool,
     /// Routing key: words separated by dots.
-    #[arg(long, short, visible_alias = "routing-key", default_value = "")]
+    #[arg(long = "routing-key", short = 's', alias = "subject", value_name = "KEY", default_value = "")]
     subject: String,
     /// Message key, used for ordering, sharding and compaction.
     ///

@@ -37,7 +37,7 @@ struct Line {
     shard: Option<u32>,
     offset: Option<u64>,
     time_ms: Option<u64>,
-    #[serde(default)]
+    #[serde(default, rename = "routing_key", alias = "subject")]
     subject: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<String>,

@@ -41,7 +41,7 @@ pub fn message_document(topic: &str, stored: &StoredMessage) -> Value {
 
 /// Returns the subject, key, id, headers, AMQP properties and payload of a message as a JSON object.
 pub fn content_document(message: &Message) -> Value {
-    let mut document = json!({ "subject": message.subject });
+    let mut document = json!({ "routing_key": message.subject });
     insert_bytes_field(&mut document, "key", &message.key);
     if !message.message_id.is_empty() {
         document["message_id"] = message.message_id.as_str().into();

@@ -2,7 +2,7 @@
 //!
 //! A dead letter is a message that a queue no longer delivers, for example because it was rejected. Each dead
 //! letter has a number within its shard, and the cluster selects only by ranges of these numbers. With `--reason`,
-//! `--topic`, `--subject`, `--limit` or `--dry-run`, the commands therefore peek at the dead letters and select them
+//! `--topic`, `--routing-key`, `--limit` or `--dry-run`, the commands therefore peek at the dead letters and select them
 //! locally.
 
 use super::time;
@@ -26,7 +26,7 @@ Examples:
   quorate queue peek packing --state dead            show the dead letters
   quorate redrive packing --yes                      deliver all of them again
   quorate redrive packing --reason max_attempts --dry-run
-  quorate redrive packing --subject '*.paid' --limit 10
+  quorate redrive packing --routing-key '*.paid' --limit 10
   quorate redrive packing --number 17 --number 20-29
   quorate redrive failed --yes                       failed is bound to the dead-letter topic of packing";
 
@@ -86,7 +86,7 @@ struct Selection {
     #[arg(long)]
     topic: Option<String>,
     /// Only messages whose routing key matches this filter.
-    #[arg(long, value_name = "FILTER", value_parser = Filter::parse)]
+    #[arg(long = "routing-key", alias = "subject", value_name = "FILTER", value_parser = Filter::parse)]
     subject: Option<Filter>,
     /// At most N messages, oldest first.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]

@@ -408,7 +408,7 @@ fn status_document(position: u64, attempts: u32, state: &PeekedState) -> Value {
         PeekedState::Leased { consumer, node, until } => {
             document["consumer"] = consumer.as_str().into();
             document["node"] = node.map(|node| node.get()).into();
-            ("leased", until.map(|until| until.get()))
+            ("unacked", until.map(|until| until.get()))
         }
         PeekedState::Dead { reason, failure, dead_lettered_at, until } => {
             document["reason"] = reason.as_str().into();
@@ -509,7 +509,7 @@ mod tests {
         );
         let document = trace_document("orders", 3, &trace);
         assert_eq!(document["message"]["payload"], "a book");
-        assert_eq!(document["routes"][0]["statuses"][0]["state"], "leased");
+        assert_eq!(document["routes"][0]["statuses"][0]["state"], "unacked");
         assert_eq!(document["routes"][0]["statuses"][0]["until_ms"], 1_500);
         assert_eq!(document["routes"][1]["outcome"], "gone");
         let ended = &document["routes"][2]["ended"];

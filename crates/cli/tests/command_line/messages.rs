@@ -49,7 +49,7 @@ fn text_output_shows_key_and_dead_letter_reason() {
     let dev = Dev::start(&["--nodes=1"]);
     dev.run("queue create repair failed");
     dev.run("queue create packing orders --dead-letter-topic failed");
-    dev.run("publish orders book --subject paid --key c7");
+    dev.run("publish orders book --routing-key paid --key c7");
     assert_eq!(dev.run("consume packing --reject --count 1"), "orders@0  paid  key=c7  book\n");
     for command in ["read failed", "queue peek repair", "consume repair --count 1"] {
         let text = dev.run(command);
@@ -115,7 +115,7 @@ fn seek_returns_when_the_messages_are_ready() {
     dev.run("topic create orders --retention-age 1h");
     dev.run("queue create packing orders paid");
     let lines = crate::write_file(dev.dir(), "lines", &"x\n".repeat(30_000));
-    dev.run(&format!("publish orders --subject paid --lines --file {lines}"));
+    dev.run(&format!("publish orders --routing-key paid --lines --file {lines}"));
     dev.run("queue purge packing --yes");
     dev.assert_refused("topic delete orders", "30000 retained messages");
     dev.run("queue seek packing earliest");

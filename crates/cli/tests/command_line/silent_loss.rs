@@ -11,10 +11,10 @@ const AFTER_EXPIRY: Duration = Duration::from_millis(2_100);
 fn seek_after_a_change_of_the_filter_keeps_redriven_messages_and_asks_about_the_others() {
     let dev = Dev::prepare(&[
         "queue create s t old",
-        "publish t failed --subject old",
+        "publish t failed --routing-key old",
         "consume s --reject --count 1",
         "redrive s --yes",
-        "publish t waiting --subject old",
+        "publish t waiting --routing-key old",
         "queue configure s --topic t --filter new",
     ]);
 

@@ -227,11 +227,11 @@ const SETTINGS: &[Setting<QueueSettings>] = &[
         parse: |settings, text| Ok(settings.dead_letter_topic(or_none(text, Ok)?)),
     },
     Setting {
-        option: "dead-letter-subject",
+        option: "dead-letter-routing-key",
         label: "Routing key of dead letters",
         summary: "New routing key of messages in the dead-letter topic; none keeps theirs",
         details: "",
-        form: ValueForm::Text("SUBJECT"),
+        form: ValueForm::Text("KEY"),
         initial: "none",
         format: |config| config.dead_letter_subject.clone(),
         parse: |settings, text| Ok(settings.dead_letter_subject(or_none(text, Ok)?)),
@@ -329,7 +329,7 @@ const SETTINGS: &[Setting<QueueSettings>] = &[
         parse: |settings, text| Ok(settings.backlog_bytes_max(or_none(text, parse_size)?)),
     },
     Setting {
-        option: "backlog-excludes-leased",
+        option: "backlog-excludes-unacked",
         label: "Count only waiting messages",
         summary: "Count only waiting messages towards these limits",
         details: "",

@@ -24,7 +24,9 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
         .field(
             Field::new(visit, "subject", "Routing key", "").hint("Words separated by dots, such as 7.paid."),
         )
-        .command(visit.command("publish", visit.name()).argument("PAYLOAD").option("subject", "ROUTING-KEY"));
+        .command(
+            visit.command("publish", visit.name()).argument("PAYLOAD").option("routing-key", "ROUTING-KEY"),
+        );
     Ok(with_message_fields(dialog, visit))
 }
 
@@ -77,7 +79,7 @@ async fn publish_form(visit: &Visit, destination: Destination) -> Result<Done, F
         .command("publish", visit.name())
         .argument(&payload)
         .flag("queue", matches!(destination, Destination::Queue(_)))
-        .options("subject", subject)
+        .options("routing-key", subject)
         .options("key", key)
         .options("header", &metadata.headers)
         .options("property", &metadata.properties)

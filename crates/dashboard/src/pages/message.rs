@@ -159,7 +159,7 @@ fn with_properties(command: Command, copy: &Message) -> Option<Command> {
     let is_native = properties.is_empty();
     Some(
         command
-            .options("subject", Some(&copy.subject).filter(|subject| !subject.is_empty()))
+            .options("routing-key", Some(&copy.subject).filter(|subject| !subject.is_empty()))
             .options("key", Some(as_argument(&copy.key)?).filter(|key| !key.is_empty()))
             .options("priority", (is_native && copy.priority > 0).then_some(copy.priority))
             .options("ttl", (is_native && !copy.ttl.is_zero()).then(|| format_duration(copy.ttl)))
@@ -181,7 +181,7 @@ mod tests {
             .header("quorate-origin-topic", "t");
         let command =
             with_properties(Command::new("publish"), &message.message_id("7").fresh_copy()).unwrap();
-        assert_eq!(command.to_string(), "quorate publish --subject 7.paid --key 'k 1' --header a=b=c");
+        assert_eq!(command.to_string(), "quorate publish --routing-key 7.paid --key 'k 1' --header a=b=c");
     }
 
     #[test]

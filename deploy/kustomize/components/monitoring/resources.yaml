@@ -464,7 +464,7 @@ data:
           "id": 12,
           "type": "timeseries",
           "title": "Oldest",
-          "description": "Age of the oldest ready or leased message in the ten queues furthest behind. Above one minute, a queue is behind",
+          "description": "Age of the oldest ready or unacked message in the ten queues furthest behind. Above one minute, a queue is behind",
           "datasource": {
             "type": "prometheus",
             "uid": "${datasource}"

@@ -124,7 +124,7 @@ fn counts_by_state(counters: &MessageCounters) -> [(&'static str, u64); 10] {
     [
         ("routed", counters.routed),
         ("ready", counters.ready),
-        ("leased", counters.leased),
+        ("unacked", counters.leased),
         ("delayed", counters.delayed),
         ("dead", counters.dead),
         ("acked", counters.acked),

@@ -50,7 +50,7 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
         line("deleted", condition);
     }
     for (label, count) in named_counters(&counters) {
-        line(if label == "leased" { "unacked" } else { label }, count.to_string());
+        line(label, count.to_string());
     }
     for binding in &description.bindings {
         line("binding", format!("{} {}", binding.topic, syntax::format_binding(binding)));
@@ -211,7 +211,7 @@ fn named_counters(counters: &v1::QueueCounters) -> [(&'static str, u64); 11] {
     [
         ("routed", counters.routed),
         ("ready", counters.ready),
-        ("leased", counters.leased),
+        ("unacked", counters.leased),
         ("delayed", counters.delayed),
         ("dead", counters.dead),
         ("acked", counters.acked),
@@ -262,7 +262,7 @@ pub(super) fn document(queue: &v1::Queue) -> Value {
         "drop_rejected": config.drop_rejected,
         "message_id_window_ms": config.message_id_window_ms,
         "message_ids_max": config.message_ids_max,
-        "dead_letter_subject": config.dead_letter_subject,
+        "dead_letter_routing_key": config.dead_letter_subject,
         "ttl_ms": config.ttl_ms,
         "backlog": backlog_document(config.backlog.as_ref()),
         "backlog_bytes": queue.backlog_bytes,
@@ -296,7 +296,7 @@ fn backlog_document(limit: Option<&v1::BacklogLimit>) -> Value {
         "messages_max": limit.messages_max,
         "bytes_max": limit.bytes_max,
         "when_full": syntax::format_when_full(limit.when_full()),
-        "excludes_leased": limit.excludes_leased,
+        "excludes_unacked": limit.excludes_leased,
     })
 }
 

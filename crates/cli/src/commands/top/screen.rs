@@ -178,7 +178,7 @@ fn document(frame: &Frame, rows: usize) -> Value {
             "acked_per_second": row.acked,
             "redelivered_per_second": row.redelivered,
             "ready": row.backlog.stats.ready,
-            "leased": row.backlog.stats.leased,
+            "unacked": row.backlog.stats.leased,
             "delayed": row.backlog.stats.delayed,
             "dead_letters": row.dead_letters(),
             "oldest_age_seconds": row.backlog.age_ms.map(|ms| ms / 1_000),
