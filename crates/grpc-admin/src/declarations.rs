@@ -6,18 +6,13 @@ use quorate_amqp::codec::method::{ExchangeDeclare, QueueDeclare};
 use quorate_amqp::codec::{Method, TableBuilder};
 use quorate_amqp_server::AmqpServer;
 use quorate_broker::Admin;
-use quorate_broker::definitions::fields::decode_json;
-use quorate_broker::definitions::objects::short_string;
+use quorate_broker::definitions::objects::{parse_arguments, short_string};
 use quorate_types::{Reason, Refusal};
 use quorate_wire::{self as wire, v1};
-use serde_json::{Map, Value as Json};
 use std::sync::Arc;
 
 const CHANNEL: u16 = 1;
 const QUEUE_TYPE: &str = "x-queue-type";
-
-/// Bounds the memory of the parsed arguments. Real ones have a few hundred bytes.
-const ARGUMENTS_BYTES_MAX: usize = 16 << 10;
 
 pub(crate) async fn declare_queue(
     amqp: &Arc<AmqpServer>,
@@ -70,22 +65,6 @@ pub(crate) async fn declare_exchange(
     call(amqp, admin, &request.namespace, method.into()).await?;
 
     Ok(v1::DeclareExchangeResponse {})
-}
-
-fn parse_arguments(text: &str) -> Result<Map<String, Json>, Refusal> {
-    if text.is_empty() {
-        return Ok(Map::new());
-    }
-    if text.len() > ARGUMENTS_BYTES_MAX {
-        return Err(Refusal::invalid(format_args!(
-            "the arguments can have at most {ARGUMENTS_BYTES_MAX} bytes"
-        )));
-    }
-
-    match decode_json(text.as_bytes())? {
-        Json::Object(arguments) => Ok(arguments),
-        _ => Err(Refusal::invalid("the arguments must be a JSON object")),
-    }
 }
 
 async fn call(

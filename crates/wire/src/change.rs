@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn change_stops_at_refusal_but_skips_shards_with_nothing_to_delete() {
+    async fn change_stops_at_refusal_but_skips_shards_without_the_object() {
         let delete = v1::DeleteQueueRequest { queue: "s".to_owned(), ..Default::default() };
         let refuse = |shards: &'static [u32], reason| {
             move |shard| if shards.contains(&shard) { Err(reason) } else { Ok(Default::default()) }

@@ -112,7 +112,7 @@ impl Shared {
         self.phase_changed.notify_waiters();
     }
 
-    /// Number of queues with random settings (`s0`, `s1`, …). Excludes special-purpose ones such as those of
+    /// Number of queues with random settings (`s0`, `s1`, …). Excludes special-purpose ones, such as the queues of
     /// [`routes`].
     fn random_queue_count(&self) -> u64 {
         self.queues.borrow().iter().filter(|(_, name)| name.starts_with('s')).count() as u64

@@ -25,9 +25,7 @@ pub fn format_binding(binding: &v1::Binding) -> String {
 
 /// Like [`format_binding`], for a binding between topics.
 pub fn format_topic_binding(binding: &v1::TopicBinding) -> String {
-    let condition = with_headers(&binding.filter, binding.filter_kind(), binding.headers.as_ref());
-
-    with_arguments(condition, &binding.arguments)
+    format_binding(&binding.condition())
 }
 
 fn with_arguments(condition: String, arguments: &str) -> String {

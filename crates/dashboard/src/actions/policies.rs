@@ -33,10 +33,7 @@ pub(super) async fn set_dialog(visit: &Visit) -> Result<Dialog, Failure> {
     let priority = Field::new(visit, "priority", "Priority", &current.priority.to_string())
         .hint("Of the policies that match a name, only the one with the highest priority applies.");
     let dialog = Dialog::new(visit, Tab::Policies, "Save")
-        .asking(
-            question,
-            "It applies at once to the matching queues and exchanges, and to those that are created later.",
-        )
+        .asking(question, "It applies at once to the matching queues and exchanges, and to new ones.")
         .field(Field::new(visit, "name", "Name", "").hint("It replaces a policy with the same name."))
         .field(
             Field::new(visit, "pattern", "Pattern", &current.pattern)

@@ -140,7 +140,7 @@ fn waiting_before(parts: &[(u32, v1::Queue)], ends: &[(u32, u64)]) -> u64 {
     parts.iter().filter_map(in_shard).sum()
 }
 
-/// When the first ready or delayed message was stored. `None` if there is none, or if the messages cannot be peeked,
+/// When the first ready or delayed message was stored. `None` without such a message, or if the messages cannot be peeked,
 /// for example for lack of permission.
 async fn oldest_waiting_ms(visit: &Visit, parts: &[(u32, v1::Queue)]) -> Option<u64> {
     let first_of = async |shard: u32| {

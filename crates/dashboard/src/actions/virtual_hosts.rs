@@ -12,10 +12,7 @@ pub(super) async fn add_dialog(visit: &Visit) -> Result<Dialog, Failure> {
     visit.require_administrator()?;
 
     let dialog = Dialog::new(visit, Tab::VirtualHosts, "Add")
-        .asking(
-            "Add a virtual host",
-            "It keeps its queues and exchanges apart from those of other virtual hosts.",
-        )
+        .asking("Add a virtual host", "It keeps its queues and exchanges apart from other virtual hosts.")
         .field(Field::new(visit, "name", "Name", ""))
         .command(Command::new("vhost add").argument("NAME"));
     Ok(with_metadata(dialog, visit, &v1::DescribeVirtualHostResponse::default()))

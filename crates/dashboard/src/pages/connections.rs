@@ -1,4 +1,4 @@
-//! The client connections of all nodes: "Who is connected, and what do they hold?"
+//! The client connections of all nodes: "Which clients are connected, and what do they hold?"
 
 use super::Page;
 use crate::view::{
@@ -28,7 +28,7 @@ struct Connections<'a> {
 }
 
 pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
-    let question = "Who is connected, and what do they hold?";
+    let question = "Which clients are connected, and what do they hold?";
     if !visit.viewer.observes_cluster() {
         let evidence = "That needs the permission observe. The page of a queue shows its own consumers.";
         return Ok(Page::without_body(Verdict::new(question, "You may not see all connections.", evidence)));

@@ -158,7 +158,7 @@ fn for_stuck_consumers(
         Advice::new(
             "Or start another consumer.",
             format!(
-                "It receives the ready messages immediately, and those of a stuck consumer {}.",
+                "It receives the ready messages immediately, and the messages of a stuck consumer {}.",
                 end_of_lease(config)
             ),
         )

@@ -147,7 +147,7 @@ pub struct Appended {
     /// Number of messages.
     pub count: u32,
     /// Number of this topic's queues that received at least one message. Excludes queues that are reached
-    /// only by forwarding, and those that receive their messages later through a backfill or a match on headers.
+    /// only by forwarding, and queues that receive their messages later through a backfill or a match on headers.
     pub routed: u32,
     /// The log entry that first published this message id, if the publish is a duplicate. The other fields then repeat
     /// the original result.

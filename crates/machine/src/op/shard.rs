@@ -223,7 +223,7 @@ pub enum ShardOp {
         queue: QueueName,
         /// Whether the queue is paused afterwards.
         paused: bool,
-        /// The user who is recorded with a pause; `None` if authentication is disabled.
+        /// The user to record with a pause; `None` if authentication is disabled.
         user: Option<UserName>,
     },
     /// Removes the ready and delayed messages of a queue. Leased messages stay with their consumers. Answer:

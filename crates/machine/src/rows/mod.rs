@@ -103,7 +103,7 @@ pub(crate) enum RowKey {
     ShardStatus,
     /// A mark of a queue, by its number.
     Mark(QueueId, u64),
-    /// The last sessions of expired or deleted producers. Absent if there are none.
+    /// The last sessions of expired or deleted producers. Absent without such sessions.
     ExpiredProducers,
     /// A binding from a topic to another one, by its number.
     TopicBinding(TopicId, TopicId, u64),

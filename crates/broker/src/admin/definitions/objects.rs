@@ -1,6 +1,6 @@
 //! Queues, exchanges, bindings and virtual hosts in RabbitMQ's JSON form.
 
-use super::fields::Fields;
+use super::fields::{Fields, decode_json};
 use crate::admin::topology::listing::catalog::TopicEntry;
 use crate::data::host_settings::HostSettings;
 use quorate_amqp::codec::TableBuilder;
@@ -24,6 +24,26 @@ const MAX_QUEUES: &str = "max-queues";
 
 /// The fields that RabbitMQ calls the metadata of a virtual host.
 const METADATA: [&str; 4] = ["description", "tags", DEFAULT_QUEUE_TYPE, IS_PROTECTED];
+
+/// Bounds the memory of the parsed arguments. Real ones have a few hundred bytes.
+const ARGUMENTS_BYTES_MAX: usize = 16 << 10;
+
+/// Parses the arguments of a queue, an exchange or a binding from a JSON object. An empty text has none.
+pub fn parse_arguments(text: &str) -> Result<Map<String, Json>, Refusal> {
+    if text.is_empty() {
+        return Ok(Map::new());
+    }
+    if text.len() > ARGUMENTS_BYTES_MAX {
+        return Err(Refusal::invalid(format_args!(
+            "the arguments can have at most {ARGUMENTS_BYTES_MAX} bytes"
+        )));
+    }
+
+    match decode_json(text.as_bytes())? {
+        Json::Object(arguments) => Ok(arguments),
+        _ => Err(Refusal::invalid("the arguments must be a JSON object")),
+    }
+}
 
 /// The field `arguments` of a queue, an exchange or a binding.
 pub fn arguments_of(fields: Fields<'_>) -> Result<TableBuilder, Refusal> {

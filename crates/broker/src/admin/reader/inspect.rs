@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn trace_outcome_reflects_what_the_shard_knows() {
+    fn trace_outcome_reflects_the_state_of_the_shard() {
         let finished = |outcomes: &[Outcome]| -> Vec<FinishedRun> {
             let one = |outcome: &Outcome| FinishedRun {
                 queue: QueueId::new(1),

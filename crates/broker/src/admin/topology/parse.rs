@@ -23,12 +23,7 @@ pub(crate) fn parse_selector(binding: &v1::Binding) -> Result<Selector, Refusal>
 
 /// Like [`parse_selector`], for a binding between topics.
 pub(crate) fn parse_topic_selector(binding: &v1::TopicBinding) -> Result<Selector, Refusal> {
-    let filter = wire::filter(&binding.filter, binding.filter_kind)?;
-    Ok(Selector {
-        filter,
-        headers: binding.headers.as_ref().map(parse_header_match).transpose()?,
-        arguments: parse_arguments(&binding.arguments)?,
-    })
+    parse_selector(&binding.condition())
 }
 
 fn parse_arguments(text: &str) -> Result<Box<str>, Refusal> {

@@ -1,13 +1,12 @@
 //! Builds the binding that an operator means with a routing key. The commands and the dashboard share this.
 
 use super::convert::selector_to_proto;
-use crate::admin::definitions::fields::decode_json;
+use crate::admin::definitions::objects::parse_arguments;
 use quorate_amqp::codec::TableBuilder;
 use quorate_amqp::topology::{Binding, Destination, ExchangeKind};
 use quorate_machine::Annotations;
 use quorate_types::{Filter, Refusal};
 use quorate_wire::{self as wire, v1};
-use serde_json::{Map, Value as Json};
 
 /// The kind of exchange that a described topic is. A topic that is missing or was not declared routes by patterns.
 pub fn exchange_kind(topic: Option<&v1::Topic>) -> ExchangeKind {
@@ -32,7 +31,7 @@ pub fn typed_binding(
     let has_patterns = kind == ExchangeKind::Topic;
     let key = key.unwrap_or(if has_patterns { Filter::ALL } else { "" });
 
-    let arguments = TableBuilder::from_json(&parse_object(arguments)?);
+    let arguments = TableBuilder::from_json(&parse_arguments(arguments)?);
     let source = wire::topic(topic)?;
     let declared =
         Binding::new(source.clone(), Destination::Exchange(source), key.to_owned(), arguments.table());
@@ -45,17 +44,6 @@ pub fn typed_binding(
         binding.set_filter_kind(v1::FilterKind::Unspecified);
     }
     Ok(binding)
-}
-
-fn parse_object(text: &str) -> Result<Map<String, Json>, Refusal> {
-    if text.is_empty() {
-        return Ok(Map::new());
-    }
-
-    match decode_json(text.as_bytes())? {
-        Json::Object(arguments) => Ok(arguments),
-        _ => Err(Refusal::invalid("the arguments must be a JSON object")),
-    }
 }
 
 #[cfg(test)]

@@ -95,7 +95,7 @@ impl Queue {
     }
 
     /// Whether a message that has died for this reason might stay in the queue forever after a redrive. It then has no time to
-    /// live, and no consumer is there to take it.
+    /// live, and the queue has no consumer.
     pub(crate) fn would_strand(&self, reason: DeathReason) -> bool {
         let would_expire = reason == DeathReason::Expired
             || (reason == DeathReason::BacklogFull && self.config.ttl.is_some());
