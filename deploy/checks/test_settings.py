@@ -59,6 +59,7 @@ class Kubernetes(unittest.TestCase):
                     self.assertEqual(printed["node"], ordinal + 1)
                     self.assertEqual(len(printed["peers"]), first)
                     defaults = {"dashboard": "127.0.0.1:7441", "amqp": "off", "amqps": "off", "management": "off"}
+                    defaults |= {"mqtt": "off", "mqtts": "off"}
                     self.assertEqual(printed["listen"], defaults | objects.config()["listen"])
                     self.assertEqual(printed["advertise"]["client"], environment_vars["QUORATE_ADVERTISE_CLIENT"])
 

@@ -124,6 +124,7 @@ async fn start_fails_and_names_the_port_in_use() -> Result<()> {
             p if p == cluster.nodes[0].ports.peer => ports.peer = p,
             p if p == cluster.nodes[0].ports.http => ports.http = p,
             p if p == cluster.nodes[0].ports.amqp => ports.amqp = p,
+            p if p == cluster.nodes[0].ports.mqtt => ports.mqtt = p,
             p => ports.dashboard = p,
         }
         let mut second = Node::new(1, ports, directory.clone(), format!("1=127.0.0.1:{}", ports.peer));

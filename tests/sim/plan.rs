@@ -182,6 +182,8 @@ fn choose_config(rng: &mut Rng) -> Config {
             dashboard: None,
             amqp: Some(format!("0.0.0.0:{AMQP_PORT}")),
             amqps: None,
+            mqtt: None,
+            mqtts: None,
             management: None,
         },
         // The simulated network has no untrusted hosts.

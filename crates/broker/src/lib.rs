@@ -39,6 +39,7 @@ pub use cluster::recovery::{RecoverableGroup, Recovery, RecoveryError};
 pub use config::address_range::AddressRange;
 pub use config::amqp::AmqpConfig;
 pub use config::auth::{AuthConfig, DefaultUser};
+pub use config::mqtt::MqttConfig;
 pub use config::ports::Protocol;
 pub use config::tls::{ExposureError, TlsConfig};
 pub use config::{AdvertiseConfig, Config, ConfigError, ListenConfig, TraceConfig};

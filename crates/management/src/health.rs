@@ -131,6 +131,7 @@ fn check_protocols(request: &ApiRequest<'_>, wanted: &str) -> Reply {
     let wanted = wanted.split(',').map(|name| match name {
         "amqp091" | "amqp0-9-1" => "amqp",
         "amqps" => "amqp/ssl",
+        "mqtts" => "mqtt/ssl",
         "management" => "http",
         other => other,
     });

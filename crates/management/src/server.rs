@@ -63,6 +63,8 @@ impl ManagementApi {
             let protocol = match (port.protocol, port.is_tls) {
                 (Protocol::AMQP, false) => "amqp",
                 (Protocol::AMQP, true) => "amqp/ssl",
+                (Protocol::MQTT, false) => "mqtt",
+                (Protocol::MQTT, true) => "mqtt/ssl",
                 (Protocol::WEB, false) => "http",
                 (Protocol::WEB, true) => "https",
                 (Protocol::PEER, _) => "clustering",

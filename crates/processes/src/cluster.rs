@@ -82,6 +82,11 @@ impl LocalCluster {
         self.nodes.iter().map(|n| format!("127.0.0.1:{}", n.spec().ports.amqp)).collect()
     }
 
+    /// Returns the addresses of the nodes' MQTT ports, as `host:port`.
+    pub fn mqtt_addresses(&self) -> Vec<String> {
+        self.nodes.iter().map(|n| format!("127.0.0.1:{}", n.spec().ports.mqtt)).collect()
+    }
+
     /// Returns the `http` URLs of the nodes' dashboards. The URLs are wrong if the client port has TLS, because the
     /// dashboards then use TLS too.
     pub fn dashboard_urls(&self) -> Vec<String> {

@@ -83,6 +83,7 @@ fn command(binary: &Path, spec: &NodeSpec, extra_arguments: &[String]) -> Comman
             ("QUORATE_WORKER_THREADS".to_owned(), spec.worker_threads.to_string()),
             ("QUORATE_LISTEN_DASHBOARD".to_owned(), format!("127.0.0.1:{}", spec.ports.dashboard)),
             ("QUORATE_LISTEN_AMQP".to_owned(), format!("127.0.0.1:{}", spec.ports.amqp)),
+            ("QUORATE_LISTEN_MQTT".to_owned(), format!("127.0.0.1:{}", spec.ports.mqtt)),
             (
                 "QUORATE_LISTEN_MANAGEMENT".to_owned(),
                 spec.ports.management.map_or_else(|| "off".to_owned(), |port| format!("127.0.0.1:{port}")),

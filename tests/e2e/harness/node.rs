@@ -83,6 +83,11 @@ impl Node {
         format!("{}:{}", self.location.address, self.ports.amqp)
     }
 
+    /// The address of the MQTT port, as `host:port`.
+    pub fn mqtt_address(&self) -> String {
+        format!("{}:{}", self.location.address, self.ports.mqtt)
+    }
+
     /// This node's entry in `--peers`.
     pub fn as_peer(&self) -> String {
         format!("{}={}:{}", self.id, self.location.address, self.ports.peer)
@@ -110,6 +115,7 @@ impl Node {
             .arg(format!("--listen-http={address}:{}", self.ports.http))
             .arg(format!("--listen-dashboard={address}:{}", self.ports.dashboard))
             .arg(format!("--listen-amqp={address}:{}", self.ports.amqp))
+            .arg(format!("--listen-mqtt={address}:{}", self.ports.mqtt))
             .arg(format!("--peers={}", self.peers))
             // The node stops when our end of its stdin closes, so a killed test leaves no process behind.
             .arg("--exit-with-parent")

@@ -20,11 +20,12 @@ pub struct Ports {
     pub http: u16,
     pub dashboard: u16,
     pub amqp: u16,
+    pub mqtt: u16,
 }
 
 impl Ports {
-    pub fn all(self) -> [u16; 5] {
-        [self.client, self.peer, self.http, self.dashboard, self.amqp]
+    pub fn all(self) -> [u16; 6] {
+        [self.client, self.peer, self.http, self.dashboard, self.amqp, self.mqtt]
     }
 }
 
@@ -45,10 +46,17 @@ pub fn free_block(count: u16) -> Result<u16> {
 /// Returns ports on which nothing listens, for this number of nodes.
 pub fn free_ports(nodes: usize) -> Result<Vec<Ports>> {
     let nodes = u16::try_from(nodes)?;
-    let first = free_block(5 * nodes)?;
+    let first = free_block(6 * nodes)?;
     let ports = |node: u16| {
-        let client = first + 5 * node;
-        Ports { client, peer: client + 1, http: client + 2, dashboard: client + 3, amqp: client + 4 }
+        let client = first + 6 * node;
+        Ports {
+            client,
+            peer: client + 1,
+            http: client + 2,
+            dashboard: client + 3,
+            amqp: client + 4,
+            mqtt: client + 5,
+        }
     };
     Ok((0..nodes).map(ports).collect())
 }

@@ -4,12 +4,14 @@ pub(crate) mod address_range;
 pub(crate) mod amqp;
 pub(crate) mod auth;
 mod dashboard;
+pub(crate) mod mqtt;
 pub(crate) mod ports;
 pub(crate) mod tls;
 
 use crate::config::address_range::AddressRange;
 use crate::config::amqp::AmqpConfig;
 use crate::config::auth::AuthConfig;
+use crate::config::mqtt::MqttConfig;
 use crate::config::ports::TlsMode;
 use crate::config::tls::TlsConfig;
 use quorate_consensus::ConsensusOptions;
@@ -41,6 +43,8 @@ pub struct Config {
     pub auth: AuthConfig,
     /// Settings of the AMQP port.
     pub amqp: AmqpConfig,
+    /// Settings of the MQTT ports.
+    pub mqtt: MqttConfig,
     /// Connections to the ports for clients from these addresses must start with a header of the PROXY protocol, which
     /// names the real client. Default: none.
     pub proxy_protocol_from: Vec<AddressRange>,
@@ -120,6 +124,10 @@ pub struct ListenConfig {
     pub amqp: Option<String>,
     /// For clients that use AMQP 0-9-1 with TLS. Needs [`TlsConfig::client_cert`]. Default `None`: not served.
     pub amqps: Option<String>,
+    /// For clients that use MQTT, directly or over WebSocket, without TLS. Default `None`: not served.
+    pub mqtt: Option<String>,
+    /// The same with TLS. Needs [`TlsConfig::client_cert`]. Default `None`: not served.
+    pub mqtts: Option<String>,
     /// A second port for the management API and the dashboard. It uses TLS if the client port does, unless
     /// [`AmqpConfig::plaintext_management`] is set. Default `None`: not served.
     pub management: Option<String>,
@@ -211,6 +219,8 @@ impl Default for Config {
                 dashboard: None,
                 amqp: None,
                 amqps: None,
+                mqtt: None,
+                mqtts: None,
                 management: None,
             },
             advertise: AdvertiseConfig::default(),
@@ -218,6 +228,7 @@ impl Default for Config {
             tls: TlsConfig::default(),
             auth: AuthConfig::default(),
             amqp: AmqpConfig::default(),
+            mqtt: MqttConfig::default(),
             proxy_protocol_from: Vec::new(),
             definitions_file: None,
             insecure: false,

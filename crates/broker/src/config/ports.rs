@@ -11,6 +11,8 @@ impl Protocol {
     pub const GRPC: Self = Self("grpc");
     /// AMQP 0-9-1.
     pub const AMQP: Self = Self("amqp");
+    /// MQTT 3.1.1 and 5, also over WebSocket.
+    pub const MQTT: Self = Self("mqtt");
     /// Calls of one user that another node passes on.
     pub(crate) const PROXY: Self = Self("proxy");
     /// HTTP for operators: the dashboard and the management API.
@@ -52,6 +54,8 @@ impl Config {
             ("listen.client", Some(&listen.client), Protocol::GRPC, TlsMode::IfConfigured),
             ("listen.amqp", listen.amqp.as_ref(), Protocol::AMQP, TlsMode::Never),
             ("listen.amqps", listen.amqps.as_ref(), Protocol::AMQP, TlsMode::Always),
+            ("listen.mqtt", listen.mqtt.as_ref(), Protocol::MQTT, TlsMode::Never),
+            ("listen.mqtts", listen.mqtts.as_ref(), Protocol::MQTT, TlsMode::Always),
             ("listen.management", listen.management.as_ref(), Protocol::WEB, management_tls),
             ("listen.dashboard", listen.dashboard.as_ref(), Protocol::WEB, TlsMode::IfConfigured),
         ];

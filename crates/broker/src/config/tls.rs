@@ -88,19 +88,21 @@ pub enum ExposureError {
         /// The listen address of the port.
         address: String,
     },
-    /// The AMQP port, which has no TLS, is exposed without the operator's consent.
+    /// An AMQP or MQTT port without TLS is exposed without the operator's consent.
     #[error(
-        "{address} is reachable from other machines, but AMQP traffic, including passwords, is not encrypted: use listen.amqps, set amqp.allow_plaintext = true if the network is private, or listen on 127.0.0.1"
+        "{address} is reachable from other machines, but its traffic, including passwords, is not encrypted: use listen.{protocol}s, set {protocol}.allow_plaintext = true if the network is private, or listen on 127.0.0.1"
     )]
-    AmqpInPlainText {
-        /// The listen address of the AMQP port.
+    PlainTextWithoutConsent {
+        /// The listen address of the port.
         address: String,
+        /// `amqp` or `mqtt`.
+        protocol: &'static str,
     },
     /// A port without TLS would accept any user name and password.
     #[error(
         "{address} is reachable from other machines, but it checks no passwords: set auth.enabled = true, listen on 127.0.0.1, or pass --insecure"
     )]
-    UnauthenticatedAmqp {
+    UncheckedPasswords {
         /// The listen address of the port.
         address: String,
     },
@@ -174,13 +176,18 @@ impl Config {
 
     fn check_protected(&self, port: &ClientPort<'_>) -> Result<(), ExposureError> {
         let address = port.address.clone();
+        let lacks_consent = match port.protocol {
+            Protocol::AMQP => !self.amqp.allow_plaintext,
+            Protocol::MQTT => !self.mqtt.allow_plaintext,
+            _ => false,
+        };
 
         match port.tls {
-            TlsMode::Never if port.protocol == Protocol::AMQP && !self.amqp.allow_plaintext => {
-                Err(ExposureError::AmqpInPlainText { address })
+            TlsMode::Never if lacks_consent => {
+                Err(ExposureError::PlainTextWithoutConsent { address, protocol: port.protocol.0 })
             }
             TlsMode::Never if !self.authenticates_on(port) => {
-                Err(ExposureError::UnauthenticatedAmqp { address })
+                Err(ExposureError::UncheckedPasswords { address })
             }
             TlsMode::Never => Ok(()),
             _ if self.tls.client_cert.is_none() => Err(ExposureError::ClientsInPlainText { address }),
@@ -265,6 +272,22 @@ mod tests {
     }
 
     #[test]
+    fn exposed_mqtt_port_needs_its_own_consent() {
+        let address = "0.0.0.0:1883".to_owned();
+        let mut config = Config::default();
+        config.listen.mqtt = Some(address.clone());
+        config.auth.enabled = true;
+        config.amqp.allow_plaintext = true;
+        assert_eq!(
+            config.check_exposure(),
+            Err(ExposureError::PlainTextWithoutConsent { address, protocol: "mqtt" })
+        );
+
+        config.mqtt.allow_plaintext = true;
+        assert_eq!(config.check_exposure(), Ok(()));
+    }
+
+    #[test]
     fn exposed_amqp_port_needs_consent_and_authentication() {
         let address = "0.0.0.0:5672".to_owned();
         let mut config = Config::default();
@@ -273,10 +296,13 @@ mod tests {
 
         config.listen.amqp = Some(address.clone());
         config.tls.client_ca = path("ca");
-        assert_eq!(config.check_exposure(), Err(ExposureError::AmqpInPlainText { address: address.clone() }));
+        assert_eq!(
+            config.check_exposure(),
+            Err(ExposureError::PlainTextWithoutConsent { address: address.clone(), protocol: "amqp" })
+        );
 
         config.amqp.allow_plaintext = true;
-        assert_eq!(config.check_exposure(), Err(ExposureError::UnauthenticatedAmqp { address }));
+        assert_eq!(config.check_exposure(), Err(ExposureError::UncheckedPasswords { address }));
 
         config.auth.enabled = true;
         assert_eq!(config.check_exposure(), Ok(()));

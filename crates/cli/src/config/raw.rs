@@ -94,6 +94,8 @@ section! {
         auth: Auth,
         /// AMQP.
         amqp: Amqp,
+        /// MQTT.
+        mqtt: Mqtt,
         /// Limits.
         limits: Limits,
         /// Replication.
@@ -137,6 +139,16 @@ section! {
         /// The usual port is 5671. It uses the certificate and the users of the client port.
         #[arg(id = "listen.amqps", long = "listen-amqps", value_name = "HOST:PORT", env = "QUORATE_LISTEN_AMQPS")]
         amqps: String,
+        /// Address for MQTT clients, also over WebSocket, or "off".
+        ///
+        /// The usual port is 1883. It has no TLS, and uses the users of the client port.
+        #[arg(id = "listen.mqtt", long = "listen-mqtt", value_name = "HOST:PORT", env = "QUORATE_LISTEN_MQTT")]
+        mqtt: String,
+        /// Address for MQTT clients with TLS, also over WebSocket, or "off".
+        ///
+        /// The usual port is 8883. It uses the certificate and the users of the client port.
+        #[arg(id = "listen.mqtts", long = "listen-mqtts", value_name = "HOST:PORT", env = "QUORATE_LISTEN_MQTTS")]
+        mqtts: String,
         /// Address for RabbitMQ's management API and the dashboard, or "off".
         ///
         /// The usual port is 15672. It uses TLS like the client port, unless amqp.plaintext_management is set. The dashboard's port
@@ -250,6 +262,23 @@ section! {
         /// Version that the node reports to AMQP clients.
         #[arg(id = "amqp.version", long = "amqp-version", value_name = "VERSION", env = "QUORATE_AMQP_VERSION")]
         version: String,
+    }
+}
+
+section! {
+    /// The ports for MQTT 3.1.1 and 5.
+    #[command(next_help_heading = "MQTT")]
+    Mqtt {
+        /// Allow the MQTT port on the network, although it has no TLS.
+        ///
+        /// Passwords and messages are then not encrypted. Use this only in a private network.
+        #[arg(id = "mqtt.allow_plaintext", long = "mqtt-allow-plaintext", value_name = "BOOL", env = "QUORATE_MQTT_ALLOW_PLAINTEXT", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        allow_plaintext: bool,
+        /// Delete a session when its client is absent for this long.
+        ///
+        /// It applies from a client's next connection on, unless the client asks for less. 0 means no limit.
+        #[arg(id = "mqtt.session_expiry_max_ms", long = "mqtt-session-expiry-max-ms", value_name = "DURATION", env = "QUORATE_MQTT_SESSION_EXPIRY_MAX_MS")]
+        session_expiry_max_ms: Milliseconds,
     }
 }
 

@@ -1,10 +1,10 @@
 //! Applies the raw settings of `quorate serve` to the defaults, and validates the resulting [`Settings`].
 
-use super::raw::{Auth, Peer, RawSettings, Tls};
+use super::raw::{Auth, Listen, Peer, RawSettings, Tls};
 use super::units::{ByteSize, Milliseconds};
 use clap::ValueEnum;
 use quorate_cli_core::output::config_failure::ConfigFailure;
-use quorate_node::{AuthConfig, Config, TlsConfig};
+use quorate_node::{AuthConfig, Config, ListenConfig, TlsConfig};
 use quorate_types::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -88,15 +88,9 @@ fn node_config(raw: &mut RawSettings) -> Result<Config, ConfigFailure> {
     apply(&mut raw.proxy_protocol_from, &mut config.proxy_protocol_from);
     config.definitions_file = raw.definitions_file.clone();
 
-    let RawSettings { listen, advertise, limits, consensus, storage, trace, tls, auth, amqp, .. } = raw;
-    apply(&mut listen.client, &mut config.listen.client);
-    apply(&mut listen.peer, &mut config.listen.peer);
-    apply_address(&mut listen.http, &mut config.listen.http);
-    config.listen.dashboard = Some(DASHBOARD_ADDRESS.to_owned());
-    apply_address(&mut listen.dashboard, &mut config.listen.dashboard);
-    apply_address(&mut listen.amqp, &mut config.listen.amqp);
-    apply_address(&mut listen.amqps, &mut config.listen.amqps);
-    apply_address(&mut listen.management, &mut config.listen.management);
+    apply_listen(&mut raw.listen, &mut config.listen);
+
+    let RawSettings { advertise, limits, consensus, storage, trace, tls, auth, amqp, mqtt, links, .. } = raw;
     config.advertise.client = advertise.client.clone();
     config.advertise.peer = advertise.peer.clone();
     config.advertise.dashboard = advertise.dashboard.clone();
@@ -113,6 +107,8 @@ fn node_config(raw: &mut RawSettings) -> Result<Config, ConfigFailure> {
     apply(&mut amqp.plaintext_management, &mut config.amqp.plaintext_management);
     apply(&mut amqp.product, &mut config.amqp.product);
     apply(&mut amqp.version, &mut config.amqp.version);
+    apply(&mut mqtt.allow_plaintext, &mut config.mqtt.allow_plaintext);
+    apply_ms(&mut mqtt.session_expiry_max_ms, &mut config.mqtt.session_expiry_max);
 
     apply_ms(&mut limits.session_timeout_ms, &mut config.session_timeout);
     apply_ms(&mut limits.operation_timeout_ms, &mut config.operation_timeout);
@@ -136,6 +132,19 @@ fn node_config(raw: &mut RawSettings) -> Result<Config, ConfigFailure> {
     apply_address(&mut trace.collector, &mut config.trace.collector);
     apply(&mut trace.per_million, &mut config.trace.per_million);
     Ok(config)
+}
+
+fn apply_listen(raw: &mut Listen, listen: &mut ListenConfig) {
+    apply(&mut raw.client, &mut listen.client);
+    apply(&mut raw.peer, &mut listen.peer);
+    apply_address(&mut raw.http, &mut listen.http);
+    listen.dashboard = Some(DASHBOARD_ADDRESS.to_owned());
+    apply_address(&mut raw.dashboard, &mut listen.dashboard);
+    apply_address(&mut raw.amqp, &mut listen.amqp);
+    apply_address(&mut raw.amqps, &mut listen.amqps);
+    apply_address(&mut raw.mqtt, &mut listen.mqtt);
+    apply_address(&mut raw.mqtts, &mut listen.mqtts);
+    apply_address(&mut raw.management, &mut listen.management);
 }
 
 /// Makes both values equal. A `raw` value that was given overwrites `setting`; a missing one gets the default that

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 /// The ports of one cluster are within this distance of its base port.
-const BLOCK: u16 = 50;
+const BLOCK: u16 = 60;
 
 /// A running `quorate dev`. Its nodes stop when it is dropped.
 pub(crate) struct Dev {
@@ -33,6 +33,7 @@ impl Dev {
         let ready: Value = serde_json::from_str(&ready).unwrap();
         assert_eq!(ready["dashboards"][0], format!("http://127.0.0.1:{}", base_port + 30));
         assert_eq!(ready["amqp"][0], format!("amqp://127.0.0.1:{}", base_port + 40));
+        assert_eq!(ready["mqtt"][0], format!("mqtt://127.0.0.1:{}", base_port + 50));
         dev.password_file = ready["password_file"].as_str().map(str::to_owned);
         dev
     }
@@ -89,7 +90,7 @@ impl Drop for Dev {
 fn free_base_port() -> u16 {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     loop {
-        let block = (std::process::id() * 10 + NEXT.fetch_add(1, Ordering::Relaxed)) % 200;
+        let block = (std::process::id() * 10 + NEXT.fetch_add(1, Ordering::Relaxed)) % 160;
         let base = 10_000 + u16::try_from(block).unwrap() * BLOCK;
         if (base..base + BLOCK).all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok()) {
             return base;
@@ -112,11 +113,12 @@ fn second_dev_reports_ports_or_directory_in_use() {
     let error = second(&other, base);
     assert!(
         error.contains(&format!(
-            "ports {base}, {}, {}, {}, {} are already in use",
+            "ports {base}, {}, {}, {}, {}, {} are already in use",
             base + 10,
             base + 20,
             base + 30,
-            base + 40
+            base + 40,
+            base + 50
         )),
         "{error}"
     );

@@ -45,8 +45,8 @@ pub(crate) struct DevArgs {
     /// Client port of the first node.
     ///
     /// The other nodes use the following ports. Peer ports are 10 higher, HTTP ports 20 higher, dashboard
-    /// ports 30 higher, and AMQP ports 40 higher. With the default, the AMQP ports start at 5672 and those of the
-    /// management API at 15672, if those are free.
+    /// ports 30 higher, AMQP ports 40 higher, and MQTT ports 50 higher. With the default, the AMQP ports start at 5672, the MQTT
+    /// ports at 1883, and those of the management API at 15672, if those are free.
     #[arg(long, value_name = "PORT", default_value_t = DEFAULT_BASE_PORT)]
     base_port: u16,
     /// Require clients to log in, and create the user `admin`.
@@ -164,6 +164,8 @@ fn print_welcome(
     let dashboards = processes.dashboard_urls();
     let amqp_urls: Vec<String> =
         processes.amqp_addresses().iter().map(|address| format!("amqp://{address}")).collect();
+    let mqtt_urls: Vec<String> =
+        processes.mqtt_addresses().iter().map(|address| format!("mqtt://{address}")).collect();
     let ports = processes.nodes().iter().map(|node| node.spec().ports);
     let api_urls: Vec<String> = ports
         .map(|ports| format!("http://127.0.0.1:{}/api", ports.management.unwrap_or(ports.dashboard)))
@@ -176,6 +178,7 @@ fn print_welcome(
             "nodes": addresses,
             "dashboards": dashboards,
             "amqp": amqp_urls,
+            "mqtt": mqtt_urls,
             "management": api_urls,
             "pids": pids,
             "password_file": password_file,
@@ -186,6 +189,7 @@ fn print_welcome(
     let mut dashboard = dashboards.first().cloned().unwrap_or_default();
     let amqp_login = if auth.is_some() { "log in as admin" } else { "any user, such as guest" };
     let amqp = format!("{} ({amqp_login})", amqp_urls.join(" "));
+    let mqtt = format!("{} (also over WebSocket)", mqtt_urls.join(" "));
     let api = api_urls.first().cloned().unwrap_or_default();
     let mut exports = String::new();
     // By default, commands connect to the default ports of `dev`.
@@ -200,7 +204,7 @@ fn print_welcome(
     let pids: Vec<String> =
         processes.nodes().iter().filter_map(|n| n.pid()).map(|pid| pid.to_string()).collect();
     output.text(format!(
-        "\nThe cluster is ready (processes {}).\n\nDashboard: {dashboard}\nAMQP:      {amqp}\nMQTT:      {mqtt}\nHTTP API:  {web}/v1 for messages, {api} for management\n\n\
+        "\nThe cluster is ready (processes {}).\n\nDashboard: {dashboard}\nAMQP:      {amqp}\nMQTT:      {mqtt}\nHTTP API:  {api}\n\n\
          Try, in another terminal:\n\n{exports}  \
          quorate queue create packing orders '*.paid'\n  \
          quorate publish orders 'a book' --routing-key 7.paid\n  \

@@ -11,6 +11,9 @@ pub(super) const DEFAULT_BASE_PORT: u16 = 7411;
 /// The port that AMQP clients use if their URL names none.
 const STANDARD_AMQP_PORT: u16 = 5672;
 
+/// The port that MQTT clients use by default.
+const STANDARD_MQTT_PORT: u16 = 1883;
+
 /// The port on which tools expect RabbitMQ's management API.
 const STANDARD_MANAGEMENT_PORT: u16 = 15672;
 
@@ -23,7 +26,8 @@ pub(super) fn choose(base_port: u16, nodes: u16) -> Result<Vec<Ports>, Failure> 
     if base_port == DEFAULT_BASE_PORT {
         // Clients of `amqp://localhost` may try IPv6 first, and must not reach another program there.
         let is_taken = |port| is_taken(Ipv4Addr::LOCALHOST, port) || is_taken(Ipv6Addr::LOCALHOST, port);
-        prefer_standard_amqp_ports(&mut ports, is_taken);
+        prefer_standard_ports(ports.iter_mut().map(|node| &mut node.amqp), STANDARD_AMQP_PORT, is_taken);
+        prefer_standard_ports(ports.iter_mut().map(|node| &mut node.mqtt), STANDARD_MQTT_PORT, is_taken);
 
         for (node, port) in ports.iter_mut().zip(STANDARD_MANAGEMENT_PORT..) {
             node.management = (!is_taken(port)).then_some(port);
@@ -34,14 +38,18 @@ pub(super) fn choose(base_port: u16, nodes: u16) -> Result<Vec<Ports>, Failure> 
     Ok(ports)
 }
 
-/// Gives the nodes the AMQP ports 5672, 5673 and so on, unless one of them is taken.
-fn prefer_standard_amqp_ports(ports: &mut [Ports], is_taken: impl Fn(u16) -> bool) {
-    if (STANDARD_AMQP_PORT..).take(ports.len()).any(is_taken) {
+/// Replaces the ports of one protocol with `standard` and the numbers after it, unless one of those is taken.
+fn prefer_standard_ports<'a>(
+    ports: impl ExactSizeIterator<Item = &'a mut u16>,
+    standard: u16,
+    is_taken: impl Fn(u16) -> bool,
+) {
+    if (standard..).take(ports.len()).any(is_taken) {
         return;
     }
 
-    for (node, port) in ports.iter_mut().zip(STANDARD_AMQP_PORT..) {
-        node.amqp = port;
+    for (port, number) in ports.zip(standard..) {
+        *port = number;
     }
 }
 
@@ -71,7 +79,9 @@ mod tests {
 
     fn amqp_ports(taken: u16) -> Vec<u16> {
         let mut ports = Ports::from_base(DEFAULT_BASE_PORT, 3).unwrap();
-        prefer_standard_amqp_ports(&mut ports, |port| port == taken);
+        prefer_standard_ports(ports.iter_mut().map(|node| &mut node.amqp), STANDARD_AMQP_PORT, |port| {
+            port == taken
+        });
         ports.iter().map(|node| node.amqp).collect()
     }
 
