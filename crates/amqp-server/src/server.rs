@@ -82,7 +82,7 @@ impl Server for AmqpServer {
     }
 
     fn tls(&self, settings: &ServerTls) -> ServerTls {
-        settings.for_amqp()
+        settings.without_alpn()
     }
 
     fn serve(self: Arc<Self>, connection: Connection, admission: Arc<Admission>) -> BoxFuture<'static, ()> {

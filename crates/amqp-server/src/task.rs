@@ -10,31 +10,14 @@ use prost::Message as _;
 use quorate_amqp::topology::namespace_of;
 use quorate_amqp::{Connection, Credentials, Failure, Request, Secret};
 use quorate_broker::{
-    AmqpMeter, Caller, Charge, Client, Handover, MessageForm, OpenOptions, Opened, Protocol, READ_BYTES_MAX,
-    Relay, SEND_TIMEOUT, Socket,
+    AmqpMeter, Caller, Client, Handover, MessageForm, OpenOptions, Opened, Protocol, Relay, Socket,
 };
-use quorate_types::{Reason, Refusal};
 use quorate_wire::peer::AmqpHandover;
 use quorate_wire::sanitize_client_name;
 use std::future::poll_fn;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
-use tokio::time::{Instant, Sleep, sleep_until};
-
-/// The most bytes of one read before the client has logged in. It bounds what the protocol buffers while it waits.
-const ANONYMOUS_READ_BYTES_MAX: usize = 4 << 10;
-
-/// Messages are read for consumers until this many bytes wait for the socket.
-const DELIVERY_BYTES_MAX: usize = 256 << 10;
-
-/// When this many bytes wait for the socket, no input is read and no request is started. Deliveries alone never reach it, so
-/// the acks and heartbeats of a slow consumer are still read.
-const OUTPUT_BYTES_MAX: usize = 20 << 20;
-
-/// How often a blocked connection checks whether the shortage of disk space or memory has ended.
-const BLOCKED_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+use tokio::time::Instant;
 
 /// Where a connection comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -65,21 +48,13 @@ pub(crate) struct ConnectionTask {
     is_for_management: bool,
     /// Set when another node has taken over from this one.
     relay: Option<Relay>,
-    /// Counts the buffers against the port's memory limit, from the login on.
-    memory: Charge,
-    output_memory: Charge,
     /// Whether the last round has found consumers that must send or release messages.
     has_delivery_work: bool,
     started_at: Instant,
-    /// When the output was last empty, or last became shorter.
-    output_moved_at: Instant,
-    timer: Pin<Box<Sleep>>,
 }
 
 impl ConnectionTask {
     pub(crate) fn new(server: Arc<AmqpServer>, io: quorate_wire::Connection, client: Client) -> Self {
-        let now = Instant::now();
-
         let mut protocol = Connection::new(Arc::clone(&server.settings));
         if io.info().certified.is_some() {
             protocol.offer_certificate_login();
@@ -87,12 +62,10 @@ impl ConnectionTask {
 
         Self {
             protocol,
-            memory: client.admission.charge(0),
-            output_memory: client.admission.charge_output(0),
+            socket: Socket::new(io, Arc::clone(&client.admission)),
             has_delivery_work: false,
             server,
             client,
-            socket: Socket::new(io),
             events: Events::new(),
 
             open: None,
@@ -100,9 +73,7 @@ impl ConnectionTask {
             source: Source::Port,
             is_for_management: false,
             relay: None,
-            started_at: now,
-            output_moved_at: now,
-            timer: Box::pin(sleep_until(now)),
+            started_at: Instant::now(),
         }
     }
 
@@ -136,21 +107,18 @@ impl ConnectionTask {
                 return Box::pin(self.relay(relay)).await;
             }
 
-            if self.output_moved_at.elapsed() >= SEND_TIMEOUT {
-                return self.client.log_error(&Refusal::new(
-                    Reason::Unavailable,
-                    "the client reads nothing from its connection",
-                ));
+            if let Err(refusal) = self.socket.check_stalled() {
+                return self.client.log_error(&refusal);
             }
 
-            let room = self.delivery_room();
+            let room = self.socket.delivery_room();
             if let Some(open) = self.open.as_mut().filter(|_| self.has_delivery_work) {
                 // Boxed, because the future is large and an idle connection does not need it.
                 Box::pin(open.deliver(&mut self.protocol, room, &mut self.events)).await;
 
                 // Counted at once, because other connections are deciding whether the node has room for their messages.
                 self.socket.queue(self.protocol.take_output());
-                self.output_memory.set(self.socket.output_bytes());
+                self.socket.count_memory(self.protocol.buffered_bytes());
             }
         }
 
@@ -187,12 +155,12 @@ impl ConnectionTask {
         self.list_changed_channels();
         self.report_activity();
         self.report_errors();
-        has_progressed |= self.poll_output(context, now);
 
-        self.memory.set(self.protocol.buffered_bytes());
-        self.output_memory.set(self.socket.output_bytes());
+        self.socket.queue(self.protocol.take_output());
+        has_progressed |= self.socket.poll_write(context).is_ready();
+        self.socket.count_memory(self.protocol.buffered_bytes());
 
-        let has_room = self.delivery_room() > 0;
+        let has_room = self.socket.delivery_room() > 0;
         self.has_delivery_work =
             self.open.as_mut().is_some_and(|open| open.update_flow(&self.protocol, has_room, now));
         has_progressed |= self.poll_timer(context, now);
@@ -221,14 +189,12 @@ impl ConnectionTask {
         }
 
         let is_submitting = self.open.as_ref().is_some_and(OpenConnection::is_submitting);
-        if !self.protocol.wants_input() || is_submitting || self.is_output_full() {
+        if !self.protocol.wants_input() || is_submitting || self.socket.is_output_full() {
             return false;
         }
 
-        let bytes_max =
-            if self.client.admission.is_established() { READ_BYTES_MAX } else { ANONYMOUS_READ_BYTES_MAX };
         let protocol = &mut self.protocol;
-        let read = self.socket.poll_read(context, bytes_max, |input| match input {
+        let read = self.socket.poll_read(context, |input| match input {
             [] => protocol.end_input(),
             input => protocol.receive(input),
         });
@@ -247,8 +213,8 @@ impl ConnectionTask {
                 has_progressed = true;
             }
 
-            let has_room =
-                !self.is_output_full() && self.open.as_ref().is_none_or(OpenConnection::may_start_call);
+            let has_room = !self.socket.is_output_full()
+                && self.open.as_ref().is_none_or(OpenConnection::may_start_call);
             let request = if has_room { self.protocol.next_request() } else { None };
             let Some(request) = request else { break };
             self.start(request);
@@ -257,32 +223,12 @@ impl ConnectionTask {
         has_progressed
     }
 
-    fn poll_output(&mut self, context: &mut Context<'_>, now: Instant) -> bool {
-        let was_empty = self.socket.output_bytes() == 0;
-        self.socket.queue(self.protocol.take_output());
-
-        let has_written = self.socket.poll_write(context).is_ready();
-        if has_written || was_empty {
-            self.output_moved_at = now;
-        }
-        has_written
-    }
-
-    /// The timer is only moved to an earlier time. A heartbeat's deadline moves later with each frame, and resetting the
-    /// timer each time would cost more than waking too early once.
     fn poll_timer(&mut self, context: &mut Context<'_>, now: Instant) -> bool {
-        let deadlines = [
-            self.protocol.next_deadline().map(|deadline| self.started_at + deadline),
-            self.protocol.is_blocked().then(|| now + BLOCKED_CHECK_INTERVAL),
-            (self.socket.output_bytes() > 0).then(|| self.output_moved_at + SEND_TIMEOUT),
-            self.open.as_ref().and_then(OpenConnection::release_deadline),
-        ];
-        let Some(deadline) = deadlines.into_iter().flatten().min() else { return false };
+        let of_protocol = self.protocol.next_deadline().map(|deadline| self.started_at + deadline);
+        let of_release = self.open.as_ref().and_then(OpenConnection::release_deadline);
+        let deadline = of_protocol.into_iter().chain(of_release).min();
 
-        if self.timer.deadline() <= now || deadline < self.timer.deadline() {
-            self.timer.as_mut().reset(deadline);
-        }
-        self.timer.as_mut().poll(context).is_ready()
+        self.socket.poll_timer(context, now, deadline, self.protocol.is_blocked()).is_ready()
     }
 
     fn list_changed_channels(&mut self) {
@@ -331,19 +277,6 @@ impl ConnectionTask {
     fn learn_name(&mut self) {
         if let Some(name) = self.protocol.name() {
             self.client.name = sanitize_client_name(name.as_bytes()).into();
-        }
-    }
-
-    fn is_output_full(&self) -> bool {
-        self.socket.output_bytes() >= OUTPUT_BYTES_MAX
-    }
-
-    /// Number of bytes that may be read for consumers now.
-    fn delivery_room(&self) -> usize {
-        if self.socket.is_broken() {
-            0
-        } else {
-            DELIVERY_BYTES_MAX.saturating_sub(self.socket.output_bytes())
         }
     }
 
@@ -398,7 +331,7 @@ impl ConnectionTask {
     fn open_virtual_host(&mut self, virtual_host: String, connection_name: Option<&str>) {
         if self.source != Source::Management {
             let relayed_for = (self.source == Source::Relay).then(|| self.socket.info().remote);
-            self.client.admission.details().set_amqp(&virtual_host, connection_name, relayed_for);
+            self.client.admission.details().set_virtual_host(&virtual_host, connection_name, relayed_for);
         }
 
         self.learn_name();
@@ -477,13 +410,11 @@ impl ConnectionTask {
 
     fn establish(&mut self) {
         if self.source != Source::Management
-            && let Err(refusal) = self.client.admission.establish(self.client.caller.user())
+            && let Err(refusal) = self.socket.establish(self.client.caller.user())
         {
             return self.protocol.abort(unavailable(&refusal));
         }
 
-        self.memory = self.client.admission.charge(0);
-        self.output_memory = self.client.admission.charge_output(0);
         if let Some(user) = self.client.caller.user() {
             self.protocol.set_user(user);
         }

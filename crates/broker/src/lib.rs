@@ -56,7 +56,7 @@ pub use messaging::{
 };
 pub use net::{
     Admission, BoundPort, Charge, Chunk, Client, ConnectionDetails, ConnectionTable, Origin, Port,
-    READ_BYTES_MAX, SEND_TIMEOUT, Server, Socket, spawn_for_client,
+    SEND_TIMEOUT, Server, Socket, spawn_for_client,
 };
 pub use observe::metrics::AmqpMeter;
 pub use peers::forward::check_forwarded;

@@ -155,7 +155,7 @@ pub enum Traffic {
 /// The first byte of a connection that carries proxied calls. HTTP/2 itself always starts with `P`.
 const PROXY_MARKER: u8 = 1;
 
-/// The first byte of a relayed AMQP connection.
+/// The first byte of a relayed AMQP or MQTT connection.
 pub const RELAY_MARKER: u8 = 2;
 
 /// The first byte of a connection that carries the log entries of one Raft group.
@@ -175,7 +175,7 @@ pub enum PeerUse {
     ExitWatch,
     /// The gRPC calls of one user.
     Proxy,
-    /// One AMQP connection. It starts with a [`crate::peer::AmqpHandover`].
+    /// One AMQP or MQTT connection. It starts with a [`crate::peer::Handover`].
     Relay,
 }
 

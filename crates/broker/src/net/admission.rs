@@ -199,8 +199,8 @@ impl ConnectionTable {
     pub(crate) fn close(&self, number: u64, reason: String) -> bool {
         let Some(slot) = self.table.lock().established.remove(number) else { return false };
 
-        // Only AMQP can tell its client the reason.
-        if slot.details.amqp().is_some() {
+        // Only AMQP and MQTT can tell their clients the reason.
+        if slot.details.opened_host().is_some() {
             slot.details.request_close(reason);
         } else {
             slot.evicted.cancel();

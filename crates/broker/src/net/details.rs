@@ -35,12 +35,12 @@ pub struct ConnectionDetails {
     /// Set when the connection is established, if clients authenticate.
     pub(super) user: OnceLock<String>,
     client_name: OnceLock<String>,
-    amqp: OnceLock<AmqpDetails>,
+    opened_host: OnceLock<OpenedHost>,
     /// By the number in their ID, which is unique on this node.
     consumers: Mutex<BTreeMap<u64, Arc<ConsumerDetails>>>,
     /// `None` until the first publish.
     publishing: Mutex<Option<Box<Publishing>>>,
-    /// Set when an operator closes an AMQP connection.
+    /// Set when an operator closes an AMQP or MQTT connection.
     close_reason: SetOnce<String>,
 }
 
@@ -59,7 +59,7 @@ impl ConnectionDetails {
             opened_at: Instant::now(),
             user: OnceLock::new(),
             client_name: OnceLock::new(),
-            amqp: OnceLock::new(),
+            opened_host: OnceLock::new(),
             consumers: Mutex::default(),
             publishing: Mutex::default(),
             close_reason: SetOnce::new(),
@@ -81,8 +81,8 @@ impl ConnectionDetails {
         self.client_name.get_or_init(|| sanitize_client_name(name));
     }
 
-    /// Records what an AMQP client has said in its handshake. Only the first call has an effect. A long name is cut.
-    pub fn set_amqp(
+    /// Records what an AMQP or MQTT client has said in its handshake. Only the first call has an effect. A long name is cut.
+    pub fn set_virtual_host(
         &self,
         virtual_host: &str,
         connection_name: Option<&str>,
@@ -90,7 +90,7 @@ impl ConnectionDetails {
     ) {
         self.set_client_name(connection_name.unwrap_or_default().as_bytes());
 
-        self.amqp.get_or_init(|| AmqpDetails {
+        self.opened_host.get_or_init(|| OpenedHost {
             virtual_host: virtual_host.to_owned(),
             relayed_for,
             is_blocked: AtomicBool::new(false),
@@ -100,18 +100,18 @@ impl ConnectionDetails {
 
     /// Records the state of an AMQP channel, or with `None` that it is closed.
     pub fn set_channel(&self, number: u16, channel: Option<AmqpChannel>) {
-        let Some(amqp) = self.amqp() else { return };
+        let Some(host) = self.opened_host() else { return };
 
         match channel {
-            Some(channel) => amqp.channels.lock().entry(number).or_default().description = channel,
-            None => drop(amqp.channels.lock().remove(&number)),
+            Some(channel) => host.channels.lock().entry(number).or_default().description = channel,
+            None => drop(host.channels.lock().remove(&number)),
         }
     }
 
     /// Adds to the counters of an open AMQP channel.
     pub fn record_traffic(&self, number: u16, traffic: ChannelTraffic) {
-        let Some(amqp) = self.amqp() else { return };
-        let mut channels = amqp.channels.lock();
+        let Some(host) = self.opened_host() else { return };
+        let mut channels = host.channels.lock();
         let Some(channel) = channels.get_mut(&number) else { return };
 
         let age = self.opened_at.elapsed();
@@ -155,15 +155,15 @@ impl ConnectionDetails {
 
     /// The open AMQP channels, by number.
     pub(crate) fn channels(&self) -> Vec<AmqpChannel> {
-        let Some(amqp) = self.amqp() else { return Vec::new() };
+        let Some(host) = self.opened_host() else { return Vec::new() };
         let age = self.opened_at.elapsed();
 
-        amqp.channels.lock().values().map(|channel| channel.describe(age)).collect()
+        host.channels.lock().values().map(|channel| channel.describe(age)).collect()
     }
 
     /// Number of open AMQP channels.
     pub(crate) fn channel_count(&self) -> u32 {
-        self.amqp().map_or(0, |amqp| u32::try_from(amqp.channels.lock().len()).unwrap_or(u32::MAX))
+        self.opened_host().map_or(0, |host| u32::try_from(host.channels.lock().len()).unwrap_or(u32::MAX))
     }
 
     /// Asks the protocol to close the connection. Only the first reason counts.
@@ -171,21 +171,21 @@ impl ConnectionDetails {
         self.close_reason.set(reason).ok();
     }
 
-    /// Completes with an operator's reason for closing an AMQP connection. The port closes the socket a few seconds later.
+    /// Completes with an operator's reason for closing the connection. The port closes the socket a few seconds later.
     pub async fn close_requested(&self) -> &str {
         self.close_reason.wait().await
     }
 
-    /// Records whether the node holds the publishes of an AMQP client.
+    /// Records whether the node holds the publishes of the client.
     pub fn set_blocked(&self, is_blocked: bool) {
-        if let Some(amqp) = self.amqp() {
-            amqp.is_blocked.store(is_blocked, Ordering::Relaxed);
+        if let Some(host) = self.opened_host() {
+            host.is_blocked.store(is_blocked, Ordering::Relaxed);
         }
     }
 
-    /// `None` until an AMQP client has opened a virtual host, and for other protocols.
-    pub(crate) fn amqp(&self) -> Option<&AmqpDetails> {
-        self.amqp.get()
+    /// `None` until an AMQP or MQTT client has opened a virtual host, and for other protocols.
+    pub(crate) fn opened_host(&self) -> Option<&OpenedHost> {
+        self.opened_host.get()
     }
 
     /// The consumers that are attached through this connection, oldest first.
@@ -201,8 +201,8 @@ impl ConnectionDetails {
     }
 }
 
-/// The facts about an AMQP connection that a list of connections shows.
-pub(crate) struct AmqpDetails {
+/// The facts about an AMQP or MQTT connection that a list of connections shows.
+pub(crate) struct OpenedHost {
     pub(crate) virtual_host: String,
     /// The client's address, if another node relays the connection.
     pub(crate) relayed_for: Option<SocketAddr>,

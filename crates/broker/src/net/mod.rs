@@ -27,4 +27,4 @@ pub use details::{ConnectionDetails, Origin};
 pub(crate) use details::{ConsumerDetails, LastAck, ListedConsumer};
 pub use port::{BoundPort, Port};
 pub use server::Server;
-pub use socket::{READ_BYTES_MAX, Socket};
+pub use socket::Socket;

@@ -1,7 +1,8 @@
 //! The socket of a connection whose protocol is a state machine. It holds no buffer while it is idle.
 
+use super::{Admission, Charge, SEND_TIMEOUT};
 use bytes::{Buf, Bytes};
-use quorate_types::Parts;
+use quorate_types::{Parts, Reason, Refusal};
 use quorate_wire::{Connection, ConnectionInfo};
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -9,13 +10,27 @@ use std::future::poll_fn;
 use std::io::IoSlice;
 use std::mem::MaybeUninit;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
-use tokio::time::timeout;
+use tokio::time::{Instant, Sleep, sleep_until, timeout};
 
 /// The most bytes of one read. The messages of one read become one operation.
-pub const READ_BYTES_MAX: usize = 128 << 10;
+const READ_BYTES_MAX: usize = 128 << 10;
+
+/// The most bytes of one read before the client has logged in. It bounds what the protocol buffers while it waits.
+const ANONYMOUS_READ_BYTES_MAX: usize = 4 << 10;
+
+/// Messages are read for consumers until this many bytes wait for the socket.
+const DELIVERY_BYTES_MAX: usize = 256 << 10;
+
+/// When this many bytes wait for the socket, no input is read and no request is started. Deliveries alone never reach it, so
+/// the acks and heartbeats of a slow consumer are still read.
+const OUTPUT_BYTES_MAX: usize = 20 << 20;
+
+/// How often a blocked connection checks whether the shortage of disk space or memory has ended.
+const BLOCKED_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The most slices of one vectored write.
 const SLICES_MAX: usize = 64;
@@ -28,29 +43,62 @@ thread_local! {
     static READ_BUFFER: RefCell<Box<[MaybeUninit<u8>]>> = RefCell::new(Box::new_uninit_slice(READ_BYTES_MAX));
 }
 
-/// A client's socket, with the output that it has not accepted yet.
+/// A client's socket, with the output that it has not accepted yet, and the timer of its connection.
 pub struct Socket {
     io: Connection,
     output: VecDeque<Bytes>,
     output_bytes: usize,
+    /// When the output was last empty, or last became shorter.
+    output_moved_at: Instant,
     /// Bytes were written that a TLS layer may still buffer.
     needs_flush: bool,
     has_input_ended: bool,
     /// A write has failed, so output is discarded. The input can still hold complete publishes.
     is_broken: bool,
+
+    admission: Arc<Admission>,
+    /// These count the buffers against the port's memory limit, from the login on.
+    input_memory: Charge,
+    output_memory: Charge,
+    timer: Pin<Box<Sleep>>,
 }
 
 impl Socket {
     /// Wraps a connection.
-    pub fn new(io: Connection) -> Self {
+    pub fn new(io: Connection, admission: Arc<Admission>) -> Self {
+        let now = Instant::now();
+
         Self {
             io,
             output: VecDeque::new(),
             output_bytes: 0,
+            output_moved_at: now,
             needs_flush: false,
             has_input_ended: false,
             is_broken: false,
+            input_memory: admission.charge(0),
+            output_memory: admission.charge_output(0),
+            admission,
+            timer: Box::pin(sleep_until(now)),
         }
+    }
+
+    /// Calls [`Admission::establish`]. From then on, the buffers count against the port's memory limit.
+    ///
+    /// # Errors
+    /// As [`Admission::establish`].
+    pub fn establish(&mut self, user: Option<&str>) -> Result<(), Refusal> {
+        self.admission.establish(user)?;
+
+        self.input_memory = self.admission.charge(0);
+        self.output_memory = self.admission.charge_output(0);
+        Ok(())
+    }
+
+    /// Counts the output, and the `buffered_bytes` of the protocol, against the port's memory limit.
+    pub fn count_memory(&mut self, buffered_bytes: usize) {
+        self.input_memory.set(buffered_bytes);
+        self.output_memory.set(self.output_bytes);
     }
 
     /// The client's address and certificate.
@@ -58,9 +106,49 @@ impl Socket {
         self.io.info()
     }
 
-    /// Number of bytes that wait to be written.
-    pub fn output_bytes(&self) -> usize {
-        self.output_bytes
+    /// Whether the connection must stop reading and starting requests, because its client does not read the answers.
+    pub fn is_output_full(&self) -> bool {
+        self.output_bytes >= OUTPUT_BYTES_MAX
+    }
+
+    /// Number of bytes that may be read for consumers now.
+    pub fn delivery_room(&self) -> usize {
+        if self.is_broken { 0 } else { DELIVERY_BYTES_MAX.saturating_sub(self.output_bytes) }
+    }
+
+    /// Checks that the client reads its output.
+    ///
+    /// # Errors
+    /// The client has read nothing for [`SEND_TIMEOUT`]. Drop the socket.
+    pub fn check_stalled(&self) -> Result<(), Refusal> {
+        if self.output_bytes > 0 && self.output_moved_at.elapsed() >= SEND_TIMEOUT {
+            return Err(Refusal::new(Reason::Unavailable, "the client reads nothing from its connection"));
+        }
+        Ok(())
+    }
+
+    /// Ready at the protocol's `deadline`, when the client has stalled, and regularly while publishes are blocked.
+    ///
+    /// The timer is only moved to an earlier time. A heartbeat's deadline moves later with each frame, and resetting the timer each
+    /// time would cost more than waking too early once.
+    pub fn poll_timer(
+        &mut self,
+        context: &mut Context<'_>,
+        now: Instant,
+        deadline: Option<Instant>,
+        is_blocked: bool,
+    ) -> Poll<()> {
+        let deadlines = [
+            deadline,
+            is_blocked.then(|| now + BLOCKED_CHECK_INTERVAL),
+            (self.output_bytes > 0).then(|| self.output_moved_at + SEND_TIMEOUT),
+        ];
+        let Some(deadline) = deadlines.into_iter().flatten().min() else { return Poll::Pending };
+
+        if self.timer.deadline() <= now || deadline < self.timer.deadline() {
+            self.timer.as_mut().reset(deadline);
+        }
+        self.timer.as_mut().poll(context)
     }
 
     /// Whether a write has failed.
@@ -68,17 +156,15 @@ impl Socket {
         self.is_broken
     }
 
-    /// Reads up to `bytes_max` bytes and passes them to `receive`. The end of the input, or an error, is passed once, as an
+    /// Reads once, and passes the bytes to `receive`. The end of the input, or an error, is passed once, as an
     /// empty slice.
-    pub fn poll_read(
-        &mut self,
-        context: &mut Context<'_>,
-        bytes_max: usize,
-        receive: impl FnOnce(&[u8]),
-    ) -> Poll<()> {
+    pub fn poll_read(&mut self, context: &mut Context<'_>, receive: impl FnOnce(&[u8])) -> Poll<()> {
         if self.has_input_ended {
             return Poll::Pending;
         }
+
+        let bytes_max =
+            if self.admission.is_established() { READ_BYTES_MAX } else { ANONYMOUS_READ_BYTES_MAX };
 
         READ_BUFFER.with_borrow_mut(|memory| {
             let mut buffer = ReadBuf::uninit(&mut memory[..bytes_max]);
@@ -94,6 +180,9 @@ impl Socket {
     /// Appends bytes to the output.
     pub fn queue(&mut self, mut output: Parts) {
         if !self.is_broken && !output.is_empty() {
+            if self.output.is_empty() {
+                self.output_moved_at = Instant::now();
+            }
             self.output_bytes += output.len();
             output.drain_into(&mut self.output);
         }
@@ -123,6 +212,9 @@ impl Socket {
             Ok(written) => {
                 self.needs_flush = true;
                 self.remove_output(written);
+                if !self.output.is_empty() {
+                    self.output_moved_at = Instant::now();
+                }
             }
         }
         Poll::Ready(())
@@ -138,7 +230,7 @@ impl Socket {
 
             self.has_input_ended |= self.io.shutdown().await.is_err();
             while !self.has_input_ended {
-                poll_fn(|context| self.poll_read(context, READ_BYTES_MAX, |_| {})).await;
+                poll_fn(|context| self.poll_read(context, |_| {})).await;
             }
         };
 

@@ -79,9 +79,9 @@ impl ServerTls {
         Self { protocols: Some(&["http/1.1"]), ..self.clone() }
     }
 
-    /// Returns a copy that negotiates no application protocol (ALPN), as AMQP clients expect.
+    /// Returns a copy that negotiates no application protocol (ALPN), as AMQP and MQTT clients expect.
     #[must_use]
-    pub fn for_amqp(&self) -> Self {
+    pub fn without_alpn(&self) -> Self {
         Self { protocols: Some(&[]), ..self.clone() }
     }
 

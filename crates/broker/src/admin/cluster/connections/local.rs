@@ -90,9 +90,9 @@ impl Query {
             return true;
         }
 
-        let amqp = connection.amqp();
+        let host = connection.opened_host();
         let address = connection.origin.remote.to_string();
-        let relayed_for = amqp.and_then(|amqp| amqp.relayed_for).map(|client| client.to_string());
+        let relayed_for = host.and_then(|host| host.relayed_for).map(|client| client.to_string());
         let published = connection.last_publish().unwrap_or_default();
 
         let texts = [
@@ -100,7 +100,7 @@ impl Query {
             connection.client_name(),
             &address,
             relayed_for.as_deref().unwrap_or_default(),
-            amqp.map_or("", |amqp| &amqp.virtual_host),
+            host.map_or("", |host| &host.virtual_host),
             &published.topic,
             &published.subject,
         ];
@@ -248,7 +248,7 @@ fn connection_to_proto(
             client_name: consumer.client_name.to_string(),
             shard: consumer.shard,
         });
-    let amqp = connection.amqp();
+    let host = connection.opened_host();
 
     v1::ClientConnection {
         id: id.to_string(),
@@ -257,10 +257,10 @@ fn connection_to_proto(
         address: connection.origin.remote.to_string(),
         protocol: connection.origin.protocol.0.to_owned(),
         tls: connection.origin.tls,
-        virtual_host: amqp.map(|amqp| amqp.virtual_host.clone()).unwrap_or_default(),
+        virtual_host: host.map(|host| host.virtual_host.clone()).unwrap_or_default(),
         name: connection.client_name().to_owned(),
-        relayed_for: amqp
-            .and_then(|amqp| amqp.relayed_for)
+        relayed_for: host
+            .and_then(|host| host.relayed_for)
             .map(|client| client.to_string())
             .unwrap_or_default(),
         channels: if query.with_channels { connection.channels() } else { Vec::new() },
@@ -269,7 +269,7 @@ fn connection_to_proto(
         last_publish: connection
             .last_publish()
             .filter(|_| query.queue.is_none() || query.reaches_queue.is_some()),
-        is_blocked: amqp.is_some_and(|amqp| amqp.is_blocked.load(Ordering::Relaxed)),
+        is_blocked: host.is_some_and(|host| host.is_blocked.load(Ordering::Relaxed)),
         connected_at_ms: clock.ms_at(connection.opened_at),
         consumers: consumers.collect(),
         consumers_total: held.len() as u64,

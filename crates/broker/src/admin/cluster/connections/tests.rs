@@ -141,7 +141,7 @@ async fn ranking_finds_the_most_channels_among_the_matching_connections() {
     let open: Vec<_> = nodes.iter().flat_map(|node| (0..600).map(move |_| connect(node))).collect();
     for (index, name, channels) in [(3, "web", 2), (599, "web", 4), (700, "cron", 9), (1_199, "web", 3)] {
         let details = open[index].details();
-        details.set_amqp("/", Some(name), None);
+        details.set_virtual_host("/", Some(name), None);
         (1..=channels).for_each(|number| details.set_channel(number, Some(v1::AmqpChannel::default())));
     }
 
@@ -185,7 +185,7 @@ async fn id_of_another_node_or_an_earlier_start_closes_nothing() {
 async fn name_of_an_amqp_connection_is_short_and_has_no_control_characters() {
     let nodes = [node(1)];
     let connection = connect(&nodes[0]);
-    connection.details().set_amqp("/", Some(&format!("mail\n{}", "é".repeat(1_000))), None);
+    connection.details().set_virtual_host("/", Some(&format!("mail\n{}", "é".repeat(1_000))), None);
 
     let page = list(&nodes, &v1::ListConnectionsRequest::default()).await;
 
