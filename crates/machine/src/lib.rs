@@ -48,6 +48,7 @@ pub use config::annotations::{AnnotationChange, Annotations};
 pub use config::backlog::{BacklogLimit, WhenFull};
 pub use config::backoff::Backoff;
 pub use config::lifetime::{Lifetime, Owner};
+pub use config::link::{Link, LinkChange, LinkId, LinkKey, LinkKind, Links};
 pub use config::namespace::{
     NamespaceConfig, NamespaceProperties, NamespaceSetting, Policy, PolicyKind, PolicyValue,
 };
@@ -87,9 +88,9 @@ pub use sessions::producers::ProducerView;
 pub use shard::{
     BackfillView, BindingView, BlockSlice, CompactableBlock, ConsumerView, DeadLettersView, EventCounts,
     MarkView, Pause, PeekPage, PeekStates, PeekedRun, PeekedState, PendingDeadLetters, PendingRun,
-    QueueActivity, QueueBytes, QueueHealth, QueueLength, QueuePurpose, QueueState, QueueStats, QueueSummary,
-    QueueView, Scan, Shard, ShardStats, SparseSearch, TopicBindingView, TopicStats, TopicView, TraceRoute,
-    Unmeasured, Violation, entries_in_row,
+    QueueActivity, QueueBytes, QueueHealth, QueueLength, QueueProgress, QueuePurpose, QueueState, QueueStats,
+    QueueSummary, QueueView, Scan, Shard, ShardStats, SparseSearch, TopicBindingView, TopicStats, TopicView,
+    TraceRoute, Unmeasured, Violation, entries_in_row,
 };
 pub use system::quota::{Quota, QuotaTarget};
 pub use system::users::{

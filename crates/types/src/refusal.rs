@@ -72,6 +72,8 @@ reasons! {
     BindingNotFound = "BINDING_NOT_FOUND", Refused;
     /// The queue has no mark of that name.
     MarkNotFound = "MARK_NOT_FOUND", Refused;
+    /// No such link in the namespace.
+    LinkNotFound = "LINK_NOT_FOUND", Refused;
     /// No such consumer: never attached, detached, or its node expired.
     ConsumerNotFound = "CONSUMER_NOT_FOUND", Refused;
     /// No such user.

@@ -33,6 +33,7 @@ pub const fn code_of(reason: Reason) -> Code {
         | Reason::BindingNotFound
         | Reason::ConsumerNotFound
         | Reason::MarkNotFound
+        | Reason::LinkNotFound
         | Reason::ProducerNotFound
         | Reason::OwnerNotFound
         | Reason::NoInbox

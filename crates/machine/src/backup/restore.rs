@@ -143,6 +143,7 @@ impl Machine {
             | RowKey::QueueMessageIds(..)
             | RowKey::NamespaceProperties
             | RowKey::Policy(_)
+            | RowKey::Link(_)
             | RowKey::Mark(..) => self.restore_row_verbatim(key, &row.value)?,
             _ => return Err(unreadable_row(row.key.clone())),
         };

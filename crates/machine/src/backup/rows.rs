@@ -44,7 +44,7 @@ impl Machine {
     /// Converts this shard into a backup. Returns `None` for the system group, during a restore, and before the first
     /// log entry.
     ///
-    /// Leased messages are requeued and keep their attempt counts. Queues that have an owner are left out.
+    /// Leased messages are requeued and keep their attempt counts. Queues that have an owner are left out, and links are paused.
     ///
     /// The backup shares the pages of the state. Its time grows with the number of rows, so call this on a state
     /// machine that was loaded from a copy of the rows, not on a live replica.
@@ -60,6 +60,7 @@ impl Machine {
         let shard = self.shard_mut().filter(|shard| !shard.is_restoring())?;
         shard.detach_all_consumers(&mut ctx);
         shard.reset_lifetimes(&mut ctx);
+        shard.pause_links();
 
         let header = ShardHeader {
             place: shard.place,

@@ -11,6 +11,7 @@ mod consumers;
 mod dead_letters;
 mod drain;
 mod kept_leases;
+mod links;
 mod measure;
 mod move_dead_letters;
 mod move_group;

@@ -5,6 +5,7 @@ pub(crate) mod backlog;
 pub(crate) mod backoff;
 mod hash_input;
 pub(crate) mod lifetime;
+pub(crate) mod link;
 pub(crate) mod namespace;
 pub(crate) mod policy;
 pub(crate) mod queue_type;

@@ -41,6 +41,7 @@ macro_rules! with_row_type {
             RowKey::TopicBinding(..) => $function::<quorate_types::Selector>($($argument),*),
             RowKey::NamespaceProperties => $function::<crate::NamespaceProperties>($($argument),*),
             RowKey::Policy(_) => $function::<crate::Policy>($($argument),*),
+            RowKey::Link(_) => $function::<crate::Link>($($argument),*),
             RowKey::MessageIds(..) | RowKey::QueueMessageIds(..) => $function::<rows::topic::IdPage>($($argument),*),
             RowKey::KeyIndex(..) => $function::<rows::topic::KeyPage>($($argument),*),
             RowKey::BlockPage(..) | RowKey::ReadyPage(..) | RowKey::DelayedPage(..) | RowKey::EntryPage(_) => {

@@ -11,7 +11,8 @@ use crate::op::restore::RestoreProgress;
 use crate::op::restore::RestoreStep;
 use crate::op::restore::ShardHeader;
 use crate::{
-    NamespaceConfig, NamespaceProperties, NamespaceSetting, Policy, PolicyKind, PolicyValue, QueueType,
+    Link, LinkChange, LinkKey, LinkKind, NamespaceConfig, NamespaceProperties, NamespaceSetting, Policy,
+    PolicyKind, PolicyValue, QueueType,
 };
 
 use crate::op::applied::Answer;
@@ -224,6 +225,27 @@ pub(super) fn policy() -> Policy {
         priority: 3,
         definition: ["a", "b", "c"].map(str::to_owned).into_iter().zip(values).collect(),
     }
+}
+
+pub(super) fn link() -> Link {
+    Link {
+        key: LinkKey::new(LinkKind::Shovel, "away"),
+        id: [7; 16],
+        owner: "anna".parse().ok(),
+        is_paused: true,
+        restarts: 300,
+        definition: "{}".into(),
+    }
+}
+
+pub(super) fn link_changes() -> [LinkChange; 5] {
+    [
+        LinkChange::Put(link().into()),
+        LinkChange::Delete(link().key),
+        LinkChange::SetPaused(link().key, true),
+        LinkChange::Restart(link().key),
+        LinkChange::Finish(link().into()),
+    ]
 }
 
 pub(super) fn namespace_settings() -> Vec<NamespaceSetting> {

@@ -329,6 +329,7 @@ fn queue_rows() -> Vec<Example> {
         (RowKey::Policy(KeyHash::of(b"cap")), ""),
         super::administration::policy(),
     ));
+    all.extend(Example::plain_row((RowKey::Link(KeyHash::of(b"away")), ""), super::administration::link()));
     all.extend(Example::plain_row(
         (RowKey::QueueMessageIds(QUEUE, 1), ""),
         rows::topic::IdPage { first: 512, ids: Vec::new() },

@@ -313,6 +313,7 @@ fn message_ops() -> Vec<ShardOp> {
             matches: vec![Match { offset: 301, count: 2, options: options() }],
         },
         ShardOp::ConfigureNamespace(super::administration::namespace_settings()),
+        ShardOp::ChangeLink(crate::LinkChange::Put(super::administration::link().into())),
         ShardOp::Measure {
             queue: QueueId::new(3),
             runs: vec![crate::MeasuredRun { position: 1, count: 2, payload_bytes: 300 }],
@@ -494,8 +495,16 @@ fn nested_values() -> Vec<Example> {
     all.extend(sources.map(|source| Example::variant("dead_letter_source", source)));
     let actions = [DeadLetterAction::Redrive, DeadLetterAction::Discard];
     all.extend(actions.map(|action| Example::variant("dead_letter_action", action)));
-    let modes = [ConsumerMode::Normal, ConsumerMode::Exclusive, ConsumerMode::Passive, ConsumerMode::Mover];
+    let modes = [
+        ConsumerMode::Normal,
+        ConsumerMode::Exclusive,
+        ConsumerMode::Passive,
+        ConsumerMode::Mover,
+        ConsumerMode::Link,
+    ];
     all.extend(modes.map(|mode| Example::variant("consumer_mode", mode)));
+    all.extend(crate::LinkKind::ALL.map(|kind| Example::variant("link_kind", kind)));
+    all.extend(super::administration::link_changes().map(|change| Example::variant("link_change", change)));
     let abandonments = [Abandonment::LastConsumerLeft, Abandonment::OwnerEnded];
     all.extend(abandonments.map(|reason| Example::variant("abandonment", reason)));
     all.extend(deaths.map(|death| Example::variant("death", death)));

@@ -5,6 +5,7 @@ use crate::op::restore::RestoreStep;
 
 use crate::config::backlog::WhenFull;
 use crate::config::backoff::Backoff;
+use crate::config::link::{LinkChange, LinkKind};
 use crate::config::settings::{ConfigureMode, QueueSetting, TopicSetting};
 use crate::config::{QueueKind, Routing};
 use crate::message::provenance::DeathReason;
@@ -58,7 +59,7 @@ variants! {
         CreateTopic ConfigureTopic DeleteTopic CreateQueue ConfigureQueue DeleteQueue RenewQueue Bind Unbind
         BindTopic UnbindTopic Publish Commit Cancel Attach Detach SetCredit MakePassive Pull Settle SetPaused Purge Seek PreviewSeek Mark DeleteMark
         ResolveDeadLetters Backfill Rewrite MoveDeadLetters CloseShard CloseForRestore OpenShard Restore
-        ConfigureNamespace Measure
+        ConfigureNamespace Measure ChangeLink
     }
     "system_op" SystemOp {
         FormCluster RegisterNode JoinNode RemoveNode ForgetNode BeginDrain EndDrain MoveGroup GroupMoved
@@ -74,7 +75,7 @@ variants! {
         ExpiredProducers TopicBinding MessageIds KeyIndex BlockPage Restore RestoredNamespace User Role Quota NodeStatus GroupMove RemovedNode Drain
         FencedProducers Superseded DeadLetters TopicAnnotations QueueAnnotations Cancelled
         ReadyPage DelayedPage EntryPage
-        QueueMessageIds NamespaceProperties Policy
+        QueueMessageIds NamespaceProperties Policy Link
     }
     "effect" Effect { Deliver CloseConsumer DropBlock PlacementChanged RecordAck }
     "origin" Origin { Session Unnumbered }
@@ -84,7 +85,9 @@ variants! {
     "dead_letter_source" DeadLetterSource { Retained Queued }
     "dead_letter_action" DeadLetterAction { Redrive Discard }
     "holding" Holding { One Isolated Several }
-    "consumer_mode" ConsumerMode { Normal Exclusive Passive Mover }
+    "consumer_mode" ConsumerMode { Normal Exclusive Passive Mover Link }
+    "link_kind" LinkKind { Shovel FederationUpstream FederationUpstreamSet Move }
+    "link_change" LinkChange { Put Delete SetPaused Restart Finish }
     "abandonment" Abandonment { LastConsumerLeft OwnerEnded }
     "run_place" RunLocation { Queued Dead }
     "configure_mode" ConfigureMode { KeepMessages AllowDeletion DryRun }

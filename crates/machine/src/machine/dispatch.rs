@@ -158,6 +158,7 @@ impl Machine {
             }
             ShardOp::OpenShard { revision, place } => self.require_shard()?.open(*revision, *place, ctx),
             ShardOp::ConfigureNamespace(settings) => self.require_shard()?.configure_namespace(settings, ctx),
+            ShardOp::ChangeLink(change) => self.require_shard()?.change_link(change, ctx),
             ShardOp::Measure { queue, runs } => self.require_shard()?.measure(*queue, runs, ctx),
             ShardOp::Restore(restore) => self.restore(restore, fragment, ctx),
         }
@@ -248,6 +249,7 @@ fn check_shard_origin(op: &ShardOp, origin: Option<SessionId>, sessions: &Sessio
         | ShardOp::CloseForRestore { .. }
         | ShardOp::OpenShard { .. }
         | ShardOp::ConfigureNamespace(_)
+        | ShardOp::ChangeLink(_)
         | ShardOp::Measure { .. }
         | ShardOp::Restore(_) => Ok(()),
     }

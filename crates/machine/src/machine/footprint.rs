@@ -15,6 +15,7 @@ use quorate_types::{Selector, TopicName};
 const TOPIC_BYTES: u64 = 3 << 10;
 const QUEUE_BYTES: u64 = 5 << 10;
 const POLICY_BYTES: u64 = 2 << 10;
+const LINK_BYTES: u64 = 4 << 10;
 const CONSUMER_BYTES: u64 = 1 << 10;
 const BOUND_PAIR_BYTES: u64 = 1 << 10;
 const RUN_BYTES: u64 = 400;
@@ -27,7 +28,7 @@ const SUBJECT_WORDS: u64 = 16;
 /// The estimated memory of a group's state, and what one more message can cost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Footprint {
-    /// Topics, queues, bindings, marks and policies.
+    /// Topics, queues, bindings, marks, policies and links.
     pub object_bytes: u64,
     /// The records of messages, and the consumers and sessions that move them. Payloads are on disk.
     pub message_bytes: u64,
@@ -71,6 +72,7 @@ impl Machine {
 
         footprint.object_bytes +=
             2 * shard.annotations.bytes() + shard.namespace.policies.len() as u64 * POLICY_BYTES;
+        footprint.object_bytes += shard.links.0.len() as u64 * LINK_BYTES;
         footprint.message_bytes +=
             shard.entries.memory_bytes() + shard.consumers.len() as u64 * CONSUMER_BYTES;
 
@@ -166,6 +168,8 @@ impl Shard {
             }
             ShardOp::Mark { queue, .. } => objects(self.find_queue(queue.as_str()).map_or(0, mark_bytes)),
             ShardOp::ConfigureNamespace(settings) => objects(settings.iter().map(setting_bytes).sum()),
+            // Links have a fixed limit, and an operator needs them to move messages away.
+            ShardOp::ChangeLink(_) => Growth::None,
 
             // A consumer counts against the memory of its connection, and gets less credit instead of a refusal.
             // A seek adds messages only through its backfill.

@@ -19,4 +19,13 @@ pub enum ConsumerMode {
     /// Like `Normal`, for an operator's move of messages to another queue. It is no application, so it must cost no message: its
     /// deliveries use up no attempt, and a full queue refuses its commits instead of evicting messages.
     Mover,
+    /// Like `Mover`, for a link. Its commits evict messages from a full queue, as any publish does.
+    Link,
+}
+
+impl ConsumerMode {
+    /// Whether the consumer only passes messages on. Its deliveries use up no attempt, and it deletes no message by leaving.
+    pub fn only_forwards(self) -> bool {
+        matches!(self, Self::Mover | Self::Link)
+    }
 }

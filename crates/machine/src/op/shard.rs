@@ -12,7 +12,7 @@ use crate::config::annotations::{AnnotationChange, Annotations};
 use crate::config::settings::{ConfigureMode, QueueSetting, TopicSetting};
 use crate::config::{QueueConfig, TopicConfig};
 use crate::op::restore::Restore;
-use crate::{MeasuredRun, NamespaceSetting};
+use crate::{LinkChange, MeasuredRun, NamespaceSetting};
 use quorate_types::{
     ConsumerId, MarkName, QueueId, QueueName, Selector, ShardPlace, TopicId, TopicName, UserName,
 };
@@ -356,6 +356,8 @@ pub enum ShardOp {
         /// The sizes, in order of position.
         runs: Vec<MeasuredRun>,
     },
+    /// Changes a link. Refused (`LINK_NOT_FOUND`) if the change needs a link that does not exist.
+    ChangeLink(LinkChange),
 }
 
 impl From<ShardOp> for Op {

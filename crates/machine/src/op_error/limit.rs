@@ -113,4 +113,10 @@ pub enum Limit {
         "the patterns with many wildcards would have more than {max} words in this shard: use fewer wildcards, or remove such bindings"
     )]
     ComplexPatterns { max: u64 },
+
+    // Limits of links.
+    #[error("a namespace can have at most {max} links, with {bytes_max} bytes in total: delete unused links")]
+    Links { max: usize, bytes_max: usize },
+    #[error("the link has more than {max} bytes: shorten its definition")]
+    LinkBytes { max: usize },
 }

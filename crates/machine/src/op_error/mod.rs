@@ -14,6 +14,7 @@ pub use invalid::{Invalid, InvalidMessage, InvalidSetting, RestoreError};
 pub use limit::Limit;
 pub use version::UnsupportedVersion;
 
+use crate::LinkKey;
 use quorate_types::{
     BootId, ConsumerId, GroupId, MarkName, NamespaceName, NodeId, ProducerName, QueueId, QueueName, Reason,
     Refusal, RoleName, Selector, SessionId, TopicId, TopicName, UserName,
@@ -314,6 +315,8 @@ pub enum OpError {
         "it holds messages, or its consumers have processed some. Find them with `quorate queue list`, and delete those queues and their topics. Or restore under another name"
     )]
     RestoreTargetInUse,
+    #[error("{0} does not exist")]
+    LinkNotFound(LinkKey),
 }
 
 /// A topic or a message that belongs on another shard (`WRONG_SHARD`).
@@ -379,6 +382,7 @@ impl OpError {
             Self::QueueExists(_) => Reason::QueueExists,
             Self::WouldDeleteMessages { .. } => Reason::WouldDeleteMessages,
             Self::MarkNotFound { .. } => Reason::MarkNotFound,
+            Self::LinkNotFound(_) => Reason::LinkNotFound,
             Self::BindingNotFound { .. } | Self::TopicBindingNotFound { .. } | Self::NoBackfill { .. } => {
                 Reason::BindingNotFound
             }

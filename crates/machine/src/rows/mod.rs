@@ -156,6 +156,8 @@ pub(crate) enum RowKey {
     NamespaceProperties,
     /// A policy, by the hash of its kind and name.
     Policy(KeyHash),
+    /// A link, by the hash of its kind and name.
+    Link(KeyHash),
 }
 
 /// Decodes the value of a row that needs no conversion.

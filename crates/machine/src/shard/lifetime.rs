@@ -9,6 +9,7 @@
 use super::sets::set_member;
 use super::{Annotated, Queue, Shard};
 use crate::context::{Context, STEPS_PER_LEASE};
+use crate::op::ConsumerMode;
 use crate::op::applied::Effect;
 use crate::op_error::OpError;
 use crate::rows::RowKey;
@@ -94,10 +95,13 @@ impl Queue {
         self.abandonment.take_if(|reason| *reason == Abandonment::LastConsumerLeft);
     }
 
-    /// Records that the last consumer has left.
-    pub(super) fn mark_unused(&mut self, now: Millis) {
+    /// Records that the last consumer has left. If it only forwarded messages, the queue stays unless it is empty and an
+    /// application has used it.
+    pub(super) fn mark_unused(&mut self, mode: ConsumerMode, now: Millis) {
         self.restart_expiry(now);
-        if self.config.lifetime.delete_when_unused {
+
+        let must_stay = mode.only_forwards() && (self.backlog() > 0 || self.attach_count == 0);
+        if self.config.lifetime.delete_when_unused && !must_stay {
             self.abandonment.get_or_insert(Abandonment::LastConsumerLeft);
         }
     }

@@ -44,6 +44,7 @@ impl Shard {
             RowKey::QueueMessageIds(id, page) => rows::topic::encode_id_page(&queue(id)?.message_ids, page),
             RowKey::NamespaceProperties => self.properties_row(),
             RowKey::Policy(key) => self.namespace.policies.get(&key).map(encode_row),
+            RowKey::Link(key) => self.links.0.get(&key).map(encode_row),
             RowKey::Restore => self.restoring.as_ref().map(encode_row),
             RowKey::ShardStatus if self.closing != Closing::default() => {
                 Some(encode_row(&(self.closing, self.place)))
@@ -84,6 +85,7 @@ impl Shard {
         keys.extend(self.entries.row_keys());
         keys.extend(self.properties_row().map(|_| RowKey::NamespaceProperties));
         keys.extend(self.namespace.policies.keys().copied().map(RowKey::Policy));
+        keys.extend(self.links.0.keys().copied().map(RowKey::Link));
         keys.extend(self.annotations.row_keys());
         keys.extend(self.consumers.values().map(Consumer::row_key));
         keys.extend((self.closing != Closing::default()).then_some(RowKey::ShardStatus));
@@ -156,6 +158,7 @@ impl Shard {
                 Arc::make_mut(&mut self.namespace).properties = rows::decode(key, bytes)?
             }
             RowKey::Policy(hash) => self.load_policy(hash, bytes)?,
+            RowKey::Link(hash) => self.load_link(hash, bytes)?,
             _ => self.load_detail(key, bytes)?,
         }
         Ok(())

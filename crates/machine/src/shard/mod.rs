@@ -29,11 +29,11 @@ mod sets;
 mod timers;
 mod topic;
 
-use crate::NamespaceConfig;
 use crate::context::Context;
 use crate::op::restore::RestoreProgress;
 use crate::op_error::OpError;
 use crate::paged::PagedMap;
+use crate::{Links, NamespaceConfig};
 pub(crate) use annotations::Annotated;
 use annotations::AnnotationStore;
 pub use check::Violation;
@@ -51,7 +51,7 @@ pub(crate) use delivery::requeue::LeaseEndReason;
 pub(crate) use lifetime::Abandonment;
 use lifetime::LifetimeIndex;
 pub use query::peek::{PeekPage, PeekStates, PeekedRun, PeekedState};
-pub use query::queue_state::QueueState;
+pub use query::queue_state::{QueueProgress, QueueState};
 pub use query::size::{QueueBytes, QueueLength};
 pub use query::stats::{QueueStats, ShardStats, TopicStats};
 pub use query::summary::QueueSummary;
@@ -119,6 +119,7 @@ pub struct Shard {
     pub(crate) consumers: BTreeMap<ConsumerId, Consumer>,
     pub(crate) annotations: AnnotationStore,
     pub(crate) namespace: Arc<NamespaceConfig>,
+    pub(crate) links: Arc<Links>,
     pub(crate) closing: Closing,
     /// This shard's number and the number of shards in its namespace.
     pub(crate) place: ShardPlace,

@@ -20,7 +20,7 @@ pub(crate) enum LeaseEndReason<'a> {
     /// The consumer detached or released the message, or its session ended. There is no backoff. A message that was
     /// sent and not released still uses up an attempt, because it may have crashed the consumer.
     Detached,
-    /// An earlier message with the same key was requeued, the consumer was a mover, or its node had failed before the lease began. This
+    /// An earlier message with the same key was requeued, the consumer only forwards messages, or its node had failed before the lease began. This
     /// message did not fail: it is ready immediately, and the delivery does not count as an attempt.
     Revoked,
 }
@@ -49,7 +49,9 @@ impl Shard {
         reason: LeaseEndReason<'_>,
         ctx: &mut Context,
     ) {
-        let is_free = self.is_mover(lease.consumer) || self.is_lost_with_node(lease, reason);
+        let only_forwards =
+            self.consumers.get(&lease.consumer).is_some_and(|consumer| consumer.mode.only_forwards());
+        let is_free = only_forwards || self.is_lost_with_node(lease, reason);
         let reason = if is_free { LeaseEndReason::Revoked } else { reason };
         let sent_count = sent_count.min(lease.count);
         let (failed, unsent) = (lease.part(0, sent_count), lease.part(sent_count, lease.count - sent_count));

@@ -4,7 +4,7 @@ use crate::TopicConfig;
 use crate::config::QueueConfig;
 use crate::shard::Shard;
 use crate::shard::{Queue, Topic};
-use quorate_types::{Limits, QueueId, QueueName, SessionId};
+use quorate_types::{ConsumerId, Limits, QueueId, QueueName, SessionId};
 
 /// The settings of a queue, and how much it is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,7 +19,34 @@ pub struct QueueState<'a> {
     pub consumers: u32,
 }
 
+/// How far the messages of a queue are settled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct QueueProgress {
+    /// No message below this position is delivered again.
+    pub lowest_unsettled: u64,
+    /// Number of messages that are ready, or leased to the consumer that asks.
+    pub waiting: u64,
+}
+
 impl Shard {
+    /// The progress of a queue, as one of its consumers sees it.
+    pub fn queue_progress(&self, name: &str, consumer: Option<ConsumerId>) -> Option<QueueProgress> {
+        let queue = self.find_queue(name)?;
+        let held = consumer.and_then(|id| self.consumers.get(&id)).map_or(0, |consumer| consumer.outstanding);
+
+        Some(QueueProgress {
+            lowest_unsettled: queue.first_run().map_or(queue.next_position, |(position, _)| position),
+            waiting: queue.ready_after_purge() + held,
+        })
+    }
+
+    /// Whether a queue has a consumer that wants messages from other brokers. As in RabbitMQ, a consumer with a negative priority
+    /// does not, so that two federated queues do not pass messages back and forth.
+    pub fn has_demand(&self, name: &str) -> bool {
+        let mut ids = self.find_queue(name).into_iter().flat_map(|queue| &queue.consumers);
+        ids.any(|id| self.consumers.get(id).is_some_and(|consumer| consumer.priority >= 0))
+    }
+
     /// Looks up a queue by name. Unlike [`Self::queue`], this allocates nothing and visits no bindings.
     pub fn queue_state(&self, name: &str) -> Option<QueueState<'_>> {
         let queue = self.find_queue(name)?;

@@ -278,7 +278,7 @@ impl Queue {
         self.with_credit.remove(consumer);
 
         if self.consumers.remove(&consumer.id) && self.consumers.is_empty() {
-            self.mark_unused(now);
+            self.mark_unused(consumer.mode, now);
         }
     }
 

@@ -14,6 +14,7 @@ mod forwarding;
 mod key_window;
 mod large_operations;
 mod lifetimes;
+mod links;
 mod membership;
 mod message_ids;
 mod move_blocks;

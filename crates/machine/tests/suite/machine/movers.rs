@@ -2,15 +2,16 @@
 
 use crate::common::{Driver, bind, create_queue, identity, queue_name, reason};
 use quorate_machine::{
-    BacklogLimit, CommitSettle, ConsumerMode, QueueConfig, Settlement, ShardOp, Verdict, WhenFull,
+    BacklogLimit, CommitSettle, ConsumerMode, Lifetime, QueueConfig, Settlement, ShardOp, Verdict, WhenFull,
 };
 use quorate_types::{ConsumerId, Reason};
 
-/// A mover that holds the three messages of the queue `from`. They have one attempt. The queue `to` evicts its third message.
-fn start_move() -> (Driver, ConsumerId) {
+/// A mover that holds the three messages of the queue `from`. They have one attempt, and the queue ends with its last consumer. The queue `to` evicts its third message.
+fn start_move(mode: ConsumerMode) -> (Driver, ConsumerId) {
     let (mut driver, session) = Driver::shard();
+    let lifetime = Lifetime { delete_when_unused: true, ..Default::default() };
     let one_attempt =
-        QueueConfig { max_attempts: Some(1), isolate_last_attempt: false, ..Default::default() };
+        QueueConfig { max_attempts: Some(1), isolate_last_attempt: false, lifetime, ..Default::default() };
     let backlog =
         BacklogLimit { messages_max: Some(2), when_full: WhenFull::DropOldest, ..Default::default() };
 
@@ -28,7 +29,7 @@ fn start_move() -> (Driver, ConsumerId) {
         credit: 10,
         priority: 0,
         identity: identity(1, 1),
-        mode: ConsumerMode::Mover,
+        mode,
         held: Vec::new(),
     };
     driver.run_ok(session, attach);
@@ -36,17 +37,19 @@ fn start_move() -> (Driver, ConsumerId) {
 }
 
 #[test]
-fn crashed_mover_uses_up_no_attempt() {
-    let (mut driver, consumer) = start_move();
+fn crashed_mover_uses_up_no_attempt_and_deletes_no_queue() {
+    for mode in [ConsumerMode::Mover, ConsumerMode::Link] {
+        let (mut driver, consumer) = start_move(mode);
 
-    driver.run_ok(consumer.session, ShardOp::Detach { consumer, written: 3 });
-    assert_eq!(driver.queue("from").counters.ready, 3);
-    driver.check();
+        driver.run_ok(consumer.session, ShardOp::Detach { consumer, written: 3 });
+        assert_eq!(driver.queue("from").counters.ready, 3);
+        driver.check();
+    }
 }
 
 #[test]
 fn mover_evicts_no_message_from_a_full_queue() {
-    let (mut driver, consumer) = start_move();
+    let (mut driver, consumer) = start_move(ConsumerMode::Mover);
 
     for (count, expected) in [(3, Some(Reason::BacklogFull)), (2, None)] {
         let ack = Settlement {

@@ -213,6 +213,7 @@ fn shard(shard: &Shard, lines: &mut Vec<String>) {
             ConsumerMode::Normal => format!("consumer {id} of {name}: holds {held} of {credit}"),
             ConsumerMode::Exclusive => format!("exclusive consumer {id} of {name}: holds {held} of {credit}"),
             ConsumerMode::Mover => format!("mover {id} of {name}: holds {held} of {credit}"),
+            ConsumerMode::Link => format!("link {id} of {name}: holds {held} of {credit}"),
             ConsumerMode::Passive => format!("passive consumer {id} of {name}: holds {held}"),
         });
         lines.extend(shard.leases_of(id).iter().map(|lease| format!("  {}", run(lease))));

@@ -1,0 +1,142 @@
+//! Links: named tasks that move messages, and that the shard's leader runs.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use quorate_types::UserName;
+use serde::{Deserialize, Serialize};
+
+use crate::KeyHash;
+
+/// Identifies a link from its creation to its deletion. It is random and secret, because it proves who wrote a link's checkpoint.
+pub type LinkId = [u8; 16];
+
+/// The row of a link. The state machine does not interpret the definition.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Link {
+    /// The kind and the name.
+    pub key: LinkKey,
+    /// Stays the same when the definition is replaced.
+    pub id: LinkId,
+    /// The user with whose permissions the link acts. `None` if a node has stored the link, or if authentication was off.
+    pub owner: Option<UserName>,
+    /// Whether the link is stopped.
+    pub is_paused: bool,
+    /// Number of restarts that were requested. The leader notices a request by this number.
+    pub restarts: u32,
+    /// A JSON text, which can contain passwords.
+    pub definition: String,
+}
+
+/// Names a link in its namespace.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct LinkKey {
+    /// The kind of the link.
+    pub kind: LinkKind,
+    /// The name, which is unique among the links of this kind.
+    pub name: String,
+}
+
+/// The kinds of links. The first three are components of RabbitMQ's parameters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum LinkKind {
+    /// Moves messages from a source to a destination.
+    Shovel,
+    /// A broker from which federated queues and exchanges receive messages.
+    FederationUpstream,
+    /// A named list of upstreams.
+    FederationUpstreamSet,
+    /// A shovel that the broker has defined for an operator's move. Its permissions are checked only when it is created.
+    Move,
+}
+
+/// A change of one link.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LinkChange {
+    /// Adds a link, or replaces the definition and the owner of an existing one. A paused link stays paused. Answer:
+    /// [`crate::Answer::Created`].
+    Put(Arc<Link>),
+    /// Deletes a link.
+    Delete(LinkKey),
+    /// Pauses or resumes a link.
+    SetPaused(LinkKey, bool),
+    /// Makes the leader stop a link and start it again.
+    Restart(LinkKey),
+    /// Deletes a link that has done its work. Does nothing if the link was deleted or got another definition since.
+    Finish(Arc<Link>),
+}
+
+/// The links of a shard. A copy shares the rows.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Links(pub(crate) BTreeMap<KeyHash, Arc<Link>>);
+
+impl Links {
+    /// All links, in an order that is the same on every replica.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = &Arc<Link>> {
+        self.0.values()
+    }
+
+    /// Looks up a link.
+    pub fn get(&self, key: &LinkKey) -> Option<&Arc<Link>> {
+        self.0.get(&key.hash())
+    }
+
+    /// Whether the shard has no link.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl LinkKey {
+    /// Creates a key.
+    pub fn new(kind: LinkKind, name: impl Into<String>) -> Self {
+        Self { kind, name: name.into() }
+    }
+
+    /// The key of a row has a fixed size, so it cannot hold the name.
+    pub(crate) fn hash(&self) -> KeyHash {
+        KeyHash::of(&[&[self.kind as u8], self.name.as_bytes()].concat())
+    }
+}
+
+impl LinkKind {
+    /// Every kind.
+    pub const ALL: [Self; 4] =
+        [Self::Shovel, Self::FederationUpstream, Self::FederationUpstreamSet, Self::Move];
+
+    /// The name of the kind, as RabbitMQ's parameters have it.
+    pub fn component(self) -> &'static str {
+        match self {
+            Self::Shovel => "shovel",
+            Self::FederationUpstream => "federation-upstream",
+            Self::FederationUpstreamSet => "federation-upstream-set",
+            Self::Move => "move",
+        }
+    }
+
+    /// The inverse of [`Self::component`].
+    pub fn from_component(component: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|kind| kind.component() == component)
+    }
+}
+
+impl fmt::Display for LinkKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {:?}", self.kind.component(), self.name)
+    }
+}
+
+/// Leaves out the secrets.
+impl fmt::Debug for Link {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { key, owner, is_paused, restarts, .. } = self;
+
+        f.debug_struct("Link")
+            .field("key", key)
+            .field("owner", owner)
+            .field("is_paused", is_paused)
+            .field("restarts", restarts)
+            .finish_non_exhaustive()
+    }
+}

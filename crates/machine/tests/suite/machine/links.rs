@@ -1,0 +1,88 @@
+//! Tests of the rows of links.
+
+use crate::common::{Driver, reason};
+use quorate_machine::{Answer, Link, LinkChange, LinkKey, LinkKind, Reply, ShardOp};
+use quorate_types::Reason;
+use std::sync::Arc;
+
+fn link(name: &str, id: u8, definition: &str) -> Arc<Link> {
+    Arc::new(Link {
+        key: key(name),
+        id: [id; 16],
+        owner: None,
+        is_paused: false,
+        restarts: 0,
+        definition: definition.to_owned(),
+    })
+}
+
+fn key(name: &str) -> LinkKey {
+    LinkKey::new(LinkKind::Shovel, name)
+}
+
+fn change(driver: &mut Driver, change: LinkChange) -> Reply {
+    driver.run_leader(ShardOp::ChangeLink(change)).0
+}
+
+#[test]
+fn new_definition_keeps_the_id_and_the_pause() {
+    let (mut driver, _) = Driver::shard();
+    assert_eq!(
+        change(&mut driver, LinkChange::Put(link("a", 1, "old"))),
+        Ok(Answer::Created { is_new: true })
+    );
+    change(&mut driver, LinkChange::SetPaused(key("a"), true)).unwrap();
+    change(&mut driver, LinkChange::Restart(key("a"))).unwrap();
+
+    assert_eq!(
+        change(&mut driver, LinkChange::Put(link("a", 2, "new"))),
+        Ok(Answer::Created { is_new: false })
+    );
+
+    let expected = Link { is_paused: true, restarts: 1, ..Link::clone(&link("a", 1, "new")) };
+    assert_eq!(driver.reloaded().shard().unwrap().links().get(&key("a")), Some(&Arc::new(expected)));
+    driver.check();
+}
+
+#[test]
+fn finished_link_does_not_delete_its_successor() {
+    let (mut driver, _) = Driver::shard();
+    change(&mut driver, LinkChange::Put(link("a", 1, "first"))).unwrap();
+
+    for (finished, remains) in
+        [(link("a", 2, "first"), true), (link("a", 1, "other"), true), (link("a", 1, "first"), false)]
+    {
+        change(&mut driver, LinkChange::Finish(finished)).unwrap();
+        assert_eq!(!driver.state().links().is_empty(), remains);
+    }
+    assert_eq!(reason(&change(&mut driver, LinkChange::Delete(key("a")))), Some(Reason::LinkNotFound));
+}
+
+#[test]
+fn links_are_limited_in_number_and_size() {
+    let (mut driver, _) = Driver::shard();
+    let puts: Vec<_> = (0..1_000).map(|number| LinkChange::Put(link(&number.to_string(), 1, "{}"))).collect();
+    for put in puts {
+        change(&mut driver, put).unwrap();
+    }
+
+    for (link, expected) in [
+        (link("another", 1, "{}"), Some(Reason::LimitReached)),
+        (link("0", 1, &"x".repeat(20_000)), Some(Reason::LimitReached)),
+        (link("0", 1, "replaced"), None),
+    ] {
+        assert_eq!(reason(&change(&mut driver, LinkChange::Put(link))), expected);
+    }
+}
+
+#[test]
+fn restored_link_is_paused() {
+    let (mut driver, _) = Driver::shard();
+    change(&mut driver, LinkChange::Put(link("a", 1, "secret"))).unwrap();
+
+    let (restored, _) = crate::properties::backup::backup_and_restore(&driver, 10, 1_000);
+
+    let expected = Link { is_paused: true, ..Link::clone(&link("a", 1, "secret")) };
+    assert_eq!(restored.state().links().get(&key("a")), Some(&Arc::new(expected)));
+    assert!(!format!("{:?}", restored.state().links()).contains("secret"));
+}
