@@ -160,6 +160,9 @@ impl OpenConnection {
             Call::InspectReplyAddress(address) => {
                 async move { host.inspect_reply_address(&address).await.map(Reply::Queue) }.boxed()
             }
+            Call::InspectProgress { queue, consumer } => {
+                async move { host.inspect_progress(&queue, consumer).await }.boxed()
+            }
             Call::PurgeQueue(queue) => {
                 async move { host.purge_queue(&queue).await.map(Reply::Removed) }.boxed()
             }

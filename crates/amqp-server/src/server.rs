@@ -15,8 +15,8 @@ use quorate_wire::{Connection, ConnectionInfo, ServerTls};
 use std::sync::Arc;
 use tokio::io::DuplexStream;
 
-/// The capacity of each direction of a connection within the node. It holds a usual request or message.
-const PIPE_BYTES: usize = 16 << 10;
+/// The capacity of each direction of a connection within the node. A link passes many messages at a time. The buffer grows only when it is used.
+const PIPE_BYTES: usize = 128 << 10;
 
 /// The AMQP server of a node.
 pub struct AmqpServer {

@@ -26,7 +26,7 @@ enum Source {
     Port,
     /// Another node, which relays it.
     Relay,
-    /// The management API. The admission belongs to the HTTP connection.
+    /// The management API, whose admission belongs to the HTTP connection, or a link.
     Management,
 }
 

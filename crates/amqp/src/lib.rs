@@ -27,7 +27,7 @@ pub use exception::{Exception, ReplyCode};
 pub use message::properties_with_deaths;
 pub use publish_options::{EXPIRATION_MS_MAX, IncomingMessage, PublishOptions};
 pub use request::{
-    AttachedConsumer, Call, ConsumeRequest, Credentials, Deliveries, KeyCheck, PublishTarget, Pulled,
-    QueueStatus, Reply, Request, Secret,
+    AttachedConsumer, Call, ConsumeRequest, Credentials, Deliveries, KeyCheck, LinkConsumer, PublishTarget,
+    Pulled, QueueStatus, Reply, Request, Secret,
 };
 pub use routing_keys::append_further_routing_keys;

@@ -9,12 +9,13 @@ use crate::exception::{Exception, ReplyCode};
 use crate::publish_options::{EXPIRATION_MS_MAX, PublishOptions};
 use crate::request::Deliveries;
 use crate::routing_keys::BCC;
-use crate::topology::STREAM_OFFSET;
+use crate::topology::{DEFAULT_EXCHANGE, STREAM_OFFSET, exchange_of_topic, parse_exchange_name};
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::encoding::{WireType, encode_key, encode_varint};
 use quorate_machine::Death;
 use quorate_types::message::{KEY_HEADER, is_death_header};
 use quorate_wire::{MessageView, headers};
+use std::borrow::Cow;
 use std::fmt::Write;
 
 /// The numbers of the fields of `quorate.v1.Message`.
@@ -24,6 +25,7 @@ const PAYLOAD: u32 = 4;
 const TTL_MS: u32 = 6;
 const PRIORITY: u32 = 9;
 const AMQP_PROPERTIES: u32 = 10;
+const ORIGINAL_EXCHANGE: u32 = 15;
 
 /// The longest header name and message ID that AMQP can represent.
 const SHORT_STRING_BYTES_MAX: usize = 255;
@@ -44,6 +46,16 @@ pub(crate) fn store_routing_key(routing_key: &str, stored: &mut Vec<u8>) -> usiz
     let position = stored.len();
     stored.put_slice(routing_key.as_bytes());
     position
+}
+
+/// Appends the address that consumers see. The message is still routed by the key that was stored first, but decoders take the last.
+pub(crate) fn store_original_address(exchange: &[u8], routing_key: Option<&str>, stored: &mut Vec<u8>) {
+    put_length(ORIGINAL_EXCHANGE, exchange.len() as u64, stored);
+    stored.put_slice(exchange);
+
+    if let Some(routing_key) = routing_key {
+        store_routing_key(routing_key, stored);
+    }
 }
 
 /// Appends the remaining fields. The message is complete when the caller has appended the body.
@@ -130,6 +142,31 @@ impl<'a> StoredMessage<'a> {
         u8::try_from(self.view.priority).unwrap_or(u8::MAX)
     }
 
+    /// The exchange that a delivery names, if the message was published or last dead-lettered to `topic`.
+    pub(crate) fn exchange(&self, topic: &'a str) -> &'a [u8] {
+        let original =
+            self.view.original_exchange.filter(|_| topic == DEFAULT_EXCHANGE && self.deaths.is_empty());
+        original.unwrap_or(exchange_of_topic(topic))
+    }
+
+    /// The deaths as they would be if a link had published the message to its original exchange.
+    fn with_original_exchange<'d>(&self, deaths: &'d [Death]) -> Cow<'d, [Death]> {
+        let original = self.view.original_exchange.and_then(|name| parse_exchange_name(name).ok());
+        let Some(original) = original else { return Cow::Borrowed(deaths) };
+
+        let mut deaths = deaths.to_vec();
+        for death in deaths
+            .iter_mut()
+            .filter(|death| death.is_first && death.first_address.topic.as_str() == DEFAULT_EXCHANGE)
+        {
+            death.first_address.topic = original.clone();
+            if death.count == 1 {
+                death.address.topic = original.clone();
+            }
+        }
+        Cow::Owned(deaths)
+    }
+
     pub(crate) fn routing_key(&self) -> &'a [u8] {
         let replaced = self.deaths.first().and_then(|death| death.next_address.subject.as_ref());
         replaced.map_or(self.view.subject, |subject| subject.as_str()).as_bytes()
@@ -185,7 +222,12 @@ impl<'a> StoredMessage<'a> {
         let mut headers = TableBuilder::default();
         headers.copy_from(published.headers.unwrap_or_default(), |name| !is_removed(name));
         if !deaths.is_empty() {
-            push_death_headers(deaths, self.view.subject.as_bytes(), &published, &mut headers);
+            push_death_headers(
+                &self.with_original_exchange(deaths),
+                self.view.subject.as_bytes(),
+                &published,
+                &mut headers,
+            );
         }
         if let Some(Counter { name, value }) = counter {
             headers.push(name, Value::Integer(value.cast_signed()));

@@ -5,7 +5,7 @@ use crate::topology::{
     Binding, ExchangeDeclaration, PublishRules, QueueDeclaration, StreamDeclaration, StreamStart,
 };
 use bytes::Bytes;
-use quorate_machine::{ConsumerToken, Death, ShardOp};
+use quorate_machine::{ConsumerMode, ConsumerToken, Death, QueueProgress, ShardOp};
 use quorate_types::{ConsumerId, QueueName, TopicName};
 use std::fmt;
 use std::sync::Arc;
@@ -138,6 +138,13 @@ pub enum Call {
     },
     /// Detach consumers, which requeues their messages.
     Detach(Vec<ConsumerId>),
+    /// Read how far the messages of a queue are settled. Reply: [`Reply::Progress`].
+    InspectProgress {
+        /// The name of the queue.
+        queue: QueueName,
+        /// The channel's consumer of that queue.
+        consumer: Option<ConsumerId>,
+    },
 }
 
 /// The settings of a new consumer.
@@ -159,6 +166,17 @@ pub struct ConsumeRequest {
     pub ack_timeout: Option<Duration>,
     /// Where the consumer starts, if the queue is a stream.
     pub stream_start: StreamStart,
+    /// Set on the channel of a link.
+    pub link: Option<LinkConsumer>,
+}
+
+/// How the consumers of a link are attached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LinkConsumer {
+    /// The same on each connection of the link, so that a consumer takes over from the earlier one.
+    pub token: ConsumerToken,
+    /// One of the modes that only forward messages.
+    pub mode: ConsumerMode,
 }
 
 /// The result of a successful [`Call`].
@@ -176,6 +194,13 @@ pub enum Reply {
     Attached(AttachedConsumer),
     /// The result of [`Call::Get`].
     Pulled(Pulled),
+    /// The result of [`Call::InspectProgress`].
+    Progress {
+        /// Identifies the queue across all clusters.
+        origin: [u8; 16],
+        /// The positions and counts.
+        progress: QueueProgress,
+    },
 }
 
 /// How messages for one exchange must be grouped into operations.
@@ -189,6 +214,8 @@ pub struct PublishTarget {
     pub steps_per_word: u64,
     /// Whether the property `user_id` may name another user than the publisher.
     pub may_impersonate: bool,
+    /// Whether the publisher is an administrator, who may do that on the channel of a link.
+    pub is_administrator: bool,
     /// How the exchange's messages get their options.
     pub rules: PublishRules,
     /// Set if the user may not use every routing key.

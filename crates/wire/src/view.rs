@@ -47,6 +47,8 @@ pub struct MessageView<'a> {
     pub priority: u64,
     /// The encoded AMQP properties, not yet validated. Empty if the message has none.
     pub amqp_properties: &'a [u8],
+    /// The exchange to which the message was published, if a link has stored it under that address.
+    pub original_exchange: Option<&'a [u8]>,
 }
 
 impl<'a> MessageView<'a> {
@@ -73,6 +75,7 @@ impl<'a> MessageView<'a> {
                 8 => view.delay_ms = number(field)?,
                 9 => view.priority = number(field)?,
                 10 => view.amqp_properties = delimited(field)?,
+                15 => view.original_exchange = field.bytes,
                 _ => {}
             }
         }

@@ -4,11 +4,13 @@ use super::queues::QueueOrStream;
 use super::{VirtualHost, unavailable};
 use crate::event::Attachment;
 use quorate_amqp::topology::{QueueDeclaration, is_stream_topic};
-use quorate_amqp::{AttachedConsumer, ConsumeRequest, Deliveries, Exception, Pulled, ReplyCode};
+use quorate_amqp::{
+    AttachedConsumer, ConsumeRequest, Deliveries, Exception, LinkConsumer, Pulled, Reply, ReplyCode,
+};
 use quorate_broker::{AttachRequest, DeliveryRun, ReadLimits};
 use quorate_machine::QueueType;
-use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, QueueKind, Shard, ShardOp};
-use quorate_types::{QueueName, Reason, Refusal};
+use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, ConsumerToken, QueueKind, Shard, ShardOp};
+use quorate_types::{ConsumerId, QueueName, Reason, Refusal};
 use tokio::time::timeout;
 
 impl VirtualHost {
@@ -17,17 +19,54 @@ impl VirtualHost {
         self.check_may_consume(queue)?;
 
         let mode = if request.exclusive { ConsumerMode::Exclusive } else { ConsumerMode::Normal };
-        let mut attachment = match self.check_usable(queue).await? {
-            QueueOrStream::Queue => {
+        let mut attachment = match (self.check_usable(queue).await?, request.link) {
+            (QueueOrStream::Queue, None) => {
                 self.attach(queue, Some(queue), request.credit, request.priority, mode).await?
             }
-            QueueOrStream::Stream(topic) => Box::pin(self.consume_stream(&request, topic)).await?,
+            (QueueOrStream::Queue, Some(link)) => Box::pin(self.attach_link(&request, link)).await?,
+            (QueueOrStream::Stream(topic), None) => Box::pin(self.consume_stream(&request, topic)).await?,
+            (QueueOrStream::Stream(_), Some(_)) => {
+                return Err(ReplyCode::PreconditionFailed.because(format_args!(
+                    "{} is a stream, which remembers no position for a link",
+                    self.queue(queue)
+                )));
+            }
         };
         attachment.names.ack_timeout = request.ack_timeout.or(attachment.names.ack_timeout);
 
         // The connection checks its consumers when roles change, but did not know this one during the attach.
         self.check_may_consume(queue)?;
         Ok(attachment)
+    }
+
+    /// A link holds its messages for as long as its destination is blocked.
+    async fn attach_link(
+        &self,
+        request: &ConsumeRequest,
+        link: LinkConsumer,
+    ) -> Result<Attachment, Exception> {
+        let ConsumeRequest { queue, credit, priority, .. } = request;
+        let mut attachment =
+            self.attach_as(link.token, queue, Some(queue), *credit, *priority, link.mode).await?;
+
+        attachment.names.ack_timeout = None;
+        attachment.names.counts_deliveries = false;
+        Ok(attachment)
+    }
+
+    pub(crate) async fn inspect_progress(
+        &self,
+        queue: &QueueName,
+        consumer: Option<ConsumerId>,
+    ) -> Result<Reply, Exception> {
+        self.check_may_consume(queue)?;
+        let not_found = || self.queue(queue).not_found();
+
+        let progress =
+            self.read_current(|shard| shard.queue_progress(queue.as_str(), consumer).ok_or_else(not_found));
+        let progress = progress.await?;
+
+        Ok(Reply::Progress { origin: self.shard.queue_origin(queue).ok_or_else(not_found)?, progress })
     }
 
     /// Creates the queue for a channel's direct replies, and attaches its consumer.
@@ -138,6 +177,18 @@ impl VirtualHost {
         let entropy = &self.entropy;
         let token = (u128::from(entropy.next_u64()) << 64 | u128::from(entropy.next_u64())).to_le_bytes();
 
+        self.attach_as(token, queue, permission_name, credit, priority, mode).await
+    }
+
+    async fn attach_as(
+        &self,
+        token: ConsumerToken,
+        queue: &QueueName,
+        permission_name: Option<&QueueName>,
+        credit: u32,
+        priority: i32,
+        mode: ConsumerMode,
+    ) -> Result<Attachment, Exception> {
         let identity = Some(ConsumerIdentity { token, epoch: ConsumerIdentity::LAST_EPOCH });
         let request = AttachRequest {
             queue: queue.clone(),

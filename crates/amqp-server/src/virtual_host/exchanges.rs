@@ -79,6 +79,7 @@ impl VirtualHost {
         let key_check = self.check_may_publish(&topic)?;
 
         let may_impersonate = self.shard.may_impersonate();
+        let is_administrator = self.shard.is_administrator();
 
         let target = self.look_up(|shard| {
             if !is_default {
@@ -97,6 +98,7 @@ impl VirtualHost {
                 steps_per_word: shard.publish_steps_per_word_bound(topic.as_str()),
                 may_impersonate,
                 key_check: key_check.clone(),
+                is_administrator,
                 rules: publish_rules(shard, &topic),
             })
         });

@@ -44,6 +44,17 @@ pub enum ClientError {
         /// The name of the method.
         name: &'static str,
     },
+    /// The client skips the message, which stays unacked.
+    #[error("a message has {bytes} bytes, and at most {max} are supported")]
+    MessageTooLarge {
+        /// The size of its body.
+        bytes: u64,
+        /// The limit.
+        max: u64,
+    },
+    /// The server has begun too many messages, or too large ones, at the same time.
+    #[error("the server sent too many incomplete messages")]
+    TooManyIncompleteMessages,
 }
 
 /// The arguments of the server's `connection.close` or `channel.close`.

@@ -1,6 +1,16 @@
 //! The methods and messages that the server sends without a request.
 
+use super::Reply;
 use bytes::Bytes;
+
+/// An event, or the reply to a method.
+#[derive(Debug)]
+pub enum Input {
+    /// The server sent it without a request.
+    Event(Event),
+    /// The server answers a synchronous method.
+    Reply(Reply),
+}
 
 /// Something that the server sent and that is not the reply to a method.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,6 +69,8 @@ pub struct Delivery {
     pub redelivered: bool,
     /// For the result of `basic.get`, the number of ready messages that remain.
     pub remaining: Option<u32>,
+    /// On the channel of a link, the position of the message in its queue.
+    pub position: Option<u64>,
     /// The message.
     pub message: Message,
 }

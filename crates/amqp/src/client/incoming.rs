@@ -6,6 +6,12 @@ use crate::codec::{ContentHeader, Frame, FrameKind, Method, MethodId};
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
 
+/// The largest body that is kept. Quorate and RabbitMQ 4 accept 16 MiB, and a gRPC message can be slightly larger.
+const BODY_BYTES_MAX: u64 = 17 << 20;
+/// The most messages whose frames may be interleaved, and the most bytes of their bodies. Known servers send one at a time.
+const PARTIAL_MESSAGES_MAX: usize = 16;
+const PARTIAL_BYTES_MAX: u64 = 2 * BODY_BYTES_MAX;
+
 /// One method from the server, with its message if it carries one.
 #[derive(Debug)]
 pub(super) enum Incoming {
@@ -22,18 +28,22 @@ pub(super) enum Incoming {
 
 /// A method that answers a request of the client.
 #[derive(Debug)]
-pub(super) struct Reply {
+pub struct Reply {
     pub(super) channel: u16,
     payload: Bytes,
 }
 
 impl Reply {
-    pub(super) fn method(&self) -> Result<Method<'_>, ClientError> {
+    /// Decodes the method.
+    ///
+    /// # Errors
+    /// [`ClientError::InvalidMethod`].
+    pub fn method(&self) -> Result<Method<'_>, ClientError> {
         Ok(Method::decode(&self.payload)?)
     }
 
     /// The error for a reply that the client did not expect.
-    pub(super) fn unexpected(&self) -> ClientError {
+    pub fn unexpected(&self) -> ClientError {
         match self.method() {
             Ok(method) => ClientError::UnexpectedMethod { name: method.name() },
             Err(error) => error,
@@ -45,6 +55,8 @@ impl Reply {
 #[derive(Debug, Default)]
 pub(super) struct Assembler {
     partial_messages: BTreeMap<u16, PartialMessage>,
+    /// The channel of the last `link.position`, and the position of its next delivery.
+    next_position: Option<(u16, u64)>,
 }
 
 /// A message of which only the first frames have arrived.
@@ -55,6 +67,8 @@ struct PartialMessage {
     header: Option<Header>,
     /// Stays empty if the body is a single frame.
     body: BytesMut,
+    /// Includes the bytes of a body that is too large to keep.
+    received_bytes: u64,
 }
 
 #[derive(Debug)]
@@ -93,32 +107,55 @@ impl Assembler {
             };
         };
 
-        let received = (partial.body.len() + payload.len()) as u64;
-        let body = match (kind, &partial.header) {
-            (FrameKind::Header, None) => {
-                let ContentHeader { body_bytes, properties, .. } = ContentHeader::decode(&payload)?;
-                partial.header = Some(Header { properties: payload.slice_ref(properties), body_bytes });
-                (body_bytes == 0).then(Bytes::new)
+        if kind == FrameKind::Heartbeat {
+            return Ok(Some(Incoming::Event(Event::Heartbeat)));
+        }
+
+        let had_header = partial.header.is_some();
+        let body = partial.add_frame(kind, channel, payload)?;
+        let bytes = partial.header.as_ref().map_or(0, |header| header.body_bytes);
+        let is_too_large = bytes > BODY_BYTES_MAX;
+
+        let Some(body) = body else {
+            if !had_header && is_too_large {
+                return Err(ClientError::MessageTooLarge { bytes, max: BODY_BYTES_MAX });
             }
-            (FrameKind::Body, Some(header)) if received == header.body_bytes && partial.body.is_empty() => {
-                Some(payload)
-            }
-            (FrameKind::Body, Some(header)) if received <= header.body_bytes => {
-                partial.body.extend_from_slice(&payload);
-                (received == header.body_bytes).then(|| partial.body.split().freeze())
-            }
-            _ => return Err(ClientError::UnexpectedFrame { channel, kind }),
+            return self.check_partial_messages().map(|()| None);
         };
 
-        let Some(body) = body else { return Ok(None) };
-        self.partial_messages.remove(&channel).map(|partial| partial.finish(channel, body)).transpose()
+        let position = self.take_position(channel);
+        let complete = self.partial_messages.remove(&channel).filter(|_| !is_too_large);
+        complete.map(|partial| partial.finish(channel, body, position)).transpose()
+    }
+
+    fn take_position(&mut self, channel: u16) -> Option<u64> {
+        let (_, next) = self.next_position.as_mut().filter(|(own, _)| *own == channel)?;
+        let position = *next;
+
+        *next = position.saturating_add(1);
+        Some(position)
+    }
+
+    fn check_partial_messages(&self) -> Result<(), ClientError> {
+        let bytes: u64 = self.partial_messages.values().map(|partial| partial.body.len() as u64).sum();
+
+        if self.partial_messages.len() > PARTIAL_MESSAGES_MAX || bytes > PARTIAL_BYTES_MAX {
+            return Err(ClientError::TooManyIncompleteMessages);
+        }
+        Ok(())
     }
 
     fn add_method(&mut self, channel: u16, payload: Bytes) -> Result<Option<Incoming>, ClientError> {
         let event = match Method::decode(&payload)? {
             Method::BasicDeliver(_) | Method::BasicGetOk(_) | Method::BasicReturn(_) => {
-                let partial = PartialMessage { method: payload, header: None, body: BytesMut::new() };
+                let partial = PartialMessage {
+                    method: payload,
+                    header: None,
+                    body: BytesMut::new(),
+                    received_bytes: 0,
+                };
                 self.partial_messages.insert(channel, partial);
+                self.check_partial_messages()?;
                 return Ok(None);
             }
             Method::ConnectionClose(ConnectionClose { reply_code, reply_text, class_id, method_id })
@@ -129,6 +166,10 @@ impl Assembler {
                     method: MethodId { class: class_id, method: method_id },
                 };
                 return Ok(Some(Incoming::Close { channel, reason }));
+            }
+            Method::LinkPosition(position) => {
+                self.next_position = Some((channel, position.first));
+                return Ok(None);
             }
             Method::BasicAck(BasicAck { delivery_tag, multiple }) => {
                 Event::Confirm(Confirm { channel, tag: delivery_tag, multiple, is_ack: true })
@@ -149,7 +190,36 @@ impl Assembler {
 }
 
 impl PartialMessage {
-    fn finish(self, channel: u16, body: Bytes) -> Result<Incoming, ClientError> {
+    /// Returns the body once it is complete. A body that is too large stays empty.
+    fn add_frame(
+        &mut self,
+        kind: FrameKind,
+        channel: u16,
+        payload: Bytes,
+    ) -> Result<Option<Bytes>, ClientError> {
+        let received = self.received_bytes + payload.len() as u64;
+
+        match (kind, &self.header) {
+            (FrameKind::Header, None) => {
+                let ContentHeader { body_bytes, properties, .. } = ContentHeader::decode(&payload)?;
+                self.header = Some(Header { properties: payload.slice_ref(properties), body_bytes });
+                Ok((body_bytes == 0).then(Bytes::new))
+            }
+            (FrameKind::Body, Some(header)) if received == header.body_bytes && self.received_bytes == 0 => {
+                Ok(Some(payload))
+            }
+            (FrameKind::Body, Some(header)) if received <= header.body_bytes => {
+                self.received_bytes = received;
+                if header.body_bytes <= BODY_BYTES_MAX {
+                    self.body.extend_from_slice(&payload);
+                }
+                Ok((received == header.body_bytes).then(|| self.body.split().freeze()))
+            }
+            _ => Err(ClientError::UnexpectedFrame { channel, kind }),
+        }
+    }
+
+    fn finish(self, channel: u16, body: Bytes, position: Option<u64>) -> Result<Incoming, ClientError> {
         let payload = &self.method;
         let properties = self.header.map(|header| header.properties).unwrap_or_default();
         let message = |exchange, routing_key| Message {
@@ -166,6 +236,7 @@ impl PartialMessage {
                 tag: deliver.delivery_tag,
                 redelivered: deliver.redelivered,
                 remaining: None,
+                position,
                 message: message(deliver.exchange, deliver.routing_key),
             }))),
             Method::BasicGetOk(fetched) => Ok(Incoming::Fetched(Delivery {
@@ -174,6 +245,7 @@ impl PartialMessage {
                 tag: fetched.delivery_tag,
                 redelivered: fetched.redelivered,
                 remaining: Some(fetched.message_count),
+                position: None,
                 message: message(fetched.exchange, fetched.routing_key),
             })),
             Method::BasicReturn(returned) => Ok(Incoming::Event(Event::Returned {

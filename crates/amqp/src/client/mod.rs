@@ -1,11 +1,16 @@
-//! A small AMQP client for tests, the simulator and the load generator. It works with Quorate and with RabbitMQ.
+//! A small AMQP client for links, tests and the load generator. It works with Quorate and with RabbitMQ.
 //!
 //! The client has no tasks and no clock. Methods that are not `async` only append to a buffer. The client reads and
 //! writes while the caller awaits it, and always does both, so it cannot deadlock with a server that also writes.
 //! Timeouts, heartbeats and reconnecting are left to the caller.
+//!
+//! The server may be hostile. [`Client::connect`] and [`Client::next_input`] use bounded memory, whatever it sends. The other
+//! methods that wait keep all events that arrive in that time.
 
 mod error;
 mod event;
+#[cfg(test)]
+mod fuzz;
 mod incoming;
 mod requests;
 #[cfg(test)]
@@ -14,14 +19,15 @@ mod transport;
 mod unconfirmed;
 
 pub use error::{ClientError, CloseReason};
-pub use event::{Confirm, Delivery, Event, Message};
+pub use event::{Confirm, Delivery, Event, Input, Message};
+pub use incoming::Reply;
 pub use requests::{ConnectOptions, DeclaredQueue};
 pub use unconfirmed::Unconfirmed;
 
 use crate::codec::method::{BasicAck, BasicNack, BasicPublish, ChannelCloseOk, ConnectionCloseOk};
 use crate::codec::{Frame, Method, encode_content};
 use bytes::Bytes;
-use incoming::{Assembler, Incoming, Reply};
+use incoming::{Assembler, Incoming};
 use std::collections::VecDeque;
 use tokio::io::{AsyncRead, AsyncWrite};
 use transport::Transport;
@@ -38,6 +44,9 @@ pub struct Client<S> {
     events: VecDeque<Event>,
     /// The negotiated limit for frames, in bytes.
     frame_max: usize,
+    /// Whether the handshake is complete.
+    is_open: bool,
+    has_link_methods: bool,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
@@ -70,15 +79,27 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
     /// Waits for the next event, and writes the buffered frames while it waits. Cancel safe.
     ///
     /// # Errors
-    /// After [`ClientError::ChannelClosed`] the other channels still work. All other errors end the connection.
+    /// After [`ClientError::ChannelClosed`] the other channels still work, and after [`ClientError::MessageTooLarge`] all
+    /// of them do. All other errors end the connection.
     pub async fn next_event(&mut self) -> Result<Event, ClientError> {
+        match self.next_input().await? {
+            Input::Event(event) => Ok(event),
+            Input::Reply(reply) => Err(reply.unexpected()),
+        }
+    }
+
+    /// Like [`Self::next_event`], for a caller that sends synchronous methods without waiting for their replies.
+    ///
+    /// # Errors
+    /// As [`Self::next_event`].
+    pub async fn next_input(&mut self) -> Result<Input, ClientError> {
         if let Some(event) = self.events.pop_front() {
-            return Ok(event);
+            return Ok(Input::Event(event));
         }
 
         match self.receive().await? {
-            Incoming::Event(event) => Ok(event),
-            Incoming::Reply(reply) => Err(reply.unexpected()),
+            Incoming::Event(event) => Ok(Input::Event(event)),
+            Incoming::Reply(reply) => Ok(Input::Reply(reply)),
             Incoming::Fetched(_) => Err(ClientError::UnexpectedMethod { name: "basic.get-ok" }),
             Incoming::Close { channel, reason } => Err(self.accept_close(channel, reason).await),
         }
@@ -97,6 +118,29 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
         self.transport.flush().await
     }
 
+    /// Like [`Self::flush`], but reads nothing. So the server must not wait for the client to read.
+    ///
+    /// # Errors
+    /// The socket failed.
+    pub async fn write(&mut self) -> Result<(), ClientError> {
+        self.transport.write().await
+    }
+
+    /// Number of bytes that were read from the socket. Deliveries share the read buffers, so this bounds their memory.
+    pub fn received_bytes(&self) -> u64 {
+        self.transport.received_bytes
+    }
+
+    /// Number of buffered bytes that the socket has not accepted.
+    pub fn unwritten_bytes(&mut self) -> usize {
+        self.transport.unwritten_bytes()
+    }
+
+    /// Whether the server is Quorate, and so has the methods of the class `link`.
+    pub fn has_link_methods(&self) -> bool {
+        self.has_link_methods
+    }
+
     /// Waits for the reply to a method, and keeps the events that arrive before it.
     async fn next_reply(&mut self) -> Result<Reply, ClientError> {
         match self.next_answer().await? {
@@ -108,6 +152,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
     async fn next_answer(&mut self) -> Result<Answer, ClientError> {
         loop {
             match self.receive().await? {
+                Incoming::Event(_) if !self.is_open => {}
                 Incoming::Event(event) => self.events.push_back(event),
                 Incoming::Reply(reply) => return Ok(Answer::Reply(reply)),
                 Incoming::Fetched(delivery) => return Ok(Answer::Fetched(delivery)),

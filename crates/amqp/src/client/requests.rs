@@ -5,7 +5,8 @@ use super::transport::Transport;
 use super::{Answer, Client, ClientError, Delivery, FRAME_BYTES_MAX};
 use crate::codec::method::{
     BasicConsume, BasicGet, BasicQos, ChannelOpen, ConnectionClose, ConnectionOpen, ConnectionStart,
-    ConnectionStartOk, ConnectionTuneOk, ExchangeUnbind, ExchangeUnbindOk, QueueBind, QueueDeclare,
+    ConnectionStartOk, ConnectionTuneOk, ExchangeUnbind, ExchangeUnbindOk, LINK_CAPABILITY, QueueBind,
+    QueueDeclare,
 };
 use crate::codec::{LongString, Method, MethodId, PROTOCOL_HEADER, TableBuilder, Value};
 use std::collections::VecDeque;
@@ -29,7 +30,7 @@ const FRAME_BYTES_MIN: u32 = 4096;
 /// The login and the settings of a connection.
 #[derive(Clone, Copy, Debug)]
 pub struct ConnectOptions<'a> {
-    /// The user. Default `guest`.
+    /// The user. Default `guest`. If the password is empty too, the client logs in with its certificate.
     pub user: &'a str,
     /// The password. Default `guest`.
     pub password: &'a str,
@@ -61,17 +62,24 @@ pub struct DeclaredQueue {
 
 /// These methods are not cancel safe: drop the client after cancelling one. They fail like [`Client::next_event`].
 impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
-    /// Logs in with the mechanism `PLAIN` and opens the virtual host (§2.2.4).
+    /// Logs in with the mechanism `PLAIN` or `EXTERNAL`, and opens the virtual host (§2.2.4).
     pub async fn connect(socket: S, options: ConnectOptions<'_>) -> Result<Self, ClientError> {
         let mut client = Self {
             transport: Transport::new(socket),
             assembler: Assembler::default(),
             events: VecDeque::new(),
             frame_max: FRAME_BYTES_MAX as usize,
+            is_open: false,
+            has_link_methods: false,
         };
 
         client.transport.output.inline().extend_from_slice(PROTOCOL_HEADER);
-        client.expect_reply(0, ConnectionStart::ID).await?;
+        let reply = client.expect_reply(0, ConnectionStart::ID).await?;
+        if let Method::ConnectionStart(start) = reply.method()?
+            && let Some(Value::Table(capabilities)) = start.server_properties.get("capabilities")
+        {
+            client.has_link_methods = capabilities.get(LINK_CAPABILITY) == Some(Value::Bool(true));
+        }
 
         client.send_login(options);
         let reply = client.next_reply().await?;
@@ -89,6 +97,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
 
         let open = ConnectionOpen { virtual_host: options.virtual_host.as_bytes(), ..Default::default() };
         client.call(0, open).await?;
+        client.is_open = true;
         Ok(client)
     }
 
@@ -179,10 +188,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
             properties.push("connection_name", Value::String(name.as_bytes()));
         }
 
-        let response = format!("\0{}\0{}", options.user, options.password);
+        let is_external = options.user.is_empty() && options.password.is_empty();
+        let response =
+            if is_external { String::new() } else { format!("\0{}\0{}", options.user, options.password) };
         let start_ok = ConnectionStartOk {
             client_properties: properties.table(),
-            mechanism: b"PLAIN",
+            mechanism: if is_external { b"EXTERNAL" } else { b"PLAIN" },
             response: LongString(response.as_bytes()),
             locale: b"en_US",
         };

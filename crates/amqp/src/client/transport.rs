@@ -29,11 +29,18 @@ pub(super) struct Transport<S> {
     pub(super) output: Parts,
     /// The rest of the frames that are being written.
     writing: VecDeque<Bytes>,
+    pub(super) received_bytes: u64,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Transport<S> {
     pub(super) fn new(socket: S) -> Self {
-        Self { socket, input: BytesMut::new(), output: Parts::default(), writing: VecDeque::new() }
+        Self {
+            socket,
+            input: BytesMut::new(),
+            output: Parts::default(),
+            writing: VecDeque::new(),
+            received_bytes: 0,
+        }
     }
 
     /// Waits until `input` has grown, and writes while it waits.
@@ -65,6 +72,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Transport<S> {
         Ok(flushed.await?)
     }
 
+    /// Waits until all output is written.
+    pub(super) async fn write(&mut self) -> Result<(), ClientError> {
+        Ok(poll_fn(|context| self.poll_write(context)).await?)
+    }
+
+    pub(super) fn unwritten_bytes(&mut self) -> usize {
+        self.output.drain_into(&mut self.writing);
+        self.writing.iter().map(Bytes::len).sum()
+    }
+
     /// Writes as much as the socket accepts now, and ignores errors.
     pub(super) async fn write_without_waiting(&mut self) {
         let _ = poll_fn(|context| Poll::Ready(self.poll_write(context))).await;
@@ -76,6 +93,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Transport<S> {
         }
 
         let length = ready!(pin!(self.socket.read_buf(&mut self.input)).poll(context))?;
+        self.received_bytes += length as u64;
         Poll::Ready(if length == 0 { Err(ErrorKind::UnexpectedEof.into()) } else { Ok(()) })
     }
 

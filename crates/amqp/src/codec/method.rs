@@ -8,6 +8,9 @@ use bytes::BytesMut;
 use quorate_types::message::field::{LongString, Malformed, Reader, Writer};
 use thiserror::Error;
 
+/// The capability by which a server announces the methods of the class `link`.
+pub(crate) const LINK_CAPABILITY: &str = "quorate.links";
+
 /// The numbers that identify a method. The default, 0/0, stands for no method.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MethodId {
@@ -191,6 +194,14 @@ methods! {
     90 21 "tx.commit-ok" TxCommitOk {}
     90 30 "tx.rollback" TxRollback {}
     90 31 "tx.rollback-ok" TxRollbackOk {}
+
+    // Quorate's extension for links. `connection/channel/link.rs` describes it.
+    20820 10 "link.select" LinkSelect<'a> { id: &'a [u8], must_store: bool, forbids_eviction: bool }
+    20820 11 "link.select-ok" LinkSelectOk {}
+    20820 20 "link.inspect" LinkInspect<'a> { queue: &'a [u8] }
+    20820 21 "link.inspect-ok" LinkInspectOk<'a> { origin: &'a [u8], lowest_unsettled: u64, waiting: u64 }
+    20820 30 "link.position" LinkPosition { first: u64 }
+    20820 40 "link.address" LinkAddress<'a> { exchange: &'a [u8], routing_key: &'a [u8] }
 }
 
 impl<'a> Method<'a> {

@@ -2,7 +2,6 @@
 
 use super::Connection;
 use super::batch::SubmittedBatch;
-use super::channel::commit_exception;
 use super::operations::Unanswered;
 use crate::exception::ReplyCode;
 use quorate_machine::Appended;
@@ -28,7 +27,7 @@ impl Connection {
                 self.with_channel(*channel, |channel, context| channel.committed(batch, &appended, context));
             }
             (Unanswered::Commit { channel, .. }, Err(refusal)) => {
-                self.with_channel(*channel, |channel, _| channel.fail(commit_exception(&refusal)));
+                self.with_channel(*channel, |channel, _| channel.refuse_commit(&refusal));
             }
             (Unanswered::Settle { .. }, Ok(_)) => {}
             // The queue was deleted, and its messages with it.

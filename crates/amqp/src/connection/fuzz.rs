@@ -160,6 +160,10 @@ impl Node {
             Call::DeclareQueue(_) | Call::InspectQueue(_) | Call::InspectReplyAddress(_) => {
                 Ok(Reply::Queue(QueueStatus::default()))
             }
+            Call::InspectProgress { .. } => {
+                let progress = quorate_machine::QueueProgress { lowest_unsettled: 0, waiting: 0 };
+                Ok(Reply::Progress { origin: [0; 16], progress })
+            }
             Call::PurgeQueue(_) | Call::DeleteQueue { .. } => Ok(Reply::Removed(0)),
             Call::Consume(_) | Call::ConsumeReplies { .. } => {
                 let number = self.attach();

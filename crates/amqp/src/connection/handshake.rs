@@ -28,8 +28,8 @@ const OFFER: ConnectionTune = ConnectionTune { channel_max: 2_047, frame_max: 12
 /// The protocol header of AMQP 0-9, which some older clients send although they speak 0-9-1.
 const PROTOCOL_HEADER_0_9: &[u8; 8] = b"AMQP\x01\x01\x00\x09";
 
-/// The extensions of RabbitMQ that the server supports.
-const CAPABILITIES: [&str; 9] = [
+/// The extensions that the server supports. All but the last are RabbitMQ's.
+const CAPABILITIES: [&str; 10] = [
     "authentication_failure_close",
     "basic.nack",
     "connection.blocked",
@@ -39,6 +39,7 @@ const CAPABILITIES: [&str; 9] = [
     "exchange_exchange_bindings",
     "per_consumer_qos",
     "publisher_confirms",
+    crate::codec::method::LINK_CAPABILITY,
 ];
 
 /// The step of the handshake that comes next.

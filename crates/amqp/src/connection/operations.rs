@@ -101,11 +101,17 @@ impl Operations {
         }
     }
 
-    pub(super) fn commit(&mut self, channel: u16, settles: Vec<CommitSettle>, batch: Batch) {
+    pub(super) fn commit(
+        &mut self,
+        channel: u16,
+        settles: Vec<CommitSettle>,
+        batch: Batch,
+        must_store: bool,
+    ) {
         self.flush();
 
         let EncodedBatch { publishes, fragments, submitted } = batch.encode();
-        let op = ShardOp::Commit(Box::new(Commit { settles, publishes, must_store: false }));
+        let op = ShardOp::Commit(Box::new(Commit { settles, publishes, must_store }));
         self.submit(op, fragments, Unanswered::Commit { channel, batch: submitted });
     }
 

@@ -28,7 +28,10 @@ pub(crate) use consumer_arguments::ConsumerArguments;
 pub use exchange::{ExchangeDeclaration, ExchangeKind};
 pub use federation::Upstreams;
 pub use labels::label_annotations;
-pub use names::{DEFAULT_EXCHANGE, is_reply_address, is_reserved, namespace_of, virtual_host_of};
+pub use names::{
+    DEFAULT_EXCHANGE, LINK_QUEUE_PREFIX, is_link_queue, is_reply_address, is_reserved, namespace_of,
+    virtual_host_of,
+};
 pub(crate) use names::{
     DIRECT_REPLY_TO, exchange_of_topic, generate_name, generate_reply_address, parse_exchange_name,
     parse_queue_name,

@@ -10,6 +10,9 @@ pub(crate) const DIRECT_REPLY_TO: &str = "amq.rabbitmq.reply-to";
 /// The start of a *reply address*: the name of the exclusive queue that stands for the pseudo-queue on one channel.
 const REPLY_ADDRESS_PREFIX: &str = "amq.rabbitmq.reply-to.";
 
+/// The start of the name of a queue in which a link keeps its checkpoint.
+pub const LINK_QUEUE_PREFIX: &str = "amq.link.";
+
 /// Number of random characters in a generated name, as in RabbitMQ. They hold 132 bits.
 const RANDOM_CHARACTERS: usize = 22;
 
@@ -36,6 +39,11 @@ pub fn is_reserved(name: &str) -> bool {
 /// Whether a queue with this name receives the direct replies of a channel.
 pub fn is_reply_address(name: &QueueName) -> bool {
     name.as_str().starts_with(REPLY_ADDRESS_PREFIX)
+}
+
+/// Whether a link keeps its checkpoint in the queue with this name. No policy applies to such a queue.
+pub fn is_link_queue(name: &str) -> bool {
+    name.starts_with(LINK_QUEUE_PREFIX)
 }
 
 pub(crate) fn generate_reply_address(entropy: &dyn Entropy) -> Result<QueueName, Exception> {

@@ -75,10 +75,14 @@ impl ShardClient {
     /// an administrator without tags.
     pub fn may_impersonate(&self) -> bool {
         let caller = &self.client.caller;
-        let administer = Requirement::OnAllNames(Permission::Administer, self.namespace.as_str());
 
-        (self.options.administrators_impersonate && caller.may(administer))
+        (self.options.administrators_impersonate && self.is_administrator())
             || (caller.user().is_some() && caller.may(Requirement::Impersonate))
+    }
+
+    /// Whether the client may administer the namespace.
+    pub fn is_administrator(&self) -> bool {
+        self.client.caller.may(Requirement::OnAllNames(Permission::Administer, self.namespace.as_str()))
     }
 
     /// Checks that no encoded message names another user as its publisher, unless [that is allowed](Self::may_impersonate).

@@ -11,8 +11,9 @@ use crate::net::Client;
 use futures::FutureExt;
 use parking_lot::Mutex;
 use quorate_machine::{Machine, Owner, QuotaTarget, Shard};
-use quorate_types::{Millis, NamespaceName, Reason, Refusal, SessionId};
+use quorate_types::{Millis, NamespaceName, QueueName, Reason, Refusal, SessionId};
 use quorate_wire::slow_transfer_time;
+use ring::digest::{SHA256, digest};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -147,6 +148,18 @@ impl ShardClient {
     /// A retryable refusal after the operation timeout.
     pub async fn catch_up(&self) -> Result<(), Refusal> {
         self.gateway.caught_up_replica(self.location.group, self.gateway.deadline()).await.map(drop)
+    }
+
+    /// Identifies a queue across all clusters. With a position, it identifies a message. A restore or a recovery uses
+    /// positions again, but it also gives the shard a new group, and so its queues a new origin.
+    pub fn queue_origin(&self, queue: &QueueName) -> Option<[u8; 16]> {
+        let id = self.read(|shard| Some(shard.queue_state(queue.as_str())?.id)).ok()??;
+        let hash = digest(
+            &SHA256,
+            format!("{} {} {}", self.gateway.cluster(), self.location.group, id.get()).as_bytes(),
+        );
+
+        hash.as_ref().first_chunk().copied()
     }
 
     /// The log time of the local replica.

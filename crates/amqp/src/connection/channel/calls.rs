@@ -2,11 +2,12 @@
 
 use super::{Channel, Context};
 use crate::codec::method::{
-    BasicCancel, BasicCancelOk, BasicConsumeOk, QueueDeclareOk, QueueDeleteOk, QueuePurgeOk,
+    BasicCancel, BasicCancelOk, BasicConsumeOk, LinkInspectOk, QueueDeclareOk, QueueDeleteOk, QueuePurgeOk,
 };
 use crate::codec::{Method, MethodId};
 use crate::exception::{Exception, ReplyCode};
 use crate::request::{Call, QueueStatus, Reply, Request};
+use quorate_machine::QueueProgress;
 use quorate_types::QueueName;
 
 /// A call whose reply is awaited.
@@ -48,6 +49,7 @@ pub(super) enum Continuation {
     DeclareQueue(QueueName),
     PurgeQueue,
     DeleteQueue,
+    InspectProgress,
     Consume {
         queue: QueueName,
         tag: Box<[u8]>,
@@ -127,6 +129,10 @@ impl Channel {
             }
             (Continuation::Get { queue, no_ack }, Reply::Pulled(pulled)) => {
                 self.finish_get(queue, no_ack, pulled, context)?
+            }
+            (Continuation::InspectProgress, Reply::Progress { origin, progress }) => {
+                let QueueProgress { lowest_unsettled, waiting } = progress;
+                context.send(self.number, LinkInspectOk { origin: &origin, lowest_unsettled, waiting });
             }
             (Continuation::Close, Reply::Done) => self.finish_closing(context),
             (_, reply) => {

@@ -6,13 +6,13 @@ use super::consumers::{Consumer, Role};
 use super::unacked::TagRun;
 use super::{Channel, Context, Phase};
 use crate::codec::method::{
-    BasicCancel, BasicCancelOk, BasicConsume, BasicDeliver, BasicGet, BasicGetEmpty, BasicGetOk,
+    BasicCancel, BasicCancelOk, BasicConsume, BasicDeliver, BasicGet, BasicGetEmpty, BasicGetOk, LinkPosition,
 };
 use crate::connection::Activity;
 use crate::exception::{Exception, ReplyCode};
 use crate::message::StoredMessage;
 use crate::request::{Call, ConsumeRequest, Deliveries, Pulled};
-use crate::topology::{ConsumerArguments, DIRECT_REPLY_TO, Resource, exchange_of_topic, generate_name};
+use crate::topology::{ConsumerArguments, DIRECT_REPLY_TO, Resource, generate_name};
 use quorate_machine::Verdict;
 use quorate_types::{ConsumerId, QueueName};
 
@@ -50,6 +50,7 @@ impl Channel {
                 has_prefetch: self.open.consumer_prefetch.is_some(),
                 ack_timeout: arguments.ack_timeout,
                 stream_start: arguments.stream_start,
+                link: self.open.link.as_ref().map(|link| link.consumer),
             })
         };
 
@@ -106,13 +107,16 @@ impl Channel {
         };
 
         let first_tag = self.open.unacked.next_tags(deliveries.messages.len() as u64);
+        if self.open.link.is_some() {
+            context.send(self.number, LinkPosition { first: deliveries.first_position });
+        }
         for (delivery_tag, index) in (first_tag..).zip(0..deliveries.messages.len()) {
             let message = StoredMessage::delivered(deliveries, index)?;
             let method = BasicDeliver {
                 consumer_tag: tag,
                 delivery_tag,
                 redelivered: deliveries.attempt > 1,
-                exchange: exchange_of_topic(&deliveries.topic),
+                exchange: message.exchange(&deliveries.topic),
                 routing_key: message.routing_key(),
             };
             context.send_message(self.number, method, &message);
@@ -161,7 +165,7 @@ impl Channel {
         let method = BasicGetOk {
             delivery_tag: self.open.unacked.next_tags(1),
             redelivered: deliveries.attempt > 1,
-            exchange: exchange_of_topic(&deliveries.topic),
+            exchange: message.exchange(&deliveries.topic),
             routing_key: message.routing_key(),
             message_count: to_count(pulled.remaining),
         };

@@ -13,7 +13,8 @@ use crate::exception::{Exception, ReplyCode};
 use crate::request::Call;
 use crate::topology::{
     Binding, DIRECT_REPLY_TO, Destination, ExchangeDeclaration, QueueDeclaration, Resource,
-    StreamDeclaration, generate_name, is_reply_address, is_reserved, parse_exchange_name, parse_queue_name,
+    StreamDeclaration, generate_name, is_link_queue, is_reply_address, is_reserved, parse_exchange_name,
+    parse_queue_name,
 };
 use quorate_types::QueueName;
 
@@ -109,11 +110,13 @@ impl Channel {
 
         context.activity.count(Activity::QueueDeclared, (!method.passive).into());
 
+        let may_be_reserved =
+            method.queue.is_empty() || (self.open.link.is_some() && is_link_queue(queue.as_str()));
         let call = if is_reply_address(&queue) {
             Call::InspectReplyAddress(queue.clone())
         } else if method.passive {
             Call::InspectQueue(queue.clone())
-        } else if is_reserved(queue.as_str()) && !method.queue.is_empty() {
+        } else if is_reserved(queue.as_str()) && !may_be_reserved {
             return Err(Resource::queue(queue.as_str(), &context.virtual_host).reserved());
         } else if StreamDeclaration::is_requested(method) {
             Call::DeclareStream(StreamDeclaration::parse(queue.clone(), method, &context.virtual_host)?)

@@ -14,6 +14,7 @@ impl Channel {
     ) -> Result<Progress, Exception> {
         match method {
             Method::BasicPublish(publish) => return self.begin_publish(&publish, context),
+            Method::LinkAddress(address) => self.set_original_address(address)?,
             Method::BasicAck(ack) => self.settle(ack.delivery_tag, ack.multiple, Verdict::Ack, context)?,
             Method::BasicNack(nack) => {
                 self.settle(nack.delivery_tag, nack.multiple, refusal(nack.requeue), context)?
@@ -73,6 +74,9 @@ impl Channel {
             Method::TxSelect(_) => self.select_transactions(context)?,
             Method::TxCommit(_) => self.commit(context)?,
             Method::TxRollback(_) => self.roll_back(context)?,
+
+            Method::LinkSelect(select) => self.select_link(select, context)?,
+            Method::LinkInspect(inspect) => self.inspect_for_link(inspect, context)?,
 
             _ => return Err(ReplyCode::CommandInvalid.because("unimplemented method")),
         }

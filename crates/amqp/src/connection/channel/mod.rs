@@ -14,14 +14,13 @@ mod consuming;
 mod declarations;
 mod description;
 mod direct_replies;
+mod link;
 mod methods;
 mod prefetch;
 mod publishing;
 mod settling;
 mod transaction;
 mod unacked;
-
-pub(super) use transaction::commit_exception;
 
 use super::context::Context;
 use super::frames::decode_method;
@@ -32,6 +31,7 @@ use crate::request::Call;
 use bytes::{Buf, BytesMut};
 use calls::{Continuation, PendingCall};
 use consumers::Consumers;
+use link::LinkMode;
 use prefetch::Prefetch;
 use publishing::{Confirms, Content};
 use quorate_types::QueueName;
@@ -70,6 +70,8 @@ struct OpenState {
     confirms: Option<Confirms>,
     /// Set by `tx.select`.
     transaction: Option<Transaction>,
+    /// Set by `link.select`.
+    link: Option<LinkMode>,
     consumers: Consumers,
     unacked: Unacked,
     /// The limit for each later consumer.

@@ -32,6 +32,17 @@ impl Channel {
             self.set_channel_prefetch(None, context);
         }
 
+        if self.open.link.is_some() && !qos.global {
+            let active = self
+                .open
+                .consumers
+                .iter()
+                .filter(|(_, one)| matches!(one.role, Role::Active { no_ack: false, .. }));
+            active.for_each(|(id, _)| {
+                context.request(Request::SetCredit { consumer: id, credit: self.credit(limit) })
+            });
+        }
+
         context.send(self.number, BasicQosOk {});
         Ok(())
     }

@@ -12,7 +12,7 @@ use crate::exception::{Exception, ReplyCode};
 use crate::message::{self, StoredMessage};
 use crate::publish_options::IncomingMessage;
 use crate::request::{Call, KeyCheck};
-use crate::topology::{Resource, exchange_of_topic, parse_exchange_name};
+use crate::topology::{DEFAULT_EXCHANGE, Resource, exchange_of_topic, parse_exchange_name};
 use bytes::Bytes;
 use quorate_machine::{Appended, Discarded, MessageOptions, block};
 use quorate_types::{Reason, Refusal, Subject, subjects};
@@ -142,7 +142,7 @@ impl Channel {
         if context.hold_if_blocked(self.open.transaction.is_some()) {
             return Ok(Progress::Deferred);
         }
-        let Some(target) = context.targets.get(method.exchange).cloned() else {
+        let Some(mut target) = context.targets.get(method.exchange).cloned() else {
             self.prepare_publish(method.exchange, context)?;
             return Ok(Progress::Deferred);
         };
@@ -160,6 +160,17 @@ impl Channel {
         let mut stored = std::mem::take(&mut context.spare_buffer);
         stored.clear();
         let start = message::store_routing_key(routing_key, &mut stored);
+
+        if let Some(link) = &mut self.open.link {
+            target.may_impersonate |= target.is_administrator;
+            if let Some(address) = link.address.take().filter(|_| method.exchange.is_empty()) {
+                message::store_original_address(
+                    &address.exchange,
+                    address.routing_key.as_deref(),
+                    &mut stored,
+                );
+            }
+        }
 
         let message = Message {
             target,
@@ -201,7 +212,12 @@ impl Channel {
 
     fn publish_if_complete(&mut self, context: &mut Context) -> Result<(), Exception> {
         let complete = self.open.content.take_if(|content| content.missing_bytes == Some(0));
-        let Some(Content { message, .. }) = complete else { return Ok(()) };
+        let Some(Content { mut message, .. }) = complete else { return Ok(()) };
+
+        // The broker that the message comes from has already made its copies.
+        if self.open.link.is_some() && message.target.topic.as_str() == DEFAULT_EXCHANGE {
+            message.further_subjects.clear();
+        }
 
         match &mut self.open.transaction {
             Some(transaction) => transaction.publish(self.number, &message, &context.settings)?,

@@ -75,7 +75,8 @@ impl Channel {
         if settles.is_empty() && batch.is_empty() {
             context.send(self.number, TxCommitOk {});
         } else {
-            context.operations.commit(self.number, settles, batch);
+            let must_store = self.open.link.as_ref().is_some_and(|link| link.must_store);
+            context.operations.commit(self.number, settles, batch, must_store);
         }
 
         for (run, _) in settled {
@@ -108,6 +109,22 @@ impl Channel {
         Ok(())
     }
 
+    /// Closes the channel, because the shard has refused a commit as a whole. A link also learns the code of the reason.
+    pub(in crate::connection) fn refuse_commit(&mut self, refusal: &Refusal) -> Result<(), Exception> {
+        let code = match refusal.reason {
+            Reason::TopicNotFound => ReplyCode::NotFound,
+            Reason::PermissionDenied => ReplyCode::AccessRefused,
+            _ => ReplyCode::PreconditionFailed,
+        };
+        let cause = if self.open.link.is_some() {
+            refusal.reason.code()
+        } else {
+            "the transaction was not committed"
+        };
+
+        self.fail(code.because(format_args!("{cause}: {}", refusal.message)).caused_by(TxCommit::ID))
+    }
+
     fn take_transaction(&mut self) -> Result<Transaction, Exception> {
         let transaction = self.open.transaction.as_mut().map(std::mem::take);
         transaction.ok_or_else(|| ReplyCode::PreconditionFailed.because("channel is not transactional"))
@@ -130,16 +147,4 @@ impl Channel {
         }
         settles.into_values().collect()
     }
-}
-
-/// The exception for a commit that the shard has refused as a whole.
-pub(in crate::connection) fn commit_exception(refusal: &Refusal) -> Exception {
-    let code = match refusal.reason {
-        Reason::TopicNotFound => ReplyCode::NotFound,
-        Reason::PermissionDenied => ReplyCode::AccessRefused,
-        _ => ReplyCode::PreconditionFailed,
-    };
-
-    code.because(format_args!("the transaction was not committed: {}", refusal.message))
-        .caused_by(TxCommit::ID)
 }

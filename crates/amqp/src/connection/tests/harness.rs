@@ -200,6 +200,7 @@ pub(crate) fn target(exchange: Option<TopicName>) -> PublishTarget {
         topic,
         steps_per_message: 10,
         steps_per_word: 0,
+        is_administrator: false,
         may_impersonate: false,
         key_check: None,
         rules: PublishRules::default(),
