@@ -215,7 +215,7 @@ impl SimNode {
             peer_tls: None,
             token_keys: None,
             connect: Arc::new(SimNet::default()),
-            collector: Arc::new(SimNet::default()),
+            external: Arc::new(SimNet::default()),
             clock: Arc::clone(&self.clock) as Arc<dyn quorate_types::Clock>,
             entropy: Arc::clone(&self.entropy) as Arc<dyn quorate_types::Entropy>,
             memory: Arc::clone(&self.memory) as Arc<dyn quorate_types::Memory>,

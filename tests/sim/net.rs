@@ -32,6 +32,10 @@ impl Connect for SimNet {
         quorate_wire::open(address, |uri| dial(self.0.clone(), uri))
     }
 
+    fn resolve(&self, address: String) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>> {
+        Box::pin(resolve(address))
+    }
+
     fn probe<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(async move {
             let host = address.rsplit_once(':').map_or(address, |(host, _)| host);

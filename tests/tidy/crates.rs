@@ -16,6 +16,7 @@ pub const ALL: &[&str] = &[
     "grpc",
     "amqp-server",
     "http-api",
+    "links",
     "grpc-admin",
     "management",
     "node",
@@ -42,6 +43,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("grpc", &["types", "machine", "wire", "broker"]),
     ("amqp-server", &["types", "machine", "wire", "amqp", "broker"]),
     ("http-api", &["types", "machine", "wire", "amqp", "broker"]),
+    ("links", &["types", "machine", "wire", "amqp", "broker", "amqp-server"]),
     ("grpc-admin", &["types", "wire", "amqp", "broker", "grpc", "amqp-server"]),
     ("management", &["types", "machine", "wire", "amqp", "broker", "amqp-server"]),
     (
@@ -55,6 +57,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "grpc-admin",
             "amqp-server",
             "http-api",
+            "links",
             "management",
         ],
     ),

@@ -20,6 +20,7 @@ mod web;
 
 pub use admin::backup::check::BackupCheck;
 pub use admin::hidden_names::HideNames;
+pub use admin::links::{LinkList, LinkView, NewLink, Secrets};
 pub use admin::topology::listing::catalog::{Catalog, Names, QueueEntry, TopicEntry};
 pub use admin::topology::typed_binding::{exchange_kind, typed_binding};
 pub use admin::{Responses, definitions};
@@ -40,15 +41,18 @@ pub use config::address_range::AddressRange;
 pub use config::amqp::AmqpConfig;
 pub use config::auth::{AuthConfig, DefaultUser};
 pub use config::mqtt::MqttConfig;
+pub use config::links::{AllowRule, Endpoint, LinksConfig};
 pub use config::ports::Protocol;
 pub use config::tls::{ExposureError, TlsConfig};
 pub use config::{AdvertiseConfig, Config, ConfigError, ListenConfig, TraceConfig};
 pub use data::delivery::{MessageForm, MessageRun};
 pub use data::gateway::{CREDIT_DEFAULT, NamespaceShards, PUBLISH_BYTES_MAX, RequestLimits, ShardLocation};
+pub use data::links::{LinkMonitor, LinkReport, LinkState, LinkStatus, LinkSummary, LinkSyntax};
 pub use data::message_options::publish_options;
 pub use data::{amqp_properties, host_settings};
 pub use environment::production::{EnvironmentError, SystemClock};
 pub use environment::{Environment, OpenFiles};
+pub use leader::{LinkTerm, RunLinks};
 pub use lifecycle::{Failure, RebuildError, RunningBroker, StartError, cancel_rebuild, request_rebuild};
 pub use messaging::{
     AttachRequest, Consumer, DeliveryRun, EncodedPublish, Holders, Namespace, OpenOptions, PendingPublish,
@@ -58,6 +62,7 @@ pub use net::{
     Admission, BoundPort, Charge, Chunk, Client, ConnectionDetails, ConnectionTable, Origin, Port,
     SEND_TIMEOUT, Server, Socket, spawn_for_client,
 };
+pub use net::{ConnectError, LinkTls, check_secret, check_secret_name};
 pub use observe::metrics::AmqpMeter;
 pub use peers::forward::check_forwarded;
 pub use peers::port::Protocols;

@@ -7,11 +7,12 @@ mod node;
 
 pub use node::Node;
 pub use quorate_broker::{
-    AddressRange, AdvertiseConfig, AmqpConfig, AuthConfig, BackupCheck, BoundPort, Config, ConfigError,
-    DefaultUser, Environment, EnvironmentError, ExposureError, Failure, IdentityError, ListenConfig,
-    MqttConfig, NameMatcher, PeerPortError, Protocol, RebuildError, RecoverableGroup, Recovery,
-    RecoveryError, StartError, SystemClock, TlsConfig, TokenKeys, TokenKeysError, TraceConfig,
-    WAITING_TO_DRAIN, cancel_rebuild, connect_as_node, exchange_kind, request_rebuild, typed_binding,
+    AddressRange, AdvertiseConfig, AllowRule, AmqpConfig, AuthConfig, BackupCheck, BoundPort, Config,
+    ConfigError, DefaultUser, Environment, EnvironmentError, ExposureError, Failure, IdentityError,
+    LinksConfig, ListenConfig, MqttConfig, NameMatcher, PeerPortError, Protocol, RebuildError,
+    RecoverableGroup, Recovery, RecoveryError, StartError, SystemClock, TlsConfig, TokenKeys, TokenKeysError,
+    TraceConfig, WAITING_TO_DRAIN, cancel_rebuild, connect_as_node, exchange_kind, request_rebuild,
+    typed_binding,
 };
 pub use quorate_consensus::ConsensusOptions;
 pub use quorate_storage::{DiskOpenError, Mirror, StorageOptions};

@@ -53,6 +53,8 @@ impl Node {
         let web = WebServer::new(&broker, router, Box::new(move |client| services.in_process(client)));
 
         let protocols = Protocols {
+            link_syntax: quorate_links::SYNTAX,
+            run_links: quorate_links::runner(broker.clone(), Arc::clone(&amqp)),
             servers: vec![grpc.for_clients(), amqp, web],
             proxied_calls: grpc.for_proxies(),
             node_calls: admin_routes,

@@ -68,8 +68,8 @@ pub use status::{
 };
 pub use tcp::TcpNet;
 pub use tls::{
-    CertifiedNames, ClientFiles, ClientTls, KeyFiles, PeerTls, ServerFiles, ServerTls, TlsError, TlsNet,
-    is_certificate_error, public_key_of,
+    CertifiedNames, ClientFiles, ClientTls, ExternalTls, KeyFiles, PeerTls, ServerFiles, ServerTls, TlsError,
+    TlsNet, is_certificate_error, public_key_of,
 };
 pub use token::{RENEWAL_ID_KEY, TOKEN_BYTES_MAX};
 pub use vectored_message::VectoredForward;

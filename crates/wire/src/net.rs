@@ -40,6 +40,14 @@ pub trait Connect: Send + Sync + 'static {
     /// # Errors
     /// The connection error. [`io::ErrorKind::ConnectionRefused`] means that the host is up but the port is closed.
     fn probe<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<()>>;
+
+    /// Looks up the addresses of `host:port`, for a caller that must check them before it connects.
+    ///
+    /// # Errors
+    /// The name does not resolve.
+    fn resolve(&self, address: String) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>> {
+        Box::pin(async move { Ok(tokio::net::lookup_host(address).await?.collect()) })
+    }
 }
 
 /// Accepts incoming connections.

@@ -222,6 +222,18 @@ impl AccessControl {
         }
     }
 
+    /// A caller that has the current permissions of a stored user, whatever happens to its password.
+    pub(crate) fn stored_user(&self, user: &quorate_types::UserName) -> Caller {
+        self.caller(user.to_string(), Proof::Certificate, None)
+    }
+
+    /// Whether the caller has exactly the permissions of a stored user. A token can name fewer roles than its user has.
+    pub(crate) fn is_stored_user(&self, caller: &Caller) -> bool {
+        caller
+            .as_user()
+            .is_some_and(|identity| self.account_of(identity).is_ok_and(|account| account.user.is_some()))
+    }
+
     pub(super) fn caller(&self, user: String, proof: Proof, remote: Option<SocketAddr>) -> Caller {
         self.caller_with_client_id(user, proof, remote, None)
     }

@@ -5,6 +5,7 @@ pub(crate) mod amqp;
 pub(crate) mod auth;
 mod dashboard;
 pub(crate) mod mqtt;
+pub(crate) mod links;
 pub(crate) mod ports;
 pub(crate) mod tls;
 
@@ -12,6 +13,7 @@ use crate::config::address_range::AddressRange;
 use crate::config::amqp::AmqpConfig;
 use crate::config::auth::AuthConfig;
 use crate::config::mqtt::MqttConfig;
+use crate::config::links::LinksConfig;
 use crate::config::ports::TlsMode;
 use crate::config::tls::TlsConfig;
 use quorate_consensus::ConsensusOptions;
@@ -45,6 +47,8 @@ pub struct Config {
     pub amqp: AmqpConfig,
     /// Settings of the MQTT ports.
     pub mqtt: MqttConfig,
+    /// Settings of the links that the node runs.
+    pub links: LinksConfig,
     /// Connections to the ports for clients from these addresses must start with a header of the PROXY protocol, which
     /// names the real client. Default: none.
     pub proxy_protocol_from: Vec<AddressRange>,
@@ -229,6 +233,7 @@ impl Default for Config {
             auth: AuthConfig::default(),
             amqp: AmqpConfig::default(),
             mqtt: MqttConfig::default(),
+            links: LinksConfig::default(),
             proxy_protocol_from: Vec::new(),
             definitions_file: None,
             insecure: false,
@@ -262,6 +267,7 @@ impl Config {
             usize::try_from(memory_bytes / 4).unwrap_or(usize::MAX).max(CLIENT_BUFFER_BYTES_MIN);
         self.client_buffer_bytes_max = self.client_buffer_bytes_max.min(for_clients);
         self.storage.cache_bytes = self.storage.cache_bytes.min(memory_bytes / 16);
+        self.links.memory_bytes_max = self.links.memory_bytes_max.min(for_clients / 4);
     }
 
     /// Validates the settings without accessing files or the network.

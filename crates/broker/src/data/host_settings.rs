@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use quorate_amqp::topology::{
-    DEFAULT_EXCHANGE, EffectivePolicy, ObjectType, PolicyChange, QueueDeclaration, is_declared, stream_name,
+    DEFAULT_EXCHANGE, EffectivePolicy, ObjectType, PolicyChange, QueueDeclaration, is_declared,
+    is_link_queue, stream_name,
 };
 use quorate_machine::{
     Annotations, ConfigureMode, NamespaceConfig, NamespaceProperties, NamespaceSetting, PolicyKind,
@@ -183,6 +184,8 @@ impl HostSettings {
         annotations: &Annotations,
     ) -> EffectivePolicy {
         match config.queue_type {
+            // A limit or a time to live would remove the checkpoint.
+            _ if is_link_queue(name.as_str()) => EffectivePolicy::default(),
             QueueType::Native | QueueType::Classic => {
                 self.policy_of(name.as_str(), ObjectType::ClassicQueue, annotations)
             }

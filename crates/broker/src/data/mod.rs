@@ -8,6 +8,7 @@ pub(crate) mod forwarder;
 pub(crate) mod gateway;
 pub mod host_settings;
 pub(crate) mod inboxes;
+pub(crate) mod links;
 pub(crate) mod message_options;
 pub(crate) mod pressure;
 pub(crate) mod quotas;

@@ -32,8 +32,8 @@ pub struct Environment {
     pub token_keys: Option<TokenKeys>,
     /// Connects to peers.
     pub connect: Arc<dyn Connect>,
-    /// Connects to the trace collector.
-    pub collector: Arc<dyn Connect>,
+    /// Connects to servers outside the cluster, without TLS: the trace collector, and the remote ends of links.
+    pub external: Arc<dyn Connect>,
     /// The wall clock. Monotonic time comes from Tokio.
     pub clock: Arc<dyn Clock>,
     /// Randomness: incarnations, cluster IDs, password salts, keys and span IDs.

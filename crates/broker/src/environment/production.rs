@@ -92,7 +92,7 @@ impl Environment {
             peer_tls,
             token_keys,
             connect,
-            collector: Arc::new(TcpNet),
+            external: Arc::new(TcpNet),
             clock: Arc::new(SystemClock),
             entropy: Arc::new(SystemEntropy),
             memory: Arc::new(SystemMemory::new()),

@@ -7,6 +7,7 @@ mod block_work;
 mod cooldown;
 mod dead_letters;
 pub(crate) mod handover;
+mod links;
 mod machine_version;
 mod membership;
 
@@ -20,4 +21,5 @@ mod unfit;
 
 pub(crate) use cooldown::Cooldown;
 pub(crate) use handover::Handover;
+pub use links::{LinkTerm, RunLinks};
 pub(crate) use tasks::LeaderTasks;

@@ -7,7 +7,8 @@
 use super::block_work::LeaderTerm;
 use super::cooldown::Cooldown;
 use super::{
-    Handover, backfill, dead_letters, machine_version, membership, node_sessions, policies, rewrite,
+    Handover, RunLinks, backfill, dead_letters, links, machine_version, membership, node_sessions, policies,
+    rewrite,
 };
 use crate::cluster::leader_clock::SKEW_MAX;
 use crate::config::Config;
@@ -41,6 +42,7 @@ pub(crate) struct LeaderTasks {
     pub(crate) handover: Handover,
     pub(crate) tick_schedule: TickSchedule,
     pub(crate) config: Config,
+    pub(crate) run_links: RunLinks,
     /// The founding nodes of the cluster. Empty on a node that joined later.
     pub(crate) founders: Vec<NodeRecord>,
     /// Limits how often this node hands a group over to its preferred leader.
@@ -70,7 +72,7 @@ impl LeaderTasks {
                 join(self.hand_over_when_unfit(&group), node_sessions::run(&term, self.tick_schedule)),
                 backfill::run(&term),
                 dead_letters::run(&term),
-                policies::run(&term),
+                join(policies::run(&term), links::run(&term, &self.run_links)),
                 rewrite::run(&term, &self.config),
             );
             // `background` never finishes. It is dropped when `lead` returns at the end of the term.

@@ -31,9 +31,10 @@ use crate::config::Config;
 use crate::data::delivery::{BlockCache, EffectRouter};
 use crate::data::gateway::{Gateway, GatewayParts, RequestLimits};
 use crate::data::inboxes::Inboxes;
+use crate::data::links::{LinkServices, LinkSyntax};
 use crate::data::pressure::{Pressure, Watermarks};
 use crate::environment::Environment;
-use crate::leader::{Cooldown, Handover, LeaderTasks};
+use crate::leader::{Cooldown, Handover, LeaderTasks, RunLinks};
 use crate::net::{BoundPort, ConnectionTable};
 use crate::observe::metrics::DataMetrics;
 use crate::observe::traces::Traces;
@@ -85,6 +86,8 @@ pub(super) async fn start(
         },
         peers,
         raft: DeferredRaft::default(),
+        link_syntax: protocols.link_syntax,
+        run_links: Arc::clone(&protocols.run_links),
         client_connections: Arc::clone(&listeners.client_table),
         config,
         environment,
@@ -126,6 +129,8 @@ pub(super) struct Startup {
     pages: Endpoints,
     peers: PeersService,
     raft: DeferredRaft,
+    link_syntax: LinkSyntax,
+    run_links: RunLinks,
 
     client_connections: Arc<ConnectionTable>,
     broker: Broker,
@@ -264,6 +269,13 @@ impl Startup {
         let gateway = Gateway::new(GatewayParts {
             traces: Traces::start(&self.config, cluster, environment, metrics.clone(), self.stop.clone()),
             me: self.identity.voter(),
+            links: LinkServices::new(
+                self.me.node,
+                self.config.links.clone(),
+                self.link_syntax,
+                self.broker.access_control().cloned(),
+                environment,
+            ),
             cluster,
             boots: BootCounter::new(self.identity.boot),
             peers: pool,
@@ -286,6 +298,7 @@ impl Startup {
             tick_schedule: plane.registry.tick_schedule(),
             config: self.config.clone(),
             founders: self.identity.first.clone(),
+            run_links: Arc::clone(&self.run_links),
             handover_cooldown: Cooldown::default(),
             move_cooldown: Cooldown::default(),
         };

@@ -11,6 +11,7 @@ mod chunk;
 mod client;
 mod details;
 mod meter;
+mod outgoing;
 mod port;
 #[cfg(test)]
 mod port_tests;
@@ -25,6 +26,8 @@ pub use chunk::Chunk;
 pub use client::Client;
 pub use details::{ConnectionDetails, Origin};
 pub(crate) use details::{ConsumerDetails, LastAck, ListedConsumer};
+pub(crate) use outgoing::Outgoing;
+pub use outgoing::{ConnectError, LinkTls, check_secret, check_secret_name};
 pub use port::{BoundPort, Port};
 pub use server::Server;
 pub use socket::Socket;

@@ -6,6 +6,8 @@ use crate::api::{Broker, relay};
 use crate::auth::AuthLayer;
 use crate::cluster::exit_watch;
 use crate::config::ports::Protocol;
+use crate::data::links::LinkSyntax;
+use crate::leader::RunLinks;
 use crate::net::{Admission, ConnectionTable, Port, Server};
 use quorate_consensus::RaftService;
 use quorate_wire::peer::peers_server::PeersServer;
@@ -26,6 +28,10 @@ pub struct Protocols {
     pub proxied_calls: Arc<dyn Server>,
     /// The public gRPC services that nodes call on each other, for example to transfer a leadership.
     pub node_calls: Routes,
+    /// Validates the definitions of links.
+    pub link_syntax: LinkSyntax,
+    /// Runs the links of each shard that the node leads.
+    pub run_links: RunLinks,
 }
 
 /// The Raft service, which is set once the registry of groups exists.
@@ -68,7 +74,7 @@ pub(crate) async fn serve(
     raft: DeferredRaft,
     protocols: Protocols,
 ) {
-    let Protocols { servers, proxied_calls, node_calls } = protocols;
+    let Protocols { servers, proxied_calls, node_calls, .. } = protocols;
     let stop = broker.stopping();
 
     let peers = PeersServer::new(peers)

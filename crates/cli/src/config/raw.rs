@@ -6,7 +6,7 @@
 use super::settings::LogFormat;
 use super::units::{ByteSize, Milliseconds};
 use clap::Args;
-use quorate_node::AddressRange;
+use quorate_node::{AddressRange, AllowRule};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -102,6 +102,8 @@ section! {
         consensus: Consensus,
         /// Storage.
         storage: Storage,
+        /// Links.
+        links: Links,
         /// Logs.
         log: Log,
         /// Traces.
@@ -370,6 +372,29 @@ section! {
         /// Format of log lines.
         #[arg(id = "log.format", long = "log-format", value_enum, env = "QUORATE_LOG_FORMAT")]
         format: LogFormat,
+    }
+}
+
+section! {
+    /// Shovels, federation and webhooks.
+    #[command(next_help_heading = "Links")]
+    Links {
+        /// Servers to which links may connect.
+        ///
+        /// The host is a name, an address, a network, "*.DOMAIN" or "*". The port can be "*". A wildcard in the host matches only
+        /// public addresses.
+        #[arg(id = "links.allow", long = "links-allow", value_name = "HOST:PORT,…", env = "QUORATE_LINKS_ALLOW", value_delimiter = ',')]
+        allow: Vec<AllowRule>,
+        /// Directory with the passwords and certificates of links.
+        ///
+        /// It has one subdirectory for each namespace. The password "secret:NAME" is read from the file NAME in it.
+        #[arg(id = "links.secrets_dir", long = "links-secrets-dir", value_name = "PATH", env = "QUORATE_LINKS_SECRETS_DIR")]
+        secrets_dir: PathBuf,
+        /// Memory for the messages that all links hold.
+        ///
+        /// Above it, each link holds only one message at a time.
+        #[arg(id = "links.memory_bytes_max", long = "links-memory-bytes-max", value_name = "SIZE", env = "QUORATE_LINKS_MEMORY_BYTES_MAX")]
+        memory_bytes_max: ByteSize,
     }
 }
 

@@ -88,9 +88,30 @@ fn node_config(raw: &mut RawSettings) -> Result<Config, ConfigFailure> {
     apply(&mut raw.proxy_protocol_from, &mut config.proxy_protocol_from);
     config.definitions_file = raw.definitions_file.clone();
 
-    apply_listen(&mut raw.listen, &mut config.listen);
-
-    let RawSettings { advertise, limits, consensus, storage, trace, tls, auth, amqp, mqtt, links, .. } = raw;
+    let RawSettings {
+        listen,
+        advertise,
+        limits,
+        consensus,
+        storage,
+        trace,
+        tls,
+        auth,
+        amqp,
+        mqtt,
+        links,
+        ..
+    } = raw;
+    apply(&mut listen.client, &mut config.listen.client);
+    apply(&mut listen.peer, &mut config.listen.peer);
+    apply_address(&mut listen.http, &mut config.listen.http);
+    config.listen.dashboard = Some(DASHBOARD_ADDRESS.to_owned());
+    apply_address(&mut listen.dashboard, &mut config.listen.dashboard);
+    apply_address(&mut listen.amqp, &mut config.listen.amqp);
+    apply_address(&mut listen.amqps, &mut config.listen.amqps);
+    apply_address(&mut listen.mqtt, &mut config.listen.mqtt);
+    apply_address(&mut listen.mqtts, &mut config.listen.mqtts);
+    apply_address(&mut listen.management, &mut config.listen.management);
     config.advertise.client = advertise.client.clone();
     config.advertise.peer = advertise.peer.clone();
     config.advertise.dashboard = advertise.dashboard.clone();
@@ -109,6 +130,10 @@ fn node_config(raw: &mut RawSettings) -> Result<Config, ConfigFailure> {
     apply(&mut amqp.version, &mut config.amqp.version);
     apply(&mut mqtt.allow_plaintext, &mut config.mqtt.allow_plaintext);
     apply_ms(&mut mqtt.session_expiry_max_ms, &mut config.mqtt.session_expiry_max);
+
+    apply(&mut links.allow, &mut config.links.allow);
+    apply_buffer_size(&mut links.memory_bytes_max, &mut config.links.memory_bytes_max);
+    config.links.secrets_dir = links.secrets_dir.clone();
 
     apply_ms(&mut limits.session_timeout_ms, &mut config.session_timeout);
     apply_ms(&mut limits.operation_timeout_ms, &mut config.operation_timeout);

@@ -6,6 +6,7 @@
 mod check;
 mod connect;
 mod error;
+mod external;
 mod files;
 #[cfg(test)]
 mod fuzz;
@@ -17,6 +18,7 @@ mod reload;
 
 pub use connect::{ClientTls, TlsNet};
 pub use error::{TlsError, is_certificate_error};
+pub use external::ExternalTls;
 pub use files::{ClientFiles, KeyFiles, ServerFiles, public_key_of};
 pub use listen::ServerTls;
 pub use names::CertifiedNames;

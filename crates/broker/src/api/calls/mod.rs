@@ -6,6 +6,7 @@ mod access;
 mod backup;
 mod cluster;
 mod definitions;
+mod links;
 mod management;
 mod messages;
 mod quotas;

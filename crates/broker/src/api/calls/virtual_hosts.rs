@@ -17,7 +17,7 @@ use quorate_machine::{
     AccessChange, ConfigureMode, DeleteConditions, NamespaceSetting, NamespaceView, Op, OpError, ShardOp,
     System, SystemOp, TopicPermissionChange, UserChange,
 };
-use quorate_machine::{Policy, PolicyKind};
+use quorate_machine::{LinkChange, Policy, PolicyKind};
 use quorate_types::Permission::Administer;
 use quorate_types::{GroupId, NamespaceName, NodeId, Reason, Refusal};
 use quorate_wire::v1;
@@ -154,7 +154,7 @@ impl Admin {
         Ok(())
     }
 
-    /// Deletes a virtual host with its queues, their messages, and all permissions for it, as RabbitMQ does.
+    /// Deletes a virtual host with its queues, their messages, its links, and all permissions for it, as RabbitMQ does.
     ///
     /// # Errors
     /// `NAMESPACE_PROTECTED`, or `NAMESPACE_NOT_EMPTY` for the default one. The virtual host is then unchanged.
@@ -253,6 +253,12 @@ impl Admin {
     }
 
     async fn delete_with_contents(&self, host: &VirtualHost) -> Result<(), Refusal> {
+        // A link would declare its queues again.
+        for link in self.gateway().query_links(host.group).await?.rows {
+            let delete = ShardOp::ChangeLink(LinkChange::Finish(link));
+            self.gateway().call(host.group, delete, self.gateway().deadline()).await?;
+        }
+
         let catalog = self.catalog(host, Names::All, Names::All).await?;
 
         let conditions = DeleteConditions::default();

@@ -11,6 +11,7 @@ use crate::cluster::liveness::Liveness;
 use crate::cluster::peer_pool::PeerPool;
 use crate::cluster::relays::Relays;
 use crate::data::delivery::{BlockCache, EffectRouter};
+use crate::data::links::LinkServices;
 use crate::data::pressure::Pressure;
 use crate::data::quotas::Quotas;
 use crate::observe::metrics::DataMetrics;
@@ -62,6 +63,8 @@ pub(crate) struct GatewayParts {
     pub(crate) metrics: DataMetrics,
     /// Records trace spans of sampled messages.
     pub(crate) traces: Traces,
+    /// The services for links, and their statuses.
+    pub(crate) links: LinkServices,
     /// Stops all tasks of the gateway.
     pub(crate) stop: CancellationToken,
 }
@@ -333,6 +336,10 @@ impl Gateway {
 
     pub(crate) fn liveness(&self) -> &Liveness {
         &self.inner.parts.liveness
+    }
+
+    pub(crate) fn links(&self) -> &LinkServices {
+        &self.inner.parts.links
     }
 
     pub(crate) fn health(&self) -> &Health {

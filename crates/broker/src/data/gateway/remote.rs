@@ -3,16 +3,23 @@
 
 use super::Gateway;
 use crate::data::forwarder::reply_from_peer;
+use crate::data::links::{LinkReport, ShardLinks};
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use quorate_consensus::Group;
 use quorate_machine::{
     Answer, Envelope, NodeRecord, Op, RenderedReply, RestoreToken, SessionOp, Shard, System, entry,
 };
 use quorate_types::{GroupId, NodeId, Reason, Refusal};
 use quorate_wire::peer::query_request::{StoredMessage, Target};
 use quorate_wire::{self as wire, peer, refusal_of};
+use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Response, Status};
+
+/// A list of links waits this long for their statuses, so that a failed leader does not hide the links themselves.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Gateway {
     /// Picks another node that has replicas of all `groups`. Returns `None` if this node has them all, or if no node
@@ -153,12 +160,59 @@ impl Gateway {
         target: &Target,
         deadline: Instant,
     ) -> Result<peer::QueryResponse, Refusal> {
+        if let Target::LinkStatuses(_) = target {
+            return Ok(links_response(&ShardLinks {
+                rows: Vec::new(),
+                reports: self.links().reports_of(group),
+            }));
+        }
+
         let replica = self.caught_up_replica(group, deadline).await?;
+        if let Target::Links(_) = target {
+            let links = replica.read(|machine| machine.shard().map(|shard| Arc::clone(shard.links())));
+            let rows = links.unwrap_or_default().iter().cloned().collect();
+            let reports = self.link_reports(&replica).await.unwrap_or_default();
+
+            return Ok(links_response(&ShardLinks { rows, reports }));
+        }
+
         replica.read(|machine| match machine.shard() {
             Some(shard) => answer_query(shard, target),
             None => Ok(peer::QueryResponse::default()),
         })
     }
+
+    /// Reads the links of a shard, as [`Self::query`] does. They have no statuses if the leader does not answer.
+    pub(crate) async fn query_links(&self, group: GroupId) -> Result<ShardLinks, Refusal> {
+        links_of(&self.query(group, Target::Links(true), self.deadline()).await?)
+    }
+
+    async fn link_reports(&self, replica: &Group) -> Option<Vec<LinkReport>> {
+        let group = replica.id();
+        let leadership = replica.leadership().borrow().clone();
+        if leadership.is_leader {
+            return Some(self.links().reports_of(group));
+        }
+
+        let leader = leadership.leader?;
+        let link = Some(self.link(leader));
+        let request =
+            peer::QueryRequest { link, group: group.get(), target: Some(Target::LinkStatuses(true)) };
+        let mut client = self.peer(&leadership.leader_address?).ok()?;
+
+        let response =
+            await_remote(leader.node, group, Instant::now() + STATUS_TIMEOUT, client.query(request));
+        Some(links_of(&response.await.ok()?).ok()?.reports)
+    }
+}
+
+fn links_response(links: &ShardLinks) -> peer::QueryResponse {
+    peer::QueryResponse { links: serde_json::to_vec(links).unwrap_or_default().into(), ..Default::default() }
+}
+
+fn links_of(response: &peer::QueryResponse) -> Result<ShardLinks, Refusal> {
+    serde_json::from_slice(&response.links)
+        .map_err(|_| Refusal::new(Reason::Upgrading, "cannot read the links of another node"))
 }
 
 fn answer_query(shard: &Shard, target: &Target) -> Result<peer::QueryResponse, Refusal> {
@@ -178,6 +232,9 @@ fn answer_query(shard: &Shard, target: &Target) -> Result<peer::QueryResponse, R
             let token = token.map_err(|_| Refusal::invalid("invalid restore token"))?;
             let hash = shard.restored_hash(&token);
             response.content_hash = hash.map(|hash| Bytes::copy_from_slice(&hash.to_bytes()));
+        }
+        Target::Links(_) | Target::LinkStatuses(_) => {
+            debug_assert!(false, "links are not read from the shard alone")
         }
     }
     Ok(response)

@@ -66,7 +66,7 @@ impl Traces {
         stop: CancellationToken,
     ) -> Self {
         let Some(collector) = &config.trace.collector else { return Self::default() };
-        let channel = match environment.collector.channel(collector, &ChannelOptions::client()) {
+        let channel = match environment.external.channel(collector, &ChannelOptions::client()) {
             Ok(channel) => channel,
             Err(error) => {
                 tracing::error!(%error, "cannot start the trace exporter: tracing is off");

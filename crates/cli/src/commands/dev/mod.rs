@@ -63,7 +63,8 @@ pub(crate) async fn run(args: DevArgs, output: Output) -> Result<(), Failure> {
     check_directory(&args.dir, count)?;
     let ports = ports::choose(args.base_port, count)?;
     let auth = args.auth.then(|| AuthFiles::create(&args.dir)).transpose()?;
-    let mut arguments = vec!["--auto-create-topics=true".to_owned()];
+    let mut arguments =
+        vec!["--auto-create-topics=true".to_owned(), "--links-allow=127.0.0.0/8:*,[::1]:*".to_owned()];
     arguments.extend(auth.iter().flat_map(AuthFiles::node_arguments));
     let spec = ClusterSpec { binary: current_binary()?, directory: args.dir.clone(), ports, arguments };
     let mut processes = LocalCluster::new(&spec);

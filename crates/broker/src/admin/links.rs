@@ -1,0 +1,148 @@
+//! Checks new links, and lists the links of a shard.
+
+use crate::auth::Caller;
+use crate::auth::Requirement::{ChangePolicies, MessagingIn};
+use crate::data::gateway::Gateway;
+use crate::data::links::{LinkReport, LinkState, LinkStatus, ShardLinks};
+use crate::net::ConnectError;
+use quorate_machine::{Link, LinkKey, LinkKind};
+use quorate_types::{GroupId, NAME_BYTES_MAX, Reason, Refusal, UserName};
+use serde_json::Value as Json;
+use std::collections::BTreeMap;
+
+/// A link that is about to be stored.
+#[derive(Clone)]
+pub struct NewLink {
+    /// The kind and the name.
+    pub key: LinkKey,
+    /// The keys of RabbitMQ's parameter, with their values.
+    pub definition: Json,
+    /// `None` leaves an existing link as it is, and starts a new one.
+    pub is_paused: Option<bool>,
+}
+
+/// Whether a list shows passwords and keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Secrets {
+    /// A URI has only its scheme, host and port.
+    Hidden,
+    /// The definitions are as they were stored, for an export. This needs `administer`.
+    Shown,
+}
+
+/// The links of a virtual host.
+#[derive(Clone, Default)]
+pub struct LinkList {
+    /// The stored links, sorted by kind and name.
+    pub links: Vec<LinkView>,
+    /// The links without a row. Federation has derived them, or they have finished within the last minute.
+    pub others: Vec<LinkReport>,
+}
+
+/// A stored link.
+#[derive(Clone)]
+pub struct LinkView {
+    /// The kind and the name.
+    pub key: LinkKey,
+    /// The user with whose permissions the link acts.
+    pub owner: Option<UserName>,
+    /// Whether the link is stopped.
+    pub is_paused: bool,
+    /// The keys of RabbitMQ's parameter, with their values.
+    pub definition: Json,
+    /// Describes the source, without secrets.
+    pub source: String,
+    /// Describes the destination, without secrets.
+    pub destination: String,
+    /// `None` if the leader does not answer or has not started the link yet, and for a row that runs nothing itself.
+    pub status: Option<LinkStatus>,
+}
+
+/// Checks a new link, and returns its row. The caller becomes its owner. Only a paused link may name a host that is not allowed.
+///
+/// # Errors
+/// `PERMISSION_DENIED` or `INVALID_ARGUMENT`.
+pub(crate) fn prepare(
+    gateway: &Gateway,
+    caller: &Caller,
+    namespace: &str,
+    new: &NewLink,
+) -> Result<Link, Refusal> {
+    caller.check(ChangePolicies(namespace))?;
+    let services = gateway.links();
+
+    let name = &new.key.name;
+    if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
+        let text =
+            format!("the name of a link must have 1 to {NAME_BYTES_MAX} bytes, and no control character");
+        return Err(Refusal::invalid(text));
+    }
+    if new.key.kind == LinkKind::Move {
+        return Err(Refusal::invalid("a move cannot be defined: start it with `quorate move`"));
+    }
+
+    let owner = caller.user().and_then(|user| UserName::parse(user).ok());
+    if caller.user().is_some()
+        && !services.access.as_ref().is_some_and(|access| access.is_stored_user(caller))
+    {
+        let text =
+            "a link acts as its owner, so it needs a stored user: log in without a token that names roles";
+        return Err(Refusal::new(Reason::PermissionDenied, text));
+    }
+
+    let summary = (services.syntax.parse)(new.key.kind, &new.definition)?;
+    summary.namespaces.iter().try_for_each(|namespace| caller.check(MessagingIn(namespace)))?;
+
+    let is_paused = new.is_paused.unwrap_or(false);
+    let mut forbidden = summary.endpoints.into_iter().filter(|to| !services.outgoing.config.allows(to, None));
+    if let Some(endpoint) = forbidden.next().filter(|_| !is_paused) {
+        return Err(Refusal::invalid(ConnectError::NotAllowed(endpoint)));
+    }
+
+    let definition = new.definition.to_string();
+    Ok(Link { key: new.key.clone(), id: services.new_id(), owner, is_paused, restarts: 0, definition })
+}
+
+/// Reads the links of a shard. The caller must check permissions.
+///
+/// # Errors
+/// A retryable refusal.
+pub(crate) async fn fetch(gateway: &Gateway, group: GroupId, secrets: Secrets) -> Result<LinkList, Refusal> {
+    let ShardLinks { mut rows, reports } = Box::pin(gateway.query_links(group)).await?;
+    let mut statuses: BTreeMap<_, _> =
+        reports.into_iter().map(|report| (report.key, report.status)).collect();
+    rows.sort_by(|a, b| a.key.cmp(&b.key));
+
+    let syntax = gateway.links().syntax;
+    let mut list = LinkList::default();
+    for row in rows {
+        let mut definition: Json = row.definition.parse().unwrap_or_default();
+        let summary = (syntax.parse)(row.key.kind, &definition).unwrap_or_default();
+        if secrets == Secrets::Hidden {
+            (syntax.redact)(&mut definition);
+        }
+
+        list.links.push(LinkView {
+            key: row.key.clone(),
+            owner: row.owner.clone(),
+            is_paused: row.is_paused,
+            definition,
+            source: summary.source,
+            destination: summary.destination,
+            source_namespace: summary.source_namespace,
+            source_queue: summary
+                .source_queue
+                .or_else(|| summary.owns_queue.then(|| (syntax.own_queue_name)(&row.id))),
+            owns_queue: summary.owns_queue,
+            // A link has finished only when its row is deleted. Until then, this may be the status of an earlier link with its name.
+            status: statuses.remove(&row.key).filter(|status| status.state != LinkState::Finished),
+        });
+    }
+
+    // A deleted link keeps its status while it stops.
+    statuses.retain(|key, status| {
+        key.kind == LinkKind::FederationUpstream || status.state == LinkState::Finished
+    });
+    list.others = statuses.into_iter().map(|(key, status)| LinkReport { key, status }).collect();
+    Ok(list)
+}

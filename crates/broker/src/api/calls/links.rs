@@ -1,0 +1,71 @@
+//! The calls for links. As for policies, their callers write the audit log.
+
+use super::{Admin, VirtualHost};
+use crate::admin::links::{self, LinkList, NewLink, Secrets};
+use crate::auth::Requirement::{ChangePolicies, OnAllNames};
+use quorate_machine::{Answer, LinkChange, LinkKey, ShardOp};
+use quorate_types::Permission::Administer;
+use quorate_types::Refusal;
+
+/// A change of a link needs the same permission as a change of a policy. A missing link is `LINK_NOT_FOUND`.
+impl Admin {
+    /// Does the checks of [`Self::put_link`], and changes nothing. The namespace need not exist yet.
+    pub fn check_link(&self, namespace: &str, link: &NewLink) -> Result<(), Refusal> {
+        links::prepare(self.gateway(), &self.client.caller, namespace, link).map(drop)
+    }
+
+    /// Stores a link, or replaces its definition. The client becomes its owner. Returns whether the link is new.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` for an invalid definition or a host that is not allowed, or `LIMIT_REACHED`.
+    pub async fn put_link(&self, host: &VirtualHost, link: NewLink) -> Result<bool, Refusal> {
+        let row = links::prepare(self.gateway(), &self.client.caller, host.namespace.as_str(), &link)?;
+        let is_new =
+            self.change_link(host, LinkChange::Put(row.into())).await? == Answer::Created { is_new: true };
+
+        if !is_new && link.is_paused == Some(false) {
+            self.set_link_paused(host, &link.key, false).await?;
+        }
+        Ok(is_new)
+    }
+
+    /// Deletes a link. The leader then stops it, and deletes the queues that it has declared for itself.
+    pub async fn delete_link(&self, host: &VirtualHost, key: &LinkKey) -> Result<(), Refusal> {
+        self.change_link(host, LinkChange::Delete(key.clone())).await.map(drop)
+    }
+
+    /// Pauses or resumes a link. It has stopped when its status says so.
+    pub async fn set_link_paused(
+        &self,
+        host: &VirtualHost,
+        key: &LinkKey,
+        is_paused: bool,
+    ) -> Result<(), Refusal> {
+        self.change_link(host, LinkChange::SetPaused(key.clone(), is_paused)).await.map(drop)
+    }
+
+    /// Makes a link close its connections and start again.
+    pub async fn restart_link(&self, host: &VirtualHost, key: &LinkKey) -> Result<(), Refusal> {
+        self.change_link(host, LinkChange::Restart(key.clone())).await.map(drop)
+    }
+
+    /// Lists the links of a virtual host. They name queues and exchanges, so the client must see all of those, or may change links.
+    pub async fn links(&self, host: &VirtualHost, secrets: Secrets) -> Result<LinkList, Refusal> {
+        let namespace = host.namespace.as_str();
+        self.check(match secrets {
+            Secrets::Shown => Some(OnAllNames(Administer, namespace)),
+            Secrets::Hidden => {
+                (!self.client.caller.sees_all_names(namespace)).then_some(ChangePolicies(namespace))
+            }
+        })?;
+
+        links::fetch(self.gateway(), host.group, secrets).await
+    }
+
+    async fn change_link(&self, host: &VirtualHost, change: LinkChange) -> Result<Answer, Refusal> {
+        self.check([ChangePolicies(host.namespace.as_str())])?;
+
+        let gateway = self.gateway();
+        gateway.call(host.group, ShardOp::ChangeLink(change), gateway.deadline()).await
+    }
+}

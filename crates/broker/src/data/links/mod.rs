@@ -1,0 +1,118 @@
+//! The parts of a node that all links share. The crate `links` defines what a link does.
+
+mod status;
+
+pub use status::{LinkMonitor, LinkReport, LinkState, LinkStatus};
+
+use crate::auth::AccessControl;
+use crate::config::links::{Endpoint, LinksConfig};
+use crate::environment::Environment;
+use crate::net::Outgoing;
+use parking_lot::Mutex;
+use quorate_machine::{Link, LinkId, LinkKey, LinkKind};
+use quorate_types::{Clock, Entropy, GroupId, NamespaceName, NodeId, Refusal};
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+use status::Monitored;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+/// The functions through which the broker understands the definitions of links.
+#[derive(Clone, Copy)]
+pub struct LinkSyntax {
+    /// Validates a definition. Its refusal is `INVALID_ARGUMENT`, and contains no secret.
+    pub parse: fn(LinkKind, &Json) -> Result<LinkSummary, Refusal>,
+    /// Removes the secrets from a definition, even from an invalid one.
+    pub redact: fn(&mut Json),
+}
+
+/// The facts about a valid definition that the broker needs. They contain no secret.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LinkSummary {
+    /// Describes the source for people.
+    pub source: String,
+    /// Describes the destination for people.
+    pub destination: String,
+    /// The servers that the link connects to.
+    pub endpoints: Vec<Endpoint>,
+    /// The namespaces of the ends that are in this cluster.
+    pub namespaces: Vec<String>,
+}
+
+/// The rows and the statuses of a shard's links, as nodes exchange them.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct ShardLinks {
+    pub(crate) rows: Vec<Arc<Link>>,
+    pub(crate) reports: Vec<LinkReport>,
+}
+
+/// The services for links on one node, and the statuses of the links that it runs.
+pub(crate) struct LinkServices {
+    pub(crate) syntax: LinkSyntax,
+    pub(crate) outgoing: Outgoing,
+    pub(crate) access: Option<AccessControl>,
+    pub(crate) entropy: Arc<dyn Entropy>,
+    clock: Arc<dyn Clock>,
+    node: NodeId,
+    monitors: Mutex<BTreeMap<(GroupId, LinkKey), Weak<Monitored>>>,
+}
+
+impl LinkServices {
+    pub(crate) fn new(
+        node: NodeId,
+        config: LinksConfig,
+        syntax: LinkSyntax,
+        access: Option<AccessControl>,
+        environment: &Environment,
+    ) -> Self {
+        Self {
+            syntax,
+            outgoing: Outgoing { config, network: Arc::clone(&environment.external) },
+            access,
+            entropy: Arc::clone(&environment.entropy),
+            clock: Arc::clone(&environment.clock),
+            node,
+            monitors: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn new_id(&self) -> LinkId {
+        (u128::from(self.entropy.next_u64()) << 64 | u128::from(self.entropy.next_u64())).to_le_bytes()
+    }
+
+    /// Lists a new status for a link. It replaces any earlier one.
+    pub(crate) fn monitor(&self, namespace: NamespaceName, group: GroupId, key: LinkKey) -> LinkMonitor {
+        let status = LinkStatus { since: self.clock.now(), node: self.node, ..LinkStatus::default() };
+        let clock = Arc::clone(&self.clock);
+        let monitored =
+            Arc::new(Monitored { namespace, group, key: key.clone(), clock, status: status.into() });
+
+        let mut monitors = self.monitors.lock();
+        monitors.retain(|_, monitored| monitored.strong_count() > 0);
+        monitors.insert((group, key), Arc::downgrade(&monitored));
+
+        LinkMonitor(monitored)
+    }
+
+    /// The statuses of all links that this node runs.
+    pub(crate) fn reports(&self) -> Vec<(NamespaceName, LinkReport)> {
+        self.reports_of_groups(|_| true)
+    }
+
+    /// The statuses of a shard's links. Empty unless this node is its leader.
+    pub(crate) fn reports_of(&self, group: GroupId) -> Vec<LinkReport> {
+        self.reports_of_groups(|other| other == group).into_iter().map(|(_, report)| report).collect()
+    }
+
+    fn reports_of_groups(&self, is_wanted: impl Fn(GroupId) -> bool) -> Vec<(NamespaceName, LinkReport)> {
+        let monitors = self.monitors.lock();
+        let running = monitors.values().filter_map(Weak::upgrade).filter(|link| is_wanted(link.group));
+
+        running
+            .map(|link| {
+                let status = link.status.lock().clone();
+                (link.namespace.clone(), LinkReport { key: link.key.clone(), status })
+            })
+            .collect()
+    }
+}

@@ -1,0 +1,172 @@
+//! Hands a shard that has links to the crate `links`, for one term of its leader.
+
+use super::block_work::LeaderTerm;
+use crate::auth::Caller;
+use crate::config::links::Endpoint;
+use crate::data::gateway::{Gateway, LocalGroup};
+use crate::data::host_settings::HostSettings;
+use crate::data::links::LinkMonitor;
+use crate::net::{Client, ConnectError, LinkTls};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use quorate_consensus::spawn_supervised;
+use quorate_machine::{LinkChange, LinkKey, Shard, ShardOp};
+use quorate_types::{GroupId, Millis, NamespaceName, Refusal, UserName};
+use quorate_wire::Socket;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+/// The shortest time between two looks for the first link, so that a busy shard does not wake this task for each entry.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Runs the links of a shard. The future is dropped at the end of the term, and when the leader loses its majority.
+pub type RunLinks = Arc<dyn Fn(LinkTerm) -> BoxFuture<'static, ()> + Send + Sync>;
+
+/// A shard during one term in which this node leads it. Cheap to clone.
+///
+/// A former leader can believe for some time that it still leads. So a link must stay correct while it runs twice.
+#[derive(Clone)]
+pub struct LinkTerm(Arc<Term>);
+
+struct Term {
+    gateway: Gateway,
+    local_group: LocalGroup,
+    namespace: NamespaceName,
+    ended: CancellationToken,
+}
+
+/// Calls `run_links` once the shard has a link.
+pub(super) async fn run(term: &LeaderTerm, run_links: &RunLinks) {
+    let Some(namespace) = wait_for_first_link(term).await else { return };
+    let Ok(local_group) = term.gateway.local_group(term.group.id()) else { return };
+
+    let group = term.group.id();
+    let liveness = term.gateway.liveness();
+    let mut leadership = term.group.leadership();
+
+    // A leader that is cut off does not learn of its successor, and would compete with it for the remote ends.
+    while !term.has_ended() {
+        let cut_off = liveness.cut_off(group);
+        if !liveness.may_deliver(group) {
+            sleep(CHECK_INTERVAL).await;
+            continue;
+        }
+
+        let ended = term.gateway.stopping().child_token();
+        let _ends_tasks = ended.clone().drop_guard();
+        let own = Term {
+            gateway: term.gateway.clone(),
+            local_group: local_group.clone(),
+            namespace: namespace.clone(),
+            ended,
+        };
+
+        tokio::select! {
+            biased;
+            () = leadership.wait_for(|leadership| !leadership.is_leader_in(term.number)).map(|_| ()) => return,
+            () = cut_off.cancelled() => {}
+            () = run_links(LinkTerm(Arc::new(own))) => return,
+        }
+    }
+}
+
+async fn wait_for_first_link(term: &LeaderTerm) -> Option<NamespaceName> {
+    let mut applied = term.group.applied();
+    while term.group.read(|machine| machine.shard().map(|shard| shard.links().is_empty()))? {
+        applied.changed().await.ok()?;
+        sleep(CHECK_INTERVAL).await;
+    }
+
+    // This node's replica of the system group can lag.
+    loop {
+        let system = term.gateway.local_group(GroupId::SYSTEM).ok()?.group;
+        let name = system.read(|machine| Some(machine.system()?.namespace_of(term.group.id())?.name.clone()));
+        if name.is_some() {
+            return name;
+        }
+        sleep(CHECK_INTERVAL).await;
+    }
+}
+
+impl LinkTerm {
+    /// The namespace of the shard.
+    pub fn namespace(&self) -> &NamespaceName {
+        &self.0.namespace
+    }
+
+    /// Reads the shard, which is locked during the query. `None` while it is being restored or deleted.
+    pub fn read<T>(&self, query: impl FnOnce(&Shard) -> T) -> Option<T> {
+        self.0.local_group.group.read(|machine| {
+            machine.shard().filter(|shard| !shard.is_restoring() && !shard.is_closed()).map(query)
+        })
+    }
+
+    /// The policies and limits of the namespace.
+    pub fn settings(&self) -> Arc<HostSettings> {
+        self.0.local_group.settings()
+    }
+
+    /// A watch that changes with each entry that the shard applies.
+    pub fn applied(&self) -> watch::Receiver<u64> {
+        self.0.local_group.group.applied()
+    }
+
+    /// Starts a task that is dropped at the end of the term. If it panics, the node stops.
+    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+        spawn_supervised("link", self.0.ended.clone().run_until_cancelled_owned(task.boxed()).map(drop))
+    }
+
+    /// A client with the current permissions of a link's owner. Without an owner, it has all permissions.
+    pub fn client_of(&self, owner: Option<&UserName>) -> Client {
+        let user = self.0.gateway.links().access.as_ref().zip(owner);
+        Client::internal(user.map_or(Caller::Unrestricted, |(access, owner)| access.stored_user(owner)))
+    }
+
+    /// Opens a connection to a server on the allow-list, within 10 s.
+    ///
+    /// # Errors
+    /// [`ConnectError`].
+    pub fn connect<'a>(
+        &'a self,
+        endpoint: &'a Endpoint,
+        tls: Option<&'a LinkTls>,
+    ) -> BoxFuture<'a, Result<Socket, ConnectError>> {
+        Box::pin(self.0.gateway.links().outgoing.connect(&self.0.namespace, endpoint, tls))
+    }
+
+    /// Returns a password or key itself, or reads the file that it names as `secret:NAME`.
+    ///
+    /// # Errors
+    /// [`ConnectError`].
+    pub async fn secret(&self, text: &str) -> Result<String, ConnectError> {
+        self.0.gateway.links().outgoing.secret(&self.0.namespace, text).await
+    }
+
+    /// Changes a link, without a check of permissions. The change is durable when this returns.
+    ///
+    /// # Errors
+    /// `LINK_NOT_FOUND`, or a retryable refusal.
+    pub async fn change(&self, change: LinkChange) -> Result<(), Refusal> {
+        let op = ShardOp::ChangeLink(change).into();
+        Box::pin(self.0.gateway.propose_as_leader(self.0.local_group.group.id(), op)).await.map(drop)
+    }
+
+    /// Lists a new status for a link.
+    pub fn report(&self, key: LinkKey) -> LinkMonitor {
+        self.0.gateway.links().monitor(self.0.namespace.clone(), self.0.local_group.group.id(), key)
+    }
+
+    /// The node's wall clock.
+    pub fn now(&self) -> Millis {
+        self.0.gateway.leader_clock().wall()
+    }
+
+    /// A random number.
+    pub fn random(&self) -> u64 {
+        self.0.gateway.links().entropy.next_u64()
+    }
+}

@@ -1,0 +1,71 @@
+//! The surroundings of a running link.
+
+use crate::memory::NodeMemory;
+use crate::plan::Plan;
+use quorate_amqp_server::AmqpServer;
+use quorate_broker::{Broker, Client, LinkMonitor, LinkTerm};
+use quorate_machine::{LinkId, LinkKey};
+use ring::digest::{SHA256, digest};
+use std::sync::Arc;
+use tokio_util::sync::CancellationToken;
+
+/// The parts of a node that all its links share.
+pub(crate) struct Node {
+    pub(crate) broker: Broker,
+    pub(crate) amqp: Arc<AmqpServer>,
+    pub(crate) memory: Arc<NodeMemory>,
+}
+
+/// The handles that one link uses.
+#[derive(Clone)]
+pub(crate) struct LinkContext {
+    pub(crate) term: LinkTerm,
+    pub(crate) broker: Broker,
+    pub(crate) amqp: Arc<AmqpServer>,
+    pub(crate) memory: Arc<NodeMemory>,
+    /// Has the current permissions of the link's owner.
+    pub(crate) client: Client,
+    pub(crate) key: LinkKey,
+    pub(crate) id: LinkId,
+    pub(crate) monitor: LinkMonitor,
+    /// Asks the link to finish the messages in flight and to return. It is dropped if that takes too long.
+    pub(crate) stop: CancellationToken,
+    /// Whether this leader has run the link. Otherwise it may be a restored copy of a link that another cluster runs.
+    pub(crate) has_run: bool,
+}
+
+/// Why a link has returned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ending {
+    /// It was asked to stop.
+    Stopped,
+    /// It has done its work, and must be deleted.
+    Finished,
+}
+
+impl LinkContext {
+    /// `former` is the context in which the same link has run until now.
+    pub(crate) fn new(node: &Node, term: &LinkTerm, plan: &Plan, former: Option<&Self>) -> Self {
+        let monitor = former.map_or_else(|| term.report(plan.key.clone()), |former| former.monitor.clone());
+        monitor.update(|status| status.labels.clone_from(&plan.labels));
+
+        Self {
+            term: term.clone(),
+            broker: node.broker.clone(),
+            amqp: Arc::clone(&node.amqp),
+            memory: Arc::clone(&node.memory),
+            client: term.client_of(plan.owner.as_ref()),
+            key: plan.key.clone(),
+            id: plan.id,
+            monitor,
+            stop: CancellationToken::new(),
+            has_run: !plan.is_paused || former.is_some_and(|former| former.has_run),
+        }
+    }
+
+    /// Names the link in the names of its queues, without revealing its ID.
+    pub(crate) fn public_id(&self) -> String {
+        let hash = digest(&SHA256, &self.id);
+        format!("{:032x}", hash.as_ref().first_chunk().copied().map_or(0, u128::from_be_bytes))
+    }
+}

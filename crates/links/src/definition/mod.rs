@@ -1,0 +1,67 @@
+//! The typed definitions of links, and their validation.
+
+pub(crate) mod fields;
+#[cfg(test)]
+mod fuzz;
+mod redact;
+pub(crate) mod shovel;
+#[cfg(test)]
+mod tests;
+pub(crate) mod uri;
+
+pub(crate) use redact::{redact, redact_json};
+
+use crate::context::{Ending, LinkContext};
+use fields::Fields;
+use quorate_broker::LinkSummary;
+use quorate_machine::LinkKind;
+use quorate_types::Refusal;
+use serde_json::Value as Json;
+use shovel::Shovel;
+
+/// A valid definition. It has no debug output, because it contains secrets.
+#[derive(PartialEq)]
+pub(crate) enum Definition {
+    Shovel(Box<Shovel>),
+}
+
+/// Validates the definition of a row.
+pub(crate) fn summarize(kind: LinkKind, json: &Json) -> Result<LinkSummary, Refusal> {
+    Ok(Definition::parse(kind, json)?.summary())
+}
+
+impl Definition {
+    /// # Errors
+    /// `INVALID_ARGUMENT`, with a text that names the key but not its value.
+    pub(crate) fn parse(kind: LinkKind, json: &Json) -> Result<Self, Refusal> {
+        match kind {
+            LinkKind::Shovel | LinkKind::Move => Ok(Self::Shovel(Shovel::parse(Fields::new(json)?)?.into())),
+            LinkKind::FederationUpstream | LinkKind::FederationUpstreamSet => {
+                Err(Refusal::invalid(format_args!("a {} moves no messages itself", kind.component())))
+            }
+        }
+    }
+
+    fn summary(&self) -> LinkSummary {
+        match self {
+            Self::Shovel(shovel) => shovel.summary(),
+        }
+    }
+
+    /// Moves messages until the link is asked to stop, or has done its work. It retries after each failure.
+    pub(crate) async fn run(&self, context: &LinkContext) -> Ending {
+        match self {
+            Self::Shovel(shovel) => crate::shovel::run(shovel, context).await,
+        }
+    }
+
+    /// Removes the objects that the link has declared for itself, unless the next definition of the same link uses them.
+    pub(crate) async fn clean_up(&self, successor: Option<&Self>, context: &LinkContext) {
+        match (self, successor) {
+            (Self::Shovel(old), Some(Self::Shovel(new))) => {
+                crate::shovel::clean_up(old, Some(new), context).await
+            }
+            (Self::Shovel(old), _) => crate::shovel::clean_up(old, None, context).await,
+        }
+    }
+}

@@ -1,0 +1,33 @@
+//! Removes the secrets from a definition. The rules do not depend on its kind, so they also hold for an invalid one.
+
+use serde_json::Value as Json;
+
+/// The value of a key is hidden if the key contains one of these words.
+const SECRET_WORDS: [&str; 3] = ["secret", "password", "headers"];
+const HIDDEN: &str = "(hidden)";
+
+/// Keeps only the scheme, the host and the port of a URI. Other texts stay as they are.
+pub(crate) fn redact(text: &str) -> String {
+    let Some((scheme, rest)) = text.split_once("://") else { return text.to_owned() };
+    let (authority, after) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+
+    // The authority may have ended early, at a slash within the password.
+    let host = if after.contains('@') { "" } else { authority.rsplit('@').next().unwrap_or_default() };
+    format!("{scheme}://{host}")
+}
+
+pub(crate) fn redact_json(json: &mut Json) {
+    match json {
+        Json::String(text) => *text = redact(text),
+        Json::Array(values) => values.iter_mut().for_each(redact_json),
+        Json::Object(object) => {
+            for (key, value) in object {
+                if !value.is_boolean() && SECRET_WORDS.iter().any(|word| key.contains(word)) {
+                    *value = HIDDEN.into();
+                }
+                redact_json(value);
+            }
+        }
+        Json::Null | Json::Bool(_) | Json::Number(_) => {}
+    }
+}

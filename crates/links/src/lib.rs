@@ -1,0 +1,28 @@
+//! Links: named tasks that move messages, and that the leader of their shard runs.
+//!
+//! The broker stores a link as a row with a JSON definition. This crate parses the definitions, and runs one task for each link.
+//! A link is a client of the broker like any other, with the permissions of its owner.
+
+mod context;
+mod definition;
+mod memory;
+mod plan;
+mod shovel;
+mod supervisor;
+
+use context::Node;
+use futures::FutureExt;
+use quorate_amqp_server::AmqpServer;
+use quorate_broker::{Broker, LinkSyntax, RunLinks};
+use std::sync::Arc;
+
+/// Validates and redacts the definitions of all kinds of links.
+pub const SYNTAX: LinkSyntax = LinkSyntax { parse: definition::summarize, redact: definition::redact_json };
+
+/// Returns the function that runs the links of a shard while the node leads it.
+pub fn runner(broker: Broker, amqp: Arc<AmqpServer>) -> RunLinks {
+    let memory = memory::NodeMemory::new(broker.config().links.memory_bytes_max);
+    let node = Arc::new(Node { broker, amqp, memory });
+
+    Arc::new(move |term| supervisor::run(Arc::clone(&node), term).boxed())
+}

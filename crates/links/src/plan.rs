@@ -1,0 +1,41 @@
+//! The description of a link that should run.
+
+use crate::definition::Definition;
+use quorate_machine::{Link, LinkId, LinkKey, LinkKind};
+use quorate_types::UserName;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// A link that should run. The supervisor restarts a link when its plan changes.
+#[derive(PartialEq)]
+pub(crate) struct Plan {
+    pub(crate) key: LinkKey,
+    pub(crate) id: LinkId,
+    /// The user whose permissions apply. `None` for all permissions.
+    pub(crate) owner: Option<UserName>,
+    pub(crate) is_paused: bool,
+    pub(crate) restarts: u32,
+    /// The reason if the definition is invalid, for example because a newer version has stored it.
+    pub(crate) definition: Result<Definition, String>,
+    /// The row that is deleted when the link has finished.
+    pub(crate) row: Option<Arc<Link>>,
+    /// Appear in the status.
+    pub(crate) labels: BTreeMap<String, String>,
+}
+
+impl Plan {
+    pub(crate) fn of_row(row: &Arc<Link>) -> Self {
+        let json = row.definition.parse().unwrap_or_default();
+
+        Self {
+            key: row.key.clone(),
+            id: row.id,
+            owner: row.owner.clone().filter(|_| row.key.kind != LinkKind::Move),
+            is_paused: row.is_paused,
+            restarts: row.restarts,
+            definition: Definition::parse(row.key.kind, &json).map_err(|refusal| refusal.message),
+            row: Some(Arc::clone(row)),
+            labels: BTreeMap::new(),
+        }
+    }
+}

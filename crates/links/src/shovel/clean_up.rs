@@ -1,0 +1,71 @@
+//! Removes the queues and bindings that a shovel has declared for itself.
+
+use super::checkpoint::CheckpointQueue;
+use super::peer::Peer;
+use super::problem::Problem;
+use super::source::queue_name;
+use crate::context::LinkContext;
+use crate::definition::shovel::{DeleteAfter, Shovel, SourceKind};
+use crate::definition::uri::AmqpUri;
+use quorate_amqp::codec::Method;
+use quorate_amqp::codec::method::{QueueDelete, QueueUnbind};
+use quorate_amqp::topology::is_link_queue;
+
+/// Cleans up after a shovel that was deleted, or replaced by `successor`. It logs a warning for each queue that remains.
+///
+/// A replaced shovel deletes no queue, because its new URIs may name the same cluster.
+pub(crate) async fn clean_up(shovel: &Shovel, successor: Option<&Shovel>, context: &LinkContext) {
+    let Shovel { source, destination, .. } = shovel;
+
+    if let SourceKind::Exchange { name, key } = &source.kind {
+        let queue = queue_name(source, context);
+        let delete = QueueDelete { queue: queue.as_bytes(), ..Default::default() };
+        let unbind = QueueUnbind {
+            queue: queue.as_bytes(),
+            exchange: name.as_bytes(),
+            routing_key: key.as_bytes(),
+            ..Default::default()
+        };
+
+        match successor {
+            None => remove(&source.uris, &queue, delete.into(), context).await,
+            Some(new) if new.source.kind != source.kind => {
+                remove(&source.uris, &queue, unbind.into(), context).await
+            }
+            Some(_) => {}
+        }
+    }
+
+    let may_have_checkpoint = !shovel.is_atomic() || shovel.delete_after != DeleteAfter::Never;
+    if successor.is_none() && may_have_checkpoint {
+        let queue = CheckpointQueue::name(context);
+        let delete = QueueDelete { queue: queue.as_bytes(), ..Default::default() };
+
+        remove(&destination.uris, &queue, delete.into(), context).await;
+    }
+}
+
+async fn remove(uris: &[AmqpUri], queue: &str, method: Method<'_>, context: &LinkContext) {
+    let removing = async {
+        let mut peer = Peer::connect(uris, context).await?;
+        if peer.is_quorate() || !is_link_queue(queue) {
+            peer.call(method).await?;
+        }
+        peer.close().await;
+        Ok::<_, Problem>(())
+    };
+
+    let reason = if context.has_run || uris.iter().all(|uri| uri.remote.is_none()) {
+        let Err(problem) = removing.await else { return };
+        problem.to_string()
+    } else {
+        "the link was paused, and may be a restored copy of one that still runs".to_owned()
+    };
+    tracing::warn!(
+        namespace = %context.term.namespace(),
+        link = %context.key,
+        queue,
+        reason,
+        "cannot remove a queue or binding of a link: if it exists, delete it yourself"
+    );
+}

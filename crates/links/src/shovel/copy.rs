@@ -1,0 +1,165 @@
+//! Publishes the copy of a message at the destination.
+
+use super::peer::{CHANNEL, Peer};
+use super::problem::Problem;
+use crate::context::LinkContext;
+use crate::definition::shovel::{DestinationKind, Shovel, SourceKind};
+use crate::definition::uri::AmqpUri;
+use bytes::BytesMut;
+use quorate_amqp::client::Message;
+use quorate_amqp::codec::method::{BasicPublish, LinkAddress};
+use quorate_amqp::codec::{ArrayBuilder, Properties, Table, TableBuilder, Value};
+use quorate_amqp::topology::virtual_host_of;
+use serde_json::{Map, Value as Json};
+
+/// RabbitMQ's headers for the shovels that a message has passed, and for the time of the last one.
+const FORWARD_HEADER: &str = "x-shovelled";
+const TIMESTAMP_HEADER: &str = "x-shovelled-timestamp";
+/// Names further routing keys. The default exchange of another broker would copy the message to the queues with those names.
+const CC_HEADER: &[u8] = b"CC";
+
+/// Makes the copies of one shovel.
+pub(super) struct Copier<'a> {
+    shovel: &'a Shovel,
+    context: &'a LinkContext,
+    /// The shovel's entry in [`FORWARD_HEADER`].
+    forward_entry: Option<TableBuilder>,
+}
+
+impl<'a> Copier<'a> {
+    pub(super) fn new(shovel: &'a Shovel, context: &'a LinkContext) -> Self {
+        let forward_entry = shovel.destination.adds_forward_headers.then(|| forward_entry(shovel, context));
+        Self { shovel, context, forward_entry }
+    }
+
+    /// Buffers the copy. It is mandatory, so the server returns it if it reaches no queue.
+    pub(super) fn publish(&self, peer: &mut Peer, message: &Message) -> Result<(), Problem> {
+        let destination = &self.shovel.destination;
+        let (exchange, routing_key) = match &destination.kind {
+            DestinationKind::Queue(queue) => (&b""[..], queue.as_bytes()),
+            DestinationKind::Exchange { name, key } => (
+                name.as_ref().map_or(&message.exchange[..], String::as_bytes),
+                key.as_ref().map_or(&message.routing_key[..], String::as_bytes),
+            ),
+        };
+
+        // Searching the bytes is faster than decoding the headers of every message.
+        let removes_cc = destination.queue().is_some()
+            && !peer.is_quorate()
+            && message.properties.windows(CC_HEADER.len()).any(|bytes| bytes == CC_HEADER);
+        let is_changed = removes_cc
+            || destination.clears_user_id
+            || destination.adds_forward_headers
+            || destination.adds_timestamp_header
+            || !destination.properties.is_empty();
+        let changed =
+            is_changed.then(|| self.changed_properties(&message.properties, removes_cc)).transpose()?;
+
+        if destination.keeps_address {
+            peer.send(LinkAddress { exchange: &message.exchange, routing_key: &message.routing_key });
+        }
+        let method = BasicPublish { exchange, routing_key, mandatory: true, ..Default::default() };
+        peer.client.publish(
+            CHANNEL,
+            method,
+            changed.as_deref().unwrap_or(&message.properties),
+            &message.body,
+        );
+        Ok(())
+    }
+
+    fn changed_properties(&self, encoded: &[u8], removes_cc: bool) -> Result<BytesMut, Problem> {
+        let destination = &self.shovel.destination;
+        let original = Properties::decode(encoded).map_err(|_| Problem::MalformedProperties)?;
+        let headers = self.changed_headers(original.headers.unwrap_or_default(), removes_cc);
+
+        let has_headers = original.headers.is_some() || headers.table() != Table::default();
+        let mut properties = Properties {
+            headers: has_headers.then(|| headers.table()),
+            user_id: original.user_id.filter(|_| !destination.clears_user_id),
+            ..original
+        };
+        replace_properties(&mut properties, &destination.properties);
+
+        let mut changed = BytesMut::new();
+        properties.encode(&mut changed);
+        Ok(changed)
+    }
+
+    fn changed_headers(&self, original: Table<'_>, removes_cc: bool) -> TableBuilder {
+        let adds_timestamp = self.shovel.destination.adds_timestamp_header;
+        let is_removed = |name: &[u8]| {
+            (removes_cc && name == CC_HEADER)
+                || (adds_timestamp && name == TIMESTAMP_HEADER.as_bytes())
+                || (self.forward_entry.is_some() && name == FORWARD_HEADER.as_bytes())
+        };
+
+        let mut headers = TableBuilder::default();
+        headers.copy_from(original, |name| !is_removed(name));
+
+        if let Some(entry) = &self.forward_entry {
+            let mut entries = ArrayBuilder::default();
+            entries.push(Value::Table(entry.table()));
+            if let Some(Value::Array(earlier)) = original.get(FORWARD_HEADER) {
+                for value in earlier.values() {
+                    entries.push(value);
+                }
+            }
+            headers.push(FORWARD_HEADER, Value::Array(entries.array()));
+        }
+        if adds_timestamp {
+            headers.push(
+                TIMESTAMP_HEADER,
+                Value::Integer((self.context.term.now().get() / 1_000).cast_signed()),
+            );
+        }
+        headers
+    }
+}
+
+fn replace_properties<'a>(properties: &mut Properties<'a>, replacements: &'a Map<String, Json>) {
+    let number = |name: &str| replacements.get(name).and_then(Json::as_u64);
+    let byte = |name: &str| number(name).and_then(|number| u8::try_from(number).ok());
+
+    properties.delivery_mode = byte("delivery_mode").or(properties.delivery_mode);
+    properties.priority = byte("priority").or(properties.priority);
+    properties.timestamp = number("timestamp").or(properties.timestamp);
+
+    for (name, text) in properties.texts_mut() {
+        *text = replacements.get(name).and_then(Json::as_str).map(str::as_bytes).or(*text);
+    }
+}
+
+fn forward_entry(shovel: &Shovel, context: &LinkContext) -> TableBuilder {
+    let server = |uris: &[AmqpUri]| uris.first().map(AmqpUri::to_string).unwrap_or_default();
+    let source_uri = server(&shovel.source.uris);
+    let destination_uri = server(&shovel.destination.uris);
+
+    let mut fields = vec![
+        ("shovelled-by", "quorate"),
+        ("shovel-type", "dynamic"),
+        ("shovel-name", context.key.name.as_str()),
+        ("shovel-vhost", virtual_host_of(context.term.namespace().as_str())),
+        ("src-uri", source_uri.as_str()),
+        ("dest-uri", destination_uri.as_str()),
+    ];
+    match &shovel.source.kind {
+        SourceKind::Queue(name) => fields.push(("src-queue", name.as_str())),
+        SourceKind::Exchange { name, key } => {
+            fields.extend([("src-exchange", name.as_str()), ("src-exchange-key", key.as_str())]);
+        }
+    }
+    match &shovel.destination.kind {
+        DestinationKind::Queue(name) => fields.push(("dest-queue", name.as_str())),
+        DestinationKind::Exchange { name, key } => {
+            fields.extend(name.as_deref().map(|name| ("dest-exchange", name)));
+            fields.extend(key.as_deref().map(|key| ("dest-exchange-key", key)));
+        }
+    }
+
+    let mut entry = TableBuilder::default();
+    for (name, text) in fields {
+        entry.push(name, Value::String(text.as_bytes()));
+    }
+    entry
+}

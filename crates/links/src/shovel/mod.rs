@@ -1,0 +1,156 @@
+//! Shovels: links that move messages from one AMQP connection to another.
+//!
+//! A shovel acks a message only after the destination has confirmed it. When the destination fails, the shovel keeps its source
+//! and its messages, and tries again. It has three ways to store a batch:
+//!
+//! | ends | way | guarantee |
+//! |---|---|---|
+//! | In the same local virtual host | One transaction publishes and acks | Exactly once, in order |
+//! | Quorate at both ends | A transaction with a [checkpoint] | Exactly once, in order |
+//! | Another broker at an end | A transaction, or publisher confirms | At least once |
+
+mod checkpoint;
+mod clean_up;
+mod confirms;
+mod copy;
+#[cfg(test)]
+mod fuzz;
+mod opening;
+pub(crate) mod peer;
+mod positions;
+pub(crate) mod problem;
+mod session;
+mod source;
+#[cfg(test)]
+mod tests;
+mod transactions;
+
+pub(crate) use clean_up::clean_up;
+
+use crate::context::{Ending, LinkContext};
+use crate::definition::shovel::{DeleteAfter, Shovel};
+use checkpoint::{Progress, Stamp};
+use copy::Copier;
+use problem::{Failure, Problem};
+use source::OpenSource;
+use std::convert::Infallible;
+use std::future::pending;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// The most messages in one batch. A larger one would delay the other clients of the destination's shard.
+const BATCH_MESSAGES_MAX: usize = 2_000;
+
+/// The pause after the first failure. It doubles with each further one.
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
+/// The longest pause after another broker's exchange has refused a message. Each retry leaves a copy in its queues that have room.
+const NACK_DELAY_MAX: Duration = Duration::from_secs(300);
+/// A shovel is blocked after this many failures in a row. Fewer are normal during an election, or while it finds the batch that fits.
+const FAILURES_UNTIL_BLOCKED: u32 = 4;
+
+/// The state of a shovel that outlasts its connections.
+struct Runner<'a> {
+    shovel: &'a Shovel,
+    context: &'a LinkContext,
+    copier: Copier<'a>,
+    progress: Progress,
+    /// The last message that was sent to the checkpoint queue.
+    stamp: Stamp,
+    /// One after a failure, so that only the message that causes it is retried. It doubles with each success.
+    batch_messages_max: usize,
+    /// Number of failures since the last success.
+    failures: u32,
+    /// Whether both ends were open at some time.
+    has_started: bool,
+}
+
+/// Runs a shovel until it is asked to stop, or has finished.
+pub(crate) async fn run(shovel: &Shovel, context: &LinkContext) -> Ending {
+    let mut runner = Runner {
+        shovel,
+        context,
+        copier: Copier::new(shovel, context),
+        progress: Progress::default(),
+        stamp: Stamp { writer: context.term.random(), sequence: 0 },
+        batch_messages_max: BATCH_MESSAGES_MAX,
+        failures: 0,
+        has_started: false,
+    };
+    runner.adopt(Progress::default());
+    let mut source = None;
+
+    let ending = loop {
+        let failure = match Box::pin(runner.run_session(&mut source)).await {
+            Ok(ending) => break ending,
+            Err(failure) => failure,
+        };
+        if matches!(failure, Failure::Source(_)) || shovel.is_atomic() {
+            source = None;
+        }
+
+        let pause = context.stop.run_until_cancelled(sleep(runner.record(&failure)));
+        alongside(pause, run_source(&mut source)).await;
+    };
+
+    if let Some(source) = &mut source {
+        source.peer.close().await;
+    }
+    context.monitor.update(|status| {
+        status.pending = 0;
+        status.remaining = runner.progress.remaining;
+    });
+    ending
+}
+
+impl Runner<'_> {
+    /// Continues from a checkpoint. The count starts again if the definition has another limit.
+    fn adopt(&mut self, mut progress: Progress) {
+        let delete_after = self.shovel.delete_after;
+
+        if progress.delete_after != delete_after {
+            progress.delete_after = delete_after;
+            progress.remaining =
+                if let DeleteAfter::Count(count) = delete_after { Some(count) } else { None };
+        }
+        self.progress = progress;
+    }
+
+    /// Reports a failure, and returns the pause before the next attempt.
+    fn record(&mut self, failure: &Failure) -> Duration {
+        let LinkContext { monitor, term, key, .. } = self.context;
+        tracing::debug!(namespace = %term.namespace(), link = %key, %failure, "a link has failed: retrying");
+
+        self.failures = self.failures.saturating_add(1);
+        self.batch_messages_max = 1;
+        monitor.update(|status| status.failures += 1);
+        if self.failures >= FAILURES_UNTIL_BLOCKED {
+            monitor.set_refused(failure.to_string(), failure.code());
+        }
+
+        let may_flood = matches!(failure, Failure::Destination(Problem::Nacked))
+            && self.shovel.destination.queue().is_none();
+        let delay_max =
+            self.shovel.reconnect_delay.max(if may_flood { NACK_DELAY_MAX } else { Duration::ZERO });
+        let delay = RETRY_DELAY_MIN.saturating_mul(2u32.saturating_pow(self.failures - 1)).min(delay_max);
+
+        // Links that have failed together must not all return at the same moment.
+        delay - delay / 1_024 * u32::from(term.random().to_le_bytes()[0])
+    }
+}
+
+/// Waits for `work`, and runs `background` in that time.
+async fn alongside<T>(work: impl Future<Output = T>, background: impl Future<Output = Infallible>) -> T {
+    tokio::select! {
+        biased;
+        result = work => result,
+        never = background => match never {},
+    }
+}
+
+/// Keeps the connection to the source alive, if there is one.
+async fn run_source(source: &mut Option<OpenSource>) -> Infallible {
+    match source {
+        Some(source) => source.run().await,
+        None => pending().await,
+    }
+}

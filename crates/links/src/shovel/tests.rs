@@ -1,0 +1,61 @@
+//! Tests of a shovel's connection against a hostile server.
+
+use super::peer::{CHANNEL, Peer};
+use super::problem::Problem;
+use bytes::BytesMut;
+use quorate_amqp::client::ConnectOptions;
+use quorate_amqp::codec::Method;
+use quorate_amqp::codec::method::*;
+use std::time::Duration;
+use tokio::io::{AsyncWriteExt, DuplexStream, duplex};
+use tokio::time::Instant;
+
+fn frame<'a>(channel: u16, method: impl Into<Method<'a>>) -> BytesMut {
+    let mut buffer = BytesMut::new();
+    method.into().encode(channel, &mut buffer);
+    buffer
+}
+
+/// Returns a connection with a heartbeat timeout of 10 s, and the server's end of it.
+async fn connect() -> (Peer, DuplexStream) {
+    let (socket, mut server) = duplex(1 << 16);
+    let handshake = [
+        frame(0, ConnectionStart::default()),
+        frame(0, ConnectionTune::default()),
+        frame(0, ConnectionOpenOk::default()),
+        frame(CHANNEL, ChannelOpenOk::default()),
+    ];
+    server.write_all(&handshake.concat()).await.unwrap();
+
+    let options = ConnectOptions { password: "open-sesame", heartbeat_s: 10, ..ConnectOptions::default() };
+    (Peer::open(Box::pin(socket), options).await.unwrap(), server)
+}
+
+#[tokio::test(start_paused = true)]
+async fn silent_server_has_failed_after_two_heartbeat_timeouts() {
+    let (mut peer, _server) = connect().await;
+    let start = Instant::now();
+
+    assert!(matches!(peer.next().await, Err(Problem::Silent)));
+    assert_eq!(start.elapsed(), Duration::from_secs(25));
+}
+
+#[tokio::test]
+async fn endless_events_in_place_of_a_reply_end_the_connection() {
+    let (mut peer, mut server) = connect().await;
+    let events = frame(CHANNEL, BasicAck::default()).repeat(1_000);
+    tokio::spawn(async move { while server.write_all(&events).await.is_ok() {} });
+
+    assert!(matches!(peer.call(BasicQos::default()).await, Err(Problem::Flood)));
+}
+
+#[tokio::test]
+async fn password_that_the_server_quotes_is_hidden() {
+    let (mut peer, mut server) = connect().await;
+    let close =
+        ConnectionClose { reply_code: 403, reply_text: b"bad password open-sesame", ..Default::default() };
+    server.write_all(&frame(0, close)).await.unwrap();
+
+    let text = peer.next().await.unwrap_err().to_string();
+    assert!(text.ends_with("bad password (hidden)"), "{text}");
+}

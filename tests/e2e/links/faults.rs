@@ -1,0 +1,260 @@
+//! Tests the options of shovels, and the faults that users have reported for the shovels of other brokers.
+
+use super::{
+    ALLOW_LOOPBACK, Application, CHANNEL, key, put, start_cluster, wait_for_block, wait_for_length,
+    wait_for_link,
+};
+use crate::access::{ADMIN_PASSWORD, start_with_auth};
+use crate::harness::{Cluster, wait_until};
+use anyhow::{Context, Result, ensure};
+use bytes::BytesMut;
+use quorate_amqp::client::ConnectOptions;
+use quorate_amqp::codec::method::{BasicPublish, BasicReject, QueueDelete, TxCommit};
+use quorate_amqp::codec::{Properties, Value};
+use quorate_client::v1::{LinkAction, LinkState};
+use serde_json::json;
+use tokio::net::TcpListener;
+
+const ADMIN: ConnectOptions<'static> =
+    ConnectOptions { user: "admin", password: ADMIN_PASSWORD, virtual_host: "/", heartbeat_s: 0, name: None };
+
+/// The URI of a node's own AMQP port, which makes an end remote.
+fn remote(cluster: &Cluster) -> String {
+    format!("amqp://{}", cluster.nodes[0].amqp_address())
+}
+
+async fn start() -> Result<(Cluster, Application)> {
+    let cluster = start_cluster(1).await?;
+    let application = Application::connect(&cluster, ConnectOptions::default()).await?;
+    Ok((cluster, application))
+}
+
+/// Waits until the virtual host has no link that still runs, and only these queues.
+async fn wait_for_end(cluster: &Cluster, expected: &[&str]) -> Result<()> {
+    let client = cluster.client(0)?;
+
+    wait_until("the links and their queues to be deleted", async || {
+        let links = client.links().await?.links;
+        ensure!(links.iter().all(|link| link.state() == LinkState::Finished), "{links:?}");
+
+        let names = Vec::from_iter(client.queues().await?.into_iter().map(|queue| queue.name));
+        ensure!(names == expected, "{names:?}");
+        Ok(())
+    })
+    .await
+}
+
+/// rabbitmq-server#16993, and the loss through a delivery limit.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn missing_or_full_destination_blocks_a_link_and_costs_no_message() -> Result<()> {
+    let (cluster, mut application) = start().await?;
+    let client = cluster.client(0)?;
+
+    for (name, uri) in [("local", "amqp://".to_owned()), ("remote", remote(&cluster))] {
+        let to = format!("{name}-to");
+        application.declare(name, json!({ "x-queue-type": "quorum", "x-delivery-limit": 1 })).await?;
+        application.publish("", name, 0..20).await?;
+
+        let definition = json!({ "src-queue": name, "dest-uri": uri, "dest-queue": to, "dest-predeclared": true, "reconnect-delay": 1 });
+        put(&client, name, definition).await?;
+        wait_for_block(&client, name, "UNROUTABLE").await?;
+
+        application.declare(&to, json!({ "x-max-length": 7, "x-overflow": "reject-publish" })).await?;
+        assert_eq!(wait_for_block(&client, name, "BACKLOG_FULL").await?.moved, 7);
+
+        Application::connect(&cluster, ConnectOptions::default()).await?.expect(&to, 0..20).await?;
+        wait_for_link(&client, name, |link| link.state() == LinkState::Running && link.moved == 20).await?;
+    }
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn retries_do_not_flood_the_other_queues_of_an_exchange() -> Result<()> {
+    let (cluster, mut application) = start().await?;
+    let client = cluster.client(0)?;
+
+    application.declare("from", json!({})).await?;
+    application.declare("full", json!({ "x-max-length": 3, "x-overflow": "reject-publish" })).await?;
+    application.declare("ring", json!({ "x-max-length": 1 })).await?;
+    application.publish("", "from", 0..4).await?;
+
+    put(
+        &client,
+        "spread",
+        json!({ "src-queue": "from", "dest-uri": remote(&cluster), "dest-exchange": "amq.fanout" }),
+    )
+    .await?;
+    wait_for_link(&client, "spread", |link| link.discarded == 4).await?;
+
+    for queue in ["full", "ring"] {
+        application.0.bind_queue(CHANNEL, queue, "amq.fanout", "").await?;
+    }
+    application.publish("", "from", 0..10).await?;
+    wait_for_block(&client, "spread", "BACKLOG_FULL").await?;
+    assert_eq!(cluster.counters("ring").await?.routed, 3);
+
+    cluster.finish().await
+}
+
+/// rabbitmq-server#14636 and lavinmq#734.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn link_deletes_itself_after_exactly_its_count() -> Result<()> {
+    let (cluster, mut application) = start().await?;
+    let client = cluster.client(0)?;
+    application.declare("from", json!({})).await?;
+    application.publish("", "from", 0..3_000).await?;
+
+    for uri in ["amqp://".to_owned(), remote(&cluster)] {
+        put(
+            &client,
+            "part",
+            json!({ "src-uri": uri, "src-queue": "from", "dest-queue": "to", "src-delete-after": 1_234 }),
+        )
+        .await?;
+        wait_for_end(&cluster, &["from", "to"]).await?;
+
+        // The messages return to their source, and the link must still end.
+        put(&client, "loop", json!({ "src-uri": uri, "src-queue": "from", "dest-queue": "from", "src-delete-after": "queue-length" })).await?;
+        wait_for_end(&cluster, &["from", "to"]).await?;
+    }
+
+    assert_eq!(cluster.counters("to").await?.routed, 2_468);
+    assert_eq!(cluster.counters("from").await?.routed, 3_000 + 1_766 + 532);
+    application.expect("to", 0..2_468).await?;
+    application.expect("from", 2_468..3_000).await?;
+
+    cluster.finish().await
+}
+
+/// rabbitmq-server#3260.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn link_from_an_exchange_runs_once_and_loses_nothing_while_it_is_stopped() -> Result<()> {
+    let (mut cluster, mut application) = start().await?;
+    let client = cluster.client(0)?;
+
+    let definition = json!({ "src-exchange": "amq.topic", "src-exchange-key": "a.*", "dest-queue": "to", "dest-uri": remote(&cluster) });
+    put(&client, "tap", definition).await?;
+    wait_for_link(&client, "tap", |link| link.state() == LinkState::Running).await?;
+
+    client.control_link(&key("tap"), LinkAction::Pause).await?;
+    wait_for_link(&client, "tap", |link| link.state() == LinkState::Paused).await?;
+    application.publish("amq.topic", "a.b", 0..100).await?;
+    assert_eq!(cluster.counters("to").await?.routed, 0);
+
+    cluster.nodes[0].kill().await?;
+    cluster.nodes[0].start()?;
+    cluster.wait_ready().await?;
+    for action in [LinkAction::Resume, LinkAction::Restart, LinkAction::Restart] {
+        client.control_link(&key("tap"), action).await?;
+    }
+
+    wait_for_link(&client, "tap", |link| link.state() == LinkState::Running && link.moved == 100).await?;
+    ensure!(client.queues().await?.iter().all(|queue| queue.consumers <= 1));
+    client.delete_link(&key("tap")).await?;
+    wait_for_end(&cluster, &["to"]).await?;
+    assert_eq!(cluster.counters("to").await?.routed, 100);
+
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn link_on_demand_waits_for_a_consumer_and_keeps_the_address() -> Result<()> {
+    let (cluster, mut application) = start().await?;
+    let client = cluster.client(0)?;
+
+    application.declare("from", json!({})).await?;
+    application.declare("to", json!({ "x-dead-letter-exchange": "amq.direct" })).await?;
+    application.declare("dead", json!({})).await?;
+    application.0.bind_queue(CHANNEL, "from", "amq.topic", "#").await?;
+    application.0.bind_queue(CHANNEL, "dead", "amq.direct", "order.new").await?;
+    application.publish("amq.topic", "order.new", 0..200).await?;
+
+    let definition = json!({
+        "src-uri": remote(&cluster), "src-queue": "from", "src-on-demand": true, "src-prefetch-count": 10,
+        "dest-queue": "to", "dest-keep-address": true,
+    });
+    put(&client, "lazy", definition).await?;
+    assert_eq!(wait_for_link(&client, "lazy", |link| link.state() == LinkState::Waiting).await?.moved, 0);
+
+    application.0.set_prefetch(CHANNEL, 1).await?;
+    application.0.consume(CHANNEL, "to").await?;
+    let first = application.next_delivery().await?;
+    assert_eq!([first.message.exchange, first.message.routing_key], ["amq.topic", "order.new"]);
+    let moved = wait_for_link(&client, "lazy", |link| link.state() == LinkState::Waiting && link.moved > 10)
+        .await?
+        .moved;
+    ensure!(moved <= 21, "{moved}");
+
+    application.0.send(CHANNEL, BasicReject { delivery_tag: first.tag, requeue: false });
+    application.0.call(CHANNEL, TxCommit {}).await?;
+    drop(application);
+
+    let mut application = Application::connect(&cluster, ConnectOptions::default()).await?;
+    let dead = application.expect("dead", 0..1).await?;
+    let headers = Properties::decode(&dead.properties)?.headers.context("no headers")?;
+    assert_eq!(headers.get("x-first-death-exchange"), Some(Value::String(b"amq.topic")));
+    application.expect("to", 1..200).await?;
+
+    cluster.finish().await
+}
+
+/// rabbitmq-server#2709.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn link_reaches_only_allowed_hosts_and_shows_no_password() -> Result<()> {
+    let arguments = [ALLOW_LOOPBACK, "--log-filter=info,quorate_links=debug"];
+    let cluster = start_with_auth(1, |_| Ok(arguments.map(str::to_owned).to_vec())).await?;
+    let client = cluster.client(0)?;
+
+    let forbidden =
+        put(&client, "far", json!({ "src-uri": "amqp://u:open-sesame@192.0.2.1", "src-queue": "a" })).await;
+    let refusal = format!("{:?}", forbidden.err().context("the host is allowed")?);
+    ensure!(refusal.contains("links.allow") && client.links().await?.links.is_empty(), "{refusal}");
+
+    // A server that never answers must not delay the other link.
+    let silent = TcpListener::bind("127.0.0.1:0").await?;
+    put(
+        &client,
+        "silent",
+        json!({ "src-uri": format!("amqp://{}", silent.local_addr()?), "src-queue": "a" }),
+    )
+    .await?;
+    let uri = format!("amqp://admin:open-sesame@{}", cluster.nodes[0].amqp_address());
+    put(&client, "wrong", json!({ "src-uri": uri, "src-queue": "a" })).await?;
+    wait_for_block(&client, "wrong", "ACCESS_REFUSED").await?;
+
+    let output = format!("{refusal} {:?} {}", client.links().await?, cluster.nodes[0].log());
+    ensure!(output.contains("a link is blocked") && !output.contains("open-sesame"), "{output}");
+
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn link_acts_with_the_current_permissions_of_its_owner() -> Result<()> {
+    let cluster = start_with_auth(1, |_| Ok(Vec::new())).await?;
+    let admin = cluster.client(0)?;
+    let clerk = cluster.create_clerk(&[(&["administer", "configure", "publish", "consume"], "#")]).await?;
+    let mut application = Application::connect(&cluster, ADMIN).await?;
+    application.declare("from", json!({})).await?;
+
+    let mut properties = BytesMut::new();
+    Properties { user_id: Some(b"admin"), ..Properties::default() }.encode(&mut properties);
+    application.0.publish(
+        CHANNEL,
+        BasicPublish { routing_key: b"from", ..Default::default() },
+        &properties,
+        &"0".into(),
+    );
+    application.0.call(CHANNEL, TxCommit {}).await?;
+
+    put(&clerk, "own", json!({ "src-queue": "from", "dest-queue": "to", "reconnect-delay": 1 })).await?;
+    wait_for_link(&admin, "own", |link| link.moved == 1).await?;
+    assert_eq!(application.expect("to", 0..1).await?.properties, properties);
+    application.0.call(CHANNEL, QueueDelete { queue: b"to", ..Default::default() }).await?;
+
+    admin.put_role("clerk", Vec::new()).await?;
+    wait_for_block(&admin, "own", "refused for user 'clerk'").await?;
+    application.publish("", "from", 1..5).await?;
+    wait_for_length(&cluster, "from", 4).await?;
+
+    cluster.finish().await
+}
