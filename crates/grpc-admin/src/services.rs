@@ -8,6 +8,7 @@ use quorate_wire::v1::access_server::{Access, AccessServer};
 use quorate_wire::v1::admin_server::{Admin, AdminServer};
 use quorate_wire::v1::cluster_server::{Cluster, ClusterServer};
 use quorate_wire::v1::definitions_server::{Definitions, DefinitionsServer};
+use quorate_wire::v1::links_server::{Links, LinksServer};
 use quorate_wire::v1::quotas_server::{Quotas, QuotasServer};
 use quorate_wire::v1::virtual_hosts_server::{VirtualHosts, VirtualHostsServer};
 use quorate_wire::{CLIENT_BYTES_MAX, status_of, v1};
@@ -24,6 +25,7 @@ pub fn routes(broker: &Broker, amqp: Arc<AmqpServer>) -> Routes {
         .add_service(AccessServer::new(services.clone()).max_decoding_message_size(CLIENT_BYTES_MAX))
         .add_service(ClusterServer::new(services.clone()).max_decoding_message_size(CLIENT_BYTES_MAX))
         .add_service(DefinitionsServer::new(services.clone()).max_decoding_message_size(CLIENT_BYTES_MAX))
+        .add_service(LinksServer::new(services.clone()).max_decoding_message_size(CLIENT_BYTES_MAX))
         .add_service(QuotasServer::new(services.clone()).max_decoding_message_size(CLIENT_BYTES_MAX))
         .add_service(VirtualHostsServer::new(services).max_decoding_message_size(CLIENT_BYTES_MAX))
 }
@@ -103,6 +105,17 @@ service! {
 
     export_definitions(ExportDefinitionsRequest) -> ExportDefinitionsResponse;
     import_definitions(ImportDefinitionsRequest) -> ImportDefinitionsResponse;
+}
+
+service! {
+    impl Links for Services {}
+
+    put_link(PutLinkRequest) -> PutLinkResponse = save_link;
+    list_links(ListLinksRequest) -> ListLinksResponse;
+    describe_link(DescribeLinkRequest) -> DescribeLinkResponse;
+    control_link(ControlLinkRequest) -> ControlLinkResponse;
+    delete_link(DeleteLinkRequest) -> DeleteLinkResponse = remove_link;
+    start_move(StartMoveRequest) -> StartMoveResponse;
 }
 
 service! {

@@ -65,7 +65,16 @@ impl LinkContext {
 
     /// Names the link in the names of its queues, without revealing its ID.
     pub(crate) fn public_id(&self) -> String {
-        let hash = digest(&SHA256, &self.id);
-        format!("{:032x}", hash.as_ref().first_chunk().copied().map_or(0, u128::from_be_bytes))
+        public_id(&self.id)
     }
+}
+
+/// The name of the queue that a link binds to its source exchange.
+pub(crate) fn own_queue_name(id: &LinkId) -> String {
+    format!("quorate.link.{}", public_id(id))
+}
+
+fn public_id(id: &LinkId) -> String {
+    let hash = digest(&SHA256, id);
+    format!("{:032x}", hash.as_ref().first_chunk().copied().map_or(0, u128::from_be_bytes))
 }

@@ -17,7 +17,11 @@ use quorate_broker::{Broker, LinkSyntax, RunLinks};
 use std::sync::Arc;
 
 /// Validates and redacts the definitions of all kinds of links.
-pub const SYNTAX: LinkSyntax = LinkSyntax { parse: definition::summarize, redact: definition::redact_json };
+pub const SYNTAX: LinkSyntax = LinkSyntax {
+    parse: definition::summarize,
+    redact: definition::redact_json,
+    own_queue_name: context::own_queue_name,
+};
 
 /// Returns the function that runs the links of a shard while the node leads it.
 pub fn runner(broker: Broker, amqp: Arc<AmqpServer>) -> RunLinks {

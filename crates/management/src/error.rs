@@ -44,7 +44,10 @@ impl ApiError {
 impl From<Refusal> for ApiError {
     fn from(refusal: Refusal) -> Self {
         match refusal.reason {
-            Reason::NamespaceNotFound | Reason::UserNotFound | Reason::ConnectionNotFound => Self::NotFound,
+            Reason::NamespaceNotFound
+            | Reason::UserNotFound
+            | Reason::ConnectionNotFound
+            | Reason::LinkNotFound => Self::NotFound,
             _ => Self::Refused(refusal),
         }
     }

@@ -13,6 +13,7 @@ mod error;
 mod exchanges;
 mod health;
 mod hosts;
+mod links;
 mod list;
 mod messages;
 mod policies;

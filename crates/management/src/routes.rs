@@ -3,7 +3,9 @@
 use crate::bindings::{self, Ends, Side};
 use crate::error::{ApiError, Reply, ok, with_status};
 use crate::request::ApiRequest;
-use crate::{cluster, connections, definitions, exchanges, health, hosts, messages, policies, queues, users};
+use crate::{
+    cluster, connections, definitions, exchanges, health, hosts, links, messages, policies, queues, users,
+};
 use axum::http::{Method, StatusCode};
 use connections::Selection;
 use futures::FutureExt;
@@ -61,6 +63,12 @@ fn get_object<'a>(r: &'a ApiRequest<'_>, path: &'a [&str]) -> Option<Handler<'a>
         ["policies", host, name] => policies::get(r, User, host, name).boxed(),
         ["operator-policies", host, name] => policies::get(r, Operator, host, name).boxed(),
 
+        ["parameters"] => links::list_parameters(r, None, None).boxed(),
+        ["parameters", component] => links::list_parameters(r, Some(component), None).boxed(),
+        ["parameters", component, host] => links::list_parameters(r, Some(component), Some(host)).boxed(),
+        ["parameters", component, host, name] => links::get_parameter(r, component, host, name).boxed(),
+        ["shovels", "vhost", host, name] => links::get_shovel(r, host, name).boxed(),
+
         ["users"] => users::list(r, |_| true).boxed(),
         ["users", "without-permissions"] => {
             users::list(r, |user| user.grants.is_empty() && user.roles.is_empty()).boxed()
@@ -99,6 +107,7 @@ fn get_list<'a>(r: &'a ApiRequest<'_>, path: &'a [&str]) -> Option<Handler<'a>> 
         "consumers" => connections::list_consumers(r, host.map_or(Selection::All, Selection::Host)).boxed(),
         "policies" => policies::list(r, User, host).boxed(),
         "operator-policies" => policies::list(r, Operator, host).boxed(),
+        "shovels" => links::list_shovels(r, host).boxed(),
         "vhost-limits" => hosts::list_limits(r, host).boxed(),
         "definitions" => definitions::export(r, host).boxed(),
         _ => return None,
@@ -113,6 +122,7 @@ fn put<'a>(r: &'a ApiRequest<'_>, path: &'a [&str]) -> Option<Handler<'a>> {
         ["exchanges", host, name] => exchanges::put(r, host, name).boxed(),
         ["policies", host, name] => policies::put(r, User, host, name).boxed(),
         ["operator-policies", host, name] => policies::put(r, Operator, host, name).boxed(),
+        ["parameters", component, host, name] => links::put(r, component, host, name).boxed(),
         ["users", user] => users::put(r, user).boxed(),
         ["permissions", host, user] => users::put_permission(r, host, user).boxed(),
         ["topic-permissions", host, user] => users::put_topic_permission(r, host, user).boxed(),
@@ -145,6 +155,9 @@ fn delete<'a>(r: &'a ApiRequest<'_>, path: &'a [&str]) -> Option<Handler<'a>> {
         ["bindings", _, _, _, _, _, key] => bindings::delete(r, Ends::of(path)?, key).boxed(),
         ["policies", host, name] => policies::delete(r, User, host, name).boxed(),
         ["operator-policies", host, name] => policies::delete(r, Operator, host, name).boxed(),
+        ["parameters", component, host, name] => links::delete(r, component, host, name).boxed(),
+        ["shovels", "vhost", host, name] => links::delete(r, "shovel", host, name).boxed(),
+        ["shovels", "vhost", host, name, "restart"] => links::restart_shovel(r, host, name).boxed(),
         ["users", user] => users::delete(r, user).boxed(),
         ["permissions", host, user] => users::delete_permission(r, host, user).boxed(),
         ["topic-permissions", host, user] => users::delete_topic_permissions(r, host, user, None).boxed(),
@@ -160,12 +173,7 @@ fn delete<'a>(r: &'a ApiRequest<'_>, path: &'a [&str]) -> Option<Handler<'a>> {
 /// For a feature that Quorate lacks, a list is empty, an object is missing, and a change is refused.
 fn unknown(method: &Method, path: &[&str]) -> Reply {
     let (feature, is_list) = match path {
-        ["shovels", rest @ ..] | ["parameters", "shovel", rest @ ..] => ("shovels", rest.len() <= 1),
-        ["federation-links", rest @ ..]
-        | ["parameters", "federation-upstream" | "federation-upstream-set", rest @ ..] => {
-            ("federation", rest.len() <= 1)
-        }
-        ["parameters", rest @ ..] => ("runtime parameters", rest.len() <= 2),
+        ["federation-links", rest @ ..] => ("federation", rest.len() <= 1),
         ["global-parameters" | "cluster-name", rest @ ..] => ("global parameters", rest.is_empty()),
         ["user-limits", rest @ ..] => ("user limits: use `quorate quota set`", rest.len() <= 1),
         ["deprecated-features" | "extensions" | "stream", ..] => ("this part of the API", true),

@@ -131,12 +131,12 @@ fn split_path(path: &str) -> Result<Vec<String>, ApiError> {
     decoded.map_err(|_| ApiError::invalid("the path must be UTF-8 text"))
 }
 
-/// Changes are logged, and so are the reads that reveal password hashes. The broker logs definitions, and the
+/// Changes are logged, and so are the reads that reveal passwords or their hashes. The broker logs definitions, and the
 /// changes that an AMQP channel makes.
 fn audited_act(method: &Method, path: &[&str]) -> Option<&'static str> {
     match (method.as_str(), path) {
         (_, ["queues" | "exchanges" | "bindings" | "definitions", ..]) => None,
-        ("GET", ["users", ..]) => Some("http_get"),
+        ("GET", ["users", ..] | ["parameters", _, _, _]) => Some("http_get"),
         ("PUT", _) => Some("http_put"),
         ("POST", _) => Some("http_post"),
         ("DELETE", _) => Some("http_delete"),

@@ -86,7 +86,7 @@ class OldExport(RulesForEveryFile, OwnClusterTest):
     skipped = [
         "queue amq.gen-Zm91cmRvdWdoLXN0YXJ0ZXI",
         "exchange amq.rabbitmq.log",
-        "parameter shovel to-head-office",
+        "shovel to-head-office",
         "policy key ha-mode of mirror-all",
         "policy key ha-params of mirror-all",
         "policy key ha-sync-mode of mirror-all",
@@ -273,9 +273,8 @@ class Tenants(RulesForEveryFile, ClusterTest):
 class Garden(RulesForEveryFile, ClusterTest):
     file = "4-policies.json"
     skipped = [
-        "parameter shovel to-market",
-        "parameter federation-upstream allotment",
-        "parameter federation-upstream-set street",
+        "shovel to-market",
+        "federation-upstream allotment",
     ]
 
     def setUp(self):

@@ -81,7 +81,6 @@ class Tools(ClusterTest):
 
     def test_missing_features_are_refused(self):
         requests = {
-            "parameters/shovel/tools/move": {"value": {}},
             "global-parameters/name": {"value": 1},
             "user-limits/tool/max-connections": {"value": 1},
             "topic-permissions/tools/tool": {"exchange": "amq.topic", "write": "", "read": ""},

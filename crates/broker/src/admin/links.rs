@@ -24,7 +24,7 @@ pub struct NewLink {
 /// Whether a list shows passwords and keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Secrets {
-    /// A URI has only its scheme, host and port.
+    /// A URI has only its scheme, host, port and virtual host.
     Hidden,
     /// The definitions are as they were stored, for an export. This needs `administer`.
     Shown,
@@ -54,6 +54,12 @@ pub struct LinkView {
     pub source: String,
     /// Describes the destination, without secrets.
     pub destination: String,
+    /// The namespace of the source, if that is in this cluster.
+    pub source_namespace: Option<String>,
+    /// The queue that the link consumes. `None` for a row that runs nothing itself.
+    pub source_queue: Option<String>,
+    /// Whether the link has declared its source queue for itself, and deletes it.
+    pub owns_queue: bool,
     /// `None` if the leader does not answer or has not started the link yet, and for a row that runs nothing itself.
     pub status: Option<LinkStatus>,
 }
@@ -71,12 +77,7 @@ pub(crate) fn prepare(
     caller.check(ChangePolicies(namespace))?;
     let services = gateway.links();
 
-    let name = &new.key.name;
-    if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
-        let text =
-            format!("the name of a link must have 1 to {NAME_BYTES_MAX} bytes, and no control character");
-        return Err(Refusal::invalid(text));
-    }
+    check_name(&new.key.name)?;
     if new.key.kind == LinkKind::Move {
         return Err(Refusal::invalid("a move cannot be defined: start it with `quorate move`"));
     }
@@ -101,6 +102,19 @@ pub(crate) fn prepare(
 
     let definition = new.definition.to_string();
     Ok(Link { key: new.key.clone(), id: services.new_id(), owner, is_paused, restarts: 0, definition })
+}
+
+/// Checks the name of a link.
+///
+/// # Errors
+/// `INVALID_ARGUMENT`.
+pub(crate) fn check_name(name: &str) -> Result<(), Refusal> {
+    if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
+        let text =
+            format!("the name of a link must have 1 to {NAME_BYTES_MAX} bytes, and no control character");
+        return Err(Refusal::invalid(text));
+    }
+    Ok(())
 }
 
 /// Reads the links of a shard. The caller must check permissions.
@@ -134,8 +148,7 @@ pub(crate) async fn fetch(gateway: &Gateway, group: GroupId, secrets: Secrets) -
                 .source_queue
                 .or_else(|| summary.owns_queue.then(|| (syntax.own_queue_name)(&row.id))),
             owns_queue: summary.owns_queue,
-            // A link has finished only when its row is deleted. Until then, this may be the status of an earlier link with its name.
-            status: statuses.remove(&row.key).filter(|status| status.state != LinkState::Finished),
+            status: statuses.remove(&row.key),
         });
     }
 

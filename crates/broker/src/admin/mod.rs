@@ -7,6 +7,7 @@ pub mod definitions;
 #[cfg(test)]
 mod fuzz;
 pub(crate) mod hidden_names;
+pub(crate) mod link_messages;
 pub(crate) mod links;
 pub(crate) mod node_status;
 pub(crate) mod quotas;

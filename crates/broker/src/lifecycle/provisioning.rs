@@ -5,6 +5,7 @@ use super::first_user::create_first_user;
 use crate::admin::access::AccessService;
 use crate::admin::node_status::NodeStatus;
 use crate::admin::{definitions, read_system};
+use crate::auth::Caller;
 use crate::config::Config;
 use quorate_machine::System;
 use quorate_types::{Reason, Refusal};
@@ -152,12 +153,12 @@ impl Provisioning {
         &self,
         request: &v1::ImportDefinitionsRequest,
     ) -> Result<v1::ImportDefinitionsResponse, Refusal> {
-        let mut first = definitions::import(&self.service, request).await?;
+        let mut first = definitions::import(&self.service, &Caller::Unrestricted, request).await?;
         if !first.objects.iter().any(is_skipped) {
             return Ok(first);
         }
 
-        let second = definitions::import(&self.service, request).await?;
+        let second = definitions::import(&self.service, &Caller::Unrestricted, request).await?;
         first.objects.retain(|object| !is_skipped(object));
         first.objects.extend(second.objects);
 

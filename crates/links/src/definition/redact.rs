@@ -6,14 +6,19 @@ use serde_json::Value as Json;
 const SECRET_WORDS: [&str; 3] = ["secret", "password", "headers"];
 const HIDDEN: &str = "(hidden)";
 
-/// Keeps only the scheme, the host and the port of a URI. Other texts stay as they are.
+/// Keeps only the scheme, the host and the port of a URI, and the virtual host of an AMQP URI. Other texts stay as they are.
 pub(crate) fn redact(text: &str) -> String {
     let Some((scheme, rest)) = text.split_once("://") else { return text.to_owned() };
     let (authority, after) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
 
     // The authority may have ended early, at a slash within the password.
-    let host = if after.contains('@') { "" } else { authority.rsplit('@').next().unwrap_or_default() };
-    format!("{scheme}://{host}")
+    if after.contains('@') {
+        return format!("{scheme}://");
+    }
+
+    // The path of a webhook is often a secret.
+    let path = after.split(['?', '#']).next().filter(|_| matches!(scheme, "amqp" | "amqps"));
+    format!("{scheme}://{}{}", authority.rsplit('@').next().unwrap_or_default(), path.unwrap_or_default())
 }
 
 pub(crate) fn redact_json(json: &mut Json) {

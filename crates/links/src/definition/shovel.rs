@@ -157,9 +157,16 @@ impl Shovel {
             DestinationKind::Exchange { name: None, .. } => "the exchange of each message".to_owned(),
         };
 
+        let local_source = self.source.uris.iter().find(|uri| uri.remote.is_none());
+        let source_queue =
+            if let SourceKind::Queue(name) = &self.source.kind { Some(name.clone()) } else { None };
+
         let mut summary = LinkSummary {
             source: with_server(source, &self.source.uris),
             destination: with_server(destination, &self.destination.uris),
+            source_namespace: local_source.map(|uri| namespace_of(&uri.virtual_host).to_owned()),
+            owns_queue: source_queue.is_none(),
+            source_queue,
             ..LinkSummary::default()
         };
         for uri in self.source.uris.iter().chain(&self.destination.uris) {

@@ -79,7 +79,7 @@ fn uri_has_the_defaults_of_rabbitmq() {
 }
 
 #[test]
-fn redacted_definition_shows_only_scheme_host_and_port() {
+fn redacted_definition_shows_only_scheme_host_port_and_virtual_host() {
     let mut json = json!({
         "src-uri": ["amqp://u:sesame@one:1/v?password=sesame", "amqp://u:sesame/1@two"],
         "dest-uri": "https://host/sesame",
@@ -89,7 +89,7 @@ fn redacted_definition_shows_only_scheme_host_and_port() {
     redact_json(&mut json);
 
     let expected = json!({
-        "src-uri": ["amqp://one:1", "amqp://"],
+        "src-uri": ["amqp://one:1/v", "amqp://"],
         "dest-uri": "https://host",
         "dest-secret": "(hidden)",
         "dest-add-forward-headers": true,

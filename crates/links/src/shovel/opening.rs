@@ -163,7 +163,10 @@ impl Runner<'_> {
         }
 
         self.has_started = true;
-        self.context.monitor.update(|status| status.is_exactly_once = is_exactly_once);
+        self.context.monitor.update(|status| {
+            status.is_exactly_once = is_exactly_once;
+            status.remaining = self.progress.remaining;
+        });
         Ok(())
     }
 }

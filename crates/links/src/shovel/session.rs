@@ -10,6 +10,7 @@ use crate::context::Ending;
 use crate::definition::shovel::DeleteAfter;
 use quorate_amqp::client::{Event, Input};
 use quorate_broker::LinkState;
+use quorate_machine::LinkKind;
 use quorate_types::simulation;
 use std::future::pending;
 use std::time::Duration;
@@ -117,7 +118,9 @@ impl Runner<'_> {
 
     /// Whether the shovel has finished if its source is empty.
     fn ends_with_source(&self) -> bool {
-        self.shovel.delete_after == DeleteAfter::QueueLength || self.progress.remaining == Some(0)
+        self.shovel.delete_after == DeleteAfter::QueueLength
+            || self.context.key.kind == LinkKind::Move
+            || self.progress.remaining == Some(0)
     }
 
     /// `None` if the shovel has nothing to check, so that it costs no CPU time while it is idle.
@@ -151,6 +154,7 @@ impl Runner<'_> {
         batch.drain(count..).rev().for_each(|held| source.held.push_front(held));
         monitor.update(|status| {
             status.moved += count as u64;
+            status.remaining = self.progress.remaining;
             status.discarded += stored.as_ref().map_or(0, |discarded| *discarded);
             status.pending = source.held.len() as u64;
         });

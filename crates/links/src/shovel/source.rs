@@ -5,7 +5,7 @@
 use super::checkpoint;
 use super::peer::{Peer, is_reply_to};
 use super::problem::Problem;
-use crate::context::LinkContext;
+use crate::context::{LinkContext, own_queue_name};
 use crate::definition::shovel::{Source, SourceKind};
 use crate::memory::{Charge, LinkMemory};
 use futures::FutureExt;
@@ -93,7 +93,7 @@ impl Held {
 pub(super) fn queue_name(source: &Source, context: &LinkContext) -> String {
     match &source.kind {
         SourceKind::Queue(name) => name.clone(),
-        SourceKind::Exchange { .. } => format!("quorate.link.{}", context.public_id()),
+        SourceKind::Exchange { .. } => own_queue_name(&context.id),
     }
 }
 

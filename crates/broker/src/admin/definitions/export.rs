@@ -7,6 +7,7 @@ use super::access_plan::Access;
 use super::fields::Fields;
 use super::file::{NATIVE, NATIVE_FORMAT};
 use super::host_plan::{HOST_LIMITS, OPERATOR_POLICY};
+use super::link_plan::parameter_json;
 use super::native::{self, user_annotations};
 use super::objects::limits_json;
 use super::objects::{RABBITMQ_VERSION, binding_json, exchange_json, host_json, queue_json};
@@ -15,6 +16,7 @@ use super::steps::Object;
 use super::users::{permissions_json, topic_permissions_json, user_json};
 use super::wanted::Wanted;
 use crate::admin::access::role_to_proto;
+use crate::admin::links::{self, Secrets};
 use crate::admin::read_system;
 use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::data::gateway::Gateway;
@@ -150,10 +152,15 @@ impl Export {
         });
 
         let settings = Catalog::fetch_settings(gateway, namespace).await?;
-        if view.groups.len() > 1 {
-            self.push_native("namespaces", json!({ "name": namespace, "shards": view.groups.len() }));
-        } else {
+        if let [group] = view.groups[..] {
             self.add_host(virtual_host, &settings);
+
+            let links = links::fetch(gateway, group, Secrets::Shown).await?.links;
+            for parameter in links.iter().filter_map(|link| parameter_json(virtual_host, link)) {
+                self.push("parameters", parameter);
+            }
+        } else {
+            self.push_native("namespaces", json!({ "name": namespace, "shards": view.groups.len() }));
         }
 
         let mut imported = Wanted::new(virtual_host, &[], &settings);

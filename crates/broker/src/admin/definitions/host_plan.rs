@@ -2,6 +2,7 @@
 
 use super::fields::Fields;
 use super::file::Part;
+use super::link_plan::link_kind_of;
 use super::objects::{limit_change, metadata_changes};
 use super::policies::parse_policy;
 use super::steps::{Line, Object, Report};
@@ -78,23 +79,23 @@ impl Planner<'_> {
         }
     }
 
-    /// The value of a skipped parameter is never reported, because its URIs contain passwords.
+    /// Links have a plan of their own. The value of a skipped parameter is never reported, because it can contain passwords.
     fn add_parameter(&mut self, parameter: Fields<'_>) {
         let component = parameter.label("component");
-        let reason = match component {
-            OPERATOR_POLICY => {
-                return self.add_policy(PolicyKind::Operator, parameter, parameter.nested("value"));
-            }
-            HOST_LIMITS => return self.add_limits(parameter.nested("value")),
-            "shovel" => "Quorate has no shovels",
-            _ if component.starts_with("federation") => "Quorate has no federation",
-            _ => "Quorate does not know this component",
-        };
 
-        self.report.skip(
-            Object::new("parameter", self.virtual_host, format!("{component} {}", parameter.label("name"))),
-            reason,
-        );
+        match component {
+            OPERATOR_POLICY => self.add_policy(PolicyKind::Operator, parameter, parameter.nested("value")),
+            HOST_LIMITS => self.add_limits(parameter.nested("value")),
+            _ if link_kind_of(component).is_some() => {}
+            _ => self.report.skip(
+                Object::new(
+                    "parameter",
+                    self.virtual_host,
+                    format!("{component} {}", parameter.label("name")),
+                ),
+                "Quorate does not know this component",
+            ),
+        }
     }
 
     fn add_limits(&mut self, limits: Fields<'_>) {

@@ -1,7 +1,7 @@
 //! `quorate.v1.Definitions`: exports and imports everything except messages. `docs/reference/definitions.md` describes the file.
 //!
-//! An import splits the `file` by virtual host, and compares each part with the cluster (`wanted`, `namespace_plan` and
-//! `access_plan`). The result is a list of `steps`. Nothing is changed before all steps are known, so a dry run is an import
+//! An import splits the `file` by virtual host, and compares each part with the cluster (`wanted`, `namespace_plan`,
+//! `link_plan` and `access_plan`). The result is a list of `steps`. Nothing is changed before all steps are known, so a dry run is an import
 //! that ends there. The management API reads and writes single `objects` and `users` in the same form as the file.
 
 mod access_plan;
@@ -11,6 +11,7 @@ mod file;
 #[cfg(test)]
 mod fuzz;
 mod host_plan;
+pub mod link_plan;
 mod namespace_plan;
 mod native;
 pub mod objects;
@@ -20,7 +21,9 @@ pub mod users;
 mod wanted;
 
 use crate::admin::access::AccessService;
+use crate::auth::Caller;
 use file::File;
+use link_plan::LinkImport;
 use namespace_plan::NamespacePlan;
 use quorate_types::{GroupId, Reason, Refusal};
 use quorate_wire::v1;
@@ -37,6 +40,7 @@ pub(crate) async fn export(
 
 pub(crate) async fn import(
     service: &AccessService,
+    caller: &Caller,
     request: &v1::ImportDefinitionsRequest,
 ) -> Result<v1::ImportDefinitionsResponse, Refusal> {
     let gateway = &service.gateway;
@@ -44,9 +48,14 @@ pub(crate) async fn import(
     let json = fields::decode_json(&request.file)?;
     let file = File::new(&json, request.virtual_host.as_deref(), &mut report)?;
 
+    let links = LinkImport { gateway, caller, pauses: request.pause_links || request.is_restore };
     let mut plans = Vec::new();
+    let mut link_plans = Vec::new();
     for (name, part) in &file.virtual_hosts {
-        plans.extend(Box::pin(NamespacePlan::new(gateway, name, part, &mut report)).await?);
+        if let Some(plan) = Box::pin(NamespacePlan::new(gateway, name, part, &mut report)).await? {
+            plans.push(plan);
+            link_plans.push(Box::pin(links.plan(name, part, &mut report)).await?);
+        }
     }
     let access_phases = Box::pin(access_plan::plan(service, &file, request.is_restore, &mut report)).await?;
 
@@ -54,6 +63,7 @@ pub(crate) async fn import(
     if request.dry_run {
         plans.into_iter().for_each(|plan| plan.report(&mut report));
         access_phases.into_iter().for_each(|steps| report.add_steps(steps));
+        link_plans.into_iter().for_each(|plan| report.add_steps(plan.steps));
 
         return Ok(report.into_response(removed_messages));
     }
@@ -64,7 +74,7 @@ pub(crate) async fn import(
         return Err(Refusal::new(Reason::WouldDeleteMessages, text));
     }
 
-    // Users come last, so that an application finds its queues as soon as it can log in.
+    // Users follow the virtual hosts, so that an application finds its queues as soon as it can log in.
     for plan in plans {
         Box::pin(plan.apply(gateway, &mut report)).await?;
     }
@@ -72,6 +82,11 @@ pub(crate) async fn import(
         steps::apply(gateway, GroupId::SYSTEM, steps, &mut report).await?;
     }
     gateway.caught_up_replica(GroupId::SYSTEM, gateway.deadline()).await?;
+
+    // A link starts at once, and would declare a missing queue with the wrong arguments.
+    for plan in link_plans {
+        Box::pin(plan.apply(gateway, &mut report)).await?;
+    }
 
     Ok(report.into_response(removed_messages))
 }

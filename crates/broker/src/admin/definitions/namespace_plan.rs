@@ -278,7 +278,7 @@ impl ShardPlan {
 }
 
 /// The number of shards that the namespace has, or is created with.
-fn shard_count(part: &Part<'_>, groups: &[GroupId]) -> Result<Shards, Refusal> {
+pub(super) fn shard_count(part: &Part<'_>, groups: &[GroupId]) -> Result<Shards, Refusal> {
     let listed: Option<u32> =
         part.list("namespaces").last().map(|entry| entry.integer("shards")).transpose()?.flatten();
     let existing = u32::try_from(groups.len()).ok().filter(|count| *count > 0);

@@ -19,7 +19,7 @@ calls! {
     import_definitions(v1::ImportDefinitionsRequest) -> v1::ImportDefinitionsResponse {
         needs: definitions_requirements(&admin.client.caller, request.virtual_host.as_deref()),
         audit: (!request.dry_run).then(|| request.virtual_host().to_owned()),
-        handler: definitions::import(admin.access(), request),
+        handler: definitions::import(admin.access(), &admin.client.caller, request),
     }
 }
 

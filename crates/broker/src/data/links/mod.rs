@@ -24,6 +24,8 @@ pub struct LinkSyntax {
     pub parse: fn(LinkKind, &Json) -> Result<LinkSummary, Refusal>,
     /// Removes the secrets from a definition, even from an invalid one.
     pub redact: fn(&mut Json),
+    /// The name of the queue that a link declares for itself at its source.
+    pub own_queue_name: fn(&LinkId) -> String,
 }
 
 /// The facts about a valid definition that the broker needs. They contain no secret.
@@ -33,6 +35,12 @@ pub struct LinkSummary {
     pub source: String,
     /// Describes the destination for people.
     pub destination: String,
+    /// The namespace of the source, if that is in this cluster.
+    pub source_namespace: Option<String>,
+    /// The queue that the definition names as the source.
+    pub source_queue: Option<String>,
+    /// Whether the link consumes a queue of its own instead.
+    pub owns_queue: bool,
     /// The servers that the link connects to.
     pub endpoints: Vec<Endpoint>,
     /// The namespaces of the ends that are in this cluster.

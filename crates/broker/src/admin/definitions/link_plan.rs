@@ -1,0 +1,143 @@
+//! Plans the import of a virtual host's links, which RabbitMQ's format has among its parameters.
+
+use super::fields::Fields;
+use super::file::Part;
+use super::namespace_plan::shard_count;
+use super::steps::{self, Object, Report, Step};
+use crate::admin::links::{self, LinkView, NewLink, Secrets};
+use crate::auth::{Caller, Requirement};
+use crate::data::gateway::Gateway;
+use quorate_amqp::topology::namespace_of;
+use quorate_machine::{LinkChange, LinkKey, LinkKind, ShardOp};
+use quorate_types::{Permission, Reason, Refusal};
+use serde_json::{Value as Json, json};
+use std::collections::BTreeMap;
+
+/// A field of a parameter that only Quorate has. RabbitMQ ignores it.
+const PAUSED: &str = "paused";
+
+/// The steps that import the links of one virtual host.
+pub(super) struct LinkPlan {
+    namespace: String,
+    pub(super) steps: Vec<Step>,
+}
+
+/// The options of an import that concern links.
+pub(super) struct LinkImport<'a> {
+    pub(super) gateway: &'a Gateway,
+    pub(super) caller: &'a Caller,
+    /// Whether new links are paused. An existing link stays as it is.
+    pub(super) pauses: bool,
+}
+
+/// The kind of the links that the parameters of a component define.
+pub fn link_kind_of(component: &str) -> Option<LinkKind> {
+    LinkKind::from_component(component).filter(|kind| *kind != LinkKind::Move)
+}
+
+/// A link as one of RabbitMQ's parameters. `None` for a move, which is no definition.
+pub fn parameter_json(virtual_host: &str, link: &LinkView) -> Option<Json> {
+    let component = link.key.kind.component();
+    link_kind_of(component)?;
+
+    let mut parameter = json!({ "vhost": virtual_host, "component": component, "name": link.key.name, "value": link.definition });
+    if link.is_paused {
+        parameter[PAUSED] = true.into();
+    }
+    Some(parameter)
+}
+
+impl LinkImport<'_> {
+    /// Compares the links of the file with the stored ones. The report never contains a definition, because of its passwords.
+    pub(super) async fn plan(
+        &self,
+        virtual_host: &str,
+        part: &Part<'_>,
+        report: &mut Report,
+    ) -> Result<LinkPlan, Refusal> {
+        let namespace = namespace_of(virtual_host);
+        let mut plan = LinkPlan { namespace: namespace.to_owned(), steps: Vec::new() };
+
+        // The last of two entries with one name applies.
+        let entry_of = |fields: Fields<'_>| {
+            Some(LinkKey::new(link_kind_of(fields.label("component"))?, fields.label("name")))
+        };
+        let wanted: BTreeMap<_, _> = part
+            .list("parameters")
+            .into_iter()
+            .filter_map(|fields| Some((entry_of(fields)?, fields)))
+            .collect();
+        if wanted.is_empty() {
+            return Ok(plan);
+        }
+
+        let stored = self.stored_links(namespace, part).await?;
+        for (key, fields) in wanted {
+            let object = Object::new(key.kind.component(), virtual_host, &key.name);
+            let Some(stored) = &stored else {
+                report.skip(object, "a link needs a namespace with one shard");
+                continue;
+            };
+
+            let existing = stored.iter().find(|link| link.key == key);
+            if existing.is_some_and(|link| link.definition == fields.0["value"]) {
+                continue;
+            }
+
+            if let Some(op) = report.unless_skipped(&object, self.operation(namespace, key, fields, existing))
+            {
+                let line =
+                    if existing.is_some() { object.changed("new definition") } else { object.created() };
+                plan.steps.push(Step::new(op, [line]));
+            }
+        }
+        Ok(plan)
+    }
+
+    /// `None` if the namespace has several shards, or will have.
+    async fn stored_links(&self, namespace: &str, part: &Part<'_>) -> Result<Option<Vec<LinkView>>, Refusal> {
+        let groups = match self.gateway.namespace(namespace).await {
+            Err(refusal) if refusal.reason == Reason::NamespaceNotFound => {
+                return Ok((!shard_count(part, &[])?.is_sharded()).then(Vec::new));
+            }
+            view => view?.groups,
+        };
+        let [group] = groups[..] else { return Ok(None) };
+
+        Ok(Some(links::fetch(self.gateway, group, Secrets::Shown).await?.links))
+    }
+
+    fn operation(
+        &self,
+        namespace: &str,
+        key: LinkKey,
+        fields: Fields<'_>,
+        existing: Option<&LinkView>,
+    ) -> Result<ShardOp, Refusal> {
+        let is_paused = match existing {
+            Some(link) => link.is_paused,
+            None => self.pauses || fields.flag(PAUSED)?.unwrap_or(false),
+        };
+
+        // An administrator can give itself every permission, but may have none yet in a virtual host that the file creates.
+        let is_administrator = self.caller.may(Requirement::Global(Permission::Administer));
+        let owner = if is_administrator { &Caller::Unrestricted } else { self.caller };
+
+        let new = NewLink { key, definition: fields.0["value"].clone(), is_paused: Some(is_paused) };
+        let row = links::prepare(self.gateway, owner, namespace, &new)?;
+        Ok(ShardOp::ChangeLink(LinkChange::Put(row.into())))
+    }
+}
+
+impl LinkPlan {
+    /// Does nothing if the virtual host could not be created, which the report already says.
+    pub(super) async fn apply(self, gateway: &Gateway, report: &mut Report) -> Result<(), Refusal> {
+        if self.steps.is_empty() {
+            return Ok(());
+        }
+
+        let view = steps::final_outcome(gateway.namespace(&self.namespace).await)?;
+        let Some(group) = view.ok().and_then(|view| view.groups.first().copied()) else { return Ok(()) };
+        steps::apply(gateway, group, self.steps, report).await
+    }
+}
