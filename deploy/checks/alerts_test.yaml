@@ -39,6 +39,7 @@ tests:
       - { series: 'quorate_queue_dead_letters_full{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", queue="s"}', values: 0x200 }
       - { series: 'quorate_queue_dead_letters_expiry_timestamp_seconds{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", queue="s"}', values: 604800x200 }
       - { series: 'quorate_queue_oldest_due_timestamp_seconds{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", queue="s"}', values: 0+60x200 }
+      - { series: 'quorate_link_blocked{namespace="q", job="quorate-peers", instance="a", link="l"}', values: 0x170 1x2 0x28 }
       - { series: 'quorate_tls_certificate_expiry_seconds{namespace="q", job="quorate-peers", instance="a", port="client"}', values: 2592000x200 }
       - { series: 'quorate_build_info{namespace="q", job="quorate-peers", instance="a", version="1.0.0"}', values: 1x200 }
       - { series: 'quorate_build_info{namespace="q", job="quorate-peers", instance="b", version="1.0.0"}', values: 1x200 }
@@ -82,6 +83,7 @@ tests:
       - { series: 'quorate_queue_dead_letters_full{job="q", instance="a", namespace="default", group="1", queue="s"}', values: 1x200 }
       - { series: 'quorate_queue_dead_letters_expiry_timestamp_seconds{job="q", instance="a", namespace="default", group="1", queue="s"}', values: 80000x200 }
       - { series: 'quorate_queue_oldest_due_timestamp_seconds{job="q", instance="a", namespace="default", group="1", queue="s"}', values: 0x200 }
+      - { series: 'quorate_link_blocked{job="q", instance="a", link="l"}', values: 1x200 }
       - { series: 'quorate_tls_certificate_expiry_seconds{job="q", instance="a", port="client"}', values: 86400x200 }
       - { series: 'quorate_build_info{job="q", instance="a", version="1.0.0"}', values: 1x200 }
       - { series: 'quorate_build_info{job="q", instance="b", version="1.1.0"}', values: 1x200 }
@@ -108,6 +110,7 @@ tests:
           - { labels: '{alertname="QuorateDeadLettersExpiring"}', value: 1 }
           - { labels: '{alertname="QuorateDeadLettersFull"}', value: 1 }
           - { labels: '{alertname="QuorateQueueFailing"}', value: 1 }
+          - { labels: '{alertname="QuorateLinkBlocked"}', value: 1 }
           - { labels: '{alertname="QuorateCertificateExpires"}', value: 1 }
       - expr: count by (alertname) (ALERTS{alertstate="firing", alertname=~"QuorateDiskFilling|QuorateQueueBehind|QuorateVersionsMixed"})
         eval_time: 180m

@@ -7,7 +7,9 @@ use crate::cluster::drain_wait::DrainWait;
 use crate::cluster::health::Fault;
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
+use crate::data::links::{LinkReport, LinkState};
 use crate::environment::OpenFiles;
+use crate::observe::metrics::LinkStats;
 use crate::observe::queue_report::{QueueReport, QueueSelection};
 use crate::observe::stats::{GroupStats, NodeStats};
 use parking_lot::Mutex;
@@ -56,6 +58,25 @@ impl NodeStatus {
     /// How long this node has belonged to its cluster since the process started.
     pub(crate) fn uptime(&self) -> Duration {
         self.started.elapsed()
+    }
+
+    /// Up to `count_max` of the links that this node runs. Blocked links come first, so that their alert fires.
+    pub(crate) fn link_stats(&self, count_max: usize) -> Vec<LinkStats> {
+        let mut reports = self.gateway.links().reports();
+        reports.sort_by_key(|(_, report)| report.status.state != LinkState::Blocked);
+
+        let stats = reports.into_iter().map(|(namespace, LinkReport { key, status })| LinkStats {
+            namespace: namespace.to_string(),
+            component: key.kind.component(),
+            name: key.name,
+            is_blocked: status.state == LinkState::Blocked,
+            is_paused: status.state == LinkState::Paused,
+            pending: status.pending,
+            moved: status.moved,
+            discarded: status.discarded,
+            failures: status.failures,
+        });
+        stats.take(count_max).collect()
     }
 
     /// This node's wall clock.

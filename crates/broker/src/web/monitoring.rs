@@ -104,7 +104,9 @@ async fn metrics(endpoints: Endpoints, latest: Arc<Mutex<LatestMetrics>>) -> Res
             let certificates = endpoints.tls.iter().filter_map(|(port, tls)| Some((*port, tls.expiry()?)));
             let rabbitmq =
                 endpoints.status.get().map(|status| endpoints.rabbitmq.scrape(status, Endpoint::Aggregated));
-            let scrape = Scrape { certificates: certificates.collect(), stats, rabbitmq };
+            let links =
+                endpoints.status.get().map(|status| status.link_stats(REPORTED_MAX)).unwrap_or_default();
+            let scrape = Scrape { certificates: certificates.collect(), stats, rabbitmq, links };
             let text = match scrape.render(&endpoints.metrics) {
                 Ok(text) => Arc::new(text),
                 Err(error) => return (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),

@@ -4,12 +4,14 @@
 
 mod data;
 mod groups;
+mod links;
 mod node;
 mod page;
 pub(crate) mod rabbitmq;
 mod topics_and_queues;
 
 pub(crate) use data::{Connections, ConsumerGuard, DataMetrics};
+pub(crate) use links::LinkStats;
 pub use rabbitmq::AmqpMeter;
 
 use crate::observe::stats::NodeStats;
@@ -29,6 +31,7 @@ pub(crate) struct Scrape {
     pub(crate) stats: Option<NodeStats>,
     /// `None` while the node is not serving yet.
     pub(crate) rabbitmq: Option<RabbitMqScrape>,
+    pub(crate) links: Vec<LinkStats>,
 }
 
 impl Scrape {
@@ -56,6 +59,7 @@ impl Collector for Scrape {
         let Some(stats) = &self.stats else { return Ok(()) };
         node::write(&mut page, stats)?;
         groups::write(&mut page, &stats.groups)?;
+        links::write(&mut page, &self.links)?;
         topics_and_queues::write(&mut page, &stats.groups)
     }
 }

@@ -85,7 +85,9 @@ fn page() -> String {
     // A labelled counter has samples only after it was incremented.
     metrics.client_connections.publish_refused(Reason::DiskLow);
     metrics.client_connections.request_refused(Reason::TopicNotFound);
-    Scrape { certificates: vec![("client", 1)], stats: Some(full()), rabbitmq: None }
+    let links = vec![LinkStats { name: "relay".to_owned(), ..LinkStats::default() }];
+
+    Scrape { certificates: vec![("client", 1)], stats: Some(full()), rabbitmq: None, links }
         .render(&metrics)
         .unwrap()
 }
