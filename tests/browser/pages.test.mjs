@@ -24,6 +24,7 @@ await shop.run("permission set clerk ^clerk .* .*");
 // Like any AMQP connection, the first declaration creates the standard exchanges.
 await shop.run("exchange create events --type fanout");
 await shop.run("policy set limit ^unused max-length=1000");
+await shop.as("admin").run("link create relay --src-queue paused --dest-queue mailer --paused");
 shop.startStuckConsumer("billing --credit 1");
 const connection = await eventually(async () => (await shop.run("connection list --queue billing"))[0].connection);
 const group = (await cluster.groupOf("shop")).id;
@@ -41,6 +42,8 @@ const PAGES = {
   "/connections": /connections are open/,
   "/access": /./,
   "/policies": /has 1 policy/,
+  "/links": /^1 of 1 link is paused/,
+  "/link?name=relay": /is paused/,
   "/virtual-hosts": /attention/,
   "/search?find=order": /^1 name contains/,
 };
@@ -74,6 +77,11 @@ const ACTIONS = {
   "delete-virtual-host": ["name=shop", "confirm=shop"],
   "set-policy": ["name=limit", "pattern=.&definition=max-length%3D9"],
   "delete-policy": ["name=limit"],
+  "create-shovel": ["", "name=added&src-queue=billing&dest-queue=mailer"],
+  "pause-link": ["name=relay"],
+  "resume-link": ["name=relay"],
+  "restart-link": ["name=relay"],
+  "delete-link": ["name=relay"],
   "add-user": ["", "name=added&tags=administrator"],
   "edit-user": ["name=reader", "tags=administrator"],
   "delete-user": ["name=clerk", "confirm=clerk"],
@@ -103,7 +111,8 @@ async function state() {
     cluster.status(),
   ]);
   const [users, policies, namespaces] = await Promise.all(["user list", "policy list", "namespace list"].map((words) => shop.run(words)));
-  const all = { users, policies, namespaces, queues, topics, orders, billing, draining: status.nodes.map((node) => node.draining) };
+  const links = (await shop.run("link list")).map((link) => `${link.link} ${link.state}`);
+  const all = { users, policies, links, namespaces, queues, topics, orders, billing, draining: status.nodes.map((node) => node.draining) };
 
   // A queue falls behind as time passes, without any action.
   return JSON.parse(JSON.stringify(all, (key, value) => (key === "state" ? undefined : value)));

@@ -1,9 +1,9 @@
 //! The list of commands, and the option `--output`. Each command declares its own arguments next to its code.
 
 use crate::commands::{
-    backup, binding, cluster, completion, connection, dead_letters, definitions, dev, health, namespace,
-    permission, policy, producer, profile, queue, quota, request, restore, role, search, serve, token, top,
-    topic, user, vhost,
+    backup, binding, cluster, completion, connection, dead_letters, definitions, dev, health, link,
+    namespace, permission, policy, producer, profile, queue, quota, request, restore, role, search, serve,
+    token, top, topic, user, vhost,
 };
 use clap::{Parser, Subcommand};
 use quorate_cli_core::commands::{bench, consume, export, import, move_messages, prove, publish, read};
@@ -56,6 +56,9 @@ pub(crate) enum Command {
     /// Set, list and delete the policies of a virtual host.
     #[command(subcommand)]
     Policy(policy::PolicyCommand),
+    /// Create shovels, and list, pause and delete links.
+    #[command(subcommand)]
+    Link(link::LinkCommand),
     /// Find queues, streams and exchanges in all virtual hosts.
     Search(search::SearchArgs),
     /// Limit the publish rate and streams of namespaces and users.

@@ -17,6 +17,7 @@ pub(crate) mod definitions;
 pub(crate) mod dev;
 pub(crate) mod health;
 mod inspect;
+pub(crate) mod link;
 pub(crate) mod namespace;
 pub(crate) mod permission;
 pub(crate) mod policy;

@@ -10,6 +10,12 @@ use serde_json::{Map, Value as Json};
 /// # Errors
 /// If an item has neither form.
 pub fn parse_arguments<'a>(items: impl IntoIterator<Item = &'a str>) -> Result<String, String> {
+    parse_to_object(items).map(|arguments| Json::from(arguments).to_string())
+}
+
+pub(super) fn parse_to_object<'a>(
+    items: impl IntoIterator<Item = &'a str>,
+) -> Result<Map<String, Json>, String> {
     let mut arguments = Map::new();
 
     for item in items.into_iter().map(str::trim).filter(|item| !item.is_empty()) {
@@ -26,7 +32,7 @@ pub fn parse_arguments<'a>(items: impl IntoIterator<Item = &'a str>) -> Result<S
         arguments.insert(name.trim().to_owned(), parse_value(value.trim()));
     }
 
-    Ok(Json::from(arguments).to_string())
+    Ok(arguments)
 }
 
 /// The inverse of [`parse_arguments`].

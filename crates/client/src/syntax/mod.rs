@@ -12,6 +12,7 @@ mod object_kind;
 mod position;
 mod queue_type;
 mod routing;
+mod shovel;
 mod size;
 mod time;
 
@@ -27,5 +28,6 @@ pub use quorate_types::units::{
     format_duration, format_duration_ms, format_rounded_ms, format_rounded_size, format_size,
 };
 pub use routing::{format_address, format_binding, format_filter, format_topic_binding};
+pub use shovel::shovel_definition;
 pub use size::{format_when_full, parse_size, parse_size_or_zero};
 pub use time::{parse_duration, parse_time};

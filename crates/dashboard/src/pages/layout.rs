@@ -21,6 +21,7 @@ pub(crate) enum Tab {
     DeadLetters,
     Topics,
     Policies,
+    Links,
     VirtualHosts,
     Nodes,
     Connections,
@@ -28,12 +29,13 @@ pub(crate) enum Tab {
 }
 
 /// The label and the path of each tab, in the order of [`Tab`].
-const TABS: [(Tab, &str, &str); 9] = [
+const TABS: [(Tab, &str, &str); 10] = [
     (Tab::Overview, "Overview", "/"),
     (Tab::Queues, "Queues", "/queues"),
     (Tab::DeadLetters, "Dead letters", "/dead-letters"),
     (Tab::Topics, "Topics", "/topics"),
     (Tab::Policies, "Policies", "/policies"),
+    (Tab::Links, "Links", "/links"),
     (Tab::VirtualHosts, "Virtual hosts", "/virtual-hosts"),
     (Tab::Nodes, "Nodes", "/nodes"),
     (Tab::Connections, "Connections", "/connections"),
@@ -146,7 +148,7 @@ struct Layout<'a> {
 
 impl Layout<'_> {
     /// The label and the path of each tab, and whether it is the current one.
-    fn tabs(&self) -> [(&'static str, &'static str, bool); 9] {
+    fn tabs(&self) -> [(&'static str, &'static str, bool); TABS.len()] {
         TABS.map(|(tab, label, path)| (label, path, self.page.tab == Some(tab)))
     }
 

@@ -5,6 +5,8 @@ mod access;
 mod connections;
 mod dead_letters;
 mod layout;
+mod link;
+mod links;
 mod message;
 mod message_history;
 mod message_row;
@@ -25,6 +27,7 @@ mod user;
 mod virtual_hosts;
 
 pub(crate) use layout::{Notice, Page, Tab};
+pub(crate) use link::{key_of as link_key_of, title_of as link_title_of};
 pub(crate) use message_row::added_header;
 pub(crate) use user::find_user;
 
@@ -40,7 +43,7 @@ pub(crate) struct Route {
 }
 
 /// All pages.
-pub(crate) const ROUTES: [Route; 14] = [
+pub(crate) const ROUTES: [Route; 16] = [
     Route { path: "/", tab: Tab::Overview, load: |visit| Box::pin(async { overview::page(visit) }) },
     Route { path: "/queues", tab: Tab::Queues, load: |visit| Box::pin(queues::page(visit)) },
     Route { path: "/queue", tab: Tab::Queues, load: |visit| Box::pin(queue::page(visit)) },
@@ -53,6 +56,8 @@ pub(crate) const ROUTES: [Route; 14] = [
     Route { path: "/access", tab: Tab::Access, load: |visit| Box::pin(access::page(visit)) },
     Route { path: "/user", tab: Tab::Access, load: |visit| Box::pin(user::page(visit)) },
     Route { path: "/policies", tab: Tab::Policies, load: |visit| Box::pin(policies::page(visit)) },
+    Route { path: "/links", tab: Tab::Links, load: |visit| Box::pin(links::page(visit)) },
+    Route { path: "/link", tab: Tab::Links, load: |visit| Box::pin(link::page(visit)) },
     Route {
         path: "/virtual-hosts",
         tab: Tab::VirtualHosts,

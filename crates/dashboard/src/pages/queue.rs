@@ -2,7 +2,7 @@
 
 use super::queue_messages::Messages;
 use super::routes::{describe_dead_letters, describe_delay, topic_label};
-use super::{Page, Tab, remedies};
+use super::{Page, Tab, link, remedies};
 use crate::diagnosis::Explain;
 use crate::view::{
     Advice, Button, Count, Fact, Level, Sentence, ThroughputChart, UNKNOWN, Url, Verdict, format_duration_ms,
@@ -54,7 +54,9 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     };
     let queue = details.queue.take().unwrap_or_default();
     let (backlog, config) = (visit.backlog(stats_of(&queue)), queue.config.clone().unwrap_or_default());
-    let (connections, messages) = tokio::join!(connections(visit, &queue), Messages::load(visit, &queue));
+    let (connections, messages, links) =
+        tokio::join!(connections(visit, &queue), Messages::load(visit, &queue), links(visit));
+    let stopped_link = stopped_link(&backlog, &links);
     let holder = connections
         .iter()
         .filter(|connection| connection.unsettled > 0)
@@ -69,16 +71,24 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     } else {
         Sentence::default()
     };
-    let verdict = Verdict::new(question, name.clone() + &backlog.verdict(now), route.text(evidence));
+    let answer = match stopped_link {
+        Some(one) => format!(" waits for the {}, which {}.", link::title_of(one), link::state_of(one)),
+        None => backlog.verdict(now),
+    };
+    let verdict = Verdict::new(question, name.clone() + &answer, route.text(evidence));
 
     let series =
         |counter| visit.sample.history.rate_series(Key::Queue(&visit.namespace, visit.name()), counter);
-    let facts = facts(visit, &queue, &details);
+    let mut facts = facts(visit, &queue, &details);
+    facts.extend(links.iter().take(LISTED_MAX).map(|one| link::consumer_fact(visit, one)));
     details.consumers.sort_by_key(|consumer| Reverse(consumer.outstanding == u64::from(consumer.credit)));
     let consumers = details.consumers.iter().take(LISTED_MAX);
     let body = Queue {
         visit,
-        remedies: remedies::remedies(visit, &backlog, &config, holder),
+        remedies: match stopped_link {
+            Some(one) => vec![link::remedy(visit, one)],
+            None => remedies::remedies(visit, &backlog, &config, holder),
+        },
         chart: ThroughputChart::new(
             &series(Counter::Routed),
             &series(Counter::Acked),
@@ -134,6 +144,25 @@ async fn connections(visit: &Visit, queue: &v1::Queue) -> Vec<v1::ClientConnecti
     }
     let request = v1::ListConnectionsRequest { queue: queue.name.clone(), ..Default::default() };
     visit.client.list_connections(request).await.map(|list| list.connections).unwrap_or_default()
+}
+
+/// The links that consume the queue, or will when they run again. The page is useful without them, so a failure is ignored.
+async fn links(visit: &Visit) -> Vec<v1::Link> {
+    let mut links = visit.client.links_of_queue(visit.name()).await.unwrap_or_default();
+    links.retain(|one| one.state() != v1::LinkState::Finished);
+    links
+}
+
+/// The blocked or paused link for which the messages wait. Advice about the programs of consumers would then mislead.
+fn stopped_link<'a>(backlog: &Backlog, links: &'a [v1::Link]) -> Option<&'a v1::Link> {
+    // A link that holds no message may have closed its source, so the consumers may be applications.
+    let attached = links.iter().filter(|one| one.pending > 0).count();
+    let has_other_consumers = backlog.stats.consumers as usize > attached;
+    if has_other_consumers || backlog.unsettled() == 0 || backlog.stats.pause.is_some() {
+        return None;
+    }
+
+    links.iter().find(|one| link::level_of(one) != Level::Fine)
 }
 
 impl Consumer {

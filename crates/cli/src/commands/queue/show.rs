@@ -6,7 +6,7 @@ use super::consumer_clients::ConsumerClients;
 use crate::commands::annotations::{format_annotations, policies_cell};
 use crate::commands::choices::word_for;
 use crate::commands::queue_state::current_state;
-use crate::commands::time;
+use crate::commands::{link, time};
 use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::output::{Column, Output, counted};
 use quorate_client::{Client, QueueSettings, SettingTable, syntax, v1};
@@ -15,6 +15,8 @@ use serde_json::{Value, json};
 pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Failure> {
     let description = client.describe_queue(name).await?;
     let clients = ConsumerClients::fetch(client, name, &description.consumers).await;
+    // A namespace with several shards has no links, and the description is useful without them.
+    let links = client.links_of_queue(name).await.unwrap_or_default();
     let queue = description.queue.clone().unwrap_or_default();
     let counters = queue.counters.unwrap_or_default();
     let config = queue.config.clone().unwrap_or_default();
@@ -23,6 +25,7 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
     line("queue", queue.name.clone());
     line("type", syntax::format_queue_type(&queue).to_owned());
     line("state", state_text(&queue));
+    links.iter().for_each(|one| line("consumed by", link::summary(one)));
     if let Some(pause) = &queue.pause {
         line("paused", pause_text(pause));
     }
@@ -80,7 +83,7 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
     }
 
     let text = format!("{}\n\n{}", lines.join("\n"), settings_text(&config));
-    output.result(text, &description_document(&description, &clients))
+    output.result(text, &description_document(&description, &clients, &links))
 }
 
 /// Lists the settings with the names and values that `quorate queue configure` accepts.
@@ -96,7 +99,11 @@ fn settings_text(config: &v1::QueueConfig) -> String {
     lines.join("\n")
 }
 
-fn description_document(description: &v1::DescribeQueueResponse, clients: &ConsumerClients) -> Value {
+fn description_document(
+    description: &v1::DescribeQueueResponse,
+    clients: &ConsumerClients,
+    links: &[v1::Link],
+) -> Value {
     let queue = description.queue.clone().unwrap_or_default();
     let annotations = queue.config.as_ref().map(|config| config.annotations.clone());
 
@@ -109,6 +116,7 @@ fn description_document(description: &v1::DescribeQueueResponse, clients: &Consu
     document["attached"] =
         description.consumers.iter().map(|c| clients.add_fields(c, consumer_document(c))).collect();
     document["bindings"] = bindings_document(&description.bindings);
+    document["links"] = links.iter().map(link::document).collect();
 
     document
 }

@@ -1,0 +1,89 @@
+//! `quorate link describe`, and the text and JSON forms of a link that other commands also use.
+
+use crate::commands::time;
+use quorate_cli_core::output::failure::Failure;
+use quorate_cli_core::output::{Column, Output, terminal};
+use quorate_client::syntax::format_arguments;
+use quorate_client::{Client, v1};
+use serde_json::{Value, json};
+
+pub(super) const COLUMNS: &[Column<v1::Link>] = &[
+    ("LINK", |link| link.name().to_owned()),
+    ("KIND", |link| link.kind.clone()),
+    ("SOURCE", |link| link.source.clone()),
+    ("DESTINATION", |link| link.destination.clone()),
+    ("MOVED", |link| link.moved.to_string()),
+    ("STATE", state_text),
+];
+
+pub(super) async fn describe(client: &Client, key: &v1::LinkKey, output: Output) -> Result<(), Failure> {
+    let link = client.describe_link(key).await?.link.unwrap_or_default();
+    let unless_zero = |number: u64| (number > 0).then(|| number.to_string());
+
+    let fields = [
+        ("link", Some(link.name().to_owned())),
+        ("kind", Some(link.kind.clone())),
+        ("source", Some(link.source.clone())),
+        ("destination", Some(link.destination.clone())),
+        ("owner", Some(link.owner.clone())),
+        ("state", Some(link.state().label().to_owned())),
+        ("since", (link.state_since_ms > 0).then(|| time::format_seconds(link.state_since_ms))),
+        ("reason", link.error.as_ref().map(error_text)),
+        ("node", unless_zero(link.node)),
+        ("moved", Some(link.moved.to_string())),
+        ("pending", Some(link.pending.to_string())),
+        ("discarded", unless_zero(link.discarded)),
+        ("remaining", link.remaining.map(|count| count.to_string())),
+    ];
+    let mut lines: Vec<String> = fields
+        .into_iter()
+        .filter_map(|(label, value)| Some(format!("{label:<13}{}", value.filter(|text| !text.is_empty())?)))
+        .collect();
+
+    lines.push("\ndefinition".to_owned());
+    lines.extend(format_arguments(&link.definition).iter().map(|item| format!("  {item}")));
+
+    let mut document = document(&link);
+    document["definition"] = serde_json::from_str::<Value>(&link.definition).unwrap_or_default();
+    output.result(lines.join("\n"), &document)
+}
+
+/// Describes a link on the page of the queue that it consumes.
+pub(crate) fn summary(link: &v1::Link) -> String {
+    format!("{} {} to {}: {}", link.kind, link.name(), link.destination, state_text(link))
+}
+
+pub(crate) fn document(link: &v1::Link) -> Value {
+    let error = link.error.as_ref().map(|error| json!({ "code": error.reason, "message": error.message }));
+
+    json!({
+        "link": link.name(),
+        "component": link.component(),
+        "kind": link.kind,
+        "owner": Some(&link.owner).filter(|owner| !owner.is_empty()),
+        "source": link.source,
+        "destination": link.destination,
+        "state": link.state().label(),
+        "state_since_ms": Some(link.state_since_ms).filter(|ms| *ms > 0),
+        "error": error,
+        "node": Some(link.node).filter(|node| *node > 0),
+        "moved": link.moved,
+        "pending": link.pending,
+        "discarded": link.discarded,
+        "remaining": link.remaining,
+    })
+}
+
+/// The state, with the reason if the link is blocked.
+fn state_text(link: &v1::Link) -> String {
+    match &link.error {
+        Some(error) => format!("blocked: {}", error_text(error)),
+        None if link.state() == v1::LinkState::Unspecified => "-".to_owned(),
+        None => link.state().label().to_owned(),
+    }
+}
+
+/// The text can come from a remote server, so it must not start a line of its own.
+fn error_text(error: &v1::Error) -> String {
+    terminal::escape_line(&error.message)
+}
