@@ -9,7 +9,7 @@ import re
 import tomllib
 
 # Created by the user or by a Helm hook, so not part of the release.
-EXTERNAL_SECRETS = {"quorate-admin", "quorate-definitions"}
+EXTERNAL_SECRETS = {"quorate-admin", "quorate-definitions", "shop-links"}
 # A node exits within this many seconds of SIGTERM (crates/cli/src/commands/serve.rs).
 STOP_SECONDS = 10
 QUANTITY = re.compile(r"^(?:0|[1-9]\d*)(?:\.\d+)?(m|k|M|G|T|Ki|Mi|Gi|Ti)?$")
@@ -122,8 +122,11 @@ def named_ports(o):
     used = [("service", p["targetPort"]) for s in o.of("Service") for p in s["spec"]["ports"]]
     used += [(probe, o.container[probe]["httpGet"]["port"]) for probe in PROBES]
     for policy in o.of("NetworkPolicy"):
-        for rule in [*policy["spec"].get("ingress", []), *policy["spec"].get("egress", [])]:
-            used += [("network policy", p["port"]) for p in rule["ports"] if p["port"] != 53]
+        for rule in policy["spec"].get("ingress", []):
+            used += [("network policy", p["port"]) for p in rule["ports"]]
+        # A number in an egress rule is the port of another server, such as DNS.
+        for rule in policy["spec"].get("egress", []):
+            used += [("network policy", p["port"]) for p in rule["ports"] if isinstance(p["port"], str)]
     for owner, port in used:
         if port not in o.ports:
             yield f"a {owner} names port {port}, the container has {sorted(o.ports)}"

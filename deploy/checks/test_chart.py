@@ -12,7 +12,7 @@ from test_manifests import VERSIONS, rendered, schema_problem
 from test_settings import effective_config
 
 README = (render.CHART / "README.md").read_text()
-OUTSIDE = README[README.index("### From outside Kubernetes") :]
+OUTSIDE = README[README.index("### From outside Kubernetes") : README.index("## Operate")]
 EXAMPLES = [yaml.safe_load(text) for text in re.findall(r"```yaml\n(.*?)```", OUTSIDE, re.DOTALL)]
 
 
@@ -134,6 +134,15 @@ class Applications(unittest.TestCase):
         o = secure(definitions={"secret": "quorate-definitions"})
         self.assertEqual(consistency.problems(o.all), [])
         self.assertEqual(o.config()["definitions_file"], "/etc/quorate-definitions/definitions.json")
+
+    def test_links_get_their_hosts_and_secrets_and_need_an_egress_rule(self):
+        links = {"allow": ["rabbitmq:5672"], "secrets": {"shop": "shop-links"}}
+        with self.assertRaisesRegex(Exception, "networkPolicy.egress"):
+            secure(links=links)
+
+        o = secure(links=links, networkPolicy={"egress": [{"ports": [{"port": 5672}]}]})
+        self.assertEqual(consistency.problems(o.all), [])
+        self.assertEqual(o.config()["links"], {"allow": ["rabbitmq:5672"], "secrets_dir": "/etc/quorate-links"})
 
 
 class Security(unittest.TestCase):

@@ -19,6 +19,8 @@ ALL_FEATURES = {
     "insecure": False,
     "replicas": 5,
     "definitions": {"secret": "quorate-definitions"},
+    "links": {"allow": ["rabbitmq.shop.svc:5672", "10.0.0.0/8:*"], "secrets": {"shop": "shop-links"}},
+    "networkPolicy": {"egress": [{"ports": [{"port": 5672}]}]},
     "amqp": {"allowPlaintext": True},
     "management": {"expose": True, "allowPlaintext": True},
     "config": {"proxy_protocol_from": ["10.0.0.0/24"]},

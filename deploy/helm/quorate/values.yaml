@@ -32,6 +32,13 @@ definitions:
   # A Secret with the key `definitions.json`, which each pod imports before it is ready. Empty: none.
   secret: ""
 
+links:
+  # The hosts to which shovels and webhooks may connect, such as [rabbitmq.shop.svc:5672, "10.0.0.0/8:*"]. With networkPolicy.enabled,
+  # add them to networkPolicy.egress too.
+  allow: []
+  # For each namespace of Quorate, a Secret whose keys its links can use as `secret:KEY`, such as {shop: shop-links}.
+  secrets: {}
+
 # The Service that routes clients to any ready node.
 service:
   # LoadBalancer or NodePort adds the Service NAME-external, for clients outside Kubernetes. It then gets the other values below.
@@ -160,7 +167,7 @@ networkPolicy:
   dashboard:
     - namespaceSelector: {}
       podSelector: { matchLabels: { quorate-dashboard: "true" } }
-  # Egress rules in addition to other nodes and DNS, e.g. for an OTLP collector.
+  # Egress rules in addition to other nodes and DNS, e.g. for an OTLP collector or for links.allow.
   egress: []
 
 monitoring:

@@ -94,6 +94,10 @@ loadBalancerSourceRanges: {{ toJson .loadBalancerSourceRanges }}
 {{- if .Values.management.allowPlaintext }}{{ $_ := set $amqp "plaintext_management" true }}{{ end -}}
 {{- if $amqp }}{{ $_ := set $own "amqp" $amqp }}{{ end -}}
 {{- if .Values.definitions.secret }}{{ $_ := set $own "definitions_file" "/etc/quorate-definitions/definitions.json" }}{{ end -}}
+{{- $links := dict -}}
+{{- with .Values.links.allow }}{{ $_ := set $links "allow" . }}{{ end -}}
+{{- if .Values.links.secrets }}{{ $_ := set $links "secrets_dir" "/etc/quorate-links" }}{{ end -}}
+{{- if $links }}{{ $_ := set $own "links" $links }}{{ end -}}
 {{- $all := mergeOverwrite (deepCopy .Values.config) $own -}}
 {{ include "quorate.settings" $all }}
 {{- range $section, $settings := $all }}{{ if kindIs "map" $settings }}
@@ -124,6 +128,9 @@ loadBalancerSourceRanges: {{ toJson .loadBalancerSourceRanges }}
 {{- end -}}
 {{- if and .Values.service.nodePorts (eq .Values.service.type "ClusterIP") -}}
 {{- fail "service.nodePorts needs service.type NodePort or LoadBalancer" -}}
+{{- end -}}
+{{- if and .Values.links.allow .Values.networkPolicy.enabled (not .Values.networkPolicy.egress) -}}
+{{- fail "the network policy would block the hosts of links.allow: add them to networkPolicy.egress" -}}
 {{- end -}}
 {{- $external := list -}}
 {{- range include "quorate.externalPorts" . | fromJsonArray }}{{ $external = append $external .name }}{{ end -}}
