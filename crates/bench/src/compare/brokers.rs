@@ -128,6 +128,8 @@ pub(crate) struct Cluster {
     pub(crate) rabbitmq: Option<Installation>,
     /// The client address of each node, such as `127.0.0.1:4222`. For Quorate, these are the gRPC ports.
     pub(crate) addresses: Vec<String>,
+    /// Whether the nodes can run shovels to this machine.
+    pub(crate) has_links: bool,
     /// The last field, so that it is deleted after the processes were killed.
     pub(crate) dir: TempDir,
 }
@@ -136,9 +138,19 @@ impl Cluster {
     /// Starts a cluster in a new directory that is named after the benchmark. Returns `None` if NATS or RabbitMQ is
     /// needed but not installed.
     pub(crate) async fn start(broker: Broker, paths: &Paths, benchmark: &str) -> Result<Option<Self>> {
+        Self::launch(broker, paths, benchmark, false).await
+    }
+
+    /// Like [`Self::start`], for a cluster that can run shovels.
+    pub(crate) async fn start_with_links(broker: Broker, paths: &Paths) -> Result<Option<Self>> {
+        Self::launch(broker, paths, "links", true).await
+    }
+
+    async fn launch(broker: Broker, paths: &Paths, benchmark: &str, has_links: bool) -> Result<Option<Self>> {
         let dir = paths.new_data_directory(benchmark)?;
         let (processes, addresses) = (Vec::new(), Vec::new());
-        let mut cluster = Self { broker, processes, quorate: None, rabbitmq: None, addresses, dir };
+        let mut cluster =
+            Self { broker, processes, quorate: None, rabbitmq: None, addresses, has_links, dir };
         let root = paths.peers_root.as_deref();
         let started = match broker {
             Broker::Quorate | Broker::QuorateBaseline | Broker::QuorateAmqp => {
@@ -237,7 +249,8 @@ impl Cluster {
             _ => paths.quorate_binary()?,
         };
         let (directory, ports) = (self.dir.path().to_owned(), self.allocate_ports()?);
-        let spec = ClusterSpec { binary, directory, ports, arguments: Vec::new() };
+        let arguments = self.has_links.then(|| "--links-allow=127.0.0.1:*".to_owned()).into_iter().collect();
+        let spec = ClusterSpec { binary, directory, ports, arguments };
         let quorate = self.quorate.insert(LocalCluster::new(&spec));
         quorate.start_all()?;
         Ok(quorate.wait_ready(READY_TIMEOUT, |_, _| {}).await?)

@@ -10,6 +10,7 @@ mod brokers;
 mod disk;
 mod failover;
 mod faults;
+mod links;
 mod measure;
 mod memory;
 mod peers;
@@ -44,6 +45,7 @@ Examples:
   compare --workloads w64,w4096 --seconds 10
   compare --against /tmp/before/quorate --workloads w1,e2e
   compare --rounds 2 amqp
+  compare --rounds 1 links
   compare --rounds 1 --brokers quorate,floor --out docs/reference backlog --bytes 5GB
   compare --rounds 1 --brokers quorate backlog --messages 5000000
   compare --brokers quorate --out docs/reference memory
@@ -106,6 +108,10 @@ enum Mode {
     PerfTest(perf_test::Plan),
     /// Measure the CPU time of Quorate's busiest node with 3, 6 and 9 nodes.
     Scaling,
+    /// Measure a shovel between two clusters of Quorate and of RabbitMQ, and the CPU time of idle links.
+    ///
+    /// Exits with 1 unless Quorate moves five times as many messages, and the idle links cost at most 2 % of a core.
+    Links(links::Plan),
     /// Run one process of the floor.
     #[command(hide = true)]
     FloorNode(FloorConfig),
@@ -140,6 +146,7 @@ async fn measure(args: &Args, mode: Option<Mode>) -> Result<()> {
         Some(Mode::Memory(plan)) => run_memory(args, &plan).await,
         Some(Mode::Amqp) => run_amqp(args).await,
         Some(Mode::PerfTest(plan)) => run_perf_test(args, &plan).await,
+        Some(Mode::Links(plan)) => links::compare(args.rounds, &args.brokers, plan, &args.paths).await,
         Some(Mode::Scaling) => {
             print!("{}", scaling::table(args.rounds, Duration::from_secs(args.seconds), &args.paths).await?);
             Ok(())

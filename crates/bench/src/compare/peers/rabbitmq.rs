@@ -1,4 +1,4 @@
-//! Starts a cluster of three RabbitMQ nodes without plugins, plus epmd, the daemon through which Erlang nodes find each
+//! Starts a cluster of three RabbitMQ nodes, plus epmd, the daemon through which Erlang nodes find each
 //! other. If RabbitMQ is installed in a separate root directory, all processes run in a chroot.
 
 use super::{READY_TIMEOUT, find_binary, make_directory, supervised_process, write_file};
@@ -38,6 +38,8 @@ pub(crate) struct Installation {
     ports: Vec<Ports>,
     /// The path of `rabbitmqctl`.
     rabbitmqctl_path: PathBuf,
+    /// The enabled plugins, separated by commas.
+    plugins: &'static str,
 }
 
 /// Starts the nodes of a cluster and waits until all nodes have joined it and accept clients.
@@ -52,7 +54,9 @@ pub(crate) async fn start_rabbitmq(cluster: &mut Cluster, root: Option<&Path>) -
     let rabbitmqctl_path = find_binary(RABBITMQCTL, root)?;
     let epmd = find_binary("epmd", root)?;
     let (root, directory) = (root.map(Path::to_owned), cluster.dir.path().to_owned());
-    let installation = Installation { root, directory, ports: cluster.allocate_ports()?, rabbitmqctl_path };
+    let plugins = if cluster.has_links { "rabbitmq_shovel" } else { "" };
+    let installation =
+        Installation { root, directory, ports: cluster.allocate_ports()?, rabbitmqctl_path, plugins };
     cluster.processes.push(installation.epmd_process(&epmd)?);
     cluster.start_listening(&[format!("127.0.0.1:{}", installation.epmd_port())], READY_TIMEOUT).await?;
     for (index, &node_ports) in installation.ports.iter().enumerate() {
@@ -88,7 +92,7 @@ impl Installation {
     }
 
     /// Runs `rabbitmqctl` against the first node and returns its output.
-    async fn run_rabbitmqctl(&self, arguments: &[&str]) -> Result<String> {
+    pub(crate) async fn run_rabbitmqctl(&self, arguments: &[&str]) -> Result<String> {
         let log = self.log(RABBITMQCTL);
         // Discard the output of the previous call.
         let _ = std::fs::remove_file(&log);
@@ -176,7 +180,7 @@ impl Installation {
         let directory = self.directory.join(&name);
         make_directory(&directory)?;
         write_file(&directory.join("rabbitmq.conf"), &self.configuration(node_ports))?;
-        write_file(&directory.join("enabled_plugins"), "[].\n")?;
+        write_file(&directory.join("enabled_plugins"), &format!("[{}].\n", self.plugins))?;
         // An empty file, so that the one in /etc is not read.
         write_file(&directory.join("rabbitmq-env.conf"), "")?;
         let node_file = |file: &str| format!("{}/{file}", self.visible_path(&name));
