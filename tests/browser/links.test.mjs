@@ -62,9 +62,13 @@ test("move that takes long continues without the browser", async (t) => {
   const limited = await cluster.namespace("limited");
   for (const queue of ["slow", "arrived"]) await limited.run(`queue create ${queue} --type quorum`);
   await limited.publish("slow --queue", ...numbered("message", 3));
-  // These messages use up the quota for a long time.
+  // These messages use up the quota of each node for a long time.
   await cluster.cli.run("quota set --of-namespace limited --messages-per-second 1");
-  for (const _ of cluster.nodes) limited.startPublisher("amq.fanout --timeout 1h", 1_000, String);
+  await Promise.all(cluster.nodes.map(async (node) => {
+    const local = limited.with({ QUORATE_NODES: node.address("client") });
+    local.startPublisher("amq.fanout", 1_000, String);
+    await eventually(() => assert.rejects(local.run("publish amq.fanout probe --timeout 2s"), /timed out|TIMEOUT|within/i));
+  }));
 
   const tab = await newTab(t, limited);
   await tab.open("/actions/move?name=slow", { heading: /^Move 3 messages/ });

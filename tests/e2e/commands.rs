@@ -27,7 +27,7 @@ async fn commands_report_the_real_outcome_of_messages() -> Result<()> {
     publish_reports_a_discarded_message(&cluster).await?;
     rejected_message_stays_until_it_is_redriven(&cluster).await?;
     move_acks_only_stored_messages(&cluster).await?;
-    move_continues_after_more_refusals_than_its_credit(&cluster).await?;
+    move_stops_at_a_message_that_its_topic_would_discard(&cluster).await?;
     dead_letter_numbers_require_a_shard(&cluster).await?;
     configure_keeps_other_settings_and_asks_before_it_deletes(&cluster).await?;
     queue_is_configured_while_a_consumer_is_attached(&cluster).await?;
@@ -153,7 +153,7 @@ async fn move_acks_only_stored_messages(cluster: &Cluster) -> Result<()> {
     client.create_queue("failed", Default::default(), &[("failed", "#")]).await?;
     run_json(cluster, &["publish", "books", "a book", "--message-id", "order-1"]).await?;
     run_json(cluster, &["consume", "shipping", "--count", "1", "--reject"]).await?;
-    let (code, json) = run_json(cluster, &["move", "failed", "--topic", "books", "--idle", "1s"]).await?;
+    let (code, json) = run_json(cluster, &["move", "failed", "--topic", "books", "--yes"]).await?;
     assert_eq!((code, &json[0]["error"]["code"]), (Some(1), &Value::from("ALREADY_PUBLISHED")));
     assert_eq!(cluster.counters("failed").await?.ready, 1);
     let (_, json) = run_json(cluster, &["redrive", "failed", "--to-origin", "--yes"]).await?;
@@ -164,18 +164,17 @@ async fn move_acks_only_stored_messages(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-async fn move_continues_after_more_refusals_than_its_credit(cluster: &Cluster) -> Result<()> {
+async fn move_stops_at_a_message_that_its_topic_would_discard(cluster: &Cluster) -> Result<()> {
     let client = cluster.client(0)?;
     for (name, filter) in [("mixed", "#"), ("sorted", "wanted")] {
         client.create_topic(name, Default::default()).await?;
         client.create_queue(name, Default::default(), &[(name, filter)]).await?;
     }
     let publisher = client.publisher(PublisherOptions::default());
-    for subject in ["other", "other", "other", "wanted"] {
+    for subject in ["wanted", "other", "wanted", "other"] {
         publisher.publish("mixed", Message::new("x").subject(subject)).await?;
     }
-    let (code, json) =
-        run_json(cluster, &["move", "mixed", "--topic", "sorted", "--credit", "2", "--count", "1"]).await?;
+    let (code, json) = run_json(cluster, &["move", "mixed", "--topic", "sorted", "--yes"]).await?;
     assert_eq!((code, &json[0]["error"]["code"]), (Some(1), &Value::from("UNROUTABLE")));
     assert_eq!((cluster.counters("mixed").await?.ready, cluster.counters("sorted").await?.ready), (3, 1));
     Ok(())

@@ -31,6 +31,7 @@ mod formation;
 mod harness;
 mod http_api;
 mod inspecting;
+mod link_operations;
 mod membership;
 mod monitoring;
 mod network;

@@ -139,26 +139,6 @@ pub enum ConsumeError {
     },
 }
 
-/// Why a move could not start, or has stopped early.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum MoveError {
-    /// The source or the destination does not allow the move.
-    #[error(transparent)]
-    Call(#[from] CallError),
-    /// The source could not be consumed.
-    #[error(transparent)]
-    Consume(#[from] ConsumeError),
-    /// The destination refused a message, or a commit got no answer.
-    #[error(transparent)]
-    Publish(#[from] PublishError),
-    /// The source is not known to be empty, but delivers nothing.
-    #[error("the queue delivered no message for {}", format_duration(*.after))]
-    Stalled {
-        /// [`crate::MoveOptions::idle`].
-        after: Duration,
-    },
-}
-
 /// Why a settlement failed, or why its outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum SettleError {

@@ -221,21 +221,11 @@ pub struct ConsumerOptions {
     ///
     /// If the process crashes, its messages are redelivered only after that timeout. Default `false`.
     pub keep_leases: bool,
-    /// Whether the consumer moves messages with commits, as a [`crate::Mover`] does. Its deliveries then use up no attempt, and a
-    /// full destination refuses a commit instead of evicting messages. Default `false`.
-    pub is_mover: bool,
 }
 
 impl Default for ConsumerOptions {
     fn default() -> Self {
-        Self {
-            credit: 1_000,
-            prefetch_bytes: 32 << 20,
-            priority: 0,
-            messages_max: 0,
-            keep_leases: false,
-            is_mover: false,
-        }
+        Self { credit: 1_000, prefetch_bytes: 32 << 20, priority: 0, messages_max: 0, keep_leases: false }
     }
 }
 

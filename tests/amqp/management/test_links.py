@@ -184,3 +184,14 @@ class LinksTest(ClusterTest):
 
         wait_for_lengths(self.amqp, {"porter.in": 0, "porter.out": 4, "private": 2})
         self.assertEqual(self.admin.get("parameters/move"), [])
+
+    def test_blocked_move_does_not_name_a_queue_that_its_owner_may_not_see(self):
+        self.amqp.queue_declare("porter.many", durable=True)
+        self.amqp.queue_declare("unseen", durable=True, arguments={"x-max-length": 1})
+        publish_numbers(self.amqp, "", "porter.many", 2)
+
+        result = self.porter.try_command("move porter.many unseen --yes", HOST)
+
+        self.assert_command_fails(result, "BACKLOG_FULL")
+        self.assertNotIn("unseen", result.stderr)
+        self.assertIn("moved 1 message", result.stdout)

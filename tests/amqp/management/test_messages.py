@@ -76,20 +76,38 @@ class MessagesTest(ClusterTest):
 
     def test_move_that_would_lose_or_repeat_messages_is_refused(self):
         self.declare("source")
-        self.amqp.queue_declare("temporary", auto_delete=True)
-        for queue in ("source", "temporary"):
-            publish_numbers(self.amqp, "", queue, 2)
+        self.declare("history", queue_type="stream")
+        publish_numbers(self.amqp, "", "source", 2)
 
         refusals = {
             "source source": "queue that they are in",
             "source --topic amq.default": "default exchange",
             "source missing": "QUEUE_NOT_FOUND",
-            "temporary source --count=1": "last consumer",
+            "source --topic missing": "TOPIC_NOT_FOUND",
+            "history source": "it is a stream",
         }
         for words, pattern in refusals.items():
             self.assert_command_fails(self.admin.try_command(f"move {words} --yes", HOST), pattern)
 
-        wait_for_lengths(self.amqp, {"source": 2, "temporary": 2})
+        wait_for_lengths(self.amqp, {"source": 2})
+
+    def test_move_does_not_delete_a_queue_that_is_deleted_with_its_last_consumer(self):
+        self.declare("lasting")
+        self.amqp.queue_declare("temporary", auto_delete=True)
+        publish_numbers(self.amqp, "", "temporary", 2)
+
+        self.admin.command("move temporary lasting --count=1", HOST)
+
+        wait_for_lengths(self.amqp, {"lasting": 1, "temporary": 1})
+
+    def test_move_evicts_no_message_from_its_destination(self):
+        self.declare("many")
+        self.declare("newest", max_length=3)
+        publish_numbers(self.amqp, "", "many", 5)
+
+        self.assert_command_fails(self.admin.try_command("move many newest --yes", HOST), "BACKLOG_FULL")
+
+        self.assertEqual((drain(self.amqp, "newest"), drain(self.amqp, "many")), (["0", "1", "2"], ["3", "4"]))
 
     def test_command_publishes_to_a_queue_with_properties(self):
         self.declare("tests")
@@ -163,7 +181,7 @@ class MoveDuringFailureTest(OwnClusterTest):
             eventually(has_started)
             victim.kill()
             self.assertFalse(moving.done(), "the move was too fast for this test")
-            moving.result()
+            self.assertEqual(json.loads(moving.result()), {"moved": count, "unknown": 0})
 
         peeked = observer.command(f"queue peek to --output=json --linearizable --limit={2 * count}")
         self.assertEqual([int(json.loads(line)["payload"]) for line in peeked.splitlines()], list(range(count)))

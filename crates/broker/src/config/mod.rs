@@ -4,16 +4,16 @@ pub(crate) mod address_range;
 pub(crate) mod amqp;
 pub(crate) mod auth;
 mod dashboard;
-pub(crate) mod mqtt;
 pub(crate) mod links;
+pub(crate) mod mqtt;
 pub(crate) mod ports;
 pub(crate) mod tls;
 
 use crate::config::address_range::AddressRange;
 use crate::config::amqp::AmqpConfig;
 use crate::config::auth::AuthConfig;
-use crate::config::mqtt::MqttConfig;
 use crate::config::links::LinksConfig;
+use crate::config::mqtt::MqttConfig;
 use crate::config::ports::TlsMode;
 use crate::config::tls::TlsConfig;
 use quorate_consensus::ConsensusOptions;

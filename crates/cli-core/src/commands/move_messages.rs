@@ -6,26 +6,24 @@ use crate::output::{Output, counted};
 use crate::process::runtime::Work;
 use crate::process::signals::Signals;
 use clap::Args;
+use indicatif::ProgressBar;
 use quorate_client::syntax::Command;
-use quorate_client::{Client, Destination, MoveOptions, MoveOutcome, Mover, PublisherOptions, Refusal};
-use quorate_node::SystemClock;
-use quorate_types::Clock;
+use quorate_client::{Destination, Move, MoveOptions, MoveOutcome};
 use serde_json::json;
 use std::time::Duration;
+use tokio::time::timeout;
 
-/// A move to a queue fails after this long without a message. Replacing a failed node takes less.
+/// The command stops a move after this long without progress. Replacing a failed node takes less.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 const EXAMPLES: &str = "\
-Each message is published and acked in one step, so it is moved exactly once and in order, even if this command or
-a node crashes. It keeps its payload, key, headers, id and AMQP properties.
+The cluster moves the messages that are ready now, exactly once and in order, even if a node crashes. A message keeps its
+payload, key, headers and AMQP properties. The move stops if the destination would not store a message.
 
-A move to a queue takes the messages that are ready now, and stops if the destination refuses one. As in RabbitMQ,
-they arrive through the default exchange, with the name of the queue as their routing key.
+Ctrl-C stops the move. If this command is killed, the move continues as a link: see `quorate link list`.
 
-A move to a topic keeps the routing key. It runs until you press Ctrl-C, or until the limit of --count or --idle is
-reached. It skips a message that the topic would not store, because no binding matches it or because the topic has
-already seen its message id. Several commands can share the work.
+As in RabbitMQ, messages reach a queue through the default exchange, with the name of the queue as their routing key.
+A move to a topic keeps the routing key.
 
 To return dead letters to the queues in which they failed, use `quorate redrive`.
 
@@ -33,7 +31,7 @@ Examples:
   quorate move emails_error emails                   count the messages
   quorate move emails_error emails --yes             move all of them
   quorate move emails_error emails --count 10        move the first 10
-  quorate move failed --topic orders --idle 2s       republish them to all queues of orders";
+  quorate move failed --topic orders --yes           republish them to all queues of orders";
 
 /// The arguments of `quorate move`.
 #[derive(Args, Debug)]
@@ -52,9 +50,6 @@ pub struct MoveArgs {
     /// Move all ready messages, instead of only counting them.
     #[arg(long)]
     yes: bool,
-    /// Stop when no message arrives for this long.
-    #[arg(long, value_name = "DURATION", requires = "is_topic", value_parser = quorate_client::syntax::parse_duration)]
-    idle: Option<Duration>,
     /// Maximum number of messages in progress.
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     credit: u32,
@@ -68,72 +63,59 @@ pub fn run(args: MoveArgs, output: Output) -> Work<'static> {
 }
 
 async fn execute(args: MoveArgs, output: Output) -> Result<(), Failure> {
-    let signals = Signals::catch()?;
-    let Some(mut mover) = signals.cancel_on_signal(start(&args, output)).await.transpose()? else {
-        return Ok(());
-    };
-
-    let spinner = output.spinner("moving");
-    let result = signals.cancel_on_signal(mover.run()).await.unwrap_or(Ok(()));
-    signals.exit_on_next();
-    let MoveOutcome { moved, unknown, skipped, refusal } = mover.finish().await;
-    spinner.finish_and_clear();
-
-    let mut text = format!("moved {} from {} to {}", counted(moved, "message"), args.queue, args.to);
-    if unknown > 0 {
-        text += &format!("; {unknown} more got no answer, and each of them is in exactly one of the two");
-    }
-    output.result(text, &json!({ "moved": moved, "refused": skipped, "unknown": unknown }))?;
-    result?;
-
-    let Some(Refusal { reason, message }) = refusal else { return Ok(()) };
-    let text = format!("{skipped} messages stay in queue {}; last refusal: {message}", args.queue);
-    Err(Failure::Refused(Refusal::new(reason, text)))
-}
-
-async fn start(args: &MoveArgs, output: Output) -> Result<Mover, Failure> {
     let client = args.client.connect().await?;
-    let mut options = MoveOptions {
-        count: args.count,
-        idle: args.idle,
-        credit: args.credit,
-        timeout: PublisherOptions::default().timeout,
-        now: SystemClock.now(),
-    };
+    let name = args.to.clone();
+    let to = if args.is_topic { Destination::Topic(name) } else { Destination::Queue(name) };
 
-    let destination = if args.is_topic {
-        note_if_paused(&client, &args.queue, output).await;
-        Destination::Topic(args.to.clone())
-    } else {
-        options.count = Some(confirmed_count(args, &client).await?);
-        options.idle = Some(STALL_TIMEOUT);
-        Destination::Queue(args.to.clone())
-    };
-
-    Ok(client.start_move(&args.queue, destination, options).await?)
-}
-
-/// The number of messages to move to a queue. Fails unless the user has named it, or has agreed to move all.
-async fn confirmed_count(args: &MoveArgs, client: &Client) -> Result<u64, Failure> {
-    let ready = client.preview_move(&args.queue).await?.ready;
-    if args.yes || args.count.is_some() || ready == 0 {
-        return Ok(args.count.unwrap_or(ready));
+    if !args.yes
+        && args.count.is_none()
+        && let ready @ 1.. = client.preview_move(&args.queue, Some(&to)).await?
+    {
+        let text = format!("this would move {}: add --yes to move them", args.describe(ready));
+        return Err(Failure::Usage(text));
     }
 
-    client.check_destination(&Destination::Queue(args.to.clone())).await?;
-    Err(Failure::Usage(format!(
-        "this would move {} from {} to {}: add --yes to move them",
-        counted(ready, "message"),
-        args.queue,
-        args.to
-    )))
+    // A signal must not cancel the request, because the link may exist without an answer.
+    let signals = Signals::catch()?;
+    let count = if args.yes { args.count } else { args.count.or(Some(0)) };
+    let mut moving = client.start_move(&args.queue, &to, MoveOptions { count, credit: args.credit }).await?;
+
+    let bar = output.bar(moving.count(), "moving");
+    let result = signals.cancel_on_signal(follow(&mut moving, &bar)).await.unwrap_or(Ok(()));
+    signals.exit_on_next();
+    bar.finish_and_clear();
+
+    let describe =
+        Command::new("link describe").argument(&moving.key().name).namespace(args.client.namespace());
+    let MoveOutcome { moved, unknown, refusal } = moving
+        .finish()
+        .await
+        .inspect_err(|_| output.note(format!("the move may continue: run `{describe}`")))?;
+
+    let mut text = format!("moved {}", args.describe(moved));
+    if unknown > 0 {
+        text += &format!("; {unknown} more may be moved, and each of them is in exactly one of the two");
+    }
+    output.result(text, &json!({ "moved": moved, "unknown": unknown }))?;
+
+    refusal.map_or(result, |refusal| Err(Failure::Refused(refusal)))
 }
 
-/// Explains why no messages arrive from a paused queue. The note is only advice, so errors are ignored.
-async fn note_if_paused(client: &Client, name: &str, output: Output) {
-    let Ok(description) = client.describe_queue(name).await else { return };
-    if description.queue.is_some_and(|queue| queue.pause.is_some()) {
-        let resume = Command::new("queue resume").argument(name);
-        output.note(format!("queue {name} is paused: no messages are moved until you run `{resume}`"));
+/// Shows the progress until the move ends.
+async fn follow(moving: &mut Move, bar: &ProgressBar) -> Result<(), Failure> {
+    let stalled = |_| Failure::WaitTimedOut {
+        after: STALL_TIMEOUT,
+        waited_for: "the queue delivers no more messages".to_owned(),
+    };
+
+    while let Some(moved) = timeout(STALL_TIMEOUT, moving.progress()).await.map_err(stalled)?? {
+        bar.set_position(moved);
+    }
+    Ok(())
+}
+
+impl MoveArgs {
+    fn describe(&self, messages: u64) -> String {
+        format!("{} from {} to {}", counted(messages, "message"), self.queue, self.to)
     }
 }

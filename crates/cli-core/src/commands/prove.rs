@@ -1,12 +1,13 @@
 //! `quorate prove`: checks the delivery guarantees under load and faults. The test itself is in [`crate::prove`].
 
 use crate::connect::access::{AccessArgs, ClusterTarget};
+use crate::connect::clients::client_starting_at;
 use crate::output::Output;
 use crate::output::failure::Failure;
 use crate::process::runtime::Work;
 use crate::process::signals::Signals;
 use crate::process::temp_cluster::TempCluster;
-use crate::prove::{Nemesis, Protocol, Report, Trial, TrialOptions};
+use crate::prove::{Nemesis, Protocol, Report, Trial, TrialOptions, work};
 use clap::Args;
 use quorate_client::OsEntropy;
 use quorate_types::Entropy;
@@ -53,6 +54,9 @@ pub struct ProveArgs {
     /// With --nodes, keeps the topic.
     #[arg(long)]
     keep: bool,
+    /// Run as a worker process of --exactly-once.
+    #[arg(long, hide = true, num_args = 3, value_names = ["NAMESPACE", "QUEUE", "TOPIC"], requires = "nodes")]
+    worker: Vec<String>,
     #[command(flatten)]
     access: AccessArgs,
 }
@@ -63,6 +67,11 @@ pub fn run(args: ProveArgs, output: Output) -> Work<'static> {
 }
 
 async fn execute(args: ProveArgs, output: Output) -> Result<(), Failure> {
+    if let [namespace, queue, topic] = &args.worker[..] {
+        let target = ClusterTarget::new(args.nodes.clone(), &args.access)?;
+        return work(&client_starting_at(&target, 0, namespace)?, queue, topic).await;
+    }
+
     check_protocol(&args)?;
 
     let signals = Signals::catch()?;

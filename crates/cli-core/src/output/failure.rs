@@ -3,8 +3,8 @@
 use crate::output::config_failure::ConfigFailure;
 use quorate_bench::{BenchError, QuorateError};
 use quorate_client::{
-    BackupError, CallError, ConnectError, ConsumeError, FormatError, MoveError, PublishError, Reason,
-    Refusal, RequestError, RestoreError, syntax,
+    BackupError, CallError, ConnectError, ConsumeError, FormatError, PublishError, Reason, Refusal,
+    RequestError, RestoreError, syntax,
 };
 use quorate_node::{
     DiskOpenError, EnvironmentError, ExposureError, IdentityError, RecoveryError, StartError, TlsError,
@@ -300,19 +300,6 @@ impl From<ConsumeError> for Failure {
                 Self::TimedOut { after, nodes: "each node in turn".to_owned(), last }
             }
             ConsumeError::Malformed { position } => Self::Malformed { position },
-        }
-    }
-}
-
-impl From<MoveError> for Failure {
-    fn from(error: MoveError) -> Self {
-        match error {
-            MoveError::Call(error) => error.into(),
-            MoveError::Consume(error) => error.into(),
-            MoveError::Publish(error) => error.into(),
-            MoveError::Stalled { after } => {
-                Self::WaitTimedOut { after, waited_for: "the queue delivers no more messages".to_owned() }
-            }
         }
     }
 }

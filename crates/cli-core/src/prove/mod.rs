@@ -27,3 +27,4 @@ pub(crate) use nemesis::Nemesis;
 
 pub(crate) use report::Report;
 pub(crate) use trial::{Protocol, Trial, TrialOptions};
+pub(crate) use workers::work;

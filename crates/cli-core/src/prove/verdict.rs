@@ -1,6 +1,6 @@
 //! The results of a trial (one run of `quorate prove`): counts of events, and counts of violations.
 //!
-//! *Workers* are the `quorate move` processes of `--exactly-once`, which move every message to a second topic.
+//! *Workers* are the processes of `--exactly-once`, which move every message to a second topic.
 
 use serde::Serialize;
 

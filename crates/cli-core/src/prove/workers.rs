@@ -1,10 +1,13 @@
-//! The workers of `quorate prove --exactly-once`: `quorate move` processes that are killed at random while they move
-//! messages.
+//! The workers of `quorate prove --exactly-once`: processes that are killed at random while they publish a copy of each
+//! message and ack it in one commit.
 
 use super::trial::Trial;
 use crate::output::failure::Failure;
 use crate::process::random::SplitMix64;
 use crate::process::temp_cluster::current_binary;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use quorate_client::{Client, Commit, ConsumerOptions, PublishError, PublisherOptions, Reason};
 use quorate_processes::{Command, Process, ProcessError};
 use std::path::Path;
 use std::time::Duration;
@@ -41,10 +44,8 @@ impl Workers {
             // Each worker lists a different node first.
             let mut nodes = cluster.nodes.clone();
             nodes.rotate_left(number % cluster.nodes.len().max(1));
-            let credit = format!("--credit={CREDIT}");
             let nodes = format!("--nodes={}", nodes.join(","));
-            let namespace = format!("--namespace={namespace}");
-            let arguments = ["move", queue, "--topic", topic, &credit, &nodes, &namespace].map(str::to_owned);
+            let arguments = ["prove", &nodes, "--worker", namespace, queue, topic].map(str::to_owned);
             Process::new(Command {
                 name: format!("worker {number}"),
                 program: program.clone(),
@@ -91,6 +92,32 @@ impl Workers {
             }
         }
         Ok(())
+    }
+}
+
+/// The program of a worker process. Runs until it is killed, or until an error, after which the trial starts it again.
+pub(crate) async fn work(client: &Client, queue: &str, topic: &str) -> Result<(), Failure> {
+    let publisher = client.publisher(PublisherOptions::default());
+    let mut consumer =
+        client.consume(queue, ConsumerOptions { credit: CREDIT, ..Default::default() }).await?;
+    let mut committing = FuturesUnordered::new();
+
+    loop {
+        tokio::select! {
+            biased;
+            Some((_delivery, outcome)) = committing.next(), if !committing.is_empty() => match outcome {
+                // The message is delivered again, possibly to another worker.
+                Err(PublishError::Refused(refusal)) if refusal.reason == Reason::StaleLease => {}
+                Err(error) => return Err(error.into()),
+                Ok(_) => {}
+            },
+            delivery = consumer.next() => {
+                let Some(delivery) = delivery.transpose()? else { return Ok(()) };
+                let commit = Commit::new().ack(&delivery).publish(topic, delivery.message.clone());
+                let confirmation = publisher.send_commit(commit).await?;
+                committing.push(async move { (delivery, confirmation.await) });
+            }
+        }
     }
 }
 

@@ -97,8 +97,8 @@ fn pause_holds_messages_and_purge_and_discard_delete_only_selected_ones() {
     let described = dev.run("queue describe packing");
     assert!(described.contains("paused         by admin at "), "{described}");
     assert!(described.contains("next position  4\n"), "{described}");
-    let moved = dev.command("move packing --topic archive --idle 100ms").output().unwrap();
-    assert!(stderr(&moved).contains("queue packing is paused"), "{}", stderr(&moved));
+    let moved = dev.command("move packing --topic failed --yes").output().unwrap();
+    assert!(stderr(&moved).contains("it is paused: resume it first"), "{}", stderr(&moved));
 
     dev.assert_refused("queue purge packing", "delete 4 messages from packing");
     assert_eq!(dev.run("queue purge packing --before-position 2 --yes"), "purged 2 messages from packing\n");
@@ -107,6 +107,19 @@ fn pause_holds_messages_and_purge_and_discard_delete_only_selected_ones() {
     dev.run("consume packing --reject --count 2");
     assert_eq!(dev.run("discard repair --queued --number 0 --yes"), "deleted 1 dead letter from repair\n");
     assert_eq!(dev.run("consume repair --count 1 --raw"), "d\n");
+}
+
+#[test]
+fn move_to_a_topic_asks_first_and_ends_although_its_messages_return() {
+    let dev = Dev::start(&["--nodes=1"]);
+    dev.run("queue create loop t");
+    dev.run("queue create other t");
+    dev.run(&format!("publish t --lines --file {}", crate::write_file(dev.dir(), "lines", "a\nb\nc\n")));
+
+    dev.assert_refused("move loop --topic t", "would move 3 messages from loop to t");
+    assert_eq!(dev.run("move loop --topic t --yes"), "moved 3 messages from loop to t\n");
+    dev.assert_refused("queue purge loop", "delete 3 messages");
+    dev.assert_refused("queue purge other", "delete 6 messages");
 }
 
 #[test]

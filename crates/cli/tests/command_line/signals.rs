@@ -76,18 +76,18 @@ async fn second_signal_exits_while_a_write_is_blocked() {
 #[tokio::test]
 async fn interrupted_move_counts_every_message_that_it_moved() {
     let dev = Dev::start(&["--nodes=1"]);
-    // The messages return to their queue, so commits are in flight whenever the signal arrives.
+    // With one message in each commit, commits are in flight whenever the signal arrives.
     dev.run("queue create loop t");
     dev.run(&format!(
         "publish t --lines --file {}",
-        crate::write_file(dev.dir(), "lines", &"x\n".repeat(50))
+        crate::write_file(dev.dir(), "lines", &"x\n".repeat(50_000))
     ));
     let acked = || {
         let described = dev.run("queue describe loop --output json");
         serde_json::from_str::<serde_json::Value>(&described).unwrap()["acked"].as_u64().unwrap()
     };
 
-    let child = dev.command("move loop --topic t").stdout(Stdio::piped()).spawn().unwrap();
+    let child = dev.command("move loop --topic t --yes --credit 1").stdout(Stdio::piped()).spawn().unwrap();
     let started = timeout(Duration::from_secs(60), async {
         while acked() == 0 {
             sleep(READ_TIME).await;

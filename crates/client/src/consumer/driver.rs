@@ -186,7 +186,6 @@ impl Driver {
             messages_max: self.messages_remaining().unwrap_or_default(),
             shard: self.shared.client.shard(),
             keep_leases: self.options.keep_leases,
-            is_mover: self.options.is_mover,
             held: first_epoch.map(|epoch| self.held.ranges(epoch)).unwrap_or_default(),
         };
         let _ = requests.try_send(v1::ConsumeRequest { request: Some(Request::Attach(attach)) });

@@ -260,11 +260,6 @@ impl Delivery {
         self.shared.client.shard().unwrap_or_default()
     }
 
-    /// Whether both were delivered on the same stream.
-    pub(crate) fn has_attach_of(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.shared, &other.shared) && self.epoch == other.epoch
-    }
-
     /// The queue, the identity of its consumer, and the epoch of the attach that has the lease.
     pub(crate) fn lease_holder(&self) -> (String, Bytes, u64) {
         let epoch = self.shared.settlements.lock().holder_epoch(self.epoch);

@@ -2,29 +2,25 @@
 
 use super::Done;
 use super::dialog::{Dialog, Field};
-use super::publish::PUBLISH_TIMEOUT;
+use super::links::page_of;
 use crate::view::{Count, shorten};
 use crate::visit::{Failure, Visit};
-use quorate_client::{ConsumerOptions, Destination, Millis, MoveOptions};
+use quorate_client::{CallError, Destination, Move, MoveOptions};
 use quorate_types::DEFAULT_EXCHANGE;
-use quorate_types::Permission::{Consume, Publish};
+use quorate_types::Permission::Publish;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// A browser waits this long for a move. The messages that remain can be moved by another one.
-const MOVE_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The node would refuse only the first commit, after it has leased messages to the move.
-fn require_permissions(visit: &Visit) -> Result<(), Failure> {
-    visit.require(Consume, visit.name())?;
-    visit.require(Publish, DEFAULT_EXCHANGE)
-}
+/// A browser waits this long for the result of a move. After that, the page of its link shows the progress.
+const WAIT_MAX: Duration = Duration::from_secs(5);
 
 pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
-    require_permissions(visit)?;
+    visit.require(Publish, DEFAULT_EXCHANGE)?;
     visit.require_shard_leaders()?;
 
-    let counters = visit.client.preview_move(visit.name()).await?;
+    visit.client.preview_move(visit.name(), None).await?;
+    let queue = visit.client.describe_queue(visit.name()).await?.queue.unwrap_or_default();
+    let counters = queue.counters.unwrap_or_default();
     let staying = format!(
         "{}, {} and {}",
         counters.leased.counted_exactly("unacked message"),
@@ -51,7 +47,6 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
 }
 
 pub(super) async fn move_messages(visit: &Visit) -> Result<Done, Failure> {
-    require_permissions(visit)?;
     let source = visit.name();
     let to = visit
         .params
@@ -62,44 +57,36 @@ pub(super) async fn move_messages(visit: &Visit) -> Result<Done, Failure> {
         .params
         .number("count")
         .ok_or_else(|| Failure::invalid("the number of messages is not a number"))?;
-    visit.client.preview_move(source).await?;
 
-    let options = MoveOptions {
-        count: Some(count),
-        idle: Some(MOVE_TIMEOUT),
-        credit: ConsumerOptions::default().credit,
-        timeout: PUBLISH_TIMEOUT,
-        now: Millis::new(visit.now().0),
-    };
-    let mut mover = visit.client.start_move(source, Destination::Queue(to.to_owned()), options).await?;
-    let result = timeout(MOVE_TIMEOUT, mover.run()).await;
-    let outcome = mover.finish().await;
-
-    let mut text = format!(
-        "{} {} moved from {} to {}.",
-        outcome.moved.counted_exactly("message"),
-        outcome.moved.choose("was", "were"),
-        shorten(source),
-        shorten(to)
-    );
-    if outcome.unknown > 0 {
-        text += &format!(
-            " {} more got no answer, and each of them is in exactly one of the two.",
-            outcome.unknown.grouped()
-        );
-    }
-    match result {
-        Ok(Ok(())) => {}
-        Ok(Err(error)) if outcome.moved + outcome.unknown == 0 => return Err(error.into()),
-        Ok(Err(error)) => {
-            text += &format!(" The others stay, because the move failed: {}.", Failure::from(error))
-        }
-        Err(_) => {
-            text +=
-                " The time for one request has ended. Move the others with another one, or with the command."
-        }
-    }
-
+    let options = MoveOptions { count: Some(count), ..MoveOptions::default() };
+    let mut moving = visit.client.start_move(source, &Destination::Queue(to.to_owned()), options).await?;
+    let route = format!("from {} to {}", shorten(source), shorten(to));
     let command = visit.command("move", source).argument(to).option("count", count);
+
+    if !matches!(timeout(WAIT_MAX, wait_for_end(&mut moving)).await, Ok(Ok(()))) {
+        let messages = moving.count().counted_exactly("message");
+        let text = format!("The move of {messages} {route} continues, also if you close this page.");
+        return Ok(Done::new(page_of(visit, moving.key()), text).with_command(&command));
+    }
+
+    let outcome = moving.finish().await?;
+    let moved = outcome.moved;
+    let mut text =
+        format!("{} {} moved {route}.", moved.counted_exactly("message"), moved.choose("was", "were"));
+    if outcome.unknown > 0 {
+        let unknown = outcome.unknown.grouped();
+        text += &format!(" {unknown} more may be moved, and each of them is in exactly one of the two.");
+    }
+    match outcome.refusal {
+        Some(refusal) if moved + outcome.unknown == 0 => return Err(Failure::Refused(refusal)),
+        Some(refusal) => text += &format!(" The others stay, because the move failed: {}.", refusal.message),
+        None => {}
+    }
+
     Ok(Done::new(visit.link_to("/queue", source), text).with_command(&command))
+}
+
+async fn wait_for_end(moving: &mut Move) -> Result<(), CallError> {
+    while moving.progress().await?.is_some() {}
+    Ok(())
 }

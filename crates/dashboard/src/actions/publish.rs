@@ -11,7 +11,7 @@ use quorate_types::Permission::{Configure, Consume, Publish};
 use std::time::Duration;
 
 /// Long enough for an election. It is also the shortest session that the cluster allows.
-pub(super) const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
     visit.require(Publish, visit.name())?;

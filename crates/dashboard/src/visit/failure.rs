@@ -2,7 +2,7 @@
 
 use crate::view::Count;
 use axum::http::StatusCode;
-use quorate_client::{CallError, ConsumeError, Kind, MoveError, PublishError, Reason, Refusal};
+use quorate_client::{CallError, Kind, PublishError, Reason, Refusal};
 use thiserror::Error;
 
 /// Why a page could not be shown, or a change was not made.
@@ -69,17 +69,6 @@ impl From<CallError> for Failure {
         match error {
             CallError::Refused(refusal) => Self::Refused(refusal),
             CallError::TimedOut { last, .. } => Self::TimedOut(last.message),
-        }
-    }
-}
-
-impl From<MoveError> for Failure {
-    fn from(error: MoveError) -> Self {
-        match error {
-            MoveError::Call(error) => error.into(),
-            MoveError::Publish(error) => error.into(),
-            MoveError::Consume(ConsumeError::Refused(refusal)) => Self::Refused(refusal),
-            error => Self::TimedOut(error.to_string()),
         }
     }
 }

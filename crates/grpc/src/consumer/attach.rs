@@ -76,7 +76,7 @@ async fn attach(broker: &Broker, client: &Client, request: &v1::Attach) -> Resul
         credit,
         priority: request.priority,
         identity,
-        mode: if request.is_mover { ConsumerMode::Mover } else { ConsumerMode::Normal },
+        mode: ConsumerMode::Normal,
         held,
     };
     Ok(Attached { consumer: shard.attach(attach).await?, credit })
