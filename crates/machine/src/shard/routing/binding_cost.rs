@@ -1,5 +1,6 @@
 //! The cost of bindings, in memory and for each message. One user chooses the bindings, and the publishes of others pay for them.
 
+use super::shapes::has_fixed_shape;
 use super::subject_index::path;
 use crate::codec;
 use crate::context::Context;
@@ -29,7 +30,8 @@ const COMPLEX_WORDS_MAX: u64 = 50_000;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct BindingCost {
     pub(crate) memory_bytes: u64,
-    /// The words of patterns before their first `#`. A search visits each at most once.
+    /// The words of patterns before their first `#`. A search visits each at most once. Patterns that are counted
+    /// by their [shapes](super::shapes) are left out, here and in the next field.
     pub(super) fixed_words: u64,
     /// The other words of patterns. A search can visit each of them for each word of the subject.
     pub(super) floating_words: u64,
@@ -55,11 +57,12 @@ impl BindingCost {
         let copies = headers.max(1);
         let nodes = copies * words.len() as u64;
         let text_bytes = 2 * codec::encoded_len(selector) as u64;
+        let searched_copies = if headers == 0 && has_fixed_shape(&words) { 0 } else { copies };
 
         Self {
             memory_bytes: BINDING_BYTES + text_bytes + nodes * WORD_BYTES + headers * HEADER_BYTES,
-            fixed_words: copies * fixed as u64,
-            floating_words: nodes - copies * fixed as u64,
+            fixed_words: searched_copies * fixed as u64,
+            floating_words: searched_copies * (words.len() - fixed) as u64,
             complex_words: if is_complex { nodes } else { 0 },
         }
     }

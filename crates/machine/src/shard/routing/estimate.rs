@@ -95,12 +95,15 @@ impl Topic {
         let buckets = if self.routes_by_hash() { self.bindings.len() + self.topic_bindings.len() } else { 0 };
         let content = if self.needs_content() { STEPS_PER_CONTENT + self.index.header_count() } else { 0 };
 
-        routing + buckets as u64 + content + self.index.cost.fixed_words
+        routing + buckets as u64 + content + self.index.cost.fixed_words + index.shapes().fixed_words
     }
 
     /// The most steps in this topic for each word of a subject.
     pub(crate) fn steps_per_word_bound(&self) -> u64 {
         let cost = self.index.cost;
-        cost.floating_words + u64::from(cost.fixed_words + cost.floating_words > 0)
+        let shapes = self.index.without_headers().shapes();
+        let floating_words = cost.floating_words + shapes.floating_words;
+
+        floating_words + u64::from(cost.fixed_words + shapes.fixed_words + floating_words > 0)
     }
 }

@@ -23,6 +23,7 @@ mod hash;
 pub(super) mod messages;
 pub(super) mod range_set;
 mod select;
+mod shapes;
 pub(super) mod subject_index;
 
 use super::Queue;

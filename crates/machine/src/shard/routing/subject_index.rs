@@ -4,6 +4,7 @@
 //! the words of the subject and also follows the branches for `*` (one word) and `#` (zero or more words). The cost of
 //! a search depends on the filters that match a prefix of the subject, not on the number of bindings.
 
+use super::shapes::{Shapes, TargetCounts, has_fixed_shape};
 use quorate_types::{Filter, QueueId, TopicId, words};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -24,10 +25,11 @@ pub(crate) struct SubjectIndex {
     literal: BTreeMap<Box<str>, Targets>,
     /// Targets of all other filters.
     patterns: Node,
-    /// Number of bindings in `patterns`.
-    pattern_filters: u64,
-    /// For each number of targets, how many entries of `literal` have that many.
-    literal_sizes: BTreeMap<usize, u64>,
+    /// The shapes of the patterns that have a fixed one.
+    shapes: Shapes,
+    /// Number of the other bindings in `patterns`.
+    shapeless_count: u64,
+    literal_sizes: TargetCounts,
 }
 
 /// Sorted targets, each with the number of its bindings that use this filter.
@@ -69,8 +71,9 @@ impl SubjectIndex {
         } else if filter.is_literal() {
             self.change_literal(filter.as_str(), |targets| targets.insert(target));
         } else {
-            self.pattern_filters += 1;
-            self.patterns.insert(&mut path(filter).into_iter(), target);
+            let path = path(filter);
+            self.shapeless_count += u64::from(!has_fixed_shape(&path));
+            self.change_pattern(&path, |root| root.insert(&mut path.iter().copied(), target));
         }
     }
 
@@ -81,8 +84,9 @@ impl SubjectIndex {
         } else if filter.is_literal() {
             self.change_literal(filter.as_str(), |targets| targets.remove(target));
         } else {
-            self.pattern_filters -= 1;
-            self.patterns.remove(&mut path(filter).into_iter(), target);
+            let path = path(filter);
+            self.shapeless_count -= u64::from(!has_fixed_shape(&path));
+            self.change_pattern(&path, |root| root.remove(&mut path.iter().copied(), target));
         }
     }
 
@@ -93,25 +97,33 @@ impl SubjectIndex {
         change(targets);
         let new_size = targets.0.len();
 
-        if let Some(entries) = self.literal_sizes.get_mut(&old_size) {
-            *entries -= 1;
-            if *entries == 0 {
-                self.literal_sizes.remove(&old_size);
-            }
-        }
-
+        self.literal_sizes.change(old_size, new_size);
         if new_size == 0 {
             self.literal.remove(text);
-        } else {
-            *self.literal_sizes.entry(new_size).or_default() += 1;
         }
+    }
+
+    /// Changes the targets of a pattern in the trie, and updates `shapes`.
+    fn change_pattern(&mut self, path: &[&str], change: impl FnOnce(&mut Node)) {
+        let old_size = self.patterns.target_count(path);
+        change(&mut self.patterns);
+
+        if has_fixed_shape(path) {
+            self.shapes.change(path, old_size, self.patterns.target_count(path));
+        }
+    }
+
+    pub(super) fn shapes(&self) -> &Shapes {
+        &self.shapes
     }
 
     /// The most targets that one subject can match. A subject equals only one literal text, so a topic with a
     /// different literal filter for each queue has a small bound.
     pub(crate) fn matches_max(&self) -> u64 {
-        let literal = self.literal_sizes.last_key_value().map_or(0, |(size, _)| *size);
-        (self.all.0.len() + literal) as u64 + self.pattern_filters
+        self.all.0.len() as u64
+            + self.literal_sizes.highest()
+            + self.shapes.matches_max
+            + self.shapeless_count
     }
 
     /// Targets that receive every message, in order.
@@ -121,7 +133,7 @@ impl SubjectIndex {
 
     /// Whether the filter of any binding depends on the subject.
     pub(crate) fn depends_on_subject(&self) -> bool {
-        !self.literal.is_empty() || self.pattern_filters > 0
+        !self.literal.is_empty() || !self.patterns.is_empty()
     }
 
     /// Adds the targets of all filters that match the subject to `matches`, except [`Self::match_all_targets`]. A target is
@@ -196,6 +208,17 @@ impl Node {
 
     fn find(&self, word: &str) -> Result<usize, usize> {
         self.literal.binary_search_by(|(literal, _)| (**literal).cmp(word))
+    }
+
+    /// Number of targets of the filter with these words.
+    fn target_count(&self, words: &[&str]) -> usize {
+        let end = words.iter().try_fold(self, |node, word| match *word {
+            "*" => node.star.as_deref(),
+            "#" => node.hash.as_deref(),
+            word => node.find(word).ok().map(|index| &node.literal[index].1),
+        });
+
+        end.map_or(0, |node| node.targets.0.len())
     }
 
     fn insert(&mut self, words: &mut dyn Iterator<Item = &str>, target: Target) {
@@ -371,6 +394,19 @@ mod tests {
             assert_eq!(found.len(), matches, "{subject}");
             assert!(steps < 30, "{subject}: {steps}");
         }
+    }
+
+    #[test]
+    fn bound_does_not_grow_with_patterns_of_one_shape() {
+        let mut index = SubjectIndex::default();
+        for number in 0..1_000 {
+            for filter in [format!("devices.{number}.#"), format!("*.{number}.set")] {
+                index.insert(&Filter::parse(&filter).unwrap(), Target::Queue(QueueId::new(number)));
+            }
+        }
+
+        assert_eq!(index.matches_max(), 2);
+        assert_eq!([index.shapes.fixed_words, index.shapes.floating_words], [5, 1]);
     }
 
     #[test]
