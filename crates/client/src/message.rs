@@ -138,6 +138,7 @@ impl From<Message> for v1::Message {
             delay_ms: millis(message.delay),
             priority: message.priority.into(),
             amqp_properties: message.amqp_properties,
+            mqtt: Bytes::new(),
         }
     }
 }

@@ -62,6 +62,7 @@ pub use machine::{Footprint, Growth, Machine};
 pub use message::counters::MessageCounters;
 pub use message::finished::{FinishedRun, Outcome};
 pub use message::history::History;
+pub use message::mqtt_options::{MqttOptions, RetainedChange};
 pub use message::options::{KeyHash, MessageOptions};
 pub use message::provenance::{Address, Death, DeathReason, Provenance};
 pub use names::{DEFAULT_EXCHANGE, STREAM_PREFIX, delay_queue, delayed_topic, stream_name, stream_topic};
@@ -69,6 +70,7 @@ pub use op::applied::{
     Answer, Appended, Applied, Deliver, Discarded, Effect, LeaseRun, RenderedReply, Reply, SettleResult,
 };
 pub use op::batch::{Batch, Envelope, Origin};
+pub use op::mqtt::{HandshakeStep, MqttConnect, MqttOp, MqttWill};
 pub use op::publishes::{MalformedPublishes, PublishView, Publishes, PublishesBuilder, RunView, Runs};
 pub use op::settlement::{LeaseRange, Settlement, Verdict};
 pub use op::{
@@ -85,6 +87,9 @@ pub use rows::{LoadError, is_page_row};
 pub use sessions::NodeSession;
 pub use sessions::owner::SessionOwner;
 pub use sessions::producers::ProducerView;
+pub use shard::mqtt::{
+    DueWill, MqttMatch, MqttSessionView, MqttStats, RetainedView, SESSION_PACKET_IDS, session_packet_id,
+};
 pub use shard::{
     BackfillView, BindingView, BlockSlice, CompactableBlock, ConsumerView, DeadLettersView, EventCounts,
     MarkView, Pause, PeekPage, PeekStates, PeekedRun, PeekedState, PendingDeadLetters, PendingRun,

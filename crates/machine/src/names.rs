@@ -8,6 +8,9 @@ use xxhash_rust::xxh3::xxh3_128;
 pub(crate) const STANDARD_EXCHANGES: [&str; 6] =
     [DEFAULT_EXCHANGE, "amq.direct", "amq.fanout", "amq.topic", "amq.headers", "amq.match"];
 
+/// The topic that holds the retained messages of MQTT. No operation can name it.
+pub(crate) const RETAINED_TOPIC: &str = "amq.mqtt.retained";
+
 pub(crate) const DELAY_PREFIX: &str = "amq.delayed.";
 
 /// The topic of the stream with this name. `None` if the name is too long for a stream.

@@ -132,6 +132,11 @@ impl Filter {
         Self { text: Subject(Self::ALL.into()), kind: FilterKind::Pattern }
     }
 
+    /// Like [`Self::pattern`], for a text that was already checked.
+    pub(crate) fn from_pattern(text: Subject) -> Self {
+        Self { text, kind: FilterKind::Pattern }
+    }
+
     /// Creates a filter of any kind. The text may be empty.
     ///
     /// # Errors

@@ -105,3 +105,33 @@ fn fuzz_traceparent() {
         }
     });
 }
+
+/// A valid name or filter of MQTT can be translated, and a name matches itself as a filter.
+#[test]
+fn fuzz_mqtt_names() {
+    use crate::mqtt::{ClientId, TopicFilter, TopicPath};
+
+    run!(|source, stats| {
+        let mut bytes = b"$share/workers/spBv1.0/+/#".to_vec();
+        stats.count_valid();
+        source.damage(&mut bytes);
+        let text = String::from_utf8_lossy(&bytes);
+
+        let filter = TopicFilter::parse(&text);
+        stats.count_damaged(filter.is_ok());
+        if let Ok(filter) = &filter {
+            assert_eq!(filter.binding().as_str().len(), filter.pattern().len());
+            assert_eq!(filter.share_queue().is_some(), filter.group().is_some());
+        }
+
+        if let Ok(name) = TopicPath::parse(&text) {
+            assert_eq!(TopicPath::of_subject(name.subject().as_str()).as_ref(), Some(&name));
+            assert!(
+                text.starts_with(TopicFilter::SHARED) || filter.is_ok_and(|filter| filter.matches(&name))
+            );
+        }
+        if let Ok(id) = ClientId::parse(&text) {
+            assert_eq!(ClientId::of_queue(id.queue_name().as_str()), Some(id));
+        }
+    });
+}

@@ -13,6 +13,7 @@ mod id;
 mod limits;
 mod memory;
 pub mod message;
+pub mod mqtt;
 mod name;
 mod name_pattern;
 mod parts;

@@ -25,6 +25,7 @@ fn message(source: &mut Source<'_>) -> v1::Message {
         delay_ms: source.number(),
         priority: source.byte().into(),
         amqp_properties: source.bytes(9).into(),
+        mqtt: source.bytes(9).into(),
     }
 }
 

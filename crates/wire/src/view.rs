@@ -49,6 +49,8 @@ pub struct MessageView<'a> {
     pub amqp_properties: &'a [u8],
     /// The exchange to which the message was published, if a link has stored it under that address.
     pub original_exchange: Option<&'a [u8]>,
+    /// The encoded MQTT properties, not yet validated. Empty unless an MQTT client has published the message.
+    pub mqtt: &'a [u8],
 }
 
 impl<'a> MessageView<'a> {
@@ -75,6 +77,7 @@ impl<'a> MessageView<'a> {
                 8 => view.delay_ms = number(field)?,
                 9 => view.priority = number(field)?,
                 10 => view.amqp_properties = delimited(field)?,
+                11 => view.mqtt = delimited(field)?,
                 15 => view.original_exchange = field.bytes,
                 _ => {}
             }
@@ -126,6 +129,7 @@ mod tests {
             delay_ms: 300,
             priority: 9,
             amqp_properties: Bytes::from_static(&[0, 0]),
+            mqtt: Bytes::from_static(&[8, 1]),
         }
     }
 

@@ -144,6 +144,9 @@ impl Machine {
             | RowKey::NamespaceProperties
             | RowKey::Policy(_)
             | RowKey::Link(_)
+            | RowKey::MqttFilter(..)
+            | RowKey::Will(_)
+            | RowKey::Retained(_)
             | RowKey::Mark(..) => self.restore_row_verbatim(key, &row.value)?,
             _ => return Err(unreadable_row(row.key.clone())),
         };

@@ -44,7 +44,8 @@ impl Machine {
     /// Converts this shard into a backup. Returns `None` for the system group, during a restore, and before the first
     /// log entry.
     ///
-    /// Leased messages are requeued and keep their attempt counts. Queues that have an owner are left out, and links are paused.
+    /// Leased messages are requeued and keep their attempt counts. Queues that have an owner are left out, links are paused, and
+    /// MQTT connections count as lost.
     ///
     /// The backup shares the pages of the state. Its time grows with the number of rows, so call this on a state
     /// machine that was loaded from a copy of the rows, not on a live replica.
@@ -59,6 +60,7 @@ impl Machine {
         let mut ctx = Context::new(log_id, now, limits, DirtyRows::default());
         let shard = self.shard_mut().filter(|shard| !shard.is_restoring())?;
         shard.detach_all_consumers(&mut ctx);
+        shard.end_mqtt_connections(&mut ctx);
         shard.reset_lifetimes(&mut ctx);
         shard.pause_links();
 

@@ -140,7 +140,7 @@ impl Shard {
     /// Its other leases are requeued in this log entry, before the new consumer is granted any; otherwise it would
     /// receive later messages first. As with a detach, its credit bounds the work. It is unknown which messages were
     /// written to the old connection, so all of them count as an attempt.
-    fn take_over(
+    pub(super) fn take_over(
         &mut self,
         former: ConsumerId,
         id: ConsumerId,

@@ -195,8 +195,8 @@ impl Shard {
         (first, last): (u64, u64),
     ) -> Option<(u64, ReadyRun, Option<Death>)> {
         let queue = self.queues.get(&id)?;
-        // Skip messages that a running purge will remove.
-        let first = first.max(queue.purge_below);
+        // Skip messages that a running purge will remove, or that an MQTT session must keep.
+        let first = first.max(queue.purge_below).max(queue.sent_below());
         let (position, run) = queue.next_unleased(first).filter(|(position, _)| *position <= last)?;
         let count = run.count.min(last - position + 1);
         let part = self.topics.get(&run.topic)?.split_by_block(run.offset, count).next()?;

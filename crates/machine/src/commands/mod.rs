@@ -15,6 +15,7 @@ mod links;
 mod measure;
 mod move_dead_letters;
 mod move_group;
+mod mqtt;
 mod namespaces;
 mod nodes;
 mod pause;

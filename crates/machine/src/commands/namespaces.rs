@@ -132,6 +132,7 @@ impl Shard {
         let queues = self.queue_names.len();
         refuse_if!(topics > 0 || queues > 0, OpError::NamespaceNotEmpty { topics, queues });
 
+        self.clear_mqtt_state(ctx);
         for id in standard {
             self.delete_with_unused_sources(id, ctx);
             self.prune(id, ctx);

@@ -26,9 +26,7 @@ impl Shard {
     /// `fragment` is the byte position of the first publish's fragment in the entry block. The other
     /// fragments follow it.
     pub(crate) fn publish(&mut self, publishes: &Publishes, mut fragment: u32, ctx: &mut Context) -> Reply {
-        let max = ctx.limits.publish_messages_max;
-        refuse_if!(publishes.count() == 0, Invalid::NoTopics);
-        refuse_if!(publishes.size() > u64::from(max), Limit::PublishMessages { max });
+        check_size(publishes, ctx)?;
 
         let mut outcomes = Vec::with_capacity(usize::try_from(publishes.count()).unwrap_or(0));
         for publish in publishes.iter() {
@@ -44,7 +42,7 @@ impl Shard {
     }
 
     /// Checks and stores one publish. `fragment` is the byte position of its fragment in the entry block.
-    fn append(
+    pub(super) fn append(
         &mut self,
         publish: &PublishView<'_>,
         fragment: u32,
@@ -204,6 +202,15 @@ pub(super) struct ValidatedPublish {
     pub(super) message_id: Option<KeyHash>,
     /// Whether any message has its own time to live, delivery time or delay.
     has_timing: bool,
+}
+
+/// Checks that an operation has at least one publish, and not too many messages.
+pub(super) fn check_size(publishes: &Publishes, ctx: &Context) -> Result<(), OpError> {
+    let max = ctx.limits.publish_messages_max;
+
+    refuse_if!(publishes.count() == 0, Invalid::NoTopics);
+    refuse_if!(publishes.size() > u64::from(max), Limit::PublishMessages { max });
+    Ok(())
 }
 
 /// Checks that a publish is well-formed and within the limits.

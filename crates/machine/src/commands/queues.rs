@@ -108,7 +108,8 @@ impl Shard {
         }
     }
 
-    /// Removes the ready and delayed messages of a queue. Leased messages stay with their consumers.
+    /// Removes the ready and delayed messages of a queue. Leased messages stay with their consumers, and an MQTT
+    /// session keeps the messages that it may have sent.
     ///
     /// The queue grants no leases until the purge is complete. A leased message that is requeued before then is
     /// purged too.
@@ -131,6 +132,9 @@ impl Shard {
                 messages += count;
             }
         }
+
+        let start = if before.is_none() { 0 } else { queue.purge_below };
+        messages -= queue.ready_count_in(start..end.min(queue.sent_below()));
 
         if messages > 0 {
             queue.purge_below = end;
@@ -276,7 +280,7 @@ impl Shard {
         })
     }
 
-    fn replace_config(&mut self, id: QueueId, declared: QueueConfig, ctx: &mut Context) {
+    pub(super) fn replace_config(&mut self, id: QueueId, declared: QueueConfig, ctx: &mut Context) {
         let Some(queue) = self.queues.get_mut(&id).expected() else { return };
         let config = declared.effective();
 

@@ -27,13 +27,17 @@ const LEASES_COVERED_MAX: u64 = 20_000;
 
 impl Shard {
     /// Whether no client waits for an operation, so that it can be delayed briefly. That is true of the acks of a consumer that has
-    /// unused credit, and whose protocol does not answer acks ([`ConsumerIdentity::LAST_EPOCH`]).
+    /// unused credit, and whose protocol does not answer acks: MQTT, or one with [`ConsumerIdentity::LAST_EPOCH`].
     pub fn can_wait(&self, op: &ShardOp) -> bool {
         let ShardOp::Settle { consumer, settlements } = op else { return false };
         let Some(consumer) = self.consumers.get(consumer) else { return false };
 
+        let is_unanswered =
+            consumer.identity.is_some_and(|identity| identity.epoch == ConsumerIdentity::LAST_EPOCH)
+                || self.queue_config(consumer.queue).is_some_and(|config| config.queue_type.is_mqtt());
+
         consumer.available_credit() > 0
-            && consumer.identity.is_some_and(|identity| identity.epoch == ConsumerIdentity::LAST_EPOCH)
+            && is_unanswered
             && settlements.iter().all(|settlement| settlement.verdict == Verdict::Ack)
     }
 

@@ -5,7 +5,7 @@ use crate::config::annotations::{AnnotationChange, Annotations};
 use crate::config::settings::{ConfigureMode, Deletion, TopicSetting};
 use crate::context::Context;
 use crate::expected::Expected;
-use crate::names::{STANDARD_EXCHANGES, stream_name};
+use crate::names::{RETAINED_TOPIC, STANDARD_EXCHANGES, stream_name};
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Entity, Invalid, Limit, OpError, refuse_if};
 use crate::shard::Target;
@@ -76,6 +76,7 @@ impl Shard {
         limits: &Limits,
     ) -> Result<(), OpError> {
         self.check_open(Entity::Topic(name.clone()))?;
+        refuse_if!(name.as_str() == RETAINED_TOPIC, Invalid::Internal(Entity::Topic(name.clone())));
         let max = limits.topics_max;
         refuse_if!(self.topic_names.len() + pending >= max as usize, Limit::Topics { max });
         stream_name(name.as_str()).map_or(Ok(()), |stream| self.check_can_add_queue(stream))
@@ -179,7 +180,7 @@ impl Shard {
     }
 
     /// Deletes a topic, and then each topic that loses its last binding and has [`TopicConfig::delete_when_unused`].
-    pub(super) fn delete_with_unused_sources(&mut self, first: TopicId, ctx: &mut Context) {
+    pub(crate) fn delete_with_unused_sources(&mut self, first: TopicId, ctx: &mut Context) {
         let mut pending = vec![first];
 
         while let Some(id) = pending.pop() {

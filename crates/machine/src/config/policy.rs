@@ -101,7 +101,9 @@ impl QueueConfig {
         if config.queue_type != QueueType::Native && !config.backlog.is_set() {
             config.backlog = BacklogLimit::default();
         }
-        config.max_attempts.take_if(|max| *max == Self::UNLIMITED_ATTEMPTS);
+        // An MQTT session must keep a message that it may have sent.
+        let is_session = config.queue_type == QueueType::MqttSession;
+        config.max_attempts.take_if(|max| *max == Self::UNLIMITED_ATTEMPTS || is_session);
         config
     }
 

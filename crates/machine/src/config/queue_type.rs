@@ -22,11 +22,21 @@ pub enum QueueType {
     StreamReader,
     /// Holds the messages of a topic that [has delays](crate::TopicConfig::has_delays).
     Delay,
+    /// Holds the messages of an MQTT session.
+    MqttSession,
+    /// Holds the messages of a shared subscription of MQTT.
+    MqttShare,
 }
 
 impl QueueType {
-    /// Whether the broker has created the queue for itself. It then has no policy, and counts towards no limit of a user.
+    /// Whether the broker has created the queue for itself. It then counts towards no limit of a user, and has no policy
+    /// unless it [belongs to MQTT](Self::is_mqtt).
     pub fn is_internal(self) -> bool {
-        matches!(self, Self::Reply | Self::StreamReader | Self::Delay)
+        matches!(self, Self::Reply | Self::StreamReader | Self::Delay) || self.is_mqtt()
+    }
+
+    /// Whether only MQTT clients receive the messages of the queue.
+    pub fn is_mqtt(self) -> bool {
+        matches!(self, Self::MqttSession | Self::MqttShare)
     }
 }

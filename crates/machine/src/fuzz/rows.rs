@@ -42,6 +42,9 @@ macro_rules! with_row_type {
             RowKey::NamespaceProperties => $function::<crate::NamespaceProperties>($($argument),*),
             RowKey::Policy(_) => $function::<crate::Policy>($($argument),*),
             RowKey::Link(_) => $function::<crate::Link>($($argument),*),
+            RowKey::MqttFilter(..) => $function::<crate::shard::SessionFilter>($($argument),*),
+            RowKey::Will(_) => $function::<crate::shard::StoredWill>($($argument),*),
+            RowKey::Retained(_) => $function::<crate::shard::RetainedMessage>($($argument),*),
             RowKey::MessageIds(..) | RowKey::QueueMessageIds(..) => $function::<rows::topic::IdPage>($($argument),*),
             RowKey::KeyIndex(..) => $function::<rows::topic::KeyPage>($($argument),*),
             RowKey::BlockPage(..) | RowKey::ReadyPage(..) | RowKey::DelayedPage(..) | RowKey::EntryPage(_) => {
@@ -66,7 +69,7 @@ macro_rules! with_row_type {
 
 /// Generates a key of any kind, with ids that are likely to exist.
 pub(super) fn any_key(source: &mut Source<'_>) -> Option<RowKey> {
-    let kind = source.byte() % 42;
+    let kind = source.byte() % 48;
     (0..4_usize).find_map(|ids| {
         let mut bytes = vec![kind];
         (0..ids).for_each(|_| bytes.extend(source.number().to_be_bytes()));

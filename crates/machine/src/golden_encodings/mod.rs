@@ -17,6 +17,7 @@
 
 mod administration;
 mod errors;
+mod mqtt;
 mod rows;
 mod values;
 mod variants;
@@ -121,6 +122,7 @@ fn examples() -> Vec<Example> {
     all.extend(rows::examples());
     all.extend(administration::examples());
     all.extend(errors::examples());
+    all.extend(mqtt::examples());
     all
 }
 

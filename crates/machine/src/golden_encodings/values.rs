@@ -165,6 +165,7 @@ fn options() -> MessageOptions {
         ttl_ms: 60_000,
         deliver_at: Millis::new(1 << 41),
         delay_ms: 5_000,
+        mqtt: None,
     }
 }
 

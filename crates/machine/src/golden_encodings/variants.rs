@@ -13,8 +13,8 @@ use crate::op::applied::{Answer, Effect};
 use crate::op::batch::Origin;
 use crate::op::settlement::Verdict;
 use crate::op::{
-    ConsumerMode, DeadLetterAction, DeadLetterSource, Op, RunLocation, SeekTo, SessionOp, ShardOp, Start,
-    SystemOp,
+    ConsumerMode, DeadLetterAction, DeadLetterSource, MqttOp, Op, RunLocation, SeekTo, SessionOp, ShardOp,
+    Start, SystemOp,
 };
 use crate::rows::RowKey;
 use crate::sessions::SessionKind;
@@ -59,7 +59,7 @@ variants! {
         CreateTopic ConfigureTopic DeleteTopic CreateQueue ConfigureQueue DeleteQueue RenewQueue Bind Unbind
         BindTopic UnbindTopic Publish Commit Cancel Attach Detach SetCredit MakePassive Pull Settle SetPaused Purge Seek PreviewSeek Mark DeleteMark
         ResolveDeadLetters Backfill Rewrite MoveDeadLetters CloseShard CloseForRestore OpenShard Restore
-        ConfigureNamespace Measure ChangeLink
+        ConfigureNamespace Measure ChangeLink Mqtt
     }
     "system_op" SystemOp {
         FormCluster RegisterNode JoinNode RemoveNode ForgetNode BeginDrain EndDrain MoveGroup GroupMoved
@@ -68,15 +68,16 @@ variants! {
     }
     "answer" Answer {
         Done SessionOpened ProducerOpened Published Committed Settled Purged Cancelled NamespaceCreated Restored DeadLetters
-        Configured Created Pulled Resumed
+        Configured Created Pulled Resumed Connected
     }
     "key" RowKey {
         Meta Limits Session ReplyPage Topic Binding Block Queue Leases Consumer Node Namespace Placement Backfill ShardStatus Mark
         ExpiredProducers TopicBinding MessageIds KeyIndex BlockPage Restore RestoredNamespace User Role Quota NodeStatus GroupMove RemovedNode Drain
         FencedProducers Superseded DeadLetters TopicAnnotations QueueAnnotations Cancelled
         ReadyPage DelayedPage EntryPage
-        QueueMessageIds NamespaceProperties Policy Link
+        QueueMessageIds NamespaceProperties Policy Link MqttFilter Will Retained
     }
+    "mqtt_op" MqttOp { Connect Configure Subscribe Unsubscribe Publish Handshake PublishWill DeleteRetained }
     "effect" Effect { Deliver CloseConsumer DropBlock PlacementChanged RecordAck }
     "origin" Origin { Session Unnumbered }
     "start" Start { Latest Offset Time }

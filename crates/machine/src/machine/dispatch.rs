@@ -4,8 +4,8 @@ use super::{GroupState, Machine};
 use crate::commands::NewConsumer;
 use crate::config::lifetime::{Lifetime, Owner};
 use crate::context::Context;
-use crate::op::applied::Reply;
-use crate::op::{Op, SessionOp, ShardOp, SystemOp};
+use crate::op::applied::{Answer, Reply};
+use crate::op::{ConsumerMode, MqttOp, Op, SessionOp, ShardOp, SystemOp};
 use crate::op_error::{Invalid, OpError, refuse_if};
 use crate::sessions::Sessions;
 use crate::shard::Shard;
@@ -112,14 +112,9 @@ impl Machine {
             ShardOp::Cancel { topic, offset } => self.require_shard()?.cancel(topic, *offset, ctx),
 
             &ShardOp::Attach { consumer: id, ref queue, credit, priority, identity, mode, ref held } => {
-                let node = node_of_consumer(id, origin, &self.sessions)?;
-                let suspended_after =
-                    self.sessions.node_session(node).and_then(|session| Some(session.failure?.last_index));
-                self.require_shard()?.attach(
-                    NewConsumer { id, node, credit, priority, identity, mode, held, suspended_after },
-                    queue,
-                    ctx,
-                )
+                let new =
+                    NewConsumer { priority, identity, mode, held, ..self.new_consumer(id, credit, origin)? };
+                self.require_shard()?.attach(new, queue, ctx)
             }
             ShardOp::Detach { consumer, written } => {
                 self.require_shard()?.detach_consumer(*consumer, *written, ctx)
@@ -161,7 +156,74 @@ impl Machine {
             ShardOp::ChangeLink(change) => self.require_shard()?.change_link(change, ctx),
             ShardOp::Measure { queue, runs } => self.require_shard()?.measure(*queue, runs, ctx),
             ShardOp::Restore(restore) => self.restore(restore, fragment, ctx),
+            ShardOp::Mqtt(op) => self.execute_mqtt_op(op, origin, fragment, ctx),
         }
+    }
+
+    fn execute_mqtt_op(
+        &mut self,
+        op: &MqttOp,
+        origin: Option<SessionId>,
+        fragment: Option<u32>,
+        ctx: &mut Context,
+    ) -> Reply {
+        match op {
+            MqttOp::Connect(connect) => {
+                let new = self.new_consumer(connect.consumer, connect.credit, origin)?;
+                self.require_shard()?.connect(connect, new, ctx)
+            }
+            MqttOp::Configure { consumer, discards_will, expiry_secs } => {
+                self.require_shard()?.configure_connection(*consumer, *discards_will, *expiry_secs, ctx)
+            }
+            MqttOp::Subscribe { consumer, subscription } => {
+                self.require_shard()?.subscribe(*consumer, subscription, ctx)
+            }
+            MqttOp::Unsubscribe { consumer, filter, is_revoked } => {
+                self.require_shard()?.unsubscribe(*consumer, filter, *is_revoked, ctx)
+            }
+            &MqttOp::Publish { consumer, ref publishes, closes_on_refusal } => {
+                let fragment = payloads(fragment)?;
+                self.require_shard()?.publish_from_connection(
+                    consumer,
+                    publishes,
+                    closes_on_refusal,
+                    fragment,
+                    ctx,
+                )
+            }
+            MqttOp::Handshake { consumer, steps } => self.require_shard()?.handshake(*consumer, steps, ctx),
+            MqttOp::PublishWill { number, publishes } => {
+                require_leader(origin)?;
+                self.require_shard()?.publish_will(*number, publishes, payloads(fragment)?, ctx)
+            }
+            MqttOp::DeleteRetained { filter } => {
+                require_session(origin)?;
+                Ok(Answer::Purged { messages: self.require_shard()?.remove_matching_retained(filter, ctx) })
+            }
+        }
+    }
+
+    /// A consumer with the default settings, on the node whose session has sent the operation.
+    fn new_consumer(
+        &self,
+        id: ConsumerId,
+        credit: u32,
+        origin: Option<SessionId>,
+    ) -> Result<NewConsumer<'static>, OpError> {
+        let node = node_of_consumer(id, origin, &self.sessions)?;
+        let suspended_after =
+            self.sessions.node_session(node).and_then(|session| Some(session.failure?.last_index));
+
+        Ok(NewConsumer {
+            id,
+            node,
+            credit,
+            priority: 0,
+            identity: None,
+            mode: ConsumerMode::Normal,
+            held: &[],
+            suspended_after,
+        })
     }
 
     fn execute_system_op(&mut self, op: &SystemOp, origin: Option<SessionId>, ctx: &mut Context) -> Reply {
@@ -219,6 +281,9 @@ fn check_shard_origin(op: &ShardOp, origin: Option<SessionId>, sessions: &Sessio
         | ShardOp::MakePassive { consumer }
         | ShardOp::Pull { consumer }
         | ShardOp::Settle { consumer, .. } => node_of_consumer(*consumer, origin, sessions).map(drop),
+        ShardOp::Mqtt(op) => {
+            op.consumer().map_or(Ok(()), |id| node_of_consumer(id, origin, sessions).map(drop))
+        }
 
         ShardOp::Publish(_)
         | ShardOp::Commit(_)

@@ -6,7 +6,7 @@
 use crate::sessions::Sessions;
 use crate::shard::{BindingCost, Queue, Shard, Topic};
 use crate::{
-    AnnotationChange, Machine, NamespaceSetting, Op, QueueType, SessionOp, ShardOp, SystemOp, codec,
+    AnnotationChange, Machine, MqttOp, NamespaceSetting, Op, QueueType, SessionOp, ShardOp, SystemOp, codec,
 };
 
 use quorate_types::{Selector, TopicName};
@@ -20,6 +20,9 @@ const CONSUMER_BYTES: u64 = 1 << 10;
 const BOUND_PAIR_BYTES: u64 = 1 << 10;
 const RUN_BYTES: u64 = 400;
 const KEY_BYTES: u64 = 130;
+const FILTER_BYTES: u64 = 600;
+const PACKET_ID_BYTES: u64 = 16;
+const PACKED_RUN_BYTES: u64 = 16;
 const REPLICA_BYTES: u64 = 256 << 10;
 
 /// Few subjects have more words.
@@ -75,6 +78,7 @@ impl Machine {
         footprint.object_bytes += shard.links.0.len() as u64 * LINK_BYTES;
         footprint.message_bytes +=
             shard.entries.memory_bytes() + shard.consumers.len() as u64 * CONSUMER_BYTES;
+        footprint.message_bytes += shard.mqtt.retained.memory_bytes() + shard.mqtt.wills.memory_bytes();
 
         footprint.fan_out =
             shard.most_per_message(|topic| topic.fan_out() + u64::from(!topic.sources.is_empty()));
@@ -170,6 +174,7 @@ impl Shard {
             ShardOp::ConfigureNamespace(settings) => objects(settings.iter().map(setting_bytes).sum()),
             // Links have a fixed limit, and an operator needs them to move messages away.
             ShardOp::ChangeLink(_) => Growth::None,
+            ShardOp::Mqtt(op) => self.mqtt_growth(op),
 
             // A consumer counts against the memory of its connection, and gets less credit instead of a refusal.
             // A seek adds messages only through its backfill.
@@ -196,6 +201,37 @@ impl Shard {
             | ShardOp::CloseShard { .. }
             | ShardOp::CloseForRestore { .. }
             | ShardOp::OpenShard { .. } => Growth::None,
+        }
+    }
+
+    /// A client that resumes its session and subscribes again adds only copies of retained messages.
+    fn mqtt_growth(&self, op: &MqttOp) -> Growth {
+        match op {
+            MqttOp::Connect(connect) if self.session_named(&connect.client_id).is_none() => {
+                objects(QUEUE_BYTES + connect.will.as_ref().map_or(0, |will| will.memory_bytes()))
+            }
+            MqttOp::Subscribe { consumer, subscription } => {
+                let filter = &subscription.filter;
+                let session = self
+                    .consumers
+                    .get(consumer)
+                    .and_then(|found| self.queues.get(&found.queue)?.mqtt.as_ref());
+                let is_new = session.is_none_or(|session| session.filters.find(filter).is_none());
+
+                let binding = BindingCost::of(&filter.binding().into()).memory_bytes;
+                let share = if filter.group().is_some() { QUEUE_BYTES } else { 0 };
+                let new_bytes = if is_new { FILTER_BYTES + binding + share } else { 0 };
+                objects(new_bytes + self.count_retained(filter) * PACKED_RUN_BYTES)
+            }
+            MqttOp::Publish { .. } => Growth::Messages,
+
+            // The next connection of a client waits for its will.
+            MqttOp::PublishWill { .. }
+            | MqttOp::Connect(_)
+            | MqttOp::Configure { .. }
+            | MqttOp::Unsubscribe { .. }
+            | MqttOp::Handshake { .. }
+            | MqttOp::DeleteRetained { .. } => Growth::None,
         }
     }
 
@@ -240,6 +276,11 @@ impl Footprint {
         self.message_bytes += ready.memory_bytes() + delayed.memory_bytes();
         self.message_bytes += unpacked_runs as u64 * RUN_BYTES + message_ids.count() * KEY_BYTES;
         self.messages += queue.backlog() + counters.dead;
+
+        if let Some(session) = &queue.mqtt {
+            self.object_bytes += session.filters.count() as u64 * FILTER_BYTES;
+            self.message_bytes += (session.published.len() + session.received.len()) as u64 * PACKET_ID_BYTES;
+        }
     }
 }
 

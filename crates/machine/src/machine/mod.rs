@@ -368,10 +368,8 @@ fn is_refusal(reply: &Reply) -> bool {
 
 /// Whether the node will send the rest of a batch again. See [`crate::SplitPublish`].
 fn is_interrupted(op: &Op, reply: &Reply) -> bool {
-    match (op, reply) {
-        (Op::Shard(ShardOp::Publish(publishes)), Ok(Answer::Published { outcomes, .. })) => {
-            publishes.is_interrupted(outcomes)
-        }
+    match (op.batch(), reply) {
+        (Some(publishes), Ok(Answer::Published { outcomes, .. })) => publishes.is_interrupted(outcomes),
         _ => false,
     }
 }

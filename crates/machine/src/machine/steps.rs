@@ -8,8 +8,9 @@ use super::Machine;
 use crate::context::STEPS_PER_LEASE;
 use crate::op::publishes::PublishView;
 use crate::op::settlement::Settlement;
-use crate::op::{CommitSettle, ConsumerIdentity, ConsumerMode, Op, ShardOp};
+use crate::op::{CommitSettle, ConsumerIdentity, ConsumerMode, MqttOp, Op, ShardOp};
 use crate::shard::{Content, Messages, Queue, STEPS_PER_BINDING, STEPS_PER_CONTENT, STEPS_PER_ROUTE, Shard};
+use quorate_types::mqtt::Subscription;
 use quorate_types::{ConsumerId, TopicId};
 
 /// How the steps of routing are estimated.
@@ -72,6 +73,16 @@ impl Machine {
                 let count = runs.iter().fold(0, |count: u64, run| count.saturating_add(run.count));
                 add(&|_| topic.map_or(0, |topic| shard.routing_steps_bound(topic, count)));
             }
+            Op::Shard(ShardOp::Mqtt(op)) => {
+                if let MqttOp::Subscribe { subscription: Subscription { filter, .. }, .. }
+                | MqttOp::DeleteRetained { filter } = &**op
+                {
+                    add(&|_| match estimate {
+                        Estimate::UpperBound if filter.has_wildcards() => shard.steps_of_all_retained(),
+                        _ => shard.steps_of_retained(filter),
+                    });
+                }
+            }
             _ => {}
         }
 
@@ -117,6 +128,7 @@ impl Machine {
             ShardOp::DeleteQueue { queue, .. } => {
                 1 + shard.find_queue(queue.as_str()).map_or(0, Queue::deletion_steps)
             }
+            ShardOp::Mqtt(op) => 1 + shard.steps_of_mqtt(op),
             _ => 1,
         }
     }
@@ -137,6 +149,22 @@ impl Shard {
         let former = identity.and_then(|identity| queue.identities.get(&identity.token));
         let takeover = former.map_or(0, |former| 2 * self.steps_of_requeue(*former));
         takeover + steps_of_grants(queue, credit)
+    }
+
+    fn steps_of_mqtt(&self, op: &MqttOp) -> u64 {
+        match op {
+            // The former connection ends, and its session is either deleted or leased to the new one.
+            MqttOp::Connect(connect) => {
+                let Some(queue) = self.find_queue(connect.client_id.queue_name().as_str()) else {
+                    return STEPS_PER_BINDING;
+                };
+                let leases = 2 * queue.leases.len() as u64 * STEPS_PER_LEASE;
+                leases + queue.deletion_steps().max(steps_of_grants(queue, connect.credit))
+            }
+            MqttOp::Subscribe { .. } | MqttOp::Unsubscribe { .. } => 2 * STEPS_PER_BINDING,
+            MqttOp::Handshake { steps, .. } => steps.len() as u64 * STEPS_PER_LEASE,
+            _ => 0,
+        }
     }
 
     /// The steps of requeuing all leases of a consumer.

@@ -3,5 +3,6 @@
 pub(crate) mod counters;
 pub(crate) mod finished;
 pub(crate) mod history;
+pub(crate) mod mqtt_options;
 pub(crate) mod options;
 pub(crate) mod provenance;

@@ -2,6 +2,7 @@
 //!
 //! Consecutive messages with the same options share one copy of them.
 
+use crate::message::mqtt_options::MqttOptions;
 use crate::message::provenance::DeathReason;
 use crate::op_error::InvalidMessage;
 use bytes::{Buf, BufMut};
@@ -30,6 +31,8 @@ pub struct MessageOptions {
     /// The delay between storing and delivering the message, in milliseconds. If `deliver_at` is also set, the later
     /// time applies.
     pub delay_ms: u64,
+    /// Set if an MQTT client publishes the message.
+    pub mqtt: Option<MqttOptions>,
 }
 
 /// A 128-bit hash of a message key, a message id, or the owner (user or address) of a session. The state machine treats
@@ -169,6 +172,7 @@ const DELIVER_AT: u8 = 8;
 const DELAY: u8 = 16;
 const MESSAGE_ID: u8 = 32;
 const TOMBSTONE: u8 = 64;
+const MQTT: u8 = 128;
 
 impl MessageOptions {
     /// The highest priority.
@@ -224,7 +228,7 @@ impl MessageOptions {
     }
 
     /// Appends the encoding: `[flags u8]`, followed by the fields that are set: `[key u64 u64][message id
-    /// u64 u64][priority u8][ttl u64][deliver at u64][delay u64]`. A tombstone is only a flag.
+    /// u64 u64][priority u8][ttl u64][deliver at u64][delay u64][MQTT]`. A tombstone is only a flag.
     pub(crate) fn append(&self, out: &mut Vec<u8>) {
         let flags = [
             (self.key.is_some(), KEY),
@@ -234,6 +238,7 @@ impl MessageOptions {
             (self.ttl_ms > 0, TTL),
             (self.deliver_at > Millis::default(), DELIVER_AT),
             (self.delay_ms > 0, DELAY),
+            (self.mqtt.is_some(), MQTT),
         ];
         let flag_bits = flags.iter().filter(|(is_set, _)| *is_set).fold(0, |all, (_, flag)| all | flag);
         out.put_u8(flag_bits);
@@ -248,6 +253,9 @@ impl MessageOptions {
         }
         let times = [(TTL, self.ttl_ms), (DELIVER_AT, self.deliver_at.get()), (DELAY, self.delay_ms)];
         times.iter().filter(|(flag, _)| flag_bits & flag > 0).for_each(|(_, ms)| out.put_u64_le(*ms));
+        if let Some(mqtt) = self.mqtt {
+            mqtt.append(out);
+        }
     }
 
     /// Decodes what [`Self::append`] wrote and advances `bytes` past it. Returns `None` if the bytes are malformed.
@@ -263,15 +271,18 @@ impl MessageOptions {
         let mut number = |flag| if flag_bits & flag > 0 { bytes.try_get_u64_le().ok() } else { Some(0) };
         let (ttl_ms, deliver_at, delay_ms) = (number(TTL)?, Millis::new(number(DELIVER_AT)?), number(DELAY)?);
         let tombstone = flag_bits & TOMBSTONE > 0;
+        let mqtt = if flag_bits & MQTT > 0 { Some(MqttOptions::decode(bytes)?) } else { None };
 
-        Some(Self { key, message_id, tombstone, priority, ttl_ms, deliver_at, delay_ms })
+        Some(Self { key, message_id, tombstone, priority, ttl_ms, deliver_at, delay_ms, mqtt })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::RetainedChange;
     use proptest::prelude::*;
+    use quorate_types::mqtt::Qos;
 
     fn options() -> impl Strategy<Value = MessageOptions> {
         let number = || prop_oneof![Just(0u64), Just(1), any::<u64>()];
@@ -288,6 +299,11 @@ mod tests {
                     ttl_ms,
                     deliver_at,
                     delay_ms,
+                    mqtt: Qos::from_number(priority).map(|qos| MqttOptions {
+                        qos,
+                        retained: RetainedChange::Remove,
+                        packet_id: 300,
+                    }),
                 }
             },
         )

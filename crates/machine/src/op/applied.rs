@@ -128,6 +128,17 @@ pub enum Answer {
         /// [`Effect::Deliver`].
         kept: u64,
     },
+    /// The answer to [`crate::MqttOp::Connect`].
+    Connected {
+        /// Whether the session existed, and continues.
+        is_resumed: bool,
+        /// The position of the first message that arrives during this connection.
+        next_position: u64,
+        /// Whether the connection must wait for [an earlier will](crate::Shard::has_due_will).
+        has_due_will: bool,
+        /// The index of the log entry.
+        index: u64,
+    },
 }
 
 /// Consecutive messages of a publish that were not stored.

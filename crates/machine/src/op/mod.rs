@@ -11,6 +11,7 @@ mod content_hash;
 mod dead_letters;
 mod delete_conditions;
 mod identity;
+pub(crate) mod mqtt;
 mod node_record;
 mod publish;
 pub(crate) mod publish_batch;
@@ -30,6 +31,7 @@ pub use consumer_mode::ConsumerMode;
 pub use dead_letters::{DeadLetterAction, DeadLetterRange, DeadLetterRun, DeadLetterSource};
 pub use delete_conditions::DeleteConditions;
 pub use identity::{ConsumerIdentity, ConsumerToken, ProducerInstance};
+pub(crate) use mqtt::{HandshakeStep, MqttConnect, MqttOp, MqttWill};
 pub use node_record::NodeRecord;
 pub use publish::{Commit, CommitSettle, Publish, PublishRun};
 pub use session::{NodeFailure, SessionOp};
@@ -80,11 +82,35 @@ impl Op {
     /// The publishes in this operation, in order. The entry's block has one fragment for each.
     pub fn publishes(&self) -> impl Iterator<Item = PublishView<'_>> {
         let publishes = match self {
-            Self::Shard(ShardOp::Publish(publishes)) => Some(publishes),
-            Self::Shard(ShardOp::Commit(commit)) => Some(&commit.publishes),
+            Self::Shard(op) => op.publishes(),
             _ => None,
         };
         publishes.into_iter().flat_map(Publishes::iter)
+    }
+
+    /// The publishes, if each has a result of its own. The node may then send them [in parts](crate::SplitPublish).
+    pub fn batch(&self) -> Option<&Publishes> {
+        match self {
+            Self::Shard(ShardOp::Publish(publishes)) => Some(publishes),
+            Self::Shard(ShardOp::Mqtt(op)) => match &**op {
+                MqttOp::Publish { publishes, .. } => Some(publishes),
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+
+    /// Replaces the publishes of a [batch](Self::batch).
+    pub fn replace_batch(&mut self, part: Publishes) {
+        match self {
+            Self::Shard(ShardOp::Publish(publishes)) => *publishes = part,
+            Self::Shard(ShardOp::Mqtt(op)) => {
+                if let MqttOp::Publish { publishes, .. } = &mut **op {
+                    *publishes = part;
+                }
+            }
+            _ => {}
+        }
     }
 
     /// Whether the operation publishes exactly one message, with one subject.
@@ -100,11 +126,9 @@ impl Op {
         let Self::Shard(op) = self else { return 0 };
 
         match op {
-            ShardOp::Publish(publishes) => publishes.fragment_bytes(),
-            ShardOp::Commit(commit) => commit.publishes.fragment_bytes(),
             ShardOp::Restore(restore) => restore.fragment_bytes(),
             ShardOp::Rewrite(rewrites) => rewrites.iter().map(Rewrite::fragment_bytes).sum(),
-            _ => 0,
+            _ => op.publishes().map_or(0, Publishes::fragment_bytes),
         }
     }
 

@@ -6,7 +6,7 @@ use super::publishes::Publishes;
 use super::settlement::{LeaseRange, Settlement};
 use super::{
     Commit, ConsumerIdentity, ConsumerMode, DeadLetterAction, DeadLetterRange, DeadLetterRun,
-    DeadLetterSource, DeleteConditions, Match, Op, Rewrite, SeekTo, Start,
+    DeadLetterSource, DeleteConditions, Match, MqttOp, Op, Rewrite, SeekTo, Start,
 };
 use crate::config::annotations::{AnnotationChange, Annotations};
 use crate::config::settings::{ConfigureMode, QueueSetting, TopicSetting};
@@ -358,6 +358,23 @@ pub enum ShardOp {
     },
     /// Changes a link. Refused (`LINK_NOT_FOUND`) if the change needs a link that does not exist.
     ChangeLink(LinkChange),
+    /// An operation on MQTT sessions, wills or retained messages.
+    Mqtt(Box<MqttOp>),
+}
+
+impl ShardOp {
+    /// The publishes of an operation that stores new messages.
+    pub fn publishes(&self) -> Option<&Publishes> {
+        match self {
+            Self::Publish(publishes) => Some(publishes),
+            Self::Commit(commit) => Some(&commit.publishes),
+            Self::Mqtt(op) => match &**op {
+                MqttOp::Publish { publishes, .. } | MqttOp::PublishWill { publishes, .. } => Some(publishes),
+                _ => None,
+            },
+            _ => None,
+        }
+    }
 }
 
 impl From<ShardOp> for Op {

@@ -162,6 +162,12 @@ pub enum Invalid {
         "topic {0} is compacted, so the message has already replaced the previous value of its key; publish another value instead of cancelling it"
     )]
     CancelInCompactedTopic(TopicName),
+
+    // MQTT.
+    #[error("MQTT needs a namespace with one shard, and this namespace has several")]
+    MqttWithShards,
+    #[error("a message that is retained or has QoS 1 or 2 must be alone in its publish")]
+    MqttPublishInBatch,
 }
 
 /// An invalid setting of a queue, or an invalid combination of settings.

@@ -119,4 +119,16 @@ pub enum Limit {
     Links { max: usize, bytes_max: usize },
     #[error("the link has more than {max} bytes: shorten its definition")]
     LinkBytes { max: usize },
+
+    // Limits of MQTT.
+    #[error("the MQTT session has reached its limit of {max} subscriptions: unsubscribe, or use wildcards")]
+    MqttFilters { max: u32 },
+    #[error(
+        "the MQTT session has reached its limit of {max} shared subscriptions: unsubscribe, or use wildcards"
+    )]
+    MqttShares { max: usize },
+    #[error("the namespace has reached its limit of {max} retained messages: delete unused ones")]
+    RetainedMessages { max: u64 },
+    #[error("the wills of the namespace would take more than {max} bytes: use smaller wills")]
+    WillBytes { max: u64 },
 }

@@ -15,6 +15,7 @@ pub use limit::Limit;
 pub use version::UnsupportedVersion;
 
 use crate::LinkKey;
+use quorate_types::mqtt::{ClientId, TopicFilter};
 use quorate_types::{
     BootId, ConsumerId, GroupId, MarkName, NamespaceName, NodeId, ProducerName, QueueId, QueueName, Reason,
     Refusal, RoleName, Selector, SessionId, TopicId, TopicName, UserName,
@@ -317,6 +318,12 @@ pub enum OpError {
     RestoreTargetInUse,
     #[error("{0} does not exist")]
     LinkNotFound(LinkKey),
+
+    // MQTT.
+    #[error("the session of MQTT client {0} belongs to another user: choose another client ID")]
+    SessionOfAnotherUser(ClientId),
+    #[error("the MQTT session has no subscription {0}")]
+    MqttFilterNotFound(TopicFilter),
 }
 
 /// A topic or a message that belongs on another shard (`WRONG_SHARD`).
@@ -359,7 +366,7 @@ impl OpError {
                 Reason::ProducerFenced
             }
             Self::ProducerExpired(_) => Reason::ProducerExpired,
-            Self::ProducerOfAnotherUser(_) => Reason::PermissionDenied,
+            Self::ProducerOfAnotherUser(_) | Self::SessionOfAnotherUser(_) => Reason::PermissionDenied,
             Self::NamespaceNotFound(_)
             | Self::NamespaceDeleted(_)
             | Self::NamespaceClosed(_)
@@ -383,9 +390,10 @@ impl OpError {
             Self::WouldDeleteMessages { .. } => Reason::WouldDeleteMessages,
             Self::MarkNotFound { .. } => Reason::MarkNotFound,
             Self::LinkNotFound(_) => Reason::LinkNotFound,
-            Self::BindingNotFound { .. } | Self::TopicBindingNotFound { .. } | Self::NoBackfill { .. } => {
-                Reason::BindingNotFound
-            }
+            Self::BindingNotFound { .. }
+            | Self::MqttFilterNotFound(_)
+            | Self::TopicBindingNotFound { .. }
+            | Self::NoBackfill { .. } => Reason::BindingNotFound,
             Self::AlreadyBound { .. } => Reason::BindingExists,
             Self::OffsetBeyondEnd { .. } | Self::StaleBackfill { .. } => Reason::OffsetOutOfRange,
             Self::MessageTooLarge { .. } => Reason::MessageTooLarge,

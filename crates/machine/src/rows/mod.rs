@@ -158,6 +158,12 @@ pub(crate) enum RowKey {
     Policy(KeyHash),
     /// A link, by the hash of its kind and name.
     Link(KeyHash),
+    /// A filter of an MQTT session, by its number.
+    MqttFilter(QueueId, u64),
+    /// The will of an MQTT client, by its number.
+    Will(u64),
+    /// The topic name of a retained message, by its offset.
+    Retained(u64),
 }
 
 /// Decodes the value of a row that needs no conversion.

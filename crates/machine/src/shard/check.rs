@@ -234,6 +234,9 @@ impl Shard {
         if self.lifetimes != self.rebuild_lifetime_index() {
             report("the index of lifetimes does not match the queues");
         }
+        if let Some(key) = self.inconsistent_mqtt_row() {
+            report(&format!("the row {key:?} does not match the other state of MQTT"));
+        }
         if self.compaction != self.rebuild_compaction_index() {
             report("the compaction index does not match the blocks");
         }

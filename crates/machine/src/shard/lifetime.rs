@@ -99,6 +99,9 @@ impl Queue {
     /// application has used it.
     pub(super) fn mark_unused(&mut self, mode: ConsumerMode, now: Millis) {
         self.restart_expiry(now);
+        if let Some(session) = &mut self.mqtt {
+            session.since = now;
+        }
 
         let must_stay = mode.only_forwards() && (self.backlog() > 0 || self.attach_count == 0);
         if self.config.lifetime.delete_when_unused && !must_stay {
@@ -115,7 +118,8 @@ impl Queue {
     /// The steps of deleting the queue. Its messages are removed within the entry's budget instead.
     pub(crate) fn deletion_steps(&self) -> u64 {
         let consumers = self.attached_count() + self.closed_consumers.len();
-        let parts = u64::from(self.binding_count) + (consumers + self.marks.len()) as u64;
+        let filters = self.mqtt.as_ref().map_or(0, |session| session.filters.count());
+        let parts = u64::from(self.binding_count) + (consumers + filters + self.marks.len()) as u64;
         STEPS_PER_DELETION + parts * STEPS_PER_DELETED_PART
     }
 
@@ -256,6 +260,7 @@ impl Shard {
             }
         }
 
+        self.end_mqtt_session(id, ctx);
         self.remove_all_consumers(id, ctx);
         self.start_purge(id, ctx);
     }

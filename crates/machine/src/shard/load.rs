@@ -46,6 +46,7 @@ impl Shard {
             RowKey::Policy(key) => self.namespace.policies.get(&key).map(encode_row),
             RowKey::Link(key) => self.links.0.get(&key).map(encode_row),
             RowKey::Restore => self.restoring.as_ref().map(encode_row),
+            RowKey::MqttFilter(..) | RowKey::Will(_) | RowKey::Retained(_) => self.mqtt_row(key),
             RowKey::ShardStatus if self.closing != Closing::default() => {
                 Some(encode_row(&(self.closing, self.place)))
             }
@@ -87,6 +88,7 @@ impl Shard {
         keys.extend(self.namespace.policies.keys().copied().map(RowKey::Policy));
         keys.extend(self.links.0.keys().copied().map(RowKey::Link));
         keys.extend(self.annotations.row_keys());
+        keys.extend(self.mqtt_row_keys());
         keys.extend(self.consumers.values().map(Consumer::row_key));
         keys.extend((self.closing != Closing::default()).then_some(RowKey::ShardStatus));
         keys.extend(self.restoring.map(|_| RowKey::Restore));
@@ -98,18 +100,7 @@ impl Shard {
         let invalid_row = |source| LoadError::value(key, source);
         let dangling = || LoadError::dangling(key);
         match key {
-            RowKey::Topic(id) => {
-                let topic = rows::topic::decode(id, bytes).map_err(invalid_row)?;
-                if topic.is_deleted {
-                    refuse_if!(topic.config != TopicConfig::default(), LoadError::contradiction(key));
-                } else {
-                    let is_taken = self.topic_names.get(topic.name.as_str()).is_some();
-                    refuse_if!(is_taken, LoadError::contradiction(key));
-                    self.topic_names.insert(topic.name.clone(), id);
-                    self.alternate_users.add(topic.config.alternate_topic.as_ref(), id);
-                }
-                self.topics.insert(id, topic);
-            }
+            RowKey::Topic(id) => self.load_topic(id, bytes)?,
             RowKey::Binding(topic, queue, number) => {
                 let row = rows::decode(key, bytes)?;
                 let topic = self.topics.get_mut(&topic).ok_or_else(dangling)?;
@@ -159,8 +150,29 @@ impl Shard {
             }
             RowKey::Policy(hash) => self.load_policy(hash, bytes)?,
             RowKey::Link(hash) => self.load_link(hash, bytes)?,
+            RowKey::MqttFilter(..) | RowKey::Will(_) | RowKey::Retained(_) => {
+                self.load_mqtt_row(key, bytes)?
+            }
             _ => self.load_detail(key, bytes)?,
         }
+        Ok(())
+    }
+
+    fn load_topic(&mut self, id: TopicId, bytes: &[u8]) -> Result<(), LoadError> {
+        let key = RowKey::Topic(id);
+        let topic = rows::topic::decode(id, bytes).map_err(|source| LoadError::value(key, source))?;
+
+        if topic.is_deleted {
+            refuse_if!(topic.config != TopicConfig::default(), LoadError::contradiction(key));
+        } else if !topic.is_listed() {
+            refuse_if!(self.mqtt.retained.topic.replace(id).is_some(), LoadError::contradiction(key));
+        } else {
+            refuse_if!(self.topic_names.get(topic.name.as_str()).is_some(), LoadError::contradiction(key));
+            self.topic_names.insert(topic.name.clone(), id);
+            self.alternate_users.add(topic.config.alternate_topic.as_ref(), id);
+        }
+
+        self.topics.insert(id, topic);
         Ok(())
     }
 
@@ -280,7 +292,7 @@ impl Shard {
             return Err(LoadError::contradiction(RowKey::Topic(topic.id)));
         }
 
-        Ok(())
+        self.inconsistent_mqtt_row().map_or(Ok(()), |key| Err(LoadError::contradiction(key)))
     }
 
     /// Records in each queue which topics route messages to it, and by how many bindings.
@@ -328,6 +340,7 @@ impl Shard {
     }
 
     fn schedule_all(&mut self) {
+        self.schedule(TimerTask::ExpireRetained);
         let queues: Vec<QueueId> = self.queues.keys().copied().collect();
         queues.into_iter().for_each(|id| self.schedule_queue(id));
         let topics: Vec<TopicId> = self.topics.keys().copied().collect();

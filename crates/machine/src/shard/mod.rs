@@ -19,6 +19,7 @@ mod entries;
 mod failed_nodes;
 mod lifetime;
 mod load;
+pub(crate) mod mqtt;
 mod pages;
 mod placement;
 mod query;
@@ -50,6 +51,8 @@ pub(crate) use delivery::requeue::LeaseEndReason;
 #[cfg(test)]
 pub(crate) use lifetime::Abandonment;
 use lifetime::LifetimeIndex;
+use mqtt::MqttState;
+pub(crate) use mqtt::{RetainedMessage, Session, SessionFilter, StoredWill};
 pub use query::peek::{PeekPage, PeekStates, PeekedRun, PeekedState};
 pub use query::queue_state::{QueueProgress, QueueState};
 pub use query::size::{QueueBytes, QueueLength};
@@ -111,7 +114,8 @@ pub struct Shard {
     pub(crate) queues: BTreeMap<QueueId, Queue>,
     pub(crate) queue_names: BTreeMap<QueueName, QueueId>,
     pub(crate) last_queue_id: u64,
-    /// The highest binding number assigned so far. The versions of backfills are taken from the same counter.
+    /// The highest binding number assigned so far. The versions of backfills, and the numbers of MQTT filters and wills,
+    /// are taken from the same counter.
     pub(crate) last_binding: u64,
     /// First position of a new queue. It is higher than all positions of deleted queues, so that a late ack for
     /// one of those cannot match a message of a new queue with the same name.
@@ -120,6 +124,7 @@ pub struct Shard {
     pub(crate) annotations: AnnotationStore,
     pub(crate) namespace: Arc<NamespaceConfig>,
     pub(crate) links: Arc<Links>,
+    pub(crate) mqtt: MqttState,
     pub(crate) closing: Closing,
     /// This shard's number and the number of shards in its namespace.
     pub(crate) place: ShardPlace,
@@ -197,9 +202,9 @@ impl Shard {
         self.queues.values().filter(|queue| !queue.deleting)
     }
 
-    /// The topics that are not deleted.
+    /// The topics that clients can name.
     pub(crate) fn live_topics(&self) -> impl Iterator<Item = &Topic> {
-        self.topics.values().filter(|topic| !topic.is_deleted)
+        self.topics.values().filter(|topic| topic.is_listed())
     }
 
     /// Starts dropping the messages of a purged or deleted queue. Ticks finish the work that exceeds the entry's

@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use quorate_types::mqtt::is_reserved_queue;
+use quorate_types::{ConsumerId, QueueName};
+
 use crate::codec::{encode_row, encoded_len};
 use crate::context::Context;
 use crate::names::{DELAY_PREFIX, STANDARD_EXCHANGES};
@@ -9,7 +12,8 @@ use crate::op_error::refuse_if;
 use crate::rows::{self, RowKey};
 use crate::{
     Answer, DEFAULT_EXCHANGE, Entity, Invalid, KeyHash, Limit, LoadError, NamespaceConfig,
-    NamespaceProperties, NamespaceSetting, OpError, Policy, QueueType, Reply, Shard, ShardOp,
+    NamespaceProperties, NamespaceSetting, OpError, Policy, QueueSetting, QueueType, Reply, Shard, ShardOp,
+    Verdict,
 };
 
 /// Room for 10,000 policies of 300 bytes. All of them still fit into one log entry, and into one response.
@@ -88,10 +92,47 @@ impl Shard {
             {
                 Entity::Queue(queue.clone())
             }
-            _ => return Ok(()),
+            _ => match self.misused_mqtt_queue(op) {
+                Some(queue) => Entity::Queue(queue.clone()),
+                None => return Ok(()),
+            },
         };
 
         Err(Invalid::Internal(object))
+    }
+
+    /// The queue of MQTT whose rules an operation would break. Policies apply to these queues, and an operator may pause, purge
+    /// and delete them.
+    fn misused_mqtt_queue<'a>(&'a self, op: &'a ShardOp) -> Option<&'a QueueName> {
+        let name = match op {
+            ShardOp::CreateQueue { queue, config, .. } if config.queue_type.is_mqtt() => return Some(queue),
+            ShardOp::ConfigureQueue { settings, .. }
+                if settings.iter().all(|setting| matches!(setting, QueueSetting::Policy(_))) =>
+            {
+                return None;
+            }
+            ShardOp::CreateQueue { queue, .. }
+            | ShardOp::ConfigureQueue { queue, .. }
+            | ShardOp::Bind { queue, .. }
+            | ShardOp::Unbind { queue, .. }
+            | ShardOp::Seek { queue, .. } => queue,
+            ShardOp::Attach { queue, .. } if self.find_queue(queue.as_str())?.mqtt.is_some() => queue,
+            ShardOp::MakePassive { consumer } => self.session_queue_of(*consumer)?,
+            ShardOp::Settle { consumer, settlements }
+                if settlements.iter().any(|settlement| settlement.verdict != Verdict::Ack) =>
+            {
+                self.session_queue_of(*consumer)?
+            }
+            _ => return None,
+        };
+
+        is_reserved_queue(name.as_str()).then_some(name)
+    }
+
+    fn session_queue_of(&self, consumer: ConsumerId) -> Option<&QueueName> {
+        let queue = self.queues.get(&self.consumers.get(&consumer)?.queue)?;
+
+        queue.mqtt.is_some().then_some(&queue.name)
     }
 
     pub(super) fn properties_row(&self) -> Option<Vec<u8>> {

@@ -33,14 +33,18 @@ pub(crate) enum TimerTask {
     ExpireKeys(TopicId),
     /// Evicts the rest of a backlog that one entry could not bring within its limit.
     Evict(QueueId),
+    /// Removes the retained messages of MQTT that have expired.
+    ExpireRetained,
 }
 
 const IMMEDIATELY: Option<Millis> = Some(Millis::new(0));
 
 impl Shard {
-    /// When the next timer task, or the next deletion of a queue, is due; 0 means immediately.
+    /// When the next timer task, the next deletion of a queue or the next will is due; 0 means immediately.
     pub(crate) fn next_due(&self, now: Millis) -> Option<Millis> {
-        self.timers.next_deadline().into_iter().chain(self.lifetimes.next_due(now)).min()
+        let will = self.mqtt.wills.next_due_after(now);
+
+        self.timers.next_deadline().into_iter().chain(self.lifetimes.next_due(now)).chain(will).min()
     }
 
     /// Runs the timer tasks that are due, within the entry's budget.
@@ -72,6 +76,7 @@ impl Shard {
             TimerTask::Backfill(topic, queue) => self.advance_backfill((topic, queue), ctx),
             TimerTask::ExpireMessageIds(id) => self.expire_message_ids(id, ctx),
             TimerTask::ExpireKeys(id) => self.expire_keys(id, ctx),
+            TimerTask::ExpireRetained => self.expire_retained(ctx),
             TimerTask::Evict(id) => {
                 ctx.spend();
                 self.enforce_backlog_limit(id, ctx);
@@ -100,6 +105,7 @@ impl Shard {
                     .min()
             }
             TimerTask::ExpireKeys(id) => topic(id).and_then(Topic::next_expiring_key).map(|(_, at)| at),
+            TimerTask::ExpireRetained => self.mqtt.retained.next_expiry().map(|(at, _)| at),
             TimerTask::ExpireMessageIds(id) => self.next_message_id_expiry(id),
             TimerTask::Backfill(topic, queue) => {
                 let (needs_tick, needs_scan) = self.pending_backfill_work((topic, queue));
@@ -161,7 +167,7 @@ impl Shard {
         let mut may_continue = true;
         while may_continue && let Some(queue) = self.queues.get_mut(&id) {
             let purge_end = queue.purge_end(false);
-            let ready = queue.ready.first_key().filter(|p| *p < purge_end);
+            let ready = queue.first_purgeable().filter(|p| *p < purge_end);
             let delayed = queue.delayed.first_key().filter(|p| *p < purge_end);
             let takes_leases = queue.deleting || queue.leases_revoked;
             let leased = queue.leases.keys().next().copied().filter(|_| takes_leases);

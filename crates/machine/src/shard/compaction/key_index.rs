@@ -158,6 +158,12 @@ impl Topic {
         ctx.changed_topics.insert(self.id);
     }
 
+    /// Stops retaining the message at `offset`, which must be the newest of its key.
+    pub(crate) fn forget_key(&mut self, offset: u64, ctx: &mut Context) {
+        self.key_index.remove(offset);
+        self.change_newest_count(offset, -1, ctx);
+    }
+
     /// Updates the counts after the message at `offset` became (`delta` is 1) or stopped being (-1) the newest of its
     /// key.
     fn change_newest_count(&mut self, offset: u64, delta: i32, ctx: &mut Context) {
@@ -254,8 +260,7 @@ impl Shard {
             && expiry <= ctx.now
             && ctx.spend()
         {
-            topic.key_index.remove(offset);
-            topic.change_newest_count(offset, -1, ctx);
+            topic.forget_key(offset, ctx);
         }
     }
 

@@ -115,6 +115,7 @@ impl Shard {
         if let Some(state) = self.queues.get_mut(&queue) {
             state.remove_consumer(consumer, ctx.now);
             self.lifetimes.update(state);
+            self.mqtt.wills.start_delay(state, ctx);
             if let Some(identity) = consumer.identity {
                 state.identities.remove(&identity.token);
             }
@@ -146,7 +147,7 @@ impl Shard {
                 && let Some(LeasePart { lease, .. }) = queue.take_lease(position, ctx)
             {
                 queue.counters.redelivered += lease.count;
-                queue.put_ready(position, lease.to_ready(lease.attempt), ctx);
+                queue.put_back(position, lease.to_ready(lease.attempt), ctx);
             }
         }
 
@@ -340,8 +341,10 @@ fn create_lease(
     max: u64,
     ctx: &mut Context,
 ) -> Option<LeaseRun> {
-    let max = queue.take_turns(position, max, ctx);
+    let max = queue.take_turns(position, max, ctx).min(queue.free_packet_ids(position));
     let run = queue.take_from_run(position, (0, max), ctx)?;
+    queue.mark_sent(position + run.count, ctx);
+
     let lease = Lease {
         topic: run.topic,
         offset: run.offset,

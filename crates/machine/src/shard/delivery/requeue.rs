@@ -86,7 +86,7 @@ impl Shard {
                 LeaseEndReason::Detached | LeaseEndReason::Revoked => Duration::ZERO,
             };
             if delay.is_zero() {
-                queue.put_ready(position, run, ctx);
+                queue.put_back(position, run, ctx);
             } else {
                 simulation::reached("message delayed");
                 let due = ctx.now.after(delay);
@@ -96,7 +96,7 @@ impl Shard {
         if sent_count < lease.count {
             simulation::reached("unsent grant requeued");
             let run = unsent.to_ready(lease.attempt.saturating_sub(1));
-            queue.put_ready(position + sent_count, run, ctx);
+            queue.put_back(position + sent_count, run, ctx);
         }
         ctx.touch_queue(id);
         if sent_count > 0 && is_last {
@@ -144,6 +144,7 @@ impl Shard {
             && ctx.spend()
         {
             if let Some(run) = queue.take_from_run(position, (0, u64::MAX), ctx) {
+                let position = queue.position_after_delay(position, run.count);
                 queue.put_ready(position, run, ctx);
             }
             ctx.touch_queue(id);

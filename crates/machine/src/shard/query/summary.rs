@@ -110,7 +110,10 @@ impl Shard {
             QueuePurpose::StreamReader if queue.counters.leased >= self.total_credit(queue) => {
                 leased().map(|due| due.max(queue.activity.last_progress))
             }
-            QueuePurpose::StreamReader | QueuePurpose::Delay | QueuePurpose::DeadLetters => None,
+            QueuePurpose::StreamReader
+            | QueuePurpose::Delay
+            | QueuePurpose::DeadLetters
+            | QueuePurpose::Session => None,
         }
     }
 

@@ -230,7 +230,7 @@ impl Shard {
     pub fn topics_after(&self, id: TopicId) -> impl Iterator<Item = (TopicId, &TopicName)> {
         let later = self.topics.range((Excluded(id), Unbounded));
 
-        later.filter(|(_, topic)| !topic.is_deleted).map(|(id, topic)| (*id, &topic.name))
+        later.filter(|(_, topic)| topic.is_listed()).map(|(id, topic)| (*id, &topic.name))
     }
 
     /// The queues that were created after the one with this ID, in order of creation.

@@ -35,7 +35,7 @@ impl EventCounts {
     /// Number of messages that were dead-lettered, dropped or expired. The expiries of a delay queue do not count.
     pub fn failed(&self, purpose: QueuePurpose) -> u64 {
         match purpose {
-            QueuePurpose::StreamReader => 0,
+            QueuePurpose::StreamReader | QueuePurpose::Session => 0,
             QueuePurpose::Delay => self.given_up.saturating_sub(self.expired),
             QueuePurpose::Work | QueuePurpose::DeadLetters | QueuePurpose::DeadEnd => self.given_up,
         }

@@ -53,6 +53,9 @@ impl Queue {
 
     /// The run that is evicted next, with its position. RabbitMQ evicts the message that it would deliver next.
     fn next_to_evict(&self) -> Option<(u64, QueuedRun)> {
+        if self.mqtt.is_some() {
+            return self.unleased_ending_after(self.sent_below()).next();
+        }
         if !self.config.backlog.excludes_leased {
             return self.first_run();
         }
@@ -91,7 +94,9 @@ impl Queue {
             return None;
         }
 
-        self.config.backlog.exceeded_by(self.counted_messages(), self.counted_bytes())
+        // An MQTT session may have only messages that it must keep.
+        let excess = self.config.backlog.exceeded_by(self.counted_messages(), self.counted_bytes());
+        excess.filter(|_| self.mqtt.is_none() || self.next_to_evict().is_some())
     }
 }
 

@@ -55,7 +55,10 @@ impl Shard {
             QueuePurpose::Delay => {
                 QueueHealth { next_release: queue.next_expiry().map(|expiry| expiry.at), ..health }
             }
-            QueuePurpose::DeadLetters | QueuePurpose::StreamReader | QueuePurpose::DeadEnd => health,
+            QueuePurpose::DeadLetters
+            | QueuePurpose::StreamReader
+            | QueuePurpose::DeadEnd
+            | QueuePurpose::Session => health,
         }
     }
 

@@ -38,7 +38,7 @@ use crate::op::ConsumerToken;
 use crate::paged::PagedMap;
 use crate::rows::RowKey;
 use crate::rows::queue::{positions_per_page, stored_counters};
-use crate::shard::MessageIds;
+use crate::shard::{MessageIds, Session};
 use activity::QueueActivity;
 use dead_letter_store::DeadLetters;
 use mark::Mark;
@@ -103,6 +103,8 @@ pub(crate) struct Queue {
     pub(crate) expires_at: Option<Millis>,
     /// In a key-shared queue, the ready runs that start below this position are in `keys`.
     pub(crate) keys_indexed_below: u64,
+    /// Set in the queue of an MQTT session, until it is deleted.
+    pub(crate) mqtt: Option<Box<Session>>,
     /// Ready runs, by first position. Only the methods in `changes.rs` may change the three maps of runs.
     #[serde(skip)]
     pub(crate) ready: PagedMap<ReadyRun>,
@@ -185,6 +187,7 @@ impl Queue {
             usage: Usage::default(),
             activity: QueueActivity::default(),
             keys_indexed_below: 0,
+            mqtt: None,
             ready: PagedMap::new(id.get()),
             leases: BTreeMap::new(),
             delayed: PagedMap::new(id.get()),

@@ -28,6 +28,8 @@ pub enum QueuePurpose {
     StreamReader,
     /// Its messages wait until they expire, but its dead-letter topic is missing or routes them to no other queue.
     DeadEnd,
+    /// It is an MQTT session. Its messages may wait for a device that sleeps.
+    Session,
 }
 
 /// How applications have used a queue, apart from attaching consumers.
@@ -106,6 +108,7 @@ impl Shard {
         match queue.config.queue_type {
             QueueType::StreamReader => QueuePurpose::StreamReader,
             QueueType::Delay => QueuePurpose::Delay,
+            QueueType::MqttSession => QueuePurpose::Session,
             _ if queue.waits_for_expiry() => self.follow_expired_messages(queue),
             _ => QueuePurpose::Work,
         }

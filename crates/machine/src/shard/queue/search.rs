@@ -37,7 +37,7 @@ impl From<Ranked> for Deadline {
 impl Queue {
     /// Position of the first ready run, by priority and then by position. `None` if no message is ready, or if a run in
     /// backoff holds it back. If only one consumer is active at a time, such a run holds back later messages of its
-    /// priority, and all messages of a lower priority.
+    /// priority, and all messages of a lower priority. An MQTT session also waits for a free packet identifier.
     pub(crate) fn front(&self) -> Option<u64> {
         let front = match self.ready.first_by(BY_PRIORITY) {
             Some(front) if !self.is_turn_of_oldest(front.key) => front,
@@ -46,7 +46,17 @@ impl Queue {
         let backing_off =
             self.delayed.first_by(BY_BACKOFF).filter(|_| self.config.kind.has_single_active_consumer());
 
-        backing_off.is_none_or(|waiting| front < waiting).then_some(front.key)
+        let can_lease =
+            backing_off.is_none_or(|waiting| front < waiting) && self.free_packet_ids(front.key) > 0;
+        can_lease.then_some(front.key)
+    }
+
+    /// Position of the first ready run that a purge may remove.
+    pub(crate) fn first_purgeable(&self) -> Option<u64> {
+        match self.sent_below() {
+            0 => self.ready.first_key(),
+            position => self.ready.starting_from(position).next().map(|(start, _)| start),
+        }
     }
 
     /// The ready or delayed run whose time to live ends first.
@@ -118,13 +128,26 @@ impl Queue {
         counts_in(self.unleased_ending_after(positions.start), positions)
     }
 
+    /// Number of ready messages at these positions.
+    pub(crate) fn ready_count_in(&self, positions: Range<u64>) -> u64 {
+        counts_in(self.ready_ending_after(positions.start), positions).sum()
+    }
+
+    /// Whether an unsettled message has one of these positions.
+    pub(crate) fn has_unsettled_in(&self, positions: Range<u64>) -> bool {
+        let runs =
+            merge(self.unleased_ending_after(positions.start), self.leases_ending_after(positions.start));
+
+        counts_in(runs, positions).next().is_some()
+    }
+
     /// Number of ready messages that no unfinished purge covers.
     pub(crate) fn ready_after_purge(&self) -> u64 {
         if self.purge_below == 0 {
             return self.counters.ready;
         }
 
-        counts_in(self.ready_ending_after(self.purge_below), self.purge_below..self.next_position).sum()
+        self.ready_count_in(self.purge_below..self.next_position)
     }
 
     /// Number of ready and delayed messages that no unfinished purge covers. During a purge, each run costs one step.

@@ -210,10 +210,8 @@ impl Shard {
             let delivered = projection.delivered.entry(queue.id).or_default();
             let credit = self.free_credit(queue, *delivered + route.messages.count, now);
 
-            for arrival in arrivals
-                .of(route.messages, queue, None)
-                .iter()
-                .filter(|arrival| !queue.has_seen(arrival.id, now))
+            for arrival in
+                arrivals.of(route.messages, queue, None).iter().filter(|arrival| !queue.skips(arrival, now))
             {
                 let label = arrival.label;
                 let mut staying = arrival.messages.count;

@@ -116,10 +116,12 @@ impl Shard {
                 ctx.touch_queue(queue_id);
             }
 
-            for &Arrival { messages, label, due, id } in arrivals.of(route.messages, queue, ttl) {
+            for arrival in arrivals.of(route.messages, queue, ttl) {
+                let Arrival { messages, label, due, id, .. } = *arrival;
                 let offset = offset + (messages.start - route.messages.start);
                 let run = ReadyRun { topic, offset, count: messages.count, attempts: 0, label };
-                if id.is_some() && self.queues.get(&queue_id).is_some_and(|queue| queue.has_seen(id, ctx.now))
+                if arrival.may_be_skipped()
+                    && self.queues.get(&queue_id).is_some_and(|queue| queue.skips(arrival, ctx.now))
                 {
                     self.release_unadmitted(run, ctx);
                     continue;

@@ -19,6 +19,15 @@ pub(super) struct Arrival {
     pub(super) due: Millis,
     /// Set if the queue deduplicates. The run then has one message.
     pub(super) id: KeyHash,
+    /// False if the queue is an MQTT session, and the messages do not wait for its absent client.
+    is_wanted: bool,
+}
+
+impl Arrival {
+    /// False for most messages, which then need no call of [`Queue::skips`].
+    pub(super) fn may_be_skipped(&self) -> bool {
+        self.id.is_some() || !self.is_wanted
+    }
 }
 
 /// Splits the routes of one publish.
@@ -39,9 +48,12 @@ impl Queue {
             || self.config.queue_type == QueueType::Delay
     }
 
-    /// Whether a message with this ID is a duplicate.
-    pub(super) fn has_seen(&self, id: KeyHash, now: Millis) -> bool {
-        self.config.message_id_window.is_some_and(|window| self.message_ids.find(id, window, now).is_some())
+    /// Whether the queue leaves out these messages without refusing them, because they are unwanted or duplicates.
+    pub(super) fn skips(&self, arrival: &Arrival, now: Millis) -> bool {
+        let window = self.config.message_id_window.filter(|_| arrival.id.is_some());
+
+        !arrival.is_wanted
+            || window.is_some_and(|window| self.message_ids.find(arrival.id, window, now).is_some())
     }
 }
 
@@ -67,6 +79,7 @@ impl<'a> Arrivals<'a> {
                     label: Label { expires: due, ..Label::default() }.with_due_time(now, due),
                     due,
                     id: KeyHash::NONE,
+                    is_wanted: true,
                 };
             }
 
@@ -74,7 +87,13 @@ impl<'a> Arrivals<'a> {
                 Label { payload_bytes: routing.payload_bytes(messages.start), ..options.label(now, ttl) };
             let deduplicates = queue.config.message_id_window.is_some() && !routing.ignores_ids;
             let id = if deduplicates { options.message_id } else { KeyHash::NONE };
-            Arrival { messages, label: queue.relevant_label(label), due: options.delivery_time(now), id }
+            Arrival {
+                messages,
+                label: queue.relevant_label(label),
+                due: options.delivery_time(now),
+                id,
+                is_wanted: true,
+            }
         };
 
         self.parts.clear();
@@ -84,11 +103,13 @@ impl<'a> Arrivals<'a> {
         }
 
         let runs = self.numbered.get_or_insert_with(|| NumberedRuns::new(self.runs));
-        for (first, RunView { count, options, .. }) in runs.in_range(messages) {
+        for (first, RunView { subject, count, options }) in runs.in_range(messages) {
             let step = if queue.inspects_each_message() { 1 } else { count };
+            let is_wanted = queue.absent_session().is_none_or(|session| session.keeps(subject, options));
 
             for start in (first..first + u64::from(count)).step_by(step as usize) {
-                push_or_extend(&mut self.parts, arrival(MessageRange { start, count: step.into() }, options));
+                let next = arrival(MessageRange { start, count: step.into() }, options);
+                push_or_extend(&mut self.parts, Arrival { is_wanted, ..next });
             }
         }
         &self.parts
@@ -100,6 +121,7 @@ fn push_or_extend(parts: &mut Vec<Arrival>, next: Arrival) {
         Some(last)
             if last.label == next.label
                 && last.due == next.due
+                && last.is_wanted == next.is_wanted
                 && !last.id.is_some()
                 && !next.id.is_some() =>
         {
@@ -123,8 +145,10 @@ impl UsedOptions {
         Self { has_any, has_timing: has_any && runs.into_iter().any(|run| run.options.has_timing()) }
     }
 
-    /// Whether the runs of the publish can have different labels in a queue.
+    /// Whether the runs of the publish can be treated differently in a queue.
     pub(super) fn matter_to(self, queue: &Queue) -> bool {
-        self.has_timing || (self.has_any && queue.config.routes_by_options())
+        self.has_timing
+            || (self.has_any && queue.config.routes_by_options())
+            || queue.absent_session().is_some()
     }
 }

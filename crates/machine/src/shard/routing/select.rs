@@ -70,7 +70,8 @@ impl Shard {
             return self.topic_names.streams().get(name).copied().map(Target::Topic);
         };
 
-        let has_own_topic = matches!(queue.config.queue_type, QueueType::Delay | QueueType::StreamReader);
+        let has_own_topic = matches!(queue.config.queue_type, QueueType::Delay | QueueType::StreamReader)
+            || queue.config.queue_type.is_mqtt();
         (!has_own_topic).then_some(Target::Queue(queue.id))
     }
 

@@ -24,6 +24,7 @@ use super::routing::backfill::Backfill;
 use super::routing::binding_index::BindingIndex;
 use crate::config::TopicConfig;
 use crate::context::Context;
+use crate::names::RETAINED_TOPIC;
 use crate::paged::{Keyed, PagedMap};
 use crate::rows::RowKey;
 use block::{BY_SETTLED, BYTES, MESSAGES, NEWEST_BYTES};
@@ -157,6 +158,11 @@ impl Topic {
 
     pub(crate) fn declared(&self) -> &TopicConfig {
         self.declared.as_deref().unwrap_or(&self.config)
+    }
+
+    /// Whether clients can find the topic by its name.
+    pub(crate) fn is_listed(&self) -> bool {
+        !self.is_deleted && self.name.as_str() != RETAINED_TOPIC
     }
 
     pub(crate) fn has_retention(&self) -> bool {

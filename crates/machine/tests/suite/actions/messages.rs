@@ -56,6 +56,7 @@ impl From<Options> for MessageOptions {
             ttl_ms: options.ttl_ms,
             deliver_at: Millis::new(options.deliver_at_ms),
             delay_ms: options.delay_ms,
+            mqtt: None,
         }
     }
 }

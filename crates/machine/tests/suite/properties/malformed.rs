@@ -39,6 +39,7 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
                     ttl_ms,
                     deliver_at,
                     delay_ms,
+                    mqtt: None,
                 }
             },
         )

@@ -52,6 +52,7 @@ fn reply(reply: &Reply) -> String {
         }
         Ok(Answer::Pulled { run: None, .. }) => "nothing to pull".to_owned(),
         Ok(Answer::Resumed { kept }) => format!("kept {kept}"),
+        Ok(Answer::Connected { is_resumed, .. }) => format!("connected, resumed: {is_resumed}"),
         Ok(Answer::Purged { messages }) => format!("purged {messages}"),
         Ok(Answer::Cancelled { queues }) => format!("cancelled in {queues} queues"),
         Ok(Answer::NamespaceCreated { id, groups, revision }) => {

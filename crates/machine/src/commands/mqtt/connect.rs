@@ -1,0 +1,158 @@
+//! Opens the connection of an MQTT session, and changes what happens after it.
+
+use super::queue_config;
+use crate::commands::NewConsumer;
+use crate::config::QueueConfig;
+use crate::config::lifetime::Lifetime;
+use crate::context::Context;
+use crate::expected::Expected;
+use crate::op::applied::{Answer, Reply};
+use crate::op::{MqttConnect, MqttWill};
+use crate::op_error::{Entity, Invalid, Limit, OpError, refuse_if};
+use crate::rows::RowKey;
+use crate::shard::{Shard, StoredWill};
+use crate::{Annotations, QueueType};
+use quorate_types::mqtt::ClientId;
+use quorate_types::{ConsumerId, QueueId, simulation};
+use std::time::Duration;
+
+/// The memory for all wills of a shard: 100,000 wills of 2 KiB.
+const WILL_BYTES_MAX: u64 = 256 << 20;
+
+impl Shard {
+    /// Applies [`crate::MqttOp::Connect`]. A refused connection changes nothing, and so replaces no other.
+    pub(crate) fn connect(
+        &mut self,
+        connect: &MqttConnect,
+        new: NewConsumer<'_>,
+        ctx: &mut Context,
+    ) -> Reply {
+        self.check_connect(connect, ctx)?;
+
+        let name = connect.client_id.queue_name();
+        let resumed = self.find_queue(name.as_str()).map(|queue| queue.id);
+        let resumed = resumed.filter(|id| self.take_over_session(*id, connect, ctx));
+
+        if resumed.is_none() {
+            self.create_queue(&name, &queue_config(QueueType::MqttSession), &Annotations::new(), false, ctx)?;
+        }
+        let will = connect.will.as_ref().map(|will| self.add_will(&connect.client_id, will, ctx));
+
+        let queue = self.named_queue_mut(&name)?;
+        let id = queue.id;
+        let next_position = queue.next_position;
+        let session = queue.mqtt.get_or_insert_default();
+        session.user = connect.user.clone().or(session.user.take());
+        session.since = ctx.now;
+
+        // The client has returned within the delay of its will.
+        if let Some(former) = std::mem::replace(&mut session.will, will)
+            && self.mqtt.wills.get(former).is_some_and(|stored| !stored.is_due(ctx.now))
+        {
+            self.mqtt.wills.remove(former, ctx);
+        }
+
+        self.set_session_expiry(id, connect.expiry_secs, ctx);
+        self.attach(new, &name, ctx)?;
+        self.resume_filters(id, ctx);
+
+        Ok(Answer::Connected {
+            is_resumed: resumed.is_some(),
+            next_position,
+            has_due_will: self.has_due_will(&connect.client_id, ctx.now),
+            index: ctx.id.index,
+        })
+    }
+
+    /// Applies [`crate::MqttOp::Configure`].
+    pub(crate) fn configure_connection(
+        &mut self,
+        consumer: ConsumerId,
+        discards_will: bool,
+        expiry_secs: Option<u32>,
+        ctx: &mut Context,
+    ) -> Reply {
+        let id = self.queue_of_connection(consumer)?;
+
+        if let Some(number) = self.session_of_connection(consumer)?.will.take_if(|_| discards_will) {
+            self.mqtt.wills.remove(number, ctx);
+            ctx.touch(RowKey::Queue(id));
+        }
+        if let Some(expiry_secs) = expiry_secs {
+            self.set_session_expiry(id, expiry_secs, ctx);
+        }
+        Ok(Answer::Done)
+    }
+
+    fn check_connect(&self, connect: &MqttConnect, ctx: &Context) -> Result<(), OpError> {
+        let MqttConnect { consumer, client_id, user, will, credit, .. } = connect;
+        refuse_if!(self.place.shards.is_sharded(), Invalid::MqttWithShards);
+        self.check_open(Entity::Queue(client_id.queue_name()))?;
+        refuse_if!(self.consumers.contains_key(consumer), Invalid::ConsumerAttached(*consumer));
+
+        let max = ctx.limits.credit_max;
+        refuse_if!(!(1..=max).contains(credit), Invalid::Credit { credit: *credit, max });
+
+        let session = self.session_named(client_id);
+        let owner = session.and_then(|session| session.user.as_ref());
+        refuse_if!(
+            owner.zip(user.as_ref()).is_some_and(|(owner, user)| owner != user),
+            OpError::SessionOfAnotherUser(client_id.clone())
+        );
+
+        let max = ctx.limits.queues_max;
+        refuse_if!(session.is_none() && self.queue_names.len() >= max as usize, Limit::Queues { max });
+
+        let will_bytes = will.as_ref().map_or(0, MqttWill::memory_bytes);
+        refuse_if!(
+            self.mqtt.wills.memory_bytes() + will_bytes > WILL_BYTES_MAX,
+            Limit::WillBytes { max: WILL_BYTES_MAX }
+        );
+        Ok(())
+    }
+
+    /// Ends the former connection of a session. Returns whether the session continues. Otherwise it is deleted.
+    fn take_over_session(&mut self, id: QueueId, connect: &MqttConnect, ctx: &mut Context) -> bool {
+        let Some(queue) = self.queues.get(&id).expected() else { return false };
+
+        // A connection that has ended with its node may still hold leases, which must be sent again first.
+        for former in Vec::from_iter(queue.consumers.union(&queue.closed_consumers).copied()) {
+            self.take_over(former, connect.consumer, &[], ctx);
+        }
+
+        let has_ended =
+            connect.clean_start || self.queues.get(&id).is_none_or(|queue| queue.abandonment.is_some());
+        if has_ended {
+            self.start_queue_deletion(id, ctx);
+        } else {
+            simulation::reached("MQTT session resumed");
+        }
+        !has_ended
+    }
+
+    fn add_will(&mut self, client_id: &ClientId, will: &MqttWill, ctx: &mut Context) -> u64 {
+        self.last_binding += 1;
+        let number = self.last_binding;
+
+        self.mqtt
+            .wills
+            .insert(number, StoredWill { client_id: client_id.clone(), will: will.clone(), due_at: None });
+        ctx.touch(RowKey::Will(number));
+        number
+    }
+
+    fn set_session_expiry(&mut self, id: QueueId, expiry_secs: u32, ctx: &mut Context) {
+        let Some(declared) = self.queues.get(&id).expected().map(|queue| queue.declared()) else { return };
+        let is_limited = (1..u32::MAX).contains(&expiry_secs);
+        let lifetime = Lifetime {
+            owner: None,
+            delete_when_unused: expiry_secs == 0,
+            expires_after: is_limited.then(|| Duration::from_secs(expiry_secs.into())),
+        };
+
+        if declared.lifetime != lifetime {
+            let declared = QueueConfig { lifetime, ..declared.clone() };
+            self.replace_config(id, declared, ctx);
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! The operations of MQTT. `shard/mqtt` has their state.
+
+mod connect;
+mod handshake;
+mod publish;
+mod subscribe;
+
+use crate::QueueType;
+use crate::config::backoff::Backoff;
+use crate::config::{DeadLetterLimits, QueueConfig};
+use crate::op_error::OpError;
+use crate::shard::{Session, Shard};
+use quorate_types::{ConsumerId, QueueId};
+
+impl Shard {
+    /// The queue of a connection that has not ended.
+    fn queue_of_connection(&self, consumer: ConsumerId) -> Result<QueueId, OpError> {
+        let queue = self.consumers.get(&consumer).and_then(|found| self.queues.get(&found.queue));
+        let queue = queue.filter(|queue| queue.mqtt.is_some() && queue.consumers.contains(&consumer));
+
+        queue.map(|queue| queue.id).ok_or(OpError::ConsumerNotFound(consumer))
+    }
+
+    /// The session of a connection that has not ended. The caller must mark the rows that it changes.
+    fn session_of_connection(&mut self, consumer: ConsumerId) -> Result<&mut Session, OpError> {
+        let id = self.queue_of_connection(consumer)?;
+        let session = self.queues.get_mut(&id).and_then(|queue| queue.mqtt.as_deref_mut());
+
+        session.ok_or(OpError::ConsumerNotFound(consumer))
+    }
+}
+
+/// The settings of a session or a shared subscription. MQTT sends a message again only on a new connection.
+fn queue_config(queue_type: QueueType) -> QueueConfig {
+    QueueConfig {
+        queue_type,
+        lease_timeout: None,
+        isolate_last_attempt: false,
+        backoff: Backoff::None,
+        dead_letters: DeadLetterLimits { messages_max: 0, ..DeadLetterLimits::default() },
+        ..QueueConfig::default()
+    }
+}

@@ -1,0 +1,208 @@
+//! Adds and removes the filters of an MQTT session, with their bindings and shared subscriptions.
+
+use super::queue_config;
+use crate::context::Context;
+use crate::expected::Expected;
+use crate::op::Start;
+use crate::op::applied::{Answer, Reply};
+use crate::op_error::{Invalid, Limit, OpError, refuse_if};
+use crate::rows::RowKey;
+use crate::shard::{SessionFilter, Shard};
+use crate::{Annotations, QueueType};
+use quorate_types::mqtt::{self, RetainHandling, Subscription, TopicFilter};
+use quorate_types::{ConsumerId, QueueId, QueueName, TopicName};
+
+/// The most shared subscriptions of a session. Each needs a consumer.
+const SHARES_MAX: usize = 100;
+
+impl Shard {
+    /// Applies [`crate::MqttOp::Subscribe`].
+    pub(crate) fn subscribe(
+        &mut self,
+        consumer: ConsumerId,
+        subscription: &Subscription,
+        ctx: &mut Context,
+    ) -> Reply {
+        let Subscription { filter, options, retain_handling } = subscription;
+        let id = self.queue_of_connection(consumer)?;
+        self.forget_settled_filters(id, ctx);
+
+        let filters = &self.session_of_connection(consumer)?.filters;
+        let former = filters.find(filter).map(|(number, _)| number);
+        let max = ctx.limits.bindings_max;
+        refuse_if!(
+            filters.count() - usize::from(former.is_some()) >= max as usize,
+            Limit::MqttFilters { max }
+        );
+
+        if former.is_none() {
+            let has_room = filter.group().is_none() || filters.shared().count() < SHARES_MAX;
+            refuse_if!(!has_room, Limit::MqttShares { max: SHARES_MAX });
+            self.bind_filter(id, filter, ctx)?;
+        }
+
+        let from = self.next_position_of(id);
+        let wants_retained = match retain_handling {
+            RetainHandling::Always => true,
+            RetainHandling::IfNew => former.is_none(),
+            RetainHandling::Never => false,
+        };
+        if wants_retained && filter.group().is_none() {
+            self.enqueue_retained(id, filter, ctx);
+        }
+
+        if let Some(former) = former {
+            self.end_filter(id, former, from, ctx);
+        }
+        self.last_binding += 1;
+        let number = self.last_binding;
+        let retained_until = self.next_position_of(id);
+
+        let stored =
+            SessionFilter { filter: filter.clone(), options: *options, from, retained_until, until: None };
+        self.session_of_connection(consumer)?.filters.insert(number, stored);
+        ctx.touch(RowKey::MqttFilter(id, number));
+        Ok(Answer::Done)
+    }
+
+    /// Applies [`crate::MqttOp::Unsubscribe`].
+    pub(crate) fn unsubscribe(
+        &mut self,
+        consumer: ConsumerId,
+        filter: &TopicFilter,
+        is_revoked: bool,
+        ctx: &mut Context,
+    ) -> Reply {
+        let id = self.queue_of_connection(consumer)?;
+        let found = self.session_of_connection(consumer)?.filters.find(filter);
+        let (number, _) = found.ok_or_else(|| OpError::MqttFilterNotFound(filter.clone()))?;
+
+        let until = if is_revoked { 0 } else { self.next_position_of(id) };
+        self.end_filter(id, number, until, ctx);
+
+        match filter.share_queue() {
+            Some(share) => self.leave_share(&share, ctx),
+            None => self.unbind_filter(id, filter, ctx)?,
+        }
+        Ok(Answer::Done)
+    }
+
+    /// Prepares the filters of a session for a new connection. An operator or a policy may have deleted the queue of a shared
+    /// subscription.
+    pub(super) fn resume_filters(&mut self, id: QueueId, ctx: &mut Context) {
+        self.forget_settled_filters(id, ctx);
+
+        let session = self.queues.get(&id).and_then(|queue| queue.mqtt.as_ref());
+        for filter in
+            Vec::from_iter(session.into_iter().flat_map(|session| session.filters.shared()).cloned())
+        {
+            // If this fails, the connection cannot attach to the queue, and reports that.
+            if let Some(share) = filter.share_queue() {
+                self.ensure_share(&share, &filter, ctx).ok();
+            }
+        }
+    }
+
+    /// Makes the messages of a new filter arrive. A refusal changes nothing.
+    fn bind_filter(&mut self, id: QueueId, filter: &TopicFilter, ctx: &mut Context) -> Result<(), OpError> {
+        if let Some(share) = filter.share_queue() {
+            self.ensure_share(&share, filter, ctx)?;
+            *self.mqtt.share_members.entry(share).or_default() += 1;
+            return Ok(());
+        }
+
+        let Some(name) = self.queues.get(&id).expected().map(|queue| queue.name.clone()) else {
+            return Ok(());
+        };
+        self.bind_to_mqtt_topic(&name, filter, ctx)
+    }
+
+    /// Creates the queue of a shared subscription with its binding, unless it exists.
+    fn ensure_share(
+        &mut self,
+        name: &QueueName,
+        filter: &TopicFilter,
+        ctx: &mut Context,
+    ) -> Result<(), OpError> {
+        if self.queue_names.contains_key(name) {
+            return Ok(());
+        }
+        self.topic_id(mqtt::TOPIC)?;
+        self.create_queue(name, &queue_config(QueueType::MqttShare), &Annotations::new(), false, ctx)?;
+
+        let bound = self.bind_to_mqtt_topic(name, filter, ctx);
+        if bound.is_err() {
+            self.start_queue_deletion(self.queue_id(name)?, ctx);
+        }
+        bound
+    }
+
+    fn bind_to_mqtt_topic(
+        &mut self,
+        queue: &QueueName,
+        filter: &TopicFilter,
+        ctx: &mut Context,
+    ) -> Result<(), OpError> {
+        let selectors = [filter.binding().into()];
+
+        self.bind((&mqtt_topic()?, queue), &selectors, Start::Latest, false, ctx).map(drop)
+    }
+
+    /// Removes the binding of an ended filter, unless another filter needs it. `a/+` and `a/*` have the same binding.
+    fn unbind_filter(&mut self, id: QueueId, filter: &TopicFilter, ctx: &mut Context) -> Result<(), OpError> {
+        let Some(queue) = self.queues.get(&id).expected() else { return Ok(()) };
+        let Some(session) = queue.mqtt.as_ref().expected() else { return Ok(()) };
+
+        if filter.as_str().contains(['+', '*']) {
+            ctx.count_steps(session.filters.count() as u64);
+            if session.filters.current().any(|other| has_same_binding(&other.filter, filter)) {
+                return Ok(());
+            }
+        }
+
+        let name = queue.name.clone();
+        self.unbind(&mqtt_topic()?, &name, &filter.binding().into(), ctx).map(drop)
+    }
+
+    /// Makes a filter apply to no message from `position` on.
+    fn end_filter(&mut self, id: QueueId, number: u64, position: u64, ctx: &mut Context) {
+        if let Some(session) = self.queues.get_mut(&id).and_then(|queue| queue.mqtt.as_mut()) {
+            session.filters.end(number, position);
+            ctx.touch(RowKey::MqttFilter(id, number));
+        }
+        self.forget_settled_filters(id, ctx);
+    }
+
+    /// Removes the ended filters that apply to no unsettled message.
+    fn forget_settled_filters(&mut self, id: QueueId, ctx: &mut Context) {
+        let Some(queue) = self.queues.get_mut(&id).expected() else { return };
+        let mut settled = Vec::new();
+
+        for (number, stored) in queue.mqtt.iter().flat_map(|session| session.filters.ended()) {
+            ctx.count_steps(1);
+            if stored.filter.group().is_some() || !queue.has_unsettled_in(stored.positions()) {
+                settled.push(number);
+            }
+        }
+
+        let Some(session) = &mut queue.mqtt else { return };
+        for number in settled {
+            session.filters.remove(number);
+            ctx.touch(RowKey::MqttFilter(id, number));
+        }
+    }
+
+    fn next_position_of(&self, id: QueueId) -> u64 {
+        self.queues.get(&id).map_or(0, |queue| queue.next_position)
+    }
+}
+
+fn mqtt_topic() -> Result<TopicName, Invalid> {
+    TopicName::parse(mqtt::TOPIC).map_err(|_| Invalid::TopicName)
+}
+
+fn has_same_binding(one: &TopicFilter, other: &TopicFilter) -> bool {
+    let normalized = |byte| if byte == b'+' { b'*' } else { byte };
+
+    one.as_str().bytes().map(normalized).eq(other.as_str().bytes().map(normalized))
+}

@@ -1,0 +1,115 @@
+//! Examples of the operations and rows of MQTT.
+
+use super::Example;
+use super::values::consumer;
+use crate::message::mqtt_options::{MqttOptions, RetainedChange};
+use crate::op::{HandshakeStep, MqttConnect, MqttOp, MqttWill};
+use crate::rows::RowKey;
+use crate::shard::{RetainedMessage, Session, SessionFilter, StoredWill};
+use crate::{Answer, MessageOptions, Publish, PublishRun, Publishes, ShardOp};
+use bytes::Bytes;
+use quorate_types::mqtt::{
+    ClientId, Qos, RetainHandling, Subscription, SubscriptionOptions, TopicFilter, TopicPath,
+};
+use quorate_types::{Millis, QueueId};
+use std::time::Duration;
+
+const OPTIONS: SubscriptionOptions = SubscriptionOptions {
+    qos: Qos::ExactlyOnce,
+    no_local: true,
+    retain_as_published: false,
+    identifier: Some(300),
+};
+
+fn client_id() -> ClientId {
+    ClientId::parse("lamp").unwrap()
+}
+
+fn filter() -> TopicFilter {
+    TopicFilter::parse("lamp/+").unwrap()
+}
+
+fn will() -> MqttWill {
+    let mqtt = Some(MqttOptions { qos: Qos::ExactlyOnce, retained: RetainedChange::Replace, packet_id: 300 });
+
+    MqttWill {
+        topic: TopicPath::parse("lamp/status").unwrap(),
+        message: Bytes::from_static(b"offline"),
+        options: MessageOptions { mqtt, ..MessageOptions::default() },
+        delay: Duration::from_secs(300),
+    }
+}
+
+fn publishes() -> Publishes {
+    Publishes::new(&[Publish {
+        topic: super::values::topic("amq.topic"),
+        runs: vec![PublishRun { subject: will().topic.subject(), count: 1, options: will().options }],
+        fragment_bytes: 300,
+        message_bytes_max: 288,
+        create_topic: false,
+        mandatory: false,
+    }])
+}
+
+fn ops() -> Vec<MqttOp> {
+    let consumer = consumer();
+    let subscription =
+        Subscription { filter: filter(), options: OPTIONS, retain_handling: RetainHandling::IfNew };
+    let steps =
+        vec![HandshakeStep::Received(300), HandshakeStep::Completed(301), HandshakeStep::Released(302)];
+
+    vec![
+        MqttOp::Connect(MqttConnect {
+            consumer,
+            client_id: client_id(),
+            user: Some("ann".to_owned()),
+            clean_start: true,
+            expiry_secs: 70_000,
+            will: Some(will()),
+            credit: 300,
+        }),
+        MqttOp::Configure { consumer, discards_will: true, expiry_secs: Some(300) },
+        MqttOp::Subscribe { consumer, subscription },
+        MqttOp::Unsubscribe { consumer, filter: filter(), is_revoked: true },
+        MqttOp::Publish { consumer, publishes: publishes(), closes_on_refusal: true },
+        MqttOp::Handshake { consumer, steps },
+        MqttOp::PublishWill { number: 300, publishes: publishes() },
+        MqttOp::DeleteRetained { filter: filter() },
+    ]
+}
+
+pub(super) fn examples() -> Vec<Example> {
+    let at = Millis::new(1 << 41);
+    let connected =
+        Answer::Connected { is_resumed: true, next_position: 300, has_due_will: false, index: 70_000 };
+    let session = Session {
+        user: Some("ann".to_owned()),
+        since: at,
+        will: Some(7),
+        sent_below: 300,
+        published: [1, 300].into(),
+        received: [299].into(),
+        ..Session::default()
+    };
+
+    let mut all = vec![
+        Example::variant("shard_op", ShardOp::from(MqttOp::DeleteRetained { filter: filter() })),
+        Example::variant("answer", connected),
+        Example::value("mqtt", "Session", session),
+    ];
+    all.extend(ops().into_iter().map(|op| Example::variant("mqtt_op", op)));
+
+    let stored = SessionFilter {
+        filter: filter(),
+        options: OPTIONS,
+        from: 300,
+        retained_until: 301,
+        until: Some(302),
+    };
+    all.extend(Example::plain_row((RowKey::MqttFilter(QueueId::new(300), 7), ""), stored));
+    let stored = StoredWill { client_id: client_id(), will: will(), due_at: Some(at) };
+    all.extend(Example::plain_row((RowKey::Will(7), ""), stored));
+    let stored = RetainedMessage { name: will().topic, expires_at: Some(at) };
+    all.extend(Example::plain_row((RowKey::Retained(300), ""), stored));
+    all
+}

@@ -1,0 +1,96 @@
+//! The state of MQTT: sessions, shared subscriptions, wills and retained messages.
+//!
+//! An *MQTT session* is a queue with a [`Session`]. A *shared subscription* is a queue that exists while a session has its
+//! filter. Both are bound to `amq.topic`, so their messages are routed, leased and stored like all others.
+
+mod filters;
+mod query;
+mod retained;
+mod retained_index;
+mod rows;
+mod session;
+mod wills;
+
+pub(crate) use filters::SessionFilter;
+pub use query::{MqttMatch, MqttSessionView, MqttStats, RetainedView};
+pub(crate) use retained_index::RetainedMessage;
+pub(crate) use session::Session;
+pub use session::{SESSION_PACKET_IDS, session_packet_id};
+pub use wills::DueWill;
+pub(crate) use wills::StoredWill;
+
+use super::Shard;
+use crate::context::Context;
+use crate::op::ConsumerMode;
+use crate::rows::RowKey;
+use quorate_types::{QueueId, QueueName};
+use retained_index::RetainedIndex;
+use std::collections::BTreeMap;
+use wills::Wills;
+
+/// The state of MQTT that is not part of a queue.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct MqttState {
+    pub(crate) wills: Wills,
+    pub(crate) retained: RetainedIndex,
+    /// Number of sessions that have each shared subscription, by its queue. Derived.
+    pub(crate) share_members: BTreeMap<QueueName, u64>,
+}
+
+impl Shard {
+    /// Ends the session of a queue that is being deleted. Its will becomes due, and it leaves its shared subscriptions.
+    pub(super) fn end_mqtt_session(&mut self, id: QueueId, ctx: &mut Context) {
+        let Some(session) = self.queues.get_mut(&id).and_then(|queue| queue.mqtt.take()) else { return };
+
+        if let Some(number) = session.will {
+            self.mqtt.wills.make_due(number, ctx.now, ctx);
+        }
+
+        for (number, stored) in session.filters.iter() {
+            ctx.touch(RowKey::MqttFilter(id, number));
+            if let Some(share) = stored.filter.share_queue() {
+                self.leave_share(&share, ctx);
+            }
+        }
+    }
+
+    /// Counts one member less, and deletes the shared subscription with its last member.
+    pub(crate) fn leave_share(&mut self, name: &QueueName, ctx: &mut Context) {
+        if let Some(members) = self.mqtt.share_members.get_mut(name).filter(|members| **members > 1) {
+            *members -= 1;
+            return;
+        }
+
+        self.mqtt.share_members.remove(name);
+        if let Some(share) = self.find_queue(name.as_str()) {
+            ctx.count_steps(share.deletion_steps());
+            self.start_queue_deletion(share.id, ctx);
+        }
+    }
+
+    /// Ends all connections, because a backup contains none. A restore publishes their wills without a delay.
+    pub(crate) fn end_mqtt_connections(&mut self, ctx: &mut Context) {
+        for queue in self.queues.values_mut() {
+            let Some(session) = &mut queue.mqtt else { continue };
+
+            if let Some(number) = session.will.take() {
+                self.mqtt.wills.make_due(number, ctx.now, ctx);
+            }
+            if !std::mem::take(&mut queue.consumers).is_empty() {
+                queue.mark_unused(ConsumerMode::Normal, ctx.now);
+            }
+        }
+    }
+
+    /// Removes the wills and the retained messages of a shard that is being closed.
+    pub(crate) fn clear_mqtt_state(&mut self, ctx: &mut Context) {
+        let MqttState { wills, retained, .. } = std::mem::take(&mut self.mqtt);
+        wills.row_keys().chain(retained.row_keys()).for_each(|key| ctx.touch(key));
+        self.schedule_retained_expiry();
+
+        if let Some(topic) = retained.topic {
+            self.delete_with_unused_sources(topic, ctx);
+            self.prune(topic, ctx);
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! Retained messages: the last message of each topic name, with which a new subscription begins (MQTT 5 §3.3.1.3).
+//!
+//! They are in a compacted topic, whose blocks refer to the published payloads. That topic is not among the names of the shard,
+//! so no client can use it. A subscription enqueues its matches, which then have positions and precede newer messages.
+
+use super::RetainedMessage;
+use crate::config::TopicConfig;
+use crate::context::Context;
+use crate::expected::Expected;
+use crate::message::options::{KeyHash, Label, MessageOptions};
+use crate::names::RETAINED_TOPIC;
+use crate::op::publishes::{RunView, Runs};
+use crate::op_error::{Limit, refuse_if};
+use crate::rows::RowKey;
+use crate::shard::timers::TimerTask;
+use crate::shard::{Admission, Block, ReadyRun, RoutingPlan, STEPS_PER_ROUTE, Shard, Topic};
+use quorate_types::mqtt::{TopicFilter, TopicPath};
+use quorate_types::{QueueId, TopicId, TopicName};
+
+/// The most retained messages of a shard. Enqueuing all of them takes about as many steps as one operation may.
+const RETAINED_MAX: u64 = 250_000;
+
+impl Shard {
+    /// Checks that a message with this name can be retained.
+    pub(crate) fn check_retained_limit(&self, name: &TopicPath) -> Result<(), Limit> {
+        let retained = &self.mqtt.retained;
+
+        refuse_if!(
+            retained.count() >= RETAINED_MAX && retained.offset_of(name).is_none(),
+            Limit::RetainedMessages { max: RETAINED_MAX }
+        );
+        Ok(())
+    }
+
+    /// Retains the only message of a reference block. Its name must have no retained message.
+    pub(crate) fn add_retained(&mut self, message: RetainedMessage, reference: Block, ctx: &mut Context) {
+        let Some(id) = self.retained_topic(ctx) else { return };
+        let Some(offset) = self.topics.get(&id).expected().map(|topic| topic.next_offset) else { return };
+
+        // The key only keeps the message. A hash of its name could be made to equal that of another name.
+        let options = MessageOptions { key: KeyHash::of(&offset.to_le_bytes()), ..MessageOptions::default() };
+        let runs = [RunView { subject: "", count: 1, options }];
+        let routing = RoutingPlan::without_bindings(id, 1);
+        self.append_and_forward(Runs::Listed(&runs), reference, &routing, Admission::Checked, ctx);
+
+        self.mqtt.retained.insert(offset, message);
+        ctx.touch(RowKey::Retained(offset));
+        ctx.count_steps(STEPS_PER_ROUTE);
+        self.schedule_retained_expiry();
+    }
+
+    /// Removes the retained message of a name, if it has one. Sessions keep their copies.
+    pub(crate) fn remove_retained(&mut self, name: &TopicPath, ctx: &mut Context) {
+        if let Some(offset) = self.mqtt.retained.offset_of(name) {
+            self.remove_retained_at(offset, ctx);
+        }
+    }
+
+    /// Removes the retained messages that match a filter, and returns their number.
+    pub(crate) fn remove_matching_retained(&mut self, filter: &TopicFilter, ctx: &mut Context) -> u64 {
+        let offsets = self.find_retained(filter, ctx);
+
+        offsets.iter().for_each(|offset| self.remove_retained_at(*offset, ctx));
+        offsets.len() as u64
+    }
+
+    /// Removes expired messages within the entry's budget.
+    pub(crate) fn expire_retained(&mut self, ctx: &mut Context) {
+        while let Some((at, offset)) = self.mqtt.retained.next_expiry()
+            && at <= ctx.now
+            && ctx.spend()
+        {
+            self.remove_retained_at(offset, ctx);
+        }
+    }
+
+    /// Appends the retained messages that match a filter to a queue, in the order in which they were published.
+    pub(crate) fn enqueue_retained(&mut self, id: QueueId, filter: &TopicFilter, ctx: &mut Context) {
+        let offsets = self.find_retained(filter, ctx);
+        let retained = &self.mqtt.retained;
+        let Some(topic) = retained.topic.and_then(|topic| self.topics.get_mut(&topic)) else { return };
+        let Some(queue) = self.queues.get_mut(&id).expected() else { return };
+        let queue_expiry = queue.config.ttl.map(|ttl| ctx.now.after(ttl));
+
+        for offset in offsets {
+            let expires_at = retained.get(offset).and_then(|message| message.expires_at);
+            if expires_at.is_some_and(|at| at <= ctx.now) {
+                continue;
+            }
+
+            let now = ctx.now;
+            let expires = expires_at.into_iter().chain(queue_expiry).min().unwrap_or_default();
+            let label = Label { expires, ..Label::default() };
+
+            topic.add_unsettled(topic.block_start(offset), 1, ctx);
+            queue.enqueue(ReadyRun { topic: topic.id, offset, count: 1, attempts: 0, label }, now, ctx);
+            queue.last_rewind_position = queue.next_position;
+        }
+    }
+
+    /// The steps of enqueuing the retained messages that match a filter, or of removing them.
+    pub(crate) fn steps_of_retained(&self, filter: &TopicFilter) -> u64 {
+        let found = self.mqtt.retained.matching(filter);
+
+        found.steps + found.offsets.len() as u64 * STEPS_PER_ROUTE
+    }
+
+    /// About the most that [`Self::steps_of_retained`] returns. It needs no search.
+    pub(crate) fn steps_of_all_retained(&self) -> u64 {
+        2 * self.mqtt.retained.count() * STEPS_PER_ROUTE
+    }
+
+    /// Number of retained messages that match a filter.
+    pub(crate) fn count_retained(&self, filter: &TopicFilter) -> u64 {
+        self.mqtt.retained.matching(filter).offsets.len() as u64
+    }
+
+    pub(super) fn schedule_retained_expiry(&mut self) {
+        self.schedule(TimerTask::ExpireRetained);
+    }
+
+    /// The work for one filter cannot be split, so it is counted but never refused. [`RETAINED_MAX`] bounds it.
+    fn find_retained(&self, filter: &TopicFilter, ctx: &mut Context) -> Vec<u64> {
+        let found = self.mqtt.retained.matching(filter);
+
+        ctx.count_steps(found.steps + found.offsets.len() as u64 * STEPS_PER_ROUTE);
+        found.offsets
+    }
+
+    fn remove_retained_at(&mut self, offset: u64, ctx: &mut Context) {
+        self.mqtt.retained.remove(offset);
+        ctx.touch(RowKey::Retained(offset));
+        self.schedule_retained_expiry();
+
+        if let Some(topic) = self.mqtt.retained.topic.and_then(|id| self.topics.get_mut(&id)) {
+            topic.forget_key(offset, ctx);
+        }
+    }
+
+    /// The topic of the retained messages, which is created if it does not exist.
+    fn retained_topic(&mut self, ctx: &mut Context) -> Option<TopicId> {
+        if self.mqtt.retained.topic.is_none() {
+            let name = TopicName::parse(RETAINED_TOPIC).ok()?;
+            self.last_topic_id += 1;
+            let id = TopicId::new(self.last_topic_id);
+
+            self.topics
+                .insert(id, Topic::new(id, name, TopicConfig { compacted: true, ..TopicConfig::default() }));
+            self.mqtt.retained.topic = Some(id);
+            ctx.touch_topic(id);
+        }
+        self.mqtt.retained.topic
+    }
+}
