@@ -55,8 +55,9 @@ pub use environment::{Environment, OpenFiles};
 pub use leader::{LinkTerm, RunLinks};
 pub use lifecycle::{Failure, RebuildError, RunningBroker, StartError, cancel_rebuild, request_rebuild};
 pub use messaging::{
-    AttachRequest, Consumer, DeliveryRun, EncodedPublish, Holders, Namespace, OpenOptions, PendingPublish,
-    PendingSettle, Published, PullRequest, Pulled, ReadLimits, Sequence, ShardClient, Shortage,
+    AttachRequest, Consumer, DeliveryRun, EncodedPublish, Holders, MqttSession, Namespace, OpenOptions,
+    PendingPublish, PendingSettle, Published, PullRequest, Pulled, ReadLimits, Sequence, ShardClient,
+    Shortage,
 };
 pub use net::{
     Admission, BoundPort, Charge, Chunk, Client, ConnectionDetails, ConnectionTable, Origin, Port,

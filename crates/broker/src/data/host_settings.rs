@@ -186,7 +186,7 @@ impl HostSettings {
         match config.queue_type {
             // A limit or a time to live would remove the checkpoint.
             _ if is_link_queue(name.as_str()) => EffectivePolicy::default(),
-            QueueType::Native | QueueType::Classic => {
+            QueueType::Native | QueueType::Classic | QueueType::MqttSession | QueueType::MqttShare => {
                 self.policy_of(name.as_str(), ObjectType::ClassicQueue, annotations)
             }
             QueueType::Quorum => self.policy_of(name.as_str(), ObjectType::QuorumQueue, annotations),

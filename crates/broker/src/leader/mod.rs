@@ -18,6 +18,7 @@ mod rewrite;
 
 mod tasks;
 mod unfit;
+mod wills;
 
 pub(crate) use cooldown::Cooldown;
 pub(crate) use handover::Handover;

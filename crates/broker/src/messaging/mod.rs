@@ -8,6 +8,7 @@ mod changes;
 mod consumer;
 mod default_topic;
 mod holders;
+pub(crate) mod mqtt;
 mod namespace;
 mod options;
 mod outcome;
@@ -19,6 +20,7 @@ mod shard_client;
 
 pub use consumer::{AttachRequest, Consumer, DeliveryRun, PullRequest, Pulled, ReadLimits};
 pub use holders::Holders;
+pub use mqtt::MqttSession;
 pub use namespace::Namespace;
 pub use options::OpenOptions;
 pub use outcome::{PendingPublish, Published};

@@ -157,7 +157,7 @@ impl ShardClient {
         checked.inspect_err(|refusal| self.audit_denial(permission.as_str(), name, refusal))
     }
 
-    fn audit_denial(&self, act: &str, name: &str, refusal: &Refusal) {
+    pub(super) fn audit_denial(&self, act: &str, name: &str, refusal: &Refusal) {
         if refusal.reason == Reason::PermissionDenied {
             self.client.audit(act, &format!("{}/{name}", self.namespace), Some(refusal));
         }

@@ -7,7 +7,7 @@ use crate::data::quotas::Exceeded;
 use crate::data::session;
 use crate::observe::traces::{Kind, Spans};
 use quorate_machine::{CommitSettle, Publishes, ShardOp};
-use quorate_types::{Reason, Refusal, Rope};
+use quorate_types::{DEFAULT_EXCHANGE, Reason, Refusal, Rope};
 use quorate_wire::slow_transfer_time;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ const QUOTA_WAIT_MAX: Duration = Duration::from_secs(60 * 60);
 /// The messages of a client, in the form in which a shard stores them.
 #[derive(Debug)]
 pub struct EncodedPublish {
-    /// [`ShardOp::Publish`] or [`ShardOp::Commit`].
+    /// [`ShardOp::Publish`], [`ShardOp::Commit`] or [`quorate_machine::MqttOp::Publish`].
     pub op: ShardOp,
     /// The fragments of all publishes in `op` (see [`quorate_machine::block`]).
     pub payloads: Rope,
@@ -64,9 +64,12 @@ impl Demand {
 impl EncodedPublish {
     fn parts(&self) -> Result<(&Publishes, &[CommitSettle]), Refusal> {
         match &self.op {
-            ShardOp::Publish(publishes) => Ok((publishes, &[])),
             ShardOp::Commit(commit) => Ok((&commit.publishes, &commit.settles)),
-            _ => Err(Refusal::invalid("the operation is neither a publish nor a commit")),
+            op => {
+                let publishes =
+                    op.publishes().ok_or_else(|| Refusal::invalid("the operation publishes nothing"))?;
+                Ok((publishes, &[]))
+            }
         }
     }
 }
@@ -106,7 +109,9 @@ impl ShardClient {
             Ok(request)
         });
 
-        if lacks_default_topic && let Err(refusal) = Box::pin(self.create_default_topic()).await {
+        if lacks_default_topic
+            && let Err(refusal) = Box::pin(self.create_standard_topic(DEFAULT_EXCHANGE)).await
+        {
             permitted = Err(refusal);
         }
 

@@ -1,4 +1,4 @@
-//! Creates the topic through which clients publish to a queue, in a namespace that no AMQP client has opened yet.
+//! Creates the topics through which clients publish to a queue or to MQTT clients, in a namespace that no AMQP client has opened yet.
 
 use super::ShardClient;
 use quorate_amqp::topology::{DEFAULT_EXCHANGE, ExchangeDeclaration};
@@ -15,8 +15,8 @@ impl ShardClient {
     }
 
     /// Needs no permission, because the topic belongs to the broker.
-    pub(super) async fn create_default_topic(&self) -> Result<(), Refusal> {
-        let standard = ExchangeDeclaration::standard().find(|one| one.name.as_str() == DEFAULT_EXCHANGE);
+    pub(super) async fn create_standard_topic(&self, name: &str) -> Result<(), Refusal> {
+        let standard = ExchangeDeclaration::standard().find(|one| one.name.as_str() == name);
         let Some(exchange) = standard else { return Ok(()) };
 
         let config = exchange.config();

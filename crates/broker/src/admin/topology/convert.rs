@@ -213,6 +213,7 @@ pub(crate) fn health_to_proto(health: &QueueHealth) -> v1::QueueHealth {
         QueuePurpose::DeadLetters => v1::QueuePurpose::DeadLetters,
         QueuePurpose::Delay => v1::QueuePurpose::Delay,
         QueuePurpose::StreamReader => v1::QueuePurpose::StreamReader,
+        QueuePurpose::Session => v1::QueuePurpose::Session,
         QueuePurpose::DeadEnd => v1::QueuePurpose::DeadEnd,
     };
 

@@ -27,13 +27,12 @@ pub(super) struct QueuedOp {
 /// Returns the number of messages that an operation counts for in [`Size`].
 pub(super) fn message_count(op: &Op) -> u64 {
     match op {
-        Op::Shard(ShardOp::Publish(publishes)) => publishes.messages().max(publishes.count()).max(1),
         Op::Shard(ShardOp::Commit(commit)) => {
             let settlements: usize = commit.settles.iter().map(|s| s.settlements.len()).sum();
             (commit.publishes.messages() + settlements as u64).max(1)
         }
         Op::Shard(ShardOp::Settle { settlements, .. }) => settlements.len().max(1) as u64,
-        _ => 1,
+        _ => op.batch().map_or(1, |publishes| publishes.messages().max(publishes.count()).max(1)),
     }
 }
 

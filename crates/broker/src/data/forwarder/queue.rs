@@ -7,7 +7,7 @@ use super::budget::Permits;
 use super::handle::{Command, Completion, Numbering, OnCallerGone};
 use crate::data::batcher::Outcome;
 use quorate_machine::{
-    Answer, Envelope, Op, Origin, RenderedReply, SEQUENCES_SKIPPED, ShardOp, SplitPublish,
+    Answer, Envelope, MqttOp, Op, Origin, RenderedReply, SEQUENCES_SKIPPED, ShardOp, SplitPublish,
 };
 use quorate_types::{Reason, Refusal, Rope, SessionId, simulation};
 use std::collections::VecDeque;
@@ -311,8 +311,8 @@ impl QueuedOp {
 
     /// Whether the group has stored only the beginning of a batch, and has interrupted the gateway's session.
     fn is_interrupted_by(&self, reply: &RenderedReply) -> bool {
-        match (&self.op, reply) {
-            (Op::Shard(ShardOp::Publish(publishes)), Ok(Answer::Published { outcomes, .. })) => {
+        match (self.op.batch(), reply) {
+            (Some(publishes), Ok(Answer::Published { outcomes, .. })) => {
                 self.numbering.is_gateway() && publishes.is_interrupted(outcomes)
             }
             _ => false,
@@ -321,9 +321,9 @@ impl QueuedOp {
 
     /// Returns the reply for the caller, or `None` if the operation has become the next part of its batch.
     fn final_reply(&mut self, reply: RenderedReply, is_interrupted: bool) -> Option<RenderedReply> {
-        let mut split = match (self.split.take(), &self.op) {
+        let mut split = match (self.split.take(), self.op.batch()) {
             (Some(split), _) => split,
-            (None, Op::Shard(ShardOp::Publish(publishes))) if is_interrupted => {
+            (None, Some(publishes)) if is_interrupted => {
                 Box::new(SplitPublish::new(publishes.clone(), self.fragment.parts().concat().into()))
             }
             (None, _) => return Some(reply),
@@ -336,7 +336,7 @@ impl QueuedOp {
         }
 
         let Ok((publishes, fragments)) = split.part() else { return Some(Err(partly_stored())) };
-        self.op = ShardOp::Publish(publishes).into();
+        self.op.replace_batch(publishes);
         self.fragment = fragments.into();
         self.gateway_sequence = None;
         self.split = Some(split);
@@ -367,8 +367,14 @@ fn discarded() -> Refusal {
 /// Fills in the session of an attach: a consumer belongs to the session in which its attach is sent.
 fn with_session(op: &Op, session: SessionId) -> Op {
     let mut op = op.clone();
-    if let Op::Shard(ShardOp::Attach { consumer, .. }) = &mut op {
-        consumer.session = session;
+    match &mut op {
+        Op::Shard(ShardOp::Attach { consumer, .. }) => consumer.session = session,
+        Op::Shard(ShardOp::Mqtt(op)) => {
+            if let MqttOp::Connect(connect) = &mut **op {
+                connect.consumer.session = session;
+            }
+        }
+        _ => {}
     }
     op
 }

@@ -10,7 +10,8 @@ use crate::net::ConsumerDetails;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, LeaseRange, Op, ShardOp};
-use quorate_machine::{OpError, Owner, Shard};
+use quorate_machine::{ConsumerToken, Entity, Invalid, OpError, Owner, Shard};
+use quorate_types::mqtt::is_reserved_queue;
 use quorate_types::{ConsumerId, QueueName, Reason, Refusal, SessionId};
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -100,6 +101,33 @@ impl ShardClient {
         let AttachRequest { queue, permission_name, credit, priority, identity, mode, held } = request;
         let identity = identity
             .map(|identity| ConsumerIdentity { token: self.token_of_user(identity.token), ..identity });
+        let token = identity.map(|identity| identity.token);
+
+        // The state machine cannot tell whether a consumer of a shared subscription is one of its members.
+        if is_reserved_queue(queue.as_str()) {
+            return Err(OpError::from(Invalid::Internal(Entity::Queue(queue))).into());
+        }
+
+        let attaching = self.attach_by(queue.clone(), permission_name, credit, token, |consumer, credit| {
+            ShardOp::Attach { consumer, queue, credit, priority, identity, mode, held }
+        });
+        let (mut consumer, answer) = attaching.await?;
+
+        if let Answer::Resumed { kept } = answer {
+            consumer.set_kept(kept);
+        }
+        Ok(consumer)
+    }
+
+    /// Attaches a consumer with the operation that `to_op` builds from its ID and its credit, and also returns the answer.
+    pub(crate) async fn attach_by(
+        self: Arc<Self>,
+        queue: QueueName,
+        permission_name: Option<QueueName>,
+        credit: u32,
+        token: Option<ConsumerToken>,
+        to_op: impl FnOnce(ConsumerId, u32) -> ShardOp,
+    ) -> Result<(Consumer, Answer), Refusal> {
         let group = self.local_group.forwarder.group();
         let deadline = self.gateway.deadline();
 
@@ -114,34 +142,24 @@ impl ShardClient {
         window.request(credit, |increase| self.reserve_credit(&queue, increase));
 
         // The forwarder fills in the session.
-        let consumer = ConsumerId { session: SessionId::NONE, number };
-        let op = Op::Shard(ShardOp::Attach {
-            consumer,
-            queue: queue.clone(),
-            credit: window.credit(),
-            priority,
-            identity,
-            mode,
-            held,
-        });
+        let op = Op::Shard(to_op(ConsumerId { session: SessionId::NONE, number }, window.credit()));
+        self.gateway.pressure().admit(&self.local_group.group, &op)?;
         let pending = self.submit_when_room(op, deadline).await?;
         registration.record_submitted();
 
-        let answer = wait_for_answer(pending, deadline, group).await;
-        if let Err(refusal) = &answer.reply {
+        let completion = wait_for_answer(pending, deadline, group).await;
+        let answer = completion.reply.inspect_err(|refusal| {
             // After a retryable refusal, such as a timeout, the attach may still be committed.
             if !refusal.is_retryable() {
                 registration.record_refused();
             }
-            return Err(refusal.clone());
-        }
+        })?;
 
-        let id = ConsumerId { session: answer.session, number };
+        let id = ConsumerId { session: completion.session, number };
         registration.record_attached(id);
 
-        let token = identity.map(|identity| ConsumerKey::Token(identity.token));
         let active = self.local_group.consumers.insert(ActiveConsumer {
-            keys: token.into_iter().chain([ConsumerKey::Number(number)]).collect(),
+            keys: token.map(ConsumerKey::Token).into_iter().chain([ConsumerKey::Number(number)]).collect(),
             queue: queue.clone(),
             permission_name: permission_name.clone(),
             last_ack: Arc::clone(&channel.last_ack),
@@ -160,11 +178,7 @@ impl ShardClient {
             client_name: Arc::clone(&self.client.name),
             last_ack: Arc::clone(&channel.last_ack),
         };
-        let mut consumer = Consumer::new(self, details, registration, channel, active, open_stream, window);
-        if let Ok(Answer::Resumed { kept }) = answer.reply {
-            consumer.set_kept(kept);
-        }
-        Ok(consumer)
+        Ok((Consumer::new(self, details, registration, channel, active, open_stream, window), answer))
     }
 
     pub(super) async fn submit_when_room(&self, op: Op, deadline: Instant) -> Submitted {

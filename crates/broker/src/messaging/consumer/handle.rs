@@ -16,7 +16,7 @@ use quorate_machine::{Op, Settlement, ShardOp, Verdict};
 use quorate_types::{ConsumerId, QueueName, Reason, Refusal};
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
@@ -73,6 +73,8 @@ pub struct DeliveryRun {
     pub revocations: u32,
     /// Number of messages that were granted to the consumer before the first one.
     pub granted_before: u64,
+    /// Whether a redrive has returned the messages to the queue.
+    pub is_redriven: bool,
     /// The messages, with their topic and offsets.
     pub messages: MessageRun,
 }
@@ -239,6 +241,11 @@ impl Consumer {
         poll_fn(|context| self.channel.poll_closed(context)).await
     }
 
+    /// Like [`Self::closed`]. The task is also woken when messages are granted.
+    pub(crate) fn poll_closed(&self, context: &Context<'_>) -> Poll<Refusal> {
+        self.channel.poll_closed(context)
+    }
+
     /// Reads the next granted messages. Waits for the disk, but not for grants. The result is empty if no granted
     /// message is still leased and stored, or if the consumer [lacks room](Self::lacks_room).
     ///
@@ -290,6 +297,7 @@ impl Consumer {
                     attempt: run.attempt,
                     revocations: run.revocations,
                     granted_before: run.granted_before + skipped,
+                    is_redriven: run.is_redriven,
                     messages: message_run,
                 };
                 messages += delivery.count();

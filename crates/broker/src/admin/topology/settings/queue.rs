@@ -298,7 +298,11 @@ fn queue_type_to_proto(queue_type: QueueType) -> v1::QueueType {
         QueueType::Native => v1::QueueType::Unspecified,
         QueueType::Classic => v1::QueueType::Classic,
         QueueType::Quorum => v1::QueueType::Quorum,
-        QueueType::Reply | QueueType::StreamReader | QueueType::Delay => v1::QueueType::Internal,
+        QueueType::Reply
+        | QueueType::StreamReader
+        | QueueType::Delay
+        | QueueType::MqttSession
+        | QueueType::MqttShare => v1::QueueType::Internal,
     }
 }
 

@@ -1,0 +1,63 @@
+//! Submits the acknowledgements of an MQTT client.
+
+use super::in_flight::Acknowledged;
+use super::session::{Answered, MqttSession};
+use quorate_machine::{HandshakeStep, MqttOp, Settlement};
+use quorate_types::Refusal;
+use quorate_types::mqtt::{Ack, Event};
+use std::sync::Arc;
+
+impl MqttSession {
+    /// Queues acknowledgements. The packets that answer them are one [`Event::Acknowledged`], if there are any. Unknown packet
+    /// identifiers are ignored.
+    pub async fn acknowledge(&mut self, acks: &[Ack]) -> Result<(), Refusal> {
+        let mut acknowledged = Acknowledged::default();
+        for ack in acks {
+            self.in_flight.acknowledge(*ack, &mut acknowledged);
+        }
+
+        self.submit_acknowledged(acknowledged).await?;
+        self.drop_left_shares();
+        Ok(())
+    }
+
+    pub(super) async fn submit_acknowledged(&mut self, acknowledged: Acknowledged) -> Result<(), Refusal> {
+        let Acknowledged { acks, steps, replies } = acknowledged;
+
+        for (consumer, settlements) in acks {
+            let settle = self.shard.settle(consumer, Ok(settlements)).await;
+            if let Some(refusal) = settle.early_refusal() {
+                return Err(refusal.clone());
+            }
+
+            // An ack is applied unless its consumer has ended, which that consumer reports.
+            self.pending.push_back(Box::pin(async move {
+                drop(settle.outcome().await);
+                Ok(Answered::default())
+            }));
+        }
+        if steps.is_empty() {
+            return Ok(());
+        }
+
+        let mut submitted = Vec::new();
+        for part in steps.chunks(Settlement::PER_OP_MAX) {
+            submitted.push(self.submit(MqttOp::Handshake { consumer: self.id, steps: part.to_vec() }).await?);
+        }
+
+        let shard = Arc::clone(&self.shard);
+        let completed = steps.iter().filter(|step| matches!(step, HandshakeStep::Completed(_))).count();
+        self.pending.push_back(Box::pin(async move {
+            for reply in submitted {
+                reply.await?;
+            }
+
+            shard.gateway.metrics().settled_messages.inc_by(completed as u64);
+            Ok(Answered {
+                event: (!replies.is_empty()).then_some(Event::Acknowledged(replies)),
+                change: None,
+            })
+        }));
+        Ok(())
+    }
+}

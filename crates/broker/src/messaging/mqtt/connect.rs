@@ -1,0 +1,189 @@
+//! Begins and ends the connection of an MQTT session.
+
+use super::in_flight::InFlight;
+use super::session::{Answered, MqttSession, Share, Source};
+use super::stored;
+use super::subscriptions::join_share;
+use crate::data::gateway::unexpected_answer;
+use crate::messaging::ShardClient;
+use futures::future::{BoxFuture, ready};
+use quorate_machine::{Answer, MqttConnect, MqttOp, MqttWill, session_packet_id};
+use quorate_types::mqtt::{AckReply, ClientId, Connect, Disconnect, Event, TOPIC, Will};
+use quorate_types::{Reason, Refusal, simulation};
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout_at;
+
+/// A connection has more leases than its client may hold, so that the next message need not wait for the commit of an ack.
+const CREDIT_MIN: u32 = 100;
+const CREDIT_MAX: u32 = 2_000;
+
+impl ShardClient {
+    /// Opens an MQTT session, and ends any other connection that it has. Returns when a majority has the session on disk, and
+    /// the earlier wills of the client are published.
+    ///
+    /// # Errors
+    /// `PERMISSION_DENIED` for the session of another user or for a forbidden will; `LIMIT_REACHED`; `QUOTA_EXCEEDED`; a
+    /// retryable refusal if the outcome is unknown.
+    pub fn connect_mqtt(
+        self: &Arc<Self>,
+        connect: Connect,
+    ) -> BoxFuture<'static, Result<MqttSession, Refusal>> {
+        let shard = Arc::clone(self);
+
+        Box::pin(async move { shard.open_mqtt_session(&connect).await })
+    }
+
+    async fn open_mqtt_session(self: Arc<Self>, connect: &Connect) -> Result<MqttSession, Refusal> {
+        self.check_mqtt_connect(connect)?;
+        if self.read(|shard| shard.topic_config(TOPIC).is_none())? {
+            self.create_standard_topic(TOPIC).await?;
+        }
+
+        let client_id = connect.client_id.clone();
+        let will = connect.will.as_ref().map(|will| stored_will(will, &client_id)).transpose()?;
+        let user = self.client.caller.user().map(str::to_owned);
+        let credit = (2 * u32::from(connect.receive_maximum)).clamp(CREDIT_MIN, CREDIT_MAX);
+
+        let attaching =
+            Arc::clone(&self).attach_by(client_id.queue_name(), None, credit, None, |consumer, credit| {
+                let Connect { clean_start, expiry_secs, .. } = *connect;
+                let client_id = connect.client_id.clone();
+
+                MqttOp::Connect(MqttConnect {
+                    consumer,
+                    client_id,
+                    user,
+                    clean_start,
+                    expiry_secs,
+                    will,
+                    credit,
+                })
+                .into()
+            });
+        let (consumer, answer) = attaching.await.inspect_err(|refusal| {
+            self.audit_denial("connect", client_id.as_str(), refusal);
+        })?;
+        let Answer::Connected { is_resumed, next_position, has_due_will, index } = answer else {
+            return Err(unexpected_answer(&answer));
+        };
+
+        if is_resumed || has_due_will {
+            self.wait_for_earlier_wills(&client_id, index).await?;
+        }
+
+        let mut session = MqttSession {
+            shard: self,
+            client_id,
+            id: consumer.id(),
+            is_resumed,
+            first_position: next_position,
+            closes_on_refusal: connect.closes_on_refusal,
+            closing_refusal: None,
+            will_topic: connect.will.as_ref().map(|will| will.message.topic.clone()),
+            filters: BTreeSet::new(),
+            sources: VecDeque::from([Source { consumer, share: None, is_leaving: false }]),
+            in_flight: InFlight::new(connect.receive_maximum),
+            pending: VecDeque::new(),
+            pending_changes: 0,
+            room: None,
+        };
+        if is_resumed {
+            session.resume().await?;
+        }
+        Ok(session)
+    }
+
+    /// Waits until the local replica has applied the entry `index`, and no will of the client is due. Otherwise a retained
+    /// "offline" could replace the "online" of the new connection.
+    async fn wait_for_earlier_wills(&self, client_id: &ClientId, index: u64) -> Result<(), Refusal> {
+        let group = &self.local_group.group;
+        let deadline = self.gateway.deadline();
+        let mut applied = group.applied();
+        let is_clear = || {
+            group.read(|machine| {
+                let has_due_will =
+                    machine.shard().is_some_and(|shard| shard.has_due_will(client_id, machine.now()))
+                        && !simulation::bug_enabled("a connection does not wait for an earlier will");
+
+                machine.applied().is_some_and(|last| last.index >= index) && !has_due_will
+            })
+        };
+
+        while !is_clear() {
+            if !matches!(timeout_at(deadline, applied.changed()).await, Ok(Ok(()))) {
+                let text = "this node has not caught up with the MQTT session in time: connect again";
+                return Err(Refusal::new(Reason::Unavailable, text));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl MqttSession {
+    /// Ends the connection after all queued requests. The future completes when the end is applied.
+    ///
+    /// # Errors
+    /// A retryable refusal if that is unknown. The will may then be published.
+    pub fn disconnect(mut self, how: Disconnect) -> BoxFuture<'static, Result<(), Refusal>> {
+        Box::pin(async move {
+            let discards_will = how.discards_will && self.will_topic.is_some();
+            if discards_will || how.expiry_secs.is_some() {
+                let op = MqttOp::Configure { consumer: self.id, discards_will, expiry_secs: how.expiry_secs };
+                drop(self.submit(op).await?);
+            }
+
+            let detaching: Vec<_> = self.sources.drain(..).map(|source| source.consumer.detach()).collect();
+            for detached in detaching {
+                detached.await?;
+            }
+
+            // Awaiting a publish counts it. Changes of subscriptions would attach further consumers.
+            if self.pending_changes == 0 {
+                for request in self.pending.drain(..) {
+                    drop(request.await);
+                }
+            }
+            Ok(())
+        })
+    }
+
+    /// Continues the exchanges with QoS 2 and the shared subscriptions. The local replica must have applied the connection.
+    async fn resume(&mut self) -> Result<(), Refusal> {
+        let incomplete = self.shard.read(|shard| shard.mqtt_incomplete(&self.client_id))?;
+        let subscriptions = self.shard.read(|shard| shard.mqtt_subscriptions(&self.client_id))?;
+
+        if !incomplete.is_empty() {
+            let releases = incomplete.iter().map(|position| AckReply::Release(session_packet_id(*position)));
+            let event = Some(Event::Acknowledged(releases.collect()));
+            self.pending.push_back(Box::pin(ready(Ok(Answered { event, change: None }))));
+        }
+        for position in incomplete {
+            self.in_flight.await_completion(self.id, position);
+        }
+
+        self.filters = subscriptions.iter().map(|(filter, _)| filter.clone()).collect();
+        self.revoke_forbidden_filters().await?;
+
+        for (filter, options) in subscriptions {
+            if filter.group().is_some() && self.filters.contains(&filter) {
+                let joining =
+                    join_share(Arc::clone(&self.shard), Share { filter, options }, self.in_flight.limit());
+                self.sources.push_back(joining.await?);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn stored_will(will: &Will, client_id: &ClientId) -> Result<MqttWill, Refusal> {
+    let stored = stored::encode(&will.message, 0, client_id)?;
+
+    Ok(MqttWill {
+        topic: will.message.topic.clone(),
+        message: stored.bytes.into(),
+        options: stored.options,
+        delay: Duration::from_secs(will.delay_secs.into()),
+    })
+}

@@ -1,0 +1,116 @@
+//! Publishes the messages of an MQTT client.
+
+use super::in_flight::Acknowledged;
+use super::session::{Answered, MqttSession};
+use super::stored::{self, StoredMessage};
+use crate::messaging::{EncodedPublish, PendingPublish};
+use quorate_machine::{HandshakeStep, MqttOp, MqttOptions, NewMessage, PublishBatch};
+use quorate_types::mqtt::{Event, Publish, Qos, TOPIC};
+use quorate_types::{Refusal, TopicName};
+use std::collections::BTreeMap;
+
+/// For each message, the index of its publish within the operation, or this node's refusal.
+type Places = Vec<Result<usize, Refusal>>;
+
+impl MqttSession {
+    /// Queues messages. Their results are one [`Event::Published`]. The caller must hold them during a
+    /// [shortage](crate::ShardClient::shortage), and pass at most [`crate::ShardClient::batch_messages_max`].
+    pub async fn publish(&mut self, messages: Vec<Publish>) -> Result<(), Refusal> {
+        let (batch, places) = self.collect(&messages)?;
+        self.release_refused(&messages, &places).await?;
+        let mut submitted = None;
+
+        if !batch.is_empty() {
+            let (publishes, payloads) = batch.encode();
+            let op =
+                MqttOp::Publish { consumer: self.id, publishes, closes_on_refusal: self.closes_on_refusal };
+            let request =
+                EncodedPublish { op: op.into(), payloads: payloads.into(), refused: BTreeMap::new() };
+
+            let pending = self.shard.publish(Ok(request), None).await;
+            if pending.early_refusal().is_some() {
+                return pending.outcome().await.map(drop);
+            }
+            submitted = Some(pending);
+        }
+
+        self.pending.push_back(Box::pin(results(submitted, places)));
+        Ok(())
+    }
+
+    /// After a refusal, a client uses the packet identifier again, without `PUBREL`. If the refused message was a
+    /// repetition, the session still has that identifier, and would discard the next message.
+    async fn release_refused(&mut self, messages: &[Publish], places: &Places) -> Result<(), Refusal> {
+        let refused = messages.iter().zip(places).filter(|(publish, place)| {
+            place.is_err() && publish.message.qos == Qos::ExactlyOnce && !self.closes_on_refusal
+        });
+        let steps = refused.map(|(publish, _)| HandshakeStep::Released(publish.packet_id)).collect();
+
+        self.submit_acknowledged(Acknowledged { steps, ..Acknowledged::default() }).await
+    }
+
+    fn collect(&mut self, messages: &[Publish]) -> Result<(PublishBatch, Places), Refusal> {
+        let topic = TopicName::parse(TOPIC).map_err(Refusal::invalid)?;
+        let mut batch = PublishBatch::default();
+        let mut places = Vec::with_capacity(messages.len());
+        let mut publishes = 0;
+        let mut previous_can_share = false;
+
+        for publish in messages {
+            let stored = match self.check(publish) {
+                Ok(stored) => stored,
+                Err(refusal) => {
+                    places.push(Err(refusal));
+                    continue;
+                }
+            };
+
+            let can_share = stored.options.mqtt.is_some_and(MqttOptions::can_share_publish);
+            let has_joined = batch.push(&NewMessage {
+                topic: &topic,
+                stored: &stored.bytes,
+                subject: stored.subject,
+                further_subjects: "",
+                options: stored.options,
+                may_share_outcome: can_share && previous_can_share,
+            });
+
+            previous_can_share = can_share;
+            publishes += usize::from(!has_joined);
+            places.push(Ok(publishes - 1));
+        }
+        Ok((batch, places))
+    }
+
+    /// Encodes a message that may be published. Reports a refusal.
+    fn check(&mut self, publish: &Publish) -> Result<StoredMessage, Refusal> {
+        if let Some(refusal) = &self.closing_refusal {
+            return Err(refusal.clone());
+        }
+        let Publish { message, packet_id } = publish;
+        let permitted = self.shard.check_mqtt_publish(&message.topic);
+
+        permitted.and_then(|()| stored::encode(message, *packet_id, &self.client_id)).inspect_err(|refusal| {
+            self.shard.client.report_refused_publish(refusal);
+            if self.closes_on_refusal && message.qos > Qos::AtMostOnce {
+                self.closing_refusal = Some(refusal.clone());
+            }
+        })
+    }
+}
+
+async fn results(submitted: Option<PendingPublish>, places: Places) -> Result<Answered, Refusal> {
+    let outcomes = match submitted {
+        Some(pending) => pending.outcome().await?.outcomes,
+        None => Vec::new(),
+    };
+
+    let mut results = Vec::with_capacity(places.len());
+    for place in places {
+        results.push(place.and_then(|index| match outcomes.get(index) {
+            Some(outcome) => outcome.as_ref().map(drop).map_err(Refusal::clone),
+            None => Err(Refusal::invalid("the shard has not answered the message")),
+        }));
+    }
+    Ok(Answered { event: Some(Event::Published(results)), change: None })
+}

@@ -1,0 +1,162 @@
+//! [`MqttSession`]: its state, and the events that it reports.
+
+use super::in_flight::InFlight;
+use crate::data::forwarder::{Operation, wait_for_answer};
+use crate::messaging::{Consumer, ShardClient};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use quorate_machine::{MqttOp, Op, RenderedReply};
+use quorate_types::mqtt::{ClientId, Event, SubscriptionOptions, TopicFilter, TopicPath};
+use quorate_types::{ConsumerId, Reason, Refusal, Rope};
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+/// One connection's use of an MQTT session. Dropping it counts as a lost connection, whose will is published.
+///
+/// The methods for requests only queue work. They can wait for a quota or for room, and are not cancel safe. Requests are
+/// applied in the order of the calls, and [`Self::poll_event`] reports their results in that order. After any error the
+/// connection must be closed, because the outcome of a request may be unknown.
+pub struct MqttSession {
+    pub(super) shard: Arc<ShardClient>,
+    pub(super) client_id: ClientId,
+    /// The consumer of the session's own queue, which names the connection in operations.
+    pub(super) id: ConsumerId,
+    pub(super) is_resumed: bool,
+    /// Messages below this position arrived before the connection.
+    pub(super) first_position: u64,
+    pub(super) closes_on_refusal: bool,
+    /// The refusal that ends such a connection. No later message is submitted.
+    pub(super) closing_refusal: Option<Refusal>,
+    pub(super) will_topic: Option<TopicPath>,
+    /// The filters of the session, which are checked again when permissions change.
+    pub(super) filters: BTreeSet<TopicFilter>,
+    /// The session's own queue and its shared subscriptions, in the order in which they are read next.
+    pub(super) sources: VecDeque<Source>,
+    pub(super) in_flight: InFlight,
+    /// The unanswered requests, oldest first.
+    pub(super) pending: VecDeque<BoxFuture<'static, Result<Answered, Refusal>>>,
+    /// How many of them change the subscriptions. Deliveries wait for these.
+    pub(super) pending_changes: usize,
+    /// Set while a large message waits for room among the buffers of the node.
+    pub(super) room: Option<BoxFuture<'static, ()>>,
+}
+
+/// A queue from which the connection receives messages.
+pub(super) struct Source {
+    pub(super) consumer: Consumer,
+    /// `None` for the session's own queue.
+    pub(super) share: Option<Share>,
+    /// The client has left the shared subscription. The consumer remains until its deliveries are acknowledged.
+    pub(super) is_leaving: bool,
+}
+
+/// A shared subscription of the client.
+pub(super) struct Share {
+    pub(super) filter: TopicFilter,
+    pub(super) options: SubscriptionOptions,
+}
+
+/// The result of a request.
+#[derive(Default)]
+pub(super) struct Answered {
+    pub(super) event: Option<Event>,
+    /// Set if the request has changed the subscriptions.
+    pub(super) change: Option<Change>,
+}
+
+/// The effect of a request on the client's subscriptions.
+#[derive(Default)]
+pub(super) struct Change {
+    pub(super) removed: Vec<TopicFilter>,
+    pub(super) added: Vec<TopicFilter>,
+    /// The consumers of the shared subscriptions among the added ones.
+    pub(super) joined: Vec<Result<Source, Refusal>>,
+}
+
+impl MqttSession {
+    /// Whether the session existed before this connection.
+    pub fn is_resumed(&self) -> bool {
+        self.is_resumed
+    }
+
+    /// Returns the next event. `wants_messages` says whether the connection has room for deliveries.
+    ///
+    /// # Errors
+    /// The reason why the connection must end, after the results of all earlier requests: `CONSUMER_NOT_FOUND` after a
+    /// takeover, `QUEUE_NOT_FOUND` if an operator has deleted the session, or a retryable refusal.
+    pub fn poll_event(
+        &mut self,
+        context: &mut Context<'_>,
+        wants_messages: bool,
+    ) -> Poll<Result<Event, Refusal>> {
+        while let Some(Poll::Ready(answered)) =
+            self.pending.front_mut().map(|oldest| oldest.poll_unpin(context))
+        {
+            self.pending.pop_front();
+            let Answered { event, change } = answered?;
+
+            if let Some(change) = change {
+                self.finish_change(change)?;
+            }
+            if let Some(event) = event {
+                return Poll::Ready(Ok(event));
+            }
+        }
+
+        // A grant wakes the task too.
+        for source in self.sources.iter().filter(|source| !source.is_leaving) {
+            if let Poll::Ready(refusal) = source.consumer.poll_closed(context) {
+                return if self.pending.is_empty() { Poll::Ready(Err(refusal)) } else { Poll::Pending };
+            }
+        }
+
+        if wants_messages
+            && self.pending_changes == 0
+            && self.in_flight.room() > 0
+            && self.has_messages(context)
+        {
+            return Poll::Ready(Ok(Event::Deliverable));
+        }
+        Poll::Pending
+    }
+
+    fn has_messages(&mut self, context: &mut Context<'_>) -> bool {
+        let mut active = self.sources.iter().filter(|source| !source.is_leaving);
+        let Some(waiting) = active.clone().find(|source| source.consumer.waits_for_room()) else {
+            self.room = None;
+            return active.any(|source| source.consumer.has_runs());
+        };
+
+        if self.room.get_or_insert_with(|| waiting.consumer.room()).poll_unpin(context).is_ready() {
+            self.room = None;
+            context.waker().wake_by_ref();
+        }
+        active.any(|source| source.consumer.has_runs())
+    }
+
+    /// Queues an operation. The returned future waits for its reply. The operation is applied even if that is dropped.
+    ///
+    /// # Errors
+    /// A retryable refusal if nothing was queued.
+    pub(super) async fn submit(&mut self, op: MqttOp) -> Result<BoxFuture<'static, RenderedReply>, Refusal> {
+        let shard = Arc::clone(&self.shard);
+        let op = Op::from(op);
+        if let Err(refusal) = shard.gateway.pressure().admit(&shard.local_group.group, &op) {
+            return Ok(Box::pin(std::future::ready(Err(refusal))));
+        }
+
+        let answer = shard.submit(Operation::new(shard.numbering(), op, Rope::new())).await?;
+        let completion = wait_for_answer(answer, shard.gateway.deadline(), shard.location.group);
+
+        Ok(Box::pin(completion.map(|completion| completion.reply)))
+    }
+}
+
+/// Separates a refusal that concerns only one item of a request from one that ends the connection.
+pub(super) fn item_result<T>(reply: Result<T, Refusal>) -> Result<Result<T, Refusal>, Refusal> {
+    match reply {
+        Err(refusal) if !refusal.is_final() || refusal.reason == Reason::ConsumerNotFound => Err(refusal),
+        reply => Ok(reply),
+    }
+}

@@ -1,0 +1,236 @@
+//! Adds and removes the subscriptions of an MQTT session. Each filter is an operation of its own, with its own limit on work.
+
+use super::session::{Answered, Change, MqttSession, Share, Source, item_result};
+use crate::messaging::ShardClient;
+use futures::future::{BoxFuture, ready};
+use quorate_machine::{ConsumerMode, MqttOp, RenderedReply, ShardOp};
+use quorate_types::mqtt::{Event, Qos, Subscription, TopicFilter};
+use quorate_types::{Reason, Refusal};
+use std::sync::Arc;
+
+/// The most messages of a shared subscription that one member holds. A member that stalls withholds them from the others.
+const SHARE_CREDIT_MAX: u16 = 64;
+
+type PendingReply = BoxFuture<'static, RenderedReply>;
+
+impl MqttSession {
+    /// Queues new or changed subscriptions. Their results are one [`Event::Subscribed`]. A shared subscription is granted at
+    /// most QoS 1, because its messages go to another member after a lost connection.
+    pub async fn subscribe(&mut self, subscriptions: Vec<Subscription>) -> Result<(), Refusal> {
+        let mut replies: Vec<(Subscription, PendingReply)> = Vec::new();
+
+        for mut subscription in subscriptions {
+            if subscription.filter.group().is_some() {
+                subscription.options.qos = subscription.options.qos.min(Qos::AtLeastOnce);
+            }
+
+            let reply: PendingReply = match self
+                .shard
+                .check_mqtt_subscribe(&self.client_id, &subscription.filter)
+            {
+                Ok(()) => {
+                    self.submit(MqttOp::Subscribe { consumer: self.id, subscription: subscription.clone() })
+                        .await?
+                }
+                Err(refusal) => Box::pin(ready(Err(refusal))),
+            };
+            replies.push((subscription, reply));
+        }
+
+        let answered = subscribed(Arc::clone(&self.shard), replies, self.in_flight.limit());
+        self.begin_change(Box::pin(answered));
+        Ok(())
+    }
+
+    /// Queues the removal of subscriptions. Their results are one [`Event::Unsubscribed`]. The client still receives the
+    /// messages that are already in its session.
+    pub async fn unsubscribe(&mut self, filters: Vec<TopicFilter>) -> Result<(), Refusal> {
+        let replies = self.submit_removals(&filters, false).await?;
+
+        self.begin_change(Box::pin(async move {
+            let event = Some(Event::Unsubscribed(removed(replies).await?));
+            Ok(Answered { event, change: Some(Change { removed: filters, ..Change::default() }) })
+        }));
+        Ok(())
+    }
+
+    /// Applies changed permissions. Removes the will and the subscriptions that are no longer permitted, with their waiting
+    /// messages.
+    ///
+    /// # Errors
+    /// `UNAUTHENTICATED` or `PERMISSION_DENIED` if the client may no longer use the namespace, or has lost a subscription. MQTT
+    /// can report that only by closing the connection.
+    pub async fn check_access(&mut self) -> Result<(), Refusal> {
+        let is_forbidden =
+            self.will_topic.as_ref().is_some_and(|topic| is_denied(&self.shard.check_mqtt_publish(topic)));
+        if is_forbidden {
+            self.will_topic = None;
+            drop(
+                self.submit(MqttOp::Configure { consumer: self.id, discards_will: true, expiry_secs: None })
+                    .await?,
+            );
+        }
+
+        self.shard.check_access()?;
+        let mut filters = self.filters.iter();
+        let checked = filters.try_for_each(|filter| self.shard.check_mqtt_subscribe(&self.client_id, filter));
+
+        self.revoke_forbidden_filters().await?;
+        checked
+    }
+
+    pub(super) async fn revoke_forbidden_filters(&mut self) -> Result<(), Refusal> {
+        let mut forbidden = Vec::new();
+        for filter in &self.filters {
+            match self.shard.check_mqtt_subscribe(&self.client_id, filter) {
+                checked if is_denied(&checked) => forbidden.push(filter.clone()),
+                checked => checked?,
+            }
+        }
+        if forbidden.is_empty() {
+            return Ok(());
+        }
+
+        let replies = self.submit_removals(&forbidden, true).await?;
+        self.filters.retain(|filter| forbidden.binary_search(filter).is_err());
+        let shard = Arc::clone(&self.shard);
+
+        self.begin_change(Box::pin(async move {
+            removed(replies).await?;
+            // Deliveries are matched against the filters in the local replica.
+            shard.catch_up().await?;
+            Ok(Answered { event: None, change: Some(Change { removed: forbidden, ..Change::default() }) })
+        }));
+        Ok(())
+    }
+
+    /// Adopts the result of the oldest change.
+    pub(super) fn finish_change(&mut self, change: Change) -> Result<(), Refusal> {
+        self.pending_changes -= 1;
+
+        for filter in &change.removed {
+            self.filters.remove(filter);
+            self.leave_share(filter);
+        }
+
+        for filter in change.added {
+            // The permissions may have changed while the request was unanswered.
+            self.shard.check_mqtt_subscribe(&self.client_id, &filter)?;
+            self.leave_share(&filter);
+            self.filters.insert(filter);
+        }
+
+        for joined in change.joined {
+            match joined {
+                Ok(source) => self.sources.push_back(source),
+                // The next request may have ended the shared subscription.
+                Err(refusal) if refusal.reason == Reason::QueueNotFound && self.pending_changes > 0 => {}
+                Err(refusal) => return Err(refusal),
+            }
+        }
+
+        self.drop_left_shares();
+        Ok(())
+    }
+
+    /// Detaches from the shared subscriptions that the client has left, once it has acknowledged their messages.
+    pub(super) fn drop_left_shares(&mut self) {
+        self.sources
+            .retain(|source| !source.is_leaving || self.in_flight.has_deliveries_of(source.consumer.id()));
+    }
+
+    fn leave_share(&mut self, filter: &TopicFilter) {
+        for source in &mut self.sources {
+            if source.share.as_ref().is_some_and(|share| share.filter == *filter) {
+                source.is_leaving = true;
+            }
+        }
+    }
+
+    fn begin_change(&mut self, answered: BoxFuture<'static, Result<Answered, Refusal>>) {
+        self.pending_changes += 1;
+        self.pending.push_back(answered);
+    }
+
+    async fn submit_removals(
+        &mut self,
+        filters: &[TopicFilter],
+        is_revoked: bool,
+    ) -> Result<Vec<PendingReply>, Refusal> {
+        let mut replies = Vec::with_capacity(filters.len());
+        for filter in filters {
+            replies.push(
+                self.submit(MqttOp::Unsubscribe { consumer: self.id, filter: filter.clone(), is_revoked })
+                    .await?,
+            );
+        }
+        Ok(replies)
+    }
+}
+
+/// Attaches to the queue of a shared subscription that the session has.
+pub(super) async fn join_share(
+    shard: Arc<ShardClient>,
+    share: Share,
+    receive_maximum: u16,
+) -> Result<Source, Refusal> {
+    let queue =
+        share.filter.share_queue().ok_or_else(|| Refusal::invalid("the subscription is not shared"))?;
+    let credit = receive_maximum.min(SHARE_CREDIT_MAX).into();
+
+    let attaching = shard.attach_by(queue.clone(), None, credit, None, |consumer, credit| ShardOp::Attach {
+        consumer,
+        queue,
+        credit,
+        priority: 0,
+        identity: None,
+        mode: ConsumerMode::Normal,
+        held: Vec::new(),
+    });
+    let (consumer, _) = attaching.await?;
+
+    Ok(Source { consumer, share: Some(share), is_leaving: false })
+}
+
+async fn subscribed(
+    shard: Arc<ShardClient>,
+    replies: Vec<(Subscription, PendingReply)>,
+    receive_maximum: u16,
+) -> Result<Answered, Refusal> {
+    let mut results = Vec::with_capacity(replies.len());
+    let mut change = Change::default();
+
+    for (Subscription { filter, options, .. }, reply) in replies {
+        let result = item_result(reply.await)?;
+
+        match &result {
+            Ok(_) if filter.group().is_some() => {
+                change.added.push(filter.clone());
+                change
+                    .joined
+                    .push(join_share(Arc::clone(&shard), Share { filter, options }, receive_maximum).await);
+            }
+            Ok(_) => change.added.push(filter),
+            Err(refusal) => shard.client.log_error(refusal),
+        }
+        results.push(result.map(|_| options.qos));
+    }
+    Ok(Answered { event: Some(Event::Subscribed(results)), change: Some(change) })
+}
+
+/// For each removal, whether the session had the filter.
+async fn removed(replies: Vec<PendingReply>) -> Result<Vec<Result<bool, Refusal>>, Refusal> {
+    let mut results = Vec::with_capacity(replies.len());
+
+    for reply in replies {
+        results.push(match item_result(reply.await)? {
+            Err(refusal) if refusal.reason == Reason::BindingNotFound => Ok(false),
+            result => result.map(|_| true),
+        });
+    }
+    Ok(results)
+}
+
+fn is_denied(checked: &Result<(), Refusal>) -> bool {
+    checked.as_ref().is_err_and(|refusal| refusal.reason == Reason::PermissionDenied)
+}
