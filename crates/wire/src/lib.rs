@@ -13,6 +13,7 @@ pub mod v1;
 pub mod vectored_body;
 
 mod binding;
+mod buffered_socket;
 mod change;
 mod client_name;
 mod closed_port;
@@ -40,6 +41,7 @@ mod token;
 mod vectored_message;
 mod view;
 
+pub use buffered_socket::BufferedSocket;
 pub use change::{ChangeError, ChangeRequest, change_shards};
 pub use client_name::{CLIENT_NAME_BYTES_MAX, CLIENT_NAME_KEY, is_control, sanitize_client_name};
 pub use closed_port::closes_its_port;

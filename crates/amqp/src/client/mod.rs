@@ -15,7 +15,6 @@ mod incoming;
 mod requests;
 #[cfg(test)]
 mod tests;
-mod transport;
 mod unconfirmed;
 
 pub use error::{ClientError, CloseReason};
@@ -28,9 +27,9 @@ use crate::codec::method::{BasicAck, BasicNack, BasicPublish, ChannelCloseOk, Co
 use crate::codec::{Frame, Method, encode_content};
 use bytes::Bytes;
 use incoming::{Assembler, Incoming};
+use quorate_wire::BufferedSocket;
 use std::collections::VecDeque;
 use tokio::io::{AsyncRead, AsyncWrite};
-use transport::Transport;
 
 /// The largest frame that the client sends or accepts. It is RabbitMQ's default.
 const FRAME_BYTES_MAX: u32 = 128 << 10;
@@ -38,7 +37,7 @@ const FRAME_BYTES_MAX: u32 = 128 << 10;
 /// One AMQP connection. The caller chooses the channel numbers.
 #[derive(Debug)]
 pub struct Client<S> {
-    transport: Transport<S>,
+    transport: BufferedSocket<S>,
     assembler: Assembler,
     /// Events that arrived while the client waited for a reply.
     events: VecDeque<Event>,
@@ -115,7 +114,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
     /// # Errors
     /// The socket failed.
     pub async fn flush(&mut self) -> Result<(), ClientError> {
-        self.transport.flush().await
+        Ok(self.transport.flush().await?)
     }
 
     /// Like [`Self::flush`], but reads nothing. So the server must not wait for the client to read.
@@ -123,7 +122,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
     /// # Errors
     /// The socket failed.
     pub async fn write(&mut self) -> Result<(), ClientError> {
-        self.transport.write().await
+        Ok(self.transport.write().await?)
     }
 
     /// Number of bytes that were read from the socket. Deliveries share the read buffers, so this bounds their memory.

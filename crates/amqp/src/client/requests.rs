@@ -1,7 +1,6 @@
 //! The handshake, and the methods that wait for a reply.
 
 use super::incoming::{Assembler, Reply};
-use super::transport::Transport;
 use super::{Answer, Client, ClientError, Delivery, FRAME_BYTES_MAX};
 use crate::codec::method::{
     BasicConsume, BasicGet, BasicQos, ChannelOpen, ConnectionClose, ConnectionOpen, ConnectionStart,
@@ -9,6 +8,7 @@ use crate::codec::method::{
     QueueDeclare,
 };
 use crate::codec::{LongString, Method, MethodId, PROTOCOL_HEADER, TableBuilder, Value};
+use quorate_wire::BufferedSocket;
 use std::collections::VecDeque;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -65,7 +65,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
     /// Logs in with the mechanism `PLAIN` or `EXTERNAL`, and opens the virtual host (§2.2.4).
     pub async fn connect(socket: S, options: ConnectOptions<'_>) -> Result<Self, ClientError> {
         let mut client = Self {
-            transport: Transport::new(socket),
+            transport: BufferedSocket::new(socket),
             assembler: Assembler::default(),
             events: VecDeque::new(),
             frame_max: FRAME_BYTES_MAX as usize,

@@ -1,6 +1,5 @@
-//! The client's socket and its buffers.
+//! The socket of the AMQP and MQTT clients.
 
-use super::ClientError;
 use bytes::{Buf, Bytes, BytesMut};
 use quorate_types::Parts;
 use std::collections::VecDeque;
@@ -21,19 +20,21 @@ const WRITE_PARTS_MAX: usize = 64;
 
 /// A socket with buffers in both directions. All `async` methods are cancel safe.
 #[derive(Debug)]
-pub(super) struct Transport<S> {
+pub struct BufferedSocket<S> {
     socket: S,
     /// Bytes that were read and are not decoded yet.
-    pub(super) input: BytesMut,
-    /// Frames to be written after `writing`.
-    pub(super) output: Parts,
-    /// The rest of the frames that are being written.
+    pub input: BytesMut,
+    /// Bytes to be written.
+    pub output: Parts,
+    /// The bytes that are written before `output`.
     writing: VecDeque<Bytes>,
-    pub(super) received_bytes: u64,
+    /// Number of bytes that were read.
+    pub received_bytes: u64,
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Transport<S> {
-    pub(super) fn new(socket: S) -> Self {
+impl<S: AsyncRead + AsyncWrite + Unpin> BufferedSocket<S> {
+    /// Wraps a socket.
+    pub fn new(socket: S) -> Self {
         Self {
             socket,
             input: BytesMut::new(),
@@ -44,7 +45,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Transport<S> {
     }
 
     /// Waits until `input` has grown, and writes while it waits.
-    pub(super) async fn read(&mut self) -> Result<(), ClientError> {
+    ///
+    /// # Errors
+    /// The socket has failed or ended.
+    pub async fn read(&mut self) -> io::Result<()> {
         let read = poll_fn(|context| {
             let written = self.poll_write(context);
 
@@ -55,11 +59,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Transport<S> {
             }
         });
 
-        Ok(read.await?)
+        read.await
     }
 
     /// Waits until all output is written, and reads while it waits.
-    pub(super) async fn flush(&mut self) -> Result<(), ClientError> {
+    ///
+    /// # Errors
+    /// The socket has failed or ended.
+    pub async fn flush(&mut self) -> io::Result<()> {
         let flushed = poll_fn(|context| {
             loop {
                 if let Poll::Ready(written) = self.poll_write(context) {
@@ -69,21 +76,25 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Transport<S> {
             }
         });
 
-        Ok(flushed.await?)
+        flushed.await
     }
 
     /// Waits until all output is written.
-    pub(super) async fn write(&mut self) -> Result<(), ClientError> {
-        Ok(poll_fn(|context| self.poll_write(context)).await?)
+    ///
+    /// # Errors
+    /// The socket has failed.
+    pub async fn write(&mut self) -> io::Result<()> {
+        poll_fn(|context| self.poll_write(context)).await
     }
 
-    pub(super) fn unwritten_bytes(&mut self) -> usize {
+    /// Number of bytes that the socket has not accepted.
+    pub fn unwritten_bytes(&mut self) -> usize {
         self.output.drain_into(&mut self.writing);
         self.writing.iter().map(Bytes::len).sum()
     }
 
     /// Writes as much as the socket accepts now, and ignores errors.
-    pub(super) async fn write_without_waiting(&mut self) {
+    pub async fn write_without_waiting(&mut self) {
         let _ = poll_fn(|context| Poll::Ready(self.poll_write(context))).await;
     }
 
