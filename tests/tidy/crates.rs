@@ -18,6 +18,7 @@ pub const ALL: &[&str] = &[
     "amqp-server",
     "http-api",
     "links",
+    "mqtt-server",
     "grpc-admin",
     "management",
     "node",
@@ -46,6 +47,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("amqp-server", &["types", "machine", "wire", "amqp", "broker"]),
     ("http-api", &["types", "machine", "wire", "amqp", "broker"]),
     ("links", &["types", "machine", "wire", "amqp", "broker", "amqp-server"]),
+    // Uses `amqp` only for the names of virtual hosts.
+    ("mqtt-server", &["types", "wire", "amqp", "mqtt", "broker"]),
     ("grpc-admin", &["types", "wire", "amqp", "broker", "grpc", "amqp-server"]),
     ("management", &["types", "machine", "wire", "amqp", "broker", "amqp-server"]),
     (
@@ -60,6 +63,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "amqp-server",
             "http-api",
             "links",
+            "mqtt-server",
             "management",
         ],
     ),

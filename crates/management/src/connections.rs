@@ -1,11 +1,11 @@
-//! `/api/connections`, `/api/channels` and `/api/consumers`. They list the AMQP connections of all nodes. A user who may not observe
-//! the cluster sees only its own.
+//! `/api/connections`, `/api/channels` and `/api/consumers`. They list the AMQP and MQTT connections of all nodes. A user who may not
+//! observe the cluster sees only its own.
 
 use crate::error::{ApiError, Reply, no_content, ok};
 use crate::list::{List, with_fields};
 use crate::rates::{Counter, counters_json};
 use crate::request::{ApiRequest, node_name};
-use quorate_broker::{Catalog, Names, QueueEntry};
+use quorate_broker::{Catalog, Names, Protocol, QueueEntry};
 use quorate_types::Permission::Administer;
 use quorate_types::Reason;
 use quorate_wire::v1::{AmqpChannel, AmqpConsumer, ClientConnection, MessageCount};
@@ -140,7 +140,7 @@ pub(crate) async fn select(
         request.host(host).await?;
     }
 
-    let mut connections = amqp_connections(request).await?;
+    let mut connections = served_connections(request).await?;
 
     connections.retain(|connection| match selection {
         Selection::All => true,
@@ -155,17 +155,22 @@ pub(crate) async fn select(
     Ok(connections)
 }
 
-async fn amqp_connections(request: &ApiRequest<'_>) -> Result<Vec<ClientConnection>, ApiError> {
+async fn served_connections(request: &ApiRequest<'_>) -> Result<Vec<ClientConnection>, ApiError> {
     request.wait_for_large_read().await;
 
     let mut connections = request.admin.visible_connections().await?;
 
-    // A relayed connection appears on two nodes. The node that serves it knows its channels.
+    // A relayed connection appears on two nodes. The node that serves it knows its channels, and the other its protocol.
+    let protocols: BTreeMap<String, String> = connections
+        .iter()
+        .map(|connection| (connection.address.clone(), connection.protocol.clone()))
+        .collect();
     let relayed: BTreeSet<String> =
         connections.iter().map(|connection| connection.relayed_for.clone()).collect();
     connections.retain(|connection| !relayed.contains(&connection.address));
     for connection in connections.iter_mut().filter(|connection| !connection.relayed_for.is_empty()) {
         connection.address = connection.relayed_for.clone();
+        connection.protocol = protocols.get(&connection.address).cloned().unwrap_or_default();
     }
 
     Ok(connections)
@@ -198,7 +203,7 @@ fn connection_json(connection: &ClientConnection) -> Json {
     let mut json = json!({
         "type": "network",
         "state": if connection.is_blocked { "blocked" } else { "running" },
-        "protocol": "AMQP 0-9-1",
+        "protocol": if connection.protocol == Protocol::MQTT.0 { "MQTT" } else { "AMQP 0-9-1" },
         "ssl": connection.tls,
         "connected_at": connection.connected_at_ms,
         "channels": connection.channels.len(),

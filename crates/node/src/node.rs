@@ -11,6 +11,7 @@ use quorate_consensus::Group;
 use quorate_grpc::Grpc;
 use quorate_http_api::HttpApi;
 use quorate_management::ManagementApi;
+use quorate_mqtt_server::MqttServer;
 use quorate_wire::InProcess;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,6 +40,7 @@ impl Node {
         let broker = Broker::new(config, &environment);
 
         let amqp = AmqpServer::new(broker.clone(), Arc::clone(&environment.entropy));
+        let mqtt = MqttServer::new(broker.clone(), Arc::clone(&environment.entropy));
 
         let admin_routes = quorate_grpc_admin::routes(&broker, Arc::clone(&amqp));
         let (routes, health_reports) =
@@ -55,7 +57,7 @@ impl Node {
         let protocols = Protocols {
             link_syntax: quorate_links::SYNTAX,
             run_links: quorate_links::runner(broker.clone(), Arc::clone(&amqp)),
-            servers: vec![grpc.for_clients(), amqp, web],
+            servers: vec![grpc.for_clients(), amqp, mqtt, web],
             proxied_calls: grpc.for_proxies(),
             node_calls: admin_routes,
         };

@@ -137,6 +137,7 @@ pub(super) async fn close_dialog(visit: &Visit) -> Result<Dialog, Failure> {
         "amqp" => {
             "Its consumers are detached. Its exclusive and auto-delete queues are deleted with their messages."
         }
+        "mqtt" => "Its will is published. A clean session is deleted with its messages.",
         _ => "Its calls fail, and its consumers are detached. No message is lost.",
     };
     let name = if connection.name.is_empty() { String::new() } else { format!(" ({})", connection.name) };

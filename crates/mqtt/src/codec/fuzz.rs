@@ -46,7 +46,7 @@ pub(crate) fn message_properties(source: &mut Source<'_>, version: Version) -> P
     some_of(source, version, &properties)
 }
 
-fn connect(source: &mut Source<'_>, version: Version) -> Connect {
+pub(crate) fn connect(source: &mut Source<'_>, version: Version) -> Connect {
     let will = source.boolean().then(|| Will {
         topic: string(source),
         payload: source.bytes(20).into(),
@@ -73,7 +73,7 @@ fn connect(source: &mut Source<'_>, version: Version) -> Connect {
     }
 }
 
-fn packet(source: &mut Source<'_>, version: Version) -> Packet {
+pub(crate) fn packet(source: &mut Source<'_>, version: Version) -> Packet {
     let packet_id = u16::from(source.byte()) + 1;
     let is_v5 = version == Version::V5;
     let reason = some_of(source, version, &[Property::ReasonString("why"), Property::User(("a", "b"))]);

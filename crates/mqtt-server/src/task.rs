@@ -1,0 +1,323 @@
+//! The task of one MQTT connection: moves bytes between the socket and the protocol, and starts the protocol's requests.
+
+use crate::MqttServer;
+use crate::calls::{self, Call, Done};
+use crate::local_clients::Successor;
+use crate::notices::{self, Notice, Notices};
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt};
+use quorate_broker::{Caller, Client, MqttSession, Opened, Relay, ShardClient, Socket};
+use quorate_mqtt::codec::ReasonCode;
+use quorate_mqtt::{Connection, Failure, Login, Request};
+use quorate_types::Refusal;
+use quorate_types::mqtt::Event;
+use quorate_wire::{ConnectionInfo, sanitize_client_name};
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use tokio::time::Instant;
+
+/// Where a connection comes from.
+pub(crate) enum Source {
+    /// An MQTT port of this node. The login may use this address and certificate.
+    Port(ConnectionInfo),
+    /// Another node, which has checked the login.
+    Relay,
+}
+
+/// One MQTT connection. Dropping it ends the connection as if the network had failed, which publishes the will.
+pub(crate) struct ConnectionTask {
+    server: Arc<MqttServer>,
+    /// Anonymous until the login.
+    client: Client,
+    source: Source,
+    socket: Socket,
+    protocol: Connection,
+    started_at: Instant,
+
+    /// Set once the virtual host is open on this node.
+    shard: Option<Arc<ShardClient>>,
+    /// Set once another node has taken over from this one.
+    relay: Option<Relay>,
+    /// Set while the client has a session that no call is using.
+    session: Option<Box<MqttSession>>,
+    call: Option<Call>,
+    notices: Notices,
+    has_access_changed: bool,
+    /// The next connection of the client, which waits until this one is idle.
+    successor: Option<Successor>,
+}
+
+impl ConnectionTask {
+    /// Runs the connection within the CPU share of its user.
+    pub(crate) fn start(
+        server: Arc<MqttServer>,
+        io: quorate_wire::Connection,
+        client: Client,
+        source: Source,
+    ) -> BoxFuture<'static, ()> {
+        let admission = Arc::clone(&client.admission);
+        let task = Box::new(Self {
+            protocol: Connection::new(Arc::clone(&server.settings)),
+            socket: Socket::new(io, Arc::clone(&admission)),
+            started_at: Instant::now(),
+            server,
+            client,
+            source,
+            shard: None,
+            relay: None,
+            session: None,
+            call: None,
+            notices: Notices::new(),
+            has_access_changed: false,
+            successor: None,
+        });
+
+        Box::pin(async move { admission.run_in_turns(task.run()).await })
+    }
+
+    async fn run(mut self: Box<Self>) {
+        let mut result = Ok(());
+
+        while result.is_ok() && !self.protocol.is_closed() {
+            poll_fn(|context| self.poll_round(context)).await;
+
+            if let Some(relay) = self.relay.take() {
+                let input = self.protocol.hand_over();
+                let socket = self.socket;
+                return Box::pin(async move { relay.run(socket.into_connection().await, &input).await })
+                    .await;
+            }
+            result = self.socket.check_stalled();
+        }
+
+        self.call = None;
+        self.session = None;
+        self.notices.clear();
+        self.successor = None;
+        if let Some(shard) = self.shard.take() {
+            shard.leave();
+        }
+
+        match result {
+            Ok(()) => Box::pin(self.socket.close()).await,
+            Err(refusal) => self.client.log_error(&refusal),
+        }
+    }
+
+    /// Polls each source of work once, so that none can starve another. Ready if the next round may find more work.
+    fn poll_round(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let now = Instant::now();
+
+        // The calls come both before and after the input. Otherwise one read of messages after another would starve the input.
+        let mut has_progressed = self.poll_notices(context);
+        has_progressed |= self.poll_calls(context);
+        has_progressed |= self.poll_input(context, now);
+        has_progressed |= self.poll_calls(context);
+        has_progressed |= self.poll_session(context);
+        self.report_failures();
+
+        self.socket.queue(self.protocol.take_output());
+        has_progressed |= self.socket.poll_write(context).is_ready();
+        self.socket.count_memory(self.protocol.buffered_bytes());
+
+        let deadline =
+            self.protocol.next_deadline().filter(|_| self.may_read()).map(|at| self.started_at + at);
+        has_progressed |=
+            self.socket.poll_timer(context, now, deadline, self.protocol.is_blocked()).is_ready();
+
+        if has_progressed || self.protocol.is_closed() {
+            return Poll::Ready(());
+        }
+        if self.call.is_none() {
+            self.successor = None;
+        }
+        Poll::Pending
+    }
+
+    fn poll_notices(&mut self, context: &mut Context<'_>) -> bool {
+        let Poll::Ready(Some(notice)) = self.notices.poll_next_unpin(context) else { return false };
+
+        match notice {
+            Notice::AccessChanged => self.has_access_changed = true,
+            Notice::Draining => {
+                self.protocol.drain(ReasonCode::SERVER_SHUTTING_DOWN, "the node is stopping or being drained")
+            }
+            Notice::CloseRequested(reason) => self.protocol.drain(ReasonCode::ADMINISTRATIVE_ACTION, &reason),
+            Notice::Superseded(successor) => self.successor = successor,
+            Notice::Lost(refusal) => self.protocol.abort(refusal),
+        }
+        true
+    }
+
+    /// The socket is not read during a call, so that a quota or a full forwarder slows the client down.
+    fn may_read(&self) -> bool {
+        self.protocol.wants_input() && self.call.is_none() && !self.socket.is_output_full()
+    }
+
+    fn poll_input(&mut self, context: &mut Context<'_>, now: Instant) -> bool {
+        if !self.may_read() {
+            // A blocked connection may not read again for hours, so it would not notice that the client has left.
+            if self.socket.is_broken() && self.protocol.is_blocked() {
+                self.protocol.end_input();
+            }
+            return false;
+        }
+
+        let protocol = &mut self.protocol;
+        let read = self.socket.poll_read(context, |input| match input {
+            [] => protocol.end_input(),
+            input => protocol.receive(input),
+        });
+
+        protocol.check_silence(now - self.started_at);
+        read.is_ready()
+    }
+
+    /// Starts calls in their order, until one has to wait.
+    fn poll_calls(&mut self, context: &mut Context<'_>) -> bool {
+        let mut has_progressed = false;
+
+        while !self.protocol.is_closed() && self.relay.is_none() {
+            let Some(mut call) = self.call.take().or_else(|| self.next_call()) else { break };
+            let Poll::Ready(result) = call.poll_unpin(context) else {
+                self.call = Some(call);
+                break;
+            };
+
+            if let Err(refusal) = result.and_then(|done| self.finish_call(done)) {
+                self.protocol.abort(refusal);
+            }
+            has_progressed = true;
+        }
+        has_progressed
+    }
+
+    fn next_call(&mut self) -> Option<Call> {
+        if let Some(shard) = self.shard.as_ref().filter(|_| self.has_access_changed && self.session.is_some())
+        {
+            // The wait begins before the check, so that no change falls between the two.
+            self.notices.push(notices::access_change(shard));
+            self.has_access_changed = false;
+            return self.session.take().map(calls::check_access);
+        }
+
+        let messages_max = self.check_shortage();
+        match (self.protocol.next_request(messages_max)?, &self.source) {
+            (Request::Login(login), Source::Port(connection)) => {
+                Some(calls::log_in(Arc::clone(&self.server), login, connection.clone()))
+            }
+            (Request::Login(login), Source::Relay) => {
+                let done = Done::LoggedIn(self.client.caller.clone(), login);
+                Some(Box::pin(async { Ok(done) }))
+            }
+            (Request::Connect(connect), _) => {
+                let shard = Arc::clone(self.shard.as_ref()?);
+                let (registration, former_is_idle) = self.server.clients.register(&shard, &connect.client_id);
+
+                self.notices.push(registration.successor().map(Notice::Superseded).boxed());
+                Some(calls::connect(shard, connect, former_is_idle))
+            }
+            (request, _) => self.session.take().map(|session| calls::perform(session, request)),
+        }
+    }
+
+    /// Holds the waiting messages while the shard accepts none. Returns the most messages for one operation.
+    fn check_shortage(&mut self) -> usize {
+        let Some(shard) = self.shard.as_ref().filter(|_| self.protocol.has_waiting_publishes()) else {
+            return 1;
+        };
+        let shortage = shard.shortage();
+
+        if shortage.is_some() != self.protocol.is_blocked() {
+            self.protocol.set_blocked(shortage.is_some());
+            self.client.admission.details().set_blocked(shortage.is_some());
+
+            if let Some(shortage) = shortage {
+                self.client.report_refused_publish(&shortage.refusal);
+            }
+        }
+        shard.batch_messages_max() as usize
+    }
+
+    fn finish_call(&mut self, done: Done) -> Result<(), Refusal> {
+        match done {
+            Done::LoggedIn(caller, login) => self.establish(&caller, *login)?,
+            Done::Opened(Opened::Relayed(relay)) => self.relay = Some(relay),
+            Done::Opened(Opened::Local(shard)) => {
+                self.notices = notices::watch(&shard);
+                self.shard = Some(shard);
+                self.protocol.logged_in();
+            }
+            Done::Connected(session) => {
+                self.protocol.connected(session.is_resumed());
+                self.session = Some(session);
+            }
+            Done::Queued(session) => self.session = Some(session),
+            Done::Read(session, deliveries) => {
+                self.protocol.deliver(&deliveries);
+                self.session = Some(session);
+
+                // Counted at once, because other connections are deciding whether the node has room for their messages.
+                self.socket.queue(self.protocol.take_output());
+                self.socket.count_memory(self.protocol.buffered_bytes());
+            }
+            Done::Disconnected => self.protocol.disconnected(),
+        }
+        Ok(())
+    }
+
+    /// Records who the client is, and begins to open its virtual host.
+    fn establish(&mut self, caller: &Caller, login: Login) -> Result<(), Refusal> {
+        let Login { virtual_host, client_id, .. } = login;
+        self.client.caller = caller.with_client_id(client_id.as_str());
+        self.client.name = sanitize_client_name(client_id.as_str().as_bytes()).into();
+        self.socket.establish(caller.user())?;
+
+        let is_relayed = matches!(self.source, Source::Relay);
+        let relayed_for = is_relayed.then_some(self.client.remote);
+        self.client.admission.details().set_virtual_host(
+            &virtual_host,
+            Some(client_id.as_str()),
+            relayed_for,
+        );
+
+        self.call =
+            Some(calls::open(Arc::clone(&self.server), self.client.clone(), virtual_host, is_relayed));
+        Ok(())
+    }
+
+    /// Passes on the answers that have arrived, and begins to read the messages for the client.
+    fn poll_session(&mut self, context: &mut Context<'_>) -> bool {
+        let room = if self.protocol.is_open() { self.socket.delivery_room() } else { 0 };
+        let mut has_progressed = false;
+
+        while let Some(session) = self.session.as_mut().filter(|_| !self.protocol.is_closed())
+            && let Poll::Ready(event) = session.poll_event(context, room > 0)
+        {
+            match event {
+                Ok(Event::Published(results)) => self.protocol.published(results),
+                Ok(Event::Subscribed(results)) => self.protocol.subscribed(results),
+                Ok(Event::Unsubscribed(results)) => self.protocol.unsubscribed(results),
+                Ok(Event::Acknowledged(replies)) => self.protocol.acknowledged(&replies),
+                Ok(Event::Deliverable) => {
+                    let limit = self.protocol.packet_limit();
+                    self.call = self.session.take().map(|session| calls::read(session, room, limit));
+                }
+                Err(refusal) => self.protocol.abort(refusal),
+            }
+            has_progressed = true;
+        }
+        has_progressed
+    }
+
+    fn report_failures(&mut self) {
+        for failure in self.protocol.take_failures() {
+            match failure {
+                Failure::RefusedPublish(refusal) => self.client.report_refused_publish(&refusal),
+                Failure::RefusedRequest(refusal) => self.client.report_refusal(&refusal),
+                Failure::Disconnected(cause) => self.client.log_error(&cause),
+            }
+        }
+    }
+}
