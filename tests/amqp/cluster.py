@@ -5,14 +5,18 @@ import json
 import os
 import random
 import secrets
+import shutil
 import signal
 import socket
 import subprocess
+import tempfile
 import time
+from pathlib import Path
 
 # The time limit of every wait. It is long because only a failing test uses it up.
 DEADLINE_S = 60
 POLL_INTERVAL_S = 0.1
+LOG_LINES_SHOWN = 15
 
 # This process's environment, without the developer's own settings for Quorate.
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("QUORATE_")}
@@ -32,6 +36,35 @@ def eventually(check):
             if time.monotonic() > deadline:
                 raise
         time.sleep(POLL_INTERVAL_S)
+
+
+def wait_for_port(port):
+    """Waits until a program listens on a loopback port."""
+    def connect():
+        try:
+            socket.create_connection(("127.0.0.1", port)).close()
+        except OSError as error:
+            raise Failure(f"port {port} is closed: {error}") from None
+
+    eventually(connect)
+
+
+def run_in_new_directory(prefix, check):
+    """Calls `check` with a directory, and returns the exit status. After a Failure, shows the logs and keeps the directory."""
+    directory = Path(tempfile.mkdtemp(prefix=prefix))
+
+    try:
+        check(directory)
+    except Failure as failure:
+        for log in sorted(directory.glob("*.log")):
+            lines = log.read_text(errors="replace").splitlines()
+            print(f"\n-- {log.name}", *lines[-LOG_LINES_SHOWN:], sep="\n")
+
+        print(f"\nFAILED: {failure}\nThe logs and data are in {directory}")
+        return 1
+
+    shutil.rmtree(directory)
+    return 0
 
 
 class Cluster:
@@ -126,9 +159,10 @@ class Node:
     def __init__(self, cluster, number, ports):
         self.cluster = cluster
         self.number = number
-        self.addresses = {name: f"127.0.0.1:{next(ports)}" for name in ("client", "peer", "http", "dashboard", "amqp", "management")}
+        names = ["client", "peer", "http", "dashboard", "amqp", "mqtt", "management"]
         if cluster.has_tls:
-            self.addresses["amqps"] = f"127.0.0.1:{next(ports)}"
+            names += ["amqps", "mqtts"]
+        self.addresses = {name: f"127.0.0.1:{next(ports)}" for name in names}
         self.url = f"amqp://admin:{cluster.password}@{self.addresses['amqp']}"
         self._process = None
 

@@ -10,7 +10,7 @@ import subprocess
 
 import pika
 
-from cluster import DEADLINE_S, Failure, eventually, free_ports
+from cluster import DEADLINE_S, eventually, free_ports, wait_for_port
 from image import expect, expect_text
 from logins import expect_error, publish_as
 
@@ -19,9 +19,11 @@ PROXY = "127.0.0.2"
 CLIENT = "127.0.0.1"
 
 # The node's port behind each frontend, and the version of the header.
-FRONTENDS = {"amqp": "send-proxy", "amqps": "send-proxy-v2", "management": "send-proxy-v2", "client": "send-proxy"}
+FRONTENDS = {"amqp": "send-proxy", "amqps": "send-proxy-v2", "management": "send-proxy-v2", "client": "send-proxy", "mqtt": "send-proxy"}
 FORGED = b"PROXY TCP4 192.0.2.7 127.0.0.1 4000 5672\r\n"
 AMQP_HEADER = b"AMQP\0\0\x09\x01"
+# A CONNECT of MQTT 3.1.1 for the user `device`, with a wrong password.
+MQTT_CONNECT = b"\x10\x17\0\x04MQTT\x04\xc2\0\0\0\0\0\x06device\0\x01x"
 
 
 def check_haproxy(cluster):
@@ -47,14 +49,18 @@ def check_haproxy(cluster):
         login = f"--ca=ca.crt --user=admin --password-file={cluster.password_file}"
         cluster.run_offline(f"topic create through-proxy --nodes={CLIENT}:{ports['client']} {login}")
 
-    for event in ["create_queue", "through-proxy", "login failed"]:
+        with socket.create_connection((CLIENT, ports["mqtt"]), DEADLINE_S) as device:
+            device.sendall(MQTT_CONNECT)
+            expect("the answer to a wrong MQTT password", device.recv(4), b"\x20\x02\0\x04")
+
+    for event in ["create_queue", "through-proxy", "login failed", "device"]:
         eventually(lambda: expect_text(log.read_text(), "audit", event, f"remote={CLIENT}:"))
 
     expect("a header from the proxy's address", starts_handshake(node, PROXY, FORGED + AMQP_HEADER), True)
     expect("a header from another address", starts_handshake(node, CLIENT, FORGED + AMQP_HEADER), False)
     expect("no header from the proxy's address", starts_handshake(node, PROXY, AMQP_HEADER), False)
     expect("no header from another address", starts_handshake(node, CLIENT, AMQP_HEADER), True)
-    print("HAProxy passes the client's address to AMQP, AMQPS, the management API and gRPC, and nobody else can")
+    print("HAProxy passes the client's address to AMQP, AMQPS, MQTT, the management API and gRPC, and nobody else can")
 
 
 @contextlib.contextmanager
@@ -73,18 +79,11 @@ def haproxy(node):
 
     try:
         for port in ports.values():
-            eventually(lambda: check_listening(port))
+            wait_for_port(port)
         yield ports
     finally:
         process.kill()
         process.wait()
-
-
-def check_listening(port):
-    try:
-        socket.create_connection((CLIENT, port)).close()
-    except OSError as error:
-        raise Failure(f"HAProxy does not listen: {error}") from None
 
 
 def list_connections(port, password, context):

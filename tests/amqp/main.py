@@ -1,13 +1,11 @@
 """Runs one AMQP check against a new cluster. `run` calls this program after it has built what the check needs."""
 
 import argparse
-import shutil
 import subprocess
 import sys
-import tempfile
 from pathlib import Path
 
-from cluster import ENVIRONMENT, Cluster, Failure
+from cluster import ENVIRONMENT, Cluster, Failure, run_in_new_directory
 from failover import COMMANDS, check_failover
 from frameworks.driver import FRAMEWORKS, check_framework
 from frameworks.tutorials import check_tutorials
@@ -15,7 +13,6 @@ from guide import check_getting_started, check_guides
 from reference import rabbitmq
 
 HERE = Path(__file__).resolve().parent
-LOG_LINES_SHOWN = 15
 NEIGHBOURS_MEMORY_MB = 400
 
 
@@ -131,36 +128,20 @@ def check_behind_haproxy(options, directory):
         check_haproxy(cluster)
 
 
-def print_log_ends(directory):
-    for log in sorted(directory.glob("*.log")):
-        lines = log.read_text(errors="replace").splitlines()
-        print(f"\n-- {log.name}", *lines[-LOG_LINES_SHOWN:], sep="\n")
-
-
-def main():
-    options = parse_arguments()
-    directory = Path(tempfile.mkdtemp(prefix="quorate-amqp-"))
-
-    try:
-        if options.check == "tutorials":
-            check_tutorials(options.binary, options.checkout, directory)
-        elif options.check == "image":
-            from image import check_image
-            check_image(options.binary, directory)
-        elif options.check == "haproxy":
-            check_behind_haproxy(options, directory)
-        elif options.check == "neighbours":
-            check_with_little_memory(options, directory)
-        else:
-            check_with_cluster(options, directory)
-    except Failure as failure:
-        print_log_ends(directory)
-        print(f"\nFAILED: {failure}\nThe logs and data are in {directory}")
-        return 1
-
-    shutil.rmtree(directory)
-    return 0
+def check(options, directory):
+    if options.check == "tutorials":
+        check_tutorials(options.binary, options.checkout, directory)
+    elif options.check == "image":
+        from image import check_image
+        check_image(options.binary, directory)
+    elif options.check == "haproxy":
+        check_behind_haproxy(options, directory)
+    elif options.check == "neighbours":
+        check_with_little_memory(options, directory)
+    else:
+        check_with_cluster(options, directory)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    options = parse_arguments()
+    sys.exit(run_in_new_directory("quorate-amqp-", lambda directory: check(options, directory)))

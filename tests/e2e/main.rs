@@ -34,6 +34,7 @@ mod inspecting;
 mod link_operations;
 mod membership;
 mod monitoring;
+mod mqtt_connections;
 mod network;
 mod operations;
 mod pods;

@@ -6,6 +6,7 @@ mod amqp;
 mod fixture;
 mod grpc;
 mod http;
+mod mqtt;
 mod namespace_rules;
 mod rules;
 
@@ -22,6 +23,11 @@ const PAYLOAD: Bytes = Bytes::from_static(&[7; 100]);
 pub trait Adapter: Sized {
     /// A message that the client has received and not settled.
     type Delivery;
+
+    /// Adds the permissions and the routing that the protocol needs to reach the topics of the fixture.
+    async fn prepare(_node: &fixture::Fixture) -> Result<()> {
+        Ok(())
+    }
 
     /// Connects. A protocol may check the login only with the first request.
     async fn connect(node: &Node, login: Login) -> Result<Self>;
@@ -100,6 +106,7 @@ macro_rules! contract {
         #[tokio::test]
         async fn $rule() -> anyhow::Result<()> {
             let mut node = super::fixture::Fixture::start().await?;
+            <$adapter as super::Adapter>::prepare(&node).await?;
             tokio::time::timeout(2 * crate::harness::WAIT_TIMEOUT, super::rules::$rule::<$adapter>(&mut node)).await??;
             node.finish().await
         }

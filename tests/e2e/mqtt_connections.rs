@@ -1,0 +1,163 @@
+//! Tests MQTT connections with real nodes: relays, gRPC clients on the other side, and the ways in which a node closes them.
+
+use crate::access::{CLERK_PASSWORD, no_extra_arguments, start_with_auth};
+use crate::harness::{Cluster, WAIT_TIMEOUT};
+use anyhow::{Context, Result, bail, ensure};
+use bytes::Bytes;
+use quorate_client::{ConsumerOptions, Message, PublisherOptions, v1};
+use quorate_mqtt::client::{Client, ClientError, ConnectOptions, Event};
+use quorate_mqtt::codec::{Disconnect, Packet, Properties, Property, Publish, Qos, ReasonCode, Will};
+use quorate_types::mqtt::TOPIC;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+type Connection = Client<TcpStream>;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_without_a_replica_relay_mqtt_connections_with_their_user() -> Result<()> {
+    // The default namespace is on the first three nodes.
+    let mut cluster = start_with_auth(5, no_extra_arguments).await?;
+    cluster.create_clerk(&[(&["publish", "consume", "configure"], "#")]).await?;
+    let own_topics = "^{client_id}\\.|^status$".to_owned();
+    let permission = v1::TopicPermission {
+        namespace: "default".to_owned(),
+        topic: TOPIC.to_owned(),
+        write: own_topics,
+        read: ".*".to_owned(),
+    };
+    cluster.client(0)?.set_topic_permission("clerk", permission).await?;
+    cluster.wait_converged().await?;
+
+    let clerk = ConnectOptions { user: Some("clerk"), password: Some(CLERK_PASSWORD), ..Default::default() };
+    let mut watcher = connect(&cluster, 3, clerk.clone()).await?;
+    watcher.subscribe("#", Qos::ExactlyOnce).await?;
+
+    let will = Some(Will { topic: "status".to_owned(), payload: "offline".into(), ..Default::default() });
+    let mut sensor = connect(&cluster, 4, ConnectOptions { client_id: "hall", will, ..clerk }).await?;
+    ensure!(
+        publish(&mut sensor, Publish::new("roof/lamp", "on", Qos::AtLeastOnce)).await?
+            == ReasonCode::NOT_AUTHORIZED
+    );
+    ensure!(
+        publish(&mut sensor, Publish::new("hall/lamp", "on", Qos::AtLeastOnce)).await? == ReasonCode::SUCCESS
+    );
+    ensure!(next_message(&mut watcher).await?.topic == "hall/lamp");
+
+    cluster.nodes[4].kill().await?;
+    ensure!(next_message(&mut watcher).await?.payload == "offline");
+
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn message_of_16_mib_passes_between_mqtt_and_grpc() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let payload: Bytes = (0..=250).cycle().take(16 << 20).collect();
+    let grpc = cluster.client(0)?;
+
+    let mut device = connect(&cluster, 0, ConnectOptions::default()).await?;
+    device.subscribe("firmware/+", Qos::ExactlyOnce).await?;
+    grpc.create_queue("photos", Default::default(), &[(TOPIC, "photos.*")]).await?;
+
+    let firmware = Message::new(payload.clone()).subject("firmware.hall").header("version", "2");
+    grpc.publisher(PublisherOptions::default()).publish(TOPIC, firmware).await?;
+    let received = next_message(&mut device).await?;
+    ensure!(
+        received.topic == "firmware/hall" && received.qos == Qos::AtLeastOnce && received.payload == payload
+    );
+    ensure!(received.properties.iter().eq([Property::User(("version", "2"))]));
+
+    let properties = Properties::default().with(Property::User(("camera", "door")));
+    publish(
+        &mut device,
+        Publish { properties, ..Publish::new("photos/hall", payload.clone(), Qos::AtLeastOnce) },
+    )
+    .await?;
+
+    let mut consumer = grpc.consume("photos", ConsumerOptions::default()).await?;
+    let message =
+        timeout(WAIT_TIMEOUT, consumer.next()).await?.context("the consumer ended")??.message.clone();
+    ensure!(message.subject == "photos.hall" && message.payload == payload);
+    ensure!(message.headers == [("camera".to_owned(), Bytes::from("door"))], "{:?}", message.headers);
+    consumer.close().await;
+
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn disconnect_behind_a_message_removes_the_will_before_the_next_connection() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let mut watcher = connect(&cluster, 0, ConnectOptions::default()).await?;
+    watcher.subscribe("#", Qos::AtLeastOnce).await?;
+
+    for _ in 0..20 {
+        let will = Some(Will { topic: "status".to_owned(), ..Default::default() });
+        let mut sensor =
+            connect(&cluster, 0, ConnectOptions { client_id: "hall", will, ..Default::default() }).await?;
+        sensor.publish(Publish::new("reading", "21", Qos::AtMostOnce));
+        sensor.send(&Packet::Disconnect(Disconnect::default()));
+        sensor.flush().await?;
+    }
+
+    for _ in 0..20 {
+        ensure!(next_message(&mut watcher).await?.topic == "reading");
+    }
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn mqtt_client_learns_why_the_node_closes_its_connection() -> Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    let admin = cluster.client(0)?;
+    let mut closed = connect(&cluster, 0, ConnectOptions { client_id: "hall", ..Default::default() }).await?;
+    let mut drained = connect(&cluster, 0, ConnectOptions::default()).await?;
+
+    let request = v1::ListConnectionsRequest { contains: "hall".to_owned(), ..Default::default() };
+    let listed =
+        admin.list_connections(request).await?.connections.pop().context("the client is not listed")?;
+    ensure!(listed.protocol == "mqtt" && listed.name == "hall" && listed.virtual_host == "/", "{listed:?}");
+
+    admin.close_connection(&listed.id, "maintenance").await?;
+    ensure!(closing_code(&mut closed).await? == ReasonCode::ADMINISTRATIVE_ACTION);
+
+    cluster.nodes[0].terminate(WAIT_TIMEOUT).await?;
+    ensure!(closing_code(&mut drained).await? == ReasonCode::SERVER_SHUTTING_DOWN);
+
+    cluster.nodes[0].start()?;
+    cluster.wait_ready().await?;
+    cluster.finish().await
+}
+
+async fn connect(cluster: &Cluster, node: usize, options: ConnectOptions<'_>) -> Result<Connection> {
+    let socket = TcpStream::connect(cluster.nodes[node].mqtt_address()).await?;
+    socket.set_nodelay(true)?;
+
+    Ok(timeout(WAIT_TIMEOUT, Client::connect(socket, options)).await??)
+}
+
+/// Returns the code of the `PUBACK`.
+async fn publish(client: &mut Connection, message: Publish) -> Result<ReasonCode> {
+    client.publish(message);
+
+    match timeout(WAIT_TIMEOUT, client.next_event()).await?? {
+        Event::Acked { code, .. } => Ok(code),
+        other => bail!("{other:?}"),
+    }
+}
+
+async fn next_message(client: &mut Connection) -> Result<Publish> {
+    match timeout(WAIT_TIMEOUT, client.next_event()).await?? {
+        Event::Message(message) => {
+            client.ack(&message);
+            Ok(message)
+        }
+        other => bail!("{other:?}"),
+    }
+}
+
+async fn closing_code(client: &mut Connection) -> Result<ReasonCode> {
+    match timeout(WAIT_TIMEOUT, client.next_event()).await? {
+        Err(ClientError::Disconnected(code)) => Ok(code),
+        other => bail!("{other:?}"),
+    }
+}
