@@ -47,8 +47,8 @@ def check_failover(cluster, languages):
             example.check_recovered()
 
 
-def kill_as_leader(cluster, node):
-    eventually(lambda: cluster.make_leader(node))
+def kill_as_leader(cluster, node, namespace="default"):
+    eventually(lambda: cluster.make_leader(node, namespace))
     node.kill()
 
 

@@ -6,6 +6,7 @@
 mod node;
 
 pub use node::Node;
+pub use quorate_broker::definitions::fields::decode_json_value;
 pub use quorate_broker::{
     AddressRange, AdvertiseConfig, AllowRule, AmqpConfig, AuthConfig, BackupCheck, BoundPort, Config,
     ConfigError, DefaultUser, Environment, EnvironmentError, ExposureError, Failure, IdentityError,
@@ -16,4 +17,4 @@ pub use quorate_broker::{
 };
 pub use quorate_consensus::ConsensusOptions;
 pub use quorate_storage::{DiskOpenError, Mirror, StorageOptions};
-pub use quorate_wire::{InProcess, TlsError};
+pub use quorate_wire::{ExternalTls, InProcess, TlsError};

@@ -26,16 +26,22 @@ running_clusters = contextlib.ExitStack()
 directories = []
 
 
-def new_cluster():
+def new_cluster(*options):
     """Returns a cluster with TLS, for a `with` block."""
     directories.append(Path(tempfile.mkdtemp(prefix="quorate-amqp-")))
-    return Cluster(os.environ["QUORATE_BIN"], directories[-1], has_tls=True)
+    return Cluster(os.environ["QUORATE_BIN"], directories[-1], has_tls=True, options=["--worker-threads=1", *options])
 
 
 @functools.cache
 def shared_cluster():
     """The cluster for all tests that can stay within virtual hosts of their own."""
     return running_clusters.enter_context(new_cluster())
+
+
+@functools.cache
+def linking_cluster():
+    """Like `shared_cluster`, but its links may connect to this machine."""
+    return running_clusters.enter_context(new_cluster("--links-allow=127.0.0.1:*"))
 
 
 def remove_directories():
@@ -90,7 +96,7 @@ class User:
     def names(self, path):
         return [item["name"] for item in self.get(path)]
 
-    def try_command(self, words, *arguments, stdin=""):
+    def try_command(self, words, *arguments, stdin="", timeout=DEADLINE_S):
         """Runs `quorate` in the cluster's directory."""
         password_file = self.cluster.directory / "user-password"
         password_file.touch(mode=0o600)
@@ -99,7 +105,7 @@ class User:
         login = [f"--nodes={self.node.addresses['client']}", "--ca=ca.crt", f"--user={self.name}", f"--password-file={password_file}"]
         command = [self.cluster.binary, *words.split(), *arguments, *login]
         return subprocess.run(
-            command, cwd=self.cluster.directory, env=ENVIRONMENT, input=stdin, capture_output=True, encoding="utf-8", timeout=DEADLINE_S
+            command, cwd=self.cluster.directory, env=ENVIRONMENT, input=stdin, capture_output=True, encoding="utf-8", timeout=timeout
         )
 
     def command(self, words, *arguments, stdin=""):

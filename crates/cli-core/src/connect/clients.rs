@@ -54,6 +54,11 @@ impl ClientArgs {
         self.vhost.as_deref().map_or(self.namespace.as_str(), namespace_of)
     }
 
+    /// Whether the user allows passwords to be sent to other machines without TLS.
+    pub fn is_insecure(&self) -> bool {
+        self.access.insecure
+    }
+
     /// Returns a client for one command, after a node has answered.
     pub async fn connect(&self) -> Result<Client, Failure> {
         let client = self.lazy_client()?;

@@ -117,6 +117,11 @@ pub enum Failure {
     BackupInterrupted(String),
     #[error("{0}")]
     RestoreMismatch(String),
+    /// The broker that `migrate` reads has refused a request, or its response is invalid.
+    #[error("{0}")]
+    SourceRefused(String),
+    #[error("{0}")]
+    SourceUnavailable(String),
 }
 
 impl Failure {
@@ -148,6 +153,7 @@ impl Failure {
             Self::GuaranteeViolated(_) => ("CHECK_FAILED", Exit::Refused),
             Self::ClusterBroken(_) => ("CLUSTER_BROKEN", Exit::Refused),
             Self::RestoreMismatch(_) => ("RESTORE_DIFFERS", Exit::Refused),
+            Self::SourceRefused(_) => ("SOURCE_REFUSED", Exit::Refused),
             Self::Nodes(_) | Self::Usage(_) => (Reason::InvalidArgument.code(), Exit::Usage),
             Self::Config(failure) => (failure.code(), Exit::Usage),
             Self::Exposed(error) => (error.code(), Exit::Usage),
@@ -164,6 +170,7 @@ impl Failure {
             Self::Inconclusive(_) => ("INCONCLUSIVE", Exit::Retryable),
             Self::Interrupted => ("INTERRUPTED", Exit::Retryable),
             Self::BackupInterrupted(_) => ("BACKUP_INTERRUPTED", Exit::Retryable),
+            Self::SourceUnavailable(_) => ("SOURCE_UNAVAILABLE", Exit::Retryable),
             Self::CannotStart { code, .. } => (code, Exit::CannotStart),
             Self::Ports(_) => ("NO_PORTS", Exit::CannotStart),
             Self::Process(ProcessError::Exited { exit, .. }) => match exit.code() {

@@ -56,11 +56,25 @@ pub fn new_password(user: &str, file: Option<&Path>) -> Result<String, Failure> 
     }
 }
 
-fn prompt_without_echo(question: &str) -> Result<String, Failure> {
+/// Reads an existing password as [`new_password`] does, but prompts only once.
+pub fn password(question: &str, file: Option<&Path>) -> Result<String, Failure> {
+    match file {
+        Some(file) => from_file(file),
+        None if std::io::stdin().is_terminal() => prompt_without_echo(question),
+        None => read_stdin_line(),
+    }
+}
+
+/// Writes a question to standard error, and reads one line of standard input.
+pub fn prompt(question: &str) -> Result<String, Failure> {
     // A failure to write to standard error cannot be reported anywhere.
     let _ = write!(std::io::stderr(), "{question}").and_then(|()| std::io::stderr().flush());
+    read_stdin_line()
+}
+
+fn prompt_without_echo(question: &str) -> Result<String, Failure> {
     let _guard = EchoGuard::disable_echo();
-    let answer = read_stdin_line();
+    let answer = prompt(question);
     let _ = writeln!(std::io::stderr());
     answer
 }

@@ -1,7 +1,7 @@
 //! The list of commands, and the option `--output`. Each command declares its own arguments next to its code.
 
 use crate::commands::{
-    backup, binding, cluster, completion, connection, dead_letters, definitions, dev, health, link,
+    backup, binding, cluster, completion, connection, dead_letters, definitions, dev, health, link, migrate,
     namespace, permission, policy, producer, profile, queue, quota, request, restore, role, search, serve,
     token, top, topic, user, vhost,
 };
@@ -108,6 +108,8 @@ pub(crate) enum Command {
     /// Export and import queues, policies and users, also from RabbitMQ.
     #[command(subcommand)]
     Definitions(definitions::DefinitionsCommand),
+    /// Move the definitions and messages of a running RabbitMQ to Quorate.
+    Migrate(migrate::MigrateArgs),
     /// Write the messages of a topic or queue as JSON lines.
     Export(export::ExportArgs),
     /// Publish JSON lines, each exactly once.

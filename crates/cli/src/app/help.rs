@@ -10,24 +10,25 @@ const COMMANDS: &str = "\
 Start                                     Cluster
   dev           Run a local cluster         serve        Run one node
   search        Find a queue or exchange    cluster      Show status, add nodes
-  completion    Set up tab completion       profile      List saved clusters
-Messages                                    top          Watch live rates
-  publish       Publish messages            connection   List, close connections
-  consume       Print and ack messages      mqtt         Manage MQTT sessions
-  read          Print without consuming     health       Check one node
-  request       Publish, await a reply      bench, prove Test speed and safety
-  move          Move messages to a queue  Access
-  redrive       Redeliver dead letters      user, role   Manage users and roles
-  discard       Delete dead letters         permission   Permit users in vhosts
-Topics and queues                           token        Create keys and tokens
-  topic         Manage topics (exchanges)   quota        Limit rates and streams
-  queue         Manage queues             Backup
-  binding       List bindings               backup       Save namespaces
-  policy        Manage policies             restore      Restore a backup
-  vhost         Manage virtual hosts        export       Write messages as JSON
-  namespace     Manage namespaces           import       Publish JSON messages
-  producer      Manage named publishers     definitions  Copy queues and users
-  link, webhook Manage shovels, webhooks    migrate      Move from RabbitMQ";
+  profile       List saved clusters         top          Watch live rates
+  completion    Set up tab completion       connection   List, close connections
+Messages                                    health       Check one node
+  publish       Publish messages            bench        Measure performance
+  consume       Print and ack messages      prove        Test for message loss
+  read          Print without consuming   Access
+  request       Publish, await a reply      user         Manage users
+  move          Move messages to a queue    permission   Permit users in vhosts
+  redrive       Redeliver dead letters      role         Manage roles
+  discard       Delete dead letters         token        Create keys and tokens
+Topics and queues                           quota        Limit rates and streams
+  topic         Manage topics (exchanges) Backup
+  queue         Manage queues               backup       Save namespaces
+  binding       List bindings               restore      Restore a backup
+  policy        Manage policies             export       Write messages as JSON
+  vhost         Manage virtual hosts        import       Publish JSON messages
+  namespace     Manage namespaces           definitions  Copy queues and users
+  producer      Manage named publishers     migrate      Move from RabbitMQ
+  link          Manage shovels";
 
 /// The headings in [`COMMANDS`], which are printed in bold.
 const HEADINGS: [&str; 6] = ["Start", "Messages", "Topics and queues", "Cluster", "Access", "Backup"];

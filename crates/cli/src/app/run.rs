@@ -77,6 +77,7 @@ fn run(cli: Cli, invocation: &Invocation, output: Output) -> Result<(), Failure>
         Command::Backup(args) => Box::pin(commands::backup::run(args, output)),
         Command::Restore(args) => Box::pin(commands::restore::run(args, output)),
         Command::Definitions(args) => Box::pin(commands::definitions::run(args, client()?, output)),
+        Command::Migrate(args) => Box::pin(commands::migrate::run(args, output)),
         Command::Export(args) => export::run(args, output),
         Command::Import(args) => import::run(args, output),
         Command::Bench(args) => bench::run(args, output),

@@ -96,15 +96,24 @@ pub(crate) async fn run(
             let document = json!({ "dry_run": dry_run, "removed_messages": report.removed_messages, "objects": report.objects });
             output.result(format_report(&report, dry_run), &document)?;
 
-            if report.missing_objects > 0 && !allow_skipped {
-                let missing = counted(report.missing_objects, "object");
-                return Err(Failure::Refused(Refusal::invalid(format_args!(
-                    "{missing} cannot be imported, so messages could go nowhere: correct the file, or add --allow-skipped"
-                ))));
-            }
-            Ok(())
+            check_complete(&report, allow_skipped)
         }
     }
+}
+
+/// Fails if an import skips a virtual host, queue, exchange or binding.
+pub(super) fn check_complete(
+    report: &v1::ImportDefinitionsResponse,
+    allows_skipped: bool,
+) -> Result<(), Failure> {
+    if report.missing_objects == 0 || allows_skipped {
+        return Ok(());
+    }
+
+    let missing = counted(report.missing_objects, "object");
+    Err(Failure::Refused(Refusal::invalid(format_args!(
+        "{missing} cannot be imported, so messages could go nowhere: correct the definitions, or add --allow-skipped"
+    ))))
 }
 
 /// Imports a file, and shows that a long import is still running.
@@ -166,7 +175,7 @@ async fn write_export(
     )
 }
 
-const COLUMNS: &[Column<v1::ImportedObject>] = &[
+pub(super) const COLUMNS: &[Column<v1::ImportedObject>] = &[
     ("ACTION", |object| object.action.clone()),
     ("KIND", |object| object.kind.clone()),
     ("VHOST", |object| object.virtual_host.clone()),

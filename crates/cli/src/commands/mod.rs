@@ -18,6 +18,7 @@ pub(crate) mod dev;
 pub(crate) mod health;
 mod inspect;
 pub(crate) mod link;
+pub(crate) mod migrate;
 pub(crate) mod namespace;
 pub(crate) mod permission;
 pub(crate) mod policy;

@@ -15,15 +15,19 @@ const PARSED_BYTES_MAX: usize = 256 << 20;
 /// # Errors
 /// `INVALID_ARGUMENT` with the line and column of the first mistake, or if the text has too many objects.
 pub fn decode_json(text: &[u8]) -> Result<Json, Refusal> {
+    let json = decode_json_value(text)?;
+
+    if json.is_object() { Ok(json) } else { Err(Refusal::invalid("the JSON text must be an object")) }
+}
+
+/// Like [`decode_json`], for a value of any type.
+pub fn decode_json_value(text: &[u8]) -> Result<Json, Refusal> {
     if estimate_parsed_bytes(text) > PARSED_BYTES_MAX {
         return Err(Refusal::invalid("the JSON text has too many objects: split it into several files"));
     }
 
     let text = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text);
-    let json: Json =
-        serde_json::from_slice(text).map_err(|error| Refusal::invalid(format!("invalid JSON: {error}")))?;
-
-    if json.is_object() { Ok(json) } else { Err(Refusal::invalid("the JSON text must be an object")) }
+    serde_json::from_slice(text).map_err(|error| Refusal::invalid(format!("invalid JSON: {error}")))
 }
 
 /// Estimates the memory that [`decode_json`] needs apart from strings. The smallest object takes one node of a `BTreeMap`, which

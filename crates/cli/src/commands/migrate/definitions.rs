@@ -1,0 +1,130 @@
+//! Selects the part of RabbitMQ's definitions that the migration imports.
+
+use super::api::Api;
+use super::delivery_limits::is_override;
+use quorate_cli_core::output::failure::Failure;
+use quorate_client::{Client, v1};
+use serde_json::{Value as Json, json};
+use std::collections::BTreeSet;
+
+/// RabbitMQ's export of all virtual hosts. It contains password hashes and the passwords of shovels.
+pub(super) struct Definitions(pub(super) Json);
+
+/// The objects that a new migration imports.
+pub(super) struct Selection<'a> {
+    pub(super) virtual_hosts: BTreeSet<&'a str>,
+    /// Whether to include the users that have no permission in these virtual hosts.
+    pub(super) has_all_users: bool,
+    /// The user as which the command is logged in to Quorate. A new password would lock the command out.
+    pub(super) own_user: &'a str,
+}
+
+impl Definitions {
+    pub(super) async fn fetch(api: &Api) -> Result<Self, Failure> {
+        Ok(Self(api.get("definitions").await?))
+    }
+
+    pub(super) fn virtual_hosts(&self) -> BTreeSet<&str> {
+        self.list("vhosts").map(|host| field(host, "name")).collect()
+    }
+
+    /// Whether RabbitMQ stores the user, and lets it read no queue of the virtual host.
+    pub(super) fn denies_reading(&self, user: &str, virtual_host: &str) -> bool {
+        let mut permissions = self.list("permissions").filter(|item| item["user"] == user);
+
+        self.list("users").any(|item| item["name"] == user)
+            && !permissions.any(|item| item["vhost"] == virtual_host && item["read"] != "")
+    }
+
+    /// Whether the selection would include its own user.
+    pub(super) fn leaves_out_own_user(&self, selection: &Selection<'_>) -> bool {
+        self.users(selection).contains(selection.own_user)
+    }
+
+    /// Leaves out the auto-delete queues, which their applications declare. A copy that nobody consumes would grow forever.
+    pub(super) fn select(&self, selection: &Selection<'_>) -> Json {
+        let is_selected = |item: &Json| selection.virtual_hosts.contains(field(item, "vhost"));
+        let mut users = self.users(selection);
+        users.remove(selection.own_user);
+
+        let temporary = self.list("queues").filter(|queue| queue["auto_delete"] == true);
+        let temporary: BTreeSet<_> =
+            temporary.map(|queue| (field(queue, "vhost"), field(queue, "name"))).collect();
+        let has_temporary_queue = |binding: &Json| {
+            bound_queue(binding).is_some_and(|queue| temporary.contains(&(field(binding, "vhost"), queue)))
+        };
+        let is_permitted = |item: &Json| is_selected(item) && users.contains(field(item, "user"));
+        let is_original = |item: &Json| is_selected(item) && !is_override(field(item, "name"));
+
+        json!({
+            "rabbit_version": self.0["rabbit_version"],
+            "vhosts": self.filter("vhosts", |host| selection.virtual_hosts.contains(field(host, "name"))),
+            "users": self.filter("users", |user| users.contains(field(user, "name"))),
+            "permissions": self.filter("permissions", is_permitted),
+            "topic_permissions": self.filter("topic_permissions", is_permitted),
+            "policies": self.filter("policies", is_original),
+            "parameters": self.filter("parameters", is_original),
+            "exchanges": self.filter("exchanges", is_selected),
+            "queues": self.filter("queues", |queue| is_selected(queue) && queue["auto_delete"] != true),
+            "bindings": self.filter("bindings", |binding| is_selected(binding) && !has_temporary_queue(binding)),
+        })
+    }
+
+    /// Selects some queues with their bindings, and the exchanges of these.
+    pub(super) fn select_queues(&self, virtual_host: &str, names: &BTreeSet<String>) -> Json {
+        let is_selected = |item: &Json, queue: &str| item["vhost"] == virtual_host && names.contains(queue);
+
+        let bindings =
+            self.filter("bindings", |item| bound_queue(item).is_some_and(|queue| is_selected(item, queue)));
+        let sources: BTreeSet<&str> = bindings.iter().map(|binding| field(binding, "source")).collect();
+        let is_source = |item: &Json| item["vhost"] == virtual_host && sources.contains(field(item, "name"));
+
+        json!({
+            "exchanges": self.filter("exchanges", is_source),
+            "queues": self.filter("queues", |queue| is_selected(queue, field(queue, "name"))),
+            "bindings": bindings,
+        })
+    }
+
+    fn users(&self, selection: &Selection<'_>) -> BTreeSet<&str> {
+        if selection.has_all_users {
+            return self.list("users").map(|user| field(user, "name")).collect();
+        }
+
+        let permissions =
+            self.filter("permissions", |item| selection.virtual_hosts.contains(field(item, "vhost")));
+        permissions.into_iter().map(|permission| field(permission, "user")).collect()
+    }
+
+    fn list(&self, name: &str) -> impl Iterator<Item = &Json> + use<'_> {
+        self.0[name].as_array().into_iter().flatten()
+    }
+
+    fn filter(&self, name: &str, is_wanted: impl Fn(&Json) -> bool) -> Vec<&Json> {
+        self.list(name).filter(|item| is_wanted(item)).collect()
+    }
+}
+
+/// Imports a selection. Its shovels and upstreams are paused, because RabbitMQ still runs them.
+pub(super) async fn import(
+    client: &Client,
+    file: &Json,
+    dry_run: bool,
+) -> Result<v1::ImportDefinitionsResponse, Failure> {
+    let request = v1::ImportDefinitionsRequest {
+        file: file.to_string().into(),
+        dry_run,
+        pause_links: true,
+        ..Default::default()
+    };
+
+    Ok(client.import_definitions(request).await?)
+}
+
+fn field<'a>(object: &'a Json, name: &str) -> &'a str {
+    object[name].as_str().unwrap_or_default()
+}
+
+fn bound_queue(binding: &Json) -> Option<&str> {
+    (binding["destination_type"] == "queue").then(|| field(binding, "destination"))
+}

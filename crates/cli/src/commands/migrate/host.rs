@@ -1,0 +1,241 @@
+//! The migration of one virtual host: brings its links in line with the state of both brokers.
+
+use super::address::{AmqpAddress, encode};
+use super::api::Api;
+use super::definitions::{Definitions, import};
+use super::delivery_limits;
+use super::progress::{HostProgress, QueueProgress};
+use super::snapshot::{HostSnapshot, SourceQueue};
+use super::treatment::{Circumstances, Treatment, evicts};
+use super::{NAME_PREFIX, fingerprint};
+use quorate_amqp::topology::namespace_of;
+use quorate_cli_core::output::failure::Failure;
+use quorate_client::{CallError, Client, Reason, v1};
+use serde_json::json;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long no application must be connected before the queues are drained. It covers the restart of an application, and the
+/// lag of RabbitMQ's statistics.
+const ABANDONED_AFTER: Duration = Duration::from_secs(10);
+
+/// Each link has a connection to RabbitMQ, and a virtual host has at most 1,000 links. Further queues take turns.
+const LINKS_MAX: usize = 500;
+
+/// The most messages that a link holds. A failure can deliver each of them twice.
+const PREFETCH: u16 = 200;
+
+/// Leaves room for [`NAME_PREFIX`] and a fingerprint in the 255 bytes of a link's name.
+const QUEUE_NAME_BYTES_MAX: usize = 180;
+
+/// RabbitMQ, and the user's choices for its queues.
+pub(super) struct Source {
+    pub(super) api: Api,
+    pub(super) amqp: AmqpAddress,
+    /// The queues that `--force` names.
+    pub(super) forced: BTreeSet<String>,
+}
+
+pub(super) struct Host {
+    pub(super) name: String,
+    /// A client for the namespace of this virtual host.
+    pub(super) client: Client,
+    /// The definitions that this process has stored, by the name of the link. Storing one again would change nothing.
+    stored: BTreeMap<String, String>,
+    /// The queues that were missing at the last import. The import is not repeated for a queue that it has skipped.
+    missing: BTreeSet<String>,
+    /// Since when no application has been connected.
+    unused_since: Option<Instant>,
+}
+
+/// A queue of RabbitMQ with everything that is known about it.
+pub(super) struct Step<'a> {
+    pub(super) queue: &'a SourceQueue,
+    pub(super) destination: Option<&'a v1::Queue>,
+    pub(super) treatment: Treatment,
+    pub(super) link: Option<&'a v1::Link>,
+}
+
+impl Host {
+    pub(super) fn new(name: &str, client: &Client) -> Self {
+        Self {
+            name: name.to_owned(),
+            client: client.namespace(namespace_of(name)),
+            stored: BTreeMap::new(),
+            missing: BTreeSet::new(),
+            unused_since: None,
+        }
+    }
+
+    /// The links of the migration, by name. `None` if Quorate does not have the virtual host.
+    pub(super) async fn links(&self) -> Result<Option<BTreeMap<String, v1::Link>>, Failure> {
+        let links = match self.client.links().await {
+            Ok(list) => list.links,
+            Err(CallError::Refused(refusal)) if refusal.reason == Reason::NamespaceNotFound => {
+                return Ok(None);
+            }
+            Err(error) => return Err(error.into()),
+        };
+
+        let named = links.into_iter().filter_map(|link| Some((link.key.clone()?.name, link)));
+        Ok(Some(named.filter(|(name, _)| name.starts_with(NAME_PREFIX)).collect()))
+    }
+
+    /// Takes the next step for each queue. Every step can be repeated, so an error or a crash can end this at any point.
+    pub(super) async fn advance(
+        &mut self,
+        source: &Source,
+        snapshot: &HostSnapshot,
+    ) -> Result<HostProgress, Failure> {
+        self.unused_since =
+            snapshot.applications.is_empty().then(|| self.unused_since.unwrap_or_else(Instant::now));
+        let is_abandoned = self.unused_since.is_some_and(|since| since.elapsed() >= ABANDONED_AFTER);
+
+        let (links, local) = match self.links().await? {
+            Some(links) => (links, self.client.queues().await?),
+            None => Default::default(),
+        };
+        let local: BTreeMap<&str, &v1::Queue> =
+            local.iter().map(|queue| (queue.name.as_str(), queue)).collect();
+
+        let mut steps = Vec::new();
+        for queue in &snapshot.queues {
+            let destination = local.get(queue.name.as_str()).copied();
+            let is_forced = source.forced.contains(&queue.name);
+            let treatment = Treatment::of(queue, Circumstances { destination, is_forced, is_abandoned });
+
+            steps.push(Step { queue, destination, treatment, link: links.get(&link_name(&queue.name)) });
+        }
+
+        self.import_missing_queues(source, &steps).await?;
+
+        let limited = steps.iter().filter(|step| step.treatment == Treatment::LiftLimit);
+        let limited: Vec<_> = limited.map(|step| step.queue).collect();
+        if !limited.is_empty() {
+            delivery_limits::lift(&source.api, &self.name, &limited).await?;
+        }
+
+        self.update_links(source, &steps, &links).await?;
+
+        let queues = steps.iter().map(QueueProgress::new).collect();
+        Ok(HostProgress::new(&self.name, snapshot, queues, is_abandoned))
+    }
+
+    /// Deletes all links of the migration.
+    pub(super) async fn delete_links(&self) -> Result<(), Failure> {
+        for name in self.links().await?.unwrap_or_default().keys() {
+            self.delete_link(name).await?;
+        }
+
+        Ok(())
+    }
+
+    /// A queue is missing if an application has declared it on RabbitMQ since the import, or if it has expired in Quorate.
+    async fn import_missing_queues(&mut self, source: &Source, steps: &[Step<'_>]) -> Result<(), Failure> {
+        let missing = steps.iter().filter(|step| step.treatment == Treatment::Import);
+        let missing: BTreeSet<String> = missing.map(|step| step.queue.name.clone()).collect();
+
+        if !missing.is_subset(&self.missing) {
+            let file = Definitions::fetch(&source.api).await?.select_queues(&self.name, &missing);
+            import(&self.client, &file, false).await?;
+        }
+        self.missing = missing;
+
+        Ok(())
+    }
+
+    async fn update_links(
+        &mut self,
+        source: &Source,
+        steps: &[Step<'_>],
+        links: &BTreeMap<String, v1::Link>,
+    ) -> Result<(), Failure> {
+        let linked = choose_linked(steps, LINKS_MAX);
+        let linked: BTreeMap<String, &Step<'_>> =
+            linked.into_iter().map(|step| (link_name(&step.queue.name), step)).collect();
+
+        for name in links.keys().filter(|name| !linked.contains_key(*name)) {
+            self.delete_link(name).await?;
+        }
+        self.stored.retain(|name, _| linked.contains_key(name) && links.contains_key(name));
+
+        for (name, step) in linked.into_iter().filter(|(_, step)| step.treatment.wants_link()) {
+            let options = LinkOptions {
+                is_on_demand: step.treatment != Treatment::Drain,
+                must_store: step.destination.is_some_and(evicts) && !source.forced.contains(&step.queue.name),
+            };
+            let definition = link_definition(&source.amqp, &self.name, &step.queue.name, options);
+
+            if self.stored.get(&name) != Some(&definition) {
+                self.client.put_link(&v1::LinkKey::shovel(&name), &definition, None).await?;
+                self.stored.insert(name, definition);
+            }
+        }
+
+        Ok(())
+    }
+
+    async fn delete_link(&self, name: &str) -> Result<(), Failure> {
+        match self.client.delete_link(&v1::LinkKey::shovel(name)).await {
+            Err(CallError::Refused(refusal)) if refusal.reason == Reason::LinkNotFound => Ok(()),
+            result => Ok(result?),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct LinkOptions {
+    is_on_demand: bool,
+    /// Whether a full queue blocks the link, instead of dropping its oldest message.
+    must_store: bool,
+}
+
+/// The definition of the shovel for a queue. It contains RabbitMQ's password.
+pub(super) fn link_definition(
+    amqp: &AmqpAddress,
+    virtual_host: &str,
+    queue: &str,
+    options: LinkOptions,
+) -> String {
+    let definition = json!({
+        "src-uri": amqp.uri(virtual_host),
+        "src-queue": queue,
+        "src-predeclared": true,
+        "src-prefetch-count": PREFETCH,
+        "src-on-demand": options.is_on_demand,
+        "dest-uri": format!("amqp:///{}", encode(virtual_host)),
+        "dest-queue": queue,
+        "dest-predeclared": true,
+        "dest-keep-address": true,
+        "dest-must-store": options.must_store,
+    });
+
+    definition.to_string()
+}
+
+pub(super) fn link_name(queue: &str) -> String {
+    if queue.len() <= QUEUE_NAME_BYTES_MAX && !queue.contains(char::is_control) {
+        format!("{NAME_PREFIX}{queue}")
+    } else {
+        format!("{NAME_PREFIX}{}", fingerprint(queue))
+    }
+}
+
+/// Chooses the queues that get or keep a link. Messages to move count most, and then an existing link.
+pub(super) fn choose_linked<'s, 'a>(steps: &'s [Step<'a>], links_max: usize) -> Vec<&'s Step<'a>> {
+    let keeps_link = |step: &Step<'_>| step.link.is_some() && !matches!(step.treatment, Treatment::Leave(_));
+    let mut linked: Vec<_> =
+        steps.iter().filter(|step| step.treatment.wants_link() || keeps_link(step)).collect();
+
+    linked.sort_by_key(|step| {
+        let has_consumers = step.destination.is_some_and(|queue| queue.consumers > 0);
+        let has_work = step.queue.messages > Some(0) && (has_consumers || step.treatment == Treatment::Drain);
+
+        Reverse((has_work, step.link.is_some()))
+    });
+    linked.truncate(links_max);
+
+    linked
+}

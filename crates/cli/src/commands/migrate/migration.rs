@@ -1,0 +1,283 @@
+//! The phases of a migration: the plan, the import, the move of the messages, and the end.
+
+use super::definitions::{Definitions, Selection, import};
+use super::delivery_limits;
+use super::host::{Host, LinkOptions, Source, link_definition, link_name};
+use super::plan::{Plan, exceptions};
+use super::snapshot::{Freshness, HostSnapshot, Snapshot};
+use crate::commands::definitions::check_complete;
+use quorate_cli_core::output::failure::{Exit, Failure};
+use quorate_cli_core::output::{Output, counted};
+use quorate_client::{Client, Reason, Refusal, v1};
+use quorate_types::NamespaceName;
+use serde_json::{Value as Json, json};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The time between two looks at RabbitMQ. It renews its statistics every 5 s.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Longer than the 5 s after which a quorum queue publishes its length, which even the live figures depend on.
+const SETTLE_TIME: Duration = Duration::from_secs(6);
+
+pub(super) struct Migration {
+    source: Source,
+    /// The virtual host that `--vhost` names. Without it, all are moved.
+    only: Option<String>,
+    hosts: Vec<Host>,
+    client: Client,
+    output: Output,
+}
+
+/// The result of [`Migration::plan`].
+pub(super) struct Import {
+    file: Json,
+    preview: v1::ImportDefinitionsResponse,
+}
+
+impl Migration {
+    pub(super) fn new(
+        source: Source,
+        definitions: &Definitions,
+        only: Option<String>,
+        client: Client,
+        output: Output,
+    ) -> Result<Self, Failure> {
+        let names = definitions.virtual_hosts().into_iter();
+        let names = names.filter(|name| only.as_deref().is_none_or(|only| only == *name));
+        let hosts: Vec<Host> = names.map(|name| Host::new(name, &client)).collect();
+
+        if hosts.is_empty() {
+            let name = only.map(|name| format!(" {name:?}")).unwrap_or_default();
+            return Err(Failure::Usage(format!("RabbitMQ has no virtual host{name}")));
+        }
+        Ok(Self { source, only, hosts, client, output })
+    }
+
+    /// Checks that the migration is possible, and prints its plan. Changes nothing.
+    pub(super) async fn plan(&self, definitions: &Definitions) -> Result<Import, Failure> {
+        let mut plan = Plan::new(&self.source);
+        let mut new_hosts = BTreeSet::new();
+        let snapshots = self.fetch(Freshness::Statistics).await?;
+
+        let names: BTreeSet<_> =
+            snapshots.iter().flat_map(|host| &host.queues).map(|queue| &queue.name).collect();
+        for name in self.source.forced.iter().filter(|name| !names.contains(name)) {
+            plan.warnings.push(format!("--force names the queue {name}, which RabbitMQ does not have"));
+        }
+
+        for (host, snapshot) in self.hosts.iter().zip(&snapshots) {
+            // Links follow the import. Repeating it would undo what the user has changed in Quorate since then.
+            let links = host.links().await?;
+            if links.as_ref().is_none_or(|links| links.is_empty()) {
+                new_hosts.insert(host.name.as_str());
+            }
+            self.check_link(links.map(|_| host)).await?;
+
+            plan.add_host(&self.source, &host.name, snapshot);
+            let user = self.source.amqp.user();
+            if definitions.denies_reading(user, &host.name) {
+                plan.warnings.push(format!(
+                    "{user} may not read the queues of {}: set its permissions on RabbitMQ",
+                    host.name
+                ));
+            }
+        }
+
+        let own_user = self.client.who_am_i().await?.user;
+        let has_all_users = self.only.is_none() && new_hosts.len() == self.hosts.len();
+        let selection = Selection { virtual_hosts: new_hosts, has_all_users, own_user: &own_user };
+        if definitions.leaves_out_own_user(&selection) {
+            plan.warnings
+                .push(format!("the user {own_user} runs this command, so it keeps its password in Quorate"));
+        }
+
+        let file = definitions.select(&selection);
+        let preview = import(&self.client, &file, true).await?;
+        plan.import.clone_from(&preview.objects);
+
+        self.output.result(plan.text(), &json!({ "plan": plan }))?;
+        Ok(Import { file, preview })
+    }
+
+    pub(super) async fn import(&self, planned: &Import, allows_skipped: bool) -> Result<(), Failure> {
+        let mut report = import(&self.client, &planned.file, false).await?;
+        let document = json!({ "imported": report.objects });
+
+        // A dry run does not find every conflict.
+        let foreseen: BTreeSet<_> = planned.preview.objects.iter().map(identity).collect();
+        report.objects.retain(|object| !foreseen.contains(&identity(object)));
+        let surprises = exceptions(&report.objects).map(|table| table + "\n\n").unwrap_or_default();
+
+        self.output.result(surprises + "Imported the definitions.", &document)?;
+        check_complete(&report, allows_skipped)
+    }
+
+    /// Runs until RabbitMQ has neither messages nor applications. It outlasts the failures of both brokers.
+    pub(super) async fn move_messages(&mut self) -> Result<(), Failure> {
+        self.output.note(
+            "Now move the consumers to Quorate, and then the publishers. The links keep running if you interrupt this command.\n",
+        );
+
+        let mut shown = String::new();
+        loop {
+            let started_at = Instant::now();
+
+            match self.advance(&mut shown).await {
+                Ok(true) => return Ok(()),
+                Ok(false) => {}
+                Err(failure) if failure.exit() == Exit::Retryable => {
+                    let text = format!("trying again: {failure}");
+                    self.show(&mut shown, text, &json!({ "retrying": failure.to_string() }))?;
+                }
+                Err(failure) => return Err(failure),
+            }
+
+            // With many queues, looking must not keep RabbitMQ busy.
+            sleep(POLL_INTERVAL + started_at.elapsed().min(10 * POLL_INTERVAL)).await;
+        }
+    }
+
+    /// Deletes the links, and restores the delivery limits. The messages stay where they are.
+    pub(super) async fn cancel(&self) -> Result<(), Failure> {
+        self.delete_links().await?;
+
+        // A link returns the messages that it holds, which must happen while the limits are lifted.
+        loop {
+            sleep(SETTLE_TIME).await;
+
+            let open: u64 =
+                self.fetch(Freshness::Statistics).await?.iter().map(|host| host.link_connections).sum();
+            if open == 0 {
+                break;
+            }
+            self.output
+                .note(format!("waiting until RabbitMQ has closed {}", counted(open, "link connection")));
+        }
+
+        self.restore_limits().await?;
+        self.output
+            .result("Deleted the links, and restored the delivery limits.", &json!({ "cancelled": true }))
+    }
+
+    /// Returns whether the migration has ended.
+    async fn advance(&mut self, shown: &mut String) -> Result<bool, Failure> {
+        let snapshots = self.fetch(Freshness::Statistics).await?;
+
+        let mut progress = Vec::new();
+        for (host, snapshot) in self.hosts.iter_mut().zip(&snapshots) {
+            progress.push(host.advance(&self.source, snapshot).await?);
+        }
+
+        let remaining: Vec<String> =
+            progress.iter().filter(|host| !host.is_done).map(|host| host.text()).collect();
+        if remaining.is_empty() {
+            let text = "Checking that RabbitMQ stays empty.".to_owned();
+            self.show(shown, text, &json!({ "progress": progress }))?;
+            return self.finish().await;
+        }
+
+        self.show(shown, remaining.join("\n"), &json!({ "progress": progress }))?;
+        Ok(false)
+    }
+
+    /// Ends the migration, unless the live figures contradict the statistics. The next round then creates the links again.
+    async fn finish(&self) -> Result<bool, Failure> {
+        if !self.fetch(Freshness::Live).await?.iter().all(HostSnapshot::is_empty) {
+            return Ok(false);
+        }
+        self.delete_links().await?;
+
+        // One look can miss a message that expires from one queue into another.
+        let mut snapshots = Vec::new();
+        for _ in 0..2 {
+            sleep(SETTLE_TIME).await;
+
+            snapshots = self.fetch(Freshness::Live).await?;
+            if !snapshots.iter().all(|host| host.is_empty() && host.applications.is_empty()) {
+                return Ok(false);
+            }
+        }
+        self.restore_limits().await?;
+
+        let streams =
+            snapshots.iter().flat_map(|host| &host.queues).filter(|queue| queue.is_stream()).count() as u64;
+        let mut text =
+            "Done: RabbitMQ's queues are empty, and no client is connected. The links are deleted, and the \
+                        delivery limits are restored."
+                .to_owned();
+        text.extend(
+            (streams > 0)
+                .then(|| format!(" The messages of {} stay on RabbitMQ.", counted(streams, "stream"))),
+        );
+
+        self.output.result(text, &json!({ "done": true, "streams_left": streams }))?;
+        Ok(true)
+    }
+
+    /// Fails if the nodes would refuse the links, for example because RabbitMQ is not on their allow-list. A virtual host that
+    /// does not exist yet is represented by the default one.
+    async fn check_link(&self, host: Option<&Host>) -> Result<(), Failure> {
+        let client =
+            host.map_or_else(|| self.client.namespace(NamespaceName::DEFAULT), |host| host.client.clone());
+        let virtual_host = host.map_or("/", |host| &host.name);
+
+        let definition = link_definition(&self.source.amqp, virtual_host, "check", LinkOptions::default());
+        Ok(client.check_link(&v1::LinkKey::shovel(&link_name("check")), &definition).await?)
+    }
+
+    /// Returns a snapshot for each of `self.hosts`.
+    async fn fetch(&self, freshness: Freshness) -> Result<Vec<HostSnapshot>, Failure> {
+        let mut snapshot = Snapshot::fetch(&self.source.api, self.only.as_deref(), freshness).await?;
+
+        Ok(self.hosts.iter().map(|host| snapshot.take(&host.name)).collect())
+    }
+
+    async fn delete_links(&self) -> Result<(), Failure> {
+        for host in &self.hosts {
+            host.delete_links().await?;
+        }
+
+        Ok(())
+    }
+
+    async fn restore_limits(&self) -> Result<(), Failure> {
+        for host in &self.hosts {
+            delivery_limits::restore(&self.source.api, &host.name).await?;
+        }
+
+        Ok(())
+    }
+
+    /// Prints a state unless it equals the last one.
+    fn show(&self, shown: &mut String, text: String, document: &Json) -> Result<(), Failure> {
+        if *shown != text {
+            self.output.result(&text, document)?;
+            *shown = text;
+        }
+
+        Ok(())
+    }
+}
+
+impl Import {
+    /// Fails if the import would lose messages, or leave out an object that they need.
+    pub(super) fn check(&self, allows_skipped: bool) -> Result<(), Failure> {
+        if self.preview.removed_messages > 0 {
+            let removed = counted(self.preview.removed_messages, "waiting message");
+            return Err(Failure::Refused(Refusal::new(
+                Reason::WouldDeleteMessages,
+                format!(
+                    "RabbitMQ's policies would remove {removed} from Quorate's queues: consume or purge them first"
+                ),
+            )));
+        }
+
+        check_complete(&self.preview, allows_skipped)
+    }
+}
+
+fn identity(object: &v1::ImportedObject) -> [String; 4] {
+    [&object.action, &object.kind, &object.virtual_host, &object.name].map(String::clone)
+}

@@ -1,0 +1,119 @@
+//! Describes what a migration will do, before the user consents to it.
+
+use super::delivery_limits;
+use super::host::Source;
+use super::snapshot::HostSnapshot;
+use super::treatment::{Obstacle, is_delay_queue};
+use quorate_cli_core::output::terminal::escape_line;
+use quorate_cli_core::output::{Column, counted, table_of};
+use quorate_client::v1;
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Plan {
+    /// The result of a dry run of the import.
+    pub(super) import: Vec<v1::ImportedObject>,
+    pub(super) warnings: Vec<String>,
+    /// The address of RabbitMQ's AMQP port, without the login.
+    source: String,
+    /// Number of queues that get a link.
+    queues: u64,
+    messages: u64,
+    /// Number of quorum queues whose delivery limit is lifted.
+    lifted_limits: u64,
+    /// The queues whose messages are not moved.
+    left: Vec<LeftQueue>,
+}
+
+#[derive(Debug, Serialize)]
+struct LeftQueue {
+    vhost: String,
+    queue: String,
+    messages: Option<u64>,
+    reason: &'static str,
+}
+
+const LEFT_COLUMNS: &[Column<LeftQueue>] = &[
+    ("VHOST", |queue| escape_line(&queue.vhost)),
+    ("QUEUE", |queue| escape_line(&queue.queue)),
+    ("MESSAGES", |queue| queue.messages.map_or("?".to_owned(), |messages| messages.to_string())),
+    ("REASON", |queue| queue.reason.to_owned()),
+];
+
+impl Plan {
+    pub(super) fn new(source: &Source) -> Self {
+        Self { source: source.amqp.public(), ..Self::default() }
+    }
+
+    pub(super) fn add_host(&mut self, source: &Source, vhost: &str, snapshot: &HostSnapshot) {
+        for queue in &snapshot.queues {
+            let is_forced = source.forced.contains(&queue.name);
+            let obstacle = Obstacle::of(queue, is_forced);
+            let is_delayed = is_delay_queue(queue) && !is_forced;
+
+            let delay = is_delayed.then_some("a delay queue: its messages move when they have expired");
+            if let Some(reason) = obstacle.map(Obstacle::advice).or(delay) {
+                let name = queue.name.clone();
+                self.left.push(LeftQueue {
+                    vhost: vhost.to_owned(),
+                    queue: name,
+                    messages: queue.messages,
+                    reason,
+                });
+            }
+
+            if obstacle.is_none() {
+                self.queues += 1;
+                self.messages = self.messages.saturating_add(queue.messages.unwrap_or(0));
+                self.lifted_limits += u64::from(delivery_limits::needs_lifting(queue));
+            }
+        }
+
+        if snapshot.delayed > 0 {
+            let messages = counted(snapshot.delayed, "message");
+            self.warnings.push(format!(
+                "the delayed exchanges of {vhost} hold {messages}, which move when they are due"
+            ));
+        }
+    }
+
+    pub(super) fn text(&self) -> String {
+        let mut sections = vec![format!(
+            "1. Import the definitions: {}.\n\
+             2. Lift the delivery limits of {} on RabbitMQ, and of later ones, until the migration ends.\n\
+             3. Move the messages of {} from {}. RabbitMQ has {} in them.",
+            summarize(&self.import),
+            counted(self.lifted_limits, "quorum queue"),
+            counted(self.queues, "queue"),
+            self.source,
+            counted(self.messages, "message"),
+        )];
+
+        sections.extend(exceptions(&self.import));
+        if !self.left.is_empty() {
+            sections.push(format!("These queues are not drained:\n{}", table_of(LEFT_COLUMNS, &self.left)));
+        }
+        sections.extend(self.warnings.iter().map(|warning| format!("warning: {}", escape_line(warning))));
+
+        sections.join("\n\n") + "\n"
+    }
+}
+
+/// Counts the new objects by kind.
+fn summarize(objects: &[v1::ImportedObject]) -> String {
+    let mut created: BTreeMap<&str, u64> = BTreeMap::new();
+    for object in objects.iter().filter(|object| object.action == "create") {
+        *created.entry(&object.kind).or_default() += 1;
+    }
+
+    let counts: Vec<String> = created.into_iter().map(|(kind, count)| format!("{kind} ({count})")).collect();
+    if counts.is_empty() { "nothing is new".to_owned() } else { counts.join(", ") }
+}
+
+/// A table of the objects that an import changes or skips, if there are any.
+pub(super) fn exceptions(objects: &[v1::ImportedObject]) -> Option<String> {
+    let exceptions: Vec<_> = objects.iter().filter(|object| object.action != "create").collect();
+
+    (!exceptions.is_empty()).then(|| table_of(crate::commands::definitions::COLUMNS, exceptions))
+}

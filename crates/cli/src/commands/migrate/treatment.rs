@@ -1,0 +1,111 @@
+//! Decides what happens to each queue of RabbitMQ.
+
+use super::delivery_limits;
+use super::snapshot::SourceQueue;
+use quorate_amqp::topology::is_reserved;
+use quorate_client::v1::{self, WhenFull};
+
+/// Why no link may consume a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Obstacle {
+    Stream,
+    /// Only its own connection can consume an exclusive queue, and a link that pauses would delete an auto-delete queue.
+    Temporary,
+    ServerNamed,
+    DeliveryLimit,
+}
+
+/// The next step for a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Treatment {
+    Leave(Obstacle),
+    /// Quorate has no such queue.
+    Import,
+    /// Its policies are unknown until RabbitMQ has statistics of it.
+    AwaitStatistics,
+    LiftLimit,
+    /// Move messages while the consumers at Quorate need more.
+    OnDemand,
+    /// As [`Self::OnDemand`], also after the applications have left. A move would start the delay of each message again.
+    AwaitExpiry,
+    /// Move all messages.
+    Drain,
+}
+
+/// The facts about a queue that RabbitMQ does not know.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Circumstances<'a> {
+    /// The queue with the same name in Quorate.
+    pub(super) destination: Option<&'a v1::Queue>,
+    /// Whether `--force` names the queue.
+    pub(super) is_forced: bool,
+    /// Whether all applications have left the virtual host.
+    pub(super) is_abandoned: bool,
+}
+
+impl Obstacle {
+    pub(super) fn of(queue: &SourceQueue, is_forced: bool) -> Option<Self> {
+        let obstacles = [
+            (Self::Stream, queue.is_stream()),
+            (Self::Temporary, queue.is_temporary()),
+            (Self::ServerNamed, is_reserved(&queue.name)),
+            (Self::DeliveryLimit, delivery_limits::is_fixed(queue) && !is_forced),
+        ];
+
+        obstacles.into_iter().find_map(|(obstacle, applies)| applies.then_some(obstacle))
+    }
+
+    pub(super) fn advice(self) -> &'static str {
+        match self {
+            Self::Stream => "a stream: let its consumers finish it on RabbitMQ",
+            Self::Temporary => "exclusive or auto-delete: let its consumers empty it on RabbitMQ",
+            Self::ServerNamed => "named by the server: let its consumers empty it on RabbitMQ",
+            Self::DeliveryLimit => {
+                "no policy can lift its x-delivery-limit: empty it on RabbitMQ, or use --force"
+            }
+        }
+    }
+}
+
+impl Treatment {
+    pub(super) fn of(queue: &SourceQueue, circumstances: Circumstances<'_>) -> Self {
+        let Circumstances { destination, is_forced, is_abandoned } = circumstances;
+
+        if let Some(obstacle) = Obstacle::of(queue, is_forced) {
+            return Self::Leave(obstacle);
+        }
+        let Some(destination) = destination else { return Self::Import };
+
+        // A link without demand has no consumer, so RabbitMQ would delete the queue as unused, with its messages.
+        let would_expire = queue.has("expires") && destination.consumers > 0;
+
+        if queue.messages.is_none() {
+            Self::AwaitStatistics
+        } else if delivery_limits::needs_lifting(queue) {
+            Self::LiftLimit
+        } else if is_delay_queue(queue) && !is_forced && !would_expire {
+            Self::AwaitExpiry
+        } else if is_abandoned || would_expire {
+            Self::Drain
+        } else {
+            Self::OnDemand
+        }
+    }
+
+    /// Whether the queue is ready for a link.
+    pub(super) fn wants_link(self) -> bool {
+        matches!(self, Self::OnDemand | Self::AwaitExpiry | Self::Drain)
+    }
+}
+
+/// Whether the messages of the queue expire into an exchange.
+pub(super) fn is_delay_queue(queue: &SourceQueue) -> bool {
+    queue.has("message-ttl") && queue.has("dead-letter-exchange")
+}
+
+/// Whether the queue makes room for a new message by removing its oldest one.
+pub(super) fn evicts(destination: &v1::Queue) -> bool {
+    let limit = destination.config.as_ref().and_then(|config| config.backlog.as_ref());
+
+    limit.is_some_and(|limit| matches!(limit.when_full(), WhenFull::DropOldest | WhenFull::DeadLetterOldest))
+}
