@@ -28,6 +28,7 @@ def parse_arguments():
     checks.add_parser("tutorials").add_argument("checkout", type=Path)
     checks.add_parser("differ").add_argument("seeds", nargs="?", default="1..200")
     checks.add_parser("guide")
+    checks.add_parser("migrate")
     checks.add_parser("getting-started")
     checks.add_parser("logins")
     checks.add_parser("image")
@@ -128,6 +129,13 @@ def check_behind_haproxy(options, directory):
         check_haproxy(cluster)
 
 
+def check_migration_from_rabbitmq(options, directory):
+    from migration import check_migration
+
+    with Cluster(options.binary, directory, options=["--links-allow=127.0.0.1:*", "--worker-threads=1"]) as cluster:
+        check_migration(cluster)
+
+
 def check(options, directory):
     if options.check == "tutorials":
         check_tutorials(options.binary, options.checkout, directory)
@@ -136,6 +144,8 @@ def check(options, directory):
         check_image(options.binary, directory)
     elif options.check == "haproxy":
         check_behind_haproxy(options, directory)
+    elif options.check == "migrate":
+        check_migration_from_rabbitmq(options, directory)
     elif options.check == "neighbours":
         check_with_little_memory(options, directory)
     else:

@@ -5,6 +5,7 @@
 
 mod context;
 mod definition;
+mod federation;
 mod memory;
 mod plan;
 mod shovel;

@@ -1,17 +1,21 @@
 //! Runs one task for each link of a shard, and follows the changes of the links.
 
 use crate::context::{Ending, LinkContext, Node};
+use crate::federation::{self, FederatedObject};
 use crate::plan::Plan;
+use quorate_amqp::topology::virtual_host_of;
 use quorate_broker::{LinkState, LinkTerm};
-use quorate_machine::{LinkChange, LinkKey, Links};
+use quorate_machine::{Link, LinkChange, LinkKey, LinkKind, Links};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// The shortest time between two looks for changes, so that a busy shard does not wake this task for each entry.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// With federation, a look visits every queue. The pause after it is this many times as long, so that it costs the shard 1 %.
+const PAUSE_FACTOR: u32 = 100;
 /// The time in which a link can finish its messages in flight. It loses none if it is dropped earlier.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time in which a deleted link can delete its queues.
@@ -30,26 +34,52 @@ struct Task {
 pub(crate) async fn run(node: Arc<Node>, term: LinkTerm) {
     let mut applied = term.applied();
     let mut known = Arc::<Links>::default();
+    let mut known_objects = Vec::new();
     let mut tasks = BTreeMap::new();
 
     loop {
         applied.mark_unchanged();
-        let links = term.read(|shard| Arc::clone(shard.links()));
+        let started_at = Instant::now();
+        let current = term.read(|shard| (Arc::clone(shard.links()), FederatedObject::find_all(shard)));
+        let pause = CHECK_INTERVAL + PAUSE_FACTOR * started_at.elapsed();
 
-        if let Some(links) = links.filter(|links| !Arc::ptr_eq(links, &known)) {
-            tasks = follow(plans(&links), tasks, &node, &term);
+        if let Some((links, objects)) = current
+            && (!Arc::ptr_eq(&links, &known) || objects != known_objects)
+        {
+            if !known.iter().any(|row| is_upstream(row)) && links.iter().any(|row| is_upstream(row)) {
+                term.spawn(federation::create_standard_exchanges(Arc::clone(&node), term.clone()));
+            }
+
+            let plans = plans(&links, &objects, &tasks, &term);
+            tasks = follow(plans, tasks, &node, &term);
             known = links;
+            known_objects = objects;
         }
 
         if applied.changed().await.is_err() {
             return;
         }
-        sleep(CHECK_INTERVAL).await;
+        sleep(pause).await;
     }
 }
 
-fn plans(links: &Links) -> Vec<Plan> {
-    links.iter().map(Plan::of_row).collect()
+fn plans(
+    links: &Links,
+    objects: &[FederatedObject],
+    tasks: &BTreeMap<LinkKey, Task>,
+    term: &LinkTerm,
+) -> Vec<Arc<Plan>> {
+    let upstreams: Vec<&Link> = links.iter().map(Arc::as_ref).filter(|row| is_upstream(row)).collect();
+
+    let virtual_host = virtual_host_of(term.namespace().as_str());
+    let derived = federation::plans(objects, &upstreams, virtual_host, |key| tasks.contains_key(key));
+
+    links.iter().filter(|row| !is_upstream(row)).map(Plan::of_row).chain(derived).collect()
+}
+
+/// Whether the row is an upstream or a set of them, which has no task of its own.
+fn is_upstream(row: &Link) -> bool {
+    matches!(row.key.kind, LinkKind::FederationUpstream | LinkKind::FederationUpstreamSet)
 }
 
 /// Starts, replaces and removes tasks, so that they match the plans.

@@ -1,4 +1,4 @@
-//! `/api/parameters`, which defines links, and `/api/shovels`, which shows their states.
+//! `/api/parameters`, which defines links, and `/api/shovels` and `/api/federation-links`, which show their states.
 
 use crate::error::{ApiError, Reply, no_content, ok, stored};
 use crate::list::List;
@@ -103,6 +103,39 @@ pub(crate) async fn restart_shovel(request: &ApiRequest<'_>, host: &str, name: &
     no_content()
 }
 
+pub(crate) async fn list_federation_links(request: &ApiRequest<'_>, host: Option<&str>) -> Reply {
+    let mut statuses = Vec::new();
+
+    for host in request.hosts(host).await? {
+        let reports = visible_links(request, &host).await?.others;
+        let derived = reports.iter().filter(|report| report.key.kind == LinkKind::FederationUpstream);
+        statuses.extend(derived.map(|report| federation_json(&host.name, &report.key, &report.status)));
+    }
+
+    List::of(request, statuses).await
+}
+
+/// The labels of the status name the object and the upstream, with RabbitMQ's fields.
+fn federation_json(virtual_host: &str, key: &LinkKey, status: &LinkStatus) -> Json {
+    let mut json = json!(status.labels);
+    json["id"] = key.name.as_str().into();
+    json["vhost"] = virtual_host.into();
+    json["node"] = node_name(status.node).into();
+    json["timestamp"] = timestamp(status.since).into();
+
+    json["status"] = match status.state {
+        LinkState::Starting => "starting",
+        LinkState::Running | LinkState::Waiting => "running",
+        LinkState::Blocked => "error",
+        LinkState::Paused | LinkState::Finished => "shutdown",
+    }
+    .into();
+    if status.state == LinkState::Blocked {
+        json["error"] = status.reason.as_str().into();
+    }
+    json
+}
+
 /// The links without their secrets. Empty if the user may not see them, as for policies.
 async fn visible_links(request: &ApiRequest<'_>, host: &VirtualHost) -> Result<LinkList, ApiError> {
     match request.admin.links(host, Secrets::Hidden).await {
@@ -168,7 +201,7 @@ fn status_json(request: &ApiRequest<'_>, virtual_host: &str, link: &LinkView) ->
 }
 
 /// Formats a time as RabbitMQ does, in UTC: `2026-03-10 14:32:07`.
-pub(crate) fn timestamp(time: Millis) -> String {
+fn timestamp(time: Millis) -> String {
     let text = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(time.get())).to_string();
 
     text.trim_end_matches('Z').replace('T', " ")

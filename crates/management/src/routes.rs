@@ -107,6 +107,7 @@ fn get_list<'a>(r: &'a ApiRequest<'_>, path: &'a [&str]) -> Option<Handler<'a>> 
         "consumers" => connections::list_consumers(r, host.map_or(Selection::All, Selection::Host)).boxed(),
         "policies" => policies::list(r, User, host).boxed(),
         "operator-policies" => policies::list(r, Operator, host).boxed(),
+        "federation-links" => links::list_federation_links(r, host).boxed(),
         "shovels" => links::list_shovels(r, host).boxed(),
         "vhost-limits" => hosts::list_limits(r, host).boxed(),
         "definitions" => definitions::export(r, host).boxed(),
@@ -173,7 +174,6 @@ fn delete<'a>(r: &'a ApiRequest<'_>, path: &'a [&str]) -> Option<Handler<'a>> {
 /// For a feature that Quorate lacks, a list is empty, an object is missing, and a change is refused.
 fn unknown(method: &Method, path: &[&str]) -> Reply {
     let (feature, is_list) = match path {
-        ["federation-links", rest @ ..] => ("federation", rest.len() <= 1),
         ["global-parameters" | "cluster-name", rest @ ..] => ("global parameters", rest.is_empty()),
         ["user-limits", rest @ ..] => ("user limits: use `quorate quota set`", rest.len() <= 1),
         ["deprecated-features" | "extensions" | "stream", ..] => ("this part of the API", true),

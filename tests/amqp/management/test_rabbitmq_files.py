@@ -273,8 +273,8 @@ class Tenants(RulesForEveryFile, ClusterTest):
 class Garden(RulesForEveryFile, ClusterTest):
     file = "4-policies.json"
     skipped = [
-        "shovel to-market",
-        "federation-upstream allotment",
+        "parameter shovel to-market",
+        "parameter federation-upstream allotment",
     ]
 
     def setUp(self):

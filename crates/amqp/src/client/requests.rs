@@ -4,8 +4,7 @@ use super::incoming::{Assembler, Reply};
 use super::{Answer, Client, ClientError, Delivery, FRAME_BYTES_MAX};
 use crate::codec::method::{
     BasicConsume, BasicGet, BasicQos, ChannelOpen, ConnectionClose, ConnectionOpen, ConnectionStart,
-    ConnectionStartOk, ConnectionTuneOk, ExchangeUnbind, ExchangeUnbindOk, LINK_CAPABILITY, QueueBind,
-    QueueDeclare,
+    ConnectionStartOk, ConnectionTuneOk, LINK_CAPABILITY, QueueBind, QueueDeclare,
 };
 use crate::codec::{LongString, Method, MethodId, PROTOCOL_HEADER, TableBuilder, Value};
 use quorate_wire::BufferedSocket;
@@ -203,12 +202,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
     async fn request(&mut self, channel: u16, method: Method<'_>) -> Result<Reply, ClientError> {
         self.send(channel, method);
 
-        // With one exception, the number of a reply follows the number of its request.
-        let expected = match method.id() {
-            ExchangeUnbind::ID => ExchangeUnbindOk::ID,
-            id => MethodId { method: id.method + 1, ..id },
-        };
-        self.expect_reply(channel, expected).await
+        self.expect_reply(channel, method.id().reply()).await
     }
 
     async fn expect_reply(&mut self, channel: u16, expected: MethodId) -> Result<Reply, ClientError> {

@@ -20,6 +20,17 @@ pub struct MethodId {
     pub method: u16,
 }
 
+impl MethodId {
+    /// The `-ok` that answers this synchronous method. With one exception, its number follows that of the request.
+    pub fn reply(self) -> Self {
+        if self == ExchangeUnbind::ID {
+            ExchangeUnbindOk::ID
+        } else {
+            Self { method: self.method + 1, ..self }
+        }
+    }
+}
+
 /// Why the payload of a frame is not a method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum MethodError {

@@ -30,9 +30,21 @@ pub(crate) fn row_to_proto(row: &LinkView, namespace: &NamespaceName) -> v1::Lin
     }
 }
 
-/// A link that has no row.
+/// A link that has no row. If federation has derived it, its labels name its ends.
 pub(crate) fn report_to_proto(report: &LinkReport) -> v1::Link {
-    to_proto(&report.key, Some(&report.status))
+    let link = to_proto(&report.key, Some(&report.status));
+    let label = |name: &str| report.status.labels.get(name).map_or("", String::as_str);
+    if report.status.labels.is_empty() {
+        return link;
+    }
+
+    let object = label("type");
+    v1::Link {
+        kind: "federation".to_owned(),
+        source: format!("{object} {} at {}", label(&format!("upstream_{object}")), label("uri")),
+        destination: format!("{object} {}", label(object)),
+        ..link
+    }
 }
 
 /// A link for a caller who may see only the queue that it consumes.

@@ -25,10 +25,11 @@ fn fuzz_link_definition() {
         stats.count_valid();
 
         let result = summarize(LinkKind::Shovel, &json);
+        let upstream = summarize(LinkKind::FederationUpstream, &json!({ "uri": json["src-uri"] }));
         stats.count_damaged(result.is_ok());
         redact_json(&mut json);
 
-        let output = format!("{result:?} {json}");
+        let output = format!("{result:?} {upstream:?} {json}");
         assert!(!output.contains("sesame"), "{output}");
     });
 }

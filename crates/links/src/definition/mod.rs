@@ -12,6 +12,7 @@ pub(crate) mod uri;
 pub(crate) use redact::{redact, redact_json};
 
 use crate::context::{Ending, LinkContext};
+use crate::federation::{FederatedExchange, summarize_set, summarize_upstream};
 use fields::Fields;
 use quorate_broker::LinkSummary;
 use quorate_machine::LinkKind;
@@ -23,11 +24,17 @@ use shovel::Shovel;
 #[derive(PartialEq)]
 pub(crate) enum Definition {
     Shovel(Box<Shovel>),
+    /// Derived from an upstream and a policy.
+    FederatedExchange(Box<FederatedExchange>),
 }
 
 /// Validates the definition of a row.
 pub(crate) fn summarize(kind: LinkKind, json: &Json) -> Result<LinkSummary, Refusal> {
-    Ok(Definition::parse(kind, json)?.summary())
+    match kind {
+        LinkKind::FederationUpstream => summarize_upstream(json),
+        LinkKind::FederationUpstreamSet => summarize_set(json),
+        LinkKind::Shovel | LinkKind::Move => Ok(Definition::parse(kind, json)?.summary()),
+    }
 }
 
 impl Definition {
@@ -45,6 +52,7 @@ impl Definition {
     fn summary(&self) -> LinkSummary {
         match self {
             Self::Shovel(shovel) => shovel.summary(),
+            Self::FederatedExchange(link) => link.shovel.summary(),
         }
     }
 
@@ -52,6 +60,7 @@ impl Definition {
     pub(crate) async fn run(&self, context: &LinkContext) -> Ending {
         match self {
             Self::Shovel(shovel) => crate::shovel::run(shovel, context).await,
+            Self::FederatedExchange(link) => link.run(context).await,
         }
     }
 
@@ -62,6 +71,8 @@ impl Definition {
                 crate::shovel::clean_up(old, Some(new), context).await
             }
             (Self::Shovel(old), _) => crate::shovel::clean_up(old, None, context).await,
+            (Self::FederatedExchange(_), Some(_)) => {}
+            (Self::FederatedExchange(old), None) => old.clean_up(context).await,
         }
     }
 }

@@ -78,7 +78,7 @@ pub(crate) struct Destination {
     /// For a federated exchange, describes the upstream in the header `x-received-from`. A message that has this header has made
     /// its hop, and is skipped.
     pub(crate) received_from: Option<Map<String, Json>>,
-    /// The properties that are set on each message.
+    /// Replace those of each message.
     pub(crate) properties: Map<String, Json>,
 }
 
@@ -117,19 +117,11 @@ impl Shovel {
         check_protocol(&mut fields, "src-protocol")?;
         check_protocol(&mut fields, "dest-protocol")?;
 
-        // Every mode acts as `on-confirm`, because the others lose messages.
-        if fields
-            .text("ack-mode")?
-            .is_some_and(|mode| !["on-confirm", "on-publish", "no-ack"].contains(&&*mode))
-        {
-            return Err(invalid("ack-mode", "must be on-confirm, on-publish or no-ack"));
-        }
+        let reconnect_delay = parse_retries(&mut fields)?;
 
         let mut shovel = Self::new(Source::parse(&mut fields)?, Destination::parse(&mut fields)?);
         shovel.delete_after = DeleteAfter::parse(fields.take("src-delete-after"))?;
-        if let Some(seconds @ 1..) = fields.number("reconnect-delay", 0..=RECONNECT_DELAY_MAX_S)? {
-            shovel.reconnect_delay = Duration::from_secs(seconds);
-        }
+        shovel.reconnect_delay = reconnect_delay;
         fields.finish()?;
 
         let is_local = shovel.destination.uris.iter().all(|uri| uri.remote.is_none());
@@ -201,14 +193,13 @@ impl Source {
             (None, Some(name)) => SourceKind::Exchange { name, key },
             _ => return Err(Refusal::invalid("a shovel needs exactly one of src-queue and src-exchange")),
         };
-        let prefetch = fields.number("src-prefetch-count", 0..=u16::MAX.into())?.filter(|count| *count > 0);
 
         let source = Self {
             queue_arguments: fields.object("src-queue-args")?,
             is_predeclared: fields.flag("src-predeclared")?,
             consumer_arguments: fields.object("src-consumer-args")?,
             consumer_name: non_empty(fields, "src-consumer-name")?,
-            prefetch: prefetch.and_then(|count| count.try_into().ok()),
+            prefetch: parse_prefetch(fields, "src-prefetch-count")?,
             on_demand: fields.flag("src-on-demand")?,
             ..Self::new(uris, kind)
         };
@@ -235,6 +226,7 @@ impl Destination {
             clears_user_id: false,
             adds_forward_headers: false,
             adds_timestamp_header: false,
+            received_from: None,
             properties: Map::new(),
         }
     }
@@ -295,6 +287,24 @@ impl DeleteAfter {
         parsed
             .ok_or_else(|| invalid("src-delete-after", "must be never, queue-length or a number of messages"))
     }
+}
+
+/// Checks `ack-mode`, and returns `reconnect-delay`. Every mode acts as `on-confirm`, because the others lose messages.
+pub(crate) fn parse_retries(fields: &mut Fields) -> Result<Duration, Refusal> {
+    if fields.text("ack-mode")?.is_some_and(|mode| !["on-confirm", "on-publish", "no-ack"].contains(&&*mode))
+    {
+        return Err(invalid("ack-mode", "must be on-confirm, on-publish or no-ack"));
+    }
+
+    let seconds = fields.number("reconnect-delay", 0..=RECONNECT_DELAY_MAX_S)?.filter(|seconds| *seconds > 0);
+    Ok(seconds.map_or(RECONNECT_DELAY_DEFAULT, Duration::from_secs))
+}
+
+/// 0 stands for the default, because a link never holds an unlimited number of messages.
+pub(crate) fn parse_prefetch(fields: &mut Fields, key: &str) -> Result<Option<u16>, Refusal> {
+    let count = fields.number(key, 0..=u16::MAX.into())?.filter(|count| *count > 0);
+
+    Ok(count.and_then(|count| count.try_into().ok()))
 }
 
 fn check_protocol(fields: &mut Fields, key: &str) -> Result<(), Refusal> {

@@ -19,7 +19,6 @@ pub(crate) async fn clean_up(shovel: &Shovel, successor: Option<&Shovel>, contex
 
     if let SourceKind::Exchange { name, key } = &source.kind {
         let queue = queue_name(source, context);
-        let delete = QueueDelete { queue: queue.as_bytes(), ..Default::default() };
         let unbind = QueueUnbind {
             queue: queue.as_bytes(),
             exchange: name.as_bytes(),
@@ -28,7 +27,7 @@ pub(crate) async fn clean_up(shovel: &Shovel, successor: Option<&Shovel>, contex
         };
 
         match successor {
-            None => remove(&source.uris, &queue, delete.into(), context).await,
+            None => delete_queue(&source.uris, &queue, context).await,
             Some(new) if new.source.kind != source.kind => {
                 remove(&source.uris, &queue, unbind.into(), context).await
             }
@@ -38,11 +37,15 @@ pub(crate) async fn clean_up(shovel: &Shovel, successor: Option<&Shovel>, contex
 
     let may_have_checkpoint = !shovel.is_atomic() || shovel.delete_after != DeleteAfter::Never;
     if successor.is_none() && may_have_checkpoint {
-        let queue = CheckpointQueue::name(context);
-        let delete = QueueDelete { queue: queue.as_bytes(), ..Default::default() };
-
-        remove(&destination.uris, &queue, delete.into(), context).await;
+        delete_queue(&destination.uris, &CheckpointQueue::name(context), context).await;
     }
+}
+
+/// Deletes a queue of a link, or logs why it remains.
+pub(crate) async fn delete_queue(uris: &[AmqpUri], queue: &str, context: &LinkContext) {
+    let delete = QueueDelete { queue: queue.as_bytes(), ..Default::default() };
+
+    remove(uris, queue, delete.into(), context).await;
 }
 
 async fn remove(uris: &[AmqpUri], queue: &str, method: Method<'_>, context: &LinkContext) {

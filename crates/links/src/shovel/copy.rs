@@ -15,6 +15,8 @@ use serde_json::{Map, Value as Json};
 /// RabbitMQ's headers for the shovels that a message has passed, and for the time of the last one.
 const FORWARD_HEADER: &str = "x-shovelled";
 const TIMESTAMP_HEADER: &str = "x-shovelled-timestamp";
+/// RabbitMQ's header for the upstreams of federated exchanges that a message has passed.
+const RECEIVED_FROM_HEADER: &str = "x-received-from";
 /// Names further routing keys. The default exchange of another broker would copy the message to the queues with those names.
 const CC_HEADER: &[u8] = b"CC";
 
@@ -35,6 +37,10 @@ impl<'a> Copier<'a> {
     /// Buffers the copy. It is mandatory, so the server returns it if it reaches no queue.
     pub(super) fn publish(&self, peer: &mut Peer, message: &Message) -> Result<(), Problem> {
         let destination = &self.shovel.destination;
+        if destination.received_from.is_some() && has_made_a_hop(message) {
+            return Ok(());
+        }
+
         let (exchange, routing_key) = match &destination.kind {
             DestinationKind::Queue(queue) => (&b""[..], queue.as_bytes()),
             DestinationKind::Exchange { name, key } => (
@@ -51,6 +57,7 @@ impl<'a> Copier<'a> {
             || destination.clears_user_id
             || destination.adds_forward_headers
             || destination.adds_timestamp_header
+            || destination.received_from.is_some()
             || !destination.properties.is_empty();
         let changed =
             is_changed.then(|| self.changed_properties(&message.properties, removes_cc)).transpose()?;
@@ -107,6 +114,11 @@ impl<'a> Copier<'a> {
             }
             headers.push(FORWARD_HEADER, Value::Array(entries.array()));
         }
+        if let Some(upstream) = &self.shovel.destination.received_from {
+            let mut entries = ArrayBuilder::default();
+            entries.push(Value::Table(TableBuilder::from_json(upstream).table()));
+            headers.push(RECEIVED_FROM_HEADER, Value::Array(entries.array()));
+        }
         if adds_timestamp {
             headers.push(
                 TIMESTAMP_HEADER,
@@ -115,6 +127,12 @@ impl<'a> Copier<'a> {
         }
         headers
     }
+}
+
+fn has_made_a_hop(message: &Message) -> bool {
+    let headers = Properties::decode(&message.properties).ok().and_then(|properties| properties.headers);
+
+    headers.is_some_and(|headers| headers.get(RECEIVED_FROM_HEADER).is_some())
 }
 
 fn replace_properties<'a>(properties: &mut Properties<'a>, replacements: &'a Map<String, Json>) {

@@ -25,7 +25,7 @@ mod source;
 mod tests;
 mod transactions;
 
-pub(crate) use clean_up::clean_up;
+pub(crate) use clean_up::{clean_up, delete_queue};
 
 use crate::context::{Ending, LinkContext};
 use crate::definition::shovel::{DeleteAfter, Shovel};

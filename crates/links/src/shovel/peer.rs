@@ -134,7 +134,7 @@ impl Peer {
     }
 
     /// Declares a durable queue. As in RabbitMQ's shovel, an existing queue may have any arguments.
-    pub(super) async fn ensure_queue(
+    pub(crate) async fn ensure_queue(
         &mut self,
         name: &str,
         arguments: &Map<String, Json>,
@@ -154,7 +154,7 @@ impl Peer {
     }
 
     /// The next input, in the order of arrival.
-    pub(super) async fn next(&mut self) -> Result<Input, Problem> {
+    pub(crate) async fn next(&mut self) -> Result<Input, Problem> {
         match self.next_deferred() {
             Some(input) => input,
             None => self.receive().await,
@@ -269,7 +269,7 @@ impl Heartbeat {
 }
 
 pub(super) fn is_reply_to(request: MethodId, input: &Input) -> bool {
-    let expected = MethodId { method: request.method + 1, ..request };
+    let expected = request.reply();
     matches!(input, Input::Reply(reply) if reply.method().is_ok_and(|method| method.id() == expected))
 }
 

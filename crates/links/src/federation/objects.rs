@@ -1,0 +1,96 @@
+//! Finds the queues and exchanges that a policy federates.
+
+use super::NAME_PREFIX;
+use crate::context::Node;
+use quorate_amqp::client::{Client, ConnectOptions};
+use quorate_amqp::topology::{Arguments, ExchangeKind, Upstreams, is_reserved, virtual_host_of};
+use quorate_broker::LinkTerm;
+use quorate_machine::{LinkKind, Shard};
+use quorate_types::{QueueId, QueueName, TopicName};
+use std::sync::Arc;
+
+/// A federated queue or exchange.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct FederatedObject {
+    pub(super) target: Target,
+    pub(super) upstreams: Upstreams,
+}
+
+/// The local object, and how the link declares it at an upstream that lacks it.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Target {
+    Queue(QueueName, Arguments),
+    Exchange(TopicName, ExchangeKind),
+}
+
+impl FederatedObject {
+    /// Visits every queue and topic, unless the shard has no upstream.
+    pub(crate) fn find_all(shard: &Shard) -> Vec<Self> {
+        if !shard.links().iter().any(|row| row.key.kind == LinkKind::FederationUpstream) {
+            return Vec::new();
+        }
+
+        let exchanges = shard.topic_names().filter_map(|name| Self::exchange(shard, name));
+        let queues = shard.queues_after(QueueId::default()).filter_map(|(_, name)| Self::queue(shard, name));
+        exchanges.chain(queues).collect()
+    }
+
+    /// A link cannot publish to an internal exchange.
+    fn exchange(shard: &Shard, name: &TopicName) -> Option<Self> {
+        let annotations = shard.topic_annotations(name.as_str())?;
+        let upstreams = Upstreams::of(annotations)?;
+
+        let is_internal = shard.topic_config(name.as_str())?.is_internal;
+        (!is_internal).then(|| Self {
+            target: Target::Exchange(name.clone(), ExchangeKind::of(annotations)),
+            upstreams,
+        })
+    }
+
+    /// Each temporary queue would leave a durable one at the upstream.
+    fn queue(shard: &Shard, name: &QueueName) -> Option<Self> {
+        let annotations = shard.queue_annotations(name.as_str())?;
+        let upstreams = Upstreams::of(annotations)?;
+
+        let lifetime = &shard.queue_state(name.as_str())?.config.lifetime;
+        if lifetime.owner.is_some() || lifetime.delete_when_unused {
+            return None;
+        }
+        if is_reserved(name.as_str()) || name.as_str().starts_with(NAME_PREFIX) {
+            return None;
+        }
+        Some(Self {
+            target: Target::Queue(name.clone(), Arguments::from_annotations(annotations)),
+            upstreams,
+        })
+    }
+}
+
+impl Target {
+    /// The word for the object, which is also the key with which an upstream gives it another name.
+    pub(super) fn noun(&self) -> &'static str {
+        match self {
+            Self::Queue(..) => "queue",
+            Self::Exchange(..) => "exchange",
+        }
+    }
+
+    pub(super) fn name(&self) -> &str {
+        match self {
+            Self::Queue(name, _) => name.as_str(),
+            Self::Exchange(name, _) => name.as_str(),
+        }
+    }
+}
+
+/// Opens the virtual host once, which creates exchanges such as `amq.topic`. A policy can federate them before the first client
+/// connects. If this fails, that client creates them before it binds a queue, so no message is missed.
+pub(crate) async fn create_standard_exchanges(node: Arc<Node>, term: LinkTerm) {
+    let socket = Arc::clone(&node.amqp).connect_as(term.client_of(None));
+    let options =
+        ConnectOptions { virtual_host: virtual_host_of(term.namespace().as_str()), ..Default::default() };
+
+    if let Ok(client) = Client::connect(socket, options).await {
+        client.close().await.ok();
+    }
+}

@@ -1,0 +1,212 @@
+//! Derives a link from each pair of a federated object and one of its upstreams.
+
+use super::exchange::{Ends, FederatedExchange};
+use super::objects::{FederatedObject, Target};
+use super::upstream::{Member, Upstream};
+use crate::definition::shovel::{Destination, DestinationKind};
+use crate::definition::uri::AmqpUri;
+use crate::definition::{Definition, redact};
+use crate::plan::Plan;
+use quorate_amqp::topology::Upstreams;
+use quorate_machine::{Link, LinkId, LinkKey, LinkKind};
+use quorate_types::Refusal;
+use ring::digest::{SHA256, digest};
+use serde_json::{Map, Value as Json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The most derived links of a shard. It can have as many links with rows of their own.
+pub(super) const LINKS_MAX: usize = 1_000;
+
+/// The most pairs that are examined. A policy for all queues and all upstreams can have millions.
+const PAIRS_MAX: usize = 20 * LINKS_MAX;
+
+/// The upstreams and the sets of a virtual host.
+struct Sources<'a> {
+    /// Sorted by name.
+    upstreams: Vec<Selected<'a>>,
+    sets: BTreeMap<&'a str, Vec<Selected<'a>>>,
+}
+
+/// An upstream as a policy selects it: on its own, or as the member of a set.
+#[derive(Clone)]
+struct Selected<'a> {
+    row: &'a Link,
+    definition: Arc<Json>,
+    /// The keys of the member, which replace the same keys of the definition.
+    overrides: Map<String, Json>,
+    is_paused: bool,
+    restarts: u32,
+}
+
+/// Returns the derived links. If there are too many, the running links stay, because deleting a link deletes its queue.
+pub(crate) fn plans(
+    objects: &[FederatedObject],
+    rows: &[&Link],
+    virtual_host: &str,
+    is_running: impl Fn(&LinkKey) -> bool,
+) -> Vec<Plan> {
+    let sources = Sources::new(rows);
+    let pairs = objects.iter().flat_map(|object| {
+        let selected = sources.select(&object.upstreams).iter();
+        selected.map(|upstream| (upstream.key(&object.target), upstream, &object.target))
+    });
+
+    // A set can list an upstream twice.
+    let mut keys = BTreeSet::new();
+    let mut pairs: Vec<_> = pairs.take(PAIRS_MAX).filter(|(key, ..)| keys.insert(key.clone())).collect();
+    pairs.sort_by_key(|(key, ..)| !is_running(key));
+
+    let excess = (pairs.len() > LINKS_MAX).then(excess_plan);
+    let plans = pairs
+        .into_iter()
+        .take(LINKS_MAX)
+        .map(|(key, upstream, target)| upstream.plan(key, target, virtual_host));
+    plans.chain(excess).collect()
+}
+
+impl<'a> Sources<'a> {
+    fn new(rows: &[&'a Link]) -> Self {
+        let of_kind = |kind| rows.iter().copied().filter(move |row| row.key.kind == kind);
+
+        let mut sources = Self {
+            upstreams: of_kind(LinkKind::FederationUpstream).map(Selected::new).collect(),
+            sets: BTreeMap::new(),
+        };
+        sources.upstreams.sort_by_key(|upstream| upstream.row.key.name.as_str());
+
+        for set in of_kind(LinkKind::FederationUpstreamSet) {
+            let members = Member::list(&set.definition.parse().unwrap_or_default()).into_iter();
+            let selected = members.filter_map(|Member { upstream, overrides }| {
+                let upstream = sources.find(&upstream)?.clone();
+                let is_paused = upstream.is_paused || set.is_paused;
+                let restarts = upstream.restarts.wrapping_add(set.restarts);
+
+                Some(Selected { overrides, is_paused, restarts, ..upstream })
+            });
+
+            let selected = selected.collect();
+            sources.sets.insert(set.key.name.as_str(), selected);
+        }
+        sources
+    }
+
+    /// As in RabbitMQ, a name that does not exist selects nothing.
+    fn select(&self, upstreams: &Upstreams) -> &[Selected<'a>] {
+        match upstreams {
+            Upstreams::One(name) => self.find(name).map(std::slice::from_ref).unwrap_or_default(),
+            Upstreams::Set(name) => self.sets.get(name.as_str()).map(Vec::as_slice).unwrap_or_default(),
+            Upstreams::All => &self.upstreams,
+        }
+    }
+
+    fn find(&self, name: &str) -> Option<&Selected<'a>> {
+        let index = self.upstreams.binary_search_by(|upstream| upstream.row.key.name.as_str().cmp(name));
+        self.upstreams.get(index.ok()?)
+    }
+}
+
+impl<'a> Selected<'a> {
+    fn new(row: &'a Link) -> Self {
+        let definition = Arc::new(row.definition.parse().unwrap_or_default());
+
+        Self { row, definition, overrides: Map::new(), is_paused: row.is_paused, restarts: row.restarts }
+    }
+
+    /// The name of the object at the upstream.
+    fn remote_name<'s>(&'s self, target: &'s Target) -> &'s str {
+        let name = self.overrides.get(target.noun()).unwrap_or(&self.definition[target.noun()]);
+
+        name.as_str().filter(|name| !name.is_empty()).unwrap_or(target.name())
+    }
+
+    fn key(&self, target: &Target) -> LinkKey {
+        let name = format!(
+            "{} {} from {}/{}",
+            target.noun(),
+            target.name(),
+            self.row.key.name,
+            self.remote_name(target)
+        );
+
+        LinkKey::new(LinkKind::FederationUpstream, name)
+    }
+
+    fn plan(&self, key: LinkKey, target: &Target, virtual_host: &str) -> Plan {
+        let id = hash(&[&self.row.id[..], key.name.as_bytes()].concat());
+        let upstream = self.parse();
+        let uris = &self.definition["uri"];
+
+        let labels = [
+            ("type", target.noun()),
+            (target.noun(), target.name()),
+            ("upstream", self.row.key.name.as_str()),
+            (&format!("upstream_{}", target.noun()), self.remote_name(target)),
+            ("uri", &redact(uris.as_str().or(uris[0].as_str()).unwrap_or_default())),
+        ]
+        .map(|(label, value)| (label.to_owned(), value.to_owned()));
+
+        let definition =
+            upstream.map(|upstream| self.definition(&upstream, target, id, AmqpUri::local(virtual_host)));
+        Plan {
+            key,
+            id,
+            owner: self.row.owner.clone(),
+            is_paused: self.is_paused,
+            restarts: self.restarts,
+            definition: definition.map_err(|refusal| refusal.message),
+            row: None,
+            labels: labels.into(),
+        }
+    }
+
+    fn parse(&self) -> Result<Upstream, Refusal> {
+        let mut keys = self.definition.as_object().cloned().unwrap_or_default();
+        keys.extend(self.overrides.clone().into_iter().filter(|(_, value)| !value.is_null()));
+
+        Upstream::parse(&Json::Object(keys))
+    }
+
+    fn definition(&self, upstream: &Upstream, target: &Target, id: LinkId, local: AmqpUri) -> Definition {
+        let remote_name = self.remote_name(target).to_owned();
+
+        match target {
+            Target::Queue(name, arguments) => {
+                let destination = Destination::new(vec![local], DestinationKind::Queue(name.to_string()));
+                let mut shovel =
+                    upstream.shovel(remote_name, Destination { keeps_address: true, ..destination });
+                shovel.source.on_demand = true;
+                shovel.source.queue_arguments.clone_from(&arguments.0);
+
+                Definition::Shovel(shovel.into())
+            }
+            Target::Exchange(name, kind) => {
+                let ends = Ends { local, name: name.clone(), kind: *kind, remote_name };
+
+                Definition::FederatedExchange(FederatedExchange::new(upstream, ends, hash(&id)).into())
+            }
+        }
+    }
+}
+
+/// A blocked link that stands for all links beyond the limit, so that lists and the alert show them.
+fn excess_plan() -> Plan {
+    let reason = format!(
+        "a virtual host can have {LINKS_MAX} federation links, and the others do not run: narrow the policies"
+    );
+
+    Plan {
+        key: LinkKey::new(LinkKind::FederationUpstream, "further federation links"),
+        id: LinkId::default(),
+        owner: None,
+        is_paused: false,
+        restarts: 0,
+        definition: Err(reason),
+        row: None,
+        labels: BTreeMap::new(),
+    }
+}
+
+fn hash(bytes: &[u8]) -> [u8; 16] {
+    digest(&SHA256, bytes).as_ref().first_chunk().copied().unwrap_or_default()
+}
