@@ -59,6 +59,7 @@ pub const BUGS: &[&str] = &[
     "ignore the key when choosing a shard",
     "a leader short of disk or memory keeps leading",
     "a sick leader keeps leading",
+    "a link ignores its checkpoint",
 ];
 
 /// Looks up a name in [`BUGS`] and returns it as a static string.

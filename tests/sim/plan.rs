@@ -3,7 +3,7 @@
 
 use crate::faults::{FaultKind, Shortage, Sickness};
 use crate::rng::Rng;
-use quorate_node::{AdvertiseConfig, Config, ConsensusOptions, ListenConfig, StorageOptions};
+use quorate_node::{AdvertiseConfig, Config, ConsensusOptions, LinksConfig, ListenConfig, StorageOptions};
 use quorate_types::NodeId;
 use quorate_wire::ChannelOptions;
 use std::collections::BTreeMap;
@@ -85,6 +85,8 @@ pub(crate) struct Workload {
     pub(crate) shards: u32,
     /// AMQP clients run next to the gRPC clients.
     pub(crate) amqp: bool,
+    /// Messages pass a chain of links.
+    pub(crate) links: bool,
 }
 
 impl Plan {
@@ -98,6 +100,7 @@ impl Plan {
         let workload = Workload {
             shards: choose_shards(seed),
             amqp: Rng::new(seed, "amqp").percent(50),
+            links: Rng::new(seed, "links").percent(40),
             ..choose_workload(&mut rng)
         };
         let (shortage, dns_outage) = (choose_shortage(seed), Rng::new(seed, "names").percent(25));
@@ -121,6 +124,13 @@ impl Plan {
     #[must_use]
     pub fn with_faults(self, faults: &[(FaultKind, Duration)]) -> Self {
         Self { faults: faults.iter().copied().collect(), shortage: None, form_before_faults: true, ..self }
+    }
+
+    /// Adds the chain of links, which only some seeds have.
+    #[must_use]
+    pub fn with_links(mut self) -> Self {
+        self.workload.links = true;
+        self
     }
 
     /// Changes the configuration of the nodes.
@@ -189,6 +199,10 @@ fn choose_config(rng: &mut Rng) -> Config {
         // The simulated network has no untrusted hosts.
         insecure: true,
         auto_create_topics: false,
+        links: LinksConfig {
+            allow: (1..=NODES).filter_map(|node| format!("n{node}:{AMQP_PORT}").parse().ok()).collect(),
+            ..LinksConfig::default()
+        },
         session_timeout: rng.ms(1_000, 3_000),
         operation_timeout: rng.ms(1_000, 2_000),
         disk_free_bytes_min: 64 << 10,
@@ -249,6 +263,7 @@ fn choose_workload(rng: &mut Rng) -> Workload {
         compacted_topic: rng.percent(50),
         shards: 0,
         amqp: false,
+        links: false,
     }
 }
 

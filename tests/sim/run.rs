@@ -373,7 +373,8 @@ fn pending_formation(world: &World<'_>) -> Option<String> {
     let waiting =
         nodes.filter_map(|node| node.unready_reason().map(|why| format!("{}: {why}", node.host))).next();
     let subscribed = world.shared.queues.borrow().len() as u64 >= world.plan.workload.queues;
-    waiting.or_else(|| (!subscribed).then(|| "the queues do not exist yet".to_owned()))
+    let has_links = !world.plan.workload.links || world.shared.oracle.borrow().links.is_set_up;
+    waiting.or_else(|| (!subscribed || !has_links).then(|| "the queues or links do not exist yet".to_owned()))
 }
 
 fn pending_work(world: &World<'_>) -> Option<String> {

@@ -30,9 +30,7 @@ pub(crate) fn pending_work(cluster: &Cluster, oracle: &Oracle) -> Option<String>
             return Some(format!("{node}: {queue} is not drained: {counters:?}"));
         }
     }
-    let queues = read_default_shard(cluster, |shard| {
-        oracle.queues.pending_work(shard).or_else(|| oracle.links.pending_work(shard))
-    });
+    let queues = read_default_shard(cluster, |shard| oracle.queues.pending_work(shard).or_else(|| oracle.links.pending_work(shard)));
     queues
         .into_iter()
         .flatten()

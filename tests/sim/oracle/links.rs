@@ -1,6 +1,6 @@
 //! Invariant: links between Quorate ends move each message exactly once, and in order.
 //!
-//! The messages pass a chain of links. A queue beside the chain has the messages that entered it.
+//! The messages pass a chain of links. Another queue receives a copy of each message that enters the chain.
 
 use super::Violation;
 use quorate_amqp::topology::is_link_queue;
@@ -39,8 +39,7 @@ impl LinkChecker {
             return Some(format!("the links have not moved all messages: {:?}", Vec::from_iter(counts)));
         }
 
-        let is_running =
-            shard.queues().iter().any(|queue| is_link_queue(queue.name.as_str()) && queue.consumers > 0);
+        let is_running = shard.queues().iter().any(|queue| is_link_queue(queue.name.as_str()) && queue.consumers > 0);
         (is_running || !shard.links().is_empty()).then(|| "a deleted link still runs".to_owned())
     }
 }
@@ -50,9 +49,7 @@ impl ChainContents {
         let Self { entered, counted, rest } = self;
         let arrived = Vec::from_iter(counted.iter().chain(rest));
 
-        if let Some(index) =
-            (0..entered.len().max(arrived.len())).find(|at| entered.get(*at) != arrived.get(*at).copied())
-        {
+        if let Some(index) = (0..entered.len().max(arrived.len())).find(|at| entered.get(*at) != arrived.get(*at).copied()) {
             let detail = format!(
                 "message {index} of {} should be {:?}, but is {:?} of {}",
                 entered.len(),
@@ -65,10 +62,7 @@ impl ChainContents {
 
         // A request that the network has delayed can define the link again after it has finished.
         if !rest.is_empty() && (counted.is_empty() || !counted.len().is_multiple_of(COUNT)) {
-            return Err(Violation::new(
-                NAME,
-                format!("a link moved {} messages instead of {COUNT}", counted.len()),
-            ));
+            return Err(Violation::new(NAME, format!("a link moved {} messages instead of {COUNT}", counted.len())));
         }
         Ok(())
     }

@@ -15,6 +15,7 @@ mod expiry;
 mod forwarding;
 mod history;
 mod leases;
+pub(crate) mod links;
 mod lost;
 mod order;
 pub(crate) mod progress;
@@ -67,6 +68,7 @@ pub(crate) struct Oracle {
     pub(crate) expiry: expiry::ExpiryChecker,
     pub(crate) replies: replies::ReplyChecker,
     pub(crate) queues: queues::QueueChecker,
+    pub(crate) links: links::LinkChecker,
     violation: Option<Violation>,
 }
 

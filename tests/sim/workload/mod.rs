@@ -140,6 +140,8 @@ impl Shared {
                 ..ChannelOptions::client()
             },
             connect: Arc::new(SimNet::default()),
+            // The definition of a link counts as a password, and the simulated network has no TLS.
+            insecure: true,
             entropy: Arc::new(SeededEntropy::new(rng.next())),
             ..ClientOptions::default()
         };
@@ -207,6 +209,9 @@ async fn run_host(shared: Rc<Shared>, host_index: u64) -> turmoil::Result {
     // Spawn no task unless it is needed: an extra task would shift the IDs of all later tasks and change the run.
     if shared.workload.shards > 0 {
         tokio::task::spawn_local(sharded::run(Rc::clone(&shared), host_index));
+    }
+    if shared.workload.links && host_index == 0 {
+        tokio::task::spawn_local(amqp::links::run(Rc::clone(&shared)));
     }
     if shared.workload.amqp {
         tokio::task::spawn_local(amqp::run(Rc::clone(&shared), host_index));

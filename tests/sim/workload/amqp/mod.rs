@@ -10,6 +10,7 @@
 
 mod connection;
 mod consumer;
+pub(super) mod links;
 mod policies;
 mod publisher;
 mod temporary;
