@@ -32,6 +32,7 @@ mod harness;
 mod http_api;
 mod inspecting;
 mod link_operations;
+mod links;
 mod membership;
 mod monitoring;
 mod mqtt_connections;

@@ -1,18 +1,19 @@
 //! Tests the options of shovels, and the faults that users have reported for the shovels of other brokers.
 
 use super::{
-    ALLOW_LOOPBACK, Application, CHANNEL, key, put, start_cluster, wait_for_block, wait_for_length,
-    wait_for_link,
+    ALLOW_LOOPBACK, Application, CHANNEL, key, put, start_cluster, wait_for_block, wait_for_length, wait_for_link,
 };
 use crate::access::{ADMIN_PASSWORD, start_with_auth};
-use crate::harness::{Cluster, wait_until};
+use crate::harness::{Authority, Cluster, free_block, wait_until};
 use anyhow::{Context, Result, ensure};
 use bytes::BytesMut;
 use quorate_amqp::client::ConnectOptions;
 use quorate_amqp::codec::method::{BasicPublish, BasicReject, QueueDelete, TxCommit};
 use quorate_amqp::codec::{Properties, Value};
 use quorate_client::v1::{LinkAction, LinkState};
+use quorate_client::{BackupReader, BackupSource, BackupWriter};
 use serde_json::json;
+use std::collections::BTreeMap;
 use tokio::net::TcpListener;
 
 const ADMIN: ConnectOptions<'static> =
@@ -55,7 +56,8 @@ async fn missing_or_full_destination_blocks_a_link_and_costs_no_message() -> Res
         application.declare(name, json!({ "x-queue-type": "quorum", "x-delivery-limit": 1 })).await?;
         application.publish("", name, 0..20).await?;
 
-        let definition = json!({ "src-queue": name, "dest-uri": uri, "dest-queue": to, "dest-predeclared": true, "reconnect-delay": 1 });
+        let definition =
+            json!({ "src-queue": name, "dest-uri": uri, "dest-queue": to, "dest-predeclared": true, "reconnect-delay": 1 });
         put(&client, name, definition).await?;
         wait_for_block(&client, name, "UNROUTABLE").await?;
 
@@ -78,12 +80,7 @@ async fn retries_do_not_flood_the_other_queues_of_an_exchange() -> Result<()> {
     application.declare("ring", json!({ "x-max-length": 1 })).await?;
     application.publish("", "from", 0..4).await?;
 
-    put(
-        &client,
-        "spread",
-        json!({ "src-queue": "from", "dest-uri": remote(&cluster), "dest-exchange": "amq.fanout" }),
-    )
-    .await?;
+    put(&client, "spread", json!({ "src-queue": "from", "dest-uri": remote(&cluster), "dest-exchange": "amq.fanout" })).await?;
     wait_for_link(&client, "spread", |link| link.discarded == 4).await?;
 
     for queue in ["full", "ring"] {
@@ -105,12 +102,7 @@ async fn link_deletes_itself_after_exactly_its_count() -> Result<()> {
     application.publish("", "from", 0..3_000).await?;
 
     for uri in ["amqp://".to_owned(), remote(&cluster)] {
-        put(
-            &client,
-            "part",
-            json!({ "src-uri": uri, "src-queue": "from", "dest-queue": "to", "src-delete-after": 1_234 }),
-        )
-        .await?;
+        put(&client, "part", json!({ "src-uri": uri, "src-queue": "from", "dest-queue": "to", "src-delete-after": 1_234 })).await?;
         wait_for_end(&cluster, &["from", "to"]).await?;
 
         // The messages return to their source, and the link must still end.
@@ -128,7 +120,7 @@ async fn link_deletes_itself_after_exactly_its_count() -> Result<()> {
 
 /// rabbitmq-server#3260.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn link_from_an_exchange_runs_once_and_loses_nothing_while_it_is_stopped() -> Result<()> {
+async fn link_from_an_exchange_runs_once_and_keeps_messages_during_a_pause() -> Result<()> {
     let (mut cluster, mut application) = start().await?;
     let client = cluster.client(0)?;
 
@@ -180,9 +172,7 @@ async fn link_on_demand_waits_for_a_consumer_and_keeps_the_address() -> Result<(
     application.0.consume(CHANNEL, "to").await?;
     let first = application.next_delivery().await?;
     assert_eq!([first.message.exchange, first.message.routing_key], ["amq.topic", "order.new"]);
-    let moved = wait_for_link(&client, "lazy", |link| link.state() == LinkState::Waiting && link.moved > 10)
-        .await?
-        .moved;
+    let moved = wait_for_link(&client, "lazy", |link| link.state() == LinkState::Waiting && link.moved > 10).await?.moved;
     ensure!(moved <= 21, "{moved}");
 
     application.0.send(CHANNEL, BasicReject { delivery_tag: first.tag, requeue: false });
@@ -205,19 +195,13 @@ async fn link_reaches_only_allowed_hosts_and_shows_no_password() -> Result<()> {
     let cluster = start_with_auth(1, |_| Ok(arguments.map(str::to_owned).to_vec())).await?;
     let client = cluster.client(0)?;
 
-    let forbidden =
-        put(&client, "far", json!({ "src-uri": "amqp://u:open-sesame@192.0.2.1", "src-queue": "a" })).await;
+    let forbidden = put(&client, "far", json!({ "src-uri": "amqp://u:open-sesame@192.0.2.1", "src-queue": "a" })).await;
     let refusal = format!("{:?}", forbidden.err().context("the host is allowed")?);
     ensure!(refusal.contains("links.allow") && client.links().await?.links.is_empty(), "{refusal}");
 
     // A server that never answers must not delay the other link.
     let silent = TcpListener::bind("127.0.0.1:0").await?;
-    put(
-        &client,
-        "silent",
-        json!({ "src-uri": format!("amqp://{}", silent.local_addr()?), "src-queue": "a" }),
-    )
-    .await?;
+    put(&client, "silent", json!({ "src-uri": format!("amqp://{}", silent.local_addr()?), "src-queue": "a" })).await?;
     let uri = format!("amqp://admin:open-sesame@{}", cluster.nodes[0].amqp_address());
     put(&client, "wrong", json!({ "src-uri": uri, "src-queue": "a" })).await?;
     wait_for_block(&client, "wrong", "ACCESS_REFUSED").await?;
@@ -238,12 +222,7 @@ async fn link_acts_with_the_current_permissions_of_its_owner() -> Result<()> {
 
     let mut properties = BytesMut::new();
     Properties { user_id: Some(b"admin"), ..Properties::default() }.encode(&mut properties);
-    application.0.publish(
-        CHANNEL,
-        BasicPublish { routing_key: b"from", ..Default::default() },
-        &properties,
-        &"0".into(),
-    );
+    application.0.publish(CHANNEL, BasicPublish { routing_key: b"from", ..Default::default() }, &properties, &"0".into());
     application.0.call(CHANNEL, TxCommit {}).await?;
 
     put(&clerk, "own", json!({ "src-queue": "from", "dest-queue": "to", "reconnect-delay": 1 })).await?;
@@ -255,6 +234,90 @@ async fn link_acts_with_the_current_permissions_of_its_owner() -> Result<()> {
     wait_for_block(&admin, "own", "refused for user 'clerk'").await?;
     application.publish("", "from", 1..5).await?;
     wait_for_length(&cluster, "from", 4).await?;
+
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn link_verifies_the_certificate_of_its_server() -> Result<()> {
+    let mut cluster = Cluster::new(1)?;
+    let secrets = cluster.directory()?.join("secrets");
+    let authority = Authority::new(cluster.directory()?, "ca")?;
+    let identity = authority.issue("node", 2090)?;
+    std::fs::create_dir_all(secrets.join("default"))?;
+    std::fs::copy(&authority.ca, secrets.join("default/ca.pem"))?;
+
+    let address = format!("127.0.0.1:{}", free_block(1)?);
+    cluster.options = authority.client_options(None)?;
+    cluster.nodes[0].arguments = vec![
+        ALLOW_LOOPBACK.to_owned(),
+        format!("--links-secrets-dir={}", secrets.display()),
+        format!("--listen-amqps={address}"),
+        format!("--tls-client-cert={}", identity.cert.display()),
+        format!("--tls-client-key={}", identity.key.display()),
+    ];
+    cluster.nodes[0].start()?;
+    cluster.wait_ready().await?;
+
+    let client = cluster.client(0)?;
+    let mut application = Application::connect(&cluster, ConnectOptions::default()).await?;
+    application.declare("from", json!({})).await?;
+    application.publish("", "from", 0..10).await?;
+    let definition = |query: &str| json!({ "src-queue": "from", "dest-uri": format!("amqps://{address}?{query}"), "dest-queue": "to" });
+
+    for (query, reason) in [
+        ("verify=verify_none", "UnknownIssuer"),
+        ("cacertfile=ca.pem&server_name_indication=other", "not valid for name"),
+    ] {
+        put(&client, "secure", definition(query)).await?;
+        wait_for_block(&client, "secure", reason).await?;
+    }
+
+    put(&client, "secure", definition("cacertfile=ca.pem")).await?;
+    wait_for_link(&client, "secure", |link| link.moved == 10).await?;
+    application.expect("to", 0..10).await?;
+
+    cluster.finish().await
+}
+
+/// A restored copy has the ID of its original, so the two compete as a former and a current leader would.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restored_link_is_paused_and_creates_no_duplicate_while_it_runs_twice() -> Result<()> {
+    let (cluster, mut application) = start().await?;
+    let client = cluster.client(0)?;
+    let uri = remote(&cluster);
+
+    let definition = json!({ "src-uri": uri, "src-queue": "from", "src-prefetch-count": 50, "dest-uri": uri, "dest-queue": "to" });
+    put(&client, "twice", definition).await?;
+    wait_for_link(&client, "twice", |link| link.state() == LinkState::Running).await?;
+
+    let mut writer = BackupWriter::begin(Vec::new(), "test", 0).await?;
+    client.back_up("default", BackupSource::Majority, &mut writer, |_| ()).await?;
+    let (_, backup) = writer.end().await?;
+    let names = BTreeMap::from([("default".to_owned(), "copy".to_owned())]);
+    client.restore(&mut BackupReader::begin(backup.as_slice()).await?, &names, |_| ()).await?;
+
+    let copy = client.namespace("copy");
+    wait_for_link(&copy, "twice", |link| link.state() == LinkState::Paused).await?;
+    copy.control_link(&key("twice"), LinkAction::Resume).await?;
+
+    let mut published = 0;
+    wait_until("each of the two to move many messages", async || {
+        application.publish("", "from", published..published + 200).await?;
+        published += 200;
+
+        for client in [&client, &copy] {
+            let link = client.describe_link(&key("twice")).await?.link.unwrap_or_default();
+            ensure!(link.moved >= 3_000, "{link:?}");
+        }
+        Ok(())
+    })
+    .await?;
+
+    copy.control_link(&key("twice"), LinkAction::Pause).await?;
+    wait_for_length(&cluster, "from", 0).await?;
+    assert_eq!(cluster.counters("to").await?.routed, published);
+    application.expect("to", 0..published).await?;
 
     cluster.finish().await
 }
