@@ -56,3 +56,17 @@ async fn example_configuration_is_accepted() -> Result<()> {
     ensure!(printed.code == Some(0), "{}", printed.stderr);
     Ok(())
 }
+
+#[tokio::test]
+#[ignore = "kills and pauses nodes for 15 s"]
+async fn mqtt_sessions_and_wills_survive_crashes() -> Result<()> {
+    let _lock = TestLock::exclusive()?;
+    let arguments = ["prove", "--protocol=mqtt", "--duration=15s", "--rate=500", "--seed=2", "--output=json"];
+
+    let output = run_with_timeout(PROVE_TIMEOUT, &arguments).await?;
+    ensure!(output.code == Some(0), "quorate prove failed:\n{}\n{}", output.stdout, output.stderr);
+
+    let report: serde_json::Value = serde_json::from_str(&output.stdout)?;
+    ensure!(report["confirmed"].as_u64() > Some(500) && report["wills"].as_u64() > Some(5), "{report}");
+    Ok(())
+}

@@ -31,6 +31,7 @@ Examples:
   quorate prove --exactly-once                      also kill workers that move messages
   quorate prove --exactly-once --shards 4           the same on four shards
   quorate prove --protocol amqp --exactly-once      the same with AMQP clients and transactions
+  quorate prove --protocol mqtt                     MQTT sessions with QoS 1 and 2, and wills
   quorate prove --nodes 10.0.0.1:7411,10.0.0.2:7411,10.0.0.3:7411
                                                     audit a running cluster; nothing is killed";
 
@@ -83,13 +84,16 @@ async fn execute(args: ProveArgs, output: Output) -> Result<(), Failure> {
 
 fn check_protocol(args: &ProveArgs) -> Result<(), Failure> {
     let problem = match args.options.protocol {
-        Protocol::Amqp if args.options.shards > 1 => {
-            "a virtual host of AMQP has one shard: leave out --shards"
+        Protocol::Amqp | Protocol::Mqtt if args.options.shards > 1 => {
+            "a virtual host has one shard: leave out --shards"
         }
-        Protocol::Amqp if !args.nodes.is_empty() => {
-            "--protocol amqp starts its own cluster: leave out --nodes"
+        Protocol::Amqp | Protocol::Mqtt if !args.nodes.is_empty() => {
+            "this protocol needs a cluster of its own: leave out --nodes"
         }
-        Protocol::Amqp | Protocol::Grpc => return Ok(()),
+        Protocol::Mqtt if args.options.exactly_once => {
+            "MQTT has no transactions, and QoS 2 is always checked: leave out --exactly-once"
+        }
+        Protocol::Amqp | Protocol::Mqtt | Protocol::Grpc => return Ok(()),
     };
     Err(Failure::Usage(problem.to_owned()))
 }
@@ -104,7 +108,12 @@ async fn prove(args: &ProveArgs, output: Output) -> Result<(), Failure> {
     spinner.finish_and_clear();
     let directory = cluster.directory.path().to_owned();
     let target = ClusterTarget::without_auth(cluster.processes.addresses());
-    let trial = Trial::new(args.options, target, cluster.processes.amqp_addresses(), output);
+    let addresses = match args.options.protocol {
+        Protocol::Grpc => Vec::new(),
+        Protocol::Amqp => cluster.processes.amqp_addresses(),
+        Protocol::Mqtt => cluster.processes.mqtt_addresses(),
+    };
+    let trial = Trial::new(args.options, target, addresses, output);
     let nemesis = Nemesis::new(&mut cluster.processes, seed, &directory)?;
     let report = trial.run(Some(nemesis), seed, Some(&directory)).await;
     let keep = args.keep || !report.as_ref().is_ok_and(|r| r.passed);

@@ -3,6 +3,7 @@
 
 use super::checker::Checker;
 use super::history::History;
+use super::mqtt::DEVICE_SUBJECT;
 use super::payload::MessageId;
 use super::verdict::Violations;
 use crate::output::counters::{counters_of, unsettled};
@@ -32,7 +33,9 @@ pub(super) async fn read_back(
         let all = ReadOptions { from: ReadFrom::Oldest, limit: None, linearizable: true, key: None };
         let mut reader = client.read(topic, all);
         while let Some(stored) = reader.next().await.transpose()? {
-            if let Some(id) = history.identify(&stored.message.payload) {
+            if stored.message.subject != DEVICE_SUBJECT
+                && let Some(id) = history.identify(&stored.message.payload)
+            {
                 record(&mut history.checker.lock(), id, history.global_offset(stored.shard, stored.offset));
             }
             count += 1;

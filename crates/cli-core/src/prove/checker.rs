@@ -15,7 +15,7 @@ use quorate_types::Shards;
 pub(crate) enum Outcome {
     /// The publisher got a receipt. The message must stay stored at this offset.
     Confirmed {
-        /// The message's offset in the topic. A confirm of AMQP has none.
+        /// The message's offset in the topic. A confirm of AMQP or MQTT has none.
         offset: Option<u64>,
     },
     /// The message was definitely refused. It must never appear.
@@ -246,6 +246,15 @@ impl Checker {
             slot.has_violation = true;
             self.violations.delivered_after_ack += 1;
         }
+    }
+
+    /// Records a delivery to an MQTT subscriber. A message with QoS 2 must arrive only once.
+    pub(crate) fn record_mqtt_delivery(&mut self, queue: usize, id: MessageId, is_exactly_once: bool) {
+        let redelivered = self.counts.redelivered;
+        self.count_delivery(queue, id);
+
+        self.violations.delivered_after_ack +=
+            u64::from(is_exactly_once && self.counts.redelivered > redelivered);
     }
 
     /// Counts a delivery, and ranks it if it is the first. Returns false if no publisher has sent the message.

@@ -218,3 +218,15 @@ fn second_amqp_ack_and_second_first_delivery_are_violations() {
     let violations = Violations { leased_twice: 1, delivered_after_ack: 1, ..Violations::default() };
     assert_eq!(checker.finish(false).1, violations);
 }
+
+#[test]
+fn second_mqtt_delivery_is_a_duplicate_only_with_qos_2() {
+    for is_exactly_once in [false, true] {
+        let mut checker = Checker::new(1, &[true]);
+        let id = checker.record_send(0).unwrap();
+
+        checker.record_mqtt_delivery(0, id, is_exactly_once);
+        checker.record_mqtt_delivery(0, id, is_exactly_once);
+        assert_eq!(checker.finish(false).1.duplicates(), u64::from(is_exactly_once));
+    }
+}

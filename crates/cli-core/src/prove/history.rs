@@ -2,6 +2,7 @@
 //! [`Checker`], decodes payloads for the checker, and measures the longest time without a confirm.
 
 use super::checker::{Checker, Outcome};
+use super::mqtt::Devices;
 use super::payload::MessageId;
 use super::trial::TrialOptions;
 use parking_lot::Mutex;
@@ -24,6 +25,7 @@ pub(crate) struct History {
     last_attachment_id: AtomicU32,
     /// How often an AMQP worker has dropped its connection on purpose.
     pub(super) amqp_worker_kills: AtomicU64,
+    pub(super) devices: Mutex<Devices>,
 }
 
 /// The time of the last confirm, and the longest interval between two confirms.
@@ -51,6 +53,7 @@ impl History {
             gap: Mutex::default(),
             last_attachment_id: AtomicU32::new(0),
             amqp_worker_kills: AtomicU64::new(0),
+            devices: Mutex::default(),
         }
     }
 

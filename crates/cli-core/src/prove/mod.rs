@@ -5,15 +5,17 @@
 //!
 //! `faults` plans the faults and `nemesis` injects them. `publishers` and `consumers` generate the load and record
 //! every result in the `history`, where the `checker` verifies it. `audit` checks the final state of the cluster.
-//! `amqp` generates the same load over AMQP.
+//! `amqp` and `mqtt` generate the same load over those protocols.
 
 mod amqp;
 mod audit;
 mod checker;
+mod connector;
 mod consumers;
 mod exclusive;
 mod faults;
 mod history;
+mod mqtt;
 mod nemesis;
 mod pacer;
 mod payload;

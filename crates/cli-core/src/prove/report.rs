@@ -30,6 +30,9 @@ pub(crate) struct Report {
     /// Absent when there were no workers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) worker_kills: Option<u64>,
+    /// The MQTT connections that were lost, each of which must have one will. Absent for other protocols.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) wills: Option<u64>,
     /// True if there was no violation.
     pub(crate) passed: bool,
 }
@@ -58,6 +61,7 @@ impl Report {
             longest_time_without_confirm_ms: u64::try_from(longest_gap.as_millis()).unwrap_or(u64::MAX),
             faults,
             worker_kills: None,
+            wills: None,
         }
     }
 
@@ -104,10 +108,15 @@ impl Report {
             line("  of confirmed", of_confirmed, &expected),
             line("  of unknown", of_unknown, "stored, although the confirm was lost"),
             line("  redelivered", counts.redelivered, "nacked on purpose, or interrupted by a fault"),
-            line("acks", first_deliveries, "one per message and queue"),
-            line("  answered", counts.acked, "the consumer learned that the ack is committed"),
-            line("  unanswered", unanswered, "a fault cut off the ack or its answer"),
         ];
+        match self.wills {
+            Some(wills) => lines.push(line("lost connections", wills, "each must have one will, in order")),
+            None => lines.extend([
+                line("acks", first_deliveries, "one per message and queue"),
+                line("  answered", counts.acked, "the consumer learned that the ack is committed"),
+                line("  unanswered", unanswered, "a fault cut off the ack or its answer"),
+            ]),
+        }
         if self.worker_kills.is_some() {
             let of_confirmed =
                 counts.confirmed.saturating_sub(self.violations.lost_unmoved).min(counts.moved);
@@ -149,6 +158,9 @@ impl Report {
             ("corrupt", violations.corrupt, "content that no publisher sent"),
             ("counters not adding up", violations.not_conserved, "queues with inconsistent counters"),
             ("replicas that differ", violations.replicas_differ, "same log, but different state"),
+            ("wills missing", violations.wills_missing, "a connection was lost without its will"),
+            ("wills repeated", violations.wills_repeated, "published more than once"),
+            ("wills late", violations.wills_late, "after a message of the next connection"),
             ("nodes that exited", violations.nodes_ended, "exited without being killed"),
             ("workers that crashed", violations.workers_crashed, "panicked or died of a signal"),
         ];

@@ -10,8 +10,9 @@ use super::history::History;
 use super::nemesis::{FaultCounts, Nemesis};
 use super::publishers::publish;
 use super::report::Report;
+use super::verdict::Violations;
 use super::workers::Workers;
-use super::{amqp, audit};
+use super::{amqp, audit, mqtt};
 use crate::connect::access::ClusterTarget;
 use crate::connect::clients::client_starting_at;
 use crate::output::Output;
@@ -19,6 +20,7 @@ use crate::output::failure::Failure;
 use clap::{Args, ValueEnum};
 use indicatif::ProgressBar;
 use quorate_client::{Client, OsEntropy, v1};
+use quorate_types::mqtt::ClientId;
 use quorate_types::{Entropy, NamespaceName, Shards};
 use std::path::Path;
 use std::sync::Arc;
@@ -50,6 +52,8 @@ pub(crate) enum Protocol {
     Grpc,
     /// AMQP 0-9-1, with confirms and transactions.
     Amqp,
+    /// MQTT 5, with QoS 1 and 2, persistent sessions and wills.
+    Mqtt,
 }
 
 /// The load and duration of a trial.
@@ -86,12 +90,12 @@ pub(crate) struct TrialOptions {
 pub(crate) struct Trial {
     pub(super) options: TrialOptions,
     pub(super) cluster: ClusterTarget,
-    /// The AMQP ports of the nodes, as `host:port`. Only [`Protocol::Amqp`] needs them.
-    pub(super) amqp_addresses: Vec<String>,
+    /// The nodes' ports for AMQP or MQTT, as `host:port`. Empty for gRPC.
+    pub(super) addresses: Vec<String>,
     /// `default`, or a new namespace if the topics are spread over several shards.
     pub(super) namespace: String,
     pub(super) topic: String,
-    /// The checker identifies a queue by its index in this list.
+    /// The checker identifies a queue by its index in this list. With MQTT, these are the client IDs of sessions.
     pub(super) queues: [String; 2],
     /// The queue that workers consume, and the topic that they publish to.
     pub(super) worker_route: (String, String),
@@ -108,22 +112,26 @@ impl Trial {
     pub(crate) fn new(
         options: TrialOptions,
         cluster: ClusterTarget,
-        amqp_addresses: Vec<String>,
+        addresses: Vec<String>,
         output: Output,
     ) -> Arc<Self> {
         let trial_id = OsEntropy.next_u64();
         let topic = format!("prove-{trial_id:016x}");
         let queues = [format!("{topic}-one"), format!("{topic}-many")];
         let shards = Shards::new(options.shards).unwrap_or(Shards::ONE);
-        let history = History::new(trial_id, &options, &EXCLUSIVE, shards);
+
+        // A session has one consumer at a time.
+        let is_mqtt = options.protocol == Protocol::Mqtt;
+        let history =
+            History::new(trial_id, &options, &EXCLUSIVE.map(|exclusive| exclusive || is_mqtt), shards);
         let namespace = if shards.is_sharded() { topic.clone() } else { NamespaceName::DEFAULT.to_owned() };
         let worker_route = (format!("{topic}-work"), format!("{topic}-out"));
         Arc::new(Self {
             options,
             cluster,
-            amqp_addresses,
+            addresses,
             namespace,
-            topic,
+            topic: if is_mqtt { quorate_types::mqtt::TOPIC.to_owned() } else { topic },
             queues,
             worker_route,
             history,
@@ -186,7 +194,9 @@ impl Trial {
             audit::read_back(&clients, topic, &self.history, Checker::record_moved, &spinner).await?;
         }
         let (counts, mut violations) = self.history.checker.lock().finish(self.options.exactly_once);
-        let all_compared = audit::check_consistency(first_client, &self.queues, &mut violations).await?;
+        let wills = self.check_wills(first_client, &mut violations).await?;
+        let all_compared =
+            audit::check_consistency(first_client, &self.queue_names(), &mut violations).await?;
         spinner.finish_and_clear();
         if !all_compared {
             self.output.note("some replicas were behind or unreachable, so their state was not compared");
@@ -197,6 +207,7 @@ impl Trial {
         report.seconds = started.elapsed().as_secs_f64();
         report.publishers = self.options.publishers;
         report.queues = self.queues.len();
+        report.wills = wills;
 
         let kills =
             workers.map_or(self.history.amqp_worker_kills.load(Ordering::Relaxed), |workers| workers.kills);
@@ -222,6 +233,27 @@ impl Trial {
         Ok(())
     }
 
+    fn queue_names(&self) -> [String; 2] {
+        self.queues.clone().map(|name| match ClientId::parse(&name) {
+            Ok(client_id) if self.options.protocol == Protocol::Mqtt => client_id.queue_name().to_string(),
+            _ => name,
+        })
+    }
+
+    /// Returns the number of lost connections, if the protocol has wills.
+    async fn check_wills(
+        &self,
+        client: &Client,
+        violations: &mut Violations,
+    ) -> Result<Option<u64>, Failure> {
+        if self.options.protocol != Protocol::Mqtt {
+            return Ok(None);
+        }
+
+        let devices = self.history.devices.lock().clone();
+        devices.check(client, &self.topic, violations).await.map(Some)
+    }
+
     /// Returns a client that connects first to the node at `index`.
     fn client(&self, index: usize) -> Result<Client, Failure> {
         client_starting_at(&self.cluster, index, &self.namespace)
@@ -235,6 +267,10 @@ impl Trial {
         // A moved message keeps its key and therefore its shard, so a worker can publish and ack it in one commit.
         let topic_config = v1::TopicConfig { retention_ms, spread_by_key, ..Default::default() };
         client.create_topic(&self.topic, topic_config.clone()).await?;
+        if self.options.protocol == Protocol::Mqtt {
+            return mqtt::subscribe(self).await;
+        }
+
         if self.options.exactly_once {
             client.create_topic(&self.worker_route.1, topic_config).await?;
             let config = v1::QueueConfig::default();
@@ -255,7 +291,14 @@ impl Trial {
             match self.options.protocol {
                 Protocol::Grpc => tasks.spawn(publish(self.client(index as usize)?, trial, index, stop)),
                 Protocol::Amqp => tasks.spawn(amqp::publish(trial, index, stop)),
+                Protocol::Mqtt => tasks.spawn(mqtt::publish(trial, index, stop)),
             };
+        }
+
+        if self.options.protocol == Protocol::Mqtt {
+            for device in 0..self.addresses.len() {
+                tasks.spawn(mqtt::run_device(Arc::clone(self), device, stop.clone()));
+            }
         }
         Ok(tasks)
     }
@@ -263,7 +306,11 @@ impl Trial {
     fn start_consumers(self: &Arc<Self>, stop: &watch::Receiver<bool>) -> Result<JoinSet<()>, Failure> {
         let mut tasks = JoinSet::new();
         for (queue, is_exclusive) in EXCLUSIVE.into_iter().enumerate() {
-            let count = if is_exclusive { 1 } else { self.cluster.nodes.len() };
+            let count = if is_exclusive || self.options.protocol == Protocol::Mqtt {
+                1
+            } else {
+                self.cluster.nodes.len()
+            };
             for node in 0..count {
                 let (trial, stop) = (Arc::clone(self), stop.clone());
 
@@ -273,6 +320,7 @@ impl Trial {
                         tasks.spawn(consume(self.client(node)?, trial, queue, exclusive, stop))
                     }
                     Protocol::Amqp => tasks.spawn(amqp::consume(trial, queue, node, stop)),
+                    Protocol::Mqtt => tasks.spawn(mqtt::consume(trial, queue, stop)),
                 };
             }
         }
@@ -289,9 +337,10 @@ impl Trial {
     ) -> Result<Option<Workers>, Failure> {
         match self.options.protocol {
             _ if !self.options.exactly_once => Ok(None),
+            Protocol::Mqtt => Ok(None),
             Protocol::Grpc => Workers::start(self, seed, directory).map(Some),
             Protocol::Amqp => {
-                for node in 0..self.amqp_addresses.len() {
+                for node in 0..self.addresses.len() {
                     tasks.spawn(amqp::work(Arc::clone(self), node, seed, stop.clone()));
                 }
                 Ok(None)

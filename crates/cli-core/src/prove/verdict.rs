@@ -54,6 +54,12 @@ pub(crate) struct Violations {
     pub(crate) not_conserved: u64,
     /// Groups whose replicas applied the same entries but have different states.
     pub(crate) replicas_differ: u64,
+    /// Lost MQTT connections whose will was never published.
+    pub(crate) wills_missing: u64,
+    /// Wills that were published more than once.
+    pub(crate) wills_repeated: u64,
+    /// Wills that followed a message of the client's next connection.
+    pub(crate) wills_late: u64,
     /// Nodes that exited without being killed.
     pub(crate) nodes_ended: u64,
     /// Workers that panicked, or died of a signal that the trial did not send.

@@ -2,7 +2,7 @@
 //!
 //! Both ack in transactions, because `tx.commit-ok` is the only answer that AMQP gives to an ack.
 
-use super::{CHANNEL, Client, Connector, Interrupted, NO_PROPERTIES, in_time};
+use super::{CHANNEL, Client, Connector, Interrupted, NO_PROPERTIES, connect, in_time};
 use crate::process::random::SplitMix64;
 use crate::prove::checker::{AmqpAck, AmqpDelivery};
 use crate::prove::consumers::{CREDIT, is_nacked, wait_for_stop};
@@ -29,7 +29,7 @@ pub(in crate::prove) async fn consume(
     node: usize,
     mut stop: watch::Receiver<bool>,
 ) {
-    let mut connector = Connector { addresses: &trial.amqp_addresses, next: node };
+    let mut connector = Connector { addresses: &trial.addresses, next: node };
 
     loop {
         tokio::select! {
@@ -48,7 +48,7 @@ pub(in crate::prove) async fn work(
     seed: u64,
     mut stop: watch::Receiver<bool>,
 ) {
-    let mut connector = Connector { addresses: &trial.amqp_addresses, next: node };
+    let mut connector = Connector { addresses: &trial.addresses, next: node };
     let mut rng = SplitMix64::new(seed ^ node as u64);
 
     loop {
@@ -73,7 +73,7 @@ async fn settle_deliveries(
     let history = &trial.history;
     let attachment = history.next_attachment_id();
 
-    let mut client = connector.connect().await?;
+    let mut client = connect(connector).await?;
     start_consumer(&mut client, &trial.queues[queue], Trial::is_exclusive(queue)).await?;
 
     loop {
@@ -103,7 +103,7 @@ async fn move_deliveries(trial: &Trial, connector: &mut Connector<'_>) -> Result
     let (queue, exchange) = &trial.worker_route;
     let method = BasicPublish { exchange: exchange.as_bytes(), routing_key: b"moved", ..Default::default() };
 
-    let mut client = connector.connect().await?;
+    let mut client = connect(connector).await?;
     start_consumer(&mut client, queue, false).await?;
 
     loop {

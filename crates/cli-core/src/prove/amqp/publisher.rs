@@ -1,6 +1,6 @@
 //! An AMQP publisher with confirms. It never repeats a message, so none may be stored twice.
 
-use super::{CHANNEL, Client, Connector, Interrupted, NO_PROPERTIES, REPLY_TIMEOUT, in_time};
+use super::{CHANNEL, Client, Connector, Interrupted, NO_PROPERTIES, REPLY_TIMEOUT, connect, in_time};
 use crate::prove::checker::Outcome;
 use crate::prove::pacer::Pacer;
 use crate::prove::payload::MessageId;
@@ -14,10 +14,10 @@ use tokio::time::{Instant, sleep_until};
 
 /// Runs the publisher with this `index` until `stop` is set, then waits for the outcome of every message.
 pub(in crate::prove) async fn publish(trial: Arc<Trial>, index: u32, stop: watch::Receiver<bool>) {
-    let mut connector = Connector { addresses: &trial.amqp_addresses, next: index as usize };
+    let mut connector = Connector { addresses: &trial.addresses, next: index as usize };
 
     while !*stop.borrow() {
-        let Ok(client) = connector.connect().await else { continue };
+        let Ok(client) = connect(&mut connector).await else { continue };
         let mut publisher = Publisher { trial: &trial, index, client, unconfirmed: Unconfirmed::default() };
 
         if publisher.run(&stop).await.is_err() {
