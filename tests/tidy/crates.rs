@@ -72,8 +72,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("dashboard", &["types", "amqp", "broker", "client"]),
     // Manages arbitrary processes from outside. It only knows the command line that starts a node.
     ("processes", &[]),
-    ("bench", &["types", "amqp", "client", "processes"]),
-    ("cli-core", &["types", "amqp", "node", "client", "processes", "bench"]),
+    ("bench", &["types", "amqp", "mqtt", "client", "processes"]),
+    ("cli-core", &["types", "amqp", "mqtt", "node", "client", "processes", "bench"]),
     ("cli", &["types", "amqp", "node", "client", "dashboard", "processes", "cli-core"]),
     // Helpers shared by fuzz targets, independent of the formats under test.
     ("fuzz", &[]),

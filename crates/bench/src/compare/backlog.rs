@@ -116,6 +116,7 @@ pub(crate) async fn measure(broker: Broker, plan: Plan, paths: &Paths) -> Result
         Broker::JetstreamAlways | Broker::Jetstream => {
             run_backlog(&JetStream::new(addresses).publishing_to_leader(), plan, &cluster).await
         }
+        Broker::Mosquitto => anyhow::bail!("Mosquitto speaks only MQTT"),
         Broker::QuorateAmqp | Broker::RabbitmqQuorum | Broker::RabbitmqStream => {
             run_backlog(&cluster.amqp_target().await?, plan, &cluster).await
         }

@@ -1,6 +1,7 @@
 //! Starts and stops a three-node cluster of any supported broker, and reads its resource usage.
 
-use crate::peers::{Installation, NotInstalled, start_nats, start_rabbitmq};
+use crate::mqtt;
+use crate::peers::{Installation, NotInstalled, start_mosquitto, start_nats, start_rabbitmq};
 use crate::targets::{Amqp, FLOOR_FILE_BYTES, QueueType};
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
@@ -42,6 +43,9 @@ pub(crate) enum Broker {
     RabbitmqQuorum,
     /// RabbitMQ stream, 3 replicas: does not sync.
     RabbitmqStream,
+    /// Mosquitto: one process, which keeps messages in memory. Only `compare mqtt` measures it.
+    #[value(skip)]
+    Mosquitto,
 }
 
 impl Broker {
@@ -68,6 +72,7 @@ impl Broker {
             Self::Jetstream => "JetStream, default",
             Self::RabbitmqQuorum => "RabbitMQ quorum queue",
             Self::RabbitmqStream => "RabbitMQ stream, AMQP 0-9-1",
+            Self::Mosquitto => "Mosquitto, one node in memory",
         }
     }
 }
@@ -130,6 +135,8 @@ pub(crate) struct Cluster {
     pub(crate) addresses: Vec<String>,
     /// Whether the nodes can run shovels to this machine.
     pub(crate) has_links: bool,
+    /// The MQTT address of each node. Only Quorate, and the peers in `compare mqtt`, listen there.
+    pub(crate) mqtt_addresses: Vec<String>,
     /// The last field, so that it is deleted after the processes were killed.
     pub(crate) dir: TempDir,
 }
@@ -149,8 +156,16 @@ impl Cluster {
     async fn launch(broker: Broker, paths: &Paths, benchmark: &str, has_links: bool) -> Result<Option<Self>> {
         let dir = paths.new_data_directory(benchmark)?;
         let (processes, addresses) = (Vec::new(), Vec::new());
-        let mut cluster =
-            Self { broker, processes, quorate: None, rabbitmq: None, addresses, has_links, dir };
+        let mut cluster = Self {
+            broker,
+            processes,
+            quorate: None,
+            rabbitmq: None,
+            addresses,
+            mqtt_addresses: Vec::new(),
+            has_links,
+            dir,
+        };
         let root = paths.peers_root.as_deref();
         let started = match broker {
             Broker::Quorate | Broker::QuorateBaseline | Broker::QuorateAmqp => {
@@ -158,7 +173,10 @@ impl Cluster {
             }
             Broker::Floor | Broker::FloorKeeping => cluster.start_floor().await,
             Broker::JetstreamAlways | Broker::Jetstream => start_nats(&mut cluster, root).await,
-            Broker::RabbitmqQuorum | Broker::RabbitmqStream => start_rabbitmq(&mut cluster, root).await,
+            Broker::RabbitmqQuorum | Broker::RabbitmqStream => {
+                start_rabbitmq(&mut cluster, root, benchmark == mqtt::BENCHMARK).await
+            }
+            Broker::Mosquitto => start_mosquitto(&mut cluster).await,
         };
         match started {
             Ok(()) => Ok(Some(cluster)),
@@ -212,6 +230,7 @@ impl Cluster {
     pub(crate) fn allocate_ports(&mut self) -> Result<Vec<Ports>> {
         let ports = Ports::find_free(NODES)?;
         self.addresses = ports.iter().map(|ports| format!("127.0.0.1:{}", ports.client)).collect();
+        self.mqtt_addresses = ports.iter().map(|ports| format!("127.0.0.1:{}", ports.mqtt)).collect();
         Ok(ports)
     }
 

@@ -59,7 +59,9 @@ impl Cluster {
                 let rabbitmq = self.rabbitmq.as_ref().context("the cluster has no rabbitmqctl")?;
                 rabbitmq.leader(queue).await
             }
-            Broker::Floor | Broker::FloorKeeping => bail!("the floor has no leader"),
+            Broker::Floor | Broker::FloorKeeping | Broker::Mosquitto => {
+                bail!("{} has no leader", self.broker.title())
+            }
         }
     }
 }

@@ -13,6 +13,7 @@ mod faults;
 mod links;
 mod measure;
 mod memory;
+mod mqtt;
 mod peers;
 mod perf_test;
 mod plot;
@@ -46,6 +47,7 @@ Examples:
   compare --against /tmp/before/quorate --workloads w1,e2e
   compare --rounds 2 amqp
   compare --rounds 1 links
+  compare --rounds 2 mqtt
   compare --rounds 1 --brokers quorate,floor --out docs/reference backlog --bytes 5GB
   compare --rounds 1 --brokers quorate backlog --messages 5000000
   compare --brokers quorate --out docs/reference memory
@@ -104,6 +106,10 @@ enum Mode {
     /// Measures confirmed publishes at window 1,024, the memory of an idle connection, and how fast 64 connections
     /// create and delete temporary queues.
     Amqp,
+    /// Measure MQTT with QoS 1, from 100 publishers to one persistent session.
+    ///
+    /// Runs Quorate, RabbitMQ with a quorum queue, and Mosquitto if it is on the PATH.
+    Mqtt,
     /// Measure Quorate and RabbitMQ with RabbitMQ's tool PerfTest. Needs Java.
     PerfTest(perf_test::Plan),
     /// Measure the CPU time of Quorate's busiest node with 3, 6 and 9 nodes.
@@ -145,6 +151,7 @@ async fn measure(args: &Args, mode: Option<Mode>) -> Result<()> {
         Some(Mode::Backlog(plan)) => run_backlogs(args, plan).await,
         Some(Mode::Memory(plan)) => run_memory(args, &plan).await,
         Some(Mode::Amqp) => run_amqp(args).await,
+        Some(Mode::Mqtt) => run_mqtt(args).await,
         Some(Mode::PerfTest(plan)) => run_perf_test(args, &plan).await,
         Some(Mode::Links(plan)) => links::compare(args.rounds, &args.brokers, plan, &args.paths).await,
         Some(Mode::Scaling) => {
@@ -243,6 +250,20 @@ async fn run_amqp(args: &Args) -> Result<()> {
         for broker in amqp::BROKERS.into_iter().filter(|broker| args.brokers.contains(broker)) {
             let result = amqp::measure(broker, duration, &args.paths).await;
             results.amqp.extend(unwrap_or_report(broker, result));
+        }
+    }
+
+    args.report(results)
+}
+
+async fn run_mqtt(args: &Args) -> Result<()> {
+    let is_selected = |broker: &Broker| *broker == Broker::Mosquitto || args.brokers.contains(broker);
+    let mut results = Results::default();
+
+    for _ in 0..args.rounds {
+        for broker in mqtt::BROKERS.into_iter().filter(is_selected) {
+            let result = mqtt::measure(broker, Duration::from_secs(args.seconds), &args.paths).await;
+            results.mqtt.extend(unwrap_or_report(broker, result));
         }
     }
 

@@ -6,7 +6,7 @@ use crate::disk;
 use crate::results::{Costs, Measurement, Results};
 use crate::targets::{Floor, JetStream};
 use crate::workloads::{ConsumerPlacement, Workload};
-use anyhow::{Context, Error, Result};
+use anyhow::{Context, Error, Result, bail};
 use quorate_bench::{Quorate, Report, Target, run};
 use quorate_client::{Client, ClientOptions};
 use quorate_processes::{Usage, usage};
@@ -100,6 +100,7 @@ pub(crate) async fn measure_workload(cluster: &Cluster, workload: &Workload) -> 
         Broker::JetstreamAlways | Broker::Jetstream => {
             run_load(&JetStream::new(addresses).publishing_to_leader(), workload, &meter).await
         }
+        Broker::Mosquitto => bail!("Mosquitto speaks only MQTT"),
         Broker::QuorateAmqp | Broker::RabbitmqQuorum | Broker::RabbitmqStream => {
             run_load(&cluster.amqp_target().await?, workload, &meter).await
         }

@@ -88,6 +88,7 @@ pub(crate) fn tables(results: &Results) -> String {
         + &scenario_tables::failovers(results)
         + &scenario_tables::amqp(results)
         + &scenario_tables::perf_test(results)
+        + &scenario_tables::mqtt(results)
 }
 
 /// Returns the workloads that have at least one measurement.

@@ -6,6 +6,7 @@ use crate::backlog::BacklogResult;
 use crate::brokers::Broker;
 use crate::failover::FailoverResult;
 use crate::memory::MemoryResult;
+use crate::mqtt::MqttResult;
 use crate::perf_test::PerfTestResult;
 use anyhow::{Context, Result};
 use quorate_bench::Report;
@@ -107,6 +108,8 @@ pub(crate) struct Results {
     pub(crate) failovers: Vec<FailoverResult>,
     pub(crate) amqp: Vec<AmqpResult>,
     pub(crate) perf_test: Vec<PerfTestResult>,
+    #[serde(default)]
+    pub(crate) mqtt: Vec<MqttResult>,
 }
 
 impl Results {
@@ -122,7 +125,7 @@ impl Results {
 
     /// Formats the results with one measurement per line, so that a diff shows which ones were repeated.
     pub(crate) fn to_json(&self) -> Result<String> {
-        let Self { about, measurements, backlogs, memory, failovers, amqp, perf_test } = self;
+        let Self { about, measurements, backlogs, memory, failovers, amqp, perf_test, mqtt } = self;
         let fields = [
             json_list("about", about)?,
             json_list("measurements", measurements)?,
@@ -131,6 +134,7 @@ impl Results {
             json_list("failovers", failovers)?,
             json_list("amqp", amqp)?,
             json_list("perf_test", perf_test)?,
+            json_list("mqtt", mqtt)?,
         ];
         Ok(format!("{{\n{}\n}}\n", fields.join(",\n")))
     }
@@ -156,6 +160,9 @@ impl Results {
         if !later.perf_test.is_empty() {
             self.perf_test = later.perf_test;
         }
+        if !later.mqtt.is_empty() {
+            self.mqtt = later.mqtt;
+        }
         self
     }
 
@@ -167,6 +174,7 @@ impl Results {
         let all = all.chain(self.memory.iter().map(|m| &m.command));
         let all = all.chain(self.failovers.iter().map(|f| &f.command));
         let all = all.chain(self.perf_test.iter().map(|result| &result.command));
+        let all = all.chain(self.mqtt.iter().map(|result| &result.command));
         for command in all.chain(self.amqp.iter().map(|result| &result.command)) {
             if !commands.contains(&command.as_str()) {
                 commands.push(command);

@@ -1,4 +1,4 @@
-//! Renders the results of the backlog, memory, failover and AMQP benchmarks as Markdown tables.
+//! Renders the results of the backlog, memory, failover, AMQP and MQTT benchmarks as Markdown tables.
 //!
 //! A [`Spread`] is the median and range of a value. The *floor* is a minimal replicated log that serves as a baseline:
 //! [`Broker::Floor`] overwrites its file, and [`Broker::FloorKeeping`] lets the file grow.
@@ -8,6 +8,7 @@ use crate::backlog::{BacklogResult, RECLAIM_TIMEOUT, reclaims_disk_space};
 use crate::brokers::Broker;
 use crate::failover::FailoverResult;
 use crate::memory::{Kind, MemoryResult};
+use crate::mqtt::MqttResult;
 use crate::report::{cell, number_cell, row, table};
 use crate::results::{Results, Spread, distinct};
 
@@ -183,4 +184,21 @@ pub(crate) fn perf_test(results: &Results) -> String {
     let received = row("received messages/s", &brokers, |broker| cell(results.perf_test_spread(broker), 0));
 
     table("PerfTest", &brokers, [received])
+}
+
+/// Renders the results of `compare mqtt`.
+pub(crate) fn mqtt(results: &Results) -> String {
+    let brokers = distinct(results.mqtt.iter().map(|result| result.broker));
+    let rate = |title, value: fn(&MqttResult) -> f64| {
+        row(title, &brokers, |broker| {
+            let matching = results.mqtt.iter().filter(|result| result.broker == broker);
+            cell(Spread::of(matching.map(value).collect()), 0)
+        })
+    };
+    let rows = [
+        rate("acknowledged messages/s", |result| result.acked_per_second),
+        rate("received messages/s", |result| result.received_per_second),
+    ];
+
+    table("MQTT with QoS 1, from 100 publishers to a persistent session", &brokers, rows)
 }

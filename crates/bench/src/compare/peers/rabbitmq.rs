@@ -3,6 +3,7 @@
 
 use super::{READY_TIMEOUT, find_binary, make_directory, supervised_process, write_file};
 use crate::brokers::Cluster;
+use crate::mqtt::RECEIVE_MAX;
 use anyhow::{Context, Result};
 use quorate_processes::{Ports, Process, ProcessError};
 use std::os::unix::fs::PermissionsExt;
@@ -30,6 +31,9 @@ const ERLANG_FLAGS: &str = "-start_epmd false -kernel inet_dist_use_interface {1
 /// The name of RabbitMQ's command-line tool.
 const RABBITMQCTL: &str = "rabbitmqctl";
 
+/// Only `compare mqtt` loads this plugin.
+const MQTT_PLUGIN: &str = "rabbitmq_mqtt";
+
 /// The binaries, directory and ports of a RabbitMQ cluster.
 #[derive(Debug)]
 pub(crate) struct Installation {
@@ -49,12 +53,18 @@ pub(crate) struct Installation {
 ///
 /// # Errors
 /// [`super::NotInstalled`] if RabbitMQ is not found, or another error if the cluster fails to start.
-pub(crate) async fn start_rabbitmq(cluster: &mut Cluster, root: Option<&Path>) -> Result<()> {
+pub(crate) async fn start_rabbitmq(cluster: &mut Cluster, root: Option<&Path>, has_mqtt: bool) -> Result<()> {
     let server = find_binary("rabbitmq-server", root)?;
     let rabbitmqctl_path = find_binary(RABBITMQCTL, root)?;
     let epmd = find_binary("epmd", root)?;
     let (root, directory) = (root.map(Path::to_owned), cluster.dir.path().to_owned());
-    let plugins = if cluster.has_links { "rabbitmq_shovel" } else { "" };
+    let plugins = if cluster.has_links {
+        "rabbitmq_shovel"
+    } else if has_mqtt {
+        MQTT_PLUGIN
+    } else {
+        ""
+    };
     let installation =
         Installation { root, directory, ports: cluster.allocate_ports()?, rabbitmqctl_path, plugins };
     cluster.processes.push(installation.epmd_process(&epmd)?);
@@ -64,6 +74,9 @@ pub(crate) async fn start_rabbitmq(cluster: &mut Cluster, root: Option<&Path>) -
         cluster.processes.insert(index, installation.node_process(&server, index + 1, node_ports)?);
     }
     cluster.start_listening(&cluster.addresses.clone(), READY_TIMEOUT).await?;
+    if has_mqtt {
+        cluster.start_listening(&cluster.mqtt_addresses.clone(), READY_TIMEOUT).await?;
+    }
     cluster.rabbitmq.insert(installation).wait_formed().await?;
     Ok(cluster.processes.iter_mut().try_for_each(Process::check_not_exited)?)
 }
@@ -213,6 +226,12 @@ impl Installation {
         for node in 1..=self.ports.len() {
             let name = node_name(node);
             text.push_str(&format!("cluster_formation.classic_config.nodes.{node} = {name}\n"));
+        }
+        if self.plugins == MQTT_PLUGIN {
+            text.push_str(&format!(
+                "mqtt.listeners.tcp.1 = 127.0.0.1:{}\nmqtt.durable_queue_type = quorum\nmqtt.prefetch = {RECEIVE_MAX}\n",
+                node_ports.mqtt
+            ));
         }
         text
     }
