@@ -60,13 +60,14 @@ class ExternalClients(unittest.TestCase):
         self.assertNotIn("ipBlock", str(o.of("NetworkPolicy")))
 
     def test_plain_text_and_the_api_stay_inside_unless_they_are_listed(self):
-        values = {"service": {"type": "LoadBalancer"}, "amqp": {"allowPlaintext": True}}
+        values = {"service": {"type": "LoadBalancer"}, "amqp": {"allowPlaintext": True}, "mqtt": {"allowPlaintext": True}}
         o = secure(**values)
-        self.assertEqual(list(ports_of(o.named("Service", "quorate"))), ["amqps", "amqp", "management", "client"])
-        self.assertEqual(list(ports_of(o.named("Service", "quorate-external"))), ["amqps", "client"])
+        self.assertEqual(list(ports_of(o.named("Service", "quorate"))), ["amqps", "amqp", "mqtts", "mqtt", "management", "client"])
+        self.assertEqual(list(ports_of(o.named("Service", "quorate-external"))), ["amqps", "mqtts", "client"])
         [_, outside] = o.named("NetworkPolicy", "quorate-clients")["spec"]["ingress"]
-        self.assertEqual([port["port"] for port in outside["ports"]], ["amqps", "client"])
+        self.assertEqual([port["port"] for port in outside["ports"]], ["amqps", "mqtts", "client"])
         self.assertEqual(o.config()["amqp"], {"allow_plaintext": True}, "the API must keep TLS")
+        self.assertEqual(o.config()["mqtt"], {"allow_plaintext": True})
 
         listed = secure(**values, externalPorts=["management"])
         self.assertEqual(ports_of(listed.named("Service", "quorate-external")), {"management": 15672})
@@ -123,6 +124,7 @@ class Applications(unittest.TestCase):
     def test_notes_name_the_urls_and_warn_about_plain_text(self):
         values = render.variants()["overlays/tls"].merged()
         self.assertIn("amqps://USER:PASSWORD@quorate.shop.svc:5671", notes(values))
+        self.assertIn("mqtts://USER:PASSWORD@quorate.shop.svc:8883", notes(values))
         self.assertIn("https://quorate.shop.svc:15672/api", notes(values))
         self.assertNotIn("WARNING", notes(values))
 

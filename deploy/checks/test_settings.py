@@ -22,6 +22,7 @@ ALL_FEATURES = {
     "links": {"allow": ["rabbitmq.shop.svc:5672", "10.0.0.0/8:*"], "secrets": {"shop": "shop-links"}},
     "networkPolicy": {"egress": [{"ports": [{"port": 5672}]}]},
     "amqp": {"allowPlaintext": True},
+    "mqtt": {"allowPlaintext": True},
     "management": {"expose": True, "allowPlaintext": True},
     "config": {"proxy_protocol_from": ["10.0.0.0/24"]},
     "tls": {"enabled": True, "clientCertificates": True},

@@ -27,7 +27,7 @@ COPY --from=build --chown=10001:10001 /image/data /var/lib/rabbitmq
 USER 10001:10001
 # The default command keeps its data in the first volume, and the nodes of a cluster in the second.
 VOLUME /var/lib/rabbitmq /var/lib/quorate
-EXPOSE 5672 7431 15672
+EXPOSE 1883 5672 7431 15672
 STOPSIGNAL SIGTERM
 # The image has no shell or curl, so the binary itself queries the node's HTTP port.
 HEALTHCHECK --interval=2s --timeout=3s --start-period=60s --retries=15 CMD ["/quorate", "health"]

@@ -38,6 +38,7 @@ def check_image(binary, directory):
 def check_ports(container):
     listen = json.loads(container.run([*container.command, "--print-config", "--output=json"]).stdout)["listen"]
     expect("the public ports", (listen["amqp"], listen["management"]), ("0.0.0.0:5672", "0.0.0.0:15672"))
+    expect("the MQTT port", listen["mqtt"], "0.0.0.0:1883")
     expect("the peer port", listen["peer"], "127.0.0.1:7421")
 
     # A node checks that its ports are protected before it opens the data directory, and binds them afterwards.
@@ -167,7 +168,7 @@ class Container:
 
         own = dict(pair.split("=", 1) for line in re.findall(r"^ENV (.*)", FINAL_STAGE, re.M) for pair in line.split())
         self.environment = {key: value for key, value in ENVIRONMENT.items() if not key.startswith("RABBITMQ_")} | own
-        self.ports = dict(zip(["amqp", "management", "http", "client", "peer", "dashboard"], free_ports()))
+        self.ports = dict(zip(["amqp", "mqtt", "management", "http", "client", "peer", "dashboard"], free_ports()))
 
         self.directory = directory / name
         self.directory.mkdir()

@@ -60,8 +60,8 @@ podServices:
   firstNodePorts: {}
   loadBalancerSourceRanges: []
 
-# The ports that clients outside Kubernetes may reach: amqps, amqp, management and client (gRPC).
-# Empty: amqps and client, or without TLS amqp and client.
+# The ports that clients outside Kubernetes may reach: amqps, amqp, mqtts, mqtt, management and client (gRPC).
+# Empty: amqps, mqtts and client, or without TLS amqp, mqtt and client.
 externalPorts: []
 
 # The HOST:PORT to which a node refers clients. {pod} becomes the pod's name (quorate-0), {index} its number (0).
@@ -72,6 +72,12 @@ amqp:
   # Serve RabbitMQ's client libraries: with tls.enabled on port 5671, and otherwise on port 5672.
   enabled: true
   # With tls.enabled, also serve port 5672. Passwords and messages are not encrypted there.
+  allowPlaintext: false
+
+mqtt:
+  # Serve MQTT, also over WebSocket: with tls.enabled on port 8883, and otherwise on port 1883.
+  enabled: true
+  # With tls.enabled, also serve port 1883. Passwords and messages are not encrypted there.
   allowPlaintext: false
 
 management:
@@ -153,7 +159,7 @@ podAnnotations: {}
 
 networkPolicy:
   enabled: true
-  # The pods that may connect to AMQP, the management API and gRPC.
+  # The pods that may connect to AMQP, MQTT, the management API and gRPC.
   clients:
     - namespaceSelector: {}
       podSelector: { matchLabels: { quorate-client: "true" } }

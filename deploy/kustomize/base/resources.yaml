@@ -17,6 +17,7 @@ data:
     amqp = "0.0.0.0:5672"
     client = "0.0.0.0:7411"
     http = "0.0.0.0:7431"
+    mqtt = "0.0.0.0:1883"
     peer = "0.0.0.0:7421"
 
     [log]
@@ -75,6 +76,8 @@ spec:
       ports:
         - protocol: TCP
           port: amqp
+        - protocol: TCP
+          port: mqtt
         - protocol: TCP
           port: client
 ---
@@ -161,6 +164,9 @@ spec:
     - name: amqp
       port: 5672
       targetPort: amqp
+    - name: mqtt
+      port: 1883
+      targetPort: mqtt
     - name: client
       port: 7411
       targetPort: client
@@ -241,7 +247,7 @@ spec:
         app.kubernetes.io/version: 0.1.0
         app.kubernetes.io/part-of: quorate
       annotations:
-        checksum/config: a5581e3da75b64f390f2c39d40932ea177120991e97102ed1d0dd0f47a9bb9ff
+        checksum/config: 6ac666fb82f9830b02eb40a76580defe5c0a2e7d25b354b6769db6f1c37d2ca9
     spec:
       serviceAccountName: quorate
       automountServiceAccountToken: false
@@ -305,6 +311,9 @@ spec:
           ports:
             - name: amqp
               containerPort: 5672
+              protocol: TCP
+            - name: mqtt
+              containerPort: 1883
               protocol: TCP
             - name: client
               containerPort: 7411

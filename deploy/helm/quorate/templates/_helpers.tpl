@@ -93,6 +93,7 @@ loadBalancerSourceRanges: {{ toJson .loadBalancerSourceRanges }}
 {{- if .Values.amqp.allowPlaintext }}{{ $_ := set $amqp "allow_plaintext" true }}{{ end -}}
 {{- if .Values.management.allowPlaintext }}{{ $_ := set $amqp "plaintext_management" true }}{{ end -}}
 {{- if $amqp }}{{ $_ := set $own "amqp" $amqp }}{{ end -}}
+{{- if .Values.mqtt.allowPlaintext }}{{ $_ := set $own "mqtt" (dict "allow_plaintext" true) }}{{ end -}}
 {{- if .Values.definitions.secret }}{{ $_ := set $own "definitions_file" "/etc/quorate-definitions/definitions.json" }}{{ end -}}
 {{- $links := dict -}}
 {{- with .Values.links.allow }}{{ $_ := set $links "allow" . }}{{ end -}}
@@ -135,7 +136,7 @@ loadBalancerSourceRanges: {{ toJson .loadBalancerSourceRanges }}
 {{- $external := list -}}
 {{- range include "quorate.externalPorts" . | fromJsonArray }}{{ $external = append $external .name }}{{ end -}}
 {{- range .Values.externalPorts }}{{ if not (has . $external) -}}
-{{- fail (printf "externalPorts lists %s, which the nodes do not serve: see the values amqp, management and tls" .) -}}
+{{- fail (printf "externalPorts lists %s, which the nodes do not serve: see the values amqp, mqtt, management and tls" .) -}}
 {{- end }}{{ end -}}
 {{- range keys .Values.service.nodePorts .Values.podServices.firstNodePorts }}{{ if not (has . $external) -}}
 {{- fail (printf "%s has a node port, but the external ports are %s: see externalPorts" . (join ", " $external)) -}}
@@ -158,13 +159,17 @@ loadBalancerSourceRanges: {{ toJson .loadBalancerSourceRanges }}
 {{- if .Values.tls.enabled }}{{ $ports = append $ports (dict "name" "amqps" "port" 5671) }}{{ end -}}
 {{- if or .Values.amqp.allowPlaintext (not .Values.tls.enabled) }}{{ $ports = append $ports (dict "name" "amqp" "port" 5672) }}{{ end -}}
 {{- end -}}
+{{- if .Values.mqtt.enabled -}}
+{{- if .Values.tls.enabled }}{{ $ports = append $ports (dict "name" "mqtts" "port" 8883) }}{{ end -}}
+{{- if or .Values.mqtt.allowPlaintext (not .Values.tls.enabled) }}{{ $ports = append $ports (dict "name" "mqtt" "port" 1883) }}{{ end -}}
+{{- end -}}
 {{- if .Values.management.expose }}{{ $ports = append $ports (dict "name" "management" "port" 15672) }}{{ end -}}
 {{- toJson (append $ports (dict "name" "client" "port" 7411)) -}}
 {{- end -}}
 
 {{/* Those of the ports for applications that clients outside Kubernetes may reach. */}}
 {{- define "quorate.externalPorts" -}}
-{{- $names := .Values.externalPorts | default (list (ternary "amqps" "amqp" .Values.tls.enabled) "client") -}}
+{{- $names := .Values.externalPorts | default (list (ternary "amqps" "amqp" .Values.tls.enabled) (ternary "mqtts" "mqtt" .Values.tls.enabled) "client") -}}
 {{- $ports := list -}}
 {{- range include "quorate.clientPorts" . | fromJsonArray }}{{ if has .name $names }}{{ $ports = append $ports . }}{{ end }}{{ end -}}
 {{- toJson $ports -}}

@@ -1,7 +1,7 @@
 # Rendered from deploy/helm/quorate by `deploy/checks/run --write`: change the chart, not this file.
 - op: replace
   path: /spec/template/metadata/annotations/checksum~1config
-  value: 245bbdc104a5e3ca4eb668383b608868fab107ef6906aaff1ce4ffaaa51416a6
+  value: 8a05fc23f1bd030a12e3b267068b0a6b34978c25b5f3e453a88458f2c25f6d28
 - op: replace
   path: /spec/template/spec/terminationGracePeriodSeconds
   value: 60

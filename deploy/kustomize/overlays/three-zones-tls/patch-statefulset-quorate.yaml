@@ -1,7 +1,7 @@
 # Rendered from deploy/helm/quorate by `deploy/checks/run --write`: change the chart, not this file.
 - op: replace
   path: /spec/template/metadata/annotations/checksum~1config
-  value: b3c4994f140d0b52ef1b08e5b1114fd8432dba9647855a5e0fb9f0ed6088b118
+  value: 03a67e65e3862f3fa113dd9a7ca096eac40d34053d39b7d9f87e6503fedffd1b
 - op: replace
   path: /spec/template/spec/topologySpreadConstraints/0/whenUnsatisfiable
   value: DoNotSchedule
@@ -69,21 +69,27 @@
   value: 5671
 - op: replace
   path: /spec/template/spec/containers/0/ports/1/name
-  value: management
+  value: mqtts
 - op: replace
   path: /spec/template/spec/containers/0/ports/1/containerPort
-  value: 15672
+  value: 8883
 - op: replace
   path: /spec/template/spec/containers/0/ports/2/name
-  value: client
+  value: management
 - op: replace
   path: /spec/template/spec/containers/0/ports/2/containerPort
-  value: 7411
+  value: 15672
 - op: replace
   path: /spec/template/spec/containers/0/ports/3/name
-  value: peer
+  value: client
 - op: replace
   path: /spec/template/spec/containers/0/ports/3/containerPort
+  value: 7411
+- op: replace
+  path: /spec/template/spec/containers/0/ports/4/name
+  value: peer
+- op: replace
+  path: /spec/template/spec/containers/0/ports/4/containerPort
   value: 7421
 - op: add
   path: /spec/template/spec/containers/0/ports/-

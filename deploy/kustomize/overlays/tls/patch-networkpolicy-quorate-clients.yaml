@@ -4,6 +4,9 @@
   value: amqps
 - op: replace
   path: /spec/ingress/0/ports/1/port
+  value: mqtts
+- op: replace
+  path: /spec/ingress/0/ports/2/port
   value: management
 - op: add
   path: /spec/ingress/0/ports/-

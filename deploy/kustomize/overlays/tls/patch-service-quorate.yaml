@@ -10,15 +10,24 @@
   value: amqps
 - op: replace
   path: /spec/ports/1/name
-  value: management
+  value: mqtts
 - op: replace
   path: /spec/ports/1/port
-  value: 15672
+  value: 8883
 - op: replace
   path: /spec/ports/1/targetPort
+  value: mqtts
+- op: replace
+  path: /spec/ports/2/name
+  value: management
+- op: replace
+  path: /spec/ports/2/port
+  value: 15672
+- op: replace
+  path: /spec/ports/2/targetPort
   value: management
 - op: remove
-  path: /spec/ports/1/appProtocol
+  path: /spec/ports/2/appProtocol
 - op: add
   path: /spec/ports/-
   value:
