@@ -35,6 +35,7 @@ impl Channel {
         consumer -> v1::consumer_client::ConsumerClient<Self>;
         definitions -> v1::definitions_client::DefinitionsClient<Self>;
         links -> v1::links_client::LinksClient<Self>;
+        mqtt -> v1::mqtt_client::MqttClient<Self>;
         publisher -> v1::publisher_client::PublisherClient<Self>;
         quotas -> v1::quotas_client::QuotasClient<Self>;
         reader -> v1::reader_client::ReaderClient<Self>;

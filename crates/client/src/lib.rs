@@ -60,6 +60,7 @@ mod login;
 mod message;
 mod message_content;
 mod moving;
+mod mqtt;
 mod nodes;
 mod options;
 mod publisher;

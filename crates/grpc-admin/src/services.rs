@@ -9,6 +9,7 @@ use quorate_wire::v1::admin_server::{Admin, AdminServer};
 use quorate_wire::v1::cluster_server::{Cluster, ClusterServer};
 use quorate_wire::v1::definitions_server::{Definitions, DefinitionsServer};
 use quorate_wire::v1::links_server::{Links, LinksServer};
+use quorate_wire::v1::mqtt_server::{Mqtt, MqttServer};
 use quorate_wire::v1::quotas_server::{Quotas, QuotasServer};
 use quorate_wire::v1::virtual_hosts_server::{VirtualHosts, VirtualHostsServer};
 use quorate_wire::{CLIENT_BYTES_MAX, status_of, v1};
@@ -26,6 +27,7 @@ pub fn routes(broker: &Broker, amqp: Arc<AmqpServer>) -> Routes {
         .add_service(ClusterServer::new(services.clone()).max_decoding_message_size(CLIENT_BYTES_MAX))
         .add_service(DefinitionsServer::new(services.clone()).max_decoding_message_size(CLIENT_BYTES_MAX))
         .add_service(LinksServer::new(services.clone()).max_decoding_message_size(CLIENT_BYTES_MAX))
+        .add_service(MqttServer::new(services.clone()).max_decoding_message_size(CLIENT_BYTES_MAX))
         .add_service(QuotasServer::new(services.clone()).max_decoding_message_size(CLIENT_BYTES_MAX))
         .add_service(VirtualHostsServer::new(services).max_decoding_message_size(CLIENT_BYTES_MAX))
 }
@@ -116,6 +118,16 @@ service! {
     control_link(ControlLinkRequest) -> ControlLinkResponse;
     delete_link(DeleteLinkRequest) -> DeleteLinkResponse = remove_link;
     start_move(StartMoveRequest) -> StartMoveResponse;
+}
+
+service! {
+    impl Mqtt for Services {}
+
+    list_mqtt_sessions(ListMqttSessionsRequest) -> ListMqttSessionsResponse;
+    describe_mqtt_session(DescribeMqttSessionRequest) -> DescribeMqttSessionResponse | QueueNotFound;
+    delete_mqtt_session(DeleteMqttSessionRequest) -> DeleteMqttSessionResponse;
+    list_retained_messages(ListRetainedMessagesRequest) -> ListRetainedMessagesResponse;
+    delete_retained_messages(DeleteRetainedMessagesRequest) -> DeleteRetainedMessagesResponse;
 }
 
 service! {

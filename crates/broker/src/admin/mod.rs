@@ -9,6 +9,7 @@ mod fuzz;
 pub(crate) mod hidden_names;
 pub(crate) mod link_messages;
 pub(crate) mod links;
+pub(crate) mod mqtt;
 pub(crate) mod node_status;
 pub(crate) mod quotas;
 pub(crate) mod rabbitmq_reporter;

@@ -11,6 +11,7 @@ use crate::data::links::{LinkReport, LinkState};
 use crate::environment::OpenFiles;
 use crate::observe::metrics::LinkStats;
 use crate::observe::queue_report::{QueueReport, QueueSelection};
+use crate::observe::sessions::is_mqtt_session;
 use crate::observe::stats::{GroupStats, NodeStats};
 use parking_lot::Mutex;
 use quorate_consensus::{Group, Registry};
@@ -186,8 +187,10 @@ impl NodeStatus {
 
         let mut groups = Vec::new();
         for group in self.registry.groups() {
-            let shard = group.read(|m| m.shard().map(|s| s.stats(topics_max)));
-            let shard = shard.unwrap_or_default();
+            let stats = group.read(|m| m.shard().map(|s| (s.stats(topics_max), s.mqtt_stats())));
+            let (mut shard, mqtt) = stats.unwrap_or_default();
+            shard.queues_total =
+                shard.queues_total.saturating_sub(usize::try_from(mqtt.sessions).unwrap_or(usize::MAX));
             topics_max -= shard.topics.len();
 
             let pending = gateway.local_group(group.id()).map(|local| local.forwarder.pending_operations());
@@ -198,6 +201,7 @@ impl NodeStatus {
                 pending_operations: pending.unwrap_or(0),
                 memory_bytes: pressure.footprint_of(group.id()).bytes(),
                 shard,
+                mqtt,
                 queues: reports.remove(&group.id()).unwrap_or_default(),
             });
         }
@@ -238,6 +242,7 @@ impl NodeStatus {
         for group in self.registry.groups() {
             group.read(|machine| {
                 let queues = machine.shard().into_iter().flat_map(Shard::all_queue_stats);
+                let queues = queues.filter(|queue| !is_mqtt_session(queue.name.as_str()));
                 queues.for_each(|queue| selection.add(group.id(), queue));
             });
         }

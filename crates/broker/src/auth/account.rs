@@ -10,6 +10,7 @@ use super::tags;
 use super::variables::Variables;
 use quorate_amqp::topology::{is_stream_reader, stream_name};
 use quorate_machine::{Grant, RoleRecord, TopicPermission, UserRecord, delayed_topic};
+use quorate_types::mqtt::{self, ClientId};
 use quorate_types::{NAME_BYTES_MAX, NamePattern, NamespaceName, Permission};
 use std::sync::Arc;
 
@@ -31,7 +32,7 @@ impl Account<'_> {
             Requirement::OnSubject(permission, namespace, topic, subject) => {
                 let variables = self.variables(namespace);
                 self.accepts(permission, namespace, topic, |regex| {
-                    self.expressions.get(&variables.in_regex(regex)).matches(subject)
+                    self.expressions.matches(regex, variables, subject)
                 })
             }
             Requirement::AllSubjects(permission, namespace, topic) => {
@@ -126,7 +127,7 @@ impl Account<'_> {
             NamePattern::Filter(filter) => {
                 variables.in_filter(filter).is_some_and(|filter| filter.matches(name))
             }
-            NamePattern::Regex(regex) => self.expressions.get(&variables.in_regex(regex)).matches(name),
+            NamePattern::Regex(regex) => self.expressions.matches(regex, variables, name),
         }
     }
 
@@ -201,7 +202,14 @@ impl Account<'_> {
 
     /// The topic whose messages the broker keeps under this name, although the caller has not bound them.
     fn topic_held_by<'n>(&self, name: &'n str) -> Option<&'n str> {
-        delayed_topic(name)
+        let is_own_session =
+            || ClientId::of_queue(name).is_some_and(|id| Some(id.as_str()) == self.client_id);
+
+        if mqtt::is_reserved_queue(name) && !is_own_session() {
+            Some(mqtt::TOPIC)
+        } else {
+            delayed_topic(name)
+        }
     }
 }
 

@@ -200,3 +200,20 @@ async fn change_of_one_user_does_not_wake_the_connections_of_another() {
     assert!(wakes(ViewChanges { roles: Some(Vec::new()), ..ViewChanges::default() }));
     assert!(wakes(ViewChanges { deleted: vec!["clerk".parse().unwrap()], ..ViewChanges::default() }));
 }
+
+#[test]
+fn restricted_device_has_no_permission_for_other_sessions() {
+    use Permission::{Configure, Consume};
+    let device = user_with(everything(), &[("^up", "^down")]).with_client_id("d1");
+    let reader = user_with(everything(), &[("", ".*")]);
+    let may = |caller: &Caller, permission, name| caller.may(Requirement::OnName(permission, "", name));
+
+    assert!(
+        may(&device, Consume, "mqtt-subscription-d1qos1")
+            && may(&device, Configure, "mqtt-subscription-d1qos1")
+    );
+    for name in ["mqtt-subscription-d2qos1", "mqtt-share-1"] {
+        assert!(!may(&device, Consume, name) && !device.may(Requirement::AnyOnName("", name)), "{name}");
+        assert!(may(&reader, Consume, name) && !may(&reader, Configure, name), "{name}");
+    }
+}

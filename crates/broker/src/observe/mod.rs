@@ -2,5 +2,6 @@
 
 pub(crate) mod metrics;
 pub(crate) mod queue_report;
+pub(crate) mod sessions;
 pub(crate) mod stats;
 pub(crate) mod traces;

@@ -2,7 +2,7 @@
 
 use super::queue_report::QueueReport;
 use quorate_consensus::{GroupStatus, Role};
-use quorate_machine::ShardStats;
+use quorate_machine::{MqttStats, ShardStats};
 use quorate_storage::StorageStats;
 use quorate_types::MemoryUse;
 use std::time::Duration;
@@ -47,8 +47,9 @@ pub(crate) struct GroupStats {
     pub(crate) pending_operations: usize,
     /// The estimated memory of the group's state.
     pub(crate) memory_bytes: u64,
-    /// The stats of the shard's topics and queues. Empty for group 0.
+    /// The stats of the shard's topics and queues. Empty for group 0. `queues_total` does not count MQTT sessions.
     pub(crate) shard: ShardStats,
+    pub(crate) mqtt: MqttStats,
     pub(crate) queues: QueueReport,
 }
 

@@ -193,7 +193,7 @@ pub fn table(header: &[&str], rows: Vec<Vec<String>>) -> String {
 }
 
 /// Inserts `bytes` as the string field `name` if they are UTF-8, and otherwise in hexadecimal as `{name}_hex`.
-pub(crate) fn insert_bytes_field(document: &mut Value, name: &str, bytes: &[u8]) {
+pub fn insert_bytes_field(document: &mut Value, name: &str, bytes: &[u8]) {
     match std::str::from_utf8(bytes) {
         Ok(text) => document[name] = text.into(),
         Err(_) => {

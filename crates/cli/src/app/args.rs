@@ -2,8 +2,8 @@
 
 use crate::commands::{
     backup, binding, cluster, completion, connection, dead_letters, definitions, dev, health, link, migrate,
-    namespace, permission, policy, producer, profile, queue, quota, request, restore, role, search, serve,
-    token, top, topic, user, vhost,
+    mqtt, namespace, permission, policy, producer, profile, queue, quota, request, restore, role, search,
+    serve, token, top, topic, user, vhost,
 };
 use clap::{Parser, Subcommand};
 use quorate_cli_core::commands::{bench, consume, export, import, move_messages, prove, publish, read};
@@ -70,6 +70,9 @@ pub(crate) enum Command {
     /// List and close client connections.
     #[command(subcommand)]
     Connection(connection::ConnectionCommand),
+    /// Show and delete MQTT sessions and retained messages.
+    #[command(subcommand)]
+    Mqtt(mqtt::MqttCommand),
     /// Create, change, list and delete users.
     #[command(subcommand)]
     User(user::UserCommand),

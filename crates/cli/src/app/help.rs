@@ -12,23 +12,23 @@ Start                                     Cluster
   search        Find a queue or exchange    cluster      Show status, add nodes
   profile       List saved clusters         top          Watch live rates
   completion    Set up tab completion       connection   List, close connections
-Messages                                    health       Check one node
-  publish       Publish messages            bench        Measure performance
-  consume       Print and ack messages      prove        Test for message loss
-  read          Print without consuming   Access
-  request       Publish, await a reply      user         Manage users
-  move          Move messages to a queue    permission   Permit users in vhosts
-  redrive       Redeliver dead letters      role         Manage roles
-  discard       Delete dead letters         token        Create keys and tokens
-Topics and queues                           quota        Limit rates and streams
-  topic         Manage topics (exchanges) Backup
-  queue         Manage queues               backup       Save namespaces
-  binding       List bindings               restore      Restore a backup
-  policy        Manage policies             export       Write messages as JSON
-  vhost         Manage virtual hosts        import       Publish JSON messages
-  namespace     Manage namespaces           definitions  Copy queues and users
-  producer      Manage named publishers     migrate      Move from RabbitMQ
-  link          Manage shovels";
+Messages                                    mqtt         Manage MQTT sessions
+  publish       Publish messages            health       Check one node
+  consume       Print and ack messages      bench        Measure performance
+  read          Print without consuming     prove        Test for message loss
+  request       Publish, await a reply    Access
+  move          Move messages to a queue    user         Manage users
+  redrive       Redeliver dead letters      permission   Permit users in vhosts
+  discard       Delete dead letters         role         Manage roles
+Topics and queues                           token        Create keys and tokens
+  topic         Manage topics (exchanges)   quota        Limit rates and streams
+  queue         Manage queues             Backup
+  binding       List bindings               backup       Save namespaces
+  policy        Manage policies             restore      Restore a backup
+  vhost         Manage virtual hosts        export       Write messages as JSON
+  namespace     Manage namespaces           import       Publish JSON messages
+  producer      Manage named publishers     definitions  Copy queues and users
+  link          Manage shovels              migrate      Move from RabbitMQ";
 
 /// The headings in [`COMMANDS`], which are printed in bold.
 const HEADINGS: [&str; 6] = ["Start", "Messages", "Topics and queues", "Cluster", "Access", "Backup"];

@@ -58,6 +58,7 @@ fn run(cli: Cli, invocation: &Invocation, output: Output) -> Result<(), Failure>
         Command::Binding(BindingCommand::List) => Box::pin(commands::binding::list(client()?, output)),
         Command::Policy(args) => Box::pin(commands::policy::run(args, client()?, output)),
         Command::Link(args) => Box::pin(commands::link::run(args, client()?, output)),
+        Command::Mqtt(args) => Box::pin(commands::mqtt::run(args, client()?, output)),
         Command::Permission(args) => Box::pin(commands::permission::run(args, client()?, output)),
         Command::Search(args) => Box::pin(commands::search::run(args, output)),
         Command::Status(args) => Box::pin(commands::cluster::run(ClusterCommand::Status(args), output)),

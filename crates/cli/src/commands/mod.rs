@@ -19,6 +19,7 @@ pub(crate) mod health;
 mod inspect;
 pub(crate) mod link;
 pub(crate) mod migrate;
+pub(crate) mod mqtt;
 pub(crate) mod namespace;
 pub(crate) mod permission;
 pub(crate) mod policy;

@@ -16,6 +16,8 @@ pub struct NamespaceSample {
     pub topics_total: u64,
     /// The highest number of queues in one shard.
     pub queues_total: u64,
+    /// Number of MQTT sessions, which do not count as queues.
+    pub mqtt_sessions: u64,
     /// The tracked queues, furthest behind first.
     pub queues: Vec<v1::QueueStats>,
     /// The tracked topics, by name.
@@ -40,6 +42,7 @@ impl NamespaceSample {
         self.totals.behind = self.totals.behind.max(totals.behind);
         self.topics_total = self.topics_total.max(stats.topics_total);
         self.queues_total = self.queues_total.max(stats.queues_total);
+        self.mqtt_sessions += stats.mqtt_sessions;
     }
 }
 

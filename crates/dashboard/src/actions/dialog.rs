@@ -85,7 +85,7 @@ impl Dialog {
         Self::of_object(visit, (Tab::Access, "/user"), action)
     }
 
-    fn of_object(visit: &Visit, (tab, path): (Tab, &str), action: &str) -> Self {
+    pub(super) fn of_object(visit: &Visit, (tab, path): (Tab, &str), action: &str) -> Self {
         let back = visit.link_to(path, visit.name());
         let breadcrumbs =
             tab.link(visit).text(" / ").link(visit.name(), back.clone()).text(format!(" / {action}"));

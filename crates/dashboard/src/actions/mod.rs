@@ -12,6 +12,7 @@ mod delete_topic;
 mod dialog;
 mod links;
 mod move_messages;
+mod mqtt;
 mod policies;
 mod publish;
 mod purge;
@@ -94,6 +95,8 @@ pub(crate) const ACTIONS: &[Action] = actions! {
     "move-leader": cluster::move_leader_dialog, cluster::move_leader;
     "rebalance": cluster::rebalance_dialog, cluster::rebalance;
     "close-connection": cluster::close_dialog, cluster::close;
+    "delete-mqtt-session": mqtt::delete_session_dialog, mqtt::delete_session;
+    "delete-retained": mqtt::delete_retained_dialog, mqtt::delete_retained;
 };
 
 /// The result of an action that succeeded.

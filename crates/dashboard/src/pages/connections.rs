@@ -1,6 +1,6 @@
 //! The client connections of all nodes: "Which clients are connected, and what do they hold?"
 
-use super::Page;
+use super::{Page, mqtt};
 use crate::view::{
     Button, Command, Count, Pager, UNKNOWN, Url, Verdict, format_rate, join_with_and, shorten,
 };
@@ -31,7 +31,8 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     let question = "Which clients are connected, and what do they hold?";
     if !visit.viewer.observes_cluster() {
         let evidence = "That needs the permission observe. The page of a queue shows its own consumers.";
-        return Ok(Page::without_body(Verdict::new(question, "You may not see all connections.", evidence)));
+        let verdict = Verdict::new(question, "You may not see all connections.", evidence);
+        return Ok(Page::without_body(Verdict { buttons: mqtt::buttons(visit), ..verdict }));
     }
 
     let order = ORDERS.iter().find(|(value, ..)| *value == visit.params.get("sort"));
@@ -69,7 +70,10 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
         format!(" On this page, {} holds the most: {}.", client.trim_start(), holder.unsettled.grouped())
     });
     let evidence = evidence + &holder.unwrap_or_default();
-    Page::new(Verdict::new(question, answer, evidence), &Connections { visit, list })
+    Page::new(
+        Verdict { buttons: mqtt::buttons(visit), ..Verdict::new(question, answer, evidence) },
+        &Connections { visit, list },
+    )
 }
 
 impl Connections<'_> {

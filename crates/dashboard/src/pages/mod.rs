@@ -10,6 +10,7 @@ mod links;
 mod message;
 mod message_history;
 mod message_row;
+mod mqtt;
 mod nodes;
 mod overview;
 mod policies;
@@ -43,7 +44,7 @@ pub(crate) struct Route {
 }
 
 /// All pages.
-pub(crate) const ROUTES: [Route; 16] = [
+pub(crate) const ROUTES: [Route; 19] = [
     Route { path: "/", tab: Tab::Overview, load: |visit| Box::pin(async { overview::page(visit) }) },
     Route { path: "/queues", tab: Tab::Queues, load: |visit| Box::pin(queues::page(visit)) },
     Route { path: "/queue", tab: Tab::Queues, load: |visit| Box::pin(queue::page(visit)) },
@@ -53,6 +54,17 @@ pub(crate) const ROUTES: [Route; 16] = [
     Route { path: "/message", tab: Tab::Topics, load: |visit| Box::pin(message::page(visit)) },
     Route { path: "/nodes", tab: Tab::Nodes, load: |visit| Box::pin(async { nodes::page(visit) }) },
     Route { path: "/connections", tab: Tab::Connections, load: |visit| Box::pin(connections::page(visit)) },
+    Route {
+        path: "/mqtt-sessions",
+        tab: Tab::Connections,
+        load: |visit| Box::pin(mqtt::sessions_page(visit)),
+    },
+    Route { path: "/mqtt-session", tab: Tab::Connections, load: |visit| Box::pin(mqtt::session_page(visit)) },
+    Route {
+        path: "/mqtt-retained",
+        tab: Tab::Connections,
+        load: |visit| Box::pin(mqtt::retained_page(visit)),
+    },
     Route { path: "/access", tab: Tab::Access, load: |visit| Box::pin(access::page(visit)) },
     Route { path: "/user", tab: Tab::Access, load: |visit| Box::pin(user::page(visit)) },
     Route { path: "/policies", tab: Tab::Policies, load: |visit| Box::pin(policies::page(visit)) },

@@ -33,6 +33,8 @@ struct Topic<'a> {
     /// The number of bindings that do not fit into the drawing.
     more_arrows: u64,
     routes_by_name: bool,
+    /// Whether MQTT sessions can receive the messages.
+    has_sessions: bool,
     facts: Vec<Fact>,
     /// An error if the viewer may not read the topic, the search is invalid, or the read failed.
     messages: Result<Messages, Failure>,
@@ -61,6 +63,8 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
         figures: figures(visit, &topic),
         arrows,
         more_arrows,
+        has_sessions: visit.name() == quorate_types::mqtt::TOPIC
+            && visit.namespace_sample().is_some_and(|sample| sample.mqtt_sessions > 0),
         routes_by_name: config.routing() == v1::Routing::Name,
         facts: facts(&config),
         messages,

@@ -66,7 +66,7 @@ pub(super) fn parser_for(path: &str) -> Option<TargetParser> {
         ("Admin", "CreateNamespace" | "DeleteNamespace" | "ListNamespaces" | "DescribeNamespace") => None,
         ("Backup", "ExportShard" | "RestorePart") => Some(parse_backup),
         ("Backup", "BeginRestore") => None,
-        ("Publisher" | "Reader" | "Admin" | "Backup", _) => Some(parse_common),
+        ("Publisher" | "Reader" | "Admin" | "Backup" | "Mqtt", _) => Some(parse_common),
         _ => None,
     }
 }

@@ -5,6 +5,7 @@ use super::reports::{call_peer, role};
 use crate::admin::millis;
 use crate::admin::node_status::NodeStatus;
 use crate::admin::topology::convert::{activity_to_proto, health_to_proto, pause_to_proto};
+use crate::observe::sessions::is_mqtt_session;
 use crate::observe::stats::{GroupStats, REPORTED_MAX};
 use futures::future::join_all;
 use prost::Message as _;
@@ -81,6 +82,7 @@ fn add_leader_stats(status: &NodeStatus, groups: &mut [v1::GroupStats], limit: u
         group.topics = topics.iter().map(topic_to_proto).collect();
         group.totals = Some(totals(of_topics, &summaries, now));
 
+        summaries.retain(|summary| !is_mqtt_session(summary.name.as_str()));
         keep_furthest_behind(&mut summaries, queue_shares[index]);
         let rows: Vec<QueueStats> = read_shard(status, group.group, |shard| {
             summaries.iter().filter_map(|summary| shard.queue_stats(&summary.name)).collect()
@@ -99,6 +101,10 @@ fn read_shard<R: Default>(status: &NodeStatus, group: u64, read: impl FnOnce(&Sh
 fn totals(mut totals: v1::GroupTotals, summaries: &[QueueSummary], now: Millis) -> v1::GroupTotals {
     for summary in summaries {
         totals.delivered += summary.delivered;
+        if is_mqtt_session(summary.name.as_str()) {
+            continue;
+        }
+
         totals.waiting += summary.waiting;
         totals.dead_letters += summary.dead_letters;
         totals.behind += u64::from(summary.is_behind(now));
@@ -134,6 +140,7 @@ fn group_to_proto(group: &GroupStats) -> v1::GroupStats {
         pending_operations: group.pending_operations as u64,
         topics_total: shard.topics_total as u64,
         queues_total: shard.queues_total as u64,
+        mqtt_sessions: group.mqtt.sessions,
         consumers: shard.consumers as u64,
         unsettled: shard.unsettled,
         ..Default::default()

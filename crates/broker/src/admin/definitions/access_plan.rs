@@ -187,6 +187,11 @@ impl Planner<'_> {
 
     /// A user who lost a topic permission would gain access. So an invalid one is replaced by one that permits nothing.
     fn add_topic_permission(&mut self, fields: Fields<'_>) -> Result<(), Refusal> {
+        // RabbitMQ never checks the routing keys of the default exchange.
+        if fields.label("exchange").is_empty() {
+            return Ok(());
+        }
+
         let (change, namespace) = self.change_for(fields)?;
         let Err(refusal) = add_topic_permission(change, &namespace, fields) else { return Ok(()) };
 

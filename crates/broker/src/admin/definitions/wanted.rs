@@ -12,6 +12,7 @@ use quorate_amqp::topology::{
     StreamDeclaration, is_reserved, is_stream_topic, stream_topic,
 };
 use quorate_machine::{Annotations, QueueConfig, TopicConfig};
+use quorate_types::mqtt::is_reserved_queue;
 use quorate_types::{QueueName, Refusal, TopicName};
 use quorate_wire as wire;
 use std::collections::BTreeMap;
@@ -73,6 +74,15 @@ impl<'a> Wanted<'a> {
         for (list, kind) in lists {
             for fields in part.list(list) {
                 let object = Object::new(kind, self.virtual_host, name_in_report(list, fields));
+                if kind != "exchange"
+                    && [fields.label("name"), fields.label("destination")].into_iter().any(is_reserved_queue)
+                {
+                    report.skip_harmless(
+                        object,
+                        "it belongs to an MQTT session, which its client creates again",
+                    );
+                    continue;
+                }
                 let added = self.add(list, fields, object.clone());
 
                 match added {

@@ -4,6 +4,7 @@ use super::settings::{queue_config_to_proto, topic_config_to_proto};
 use crate::admin::millis;
 use crate::data::gateway::ShardLocation;
 use crate::data::session;
+use crate::observe::sessions::is_mqtt_session;
 use bytes::Bytes;
 use quorate_amqp::topology::{EffectivePolicy, ExchangeDeclaration, is_stream_topic};
 use quorate_machine::{
@@ -137,7 +138,12 @@ pub(crate) fn topic_details(
 ) -> v1::DescribeTopicResponse {
     v1::DescribeTopicResponse {
         topic: Some(topic_to_proto(group, topic, annotations)),
-        bindings: topic.bindings.iter().map(binding_to_proto).collect(),
+        bindings: topic
+            .bindings
+            .iter()
+            .filter(|binding| !is_mqtt_session(binding.queue.as_str()))
+            .map(binding_to_proto)
+            .collect(),
         topic_bindings: topic.topic_bindings.iter().map(topic_binding_to_proto).collect(),
         ..v1::DescribeTopicResponse::default()
     }

@@ -11,6 +11,7 @@ mod links;
 mod management;
 mod messages;
 mod moves;
+mod mqtt;
 mod quotas;
 mod stream;
 mod topology;

@@ -279,7 +279,7 @@ fn bind_topic(request: &v1::BindTopicRequest) -> [Requirement<'_>; 3] {
     [OnName(Configure, namespace, from), OnName(Consume, namespace, from), OnName(Publish, namespace, to)]
 }
 
-fn audit_name(namespace: &str, name: &str) -> Option<String> {
+pub(super) fn audit_name(namespace: &str, name: &str) -> Option<String> {
     Some(format!("{}/{name}", namespace_or_default(namespace)))
 }
 

@@ -3,6 +3,7 @@
 use super::page::{Label, Page};
 use crate::observe::stats::GroupStats;
 use quorate_consensus::Role;
+use quorate_machine::MqttStats;
 use std::fmt;
 
 const fn role_name(role: Role) -> &'static str {
@@ -70,7 +71,24 @@ pub(super) fn write(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
     let help =
         "This node's Raft role in the group, as a label: leader, follower, candidate, learner or stopped";
     page.gauges("quorate_group_role", help, groups.iter().map(row))?;
+    mqtt_metrics(page, groups)?;
     leader_metrics(page, groups)
+}
+
+/// Writes sums, because a series for each session would be too many.
+fn mqtt_metrics(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
+    let mut each = |name: &str, help: &str, value: fn(&MqttStats) -> u64| {
+        page.gauges(name, help, groups.iter().map(|group| ([label(group)], value(&group.mqtt))))
+    };
+
+    each("quorate_mqtt_sessions", "MQTT sessions in the group", |mqtt| mqtt.sessions)?;
+    each("quorate_mqtt_connected_sessions", "MQTT sessions whose client is connected", |mqtt| {
+        mqtt.connected
+    })?;
+    each("quorate_mqtt_waiting_messages", "Messages in MQTT sessions that were not sent yet", |mqtt| {
+        mqtt.waiting
+    })?;
+    each("quorate_mqtt_retained_messages", "Retained MQTT messages in the group", |mqtt| mqtt.retained)
 }
 
 /// Writes the metrics that only a group's leader can report.

@@ -54,6 +54,7 @@ fn full() -> NodeStats {
     let shard = ShardStats { topics: vec![topic], topics_total: 1, queues_total: 1, ..ShardStats::default() };
     let storage = StorageStats { sync_us: 1_500_000, ..StorageStats::default() };
     let group = GroupStats {
+        mqtt: quorate_machine::MqttStats::default(),
         status,
         namespace: "shop".to_owned(),
         time_ahead: Duration::ZERO,

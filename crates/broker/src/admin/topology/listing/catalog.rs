@@ -12,6 +12,7 @@ use quorate_machine::{
 use quorate_machine::{
     NamespaceConfig, NamespaceProperties, NamespaceSetting, Policy, PolicyKind, delay_queue,
 };
+use quorate_types::mqtt::is_reserved_queue;
 use quorate_types::{Millis, QueueName, Reason, Refusal, TopicName};
 use quorate_wire::peer::ListResponse;
 use quorate_wire::peer::list_query::Kind;
@@ -44,7 +45,7 @@ pub struct TopicEntry {
     pub config: TopicConfig,
     /// The annotations, which include an AMQP declaration.
     pub annotations: Annotations,
-    /// The bindings that start at the topic.
+    /// The bindings that start at the topic, without the subscriptions of MQTT clients.
     pub routes: BTreeSet<Route>,
     /// Number of messages that the topic has ever received. `unrouted` of them matched no binding.
     pub received: u64,
@@ -181,7 +182,11 @@ impl Catalog {
         let mut catalog = Self::default();
 
         for view in shard.topics_named(names.iter().map(String::as_str)) {
-            let to_queues = view.bindings.into_iter().map(|to| Route::ToQueue(to.queue, to.selector));
+            let to_queues = view
+                .bindings
+                .into_iter()
+                .filter(|to| !is_reserved_queue(to.queue.as_str()))
+                .map(|to| Route::ToQueue(to.queue, to.selector));
             let to_topics =
                 view.topic_bindings.into_iter().map(|binding| Route::ToTopic(binding.to, binding.selector));
 

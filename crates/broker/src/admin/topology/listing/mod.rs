@@ -13,6 +13,7 @@ use super::queries::shards;
 use crate::admin::hidden_names::as_seen_by;
 use crate::auth::{Caller, VisibleNames};
 use crate::data::gateway::{Gateway, ShardLocation};
+use crate::observe::sessions::is_mqtt_session;
 use futures::future::{BoxFuture, try_join_all};
 use quorate_consensus::Group;
 use quorate_machine::NodeRecord;
@@ -69,10 +70,13 @@ pub(crate) fn fetch_queues<'a>(
         let query = query(Kind::Summaries, &request.name_contains, distinct_names(&request.names)?);
         let visible = VisibleNames::new(caller.grants()?, &request.namespace);
         let sources = sources(gateway, &request.namespace, request.shard).await?;
+        let is_listed =
+            |name: &str| (!request.names.is_empty() || !is_mqtt_session(name)) && visible.contains(name);
+
         let mut summaries = Vec::new();
         for (_, response) in list_shards(gateway, &sources, query).await? {
             summaries.reserve(response.summaries.len());
-            for summary in response.summaries.iter().filter(|summary| visible.contains(&summary.name)) {
+            for summary in response.summaries.iter().filter(|summary| is_listed(&summary.name)) {
                 summaries.push(shard::summary_from_proto(summary)?);
             }
         }

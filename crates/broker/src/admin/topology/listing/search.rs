@@ -8,6 +8,7 @@ use crate::admin::topology::merge::PAGE_MAX;
 use crate::auth::Requirement::AnyInNamespace;
 use crate::auth::{Caller, VisibleNames};
 use crate::data::gateway::Gateway;
+use crate::observe::sessions::is_mqtt_session;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, StreamExt};
 use quorate_amqp::topology::{is_stream_reader, stream_name, virtual_host_of};
@@ -128,7 +129,10 @@ async fn find(
 
     for group in &view.groups {
         for queue in ask(gateway, *group, query(Kind::Summaries, text, Vec::new())).await?.summaries {
-            if visible.contains(&queue.name) && !is_stream_reader(&queue.name) {
+            if !is_mqtt_session(&queue.name)
+                && visible.contains(&queue.name)
+                && !is_stream_reader(&queue.name)
+            {
                 let messages = objects.entry((ObjectKind::Queue, queue.name)).or_default();
                 *messages.get_or_insert(0) += queue.unleased + queue.leased;
             }

@@ -1,0 +1,128 @@
+//! Lists, describes and deletes MQTT sessions.
+
+use super::{current_replica, read};
+use crate::admin::millis;
+use crate::admin::topology::merge::page_size;
+use crate::auth::Caller;
+use crate::auth::Requirement::AnyOnName;
+use crate::data::gateway::Gateway;
+use quorate_machine::{DeleteConditions, MqttSessionView, ShardOp};
+use quorate_types::mqtt::ClientId;
+use quorate_types::{NodeId, Reason, Refusal};
+use quorate_wire::v1;
+use std::cmp::Reverse;
+
+pub(crate) async fn list(
+    gateway: &Gateway,
+    request: &v1::ListMqttSessionsRequest,
+    caller: Caller,
+) -> Result<v1::ListMqttSessionsResponse, Refusal> {
+    let replica = current_replica(gateway, &request.namespace).await?;
+    let all: Vec<MqttSessionView> = read(&replica, |shard| shard.mqtt_sessions(None).collect());
+
+    let mut visible = Vec::new();
+    for session in all {
+        if caller.may(AnyOnName(&request.namespace, session.client_id.queue_name().as_str())) {
+            visible.push(session);
+        }
+        tokio::task::consume_budget().await;
+    }
+
+    Ok(select(&visible, request))
+}
+
+pub(crate) async fn describe(
+    gateway: &Gateway,
+    request: &v1::DescribeMqttSessionRequest,
+) -> Result<v1::DescribeMqttSessionResponse, Refusal> {
+    let client_id = ClientId::parse(&request.client_id).map_err(Refusal::invalid)?;
+    let replica = current_replica(gateway, &request.namespace).await?;
+
+    let found =
+        read(&replica, |shard| Some((shard.mqtt_session(&client_id)?, shard.mqtt_subscriptions(&client_id))));
+    let (session, filters) = found.ok_or_else(|| not_found(&client_id))?;
+
+    let mut subscriptions: Vec<_> = filters
+        .iter()
+        .map(|(filter, options)| v1::MqttSubscription {
+            filter: filter.to_string(),
+            qos: options.qos.number().into(),
+        })
+        .collect();
+    subscriptions.sort_by(|a, b| a.filter.cmp(&b.filter));
+
+    Ok(v1::DescribeMqttSessionResponse { session: Some(to_proto(&session)), subscriptions })
+}
+
+pub(crate) async fn delete(
+    gateway: &Gateway,
+    request: &v1::DeleteMqttSessionRequest,
+) -> Result<v1::DeleteMqttSessionResponse, Refusal> {
+    let client_id = ClientId::parse(&request.client_id).map_err(Refusal::invalid)?;
+    let group = gateway.shard(&request.namespace, None).await?.group;
+    let op = ShardOp::DeleteQueue { queue: client_id.queue_name(), conditions: DeleteConditions::default() };
+
+    match gateway.call(group, op, gateway.deadline()).await {
+        Ok(_) => Ok(v1::DeleteMqttSessionResponse {}),
+        Err(refusal) if refusal.reason == Reason::QueueNotFound => Err(not_found(&client_id)),
+        Err(refusal) => Err(refusal),
+    }
+}
+
+fn not_found(client_id: &ClientId) -> Refusal {
+    Refusal::new(Reason::QueueNotFound, format!("the MQTT client {:?} has no session", client_id.as_str()))
+}
+
+/// The place of a session in a list.
+fn sort_key(session: &MqttSessionView, largest_first: bool) -> (Reverse<u64>, &str) {
+    let messages = if largest_first { session.waiting + session.unacked } else { 0 };
+
+    (Reverse(messages), session.client_id.as_str())
+}
+
+fn select(
+    sessions: &[MqttSessionView],
+    request: &v1::ListMqttSessionsRequest,
+) -> v1::ListMqttSessionsResponse {
+    let is_selected = |session: &&MqttSessionView| {
+        session.client_id.as_str().contains(&request.client_id_contains)
+            && request.is_connected.is_none_or(|is_connected| is_connected == session.node.is_some())
+    };
+    let mut selected: Vec<&MqttSessionView> = sessions.iter().filter(is_selected).collect();
+    selected.sort_by_key(|session| sort_key(session, request.largest_first));
+
+    // If the last session of the previous page has ended, a list that is sorted by size starts again from the top.
+    let after = if request.largest_first {
+        sessions
+            .iter()
+            .find(|session| session.client_id.as_str() == request.after)
+            .map(|session| sort_key(session, true))
+    } else {
+        Some((Reverse(0), request.after.as_str()))
+    };
+    let skipped = selected.partition_point(|session| Some(sort_key(session, request.largest_first)) <= after);
+    let page: Vec<_> =
+        selected[skipped..].iter().take(page_size(request.limit)).map(|session| to_proto(session)).collect();
+
+    v1::ListMqttSessionsResponse {
+        has_more: skipped + page.len() < selected.len(),
+        total: selected.len() as u64,
+        skipped: skipped as u64,
+        sessions: page,
+    }
+}
+
+fn to_proto(session: &MqttSessionView) -> v1::MqttSession {
+    v1::MqttSession {
+        client_id: session.client_id.to_string(),
+        queue: session.client_id.queue_name().to_string(),
+        user: session.user.clone().unwrap_or_default(),
+        node: session.node.map(NodeId::get),
+        waiting: session.waiting,
+        unacked: session.unacked,
+        subscriptions: session.subscriptions,
+        expiry_ms: session.expiry.map(millis),
+        since_ms: session.since.get(),
+        will_topic: session.will_topic.as_ref().map(ToString::to_string),
+    }
+}

@@ -1,0 +1,48 @@
+//! The calls for MQTT sessions and retained messages.
+
+use super::calls;
+use super::topology::audit_name;
+use crate::admin::mqtt::{retained, sessions};
+use crate::auth::Requirement::{AllSubjects, AnyInNamespace, AnyOnName, OnName};
+use quorate_types::Permission::{Configure, Consume, Publish};
+use quorate_types::mqtt::{ClientId, TOPIC};
+use quorate_wire::v1;
+
+calls! {
+    |admin, request|
+
+    list_mqtt_sessions(v1::ListMqttSessionsRequest) -> v1::ListMqttSessionsResponse {
+        needs: [AnyInNamespace(&request.namespace)],
+        audit: None,
+        handler: sessions::list(admin.gateway(), request, admin.caller()),
+    }
+
+    describe_mqtt_session(v1::DescribeMqttSessionRequest) -> v1::DescribeMqttSessionResponse {
+        needs: [AnyOnName(&request.namespace, &queue_of(&request.client_id))],
+        audit: None,
+        handler: sessions::describe(admin.gateway(), request),
+    }
+
+    delete_mqtt_session(v1::DeleteMqttSessionRequest) -> v1::DeleteMqttSessionResponse {
+        needs: [OnName(Configure, &request.namespace, &queue_of(&request.client_id))],
+        audit: audit_name(&request.namespace, &request.client_id),
+        handler: sessions::delete(admin.gateway(), request),
+    }
+
+    list_retained_messages(v1::ListRetainedMessagesRequest) -> v1::ListRetainedMessagesResponse {
+        needs: [OnName(Consume, &request.namespace, TOPIC), AllSubjects(Consume, &request.namespace, TOPIC)],
+        audit: None,
+        handler: retained::list(admin.gateway(), request, admin.admission()),
+    }
+
+    delete_retained_messages(v1::DeleteRetainedMessagesRequest) -> v1::DeleteRetainedMessagesResponse {
+        needs: [OnName(Configure, &request.namespace, TOPIC), AllSubjects(Publish, &request.namespace, TOPIC)],
+        audit: audit_name(&request.namespace, &request.filter),
+        handler: retained::delete(admin.gateway(), request),
+    }
+}
+
+/// Empty for an invalid client ID, which the handler refuses.
+fn queue_of(client_id: &str) -> String {
+    ClientId::parse(client_id).map(|id| id.queue_name().to_string()).unwrap_or_default()
+}
