@@ -6,7 +6,9 @@ import sys
 from pathlib import Path
 
 from cluster import Cluster, Failure, run_in_new_directory
+from crowd import check_crowd, raise_file_limit
 from example import check_example
+from failover import check_failover
 from interoperability import check_interoperability
 from logins import check_logins
 
@@ -25,6 +27,8 @@ def parse_arguments():
     checks.add_parser("logins")
     checks.add_parser("example")
     checks.add_parser("interoperability").add_argument("checkout", type=Path)
+    checks.add_parser("failover")
+    checks.add_parser("crowd").add_argument("clients", nargs="?", type=int, default=7_000)
     return parser.parse_args()
 
 
@@ -50,6 +54,13 @@ def check(options, directory):
         check_example(options.binary, directory)
     elif options.check == "interoperability":
         check_interoperability(options.binary, options.checkout, directory)
+    elif options.check == "failover":
+        with Cluster(options.binary, directory) as cluster:
+            check_failover(cluster)
+    elif options.check == "crowd":
+        raise_file_limit()
+        with Cluster(options.binary, directory, options=()) as cluster:
+            check_crowd(cluster, options.clients)
     elif options.check == "logins":
         with Cluster(options.binary, directory, has_tls=True) as cluster:
             check_logins(cluster)
