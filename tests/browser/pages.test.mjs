@@ -23,6 +23,10 @@ await cluster.addUser("clerk", "reader");
 await shop.run("permission set clerk ^clerk .* .*");
 // Like any AMQP connection, the first declaration creates the standard exchanges.
 await shop.run("exchange create events --type fanout");
+const sensor = await cluster.connectMqtt("shop", "sensor");
+await sensor.subscribeAsync("commands/#");
+await sensor.publishAsync("state", "on", { qos: 1, retain: true });
+await sensor.endAsync();
 await shop.run("policy set limit ^unused max-length=1000");
 await shop.as("admin").run("link create relay --src-queue paused --dest-queue mailer --paused");
 shop.startStuckConsumer("billing --credit 1");
@@ -40,6 +44,9 @@ const PAGES = {
   "/message?name=orders&offset=0": /mailer/,
   "/nodes": /^Yes/,
   "/connections": /connections are open/,
+  "/mqtt-sessions": /1 session/,
+  "/mqtt-session?name=sensor": /absent/,
+  "/mqtt-retained": /1 retained message/,
   "/access": /./,
   "/policies": /has 1 policy/,
   "/links": /^1 of 1 link is paused/,
@@ -87,6 +94,10 @@ const ACTIONS = {
   "delete-user": ["name=clerk", "confirm=clerk"],
   "set-permissions": ["name=reader", "vhost=shop&configure=.*"],
   "remove-permissions": ["name=clerk&vhost=shop"],
+  "set-topic-permission": ["name=reader", "vhost=shop&exchange=orders&write=&read="],
+  "remove-topic-permission": ["name=clerk&vhost=shop&exchange=amq.topic"],
+  "delete-mqtt-session": ["name=sensor", "confirm=sensor"],
+  "delete-retained": ["name=state", "confirm=state"],
   drain: ["name=3", "confirm=3"],
   undrain: ["name=3"],
   "move-leader": [`name=${group}`],
@@ -110,9 +121,9 @@ async function state() {
     shop.queue("billing"),
     cluster.status(),
   ]);
-  const [users, policies, namespaces] = await Promise.all(["user list", "policy list", "namespace list"].map((words) => shop.run(words)));
+  const lists = await Promise.all(["user list", "policy list", "namespace list", "mqtt sessions", "mqtt retained"].map((words) => shop.run(words)));
   const links = (await shop.run("link list")).map((link) => `${link.link} ${link.state}`);
-  const all = { users, policies, links, namespaces, queues, topics, orders, billing, draining: status.nodes.map((node) => node.draining) };
+  const all = { lists, links, queues, topics, orders, billing, draining: status.nodes.map((node) => node.draining) };
 
   // A queue falls behind as time passes, without any action.
   return JSON.parse(JSON.stringify(all, (key, value) => (key === "state" ? undefined : value)));

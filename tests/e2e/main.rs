@@ -23,6 +23,7 @@ mod connections;
 mod contract;
 mod damage;
 mod dead_letters;
+mod devices;
 mod disk;
 mod documentation;
 mod durability;

@@ -63,7 +63,7 @@ class RulesForEveryFile:
             self.assertCountEqual(imported["tags"], tags)
             self.assertNotIn("roles", imported)
 
-            expected = [self.imported_permission(entry) for entry in self.definitions["permissions"] if entry["user"] == user["name"]]
+            expected = [entry for entry in self.definitions["permissions"] if entry["user"] == user["name"]]
             self.assertCountEqual(self.admin.get(f"users/{user['name']}/permissions"), expected)
 
     def test_reports_errors_and_logs_contain_no_secret(self):
@@ -72,9 +72,6 @@ class RulesForEveryFile:
         output = "".join([json.dumps([self.dry_run, self.report]), self.invalid_import.stderr, *logs])
 
         self.assertEqual([secret for secret in ["not-for-logs", *secrets] if secret and secret in output], [])
-
-    def imported_permission(self, permission):
-        return permission
 
     def count_objects(self):
         export = self.admin.get("definitions/%2F")
@@ -163,7 +160,6 @@ class Tenants(RulesForEveryFile, ClusterTest):
         "global parameter cluster_name",
         "global parameter internal_cluster_id",
         "global parameter mqtt_port_to_vhost_mapping",
-        "topic permission ferry on traffic",
         "user limit max-channels of ferry",
         "user limit max-connections of ferry",
     ]
@@ -171,11 +167,6 @@ class Tenants(RulesForEveryFile, ClusterTest):
     def setUp(self):
         self.harbourmaster = User(self.cluster, "harbourmaster", "high-tide")
         self.ferry = User(self.cluster, "ferry", "größte Fähre")
-
-    def imported_permission(self, permission):
-        if permission["user"] == "ferry":
-            return permission | {"write": f"^(?!traffic$).*?(?:{permission['write']})"}
-        return permission
 
     def test_harbourmaster_has_full_access_to_separate_virtual_hosts(self):
         self.channel(self.harbourmaster).queue_declare("", exclusive=True)
@@ -208,10 +199,12 @@ class Tenants(RulesForEveryFile, ClusterTest):
         with self.assert_channel_error(403):
             self.channel(self.ferry, PIER).queue_declare("yacht", durable=True)
 
-    def test_topic_permission_refuses_all_keys(self):
-        for key in ("ferry.arrived", "tug.arrived"):
-            with self.assert_channel_error(403):
-                self.channel(self.ferry, PIER).basic_publish("traffic", key, "")
+    def test_topic_permission_restricts_the_keys_of_ferry(self):
+        self.channel(self.ferry, PIER).basic_publish("traffic", "ferry.arrived", "")
+        with self.assert_channel_error(403):
+            self.channel(self.ferry, PIER).basic_publish("traffic", "tug.arrived", "")
+
+        self.assertEqual(self.admin.get("definitions")["topic_permissions"], self.definitions["topic_permissions"][:1])
 
     def test_tug_impersonates_and_reads_no_queue(self):
         tug = User(self.cluster, "tug", "slow-ahead")

@@ -83,7 +83,6 @@ class Tools(ClusterTest):
         requests = {
             "global-parameters/name": {"value": 1},
             "user-limits/tool/max-connections": {"value": 1},
-            "topic-permissions/tools/tool": {"exchange": "amq.topic", "write": "", "read": ""},
             "policies/tools/mirror": {"pattern": "", "definition": {"ha-mode": "all"}},
         }
         for path, body in requests.items():

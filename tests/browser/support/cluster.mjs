@@ -1,5 +1,6 @@
 // Starts real `quorate serve` processes with authentication, on free loopback ports.
 
+import mqtt from "mqtt";
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
 import { randomInt, randomUUID } from "node:crypto";
@@ -53,6 +54,12 @@ export class Cluster {
   async namespace(name, { shards = 1 } = {}) {
     await this.cli.run(`namespace create ${name} --shards ${shards}`);
     return this.cli.with({ QUORATE_NAMESPACE: name });
+  }
+
+  /** Connects an MQTT client of `admin` to a virtual host. Its session never expires. */
+  connectMqtt(vhost, clientId, options = {}) {
+    const login = { username: `${vhost}:admin`, password: this.password };
+    return mqtt.connectAsync(`mqtt://${this.nodes[0].address("mqtt")}`, { ...login, clientId, clean: false, reconnectPeriod: 0, ...options });
   }
 
   async addUser(name, role) {
@@ -124,7 +131,7 @@ class Node {
     const words = [
       `serve --node=${this.id} --data-dir=node-${this.id} --peers=${peers} --zone=zone-${"abc"[this.id - 1]}`,
       "--exit-with-parent --worker-threads=1 --log-format=json",
-      "--amqp-allow-plaintext",
+      "--amqp-allow-plaintext --mqtt-allow-plaintext",
       "--auth --auth-admin-password-file=password",
       "--auth-jwks-file=jwks.json --auth-jwt-issuer=tests --auth-jwt-audience=quorate",
       ...Object.keys(this.ports).map((port) => `--listen-${port}=${this.address(port)}`),
@@ -164,7 +171,7 @@ let nextPort = randomInt(20_000, 30_000);
 
 async function freePorts() {
   const ports = {};
-  for (const name of ["client", "peer", "http", "dashboard", "amqp"]) {
+  for (const name of ["client", "peer", "http", "dashboard", "amqp", "mqtt"]) {
     do ports[name] = nextPort++;
     while (!(await isFree(ports[name])));
   }

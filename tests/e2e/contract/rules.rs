@@ -145,6 +145,27 @@ pub async fn revoked_permission_stops_an_open_client<A: Adapter>(node: &mut Fixt
     Ok(())
 }
 
+pub async fn topic_permission_restricts_the_subjects_of_an_open_client<A: Adapter>(
+    node: &mut Fixture,
+) -> Result<()> {
+    let restrict = async |write: &str| {
+        let permissions = [JOBS, "amq.topic"]
+            .map(|exchange| json!({ "user": "app", "vhost": "shop", "exchange": exchange, "write": write, "read": ".*" }));
+        node.import(json!({ "topic_permissions": permissions })).await
+    };
+
+    restrict("^($|{username})").await?;
+    let mut app: A = node.connect(APP).await?;
+    app.publish(JOBS, PLAIN).await?;
+
+    restrict("^other").await?;
+    wait_until("the publisher to be refused", async || {
+        app.publish(JOBS, PLAIN).await.err().context("it was accepted")
+    })
+    .await?;
+    node.expect_log("audit", json!({ "user": "app", "act": "publish", "reason": "PERMISSION_DENIED" })).await
+}
+
 pub async fn only_an_impersonator_publishes_as_another_user<A: Adapter>(node: &mut Fixture) -> Result<()> {
     let as_app = Outgoing { user_id: Some("app"), ..PLAIN };
     let mut app: A = node.connect(APP).await?;
