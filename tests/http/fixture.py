@@ -22,7 +22,7 @@ def shared_cluster():
     atexit.register(resources.close)
 
     directory = Path(resources.enter_context(tempfile.TemporaryDirectory()))
-    options = ("--worker-threads=1",)
+    options = ("--worker-threads=1", "--links-allow=127.0.0.1:*", f"--links-secrets-dir={directory}/secrets")
     return resources.enter_context(Cluster(os.environ["QUORATE_BIN"], directory, options=options))
 
 
@@ -87,8 +87,7 @@ class ClusterTest(unittest.TestCase):
 
     def wait_for_counters(self, queue=None, **expected):
         def check():
-            described = json.loads(self.cluster.run(f"queue describe {queue or self.name}"))
-            counters = described.get("queue", described)["counters"]
+            counters = json.loads(self.cluster.run(f"queue describe {queue or self.name}"))
             if any(counters[name] != value for name, value in expected.items()):
                 raise Failure(f"expected {expected}, but the counters are {counters}")
 

@@ -16,7 +16,7 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("tokio-rustls", &["wire"]),
     ("argon2", &["broker"]),
     ("fancy-regex", &["broker", "management"]),
-    ("ring", &["broker", "management", "dashboard", "cli-core", "cli"]),
+    ("ring", &["broker", "links", "management", "dashboard", "cli-core", "cli"]),
     ("axum", &["broker", "http-api", "management", "node", "dashboard"]),
     ("askama", &["dashboard"]),
     ("prometheus-client", &["broker"]),

@@ -10,6 +10,7 @@ mod memory;
 mod plan;
 mod shovel;
 mod supervisor;
+mod webhook;
 
 use context::Node;
 use futures::FutureExt;

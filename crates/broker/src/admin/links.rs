@@ -93,6 +93,9 @@ pub(crate) fn prepare(
 
     let summary = (services.syntax.parse)(new.key.kind, &new.definition)?;
     summary.namespaces.iter().try_for_each(|namespace| caller.check(MessagingIn(namespace)))?;
+    if summary.needs_own_namespace && summary.source_namespace.as_deref() != Some(namespace) {
+        return Err(Refusal::invalid("src-uri must name the virtual host of the link, as amqp:///NAME"));
+    }
 
     let is_paused = new.is_paused.unwrap_or(false);
     let mut forbidden = summary.endpoints.into_iter().filter(|to| !services.outgoing.config.allows(to, None));

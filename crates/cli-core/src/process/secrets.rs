@@ -19,11 +19,16 @@ const PASSWORD_BYTES: usize = 18;
 
 /// Returns the content of a new password file.
 pub fn random_password() -> std::io::Result<String> {
-    let mut bytes = [0; PASSWORD_BYTES];
+    Ok(format!("{}\n", URL_SAFE_NO_PAD.encode(random_bytes::<PASSWORD_BYTES>()?)))
+}
+
+/// Returns bytes that are random enough for a key.
+pub fn random_bytes<const COUNT: usize>() -> std::io::Result<[u8; COUNT]> {
+    let mut bytes = [0; COUNT];
     SystemRandom::new()
         .fill(&mut bytes)
         .map_err(|_| std::io::Error::other("no random numbers are available"))?;
-    Ok(format!("{}\n", URL_SAFE_NO_PAD.encode(bytes)))
+    Ok(bytes)
 }
 
 /// Creates a file with the permissions `mode`. Fails if the file exists.

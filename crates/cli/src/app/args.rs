@@ -3,7 +3,7 @@
 use crate::commands::{
     backup, binding, cluster, completion, connection, dead_letters, definitions, dev, health, link, migrate,
     mqtt, namespace, permission, policy, producer, profile, queue, quota, request, restore, role, search,
-    serve, token, top, topic, user, vhost,
+    serve, token, top, topic, user, vhost, webhook,
 };
 use clap::{Parser, Subcommand};
 use quorate_cli_core::commands::{bench, consume, export, import, move_messages, prove, publish, read};
@@ -59,6 +59,9 @@ pub(crate) enum Command {
     /// Create shovels, and list, pause and delete links.
     #[command(subcommand)]
     Link(link::LinkCommand),
+    /// Post the messages of a queue to a URL.
+    #[command(subcommand)]
+    Webhook(webhook::WebhookCommand),
     /// Find queues, streams and exchanges in all virtual hosts.
     Search(search::SearchArgs),
     /// Limit the publish rate and streams of namespaces and users.

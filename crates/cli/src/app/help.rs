@@ -28,7 +28,8 @@ Topics and queues                           token        Create keys and tokens
   vhost         Manage virtual hosts        export       Write messages as JSON
   namespace     Manage namespaces           import       Publish JSON messages
   producer      Manage named publishers     definitions  Copy queues and users
-  link          Manage shovels              migrate      Move from RabbitMQ";
+  link          Manage shovels              migrate      Move from RabbitMQ
+  webhook       Post messages to a URL";
 
 /// The headings in [`COMMANDS`], which are printed in bold.
 const HEADINGS: [&str; 6] = ["Start", "Messages", "Topics and queues", "Cluster", "Access", "Backup"];

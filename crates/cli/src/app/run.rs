@@ -59,6 +59,7 @@ fn run(cli: Cli, invocation: &Invocation, output: Output) -> Result<(), Failure>
         Command::Policy(args) => Box::pin(commands::policy::run(args, client()?, output)),
         Command::Link(args) => Box::pin(commands::link::run(args, client()?, output)),
         Command::Mqtt(args) => Box::pin(commands::mqtt::run(args, client()?, output)),
+        Command::Webhook(args) => Box::pin(commands::webhook::run(args, client()?, output)),
         Command::Permission(args) => Box::pin(commands::permission::run(args, client()?, output)),
         Command::Search(args) => Box::pin(commands::search::run(args, output)),
         Command::Status(args) => Box::pin(commands::cluster::run(ClusterCommand::Status(args), output)),

@@ -40,3 +40,4 @@ pub(crate) mod top;
 pub(crate) mod topic;
 pub(crate) mod user;
 pub(crate) mod vhost;
+pub(crate) mod webhook;

@@ -33,3 +33,19 @@ fn fuzz_link_definition() {
         assert!(!output.contains("sesame"), "{output}");
     });
 }
+
+#[test]
+fn fuzz_webhook_url() {
+    run!(|source, stats| {
+        let mut address = b"host:8443/hook?tenant=7".to_vec();
+        source.damage(&mut address);
+
+        let url = format!("https://{LOGIN}{}", String::from_utf8_lossy(&address));
+        let result =
+            summarize(LinkKind::Shovel, &json!({ "src-uri": "amqp://", "src-queue": "a", "dest-uri": url }));
+        stats.count_valid();
+        stats.count_damaged(result.is_ok());
+
+        assert!(!format!("{result:?}").contains("sesame"), "{result:?}");
+    });
+}

@@ -8,6 +8,7 @@ pub(crate) mod shovel;
 #[cfg(test)]
 mod tests;
 pub(crate) mod uri;
+pub(crate) mod webhook;
 
 pub(crate) use redact::{redact, redact_json};
 
@@ -19,11 +20,13 @@ use quorate_machine::LinkKind;
 use quorate_types::Refusal;
 use serde_json::Value as Json;
 use shovel::Shovel;
+use webhook::Webhook;
 
 /// A valid definition. It has no debug output, because it contains secrets.
 #[derive(PartialEq)]
 pub(crate) enum Definition {
     Shovel(Box<Shovel>),
+    Webhook(Box<Webhook>),
     /// Derived from an upstream and a policy.
     FederatedExchange(Box<FederatedExchange>),
 }
@@ -42,6 +45,9 @@ impl Definition {
     /// `INVALID_ARGUMENT`, with a text that names the key but not its value.
     pub(crate) fn parse(kind: LinkKind, json: &Json) -> Result<Self, Refusal> {
         match kind {
+            LinkKind::Shovel if Webhook::is_meant_by(json) => {
+                Ok(Self::Webhook(Webhook::parse(Fields::new(json)?)?.into()))
+            }
             LinkKind::Shovel | LinkKind::Move => Ok(Self::Shovel(Shovel::parse(Fields::new(json)?)?.into())),
             LinkKind::FederationUpstream | LinkKind::FederationUpstreamSet => {
                 Err(Refusal::invalid(format_args!("a {} moves no messages itself", kind.component())))
@@ -52,6 +58,7 @@ impl Definition {
     fn summary(&self) -> LinkSummary {
         match self {
             Self::Shovel(shovel) => shovel.summary(),
+            Self::Webhook(webhook) => webhook.summary(),
             Self::FederatedExchange(link) => link.shovel.summary(),
         }
     }
@@ -60,6 +67,7 @@ impl Definition {
     pub(crate) async fn run(&self, context: &LinkContext) -> Ending {
         match self {
             Self::Shovel(shovel) => crate::shovel::run(shovel, context).await,
+            Self::Webhook(webhook) => crate::webhook::run(webhook, context).await,
             Self::FederatedExchange(link) => link.run(context).await,
         }
     }
@@ -71,6 +79,7 @@ impl Definition {
                 crate::shovel::clean_up(old, Some(new), context).await
             }
             (Self::Shovel(old), _) => crate::shovel::clean_up(old, None, context).await,
+            (Self::Webhook(_), _) => {}
             (Self::FederatedExchange(_), Some(_)) => {}
             (Self::FederatedExchange(old), None) => old.clean_up(context).await,
         }

@@ -148,7 +148,7 @@ impl fmt::Display for AmqpUri {
     }
 }
 
-fn parse_endpoint(address: &str, default_port: u16) -> Result<Endpoint, UriError> {
+pub(super) fn parse_endpoint(address: &str, default_port: u16) -> Result<Endpoint, UriError> {
     let authority: Authority = address.parse().map_err(|_| UriError::Authority)?;
     let has_port = authority.host().len() < address.len();
     let port = if has_port { authority.port_u16().ok_or(UriError::Authority)? } else { default_port };
@@ -160,7 +160,7 @@ fn parse_endpoint(address: &str, default_port: u16) -> Result<Endpoint, UriError
     Ok(Endpoint { host: host.to_owned(), port })
 }
 
-fn unescape(text: &str) -> Result<String, UriError> {
+pub(super) fn unescape(text: &str) -> Result<String, UriError> {
     let text = percent_decode_str(text).decode_utf8().map_err(|_| UriError::Text)?;
 
     if text.contains('\0') { Err(UriError::Text) } else { Ok(text.into_owned()) }

@@ -37,6 +37,8 @@ pub struct LinkSummary {
     pub destination: String,
     /// The namespace of the source, if that is in this cluster.
     pub source_namespace: Option<String>,
+    /// Whether `source_namespace` must be the namespace of the link.
+    pub needs_own_namespace: bool,
     /// The queue that the definition names as the source.
     pub source_queue: Option<String>,
     /// Whether the link consumes a queue of its own instead.
