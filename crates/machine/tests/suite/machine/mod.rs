@@ -19,6 +19,7 @@ mod membership;
 mod message_ids;
 mod move_blocks;
 mod movers;
+mod mqtt;
 mod namespaces;
 mod quotas;
 mod random_topologies;

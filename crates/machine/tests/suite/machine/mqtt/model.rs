@@ -1,0 +1,227 @@
+//! A plain model of MQTT sessions, wills and retained messages. Times are in seconds.
+
+use super::fixture::{FOREVER, filter, path};
+use quorate_machine::{RetainedChange, WhenFull};
+use quorate_types::mqtt::{Qos, RetainHandling};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// How many unacknowledged messages a connection holds.
+pub(super) const CREDIT: u32 = 2;
+
+/// How many messages may wait in a session that has a limit.
+pub(super) const WAITING_MAX: u64 = 2;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Message {
+    pub(super) number: u64,
+    pub(super) name: &'static str,
+    pub(super) qos: Qos,
+    pub(super) retained: RetainedChange,
+    pub(super) ttl: Option<u64>,
+}
+
+/// A message in a session.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Delivery {
+    pub(super) number: u64,
+    pub(super) granted: Qos,
+    pub(super) is_retained: bool,
+    expires_at: Option<u64>,
+    is_sent: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Session {
+    pub(super) filters: BTreeMap<&'static str, Qos>,
+    pub(super) deliveries: Vec<Delivery>,
+    /// The packet identifiers of the client's messages with QoS 2.
+    pub(super) published: BTreeSet<u16>,
+    /// The positions that wait for `PUBCOMP`.
+    pub(super) incomplete: Vec<u64>,
+    /// With its delay.
+    pub(super) will: Option<(Message, u64)>,
+    pub(super) absent_since: Option<u64>,
+    /// Set if the session has a limit.
+    pub(super) when_full: Option<WhenFull>,
+    expiry: u32,
+}
+
+impl Session {
+    /// The QoS of the subscription for which the session wants a message.
+    fn granted(&self, message: Message) -> Option<Qos> {
+        let matching = self.filters.iter().filter(|(text, _)| matches(text, message.name));
+        let granted = matching.map(|(_, granted)| *granted).max()?;
+
+        (self.absent_since.is_none() || granted.min(message.qos) > Qos::AtMostOnce).then_some(granted)
+    }
+
+    fn capacity(&self) -> u64 {
+        WAITING_MAX + if self.absent_since.is_none() { u64::from(CREDIT) } else { 0 }
+    }
+
+    fn refuses(&self) -> bool {
+        self.when_full == Some(WhenFull::RejectPublish) && self.deliveries.len() as u64 >= self.capacity()
+    }
+
+    fn evict(&mut self) {
+        while self.when_full == Some(WhenFull::DropOldest)
+            && self.deliveries.len() as u64 > self.capacity()
+            && let Some(oldest) = self.deliveries.iter().position(|delivery| !delivery.is_sent)
+        {
+            self.deliveries.remove(oldest);
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Model {
+    pub(super) now: u64,
+    pub(super) sessions: BTreeMap<&'static str, Session>,
+    /// Oldest first, each with the time at which it expires.
+    pub(super) retained: Vec<(Message, Option<u64>)>,
+    pub(super) due_wills: BTreeMap<u64, Message>,
+}
+
+impl Model {
+    /// Returns whether the session is resumed.
+    pub(super) fn connect(
+        &mut self,
+        client: &'static str,
+        clean_start: bool,
+        expiry: u32,
+        will: Option<(Message, u64)>,
+    ) -> bool {
+        self.disconnect(client);
+        if clean_start {
+            self.end_session(client);
+        }
+
+        let is_resumed = self.sessions.contains_key(client);
+        let session = self.sessions.entry(client).or_default();
+        (session.absent_since, session.expiry, session.will) = (None, expiry, will);
+        is_resumed
+    }
+
+    pub(super) fn disconnect(&mut self, client: &str) {
+        if let Some(session) = self.sessions.get_mut(client) {
+            session.absent_since.get_or_insert(self.now);
+        }
+        self.apply_time();
+    }
+
+    pub(super) fn end_session(&mut self, client: &str) {
+        let will = self.sessions.remove(client).and_then(|session| session.will);
+
+        self.due_wills.extend(will.map(|(will, _)| (will.number, will)));
+    }
+
+    pub(super) fn subscribe(
+        &mut self,
+        client: &str,
+        text: &'static str,
+        granted: Qos,
+        handling: RetainHandling,
+    ) {
+        let session = self.sessions.get_mut(client).unwrap();
+        let is_new = session.filters.insert(text, granted).is_none();
+        if handling == RetainHandling::Never || (handling == RetainHandling::IfNew && !is_new) {
+            return;
+        }
+
+        for &(Message { number, name, .. }, expires_at) in &self.retained {
+            if matches(text, name) {
+                session.deliveries.push(Delivery {
+                    number,
+                    granted,
+                    is_retained: true,
+                    expires_at,
+                    is_sent: false,
+                });
+            }
+        }
+    }
+
+    /// Whether a full session makes a publish fail as a whole.
+    pub(super) fn refuses(&self, message: Message) -> bool {
+        let is_refused = |session: &Session| session.granted(message).is_some() && session.refuses();
+
+        message.qos > Qos::AtMostOnce && self.sessions.values().any(is_refused)
+    }
+
+    pub(super) fn publish(&mut self, message: Message, is_will: bool) {
+        let Message { number, name, retained, ttl, .. } = message;
+        let expires_at = ttl.map(|ttl| self.now + ttl);
+
+        for session in self.sessions.values_mut() {
+            if let Some(granted) = session.granted(message).filter(|_| is_will || !session.refuses()) {
+                session.deliveries.push(Delivery {
+                    number,
+                    granted,
+                    is_retained: false,
+                    expires_at,
+                    is_sent: false,
+                });
+            }
+        }
+
+        if retained != RetainedChange::None {
+            self.delete_retained(name);
+        }
+        if retained == RetainedChange::Replace {
+            self.retained.push((message, expires_at));
+        }
+    }
+
+    pub(super) fn delete_retained(&mut self, text: &str) {
+        self.retained.retain(|(message, _)| !matches(text, message.name));
+    }
+
+    pub(super) fn purge(&mut self, client: &str) {
+        if let Some(session) = self.sessions.get_mut(client) {
+            session.deliveries.retain(|delivery| delivery.is_sent);
+        }
+    }
+
+    /// All connections are lost, no will is delayed, and each expiry starts again.
+    pub(super) fn restore(&mut self) {
+        for session in self.sessions.values_mut() {
+            session.absent_since = Some(self.now);
+            self.due_wills.extend(session.will.take().map(|(will, _)| (will.number, will)));
+        }
+    }
+
+    /// Does all work that needs no request.
+    pub(super) fn settle(&mut self) {
+        self.apply_time();
+        self.sessions.values_mut().for_each(Session::evict);
+    }
+
+    /// Removes what has expired, and sends what the credit allows.
+    fn apply_time(&mut self) {
+        let now = self.now;
+        let is_alive = |expires_at: Option<u64>| expires_at.is_none_or(|at| at > now);
+        self.retained.retain(|(_, expires_at)| is_alive(*expires_at));
+
+        self.sessions.retain(|_, session| {
+            session.deliveries.retain(|delivery| delivery.is_sent || is_alive(delivery.expires_at));
+
+            let Some(since) = session.absent_since else {
+                session
+                    .deliveries
+                    .iter_mut()
+                    .take(CREDIT as usize)
+                    .for_each(|delivery| delivery.is_sent = true);
+                return true;
+            };
+
+            let continues = session.expiry == FOREVER || now < since + u64::from(session.expiry);
+            let will = session.will.take_if(|(_, delay)| !continues || now >= since + *delay);
+            self.due_wills.extend(will.map(|(will, _)| (will.number, will)));
+            continues
+        });
+    }
+}
+
+fn matches(text: &str, name: &str) -> bool {
+    filter(text).matches(&path(name))
+}

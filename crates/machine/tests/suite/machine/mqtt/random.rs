@@ -1,0 +1,296 @@
+//! Compares the shard with the [model](super::model) after each of many random actions.
+
+use super::fixture::{FOREVER, Fixture, client_id, filter, limit};
+use super::model::{CREDIT, Message, Model, WAITING_MAX};
+use proptest::collection::vec;
+use proptest::option;
+use proptest::prelude::*;
+use proptest::sample::select;
+use quorate_machine::{HandshakeStep, MessageOptions, MqttOp, MqttOptions, RetainedChange, WhenFull};
+use quorate_types::ConsumerId;
+use quorate_types::mqtt::{Qos, RetainHandling};
+use std::collections::{BTreeMap, BTreeSet};
+
+const CLIENTS: &[&str] = &["a", "b", "c"];
+const NAMES: &[&str] = &["x", "x/y", "x/", "z.z"];
+const FILTERS: &[&str] = &["x", "x/#", "x/+", "+", "#", "z.z"];
+const LEVELS: &[Qos] = &[Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce];
+
+/// No expiry or delay is a multiple of this, so none ends exactly at a step.
+const WAIT_SECS: u64 = 2;
+
+#[derive(Clone, Debug)]
+enum Action {
+    Connect {
+        clean_start: bool,
+        expiry: u32,
+        will: Option<(Message, u64)>,
+    },
+    /// Is preceded by a connection if the client has none.
+    Send(Packet),
+    Limit(WhenFull),
+    Purge,
+    Delete,
+    DeleteRetained(&'static str),
+    Wait,
+    Compact,
+    Restart,
+    Restore,
+}
+
+#[derive(Clone, Debug)]
+enum Packet {
+    Subscribe(&'static str, Qos, RetainHandling),
+    Unsubscribe(&'static str),
+    Publish(Message, u16),
+    Release(u16),
+    Ack,
+    Complete,
+    Disconnect { discards_will: bool },
+}
+
+struct Pair {
+    shard: Fixture,
+    model: Model,
+    connections: BTreeMap<&'static str, ConsumerId>,
+}
+
+impl Pair {
+    /// `number` identifies the message of the action.
+    fn apply(&mut self, client: &'static str, action: Action, number: u64) {
+        let Self { shard, model, .. } = self;
+
+        match action {
+            Action::Connect { clean_start, expiry, will } => {
+                let will = will.map(|(will, delay)| (Message { number, ..will }, delay));
+                self.connect(client, clean_start, expiry, will);
+            }
+            Action::Send(packet) => {
+                if !self.connections.contains_key(client) {
+                    self.connect(client, false, FOREVER, None);
+                    self.compare();
+                }
+                self.send(client, &packet, number);
+            }
+            Action::Limit(when_full) => {
+                let Some(session) = model.sessions.get_mut(client) else { return };
+                session.when_full = Some(when_full);
+                shard.set_policy(client, limit(WAITING_MAX, when_full));
+            }
+            Action::Purge => {
+                assert_eq!(shard.purge(client).is_ok(), model.sessions.contains_key(client));
+                model.purge(client);
+            }
+            Action::Delete => {
+                assert_eq!(shard.delete(client).is_ok(), model.sessions.contains_key(client));
+                model.end_session(client);
+                self.connections.remove(client);
+            }
+            Action::DeleteRetained(text) => {
+                shard.run(MqttOp::DeleteRetained { filter: filter(text) }).unwrap();
+                model.delete_retained(text);
+            }
+            Action::Wait => {
+                shard.driver.advance(WAIT_SECS * 1_000);
+                model.now += WAIT_SECS;
+            }
+            Action::Compact => shard.compact(),
+            Action::Restart => shard.restart(),
+            Action::Restore => {
+                shard.restore();
+                model.restore();
+                self.connections.clear();
+            }
+        }
+        self.compare();
+    }
+
+    fn connect(
+        &mut self,
+        client: &'static str,
+        clean_start: bool,
+        expiry: u32,
+        will: Option<(Message, u64)>,
+    ) {
+        let stored =
+            will.map(|(will, delay)| self.shard.will(will.name, will.number, options(will, 0), delay));
+        let (consumer, is_resumed) = self.shard.open(client, |request| {
+            (request.clean_start, request.expiry_secs) = (clean_start, expiry);
+            (request.will, request.credit) = (stored, CREDIT);
+        });
+
+        assert_eq!(is_resumed, self.model.connect(client, clean_start, expiry, will));
+        self.connections.insert(client, consumer);
+    }
+
+    fn send(&mut self, client: &'static str, packet: &Packet, number: u64) {
+        let Self { shard, model, connections } = self;
+        let consumer = connections[client];
+        let session = model.sessions.get_mut(client).unwrap();
+
+        match *packet {
+            Packet::Subscribe(text, qos, handling) => {
+                shard.subscribe(consumer, text, qos, handling);
+                model.subscribe(client, text, qos, handling);
+            }
+            Packet::Unsubscribe(text) => {
+                assert_eq!(shard.unsubscribe(consumer, text).is_ok(), session.filters.remove(text).is_some());
+            }
+            Packet::Publish(message, packet_id) => {
+                self.publish(client, Message { number, ..message }, packet_id);
+            }
+            Packet::Release(packet_id) => {
+                shard.handshake(consumer, HandshakeStep::Released(packet_id));
+                session.published.remove(&packet_id);
+            }
+            Packet::Ack => {
+                let Some(held) = shard.held(consumer).into_iter().next() else { return };
+                if session.deliveries.remove(0).granted == Qos::ExactlyOnce {
+                    shard.handshake(consumer, HandshakeStep::Received(held.position));
+                    session.incomplete.push(held.position);
+                } else {
+                    shard.ack(consumer, &held);
+                }
+            }
+            Packet::Complete => {
+                if let Some(position) = session.incomplete.pop() {
+                    shard.handshake(consumer, HandshakeStep::Completed(position));
+                }
+            }
+            Packet::Disconnect { discards_will } => {
+                shard.run(MqttOp::Configure { consumer, discards_will, expiry_secs: None }).unwrap();
+                session.will.take_if(|_| discards_will);
+
+                shard.disconnect(consumer);
+                model.disconnect(client);
+                connections.remove(client);
+            }
+        }
+    }
+
+    fn publish(&mut self, client: &'static str, message: Message, packet_id: u16) {
+        let Self { shard, model, connections } = self;
+        let reply =
+            shard.publish(connections[client], message.name, message.number, options(message, packet_id));
+
+        let has_qos_2 = message.qos == Qos::ExactlyOnce;
+        let is_repeated = has_qos_2 && model.sessions[client].published.contains(&packet_id);
+        assert_eq!(reply.is_ok(), is_repeated || !model.refuses(message), "{reply:?}");
+
+        if reply.is_ok() && !is_repeated {
+            model.sessions.get_mut(client).unwrap().published.extend(has_qos_2.then_some(packet_id));
+            model.publish(message, false);
+        }
+    }
+
+    /// Lets the leader do its work, and compares everything that a client or an operator can see.
+    fn compare(&mut self) {
+        let Self { shard, model, connections } = self;
+        shard.driver.advance(0);
+        model.settle();
+
+        // The wills of different clients have no order.
+        for number in shard.publish_wills() {
+            let will = model.due_wills.remove(&number).unwrap_or_else(|| panic!("will {number} is not due"));
+            model.publish(will, true);
+            model.settle();
+        }
+        assert!(model.due_wills.is_empty(), "not published: {:?}", model.due_wills);
+        shard.check();
+
+        let retained = model.retained.iter().map(|(message, _)| (message.name.to_owned(), message.number));
+        assert_eq!(shard.retained(), BTreeMap::from_iter(retained));
+        assert_eq!(shard.driver.state().mqtt_sessions(None).count(), model.sessions.len());
+
+        for (client, session) in &model.sessions {
+            let state = shard.driver.state();
+            let view = shard.session(client).unwrap();
+            assert_eq!(view.waiting + view.unacked, session.deliveries.len() as u64, "{client}");
+            assert_eq!(state.mqtt_incomplete(&client_id(client)), session.incomplete);
+
+            let filters = state.mqtt_subscriptions(&client_id(client)).into_iter();
+            assert_eq!(
+                BTreeSet::from_iter(filters.map(|(filter, options)| (filter, options.qos))),
+                BTreeSet::from_iter(session.filters.iter().map(|(text, qos)| (filter(text), *qos))),
+            );
+
+            let Some(consumer) = connections.get(client) else { continue };
+            let held = shard.held(*consumer).into_iter();
+            let expected = session.deliveries.iter().take(CREDIT as usize);
+            assert_eq!(
+                Vec::from_iter(held.map(|held| (held.number, held.matched.map(|m| (m.qos, m.is_retained))))),
+                Vec::from_iter(expected.map(|next| (next.number, Some((next.granted, next.is_retained))))),
+            );
+        }
+    }
+}
+
+fn options(message: Message, packet_id: u16) -> MessageOptions {
+    let Message { qos, retained, ttl, .. } = message;
+    let packet_id = if qos == Qos::ExactlyOnce { packet_id } else { 0 };
+
+    MessageOptions {
+        ttl_ms: ttl.unwrap_or(0) * 1_000,
+        mqtt: Some(MqttOptions { qos, retained, packet_id }),
+        ..MessageOptions::default()
+    }
+}
+
+fn messages() -> impl Strategy<Value = Message> {
+    use RetainedChange::{Remove, Replace};
+    let changes = select(vec![RetainedChange::None, RetainedChange::None, Replace, Replace, Remove]);
+
+    (select(NAMES), select(LEVELS), changes, option::weighted(0.3, Just(3)))
+        .prop_map(|(name, qos, retained, ttl)| Message { number: 0, name, qos, retained, ttl })
+}
+
+fn packets() -> impl Strategy<Value = Packet> {
+    let handling = select(vec![RetainHandling::Always, RetainHandling::IfNew, RetainHandling::Never]);
+
+    prop_oneof![
+        5 => (select(FILTERS), select(LEVELS), handling)
+            .prop_map(|(text, qos, handling)| Packet::Subscribe(text, qos, handling)),
+        2 => select(FILTERS).prop_map(Packet::Unsubscribe),
+        8 => (messages(), 1..3_u16).prop_map(|(message, packet_id)| Packet::Publish(message, packet_id)),
+        1 => (1..3_u16).prop_map(Packet::Release),
+        5 => Just(Packet::Ack),
+        1 => Just(Packet::Complete),
+        3 => any::<bool>().prop_map(|discards_will| Packet::Disconnect { discards_will }),
+    ]
+}
+
+fn actions() -> impl Strategy<Value = Action> {
+    let will = option::of((messages(), select(vec![0_u64, 1, 5])));
+
+    prop_oneof![
+        6 => (prop::bool::weighted(0.2), select(vec![0, 3, FOREVER, FOREVER]), will)
+            .prop_map(|(clean_start, expiry, will)| Action::Connect { clean_start, expiry, will }),
+        30 => packets().prop_map(Action::Send),
+        3 => select(vec![WhenFull::RejectPublish, WhenFull::DropOldest]).prop_map(Action::Limit),
+        1 => Just(Action::Purge),
+        1 => Just(Action::Delete),
+        1 => select(FILTERS).prop_map(Action::DeleteRetained),
+        4 => Just(Action::Wait),
+        2 => Just(Action::Compact),
+        2 => Just(Action::Restart),
+        1 => Just(Action::Restore),
+    ]
+}
+
+proptest! {
+    #[test]
+    fn sessions_wills_and_retained_messages_match_the_model(steps in vec((select(CLIENTS), actions()), 1..80)) {
+        let mut pair = Pair { shard: Fixture::new(), model: Model::default(), connections: BTreeMap::new() };
+
+        for (number, (client, action)) in (0..).zip(steps) {
+            pair.apply(client, action, number);
+        }
+
+        // Every waiting message can still be read.
+        for &client in CLIENTS {
+            while pair.model.sessions.get(client).is_some_and(|session| !session.deliveries.is_empty()) {
+                pair.apply(client, Action::Send(Packet::Ack), 0);
+            }
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! The storage of retained messages.
+
+use super::fixture::{Fixture, filter, path, retaining};
+use crate::common::{self, reason};
+use quorate_machine::{Answer, MqttOp, MqttStats, RetainedChange, ShardOp, TopicConfig};
+use quorate_types::Reason;
+use quorate_types::mqtt::{Qos, RetainHandling};
+
+#[test]
+fn a_replaced_message_stays_for_the_sessions_that_have_it_and_is_then_released() {
+    let mut shard = Fixture::new();
+    let publisher = shard.connect("publisher");
+    shard.publish(publisher, "t", 1, retaining(RetainedChange::Replace)).unwrap();
+
+    let consumer = shard.subscriber("a", "t");
+    shard.subscribe(consumer, "+", Qos::AtLeastOnce, RetainHandling::Always);
+    shard.publish(publisher, "t", 2, retaining(RetainedChange::Remove)).unwrap();
+    shard.compact();
+    shard.restart();
+
+    assert_eq!(shard.receive(consumer), [1, 1, 2]);
+    shard.driver.advance(1_000);
+    shard.compact();
+    assert_eq!(shard.driver.machine.live_blocks(), [0_u64; 0]);
+}
+
+#[test]
+fn no_client_can_name_the_topic_of_the_retained_messages() {
+    const NAME: &str = "amq.mqtt.retained";
+    let mut shard = Fixture::new();
+    let publisher = shard.connect("publisher");
+    shard.publish(publisher, "t", 1, retaining(RetainedChange::Replace)).unwrap();
+    shard.restart();
+
+    assert!(shard.driver.state().topic(&common::topic(NAME)).is_none());
+    assert_eq!(
+        reason(&shard.run(common::create_topic(NAME, TopicConfig::default()))),
+        Some(Reason::InvalidArgument)
+    );
+}
+
+#[test]
+fn closing_the_shard_removes_retained_messages_and_wills() {
+    let mut shard = Fixture::new();
+    let will = shard.will("gone", 2, retaining(RetainedChange::Replace), 0);
+    let (publisher, _) = shard.open("publisher", |request| request.will = Some(will));
+    shard.publish(publisher, "t", 1, retaining(RetainedChange::Replace)).unwrap();
+    shard.delete("publisher").unwrap();
+
+    shard.run(ShardOp::CloseShard { revision: 1 }).unwrap();
+    shard.driver.advance(0);
+    shard.restart();
+
+    assert_eq!(shard.driver.state().mqtt_stats(), MqttStats::default());
+    assert_eq!(shard.driver.machine.live_blocks(), [0_u64; 0]);
+}
+
+#[test]
+fn ten_thousand_messages_are_listed_selected_and_deleted() {
+    let mut shard = Fixture::new();
+    let publisher = shard.connect("publisher");
+    for number in 0..10_000 {
+        let name = format!("plant/{}/{}", number / 100, number % 100);
+        shard.publish(publisher, &name, number, retaining(RetainedChange::Replace)).unwrap();
+    }
+    shard.restart();
+
+    let consumer = shard.subscriber("a", "+/+/7");
+    assert_eq!(shard.receive(consumer), Vec::from_iter((7..10_000).step_by(100)));
+    assert_eq!(shard.driver.state().mqtt_retained(Some(&path("plant/0/0"))).count(), 9_999);
+
+    let deleted = shard.run(MqttOp::DeleteRetained { filter: filter("plant/3/#") });
+    assert_eq!(deleted, Ok(Answer::Purged { messages: 100 }));
+    assert_eq!(shard.retained().len(), 9_900);
+    shard.check();
+}

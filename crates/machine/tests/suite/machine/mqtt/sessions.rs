@@ -1,0 +1,150 @@
+//! The owner and the lifetime of a session, and the operations that are allowed on its queue.
+
+use super::fixture::{Fixture, client_id, filter};
+use crate::common::{self, reason};
+use quorate_machine::{Effect, MqttOp, QueueConfig, SeekTo, Settlement, ShardOp, Start, Verdict};
+use quorate_types::mqtt::{Qos, RetainHandling, TOPIC};
+use quorate_types::{ConsumerId, Reason};
+
+#[test]
+fn a_new_connection_ends_the_former_one_and_receives_its_messages_again() {
+    let mut shard = Fixture::new();
+    let former = shard.subscriber("a", "t");
+    shard.send(former, "t", 1);
+    let position = shard.held(former)[0].position;
+
+    let request = shard.request("a");
+    let new = request.consumer;
+    let effects = shard.driver.run_ok(shard.node, MqttOp::Connect(request));
+
+    assert!(
+        effects
+            .iter()
+            .any(|effect| matches!(effect, Effect::CloseConsumer { consumer, .. } if *consumer == former))
+    );
+    assert_eq!(common::positions(&effects, new), [(position, 2)]);
+    assert_eq!(reason(&shard.unsubscribe(former, "t")), Some(Reason::ConsumerNotFound));
+    shard.check();
+}
+
+#[test]
+fn another_user_can_neither_resume_nor_replace_a_session() {
+    let mut shard = Fixture::new();
+    let owner = shard.subscriber("a", "t");
+    shard.restart();
+
+    for clean_start in [false, true] {
+        let mut request = shard.request("a");
+        (request.user, request.clean_start) = (Some("eve".to_owned()), clean_start);
+
+        assert_eq!(reason(&shard.run(MqttOp::Connect(request))), Some(Reason::PermissionDenied));
+    }
+
+    shard.send(owner, "t", 1);
+    assert_eq!(shard.receive(owner), [1]);
+}
+
+#[test]
+fn a_session_expires_only_while_its_client_is_absent() {
+    let mut shard = Fixture::new();
+    let (connection, _) = shard.open("a", |request| request.expiry_secs = 1);
+    shard.driver.advance(3_000);
+
+    shard
+        .run(MqttOp::Configure { consumer: connection, discards_will: false, expiry_secs: Some(5) })
+        .unwrap();
+    shard.disconnect(connection);
+    shard.driver.advance(4_000);
+    assert!(shard.session("a").is_some());
+
+    shard.driver.advance(2_000);
+    assert_eq!(shard.session("a"), None);
+    shard.check();
+}
+
+#[test]
+fn only_mqtt_can_create_bind_consume_and_rewind_a_session() {
+    let mut shard = Fixture::new();
+    let consumer = shard.subscriber("a", "t");
+    shard.send(consumer, "t", 1);
+
+    let queue = client_id("a").queue_name();
+    let first = shard.held(consumer)[0].position;
+    let nack = Settlement { first, last: first, attempt: 1, verdict: Verdict::Release, failure: None };
+    let other = shard.new_consumer();
+
+    for op in [
+        common::create_queue(client_id("b").queue_name().as_str(), QueueConfig::default()),
+        common::bind(TOPIC, queue.as_str(), "#"),
+        common::attach(other, queue.as_str(), 1),
+        ShardOp::Seek { queue: queue.clone(), to: SeekTo::Start(Start::Latest) }.into(),
+        ShardOp::Settle { consumer, settlements: vec![nack] }.into(),
+    ] {
+        assert_eq!(reason(&shard.run(op.clone())), Some(Reason::InvalidArgument), "{op:?}");
+    }
+}
+
+#[test]
+fn a_filter_keeps_the_binding_that_it_shares_with_a_removed_one() {
+    let mut shard = Fixture::new();
+    let consumer = shard.subscriber("a", "t/+");
+    shard.subscribe(consumer, "t/*", Qos::AtLeastOnce, RetainHandling::Never);
+
+    shard.unsubscribe(consumer, "t/*").unwrap();
+    shard.send(consumer, "t/x", 1);
+
+    assert_eq!(shard.receive(consumer), [1]);
+}
+
+#[test]
+fn a_revoked_filter_applies_to_no_waiting_message() {
+    let mut shard = Fixture::new();
+    let consumer = shard.subscriber("a", "t");
+    shard.send(consumer, "t", 1);
+
+    shard.run(MqttOp::Unsubscribe { consumer, filter: filter("t"), is_revoked: true }).unwrap();
+
+    assert_eq!(shard.held(consumer)[0].matched, None);
+    shard.check();
+}
+
+#[test]
+fn a_shared_subscription_lasts_until_its_last_session_leaves() {
+    const SHARED: &str = "$share/g/t/+";
+    let mut shard = Fixture::new();
+    let queue = filter(SHARED).share_queue().unwrap();
+    let [first, second] = ["a", "b"].map(|client| shard.subscriber(client, SHARED));
+
+    shard.send(first, "t/x", 1);
+    shard.disconnect(first);
+    shard.restart();
+    shard.unsubscribe(second, SHARED).unwrap();
+    shard.restore();
+    assert_eq!(shard.driver.queue(queue.as_str()).counters.ready, 1);
+    assert_eq!(shard.session("a").unwrap().waiting, 0);
+
+    shard.run(common::delete_queue(queue.as_str())).unwrap();
+    let resumed = shard.connect("a");
+    shard.send(resumed, "t/x", 2);
+    assert_eq!(shard.driver.queue(queue.as_str()).counters.ready, 1);
+
+    shard.delete("a").unwrap();
+    assert!(shard.driver.state().queue(&queue).is_none());
+    shard.check();
+}
+
+#[test]
+fn ten_thousand_sessions_are_listed_in_pages_and_each_receives_only_its_messages() {
+    let mut shard = Fixture::new();
+    let subscribe = |n| shard.subscriber(&format!("d{n}"), &format!("+/{n}/#"));
+    let connections: Vec<ConsumerId> = (0..10_000).map(subscribe).collect();
+
+    shard.send(connections[0], "plant/77/valve", 1);
+    assert_eq!(shard.receive(connections[77]), [1]);
+    assert!(connections.iter().all(|connection| shard.held(*connection).is_empty()));
+
+    let state = shard.driver.state();
+    let last = state.mqtt_sessions(None).nth(3_999).unwrap().client_id;
+    assert_eq!(state.mqtt_sessions(Some(&last)).count(), 6_000);
+    assert_eq!(state.mqtt_stats().connected, 10_000);
+}
