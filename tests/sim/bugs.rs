@@ -44,6 +44,7 @@ pub const BUGS: &[&str] = &[
     "accept a fenced producer",
     "a refusal uses up a producer's number",
     "a duplicate message ID is not detected",
+    "the identifier of a message with QoS 2 is forgotten",
     // Nodes and clients.
     "a backfill misses a message",
     "a header binding misses a message",
@@ -60,6 +61,7 @@ pub const BUGS: &[&str] = &[
     "a leader short of disk or memory keeps leading",
     "a sick leader keeps leading",
     "a link ignores its checkpoint",
+    "a connection does not wait for an earlier will",
 ];
 
 /// Looks up a name in [`BUGS`] and returns it as a static string.

@@ -5,7 +5,7 @@
 //!
 //! - `cluster`: the nodes as simulated hosts. They call the real `Node::start`.
 //! - `faults`: fault injection, one file per area.
-//! - `workload`: publishers, consumers, readers and an administrator, which use the public client, and AMQP clients.
+//! - `workload`: publishers, consumers, readers and an administrator, which use the public client, and AMQP and MQTT clients.
 //! - `oracle`: the invariant checks, one file per invariant.
 //! - `scenario`: scripted tests, for situations that random seeds are unlikely to produce.
 

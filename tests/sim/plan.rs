@@ -15,6 +15,8 @@ pub(crate) const NODES: u64 = 3;
 pub(crate) const CLIENT_PORT: u16 = 7411;
 /// The AMQP port of every node.
 pub(crate) const AMQP_PORT: u16 = 5672;
+/// The MQTT port of every node.
+pub(crate) const MQTT_PORT: u16 = 1883;
 pub(crate) const PEER_PORT: u16 = 7421;
 
 /// The configuration, faults and workload of one run.
@@ -87,6 +89,8 @@ pub(crate) struct Workload {
     pub(crate) amqp: bool,
     /// Messages pass a chain of links.
     pub(crate) links: bool,
+    /// MQTT clients run next to the others.
+    pub(crate) mqtt: bool,
 }
 
 impl Plan {
@@ -101,6 +105,7 @@ impl Plan {
             shards: choose_shards(seed),
             amqp: Rng::new(seed, "amqp").percent(50),
             links: Rng::new(seed, "links").percent(40),
+            mqtt: Rng::new(seed, "mqtt").percent(40),
             ..choose_workload(&mut rng)
         };
         let (shortage, dns_outage) = (choose_shortage(seed), Rng::new(seed, "names").percent(25));
@@ -130,6 +135,13 @@ impl Plan {
     #[must_use]
     pub fn with_links(mut self) -> Self {
         self.workload.links = true;
+        self
+    }
+
+    /// Adds the MQTT clients, which only some seeds have.
+    #[must_use]
+    pub fn with_mqtt(mut self) -> Self {
+        self.workload.mqtt = true;
         self
     }
 
@@ -192,7 +204,7 @@ fn choose_config(rng: &mut Rng) -> Config {
             dashboard: None,
             amqp: Some(format!("0.0.0.0:{AMQP_PORT}")),
             amqps: None,
-            mqtt: None,
+            mqtt: Some(format!("0.0.0.0:{MQTT_PORT}")),
             mqtts: None,
             management: None,
         },
@@ -264,6 +276,7 @@ fn choose_workload(rng: &mut Rng) -> Workload {
         shards: 0,
         amqp: false,
         links: false,
+        mqtt: false,
     }
 }
 

@@ -20,6 +20,9 @@ pub const PROBES: &[&str] = &[
     "AMQP topology checked",
     "AMQP transaction committed",
     "AMQP transaction rolled back",
+    "MQTT retained message checked",
+    "MQTT session resumed",
+    "MQTT message delivered again",
     "attached consumer taken over",
     "backfill scan completed",
     "backup restored and compared",
@@ -84,6 +87,7 @@ pub const PROBES: &[&str] = &[
     "publish refused for a full disk",
     "publish to several topics",
     "quarantine",
+    "repeated MQTT message recognized",
     "replication of purged entries stopped",
     "reply found no inbox",
     "reply put into another node's inbox",
@@ -103,6 +107,7 @@ pub const PROBES: &[&str] = &[
     "torn tail truncated",
     "unsent grant requeued",
     "unsettled messages compacted",
+    "will published",
 ];
 
 /// Returns the required probes that have no hits in `reached`.

@@ -30,7 +30,10 @@ pub(crate) fn pending_work(cluster: &Cluster, oracle: &Oracle) -> Option<String>
             return Some(format!("{node}: {queue} is not drained: {counters:?}"));
         }
     }
-    let queues = read_default_shard(cluster, |shard| oracle.queues.pending_work(shard).or_else(|| oracle.links.pending_work(shard)));
+    let queues = read_default_shard(cluster, |shard| {
+        let links = || oracle.links.pending_work(shard);
+        oracle.queues.pending_work(shard).or_else(links).or_else(|| oracle.mqtt.pending_work(shard))
+    });
     queues
         .into_iter()
         .flatten()
@@ -48,6 +51,7 @@ pub(crate) fn check(cluster: &Cluster, oracle: &mut Oracle) {
     oracle.check(replicas::check_same_rows(&replicas_by_node(cluster)));
     oracle.check(order::check_final(&oracle.history));
     oracle.check(forwarding::check_final(&oracle.history));
+    oracle.check(oracle.mqtt.check_final());
     for result in read_default_shard(cluster, |shard| oracle.queues.check_final(&oracle.history, shard)) {
         oracle.check(result);
     }

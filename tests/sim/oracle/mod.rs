@@ -17,6 +17,7 @@ mod history;
 mod leases;
 pub(crate) mod links;
 mod lost;
+pub(crate) mod mqtt;
 mod order;
 pub(crate) mod progress;
 mod queues;
@@ -69,6 +70,7 @@ pub(crate) struct Oracle {
     pub(crate) replies: replies::ReplyChecker,
     pub(crate) queues: queues::QueueChecker,
     pub(crate) links: links::LinkChecker,
+    pub(crate) mqtt: mqtt::MqttChecker,
     violation: Option<Violation>,
 }
 

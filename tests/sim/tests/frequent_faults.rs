@@ -95,3 +95,19 @@ fn links_move_each_message_once_and_in_order_while_leaders_fail() {
         assert!(report.probe_hits.contains_key("link moved a batch"), "seed {seed} moved nothing");
     }
 }
+
+#[test]
+fn mqtt_sessions_keep_their_promises_while_leaders_fail() {
+    let _core = one_core();
+    let faults =
+        [(FaultKind::IsolateLeader, 2_000), (FaultKind::Kill, 2_000), (FaultKind::TransferLeader, 1_500)];
+    let faults = faults.map(|(kind, ms)| (kind, Duration::from_millis(ms)));
+
+    for seed in first_seeds(3) {
+        let plan = Plan::from_seed(seed, Duration::from_secs(8)).with_faults(&faults).with_mqtt();
+        let report = run(RunOptions { plan, bug: None, print: false });
+
+        assert!(report.violation.is_none(), "{}", report.explain(None));
+        assert!(report.probe_hits.contains_key("will published"), "seed {seed} lost no connection");
+    }
+}

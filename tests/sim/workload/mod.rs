@@ -1,11 +1,12 @@
 //! The workload: publishers, consumers, readers and an administrator.
 //!
-//! They run on two client hosts, use the public client library or AMQP, and report what they observe to the oracle.
+//! They run on two client hosts, use the public client library, AMQP or MQTT, and report what they observe to the oracle.
 
 mod admin;
 mod amqp;
 mod compacted;
 mod consumer;
+mod mqtt;
 mod pauser;
 mod producer;
 mod publisher;
@@ -68,6 +69,8 @@ pub(crate) struct Shared {
     files: Vec<RefCell<producer::InputFile>>,
     /// The sharded namespace, once it exists.
     sharded: RefCell<Option<sharded::ShardedNamespace>>,
+    /// The state of each MQTT client's session.
+    mqtt_sessions: mqtt::Sessions,
     /// Counts client starts, so that each one gets a different random stream.
     clients_started: Cell<u64>,
 }
@@ -86,6 +89,7 @@ impl Shared {
             compacted_topic: Cell::new(None),
             files: (0..plan.workload.producers).map(|_| RefCell::default()).collect(),
             sharded: RefCell::default(),
+            mqtt_sessions: mqtt::Sessions::default(),
             clients_started: Cell::new(0),
         })
     }
@@ -215,6 +219,9 @@ async fn run_host(shared: Rc<Shared>, host_index: u64) -> turmoil::Result {
     }
     if shared.workload.amqp {
         tokio::task::spawn_local(amqp::run(Rc::clone(&shared), host_index));
+    }
+    if shared.workload.mqtt {
+        mqtt::start(&shared, host_index);
     }
     consumer::run(shared, host_index).await
 }
