@@ -69,12 +69,23 @@ fn plans(
     tasks: &BTreeMap<LinkKey, Task>,
     term: &LinkTerm,
 ) -> Vec<Arc<Plan>> {
+    let is_upstream =
+        |row: &Link| matches!(row.key.kind, LinkKind::FederationUpstream | LinkKind::FederationUpstreamSet);
     let upstreams: Vec<&Link> = links.iter().map(Arc::as_ref).filter(|row| is_upstream(row)).collect();
 
     let virtual_host = virtual_host_of(term.namespace().as_str());
     let derived = federation::plans(objects, &upstreams, virtual_host, |key| tasks.contains_key(key));
 
-    links.iter().filter(|row| !is_upstream(row)).map(Plan::of_row).chain(derived).collect()
+    let stored = links.iter().filter(|row| !is_upstream(row)).map(|row| plan_of_row(row, tasks));
+    stored.chain(derived.into_iter().map(Arc::new)).collect()
+}
+
+/// Parses only a row that has changed, because a shard can have a thousand.
+fn plan_of_row(row: &Arc<Link>, tasks: &BTreeMap<LinkKey, Task>) -> Arc<Plan> {
+    match tasks.get(&row.key) {
+        Some(Task { plan, .. }) if plan.row.as_ref() == Some(row) => Arc::clone(plan),
+        _ => Arc::new(Plan::of_row(row)),
+    }
 }
 
 /// Whether the row is an upstream or a set of them, which has no task of its own.
@@ -84,7 +95,7 @@ fn is_upstream(row: &Link) -> bool {
 
 /// Starts, replaces and removes tasks, so that they match the plans.
 fn follow(
-    plans: Vec<Plan>,
+    plans: Vec<Arc<Plan>>,
     mut old: BTreeMap<LinkKey, Task>,
     node: &Node,
     term: &LinkTerm,
@@ -93,7 +104,7 @@ fn follow(
 
     for plan in plans {
         let task = match old.remove(&plan.key) {
-            Some(task) if *task.plan == plan => task,
+            Some(task) if Arc::ptr_eq(&task.plan, &plan) || task.plan == plan => task,
             Some(task) if task.plan.id == plan.id => Task::start(plan, Some(task), node, term),
             Some(deleted) => {
                 term.spawn(deleted.delete());
@@ -112,8 +123,7 @@ fn follow(
 
 impl Task {
     /// The new task waits for its predecessor, so that a link never runs twice on one node.
-    fn start(plan: Plan, predecessor: Option<Self>, node: &Node, term: &LinkTerm) -> Self {
-        let plan = Arc::new(plan);
+    fn start(plan: Arc<Plan>, predecessor: Option<Self>, node: &Node, term: &LinkTerm) -> Self {
         let context = LinkContext::new(node, term, &plan, predecessor.as_ref().map(|task| &task.context));
 
         let own_plan = Arc::clone(&plan);
