@@ -56,7 +56,7 @@ test("queues and exchanges from forms and commands equal an application's declar
   await cli.run("exchange create events --vhost declared --type topic --argument alternate-exchange=failed");
   await host.run("queue bind overflow failed");
   await assert.rejects(host.run("queue create emails --type quorum"), /inequivalent arg/);
-  await assert.rejects(host.run("queue create mixed failed --type quorum"), /only a name, a type and arguments/);
+  await assert.rejects(host.run("queue create mixed --ttl 1h --type quorum"), /cannot have Quorate's own settings/);
 
   const channel = await openChannel(t, "declared");
   await channel.assertExchange("failed", "fanout");
@@ -173,8 +173,9 @@ test("user without a tag or a role cannot use the dashboard, and the last admini
   await cli.run("vhost add plain");
   await addUser("app", "management", "plain", ".*", ".*", ".*");
   const tab = await newTab(t, cli, { user: "app" });
+  await tab.page.goto(`${tab.node.url}/`);
   await cli.run("user tags app");
-  await eventually(() => assert.match(tab.page.url(), /sign-in/));
+  await tab.waitFor("h1", /^Sign in$/);
 
   await tab.fill({ User: "app", Password: cluster.password });
   await tab.press("Sign in", { status: 403 });

@@ -6,7 +6,6 @@
 
 mod changes;
 mod consumer;
-mod default_topic;
 mod holders;
 pub(crate) mod mqtt;
 mod namespace;
@@ -17,6 +16,7 @@ mod publish;
 pub(crate) mod sessions;
 mod settle;
 mod shard_client;
+mod standard_topics;
 
 pub use consumer::{AttachRequest, Consumer, DeliveryRun, PullRequest, Pulled, ReadLimits};
 pub use holders::Holders;
@@ -27,3 +27,4 @@ pub use outcome::{PendingPublish, Published};
 pub use publish::{EncodedPublish, Sequence, Shortage};
 pub use settle::PendingSettle;
 pub use shard_client::ShardClient;
+pub(crate) use standard_topics::standard_topic;

@@ -7,7 +7,7 @@ use crate::data::quotas::Exceeded;
 use crate::data::session;
 use crate::observe::traces::{Kind, Spans};
 use quorate_machine::{CommitSettle, Publishes, ShardOp};
-use quorate_types::{DEFAULT_EXCHANGE, Reason, Refusal, Rope};
+use quorate_types::{Reason, Refusal, Rope};
 use quorate_wire::slow_transfer_time;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -87,7 +87,7 @@ impl ShardClient {
     ) -> PendingPublish {
         let mut spans = Spans::default();
         let mut demand = Demand::OF_REFUSED_REQUEST;
-        let mut lacks_default_topic = false;
+        let mut missing_topic = None;
         let mut permitted = request.and_then(|mut request| {
             if let ShardOp::Commit(commit) = &mut request.op {
                 commit.settles.iter_mut().for_each(|settle| settle.token = self.token_of_user(settle.token));
@@ -99,7 +99,7 @@ impl ShardClient {
             spans.set_str("quorate.namespace", self.namespace.as_str());
 
             self.check_operation(publishes, settles)?;
-            lacks_default_topic = self.lacks_default_topic(publishes);
+            missing_topic = self.missing_standard_topic(publishes);
             demand = Demand {
                 messages: publishes.messages(),
                 bytes: publishes.fragment_bytes(),
@@ -109,8 +109,8 @@ impl ShardClient {
             Ok(request)
         });
 
-        if lacks_default_topic
-            && let Err(refusal) = Box::pin(self.create_standard_topic(DEFAULT_EXCHANGE)).await
+        if let Some(topic) = missing_topic
+            && let Err(refusal) = Box::pin(self.create_standard_topic(&topic)).await
         {
             permitted = Err(refusal);
         }

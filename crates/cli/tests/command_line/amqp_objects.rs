@@ -31,6 +31,17 @@ fn binding_matches_as_the_type_of_its_exchange_says() {
 }
 
 #[test]
+fn standard_exchange_has_its_type_before_an_amqp_client_has_connected() {
+    let dev = Dev::prepare(&["queue create q --ttl 1h", "queue bind q amq.direct #"]);
+
+    dev.assert_refused("publish amq.direct x --routing-key paid", "UNROUTABLE");
+    dev.assert_refused("publish amq.fanout x", "UNROUTABLE");
+    for kind in ["direct", "fanout"] {
+        assert_eq!(json(&dev, &format!("topic describe amq.{kind}"))["type"], kind);
+    }
+}
+
+#[test]
 fn plain_queue_equals_a_declared_one() {
     let dev = Dev::prepare(&[
         "queue create plain",

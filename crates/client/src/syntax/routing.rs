@@ -29,7 +29,7 @@ pub fn format_topic_binding(binding: &v1::TopicBinding) -> String {
 }
 
 fn with_arguments(condition: String, arguments: &str) -> String {
-    if arguments.is_empty() { condition } else { format!("{condition} (arguments {arguments})") }
+    if matches!(arguments, "" | "{}") { condition } else { format!("{condition} (arguments {arguments})") }
 }
 
 fn with_headers(filter: &str, kind: v1::FilterKind, required: Option<&v1::HeaderMatch>) -> String {
@@ -44,7 +44,10 @@ fn with_headers(filter: &str, kind: v1::FilterKind, required: Option<&v1::Header
         .map(|header| format!("{}:={}", header.name, header.value.escape_ascii()));
 
     let headers: Vec<String> = strings.chain(others).chain(required.names.iter().cloned()).collect();
-    if filter.is_empty() && kind == v1::FilterKind::All && !headers.is_empty() {
+    if headers.is_empty() {
+        return if is_any { "no message".to_owned() } else { format_filter(filter, kind) };
+    }
+    if filter.is_empty() && kind == v1::FilterKind::All {
         return headers.join(if is_any { " or " } else { " and " });
     }
 

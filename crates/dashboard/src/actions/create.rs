@@ -83,7 +83,7 @@ pub(super) async fn queue(visit: &Visit) -> Result<Done, Failure> {
     };
     // Otherwise a mistyped topic could be created automatically.
     let source = visit.client.describe_topic(topic).await?.topic;
-    let binding = typed_binding(exchange_kind(source.as_ref()), topic, name, Some(filter), "")
+    let binding = typed_binding(exchange_kind(topic, source.as_ref()), topic, name, Some(filter), "")
         .map_err(Failure::Refused)?;
     visit.client.create_bound_queue(config, binding, parse_start(start).map_err(Failure::invalid)?).await?;
 
@@ -99,10 +99,10 @@ pub(super) async fn queue(visit: &Visit) -> Result<Done, Failure> {
 
 pub(super) async fn bind_dialog(visit: &Visit) -> Result<Dialog, Failure> {
     require_some_name(visit)?;
-    let kind = exchange_kind(visit.client.find_topic(visit.name()).await?.as_ref());
+    let kind = exchange_kind(visit.name(), visit.client.find_topic(visit.name()).await?.as_ref());
 
     let key = |label, default| Field::new(visit, "filter", label, default);
-    let condition = match kind {
+    let condition = match kind.unwrap_or(ExchangeKind::Topic) {
         ExchangeKind::Topic => Some(key("Routing key", "#").hint(FILTER_HINT)),
         ExchangeKind::Direct => {
             Some(key("Routing key", "").hint("A message must have exactly this key. There are no wildcards."))
@@ -137,7 +137,7 @@ pub(super) async fn bind(visit: &Visit) -> Result<Done, Failure> {
     let arguments = visit.params.given("arguments").map(|lines| parse_arguments(lines.lines()));
     let arguments = arguments.transpose().map_err(Failure::invalid)?;
 
-    let kind = exchange_kind(visit.client.find_topic(topic).await?.as_ref());
+    let kind = exchange_kind(topic, visit.client.find_topic(topic).await?.as_ref());
     let binding = typed_binding(kind, topic, target, key, arguments.as_deref().unwrap_or_default())
         .map_err(Failure::Refused)?;
     let filter = binding.filter.clone();

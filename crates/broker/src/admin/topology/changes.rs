@@ -8,6 +8,7 @@ use crate::auth::Requirement;
 use crate::auth::{Caller, hide_in_refusal};
 use crate::data::gateway::{Gateway, NamespaceShards, ShardLocation};
 use crate::data::session;
+use crate::messaging::standard_topic;
 use futures::future::try_join_all;
 use quorate_machine::DeleteConditions;
 use quorate_machine::{Answer, Envelope, Op, OpError, Origin, QueueSetting, ShardOp, TopicSetting};
@@ -120,6 +121,9 @@ async fn change_shard<Q: ShardChange>(
         if let Op::Shard(ShardOp::Cancel { topic, offset }) = &op {
             check_backfills_passed(gateway, location, topic, *offset).await?;
         }
+        if let Op::Shard(ShardOp::Bind { topic, .. } | ShardOp::BindTopic { from: topic, .. }) = &op {
+            create_if_standard(gateway, location, topic).await?;
+        }
         if let Some(target) = target_topic(&op) {
             check_target_exists(gateway, location, target).await?;
         }
@@ -150,6 +154,24 @@ async fn change_shard<Q: ShardChange>(
         }
     }
     Q::response(&answer)
+}
+
+/// Creates a standard exchange in a namespace that no AMQP client has opened yet. A binding would otherwise create it as an
+/// ordinary topic, or fail.
+async fn create_if_standard(
+    gateway: &Gateway,
+    location: ShardLocation,
+    topic: &TopicName,
+) -> Result<(), Refusal> {
+    let Some(create) = standard_topic(topic.as_str()) else { return Ok(()) };
+    if !location.place.is_home_of(topic.as_str()) {
+        return Ok(());
+    }
+
+    match gateway.call(location.group, create, gateway.deadline()).await {
+        Err(refusal) if refusal.reason != Reason::TopicExists => Err(refusal),
+        _ => Ok(()),
+    }
 }
 
 /// Deletes a new queue after one of its bindings was refused. Returns the refusal for the client.

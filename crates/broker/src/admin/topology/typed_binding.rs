@@ -3,31 +3,37 @@
 use super::convert::selector_to_proto;
 use crate::admin::definitions::objects::parse_arguments;
 use quorate_amqp::codec::TableBuilder;
-use quorate_amqp::topology::{Binding, Destination, ExchangeKind};
-use quorate_machine::Annotations;
+use quorate_amqp::topology::{Binding, Destination, ExchangeDeclaration, ExchangeKind, is_declared};
 use quorate_types::{Filter, Refusal};
 use quorate_wire::{self as wire, v1};
 
-/// The kind of exchange that a described topic is. A topic that is missing or was not declared routes by patterns.
-pub fn exchange_kind(topic: Option<&v1::Topic>) -> ExchangeKind {
-    let annotations = topic.and_then(|topic| topic.config.as_ref()).map(|config| &config.annotations);
+/// The kind of exchange that the topic `name` is, or will be if it is a standard exchange. `None` for any other missing topic,
+/// and for a topic that was not declared over AMQP. Both route by patterns.
+pub fn exchange_kind(name: &str, topic: Option<&v1::Topic>) -> Option<ExchangeKind> {
+    let annotations = match topic.and_then(|topic| topic.config.as_ref()) {
+        Some(config) => config.annotations.iter().collect(),
+        None => {
+            ExchangeDeclaration::standard().find(|exchange| exchange.name.as_str() == name)?.annotations()
+        }
+    };
 
-    ExchangeKind::of(&annotations.into_iter().flatten().collect::<Annotations>())
+    is_declared(&annotations).then(|| ExchangeKind::of(&annotations))
 }
 
-/// The binding that AMQP's `queue.bind` creates from an exchange of this kind.
+/// The binding that AMQP's `queue.bind` creates from an exchange of this [kind](exchange_kind).
 ///
 /// `key` defaults to `#` for patterns, and to the empty key otherwise. `arguments` is a JSON object, or empty.
 ///
 /// # Errors
 /// `INVALID_ARGUMENT` if a name is malformed, or if the key or the arguments do not fit the kind.
 pub fn typed_binding(
-    kind: ExchangeKind,
+    kind: Option<ExchangeKind>,
     topic: &str,
     queue: &str,
     key: Option<&str>,
     arguments: &str,
 ) -> Result<v1::Binding, Refusal> {
+    let kind = kind.unwrap_or(ExchangeKind::Topic);
     let has_patterns = kind == ExchangeKind::Topic;
     let key = key.unwrap_or(if has_patterns { Filter::ALL } else { "" });
 
@@ -51,7 +57,7 @@ mod tests {
     use super::*;
 
     fn filter(kind: ExchangeKind, key: Option<&str>) -> (String, v1::FilterKind) {
-        let binding = typed_binding(kind, "orders", "packing", key, "").unwrap();
+        let binding = typed_binding(Some(kind), "orders", "packing", key, "").unwrap();
         (binding.filter.clone(), binding.filter_kind())
     }
 
@@ -62,13 +68,16 @@ mod tests {
         assert_eq!(filter(ExchangeKind::Fanout, Some("a")), ("a".to_owned(), v1::FilterKind::All));
         assert_eq!(filter(ExchangeKind::Topic, None), ("#".to_owned(), v1::FilterKind::Unspecified));
         assert_eq!(filter(ExchangeKind::Topic, Some("")), (String::new(), v1::FilterKind::Pattern));
-        assert!(typed_binding(ExchangeKind::ConsistentHash, "orders", "packing", Some("#"), "").is_err());
+        assert!(
+            typed_binding(Some(ExchangeKind::ConsistentHash), "orders", "packing", Some("#"), "").is_err()
+        );
     }
 
     #[test]
     fn arguments_are_a_condition_only_on_a_headers_exchange() {
-        let headers =
-            |kind| typed_binding(kind, "orders", "packing", None, r#"{"format":"pdf"}"#).unwrap().headers;
+        let headers = |kind| {
+            typed_binding(Some(kind), "orders", "packing", None, r#"{"format":"pdf"}"#).unwrap().headers
+        };
 
         assert_eq!(headers(ExchangeKind::Headers).unwrap().headers[0].name, "format");
         assert_eq!(headers(ExchangeKind::Fanout), None);

@@ -5,7 +5,6 @@ use super::stream::or_stream;
 use crate::commands::choices::{Choices, one_of, word_for};
 use crate::commands::topic::{add_forwarding, remove_forwarding};
 use clap::{ArgGroup, Args};
-use quorate_amqp::topology::ExchangeKind;
 use quorate_cli_core::output::Output;
 use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::output::message_text::parse_header;
@@ -45,8 +44,8 @@ impl ConditionArgs {
         queue: &str,
     ) -> Result<v1::Binding, Failure> {
         let kind = match self.filter_kind {
-            Some(_) => ExchangeKind::Topic,
-            None => exchange_kind(client.find_topic(topic).await?.as_ref()),
+            Some(_) => None,
+            None => exchange_kind(topic, client.find_topic(topic).await?.as_ref()),
         };
         let arguments = self.headers.arguments.clone().unwrap_or_default();
         let mut binding = typed_binding(kind, topic, queue, self.filter.as_deref(), &arguments)

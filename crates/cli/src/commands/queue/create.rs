@@ -51,13 +51,11 @@ pub(super) async fn run(client: &Client, args: CreateArgs, output: Output) -> Re
         return Err(mixed_with_settings());
     }
 
-    let source = match &topic {
-        Some(topic) => client.find_topic(topic).await?,
+    let exchange = match &topic {
+        Some(topic) => exchange_kind(topic, client.find_topic(topic).await?.as_ref()),
         None => None,
     };
-    let binding = topic
-        .as_ref()
-        .map(|topic| typed_binding(exchange_kind(source.as_ref()), topic, &name, filter.as_deref(), ""));
+    let binding = topic.as_ref().map(|topic| typed_binding(exchange, topic, &name, filter.as_deref(), ""));
     let binding = binding.transpose().map_err(Failure::Refused)?;
 
     if declaration.is_given() {
@@ -65,9 +63,7 @@ pub(super) async fn run(client: &Client, args: CreateArgs, output: Output) -> Re
         if let Some(stream) = client.find_stream(&name).await {
             return finish_stream(client, &name, &stream.name, binding, output).await;
         }
-    } else if has_settings
-        || !find_or_declare(client, &name, topic.is_none() || source.is_some_and(is_exchange)).await?
-    {
+    } else if has_settings || !find_or_declare(client, &name, topic.is_none() || exchange.is_some()).await? {
         let config = v1::QueueConfig {
             priority_max: priority_max.into(),
             kind: kind.into(),
@@ -84,10 +80,6 @@ pub(super) async fn run(client: &Client, args: CreateArgs, output: Output) -> Re
         client.add_binding(binding.clone(), start).await?;
     }
     report(client, &name, binding, output).await
-}
-
-fn is_exchange(topic: v1::Topic) -> bool {
-    is_declared(&topic.config.unwrap_or_default().annotations.into_iter().collect())
 }
 
 /// Whether the queue now exists as an AMQP queue. A missing queue is declared if `may_declare` is set.
