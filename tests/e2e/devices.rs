@@ -178,6 +178,28 @@ async fn device_cannot_reach_the_messages_or_the_session_of_another() -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn refused_repetition_frees_its_packet_identifier() -> Result<()> {
+    let cluster = start_with_auth(1, no_extra_arguments).await?;
+    create_devices(&cluster, "{client_id}", &["ann"]).await?;
+    let mut backend = connect(&cluster, "admin", "backend", None).await?;
+    backend.subscribe("up/#", Qos::AtLeastOnce).await?;
+
+    // The second message stands for a repetition of the first, after the device has lost its permission.
+    let mut device = connect(&cluster, "ann", "a", None).await?;
+    for (topic, is_refused) in [("up/a/1", false), ("up/b/1", true), ("up/a/2", false)] {
+        device.publish(Publish { packet_id: 1, ..Publish::new(topic, "", Qos::ExactlyOnce) });
+        let answer = timeout(WAIT_TIMEOUT, device.next_event()).await??;
+        ensure!(
+            matches!(answer, Event::Received { code, .. } if code.is_error() == is_refused),
+            "{answer:?}"
+        );
+    }
+
+    ensure!(receive(&mut backend).await? == "up/a/1" && receive(&mut backend).await? == "up/a/2");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn topic_permission_cannot_be_bypassed_over_grpc() -> Result<()> {
     let cluster = start_with_auth(1, no_extra_arguments).await?;
     create_devices(&cluster, "{username}", &["ann"]).await?;
