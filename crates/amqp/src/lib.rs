@@ -14,6 +14,7 @@ mod connection;
 mod death_headers;
 mod exception;
 mod message;
+mod native_fields;
 mod publish_options;
 mod request;
 mod routing_keys;

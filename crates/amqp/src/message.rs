@@ -65,8 +65,10 @@ pub(crate) fn store_header(
     body_bytes: u64,
     stored: &mut Vec<u8>,
 ) {
-    put_length(AMQP_PROPERTIES, properties.len() as u64, stored);
-    stored.put_slice(properties);
+    if !properties.is_empty() {
+        put_length(AMQP_PROPERTIES, properties.len() as u64, stored);
+        stored.put_slice(properties);
+    }
 
     if !key.is_empty() {
         put_length(KEY, key.len() as u64, stored);
@@ -136,6 +138,11 @@ impl<'a> StoredMessage<'a> {
         let counter = offset.or(count);
 
         Ok(Self { deaths: &deliveries.deaths, counter, ..Self::parse(&deliveries.messages[index])? })
+    }
+
+    /// Whether the properties are built only from the fields of a gRPC message.
+    pub(crate) fn is_native(&self) -> bool {
+        self.view.amqp_properties.is_empty() && self.deaths.is_empty()
     }
 
     pub(crate) fn priority(&self) -> u8 {

@@ -11,7 +11,7 @@ use quorate_amqp::client::ConnectOptions;
 use quorate_amqp::codec::method::{BasicPublish, BasicReject, QueueDelete, TxCommit};
 use quorate_amqp::codec::{Properties, Value};
 use quorate_client::v1::{LinkAction, LinkState};
-use quorate_client::{BackupReader, BackupSource, BackupWriter};
+use quorate_client::{BackupReader, BackupSource, BackupWriter, ConsumerOptions, Message, PublisherOptions};
 use serde_json::json;
 use std::collections::BTreeMap;
 use tokio::net::TcpListener;
@@ -318,6 +318,28 @@ async fn restored_link_is_paused_and_creates_no_duplicate_while_it_runs_twice() 
     wait_for_length(&cluster, "from", 0).await?;
     assert_eq!(cluster.counters("to").await?.routed, published);
     application.expect("to", 0..published).await?;
+
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn message_from_grpc_keeps_its_fields() -> Result<()> {
+    let (cluster, mut application) = start().await?;
+    let client = cluster.client(0)?;
+    application.declare("from", json!({})).await?;
+    application.0.bind_queue(CHANNEL, "from", "amq.topic", "#").await?;
+
+    let mut message = Message::new("body").subject("a.b").key("7").header("region", "eu");
+    message.message_id = "id".to_owned();
+    client.publisher(PublisherOptions::default()).publish("amq.topic", message.clone()).await?;
+
+    let definition = json!({ "src-uri": remote(&cluster), "src-queue": "from", "dest-queue": "to", "dest-keep-address": true });
+    put(&client, "native", definition).await?;
+    wait_for_length(&cluster, "to", 1).await?;
+
+    let mut consumer = client.consume("to", ConsumerOptions::default()).await?;
+    assert_eq!(consumer.next().await.context("the consumer has ended")??.message, message);
+    consumer.close().await;
 
     cluster.finish().await
 }

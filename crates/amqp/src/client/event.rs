@@ -54,6 +54,8 @@ pub struct Message {
     pub properties: Bytes,
     /// The body.
     pub body: Bytes,
+    /// On the channel of a link: whether the message was published without AMQP properties.
+    pub is_native: bool,
 }
 
 /// A message from a queue.

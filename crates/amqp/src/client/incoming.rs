@@ -57,6 +57,8 @@ pub(super) struct Assembler {
     partial_messages: BTreeMap<u16, PartialMessage>,
     /// The channel of the last `link.position`, and the position of its next delivery.
     next_position: Option<(u16, u64)>,
+    /// Set by `link.native`, for the next message.
+    is_native: bool,
 }
 
 /// A message of which only the first frames have arrived.
@@ -69,6 +71,7 @@ struct PartialMessage {
     body: BytesMut,
     /// Includes the bytes of a body that is too large to keep.
     received_bytes: u64,
+    is_native: bool,
 }
 
 #[derive(Debug)]
@@ -149,6 +152,7 @@ impl Assembler {
         let event = match Method::decode(&payload)? {
             Method::BasicDeliver(_) | Method::BasicGetOk(_) | Method::BasicReturn(_) => {
                 let partial = PartialMessage {
+                    is_native: std::mem::take(&mut self.is_native),
                     method: payload,
                     header: None,
                     body: BytesMut::new(),
@@ -166,6 +170,10 @@ impl Assembler {
                     method: MethodId { class: class_id, method: method_id },
                 };
                 return Ok(Some(Incoming::Close { channel, reason }));
+            }
+            Method::LinkNative(_) => {
+                self.is_native = true;
+                return Ok(None);
             }
             Method::LinkPosition(position) => {
                 self.next_position = Some((channel, position.first));
@@ -227,6 +235,7 @@ impl PartialMessage {
             routing_key: payload.slice_ref(routing_key),
             properties,
             body,
+            is_native: self.is_native,
         };
 
         match Method::decode(payload)? {

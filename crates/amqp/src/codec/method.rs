@@ -213,6 +213,7 @@ methods! {
     20820 21 "link.inspect-ok" LinkInspectOk<'a> { origin: &'a [u8], lowest_unsettled: u64, waiting: u64 }
     20820 30 "link.position" LinkPosition { first: u64 }
     20820 40 "link.address" LinkAddress<'a> { exchange: &'a [u8], routing_key: &'a [u8] }
+    20820 50 "link.native" LinkNative {}
 }
 
 impl<'a> Method<'a> {

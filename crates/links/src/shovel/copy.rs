@@ -7,7 +7,7 @@ use crate::definition::shovel::{DestinationKind, Shovel, SourceKind};
 use crate::definition::uri::AmqpUri;
 use bytes::BytesMut;
 use quorate_amqp::client::Message;
-use quorate_amqp::codec::method::{BasicPublish, LinkAddress};
+use quorate_amqp::codec::method::{BasicPublish, LinkAddress, LinkNative};
 use quorate_amqp::codec::{ArrayBuilder, Properties, Table, TableBuilder, Value};
 use quorate_amqp::topology::virtual_host_of;
 use serde_json::{Map, Value as Json};
@@ -62,6 +62,9 @@ impl<'a> Copier<'a> {
         let changed =
             is_changed.then(|| self.changed_properties(&message.properties, removes_cc)).transpose()?;
 
+        if message.is_native && peer.is_quorate() {
+            peer.send(LinkNative {});
+        }
         if destination.keeps_address {
             peer.send(LinkAddress { exchange: &message.exchange, routing_key: &message.routing_key });
         }

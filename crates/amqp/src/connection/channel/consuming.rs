@@ -6,7 +6,8 @@ use super::consumers::{Consumer, Role};
 use super::unacked::TagRun;
 use super::{Channel, Context, Phase};
 use crate::codec::method::{
-    BasicCancel, BasicCancelOk, BasicConsume, BasicDeliver, BasicGet, BasicGetEmpty, BasicGetOk, LinkPosition,
+    BasicCancel, BasicCancelOk, BasicConsume, BasicDeliver, BasicGet, BasicGetEmpty, BasicGetOk, LinkNative,
+    LinkPosition,
 };
 use crate::connection::Activity;
 use crate::exception::{Exception, ReplyCode};
@@ -112,6 +113,10 @@ impl Channel {
         }
         for (delivery_tag, index) in (first_tag..).zip(0..deliveries.messages.len()) {
             let message = StoredMessage::delivered(deliveries, index)?;
+            if self.open.link.is_some() && message.is_native() {
+                context.send(self.number, LinkNative {});
+            }
+
             let method = BasicDeliver {
                 consumer_tag: tag,
                 delivery_tag,

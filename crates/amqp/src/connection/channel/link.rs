@@ -8,6 +8,7 @@
 //! - `link.inspect` returns the origin of a queue, its lowest unsettled position, and the number of messages for the link.
 //! - `basic.qos` also applies to existing consumers.
 //! - `link.address` gives the next message the exchange and routing key that its consumers will see.
+//! - `link.native` precedes a message that was published without AMQP properties, in either direction. It is stored in that form again.
 //! - The default exchange ignores `CC` and `BCC`, and an administrator may keep the `user_id` of a message.
 //! - With `must_store`, a commit is refused if one of its messages would reach no queue. With `forbids_eviction`, a commit that
 //!   settles a message is refused if it would evict another one.
@@ -29,6 +30,8 @@ pub(super) struct LinkMode {
     pub(super) must_store: bool,
     /// From `link.address`, for the next message.
     pub(super) address: Option<OriginalAddress>,
+    /// Set by `link.native`, for the next message.
+    pub(super) is_native: bool,
 }
 
 /// The address under which a message was first published.
@@ -56,7 +59,8 @@ impl Channel {
 
         let mode = if method.forbids_eviction { ConsumerMode::Mover } else { ConsumerMode::Link };
         let consumer = LinkConsumer { token, mode };
-        self.open.link = Some(LinkMode { consumer, must_store: method.must_store, address: None });
+        self.open.link =
+            Some(LinkMode { consumer, must_store: method.must_store, address: None, is_native: false });
         self.open.transaction.get_or_insert_default();
 
         context.send(self.number, LinkSelectOk {});
@@ -92,7 +96,7 @@ impl Channel {
         Ok(())
     }
 
-    fn link_mode(&mut self) -> Result<&mut LinkMode, Exception> {
+    pub(super) fn link_mode(&mut self) -> Result<&mut LinkMode, Exception> {
         self.open.link.as_mut().ok_or_else(|| ReplyCode::PreconditionFailed.because("expected 'link.select'"))
     }
 }

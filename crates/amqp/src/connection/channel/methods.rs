@@ -15,6 +15,7 @@ impl Channel {
         match method {
             Method::BasicPublish(publish) => return self.begin_publish(&publish, context),
             Method::LinkAddress(address) => self.set_original_address(address)?,
+            Method::LinkNative(_) => self.link_mode()?.is_native = true,
             Method::BasicAck(ack) => self.settle(ack.delivery_tag, ack.multiple, Verdict::Ack, context)?,
             Method::BasicNack(nack) => {
                 self.settle(nack.delivery_tag, nack.multiple, refusal(nack.requeue), context)?

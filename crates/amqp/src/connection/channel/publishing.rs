@@ -10,6 +10,7 @@ use crate::connection::Activity;
 use crate::connection::batch::{Message, Publish};
 use crate::exception::{Exception, ReplyCode};
 use crate::message::{self, StoredMessage};
+use crate::native_fields::native_fields;
 use crate::publish_options::IncomingMessage;
 use crate::request::{Call, KeyCheck};
 use crate::topology::{DEFAULT_EXCHANGE, Resource, exchange_of_topic, parse_exchange_name};
@@ -29,6 +30,8 @@ pub(super) struct Content {
     message: Message,
     /// Number of body bytes that have not arrived. `None` until the content header has arrived.
     missing_bytes: Option<u64>,
+    /// Whether a link has announced that the properties stand for the fields of a gRPC message.
+    is_native: bool,
 }
 
 /// The confirms of a channel. Its messages are numbered from 1, and are answered in that order.
@@ -76,9 +79,14 @@ impl Content {
             subjects(&list).try_for_each(|key| check(key))?;
         }
 
-        let with_address = with_reply_address(properties, consumers)?;
-        let encoded = with_address.as_deref().unwrap_or(header.properties);
-        message::store_header(encoded, &published, header.body_bytes, stored);
+        if let Some(fields) = self.is_native.then(|| native_fields(properties)).flatten() {
+            stored.extend(fields);
+            message::store_header(&[], &published, header.body_bytes, stored);
+        } else {
+            let with_address = with_reply_address(properties, consumers)?;
+            let encoded = with_address.as_deref().unwrap_or(header.properties);
+            message::store_header(encoded, &published, header.body_bytes, stored);
+        }
         *further_subjects = published.further_subjects;
 
         if header.body_bytes > BODY_BYTES_MAX {
@@ -161,6 +169,7 @@ impl Channel {
         stored.clear();
         let start = message::store_routing_key(routing_key, &mut stored);
 
+        let is_native = self.open.link.as_mut().is_some_and(|link| std::mem::take(&mut link.is_native));
         if let Some(link) = &mut self.open.link {
             target.may_impersonate |= target.is_administrator;
             if let Some(address) = link.address.take().filter(|_| method.exchange.is_empty()) {
@@ -180,7 +189,7 @@ impl Channel {
             further_subjects: String::new(),
             options: MessageOptions::default(),
         };
-        self.open.content = Some(Content { message, missing_bytes: None });
+        self.open.content = Some(Content { message, missing_bytes: None, is_native });
         Ok(Progress::Done)
     }
 
