@@ -287,7 +287,7 @@ async fn restored_link_is_paused_and_creates_no_duplicate_while_it_runs_twice() 
     let client = cluster.client(0)?;
     let uri = remote(&cluster);
 
-    let definition = json!({ "src-uri": uri, "src-queue": "from", "src-prefetch-count": 50, "dest-uri": uri, "dest-queue": "to" });
+    let definition = json!({ "src-uri": uri, "src-queue": "from", "src-prefetch-count": 50, "reconnect-delay": 1, "dest-uri": uri, "dest-queue": "to" });
     put(&client, "twice", definition).await?;
     wait_for_link(&client, "twice", |link| link.state() == LinkState::Running).await?;
 
@@ -300,22 +300,19 @@ async fn restored_link_is_paused_and_creates_no_duplicate_while_it_runs_twice() 
     let copy = client.namespace("copy");
     wait_for_link(&copy, "twice", |link| link.state() == LinkState::Paused).await?;
     copy.control_link(&key("twice"), LinkAction::Resume).await?;
+    wait_for_link(&copy, "twice", |link| link.state() != LinkState::Paused).await?;
 
+    // A restart ends the backoff, so that link takes over while the other one has messages in flight.
     let mut published = 0;
-    wait_until("each of the two to move many messages", async || {
-        application.publish("", "from", published..published + 200).await?;
-        published += 200;
+    for client in [&client, &copy].repeat(3) {
+        application.publish("", "from", published..published + 500).await?;
+        published += 500;
 
-        for client in [&client, &copy] {
-            let link = client.describe_link(&key("twice")).await?.link.unwrap_or_default();
-            ensure!(link.moved >= 3_000, "{link:?}");
-        }
-        Ok(())
-    })
-    .await?;
+        client.control_link(&key("twice"), LinkAction::Restart).await?;
+        wait_for_length(&cluster, "from", 0).await?;
+    }
 
     copy.control_link(&key("twice"), LinkAction::Pause).await?;
-    wait_for_length(&cluster, "from", 0).await?;
     assert_eq!(cluster.counters("to").await?.routed, published);
     application.expect("to", 0..published).await?;
 
