@@ -6,29 +6,11 @@
 mod context;
 mod definition;
 mod federation;
+mod hooks;
 mod memory;
 mod plan;
 mod shovel;
 mod supervisor;
 mod webhook;
 
-use context::Node;
-use futures::FutureExt;
-use quorate_amqp_server::AmqpServer;
-use quorate_broker::{Broker, LinkSyntax, RunLinks};
-use std::sync::Arc;
-
-/// Validates and redacts the definitions of all kinds of links.
-pub const SYNTAX: LinkSyntax = LinkSyntax {
-    parse: definition::summarize,
-    redact: definition::redact_json,
-    own_queue_name: context::own_queue_name,
-};
-
-/// Returns the function that runs the links of a shard while the node leads it.
-pub fn runner(broker: Broker, amqp: Arc<AmqpServer>) -> RunLinks {
-    let memory = memory::NodeMemory::new(broker.config().links.memory_bytes_max);
-    let node = Arc::new(Node { broker, amqp, memory });
-
-    Arc::new(move |term| supervisor::run(Arc::clone(&node), term).boxed())
-}
+pub use hooks::{SYNTAX, runner};
