@@ -4,17 +4,18 @@ use super::{
     ALLOW_LOOPBACK, Application, CHANNEL, key, put, start_cluster, wait_for_block, wait_for_length, wait_for_link,
 };
 use crate::access::{ADMIN_PASSWORD, start_with_auth};
-use crate::harness::{Authority, Cluster, free_block, wait_until};
+use crate::harness::{Authority, Cluster, WAIT_TIMEOUT, free_block, wait_until};
 use anyhow::{Context, Result, ensure};
 use bytes::BytesMut;
-use quorate_amqp::client::ConnectOptions;
-use quorate_amqp::codec::method::{BasicPublish, BasicReject, QueueDelete, TxCommit};
+use quorate_amqp::client::{ConnectOptions, Event};
+use quorate_amqp::codec::method::{BasicAck, BasicPublish, BasicReject, LinkSelect, QueueDelete, TxCommit};
 use quorate_amqp::codec::{Properties, Value};
 use quorate_client::v1::{LinkAction, LinkState};
 use quorate_client::{BackupReader, BackupSource, BackupWriter, ConsumerOptions, Message, PublisherOptions};
 use serde_json::json;
 use std::collections::BTreeMap;
 use tokio::net::TcpListener;
+use tokio::time::timeout;
 
 const ADMIN: ConnectOptions<'static> =
     ConnectOptions { user: "admin", password: ADMIN_PASSWORD, virtual_host: "/", heartbeat_s: 0, name: None };
@@ -337,6 +338,29 @@ async fn message_from_grpc_keeps_its_fields() -> Result<()> {
     let mut consumer = client.consume("to", ConsumerOptions::default()).await?;
     assert_eq!(consumer.next().await.context("the consumer has ended")??.message, message);
     consumer.close().await;
+
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn connection_that_was_taken_over_cannot_commit() -> Result<()> {
+    let (cluster, mut former) = start().await?;
+    let mut current = Application::connect(&cluster, ConnectOptions::default()).await?;
+    former.declare("from", json!({})).await?;
+    former.publish("", "from", 0..1).await?;
+
+    for connection in [&mut former, &mut current] {
+        connection.0.call(CHANNEL, LinkSelect { id: &[7; 16], ..Default::default() }).await?;
+        connection.0.consume(CHANNEL, "from").await?;
+        assert_eq!(connection.next_delivery().await?.position, Some(0));
+    }
+    let event = timeout(WAIT_TIMEOUT, former.0.next_event()).await??;
+    ensure!(matches!(event, Event::Cancelled { .. }), "{event:?}");
+
+    former.0.send(CHANNEL, BasicAck { delivery_tag: 1, multiple: false });
+    let refusal = former.publish("", "from", 1..2).await.err().context("the commit has succeeded")?;
+    ensure!(refusal.to_string().contains("STALE_LEASE"), "{refusal}");
+    assert_eq!(cluster.counters("from").await?.routed, 1);
 
     cluster.finish().await
 }

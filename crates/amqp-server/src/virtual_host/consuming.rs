@@ -51,6 +51,8 @@ impl VirtualHost {
 
         attachment.names.ack_timeout = None;
         attachment.names.counts_deliveries = false;
+        // A takeover looks like a deleted queue to this connection, whose commit would then succeed without its acks.
+        attachment.names.may_lose_leases = true;
         Ok(attachment)
     }
 
