@@ -1,11 +1,12 @@
 //! Checks new links, and lists the links of a shard.
 
 use crate::auth::Caller;
-use crate::auth::Requirement::{ChangePolicies, MessagingIn};
+use crate::auth::Requirement::{ChangePolicies, Global, MessagingIn};
 use crate::data::gateway::Gateway;
 use crate::data::links::{LinkReport, LinkState, LinkStatus, ShardLinks};
 use crate::net::ConnectError;
 use quorate_machine::{Link, LinkKey, LinkKind};
+use quorate_types::Permission::Administer;
 use quorate_types::{GroupId, NAME_BYTES_MAX, Reason, Refusal, UserName};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
@@ -105,6 +106,25 @@ pub(crate) fn prepare(
 
     let definition = new.definition.to_string();
     Ok(Link { key: new.key.clone(), id: services.new_id(), owner, is_paused, restarts: 0, definition })
+}
+
+/// Checks that a restored link gives the caller no permission that it lacks. Anyone can write a backup that names any owner.
+///
+/// # Errors
+/// `PERMISSION_DENIED`.
+pub(crate) fn check_may_restore(gateway: &Gateway, caller: &Caller, link: &Link) -> Result<(), Refusal> {
+    let acts_as_caller = link.key.kind != LinkKind::Move
+        && link.owner.as_ref().map(UserName::as_str) == caller.user()
+        && gateway.links().access.as_ref().is_some_and(|access| access.is_stored_user(caller));
+    if acts_as_caller || caller.may(Global(Administer)) {
+        return Ok(());
+    }
+
+    let text = format!(
+        "the backup has a link with other permissions than yours, so restoring it needs {}",
+        Global(Administer)
+    );
+    Err(Refusal::new(Reason::PermissionDenied, text))
 }
 
 /// Checks the name of a link.

@@ -2,6 +2,8 @@
 
 pub use super::content_hash::ContentHash;
 
+use crate::Link;
+use crate::rows::{self, RowKey};
 use bytes::Bytes;
 use quorate_types::{Millis, NamespaceId, NamespaceName, ShardPlace};
 use serde::{Deserialize, Serialize};
@@ -103,6 +105,14 @@ pub enum NamespaceRestore {
 }
 
 impl Restore {
+    /// The links that this step would store. The shard refuses a step with a row that cannot be decoded.
+    pub fn links(&self) -> impl Iterator<Item = Link> {
+        self.rows().filter_map(|row| {
+            let key = RowKey::decode(&row.key).filter(|key| matches!(key, RowKey::Link(_)))?;
+            rows::decode(key, &row.value).ok()
+        })
+    }
+
     /// Number of bytes of the entry block that belong to this step.
     pub(crate) fn fragment_bytes(&self) -> u64 {
         self.entries().iter().map(|entry| u64::from(entry.fragment_bytes)).sum()

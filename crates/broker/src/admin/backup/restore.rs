@@ -5,7 +5,9 @@
 //! carry the same *token*.
 
 use crate::admin::backup::parts::{hash_to_proto, invalid_restore, parse_part, parse_restore_token};
+use crate::admin::links;
 use crate::admin::topology::namespaces::{close_shards, open_shards, reopen_shards};
+use crate::auth::Caller;
 use crate::data::forwarder::{Numbering, Operation};
 use crate::data::gateway::{Gateway, NamespaceShards, unexpected_answer};
 use quorate_machine::{Answer, NamespaceRestore, NamespaceView, Op, Restore, RestoreStep, ShardOp, SystemOp};
@@ -40,6 +42,7 @@ pub(crate) async fn begin_restore(
 
 pub(crate) async fn restore_part(
     gateway: &Gateway,
+    caller: &Caller,
     request: v1::RestorePartRequest,
 ) -> Result<v1::RestorePartResponse, Refusal> {
     let token = parse_restore_token(&request.token)?;
@@ -53,7 +56,11 @@ pub(crate) async fn restore_part(
     if matches!(step, RestoreStep::Blocks(_)) {
         gateway.pressure().check(group)?;
     }
-    let op = Op::Shard(ShardOp::Restore(Box::new(Restore { token, number: request.part_number, step })));
+
+    let restore = Restore { token, number: request.part_number, step };
+    restore.links().try_for_each(|link| links::check_may_restore(gateway, caller, &link))?;
+
+    let op = Op::Shard(ShardOp::Restore(Box::new(restore)));
     let operation = Operation::new(Numbering::Gateway, op, payload);
     let answer = gateway.serving_group(group)?.forwarder.call(operation, gateway.deadline()).await?.reply?;
     let Answer::Restored { hash, .. } = answer else { return Err(unexpected_answer(&answer)) };

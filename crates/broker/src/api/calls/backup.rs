@@ -28,7 +28,7 @@ calls! {
     restore_part(v1::RestorePartRequest) -> v1::RestorePartResponse {
         needs: [OnAllNames(Administer, &request.namespace)],
         audit: None,
-        handler: restore::restore_part(admin.gateway(), request.clone()),
+        handler: restore::restore_part(admin.gateway(), &admin.client.caller, request.clone()),
     }
 
     // A backup contains the messages of all topics, whatever their names.
