@@ -30,7 +30,7 @@ pub(crate) struct LinkContext {
     pub(crate) monitor: LinkMonitor,
     /// Asks the link to finish the messages in flight and to return. It is dropped if that takes too long.
     pub(crate) stop: CancellationToken,
-    /// Whether this leader has run the link. Otherwise it may be a restored copy of a link that another cluster runs.
+    /// Whether this leader has run the link. Otherwise it may be a restored copy of a link that runs elsewhere.
     pub(crate) has_run: bool,
 }
 

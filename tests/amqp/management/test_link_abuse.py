@@ -18,6 +18,11 @@ class LinkAbuseTest(ClusterTest):
         self.admin.put(f"users/{name}", {"password": "word", "tags": tags})
         return User(self.cluster, name, "word")
 
+    def check_link(self, host, text):
+        links = self.admin.command(f"link list --vhost={host}")
+        if text not in links:
+            raise Failure(f"expected {text!r} in {links}")
+
     def test_administrator_of_one_namespace_restores_only_links_that_it_owns(self):
         self.add_host("tenancy")
         tenant = self.add_user("tenant", "management")
@@ -33,3 +38,27 @@ class LinkAbuseTest(ClusterTest):
         self.admin.put("parameters/shovel/tenancy/foreign", {"value": shovel, "paused": True})
         self.admin.command("backup tenancy --file=foreign.backup")
         self.assert_command_fails(tenant.try_command("restore tenancy=tenancy-theft --file=foreign.backup"), "PERMISSION_DENIED.*link")
+
+    def test_deleting_a_restored_copy_keeps_the_queue_of_the_original(self):
+        channel = self.add_host("original")
+        self.addCleanup(self.admin.request, "DELETE", "vhosts/rehearsal")
+        shovel = {"src-uri": "amqp:///original", "src-exchange": "amq.fanout", "dest-uri": "amqp:///original", "dest-queue": "copies"}
+        self.admin.put("parameters/shovel/original/copy", {"value": shovel})
+
+        eventually(lambda: self.check_link("original", "running"))
+        self.admin.command("link pause copy --vhost=original")
+        eventually(lambda: self.check_link("original", "paused"))
+        channel.basic_publish("amq.fanout", "", "precious")
+        [own] = [name for name in self.admin.names("queues/original") if name.startswith("quorate.link.")]
+
+        self.admin.command("backup original --file=original.backup")
+        self.admin.command("restore original=rehearsal --file=original.backup")
+        eventually(lambda: self.check_link("rehearsal", "paused"))
+        self.admin.command("link delete copy --yes --vhost=rehearsal")
+
+        def check_warning():
+            if not any("may be a restored copy" in log.read_text() for log in self.cluster.directory.glob("*.log")):
+                raise Failure("no node has said that it keeps the queue")
+
+        eventually(check_warning)
+        wait_for_lengths(channel, {own: 1})

@@ -3,8 +3,9 @@
 use super::fields::{Fields, invalid};
 use http::uri::Authority;
 use percent_encoding::percent_decode_str;
+use quorate_amqp::topology::namespace_of;
 use quorate_broker::{ConnectError, Endpoint, LinkTls, check_secret, check_secret_name};
-use quorate_types::{NAME_BYTES_MAX, Refusal};
+use quorate_types::{NAME_BYTES_MAX, NamespaceName, Refusal};
 use std::fmt;
 use thiserror::Error;
 
@@ -56,6 +57,11 @@ pub(crate) enum UriError {
 impl AmqpUri {
     pub(crate) fn local(virtual_host: &str) -> Self {
         Self { remote: None, virtual_host: virtual_host.to_owned() }
+    }
+
+    /// Whether the URI names this namespace of this cluster.
+    pub(crate) fn is_in(&self, namespace: &NamespaceName) -> bool {
+        self.remote.is_none() && namespace_of(&self.virtual_host) == namespace.as_str()
     }
 
     /// Reads a key with one URI, or with several for the nodes of one cluster. The list is never empty.

@@ -58,7 +58,7 @@ async fn remove(uris: &[AmqpUri], queue: &str, method: Method<'_>, context: &Lin
         Ok::<_, Problem>(())
     };
 
-    let reason = if context.has_run || uris.iter().all(|uri| uri.remote.is_none()) {
+    let reason = if context.has_run || uris.iter().all(|uri| uri.is_in(context.term.namespace())) {
         let Err(problem) = removing.await else { return };
         problem.to_string()
     } else {
