@@ -8,6 +8,7 @@ mod definition;
 mod federation;
 mod hooks;
 mod memory;
+mod moves;
 mod plan;
 mod shovel;
 mod supervisor;

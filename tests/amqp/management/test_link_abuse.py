@@ -1,8 +1,10 @@
 """Links, moves and the class `link` of AMQP give a user no permission that it lacks."""
 
+from concurrent.futures import ThreadPoolExecutor
+
 from cluster import Failure, eventually
 
-from .harness import EVERYTHING, ClusterTest, User, linking_cluster, wait_for_lengths
+from .harness import EVERYTHING, ClusterTest, User, length, linking_cluster, wait_for_lengths
 
 
 class LinkAbuseTest(ClusterTest):
@@ -22,6 +24,26 @@ class LinkAbuseTest(ClusterTest):
         links = self.admin.command(f"link list --vhost={host}")
         if text not in links:
             raise Failure(f"expected {text!r} in {links}")
+
+    def test_move_stops_when_its_user_loses_a_permission(self):
+        channel = self.add_host("revoked")
+        leaver = self.add_user("leaver")
+        self.admin.put("permissions/revoked/leaver", EVERYTHING)
+        for queue in ("salaries", "inbox"):
+            channel.queue_declare(queue, durable=True)
+        self.admin.command("publish --queue salaries --vhost=revoked", stdin="secret\n" * 5_000)
+
+        def has_started():
+            if length(channel, "inbox") == 0:
+                raise Failure("no message was moved")
+
+        with ThreadPoolExecutor() as pool:
+            moving = pool.submit(leaver.try_command, "move salaries inbox --yes --credit=1 --vhost=revoked")
+            eventually(has_started)
+            self.admin.put("permissions/revoked/leaver", {**EVERYTHING, "read": "^inbox$"})
+            self.assert_command_fails(moving.result(), "PERMISSION_DENIED.*no longer has consume")
+
+        self.assertLess(length(channel, "inbox"), 5_000)
 
     def test_administrator_of_one_namespace_restores_only_links_that_it_owns(self):
         self.add_host("tenancy")

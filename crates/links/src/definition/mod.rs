@@ -14,6 +14,7 @@ pub(crate) use redact::{redact, redact_json};
 
 use crate::context::{Ending, LinkContext};
 use crate::federation::{FederatedExchange, summarize_set, summarize_upstream};
+use crate::moves::Move;
 use fields::Fields;
 use quorate_broker::LinkSummary;
 use quorate_machine::LinkKind;
@@ -27,6 +28,7 @@ use webhook::Webhook;
 pub(crate) enum Definition {
     Shovel(Box<Shovel>),
     Webhook(Box<Webhook>),
+    Move(Box<Move>),
     /// Derived from an upstream and a policy.
     FederatedExchange(Box<FederatedExchange>),
 }
@@ -48,7 +50,8 @@ impl Definition {
             LinkKind::Shovel if Webhook::is_meant_by(json) => {
                 Ok(Self::Webhook(Webhook::parse(Fields::new(json)?)?.into()))
             }
-            LinkKind::Shovel | LinkKind::Move => Ok(Self::Shovel(Shovel::parse(Fields::new(json)?)?.into())),
+            LinkKind::Shovel => Ok(Self::Shovel(Shovel::parse(Fields::new(json)?)?.into())),
+            LinkKind::Move => Ok(Self::Move(Move::parse(Fields::new(json)?)?.into())),
             LinkKind::FederationUpstream | LinkKind::FederationUpstreamSet => {
                 Err(Refusal::invalid(format_args!("a {} moves no messages itself", kind.component())))
             }
@@ -59,6 +62,7 @@ impl Definition {
         match self {
             Self::Shovel(shovel) => shovel.summary(),
             Self::Webhook(webhook) => webhook.summary(),
+            Self::Move(link) => link.shovel.summary(),
             Self::FederatedExchange(link) => link.shovel.summary(),
         }
     }
@@ -68,6 +72,7 @@ impl Definition {
         match self {
             Self::Shovel(shovel) => crate::shovel::run(shovel, context).await,
             Self::Webhook(webhook) => crate::webhook::run(webhook, context).await,
+            Self::Move(link) => link.run(context).await,
             Self::FederatedExchange(link) => link.run(context).await,
         }
     }
@@ -80,7 +85,8 @@ impl Definition {
             }
             (Self::Shovel(old), _) => crate::shovel::clean_up(old, None, context).await,
             (Self::Webhook(_), _) => {}
-            (Self::FederatedExchange(_), Some(_)) => {}
+            (Self::Move(_) | Self::FederatedExchange(_), Some(_)) => {}
+            (Self::Move(old), None) => crate::shovel::clean_up(&old.shovel, None, context).await,
             (Self::FederatedExchange(old), None) => old.clean_up(context).await,
         }
     }

@@ -139,7 +139,10 @@ impl Runner<'_> {
 }
 
 /// Waits for `work`, and runs `background` in that time.
-async fn alongside<T>(work: impl Future<Output = T>, background: impl Future<Output = Infallible>) -> T {
+pub(crate) async fn alongside<T>(
+    work: impl Future<Output = T>,
+    background: impl Future<Output = Infallible>,
+) -> T {
     tokio::select! {
         biased;
         result = work => result,

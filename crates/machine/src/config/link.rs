@@ -47,7 +47,7 @@ pub enum LinkKind {
     FederationUpstream,
     /// A named list of upstreams.
     FederationUpstreamSet,
-    /// A shovel that the broker has defined for an operator's move. Its permissions are checked only when it is created.
+    /// A shovel that the broker has defined for an operator's move. It may declare its checkpoint queue, unlike its owner.
     Move,
 }
 

@@ -1,7 +1,7 @@
 //! Starts a move: a local shovel that finishes after the messages that are ready now.
 //!
 //! The link runs with all permissions, because its owner may be the user of a token, and may not declare its checkpoint queue. So
-//! the checks here must cover all that the link does.
+//! the checks here must cover all that the link does. For a stored user, the link repeats those of [`requirements`] while it runs.
 
 use super::{Admin, VirtualHost};
 use crate::admin::links::{self, Secrets};
@@ -200,6 +200,9 @@ fn definition(admin: &Admin, host: &VirtualHost, source: &QueueName, target: &Ta
         "dest-must-store": true,
         "dest-clear-user-id": !may_impersonate,
     });
+    if admin.gateway().links().access.as_ref().is_some_and(|access| access.is_stored_user(caller)) {
+        definition["user"] = caller.user().into();
+    }
     match target {
         Target::Queue(name) => definition["dest-queue"] = name.as_str().into(),
         Target::Topic(name) => definition["dest-exchange"] = name.as_str().into(),
