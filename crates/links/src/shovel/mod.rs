@@ -97,7 +97,10 @@ pub(crate) async fn run(shovel: &Shovel, context: &LinkContext) -> Ending {
     }
     context.monitor.update(|status| {
         status.pending = 0;
-        status.remaining = runner.progress.remaining;
+        // Before the first start, the count is not that of the checkpoint.
+        if runner.has_started {
+            status.remaining = runner.progress.remaining;
+        }
     });
     ending
 }
