@@ -216,6 +216,8 @@ pub struct PublishTarget {
     pub may_impersonate: bool,
     /// Whether the publisher is an administrator, who may do that on the channel of a link.
     pub is_administrator: bool,
+    /// Whether the channel of a link may give a message another exchange and routing key.
+    pub may_set_address: bool,
     /// How the exchange's messages get their options.
     pub rules: PublishRules,
     /// Set if the user may not use every routing key.

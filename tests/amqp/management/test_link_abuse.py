@@ -84,3 +84,17 @@ class LinkAbuseTest(ClusterTest):
 
         eventually(check_warning)
         wait_for_lengths(channel, {own: 1})
+
+    def test_only_a_user_that_may_publish_everywhere_keeps_the_address_of_a_message(self):
+        channel = self.add_host("forgery")
+        forger = self.add_user("forger", "policymaker")
+        self.admin.put("permissions/forgery/forger", {**EVERYTHING, "write": "^amq\\.default$"})
+        channel.queue_declare("from", durable=True)
+        channel.basic_publish("", "from", "message")
+
+        shovel = {"src-uri": "amqp:///forgery", "src-queue": "from", "dest-uri": "amqp:///forgery", "dest-queue": "to"}
+        forger.put("parameters/shovel/forgery/keep", {"value": {**shovel, "dest-keep-address": True, "reconnect-delay": 1}})
+        eventually(lambda: self.check_link("forgery", "write access to all exchanges"))
+
+        self.admin.put("permissions/forgery/forger", EVERYTHING)
+        wait_for_lengths(channel, {"from": 0, "to": 1})

@@ -80,6 +80,7 @@ impl VirtualHost {
 
         let may_impersonate = self.shard.may_impersonate();
         let is_administrator = self.shard.is_administrator();
+        let may_set_address = is_default && self.shard.may_set_address();
 
         let target = self.look_up(|shard| {
             if !is_default {
@@ -99,6 +100,7 @@ impl VirtualHost {
                 may_impersonate,
                 key_check: key_check.clone(),
                 is_administrator,
+                may_set_address,
                 rules: publish_rules(shard, &topic),
             })
         });

@@ -6,7 +6,7 @@ use crate::data::amqp_properties;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_machine::ConsumerToken;
-use quorate_machine::{CommitSettle, Publishes};
+use quorate_machine::{CommitSettle, DEFAULT_EXCHANGE, Publishes};
 use quorate_types::{Filter, Permission, QueueName, Reason, Refusal};
 use quorate_wire::MessageView;
 use ring::digest::{SHA256, digest};
@@ -55,6 +55,16 @@ impl ShardClient {
                 self.check_subjects(topic, &amqp_properties::subject_list(&view))?;
             }
         }
+
+        // Only links write this field, but a message is stored as its client has encoded it.
+        let claims_address =
+            |message: &Bytes| MessageView::parse(message).is_ok_and(|view| view.original_exchange.is_some());
+        if topic == DEFAULT_EXCHANGE && messages.iter().any(claims_address) && !self.may_set_address() {
+            let text =
+                "a message names another topic as its origin: that needs publish for all topics and subjects";
+            return Err(Refusal::new(Reason::PermissionDenied, text));
+        }
+
         self.check_user_ids(topic, messages)
     }
 
@@ -83,6 +93,16 @@ impl ShardClient {
     /// Whether the client may administer the namespace.
     pub fn is_administrator(&self) -> bool {
         self.client.caller.may(Requirement::OnAllNames(Permission::Administer, self.namespace.as_str()))
+    }
+
+    /// Whether the client's messages may claim to come from another topic, with another subject.
+    pub fn may_set_address(&self) -> bool {
+        let caller = &self.client.caller;
+        let namespace = self.namespace.as_str();
+
+        self.is_administrator()
+            || (caller.may(Requirement::OnAllNames(Permission::Publish, namespace))
+                && caller.may(Requirement::Unrestricted(namespace)))
     }
 
     /// Checks that no encoded message names another user as its publisher, unless [that is allowed](Self::may_impersonate).

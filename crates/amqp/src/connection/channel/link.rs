@@ -7,7 +7,8 @@
 //! - `link.position` precedes consecutive deliveries, and gives the position of the first one in its queue.
 //! - `link.inspect` returns the origin of a queue, its lowest unsettled position, and the number of messages for the link.
 //! - `basic.qos` also applies to existing consumers.
-//! - `link.address` gives the next message the exchange and routing key that its consumers will see.
+//! - `link.address` gives the next message the exchange and routing key that its consumers will see. The user must be able
+//!   to publish with any address.
 //! - `link.native` precedes a message that was published without AMQP properties, in either direction. It is stored in that form again.
 //! - The default exchange ignores `CC` and `BCC`, and an administrator may keep the `user_id` of a message.
 //! - With `must_store`, a commit is refused if one of its messages would reach no queue. With `forbids_eviction`, a commit that

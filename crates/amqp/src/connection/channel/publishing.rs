@@ -173,6 +173,12 @@ impl Channel {
         if let Some(link) = &mut self.open.link {
             target.may_impersonate |= target.is_administrator;
             if let Some(address) = link.address.take().filter(|_| method.exchange.is_empty()) {
+                if !target.may_set_address {
+                    return Err(ReplyCode::AccessRefused.because(format_args!(
+                        "user '{}' needs write access to all exchanges and topics to keep the address of a message",
+                        context.user
+                    )));
+                }
                 message::store_original_address(
                     &address.exchange,
                     address.routing_key.as_deref(),

@@ -201,6 +201,7 @@ pub(crate) fn target(exchange: Option<TopicName>) -> PublishTarget {
         steps_per_message: 10,
         steps_per_word: 0,
         is_administrator: false,
+        may_set_address: false,
         may_impersonate: false,
         key_check: None,
         rules: PublishRules::default(),
