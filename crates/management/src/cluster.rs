@@ -73,6 +73,7 @@ pub(crate) async fn overview(request: &ApiRequest<'_>) -> Reply {
         "erlang_version": "0",
         "erlang_full_version": "none",
         "cluster_name": NAME,
+        "cluster_id": request.admin.cluster_id(),
         "node": node,
         "disable_stats": false,
         "rates_mode": "basic",

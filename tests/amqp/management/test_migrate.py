@@ -57,6 +57,14 @@ class Migrate(ClusterTest):
         self.assertEqual(self.source.names("policies/moving"), ["limits"])
         self.assertEqual(self.admin.get("parameters/shovel/moving"), [])
 
+    def test_cluster_is_not_migrated_to_itself(self):
+        url = f"https://admin@{self.admin.node.addresses['management']}"
+        options = f"--source-ca=ca.crt --amqp-url=amqp://{self.admin.node.addresses['amqp']} --dry-run"
+
+        result = self.admin.try_command(f"migrate {url} {options}", stdin=self.admin.password)
+
+        self.assert_command_fails(result, "belongs to the destination")
+
     def migrate_until_linked(self):
         with contextlib.suppress(subprocess.TimeoutExpired):
             self.fail(self.migrate("--yes", timeout=4).stderr)

@@ -45,6 +45,11 @@ impl Admin {
         &self.client
     }
 
+    /// The ID of the cluster, as in its status.
+    pub fn cluster_id(&self) -> String {
+        self.gateway().cluster().to_string()
+    }
+
     /// Checks that the client has all of these permissions.
     pub fn check<'a>(&self, needs: impl IntoIterator<Item = Requirement<'a>>) -> Result<(), Refusal> {
         needs.into_iter().try_for_each(|need| self.client.caller.check(need))

@@ -55,6 +55,18 @@ impl Migration {
         Ok(Self { source, only, hosts, client, output })
     }
 
+    /// Refuses the cluster's own URL, with which each link would return its messages to their queue forever.
+    pub(super) async fn check_is_other_cluster(&self, overview: &Json) -> Result<(), Failure> {
+        let Some(source) = overview["cluster_id"].as_str() else { return Ok(()) };
+
+        if source == self.client.status().await?.cluster_id {
+            let text =
+                "the URL belongs to the destination: name RabbitMQ in the URL, and Quorate with --nodes";
+            return Err(Failure::Usage(text.to_owned()));
+        }
+        Ok(())
+    }
+
     /// Checks that the migration is possible, and prints its plan. Changes nothing.
     pub(super) async fn plan(&self, definitions: &Definitions) -> Result<Import, Failure> {
         let mut plan = Plan::new(&self.source);

@@ -28,6 +28,7 @@ use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::process::secrets;
 use quorate_node::ExternalTls;
 use ring::digest::{SHA256, digest};
+use serde_json::Value as Json;
 use std::io::IsTerminal;
 use std::path::PathBuf;
 
@@ -81,7 +82,7 @@ pub(crate) async fn run(args: MigrateArgs, output: Output) -> Result<(), Failure
     // The definitions and the links contain passwords.
     args.client.lazy_client()?.check_can_send_password()?;
 
-    let source = connect(&args).await?;
+    let (source, overview) = connect(&args).await?;
     let client = args.client.connect().await?;
 
     let definitions = Definitions::fetch(&source.api).await?;
@@ -90,6 +91,7 @@ pub(crate) async fn run(args: MigrateArgs, output: Output) -> Result<(), Failure
         return migration.cancel().await;
     }
 
+    migration.check_is_other_cluster(&overview).await?;
     let import = migration.plan(&definitions).await?;
     drop(definitions);
     import.check(args.allow_skipped)?;
@@ -104,7 +106,8 @@ pub(crate) async fn run(args: MigrateArgs, output: Output) -> Result<(), Failure
     migration.move_messages().await
 }
 
-async fn connect(args: &MigrateArgs) -> Result<Source, Failure> {
+/// Also returns the answer to `/api/overview`.
+async fn connect(args: &MigrateArgs) -> Result<(Source, Json), Failure> {
     let (address, mut login) = ApiAddress::parse(&args.url)?;
     if !address.is_private() && !args.client.is_insecure() {
         return Err(Failure::Usage(format!(
@@ -133,7 +136,7 @@ async fn connect(args: &MigrateArgs) -> Result<Source, Failure> {
         Some(url) => AmqpAddress::parse(url, &login)?,
         None => AmqpAddress::discover(&address, &overview, &login)?,
     };
-    Ok(Source { api, amqp, forced: args.force.iter().cloned().collect() })
+    Ok((Source { api, amqp, forced: args.force.iter().cloned().collect() }, overview))
 }
 
 fn ask_for_consent() -> Result<(), Failure> {
