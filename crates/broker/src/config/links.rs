@@ -71,10 +71,12 @@ impl LinksConfig {
 fn is_public(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(address) => {
-            let [first, second, ..] = address.octets();
+            let [first, second, third, _] = address.octets();
             // RFC 6598. Some clouds have their metadata service in this range.
             let is_shared = first == 100 && second & 0xC0 == 64;
-            let is_special = first == 0 || first >= 224;
+            // RFC 6890. Private networks and another metadata service use the last two ranges.
+            let is_special =
+                matches!([first, second, third], [0 | 224.., _, _] | [192, 0, 0] | [198, 18 | 19, _]);
 
             !(address.is_private()
                 || address.is_loopback()
@@ -176,7 +178,15 @@ mod tests {
 
     #[test]
     fn wildcard_matches_no_internal_address() {
-        let v4 = ["127.0.0.1", "10.1.2.3", "169.254.169.254", "100.100.100.200", "0.0.0.0"];
+        let v4 = [
+            "127.0.0.1",
+            "10.1.2.3",
+            "169.254.169.254",
+            "100.100.100.200",
+            "0.0.0.0",
+            "192.0.0.192",
+            "198.19.0.1",
+        ];
         let v6 = ["::1", "::", "::ffff:127.0.0.1", "fd00::1", "fe80::1", "64:ff9b::a00:1", "2002:a00:1::"];
 
         for address in v4.into_iter().chain(v6) {
