@@ -69,9 +69,13 @@ impl Shard {
     }
 
     /// Ends all connections, because a backup contains none. A restore publishes their wills without a delay.
+    ///
+    /// Also forgets the packet identifiers of published messages. A client releases them after the backup, so the restored
+    /// session would take its next messages with these identifiers for repetitions.
     pub(crate) fn end_mqtt_connections(&mut self, ctx: &mut Context) {
         for queue in self.queues.values_mut() {
             let Some(session) = &mut queue.mqtt else { continue };
+            session.published.clear();
 
             if let Some(number) = session.will.take() {
                 self.mqtt.wills.make_due(number, ctx.now, ctx);

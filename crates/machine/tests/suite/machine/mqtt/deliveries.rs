@@ -153,3 +153,17 @@ fn a_delayed_message_gets_a_position_behind_those_that_were_sent() {
     shard.check();
     assert_eq!(shard.receive(consumer), [2, 1]);
 }
+
+#[test]
+fn a_restored_session_takes_no_new_message_for_a_repetition() {
+    let mut shard = Fixture::new();
+    let consumer = shard.subscriber("a", "t");
+    shard.publish(consumer, "t", 1, with_qos(Qos::ExactlyOnce, 7)).unwrap();
+
+    // The client has released the identifier after the backup, and now uses it again.
+    shard.restore();
+    let consumer = shard.connect("a");
+    shard.publish(consumer, "t", 2, with_qos(Qos::ExactlyOnce, 7)).unwrap();
+
+    assert_eq!(shard.receive(consumer), [1, 2]);
+}

@@ -182,10 +182,11 @@ impl Model {
         }
     }
 
-    /// All connections are lost, no will is delayed, and each expiry starts again.
+    /// All connections are lost, no will is delayed, each expiry starts again, and no message counts as a repetition.
     pub(super) fn restore(&mut self) {
         for session in self.sessions.values_mut() {
             session.absent_since = Some(self.now);
+            session.published.clear();
             self.due_wills.extend(session.will.take().map(|(will, _)| (will.number, will)));
         }
     }
