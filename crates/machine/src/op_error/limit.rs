@@ -131,4 +131,8 @@ pub enum Limit {
     RetainedMessages { max: u64 },
     #[error("the wills of the namespace would take more than {max} bytes: use smaller wills")]
     WillBytes { max: u64 },
+    #[error(
+        "more than {max} retained messages wait in the MQTT session: receive them before subscribing again"
+    )]
+    RetainedCopies { max: u64 },
 }

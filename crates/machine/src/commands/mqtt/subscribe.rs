@@ -35,19 +35,27 @@ impl Shard {
             Limit::MqttFilters { max }
         );
 
-        if former.is_none() {
-            let has_room = filter.group().is_none() || filters.shared().count() < SHARES_MAX;
-            refuse_if!(!has_room, Limit::MqttShares { max: SHARES_MAX });
-            self.bind_filter(id, filter, ctx)?;
-        }
+        let adds_share = former.is_none() && filter.group().is_some();
+        refuse_if!(
+            adds_share && filters.shared().count() >= SHARES_MAX,
+            Limit::MqttShares { max: SHARES_MAX }
+        );
 
-        let from = self.next_position_of(id);
         let wants_retained = match retain_handling {
+            _ if filter.group().is_some() => false,
             RetainHandling::Always => true,
             RetainHandling::IfNew => former.is_none(),
             RetainHandling::Never => false,
         };
-        if wants_retained && filter.group().is_none() {
+        if wants_retained {
+            self.check_retained_copies(id, ctx)?;
+        }
+        if former.is_none() {
+            self.bind_filter(id, filter, ctx)?;
+        }
+
+        let from = self.next_position_of(id);
+        if wants_retained {
             self.enqueue_retained(id, filter, ctx);
         }
 

@@ -32,6 +32,24 @@ impl Shard {
         Ok(())
     }
 
+    /// Checks that a session has room for more retained messages. Each subscription adds its own copies, so one packet with
+    /// many filters could otherwise exhaust the memory of every replica.
+    pub(crate) fn check_retained_copies(&self, id: QueueId, ctx: &mut Context) -> Result<(), Limit> {
+        let queue = self.queues.get(&id).filter(|queue| queue.backlog() > RETAINED_MAX);
+        let Some((session, (first, _))) = queue.and_then(|queue| queue.mqtt.as_ref().zip(queue.first_run()))
+        else {
+            return Ok(());
+        };
+
+        ctx.count_steps(session.filters.count() as u64);
+        let copies = session
+            .filters
+            .iter()
+            .map(|(_, stored)| stored.retained_until.saturating_sub(stored.from.max(first)));
+        refuse_if!(copies.sum::<u64>() > RETAINED_MAX, Limit::RetainedCopies { max: RETAINED_MAX });
+        Ok(())
+    }
+
     /// Retains the only message of a reference block. Its name must have no retained message.
     pub(crate) fn add_retained(&mut self, message: RetainedMessage, reference: Block, ctx: &mut Context) {
         let Some(id) = self.retained_topic(ctx) else { return };

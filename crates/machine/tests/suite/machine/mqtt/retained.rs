@@ -4,7 +4,7 @@ use super::fixture::{Fixture, filter, path, retaining};
 use crate::common::{self, reason};
 use quorate_machine::{Answer, MqttOp, MqttStats, RetainedChange, ShardOp, TopicConfig};
 use quorate_types::Reason;
-use quorate_types::mqtt::{Qos, RetainHandling};
+use quorate_types::mqtt::{Qos, RetainHandling, Subscription, SubscriptionOptions};
 
 #[test]
 fn a_replaced_message_stays_for_the_sessions_that_have_it_and_is_then_released() {
@@ -73,4 +73,24 @@ fn ten_thousand_messages_are_listed_selected_and_deleted() {
     assert_eq!(deleted, Ok(Answer::Purged { messages: 100 }));
     assert_eq!(shard.retained().len(), 9_900);
     shard.check();
+}
+
+#[test]
+fn repeated_subscriptions_cannot_pile_up_copies_without_limit() {
+    let mut shard = Fixture::new();
+    let consumer = shard.connect("a");
+    for number in 0..2_500 {
+        shard.publish(consumer, &format!("t/{number}"), number, retaining(RetainedChange::Replace)).unwrap();
+    }
+    for _ in 0..101 {
+        shard.subscribe(consumer, "#", Qos::AtLeastOnce, RetainHandling::Always);
+    }
+
+    let options = SubscriptionOptions::default();
+    let subscription =
+        Subscription { filter: filter("t/+"), options, retain_handling: RetainHandling::Always };
+    assert_eq!(reason(&shard.run(MqttOp::Subscribe { consumer, subscription })), Some(Reason::LimitReached));
+    assert_eq!(shard.session("a").unwrap().subscriptions, 1);
+
+    shard.subscribe(consumer, "t/+", Qos::AtLeastOnce, RetainHandling::Never);
 }
