@@ -29,6 +29,7 @@ impl Shard {
 
         let filters = &self.session_of_connection(consumer)?.filters;
         let former = filters.find(filter).map(|(number, _)| number);
+        let is_unchanged = filters.find(filter).is_some_and(|(_, stored)| stored.options == *options);
         let max = ctx.limits.bindings_max;
         refuse_if!(
             filters.count() - usize::from(former.is_some()) >= max as usize,
@@ -59,12 +60,17 @@ impl Shard {
             self.enqueue_retained(id, filter, ctx);
         }
 
+        // Many clients repeat their filters after each reconnect. The former ones would stay until the backlog is settled.
+        let retained_until = self.next_position_of(id);
+        if is_unchanged && retained_until == from {
+            return Ok(Answer::Done);
+        }
+
         if let Some(former) = former {
             self.end_filter(id, former, from, ctx);
         }
         self.last_binding += 1;
         let number = self.last_binding;
-        let retained_until = self.next_position_of(id);
 
         let stored =
             SessionFilter { filter: filter.clone(), options: *options, from, retained_until, until: None };

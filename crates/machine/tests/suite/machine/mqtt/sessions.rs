@@ -148,3 +148,18 @@ fn ten_thousand_sessions_are_listed_in_pages_and_each_receives_only_its_messages
     assert_eq!(state.mqtt_sessions(Some(&last)).count(), 6_000);
     assert_eq!(state.mqtt_stats().connected, 10_000);
 }
+
+#[test]
+fn a_client_with_a_backlog_can_repeat_all_its_filters() {
+    let mut shard = Fixture::new();
+    let consumer = shard.connect("a");
+
+    for number in [1, 2] {
+        for level in 0..6_000 {
+            shard.subscribe(consumer, &format!("t/{level}"), Qos::AtLeastOnce, RetainHandling::Always);
+        }
+        shard.send(consumer, "t/0", number);
+    }
+
+    assert_eq!(shard.held(consumer).iter().filter(|held| held.matched.is_some()).count(), 2);
+}
