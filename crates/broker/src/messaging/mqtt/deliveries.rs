@@ -10,6 +10,12 @@ use crate::messaging::{DeliveryRun, ReadLimits};
 use quorate_machine::{MqttMatch, Shard};
 use quorate_types::mqtt::{Ack, Delivery, Qos};
 use quorate_types::{ConsumerId, Millis, Refusal};
+use std::time::Duration;
+use tokio::task::yield_now;
+use tokio::time::Instant;
+
+/// How long a connection matches messages before other tasks get their turn. Thousands of filters can match one name.
+const MATCHING_TURN: Duration = Duration::from_millis(1);
 
 /// A leased message that was read.
 struct Candidate {
@@ -46,11 +52,17 @@ impl MqttSession {
         }
 
         let mut candidates = candidates_of(source.consumer.id(), &runs);
-        self.shard.read(|shard| {
-            for candidate in &mut candidates {
-                candidate.match_filters(shard, source.share.as_ref(), self.client_id.as_str());
+        let mut turn_ends = Instant::now() + MATCHING_TURN;
+        for candidate in &mut candidates {
+            self.shard.read(|shard| {
+                candidate.match_filters(shard, source.share.as_ref(), self.client_id.as_str())
+            })?;
+
+            if Instant::now() > turn_ends {
+                yield_now().await;
+                turn_ends = Instant::now() + MATCHING_TURN;
             }
-        })?;
+        }
 
         let now = self.shard.log_time();
         let mut acknowledged = Acknowledged::default();

@@ -33,11 +33,17 @@ impl SessionFilter {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Filters {
     by_number: BTreeMap<u64, SessionFilter>,
-    /// The numbers of each text, in ascending order. Only the last one can be current.
-    by_text: BTreeMap<TopicFilter, Vec<u64>>,
     /// The numbers of the filters that were replaced or removed.
     ended: BTreeSet<u64>,
+    /// Has one number for each text.
+    current_texts: TextIndex,
+    /// Routing does not search these. They have no bindings, so no limit on the work of a publish would count them.
+    ended_texts: TextIndex,
 }
+
+/// The numbers of the filters with each text.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct TextIndex(BTreeMap<TopicFilter, BTreeSet<u64>>);
 
 impl Filters {
     /// Number of current and ended filters.
@@ -67,61 +73,86 @@ impl Filters {
     }
 
     pub(crate) fn shared(&self) -> impl Iterator<Item = &TopicFilter> {
-        self.starting_with(TopicFilter::SHARED)
+        self.current_texts.starting_with(TopicFilter::SHARED)
     }
 
     /// The current filter with this text, and its number.
     pub(crate) fn find(&self, filter: &TopicFilter) -> Option<(u64, &SessionFilter)> {
-        let number = *self.by_text.get(filter)?.last()?;
+        let number = *self.current_texts.0.get(filter)?.last()?;
 
-        self.get(number).filter(|stored| stored.until.is_none()).map(|stored| (number, stored))
+        Some((number, self.get(number)?))
     }
 
-    /// Adds a filter. `number` must be the highest among the filters with its text.
+    /// Adds a filter. No current filter may have its text.
     pub(crate) fn insert(&mut self, number: u64, stored: SessionFilter) {
         if stored.until.is_some() {
             self.ended.insert(number);
         }
 
-        self.by_text.entry(stored.filter.clone()).or_default().push(number);
+        self.index_of(&stored).0.entry(stored.filter.clone()).or_default().insert(number);
         self.by_number.insert(number, stored);
     }
 
     /// Makes a filter apply to no message from `position` on.
     pub(crate) fn end(&mut self, number: u64, position: u64) {
-        if let Some(stored) = self.by_number.get_mut(&number) {
-            stored.until = Some(position);
-            self.ended.insert(number);
+        if let Some(stored) = self.remove(number) {
+            self.insert(number, SessionFilter { until: Some(position), ..stored });
         }
     }
 
-    pub(crate) fn remove(&mut self, number: u64) {
-        let Some(stored) = self.by_number.remove(&number) else { return };
+    pub(crate) fn remove(&mut self, number: u64) -> Option<SessionFilter> {
+        let stored = self.by_number.remove(&number)?;
         self.ended.remove(&number);
 
-        let mut numbers = self.by_text.remove(&stored.filter).unwrap_or_default();
-        numbers.retain(|other| *other != number);
-        if !numbers.is_empty() {
-            self.by_text.insert(stored.filter, numbers);
+        let TextIndex(texts) = self.index_of(&stored);
+        let numbers = texts.get_mut(&stored.filter)?;
+        numbers.remove(&number);
+        if numbers.is_empty() {
+            texts.remove(&stored.filter);
         }
+        Some(stored)
     }
 
-    /// The current and ended filters that match a name, without shared subscriptions. The time depends only on the filters
-    /// that match a beginning of the name.
+    /// The current and ended filters that match a name, without shared subscriptions.
     pub(crate) fn matching<'a>(&'a self, name: &'a TopicPath) -> impl Iterator<Item = &'a SessionFilter> {
-        let mut numbers = Vec::new();
-        self.search(&mut String::new(), name.as_str().split('/'), &mut numbers);
+        self.current_matching(name).chain(self.matching_in(&self.ended_texts, name))
+    }
 
-        let found = numbers.into_iter().filter_map(|number| self.get(number));
+    /// Like [`Self::matching`], without the ended filters.
+    pub(crate) fn current_matching<'a>(
+        &'a self,
+        name: &'a TopicPath,
+    ) -> impl Iterator<Item = &'a SessionFilter> {
+        self.matching_in(&self.current_texts, name)
+    }
+
+    /// The time depends only on the filters that match a beginning of the name.
+    fn matching_in<'a>(
+        &'a self,
+        index: &'a TextIndex,
+        name: &'a TopicPath,
+    ) -> impl Iterator<Item = &'a SessionFilter> {
+        let mut numbers = Vec::new();
+        if !index.0.is_empty() {
+            index.search(&mut String::new(), name.as_str().split('/'), &mut numbers);
+        }
+
+        let found = numbers.into_iter().filter_map(move |number| self.get(number));
         found.filter(move |stored| stored.filter.group().is_none() && stored.filter.matches(name))
     }
 
+    fn index_of(&mut self, stored: &SessionFilter) -> &mut TextIndex {
+        if stored.until.is_some() { &mut self.ended_texts } else { &mut self.current_texts }
+    }
+}
+
+impl TextIndex {
     /// Adds the filters that begin with `prefix`, and whose other levels match `levels`.
     fn search(&self, prefix: &mut String, mut levels: Split<'_, char>, found: &mut Vec<u64>) {
         let length = prefix.len();
 
         prefix.push('#');
-        found.extend(self.by_text.get(prefix.as_str()).into_iter().flatten());
+        found.extend(self.0.get(prefix.as_str()).into_iter().flatten());
 
         let Some(level) = levels.next() else { return };
         let is_last = levels.clone().next().is_none();
@@ -130,7 +161,7 @@ impl Filters {
             prefix.truncate(length);
             prefix.push_str(word);
             if is_last {
-                found.extend(self.by_text.get(prefix.as_str()).into_iter().flatten());
+                found.extend(self.0.get(prefix.as_str()).into_iter().flatten());
             }
 
             prefix.push('/');
@@ -142,7 +173,7 @@ impl Filters {
     }
 
     fn starting_with<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a TopicFilter> {
-        let later = self.by_text.range::<str, _>((Included(prefix), Unbounded)).map(|(filter, _)| filter);
+        let later = self.0.range::<str, _>((Included(prefix), Unbounded)).map(|(filter, _)| filter);
 
         later.take_while(move |filter| filter.as_str().starts_with(prefix))
     }
@@ -152,6 +183,12 @@ impl Filters {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+
+    fn starts<'a>(filters: impl Iterator<Item = &'a SessionFilter>) -> Vec<u64> {
+        let mut starts = Vec::from_iter(filters.map(|stored| stored.from));
+        starts.sort_unstable();
+        starts
+    }
 
     proptest! {
         #[test]
@@ -165,12 +202,12 @@ mod tests {
                 let options = SubscriptionOptions::default();
                 filters.insert(from, SessionFilter { filter, options, from, retained_until: from, until: None });
             }
+            (0..40).step_by(3).for_each(|number| filters.end(number, 100));
 
-            let mut found: Vec<u64> = filters.matching(&name).map(|stored| stored.from).collect();
-            found.sort_unstable();
-
-            let expected = filters.current().filter(|stored| stored.filter.matches(&name));
-            prop_assert_eq!(found, expected.map(|stored| stored.from).collect::<Vec<_>>());
+            let is_match = |stored: &&SessionFilter| stored.filter.matches(&name);
+            let all = filters.iter().map(|(_, stored)| stored);
+            prop_assert_eq!(starts(filters.matching(&name)), starts(all.filter(is_match)));
+            prop_assert_eq!(starts(filters.current_matching(&name)), starts(filters.current().filter(is_match)));
         }
     }
 }

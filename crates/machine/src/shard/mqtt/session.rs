@@ -50,9 +50,7 @@ impl Session {
         }
         let Some(name) = subjects(subject_list).next().and_then(TopicPath::of_subject) else { return false };
 
-        self.filters
-            .matching(&name)
-            .any(|stored| stored.until.is_none() && stored.options.qos > Qos::AtMostOnce)
+        self.filters.current_matching(&name).any(|stored| stored.options.qos > Qos::AtMostOnce)
     }
 }
 
