@@ -43,11 +43,8 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// Whether a new message waits while the client is absent. It does unless it would be delivered with QoS 0.
-    pub(crate) fn keeps(&self, subject_list: &str, options: MessageOptions) -> bool {
-        if options.mqtt.is_some_and(|mqtt| mqtt.qos == Qos::AtMostOnce) {
-            return false;
-        }
+    /// Whether a filter with QoS 1 or 2 asks for a new message.
+    fn keeps(&self, subject_list: &str) -> bool {
         let Some(name) = subjects(subject_list).next().and_then(TopicPath::of_subject) else { return false };
 
         self.filters.current_matching(&name).any(|stored| stored.options.qos > Qos::AtMostOnce)
@@ -58,6 +55,18 @@ impl Queue {
     /// The MQTT session, if its client is not connected.
     pub(crate) fn absent_session(&self) -> Option<&Session> {
         self.mqtt.as_deref().filter(|_| self.consumers.is_empty())
+    }
+
+    /// Whether this is a session or a shared subscription to which no client is connected.
+    pub(crate) fn lacks_mqtt_client(&self) -> bool {
+        self.config.queue_type.is_mqtt() && self.consumers.is_empty()
+    }
+
+    /// Whether a new message waits while no MQTT client is connected. It does unless it would be delivered with QoS 0. For a
+    /// shared subscription only the publisher's QoS counts, because its members can have different ones.
+    pub(crate) fn keeps_while_absent(&self, subject_list: &str, options: MessageOptions) -> bool {
+        options.mqtt.is_none_or(|mqtt| mqtt.qos > Qos::AtMostOnce)
+            && self.mqtt.as_ref().is_none_or(|session| session.keeps(subject_list))
     }
 
     /// See [`Session::sent_below`]. 0 in other queues.

@@ -19,7 +19,7 @@ pub(super) struct Arrival {
     pub(super) due: Millis,
     /// Set if the queue deduplicates. The run then has one message.
     pub(super) id: KeyHash,
-    /// False if the queue is an MQTT session, and the messages do not wait for its absent client.
+    /// False if the queue belongs to MQTT, and the messages do not wait for an absent client.
     is_wanted: bool,
 }
 
@@ -105,7 +105,7 @@ impl<'a> Arrivals<'a> {
         let runs = self.numbered.get_or_insert_with(|| NumberedRuns::new(self.runs));
         for (first, RunView { subject, count, options }) in runs.in_range(messages) {
             let step = if queue.inspects_each_message() { 1 } else { count };
-            let is_wanted = queue.absent_session().is_none_or(|session| session.keeps(subject, options));
+            let is_wanted = !queue.lacks_mqtt_client() || queue.keeps_while_absent(subject, options);
 
             for start in (first..first + u64::from(count)).step_by(step as usize) {
                 let next = arrival(MessageRange { start, count: step.into() }, options);
@@ -147,8 +147,6 @@ impl UsedOptions {
 
     /// Whether the runs of the publish can be treated differently in a queue.
     pub(super) fn matter_to(self, queue: &Queue) -> bool {
-        self.has_timing
-            || (self.has_any && queue.config.routes_by_options())
-            || queue.absent_session().is_some()
+        self.has_timing || (self.has_any && queue.config.routes_by_options()) || queue.lacks_mqtt_client()
     }
 }

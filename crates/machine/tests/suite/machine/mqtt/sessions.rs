@@ -1,6 +1,6 @@
 //! The owner and the lifetime of a session, and the operations that are allowed on its queue.
 
-use super::fixture::{Fixture, client_id, filter};
+use super::fixture::{Fixture, client_id, filter, with_qos};
 use crate::common::{self, reason};
 use quorate_machine::{Effect, MqttOp, QueueConfig, SeekTo, Settlement, ShardOp, Start, Verdict};
 use quorate_types::mqtt::{Qos, RetainHandling, TOPIC};
@@ -162,4 +162,24 @@ fn a_client_with_a_backlog_can_repeat_all_its_filters() {
     }
 
     assert_eq!(shard.held(consumer).iter().filter(|held| held.matched.is_some()).count(), 2);
+}
+
+#[test]
+fn a_message_with_qos_0_enters_a_shared_subscription_only_while_a_member_is_connected() {
+    const SHARED: &str = "$share/g/t";
+    let mut shard = Fixture::new();
+    let queue = filter(SHARED).share_queue().unwrap();
+    let member = shard.subscriber("member", SHARED);
+    shard.disconnect(member);
+
+    let publisher = shard.connect("publisher");
+    shard.publish(publisher, "t", 1, with_qos(Qos::AtMostOnce, 0)).unwrap();
+    shard.send(publisher, "t", 2);
+
+    let member = shard.new_consumer();
+    shard.run(common::attach(member, queue.as_str(), 10)).unwrap();
+    shard.publish(publisher, "t", 3, with_qos(Qos::AtMostOnce, 0)).unwrap();
+
+    assert_eq!(shard.receive(member), [2, 3]);
+    shard.check();
 }
