@@ -14,6 +14,7 @@ use quorate_amqp::codec::method::{BasicAck, BasicConsume, BasicPublish, QueueDec
 use quorate_amqp::codec::{TableBuilder, Value};
 use quorate_amqp::topology::LINK_QUEUE_PREFIX;
 use quorate_machine::LinkId;
+use ring::hmac;
 use tokio::time::timeout;
 
 /// The tag of the checkpoint's consumer. The tag of a source's consumer ends in a digit.
@@ -22,6 +23,7 @@ pub(super) const CONSUMER_TAG: &[u8] = b"checkpoint";
 pub(super) const RANGES_MAX: usize = 32_768;
 
 const FORMAT_VERSION: u8 = 1;
+const SIGNATURE_BYTES: usize = 32;
 const NO_PROPERTIES: &[u8] = &[0, 0];
 /// Each failed attempt can leave one marker in the queue.
 const MARKERS_MAX: usize = 100_000;
@@ -58,9 +60,29 @@ pub(super) struct Record {
 /// The checkpoint queue, while a connection consumes from it.
 pub(super) struct CheckpointQueue {
     name: String,
-    link: LinkId,
+    signer: Signer,
     /// The delivery tags of the messages that the next transaction acks.
     unacked: Vec<u64>,
+}
+
+/// Proves that a link has written a record. Other users can read and write its queue, and a forged checkpoint would make the link
+/// ack messages that it has not stored.
+struct Signer(hmac::Key);
+
+impl Signer {
+    fn new(link: &LinkId) -> Self {
+        Self(hmac::Key::new(hmac::HMAC_SHA256, link))
+    }
+
+    fn sign(&self, record: &[u8]) -> Bytes {
+        [hmac::sign(&self.0, record).as_ref(), record].concat().into()
+    }
+
+    /// Returns the record if the signature before it is right.
+    fn verify<'a>(&self, message: &'a [u8]) -> Option<&'a [u8]> {
+        let (signature, record) = message.split_at_checked(SIGNATURE_BYTES)?;
+        hmac::verify(&self.0, record, signature).is_ok().then_some(record)
+    }
 }
 
 impl Stamp {
@@ -81,7 +103,8 @@ impl CheckpointQueue {
         stamp: Stamp,
         context: &LinkContext,
     ) -> Result<(Self, Option<Record>), Problem> {
-        let mut queue = Self { name: Self::name(context), link: context.id, unacked: Vec::new() };
+        let mut queue =
+            Self { name: Self::name(context), signer: Signer::new(&context.id), unacked: Vec::new() };
         let name = queue.name.as_bytes();
         let mut arguments = TableBuilder::default();
         arguments.push("x-queue-type", Value::String(b"classic"));
@@ -109,7 +132,7 @@ impl CheckpointQueue {
         }
 
         let method = BasicPublish { routing_key: self.name.as_bytes(), ..Default::default() };
-        peer.client.publish(CHANNEL, method, NO_PROPERTIES, &record.encode(self.link));
+        peer.client.publish(CHANNEL, method, NO_PROPERTIES, &self.signer.sign(&record.encode()));
     }
 
     /// Waits for a message that this connection has published. Returns the last checkpoint before it.
@@ -127,8 +150,7 @@ impl CheckpointQueue {
                 };
                 self.unacked.push(delivery.tag);
 
-                // Anyone who may publish to the default exchange can reach the queue, but does not know the ID.
-                let Some(encoded) = delivery.message.body.strip_prefix(&self.link) else { continue };
+                let Some(encoded) = self.signer.verify(&delivery.message.body) else { continue };
                 let record = Record::decode(encoded).ok_or(Problem::MalformedCheckpoint)?;
 
                 if record.stamp == stamp {
@@ -151,10 +173,9 @@ fn is_for_checkpoint(input: &Input) -> bool {
 }
 
 impl Record {
-    /// The link's ID, the format version, and then big-endian numbers of 64 bits.
-    pub(super) fn encode(&self, link: LinkId) -> Bytes {
-        let mut bytes = Vec::from(link);
-        bytes.put_u8(FORMAT_VERSION);
+    /// The format version, and then big-endian numbers of 64 bits.
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut bytes = vec![FORMAT_VERSION];
         bytes.put_u64(self.stamp.writer);
         bytes.put_u64(self.stamp.sequence);
 
@@ -170,10 +191,10 @@ impl Record {
             bytes.put_slice(origin);
             setting.into_iter().chain(remaining).chain(ranges).for_each(|number| bytes.put_u64(number));
         }
-        bytes.into()
+        bytes
     }
 
-    /// Decodes the bytes after the link's ID.
+    /// Reverses [`Self::encode`].
     pub(super) fn decode(mut bytes: &[u8]) -> Option<Self> {
         if bytes.try_get_u8().ok()? != FORMAT_VERSION {
             return None;
@@ -207,4 +228,21 @@ impl Record {
 
 fn next_pair(bytes: &mut &[u8]) -> Option<[u64; 2]> {
     Some([bytes.try_get_u64().ok()?, bytes.try_get_u64().ok()?])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reader_of_a_checkpoint_cannot_write_another() {
+        let signer = Signer::new(&[7; 16]);
+        let message = signer.sign(b"positions 1 to 2");
+        assert_eq!(signer.verify(&message), Some(&b"positions 1 to 2"[..]));
+
+        let forged = [&message[..SIGNATURE_BYTES], &b"positions 1 to 9"[..]].concat();
+        assert_eq!(signer.verify(&forged), None);
+        assert_eq!(signer.verify(b"short"), None);
+        assert_eq!(Signer::new(&[8; 16]).verify(&message), None);
+    }
 }

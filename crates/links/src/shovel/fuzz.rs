@@ -4,10 +4,6 @@ use super::checkpoint::{Progress, Record, Stamp};
 use crate::definition::shovel::DeleteAfter;
 use quorate_fuzz::run;
 
-fn encode(record: &Record) -> Vec<u8> {
-    record.encode([0; 16])[16..].to_vec()
-}
-
 #[test]
 fn fuzz_link_checkpoint() {
     run!(|source, stats| {
@@ -27,7 +23,7 @@ fn fuzz_link_checkpoint() {
         let stamp = Stamp { writer: source.number(), sequence: source.number() };
         let record = Record { stamp, progress: (!source.one_in(8)).then_some(progress) };
 
-        let mut bytes = encode(&record);
+        let mut bytes = record.encode();
         assert_eq!(Record::decode(&bytes), Some(record));
         stats.count_valid();
 
@@ -36,7 +32,7 @@ fn fuzz_link_checkpoint() {
         stats.count_damaged(decoded.is_some());
 
         if let Some(record) = decoded {
-            assert_eq!(Record::decode(&encode(&record)), Some(record));
+            assert_eq!(Record::decode(&record.encode()), Some(record));
         }
     });
 }
