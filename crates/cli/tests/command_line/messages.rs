@@ -123,6 +123,21 @@ fn move_to_a_topic_asks_first_and_ends_although_its_messages_return() {
 }
 
 #[test]
+fn move_refuses_a_topic_that_would_block_it_or_repeat_a_message() {
+    let dev = Dev::start(&["--nodes=1"]);
+    dev.run("queue create urgent t --priority-max 5");
+    dev.run("queue create elsewhere u");
+    dev.run("topic create inner --type fanout --internal");
+    dev.run("topic create outer --type fanout --argument alternate-exchange=t");
+    dev.run("publish t a --priority 5");
+
+    dev.assert_refused("move urgent --topic inner --yes", "it is internal");
+    dev.assert_refused("move urgent --topic t --yes", "t can route messages back to urgent");
+    dev.assert_refused("move urgent --topic outer --yes", "outer can route messages back to urgent");
+    assert_eq!(dev.run("move urgent --topic u --yes"), "moved 1 message from urgent to u\n");
+}
+
+#[test]
 fn seek_returns_when_the_messages_are_ready() {
     let dev = Dev::start(&["--nodes=1"]);
     dev.run("topic create orders --retention-age 1h");

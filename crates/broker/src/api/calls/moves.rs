@@ -8,13 +8,14 @@ use crate::admin::links::{self, Secrets};
 use crate::admin::topology::listing::catalog::{Catalog, Names, QueueEntry};
 use crate::auth::Requirement::{self, AllSubjects, Impersonate, OnAllNames, OnName};
 use crate::auth::namespace_or_default;
-use quorate_amqp::topology::{DEFAULT_EXCHANGE, stream_topic};
-use quorate_machine::{Link, LinkChange, LinkKey, LinkKind, OpError, QueueKind, ShardOp};
+use quorate_amqp::topology::{DEFAULT_EXCHANGE, Route, stream_topic};
+use quorate_machine::{Link, LinkChange, LinkKey, LinkKind, OpError, QueueKind, QueueType, ShardOp};
 use quorate_types::Permission::{Administer, Consume, Publish};
 use quorate_types::{QueueName, Refusal, TopicName};
 use quorate_wire::v1::start_move_request::Destination;
 use quorate_wire::{self as wire, v1};
 use serde_json::{Value as Json, json};
+use std::collections::BTreeSet;
 
 /// The number of messages in progress. A commit has at most 10,000.
 const CREDIT_DEFAULT: u32 = 1_000;
@@ -70,8 +71,12 @@ pub(super) async fn start(
     }
 
     let catalog = read_ends(admin, &host, &source, target.as_ref()).await?;
-    let ready = check_source(&catalog, &source)?.counters.ready;
-    target.as_ref().map(|target| target.check_exists(&catalog)).transpose()?;
+    let queue = check_source(&catalog, &source)?;
+    let ready = queue.counters.ready;
+    target.as_ref().map(|target| target.check(&catalog)).transpose()?;
+    if let Some(Target::Topic(topic)) = &target {
+        check_return(admin, &host, (&source, queue), topic).await?;
+    }
 
     let count = request.count.map_or(ready, |count| count.min(ready));
     if request.dry_run || count == 0 {
@@ -113,13 +118,16 @@ impl Target {
         }
     }
 
-    fn check_exists(&self, catalog: &Catalog) -> Result<(), OpError> {
+    fn check(&self, catalog: &Catalog) -> Result<(), Refusal> {
         match self {
             Self::Queue(name) if !catalog.queues.contains_key(name) && !is_stream(catalog, name) => {
-                Err(OpError::QueueNotFound(name.clone()))
+                Err(OpError::QueueNotFound(name.clone()).into())
             }
             Self::Topic(name) if !catalog.topics.contains_key(name) => {
-                Err(OpError::TopicNotFound(name.to_string()))
+                Err(OpError::TopicNotFound(name.to_string()).into())
+            }
+            Self::Topic(name) if catalog.topics.get(name).is_some_and(|topic| topic.config.is_internal) => {
+                Err(Refusal::invalid(format_args!("cannot move messages to {name}, because it is internal")))
             }
             Self::Queue(_) | Self::Topic(_) => Ok(()),
         }
@@ -179,6 +187,50 @@ fn check_source<'a>(catalog: &'a Catalog, name: &QueueName) -> Result<&'a QueueE
         Some(queue) => return Ok(queue),
     };
     Err(Refusal::invalid(format_args!("cannot move the messages of {name}, because {problem}")))
+}
+
+/// A message that returns to a queue with priorities can overtake the others. It would then be moved again, in place of one of them.
+async fn check_return(
+    admin: &Admin,
+    host: &VirtualHost,
+    (name, queue): (&QueueName, &QueueEntry),
+    topic: &TopicName,
+) -> Result<(), Refusal> {
+    if queue.config.priority_max == 0 && queue.config.queue_type != QueueType::Quorum {
+        return Ok(());
+    }
+
+    let catalog = admin.catalog(host, Names::All, Names::NONE).await?;
+    if may_route(&catalog, topic, name) {
+        return Err(Refusal::invalid(format_args!(
+            "{topic} can route messages back to {name}, where one with a high priority would be moved twice: \
+             move them to another queue first"
+        )));
+    }
+    Ok(())
+}
+
+/// Whether bindings or alternate topics lead from a topic to a queue, whatever their conditions are.
+fn may_route(catalog: &Catalog, from: &TopicName, to: &QueueName) -> bool {
+    let mut seen = BTreeSet::new();
+    let mut pending = vec![from.clone()];
+
+    while let Some(name) = pending.pop() {
+        if name.as_str() == DEFAULT_EXCHANGE {
+            return true;
+        }
+        let Some(topic) = catalog.topics.get(&name).filter(|_| seen.insert(name.clone())) else { continue };
+
+        pending.extend(topic.config.effective().alternate_topic);
+        for route in &topic.routes {
+            match route {
+                Route::ToQueue(queue, _) if queue == to => return true,
+                Route::ToQueue(..) => {}
+                Route::ToTopic(next, _) => pending.push(next.clone()),
+            }
+        }
+    }
+    false
 }
 
 fn is_stream(catalog: &Catalog, name: &QueueName) -> bool {
