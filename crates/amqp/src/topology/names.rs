@@ -2,6 +2,7 @@
 
 use crate::exception::{Exception, ReplyCode};
 pub use quorate_machine::DEFAULT_EXCHANGE;
+use quorate_machine::Link;
 use quorate_types::{Entropy, NameError, QueueName, TopicName};
 
 /// The pseudo-queue of direct reply-to (<https://www.rabbitmq.com/docs/direct-reply-to>).
@@ -11,7 +12,7 @@ pub(crate) const DIRECT_REPLY_TO: &str = "amq.rabbitmq.reply-to";
 const REPLY_ADDRESS_PREFIX: &str = "amq.rabbitmq.reply-to.";
 
 /// The start of the name of a queue in which a link keeps its checkpoint.
-pub const LINK_QUEUE_PREFIX: &str = "amq.link.";
+pub const LINK_QUEUE_PREFIX: &str = Link::QUEUE_PREFIX;
 
 /// Number of random characters in a generated name, as in RabbitMQ. They hold 132 bits.
 const RANDOM_CHARACTERS: usize = 22;

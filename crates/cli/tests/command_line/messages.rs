@@ -2,6 +2,8 @@
 
 use crate::dev::Dev;
 use crate::stderr;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
 
 #[test]
 fn missing_object_is_reported_with_existing_names_and_fitting_advice() {
@@ -135,6 +137,39 @@ fn move_refuses_a_topic_that_would_block_it_or_repeat_a_message() {
     dev.assert_refused("move urgent --topic t --yes", "t can route messages back to urgent");
     dev.assert_refused("move urgent --topic outer --yes", "outer can route messages back to urgent");
     assert_eq!(dev.run("move urgent --topic u --yes"), "moved 1 message from urgent to u\n");
+}
+
+#[test]
+fn refused_move_gives_the_reason_without_amqp_codes() {
+    let dev = Dev::prepare(&[
+        "queue create a t",
+        "queue create b --backlog-messages-max 1",
+        "publish t x",
+        "publish t y",
+    ]);
+
+    dev.assert_refused("move a b --yes", "error: BACKLOG_FULL: nothing was stored");
+}
+
+#[tokio::test]
+async fn checkpoint_of_a_link_has_no_age() {
+    let dev = Dev::prepare(&[
+        "vhost create far",
+        "link create x --src-queue a --dest-queue b --dest-uri amqp:///far",
+    ]);
+
+    let started = timeout(Duration::from_secs(60), async {
+        loop {
+            sleep(Duration::from_millis(200)).await;
+            let listed = dev.run("queue list --vhost far --contains amq.link.");
+            if listed.contains("keeps up") {
+                break listed;
+            }
+        }
+    });
+
+    let listed = started.await.unwrap();
+    assert!(!listed.contains(':'), "the column OLDEST has a time: {listed}");
 }
 
 #[test]

@@ -29,6 +29,11 @@ pub struct Link {
     pub definition: String,
 }
 
+impl Link {
+    /// The start of the name of a queue in which a link keeps its checkpoint.
+    pub const QUEUE_PREFIX: &str = "amq.link.";
+}
+
 /// Names a link in its namespace.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LinkKey {

@@ -1,6 +1,7 @@
 //! Summaries of queues: the few values that are needed to filter, sort and add up all of them. This module also
 //! defines when a queue is *behind*.
 
+use crate::Link;
 use crate::shard::{Queue, QueuePurpose, ReadyRun, Shard};
 use quorate_types::{BEHIND_AFTER, Millis, QueueName};
 
@@ -102,6 +103,8 @@ impl Shard {
         let leased = || self.earliest_due(queue.leases.values().map(|lease| lease.to_ready(lease.attempt)));
 
         match purpose {
+            // The checkpoint of a link stays until the link replaces it.
+            _ if queue.name.as_str().starts_with(Link::QUEUE_PREFIX) => None,
             QueuePurpose::Work | QueuePurpose::DeadEnd => {
                 let ready = self.earliest_due(queue.ready.iter().map(|(_, run)| *run));
                 ready.into_iter().chain(leased()).min()
