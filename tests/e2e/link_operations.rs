@@ -103,3 +103,29 @@ async fn move_continues_after_a_restart_and_takes_exactly_its_count() -> Result<
 
     cluster.finish().await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn move_ends_when_its_source_is_deleted() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let client = cluster.client(0)?;
+    create_queue_with(&client, "from", 20_000).await?;
+    create_queue_with(&client, "to", 0).await?;
+
+    let options = MoveOptions { count: None, credit: 1 };
+    let mut moving = client.start_move("from", &Destination::Queue("to".to_owned()), options).await?;
+    moving.progress().await?.context("the move was too fast for this test")?;
+    let deleted =
+        run(&["queue", "delete", "from", "--yes", "--nodes", &cluster.addresses().join(",")]).await?;
+    ensure!(deleted.code == Some(0), "{}", deleted.stderr);
+
+    wait_until("the move to finish", async || {
+        let links = client.links().await?.links;
+        ensure!(links.iter().all(|link| link.state() == LinkState::Finished), "{links:?}");
+        Ok(())
+    })
+    .await?;
+    let outcome = moving.finish().await?;
+    assert_eq!((outcome.moved, outcome.refusal), (cluster.counters("to").await?.ready, None));
+
+    cluster.finish().await
+}

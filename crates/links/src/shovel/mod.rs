@@ -32,6 +32,7 @@ use crate::definition::shovel::{DeleteAfter, Shovel};
 use checkpoint::{Progress, Stamp};
 use copy::Copier;
 use problem::{Failure, Problem};
+use quorate_machine::LinkKind;
 use source::OpenSource;
 use std::convert::Infallible;
 use std::future::pending;
@@ -82,6 +83,7 @@ pub(crate) async fn run(shovel: &Shovel, context: &LinkContext) -> Ending {
     let ending = loop {
         let failure = match Box::pin(runner.run_session(&mut source)).await {
             Ok(ending) => break ending,
+            Err(failure) if is_source_of_move_deleted(&failure, context) => break Ending::Finished,
             Err(failure) => failure,
         };
         if matches!(failure, Failure::Source(_)) || shovel.is_atomic() {
@@ -139,6 +141,12 @@ impl Runner<'_> {
         // Links that have failed together must not all return at the same moment.
         delay - delay / 1_024 * u32::from(term.random().to_le_bytes()[0])
     }
+}
+
+/// A move must then end, or it would take the messages of a later queue with the same name.
+fn is_source_of_move_deleted(failure: &Failure, context: &LinkContext) -> bool {
+    context.key.kind == LinkKind::Move
+        && matches!(failure, Failure::Source(problem) if problem.reply_code() == Some(peer::NOT_FOUND))
 }
 
 /// Waits for `work`, and runs `background` in that time.

@@ -32,7 +32,7 @@ const DEFERRED_COUNT_MAX: usize = 20_000;
 /// The most bytes of that input, and of the output that the server has not read. It has room for the largest batch.
 const BUFFERED_BYTES_MAX: usize = 40 << 20;
 
-const NOT_FOUND: u16 = 404;
+pub(super) const NOT_FOUND: u16 = 404;
 const ACCESS_REFUSED: u16 = 403;
 /// A shorter password would be found in ordinary words.
 const HIDDEN_PASSWORD_BYTES_MIN: usize = 6;
