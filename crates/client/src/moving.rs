@@ -183,9 +183,17 @@ impl Move {
 
         // A pause clears the reason, which the outcome must still have.
         if self.state != LinkState::Paused {
-            self.outcome.refusal = link.error.as_ref().map(refusal_of_error);
+            self.outcome.refusal = link.error.as_ref().map(refusal_of_error).map(without_amqp_reply);
         }
         Ok(())
+    }
+}
+
+/// The link quotes the refusal as it has received it over AMQP, a protocol that the user of a move has not chosen.
+fn without_amqp_reply(refusal: Refusal) -> Refusal {
+    match refusal.message.split_once(&format!(" - {}: ", refusal.reason.code())) {
+        Some((_, message)) => Refusal::new(refusal.reason, message.to_owned()),
+        None => refusal,
     }
 }
 

@@ -87,6 +87,7 @@ async fn execute(args: MoveArgs, output: Output) -> Result<(), Failure> {
 
     let describe =
         Command::new("link describe").argument(&moving.key().name).namespace(args.client.namespace());
+    let planned = moving.count();
     let MoveOutcome { moved, unknown, refusal } = moving
         .finish()
         .await
@@ -97,6 +98,12 @@ async fn execute(args: MoveArgs, output: Output) -> Result<(), Failure> {
         text += &format!("; {unknown} more may be moved, and each of them is in exactly one of the two");
     }
     output.result(text, &json!({ "moved": moved, "unknown": unknown }))?;
+    if refusal.is_none() && moved + unknown < planned {
+        output.note(format!(
+            "the move has ended early, and has not taken {} of {planned}",
+            planned - moved - unknown
+        ));
+    }
 
     refusal.map_or(result, |refusal| Err(Failure::Refused(refusal)))
 }
