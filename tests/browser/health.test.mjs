@@ -118,6 +118,8 @@ test("dashboard, top, describe and the metrics report the unhealthy queues, and 
   const reported = await tab.text("tbody tr:has(.warn, .bad) th a");
   assert.deepEqual(reported.split("\n").sort(), Object.keys(UNHEALTHY).sort());
 
+  await tab.page.goto(new URL("/?namespace=default", tab.node.url).href);
+  await tab.waitFor("h1", /Queues are behind in shop/);
   await tab.open("/", { heading: /5 queues are behind/ });
   assert.match(await tab.text("#problems"), /invoices\.delay is failing.*sms is failing/s);
   assert.match(await tab.text("main"), /Dead letters\s+3/);

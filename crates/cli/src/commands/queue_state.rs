@@ -15,6 +15,7 @@ pub(super) fn format_state(backlog: &Backlog) -> String {
         Condition::Delays => "delays messages",
         Condition::DeadEnd => "expired messages reach no queue",
         Condition::ReadsStream => "reads a stream",
+        Condition::Losing { .. } if backlog.stats.consumers == 0 => "no consumer, messages fail",
         Condition::Losing { .. } => "more fail than are acked",
         Condition::NoConsumer => "no consumer",
         Condition::Starting => "just attached",

@@ -49,6 +49,9 @@ impl Explain for Backlog {
             }
             Condition::Delays => "it delays its messages".to_owned(),
             Condition::ReadsStream => "it reads a stream".to_owned(),
+            Condition::Losing { failed } if self.stats.consumers == 0 => {
+                format!("it has no consumer, and {}/s of its messages fail", format_rate(Some(failed)))
+            }
             Condition::Losing { failed } => {
                 format!("{}/s of its messages are rejected, expire or overflow", format_rate(Some(failed)))
             }
@@ -133,6 +136,17 @@ mod tests {
         for (condition, expected) in verdicts {
             assert_eq!(verdict(240_000, condition), expected);
         }
+    }
+
+    #[test]
+    fn queue_whose_messages_expire_names_its_missing_consumer() {
+        let condition = Condition::Losing { failed: 12.0 };
+        let backlog = Backlog { condition, ..Backlog::at(v1::QueueStats::default(), 0) };
+
+        assert_eq!(
+            backlog.verdict(Now(0)),
+            " is failing: it has no consumer, and 12/s of its messages fail."
+        );
     }
 
     #[test]

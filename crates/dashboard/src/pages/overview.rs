@@ -98,6 +98,12 @@ fn flow(visit: &Visit, namespace: Option<&NamespaceSample>, worst: Option<&Backl
         return (name.text(" does not keep up."), evidence);
     }
 
+    if behind == 0
+        && let Some(link) = virtual_hosts::furthest_behind(visit)
+    {
+        return (start.text("Queues are behind in ").then(link).text("."), evidence);
+    }
+
     let delivery_rate = visit.sample.history.rate(Key::Traffic(&visit.namespace), Counter::Delivered);
     let answer = match worst.filter(|worst| worst.is_behind()) {
         Some(worst) if behind == 1 => start

@@ -82,6 +82,16 @@ pub(super) fn most_urgent(visit: &Visit) -> Option<HostTable<'_>> {
     (total > 1).then_some(HostTable { visit, rows, has_actions: false, total })
 }
 
+/// A link to the virtual host in which the most queues are behind. `None` if no queue is.
+pub(super) fn furthest_behind(visit: &Visit) -> Option<Sentence> {
+    let worst = rows(visit)
+        .into_iter()
+        .filter(|row| row.problems.behind > 0)
+        .max_by_key(|row| row.problems.behind)?;
+
+    Some(Sentence::default().link(worst.name, worst.link(visit, "/queues")))
+}
+
 fn rows(visit: &Visit) -> Vec<Row<'_>> {
     let visible =
         visit.sample.namespaces.iter().filter(|(namespace, _)| visit.viewer.sees_namespace(namespace));

@@ -138,7 +138,12 @@ fn state_text(queue: &v1::Queue) -> String {
     let mut text = current_state(queue);
 
     if let Some(config) = queue.config.as_ref().filter(|_| health.purpose() == v1::QueuePurpose::Delay) {
-        text += &format!(", then sends them to topic {}", config.dead_letter_topic);
+        text += &match &config.dead_letter_subject {
+            Some(name) if config.dead_letter_topic == quorate_types::DEFAULT_EXCHANGE => {
+                format!(", then sends them to queue {name}")
+            }
+            _ => format!(", then sends them to topic {}", config.dead_letter_topic),
+        };
     }
     if let Some(at_ms) = health.next_release_ms {
         text += &format!("; the next leaves at {}", time::format_seconds(at_ms));
