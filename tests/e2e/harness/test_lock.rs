@@ -6,16 +6,27 @@
 
 use super::binary::target_directory;
 use anyhow::Result;
+use std::cell::RefCell;
 use std::fs::File;
 use std::io;
+use std::sync::{Arc, Weak};
 
-/// Permission to run a cluster. Dropping it closes the file, which releases the lock.
-pub struct TestLock(#[expect(dead_code, reason = "the file is only held for its lock")] File);
+thread_local! {
+    /// The lock that the test on this thread holds.
+    static HELD: RefCell<Weak<File>> = const { RefCell::new(Weak::new()) };
+}
+
+/// Permission to run a cluster. Dropping the last one of a test closes the file, which releases the lock.
+pub struct TestLock(#[expect(dead_code, reason = "the file is only held for its lock")] Arc<File>);
 
 impl TestLock {
     /// Blocks the test's thread until no test holds the lock exclusively.
     pub fn shared() -> Result<Self> {
-        Self::acquire(File::lock_shared)
+        // The second cluster of a test must not wait behind an exclusive test that waits for the first.
+        match HELD.with_borrow(Weak::upgrade) {
+            Some(held) => Ok(Self(held)),
+            None => Self::acquire(File::lock_shared),
+        }
     }
 
     /// Blocks the test's thread until no other test holds the lock, and keeps other tests from starting.
@@ -29,6 +40,9 @@ impl TestLock {
         queue.lock()?;
         let running = File::create(target_directory().join("e2e.lock"))?;
         lock(&running)?;
+
+        let running = Arc::new(running);
+        HELD.set(Arc::downgrade(&running));
         Ok(Self(running))
     }
 }
