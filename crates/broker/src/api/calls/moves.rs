@@ -1,7 +1,7 @@
 //! Starts a move: a local shovel that finishes after the messages that are ready now.
 //!
 //! The link runs with all permissions, because its owner may be the user of a token, and may not declare its checkpoint queue. So
-//! the checks here must cover all that the link does. For a stored user, the link repeats those of [`requirements`] while it runs.
+//! the checks here must cover all that the link does. For a stored user, the link checks [`requirements`] again while it runs.
 
 use super::{Admin, VirtualHost};
 use crate::admin::links::{self, Secrets};
