@@ -48,7 +48,8 @@ pub fn format_arguments(json: &str) -> Vec<String> {
     items.collect()
 }
 
-fn parse_value(text: &str) -> Json {
+/// Reads a value as JSON, or as a string if it is not valid JSON.
+pub fn parse_value(text: &str) -> Json {
     serde_json::from_str(text).unwrap_or_else(|_| text.into())
 }
 

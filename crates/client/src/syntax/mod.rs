@@ -16,7 +16,7 @@ mod shovel;
 mod size;
 mod time;
 
-pub use arguments::{format_arguments, parse_arguments};
+pub use arguments::{format_arguments, parse_arguments, parse_value};
 pub use backoff::{format_backoff, parse_backoff};
 pub use command::{Command, is_invisible};
 pub use lifetime::format_lifetime;

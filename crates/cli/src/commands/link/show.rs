@@ -3,7 +3,7 @@
 use crate::commands::time;
 use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::output::{Column, Output, terminal};
-use quorate_client::syntax::format_arguments;
+use quorate_client::syntax::{format_arguments, parse_value};
 use quorate_client::{Client, v1};
 use serde_json::{Value, json};
 
@@ -44,7 +44,7 @@ pub(super) async fn describe(client: &Client, key: &v1::LinkKey, output: Output)
     lines.extend(format_arguments(&link.definition).iter().map(|item| format!("  {item}")));
 
     let mut document = document(&link);
-    document["definition"] = serde_json::from_str::<Value>(&link.definition).unwrap_or_default();
+    document["definition"] = parse_value(&link.definition);
     output.result(lines.join("\n"), &document)
 }
 
