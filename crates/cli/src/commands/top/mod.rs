@@ -30,7 +30,7 @@ pub(crate) struct TopArgs {
     /// Print one update and exit.
     #[arg(long)]
     once: bool,
-    /// Number of topics (busiest first) and queues (furthest behind first).
+    /// Number of topics (busiest first) and queues (problems first).
     #[arg(long, value_name = "COUNT", default_value_t = 10)]
     rows: usize,
     #[command(flatten)]

@@ -15,7 +15,7 @@ pub(super) struct Frame {
     pub(super) groups: Vec<GroupRow>,
     /// Sorted by publish rate, highest first.
     pub(super) topics: Vec<TopicRow>,
-    /// Furthest behind first. Ties are sorted by dead letters, unsettled messages and activity; highest first.
+    /// The queues with a problem come first. Ties are sorted by age, dead letters, unsettled messages and activity; highest first.
     pub(super) queues: Vec<QueueRow>,
 }
 
@@ -72,7 +72,10 @@ impl QueueRow {
     }
 
     fn urgency(&self) -> impl Ord + use<> {
-        (self.backlog.age_ms, self.dead_letters(), self.backlog.unsettled())
+        let backlog = &self.backlog;
+        let has_problem = backlog.is_behind() || backlog.is_at_risk();
+
+        (has_problem, backlog.age_ms, self.dead_letters(), backlog.unsettled())
     }
 }
 
@@ -275,6 +278,28 @@ mod tests {
         let rows: Vec<_> =
             frame.queues.iter().map(|s| (s.backlog.stats.name.as_str(), s.backlog.is_behind())).collect();
         assert_eq!(rows, [("stuck", true), ("recent", false), ("failed", false), ("scheduled", false)]);
+    }
+
+    #[test]
+    fn empty_queue_that_loses_messages_precedes_a_healthy_one_with_a_backlog() {
+        let health = v1::QueueHealth { purpose: v1::QueuePurpose::DeadEnd.into(), ..Default::default() };
+        let queues = vec![
+            v1::QueueStats {
+                name: "busy".to_owned(),
+                ready: 9,
+                oldest_due_ms: Some(99_000),
+                ..Default::default()
+            },
+            v1::QueueStats {
+                name: "losing".to_owned(),
+                routed: 1,
+                health: Some(health),
+                ..Default::default()
+            },
+        ];
+        let now = [node(1, 1_000, 0, vec![v1::GroupStats { queues, ..group(Role::Leader, 1, 1, &[]) }])];
+
+        assert_eq!(frame(&now, &now, 1).queues[0].backlog.stats.name, "losing");
     }
 
     #[test]
