@@ -75,7 +75,7 @@ async fn consume(webhook: &Webhook, context: &LinkContext) -> Result<(), Refusal
     let request = AttachRequest {
         queue: queue.clone(),
         permission_name: Some(queue.clone()),
-        // A queue with one active consumer expects its messages to be processed one after the other.
+        // A queue with one active consumer expects its messages to be processed one at a time.
         credit: if source.kind.has_single_active_consumer() { 1 } else { webhook.parallel },
         priority: 0,
         identity: None,

@@ -1,8 +1,8 @@
 //! `quorate.v1.Definitions`: exports and imports everything except messages. `docs/reference/definitions.md` describes the file.
 //!
 //! An import splits the `file` by virtual host, and compares each part with the cluster (`wanted`, `namespace_plan`,
-//! `link_plan` and `access_plan`). The result is a list of `steps`. Nothing is changed before all steps are known, so a dry run is an import
-//! that ends there. The management API reads and writes single `objects` and `users` in the same form as the file.
+//! `link_plan` and `access_plan`). The result is a list of `steps`. The import changes nothing until all steps are known,
+//! so a dry run ends there. The management API reads and writes single `objects` and `users` in the same form as the file.
 
 mod access_plan;
 mod export;
