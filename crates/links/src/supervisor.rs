@@ -69,8 +69,6 @@ fn plans(
     tasks: &BTreeMap<LinkKey, Task>,
     term: &LinkTerm,
 ) -> Vec<Arc<Plan>> {
-    let is_upstream =
-        |row: &Link| matches!(row.key.kind, LinkKind::FederationUpstream | LinkKind::FederationUpstreamSet);
     let upstreams: Vec<&Link> = links.iter().map(Arc::as_ref).filter(|row| is_upstream(row)).collect();
 
     let virtual_host = virtual_host_of(term.namespace().as_str());

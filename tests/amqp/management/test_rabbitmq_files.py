@@ -266,8 +266,8 @@ class Tenants(RulesForEveryFile, ClusterTest):
 class Garden(RulesForEveryFile, ClusterTest):
     file = "4-policies.json"
     skipped = [
-        "parameter shovel to-market",
-        "parameter federation-upstream allotment",
+        "shovel to-market",
+        "federation-upstream allotment",
     ]
 
     def setUp(self):

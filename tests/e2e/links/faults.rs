@@ -1,7 +1,8 @@
 //! Tests the options of shovels, and the faults that users have reported for the shovels of other brokers.
 
 use super::{
-    ALLOW_LOOPBACK, Application, CHANNEL, key, put, start_cluster, wait_for_block, wait_for_length, wait_for_link,
+    ALLOW_LOOPBACK, Application, CHANNEL, key, put, start_cluster, wait_for_block, wait_for_length,
+    wait_for_link,
 };
 use crate::access::{ADMIN_PASSWORD, start_with_auth};
 use crate::harness::{Authority, Cluster, WAIT_TIMEOUT, free_block, wait_until};
@@ -57,8 +58,7 @@ async fn missing_or_full_destination_blocks_a_link_and_costs_no_message() -> Res
         application.declare(name, json!({ "x-queue-type": "quorum", "x-delivery-limit": 1 })).await?;
         application.publish("", name, 0..20).await?;
 
-        let definition =
-            json!({ "src-queue": name, "dest-uri": uri, "dest-queue": to, "dest-predeclared": true, "reconnect-delay": 1 });
+        let definition = json!({ "src-queue": name, "dest-uri": uri, "dest-queue": to, "dest-predeclared": true, "reconnect-delay": 1 });
         put(&client, name, definition).await?;
         wait_for_block(&client, name, "UNROUTABLE").await?;
 
@@ -81,7 +81,12 @@ async fn retries_do_not_flood_the_other_queues_of_an_exchange() -> Result<()> {
     application.declare("ring", json!({ "x-max-length": 1 })).await?;
     application.publish("", "from", 0..4).await?;
 
-    put(&client, "spread", json!({ "src-queue": "from", "dest-uri": remote(&cluster), "dest-exchange": "amq.fanout" })).await?;
+    put(
+        &client,
+        "spread",
+        json!({ "src-queue": "from", "dest-uri": remote(&cluster), "dest-exchange": "amq.fanout" }),
+    )
+    .await?;
     wait_for_link(&client, "spread", |link| link.discarded == 4).await?;
 
     for queue in ["full", "ring"] {
@@ -103,7 +108,12 @@ async fn link_deletes_itself_after_exactly_its_count() -> Result<()> {
     application.publish("", "from", 0..3_000).await?;
 
     for uri in ["amqp://".to_owned(), remote(&cluster)] {
-        put(&client, "part", json!({ "src-uri": uri, "src-queue": "from", "dest-queue": "to", "src-delete-after": 1_234 })).await?;
+        put(
+            &client,
+            "part",
+            json!({ "src-uri": uri, "src-queue": "from", "dest-queue": "to", "src-delete-after": 1_234 }),
+        )
+        .await?;
         wait_for_end(&cluster, &["from", "to"]).await?;
 
         // The messages return to their source, and the link must still end.
@@ -173,7 +183,9 @@ async fn link_on_demand_waits_for_a_consumer_and_keeps_the_address() -> Result<(
     application.0.consume(CHANNEL, "to").await?;
     let first = application.next_delivery().await?;
     assert_eq!([first.message.exchange, first.message.routing_key], ["amq.topic", "order.new"]);
-    let moved = wait_for_link(&client, "lazy", |link| link.state() == LinkState::Waiting && link.moved > 10).await?.moved;
+    let moved = wait_for_link(&client, "lazy", |link| link.state() == LinkState::Waiting && link.moved > 10)
+        .await?
+        .moved;
     ensure!(moved <= 21, "{moved}");
 
     application.0.send(CHANNEL, BasicReject { delivery_tag: first.tag, requeue: false });
@@ -196,13 +208,19 @@ async fn link_reaches_only_allowed_hosts_and_shows_no_password() -> Result<()> {
     let cluster = start_with_auth(1, |_| Ok(arguments.map(str::to_owned).to_vec())).await?;
     let client = cluster.client(0)?;
 
-    let forbidden = put(&client, "far", json!({ "src-uri": "amqp://u:open-sesame@192.0.2.1", "src-queue": "a" })).await;
+    let forbidden =
+        put(&client, "far", json!({ "src-uri": "amqp://u:open-sesame@192.0.2.1", "src-queue": "a" })).await;
     let refusal = format!("{:?}", forbidden.err().context("the host is allowed")?);
     ensure!(refusal.contains("links.allow") && client.links().await?.links.is_empty(), "{refusal}");
 
     // A server that never answers must not delay the other link.
     let silent = TcpListener::bind("127.0.0.1:0").await?;
-    put(&client, "silent", json!({ "src-uri": format!("amqp://{}", silent.local_addr()?), "src-queue": "a" })).await?;
+    put(
+        &client,
+        "silent",
+        json!({ "src-uri": format!("amqp://{}", silent.local_addr()?), "src-queue": "a" }),
+    )
+    .await?;
     let uri = format!("amqp://admin:open-sesame@{}", cluster.nodes[0].amqp_address());
     put(&client, "wrong", json!({ "src-uri": uri, "src-queue": "a" })).await?;
     wait_for_block(&client, "wrong", "ACCESS_REFUSED").await?;
@@ -223,7 +241,12 @@ async fn link_acts_with_the_current_permissions_of_its_owner() -> Result<()> {
 
     let mut properties = BytesMut::new();
     Properties { user_id: Some(b"admin"), ..Properties::default() }.encode(&mut properties);
-    application.0.publish(CHANNEL, BasicPublish { routing_key: b"from", ..Default::default() }, &properties, &"0".into());
+    application.0.publish(
+        CHANNEL,
+        BasicPublish { routing_key: b"from", ..Default::default() },
+        &properties,
+        &"0".into(),
+    );
     application.0.call(CHANNEL, TxCommit {}).await?;
 
     put(&clerk, "own", json!({ "src-queue": "from", "dest-queue": "to", "reconnect-delay": 1 })).await?;

@@ -25,7 +25,8 @@ struct Application(amqp::Client<TcpStream>);
 impl Application {
     async fn connect(cluster: &Cluster, options: ConnectOptions<'_>) -> Result<Self> {
         let node = cluster.nodes.iter().find(|node| node.is_running()).context("no node runs")?;
-        let mut client = amqp::Client::connect(TcpStream::connect(node.amqp_address()).await?, options).await?;
+        let mut client =
+            amqp::Client::connect(TcpStream::connect(node.amqp_address()).await?, options).await?;
 
         client.open_channel(CHANNEL).await?;
         client.call(CHANNEL, TxSelect {}).await?;
@@ -34,14 +35,20 @@ impl Application {
 
     async fn declare(&mut self, queue: &str, arguments: Json) -> Result<()> {
         let arguments = TableBuilder::from_json(arguments.as_object().context("not an object")?);
-        let method = QueueDeclare { queue: queue.as_bytes(), durable: true, arguments: arguments.table(), ..Default::default() };
+        let method = QueueDeclare {
+            queue: queue.as_bytes(),
+            durable: true,
+            arguments: arguments.table(),
+            ..Default::default()
+        };
 
         Ok(self.0.call(CHANNEL, method).await?)
     }
 
     /// Publishes messages whose bodies are these numbers.
     async fn publish(&mut self, exchange: &str, key: &str, numbers: Range<u64>) -> Result<()> {
-        let method = BasicPublish { exchange: exchange.as_bytes(), routing_key: key.as_bytes(), ..Default::default() };
+        let method =
+            BasicPublish { exchange: exchange.as_bytes(), routing_key: key.as_bytes(), ..Default::default() };
 
         for number in numbers.clone() {
             self.0.publish(CHANNEL, method, NO_PROPERTIES, &number.to_string().into());
@@ -104,7 +111,11 @@ async fn put(client: &Client, name: &str, mut definition: Json) -> Result<()> {
     Ok(())
 }
 
-async fn wait_for_link(client: &Client, name: &str, is_expected: impl Fn(&v1::Link) -> bool) -> Result<v1::Link> {
+async fn wait_for_link(
+    client: &Client,
+    name: &str,
+    is_expected: impl Fn(&v1::Link) -> bool,
+) -> Result<v1::Link> {
     wait_until(&format!("the state of the link {name}"), async || {
         let link = client.describe_link(&key(name)).await?.link.unwrap_or_default();
         ensure!(is_expected(&link), "{link:?}");
@@ -115,7 +126,10 @@ async fn wait_for_link(client: &Client, name: &str, is_expected: impl Fn(&v1::Li
 
 /// Waits until a link is blocked for a reason that contains `text`.
 async fn wait_for_block(client: &Client, name: &str, text: &str) -> Result<v1::Link> {
-    wait_for_link(client, name, |link| link.state() == v1::LinkState::Blocked && format!("{:?}", link.error).contains(text)).await
+    wait_for_link(client, name, |link| {
+        link.state() == v1::LinkState::Blocked && format!("{:?}", link.error).contains(text)
+    })
+    .await
 }
 
 /// Waits until a queue holds this many messages.

@@ -44,7 +44,9 @@ async fn move_through_faults(messages: u64, cuts: u64, kills: u64) -> Result<()>
     // Each kill follows a part of the messages, so that the link is busy at that moment.
     for round in 0..kills {
         let numbers = messages * round / kills..messages * (round + 1) / kills;
-        let publisher = wait_until("a connection", async || Application::connect(&source, ConnectOptions::default()).await);
+        let publisher = wait_until("a connection", async || {
+            Application::connect(&source, ConnectOptions::default()).await
+        });
         publisher.await?.publish("", "from", numbers.clone()).await?;
 
         wait_until("the link to begin with the new messages", async || {

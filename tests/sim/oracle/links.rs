@@ -39,7 +39,8 @@ impl LinkChecker {
             return Some(format!("the links have not moved all messages: {:?}", Vec::from_iter(counts)));
         }
 
-        let is_running = shard.queues().iter().any(|queue| is_link_queue(queue.name.as_str()) && queue.consumers > 0);
+        let is_running =
+            shard.queues().iter().any(|queue| is_link_queue(queue.name.as_str()) && queue.consumers > 0);
         (is_running || !shard.links().is_empty()).then(|| "a deleted link still runs".to_owned())
     }
 }
@@ -49,7 +50,9 @@ impl ChainContents {
         let Self { entered, counted, rest } = self;
         let arrived = Vec::from_iter(counted.iter().chain(rest));
 
-        if let Some(index) = (0..entered.len().max(arrived.len())).find(|at| entered.get(*at) != arrived.get(*at).copied()) {
+        if let Some(index) =
+            (0..entered.len().max(arrived.len())).find(|at| entered.get(*at) != arrived.get(*at).copied())
+        {
             let detail = format!(
                 "message {index} of {} should be {:?}, but is {:?} of {}",
                 entered.len(),
@@ -62,7 +65,10 @@ impl ChainContents {
 
         // A request that the network has delayed can define the link again after it has finished.
         if !rest.is_empty() && (counted.is_empty() || !counted.len().is_multiple_of(COUNT)) {
-            return Err(Violation::new(NAME, format!("a link moved {} messages instead of {COUNT}", counted.len())));
+            return Err(Violation::new(
+                NAME,
+                format!("a link moved {} messages instead of {COUNT}", counted.len()),
+            ));
         }
         Ok(())
     }

@@ -84,7 +84,8 @@ fn survives_failed_fsyncs_followed_by_power_cuts() {
 #[test]
 fn links_move_each_message_once_and_in_order_while_leaders_fail() {
     let _core = one_core();
-    let faults = [(FaultKind::IsolateLeader, 2_000), (FaultKind::Kill, 2_000), (FaultKind::TransferLeader, 1_500)];
+    let faults =
+        [(FaultKind::IsolateLeader, 2_000), (FaultKind::Kill, 2_000), (FaultKind::TransferLeader, 1_500)];
     let faults = faults.map(|(kind, ms)| (kind, Duration::from_millis(ms)));
 
     for seed in first_seeds(5) {

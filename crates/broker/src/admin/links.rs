@@ -171,7 +171,8 @@ pub(crate) async fn fetch(gateway: &Gateway, group: GroupId, secrets: Secrets) -
                 .source_queue
                 .or_else(|| summary.owns_queue.then(|| (syntax.own_queue_name)(&row.id))),
             owns_queue: summary.owns_queue,
-            status: statuses.remove(&row.key),
+            // A link has finished only when its row is deleted. Until then, this may be the status of an earlier link with its name.
+            status: statuses.remove(&row.key).filter(|status| status.state != LinkState::Finished),
         });
     }
 

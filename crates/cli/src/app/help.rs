@@ -10,16 +10,15 @@ const COMMANDS: &str = "\
 Start                                     Cluster
   dev           Run a local cluster         serve        Run one node
   search        Find a queue or exchange    cluster      Show status, add nodes
-  profile       List saved clusters         top          Watch live rates
-  completion    Set up tab completion       connection   List, close connections
-Messages                                    mqtt         Manage MQTT sessions
-  publish       Publish messages            health       Check one node
-  consume       Print and ack messages      bench        Measure performance
-  read          Print without consuming     prove        Test for message loss
-  request       Publish, await a reply    Access
-  move          Move messages to a queue    user         Manage users
-  redrive       Redeliver dead letters      permission   Permit users in vhosts
-  discard       Delete dead letters         role         Manage roles
+  completion    Set up tab completion       profile      List saved clusters
+Messages                                    top          Watch live rates
+  publish       Publish messages            connection   List, close connections
+  consume       Print and ack messages      mqtt         Manage MQTT sessions
+  read          Print without consuming     health       Check one node
+  request       Publish, await a reply      bench, prove Test speed and safety
+  move          Move messages to a queue  Access
+  redrive       Redeliver dead letters      user, role   Manage users and roles
+  discard       Delete dead letters         permission   Permit users in vhosts
 Topics and queues                           token        Create keys and tokens
   topic         Manage topics (exchanges)   quota        Limit rates and streams
   queue         Manage queues             Backup
@@ -28,8 +27,7 @@ Topics and queues                           token        Create keys and tokens
   vhost         Manage virtual hosts        export       Write messages as JSON
   namespace     Manage namespaces           import       Publish JSON messages
   producer      Manage named publishers     definitions  Copy queues and users
-  link          Manage shovels              migrate      Move from RabbitMQ
-  webhook       Post messages to a URL";
+  link, webhook Manage shovels, webhooks    migrate      Move from RabbitMQ";
 
 /// The headings in [`COMMANDS`], which are printed in bold.
 const HEADINGS: [&str; 6] = ["Start", "Messages", "Topics and queues", "Cluster", "Access", "Backup"];

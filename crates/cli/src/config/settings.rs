@@ -88,30 +88,9 @@ fn node_config(raw: &mut RawSettings) -> Result<Config, ConfigFailure> {
     apply(&mut raw.proxy_protocol_from, &mut config.proxy_protocol_from);
     config.definitions_file = raw.definitions_file.clone();
 
-    let RawSettings {
-        listen,
-        advertise,
-        limits,
-        consensus,
-        storage,
-        trace,
-        tls,
-        auth,
-        amqp,
-        mqtt,
-        links,
-        ..
-    } = raw;
-    apply(&mut listen.client, &mut config.listen.client);
-    apply(&mut listen.peer, &mut config.listen.peer);
-    apply_address(&mut listen.http, &mut config.listen.http);
-    config.listen.dashboard = Some(DASHBOARD_ADDRESS.to_owned());
-    apply_address(&mut listen.dashboard, &mut config.listen.dashboard);
-    apply_address(&mut listen.amqp, &mut config.listen.amqp);
-    apply_address(&mut listen.amqps, &mut config.listen.amqps);
-    apply_address(&mut listen.mqtt, &mut config.listen.mqtt);
-    apply_address(&mut listen.mqtts, &mut config.listen.mqtts);
-    apply_address(&mut listen.management, &mut config.listen.management);
+    apply_listen(&mut raw.listen, &mut config.listen);
+
+    let RawSettings { advertise, limits, consensus, storage, trace, tls, auth, amqp, mqtt, links, .. } = raw;
     config.advertise.client = advertise.client.clone();
     config.advertise.peer = advertise.peer.clone();
     config.advertise.dashboard = advertise.dashboard.clone();

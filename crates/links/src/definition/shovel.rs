@@ -78,7 +78,7 @@ pub(crate) struct Destination {
     /// For a federated exchange, describes the upstream in the header `x-received-from`. A message that has this header has made
     /// its hop, and is skipped.
     pub(crate) received_from: Option<Map<String, Json>>,
-    /// Replace those of each message.
+    /// The properties that are set on each message.
     pub(crate) properties: Map<String, Json>,
 }
 

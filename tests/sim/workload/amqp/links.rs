@@ -60,7 +60,11 @@ pub(in crate::workload) async fn run(shared: Rc<Shared>) {
         check(&shared, &client, &mut rng).await;
         shared.pause(POLL_INTERVAL).await;
     }
-    while !client.links().await.is_ok_and(|list| list.links.iter().all(|link| link.state() == v1::LinkState::Finished)) {
+    while !client
+        .links()
+        .await
+        .is_ok_and(|list| list.links.iter().all(|link| link.state() == v1::LinkState::Finished))
+    {
         for link in 0..=COUNTED {
             client.delete_link(&key(link)).await.ok();
         }
@@ -108,16 +112,25 @@ async fn set_up(shared: &Shared, client: &Client, rng: &mut Rng) {
 }
 
 async fn declare(connection: &mut Connection) -> Result<(), Interruption> {
-    let exchange = ExchangeDeclare { exchange: EXCHANGE.as_bytes(), kind: b"fanout", durable: true, ..Default::default() };
+    let exchange = ExchangeDeclare {
+        exchange: EXCHANGE.as_bytes(),
+        kind: b"fanout",
+        durable: true,
+        ..Default::default()
+    };
     connection.call(exchange).await?;
 
     for queue in QUEUES.into_iter().chain([ENTERED]) {
         let mut arguments = TableBuilder::default();
         if queue == SMALL {
-            arguments.push("x-max-length", Value::Integer(25)).push("x-overflow", Value::String(b"reject-publish"));
+            arguments
+                .push("x-max-length", Value::Integer(25))
+                .push("x-overflow", Value::String(b"reject-publish"));
         }
         let arguments = arguments.table();
-        connection.call(QueueDeclare { queue: queue.as_bytes(), durable: true, arguments, ..Default::default() }).await?;
+        connection
+            .call(QueueDeclare { queue: queue.as_bytes(), durable: true, arguments, ..Default::default() })
+            .await?;
     }
 
     for queue in [QUEUES[0], ENTERED] {
@@ -140,7 +153,12 @@ async fn publish(shared: &Shared, connection: &mut Connection, rng: &mut Rng) ->
             links.last_number += 1;
 
             let method = BasicPublish { exchange: EXCHANGE.as_bytes(), ..Default::default() };
-            connection.client.publish(CHANNEL, method, NO_PROPERTIES, &format!("L{}", links.last_number).into());
+            connection.client.publish(
+                CHANNEL,
+                method,
+                NO_PROPERTIES,
+                &format!("L{}", links.last_number).into(),
+            );
         }
         connection.call(TxCommit {}).await?;
         shared.pause(rng.ms(20, 300)).await;
@@ -214,7 +232,8 @@ async fn read(shared: &Shared, client: &Client, queue: &str, rng: &mut Rng) -> O
         connection.request(async |client| client.consume(CHANNEL, queue).await).await?;
 
         while (bodies.len() as u64) < count
-            && let Some(Event::Delivery(delivery)) = connection.next_event(Instant::now() + READ_TIMEOUT).await?
+            && let Some(Event::Delivery(delivery)) =
+                connection.next_event(Instant::now() + READ_TIMEOUT).await?
         {
             bodies.push(String::from_utf8_lossy(&delivery.message.body).into_owned());
         }

@@ -205,11 +205,11 @@ fn print_welcome(
     let pids: Vec<String> =
         processes.nodes().iter().filter_map(|n| n.pid()).map(|pid| pid.to_string()).collect();
     output.text(format!(
-        "\nThe cluster is ready (processes {}).\n\nDashboard: {dashboard}\nAMQP:      {amqp}\nMQTT:      {mqtt}\nHTTP API:  {api}\n\n\
+        "\nThe cluster is ready (processes {}).\n\nDashboard: {dashboard}\nAMQP:      {amqp}\nMQTT:      {mqtt}\nHTTP API:  {web}/v1 for messages, {api} for management\n\n\
          Try, in another terminal:\n\n{exports}  \
          quorate queue create packing orders '*.paid'\n  \
          quorate publish orders 'a book' --routing-key 7.paid\n  \
-         curl{curl_login} -d 'a pen' '{web}/v1/namespaces/default/topics/orders/messages?subject=8.paid'\n  \
+         curl{curl_login} -d 'a pen' '{web}/v1/namespaces/default/topics/orders/messages?routing_key=8.paid'\n  \
          quorate consume packing --count 2\n  \
          quorate cluster status\n\nCtrl-C stops it.",
         pids.join(", ")
