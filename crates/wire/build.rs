@@ -17,8 +17,10 @@ const PUBLIC: &[&str] = &[
     "quorate/v1/cluster.proto",
     "quorate/v1/backup.proto",
     "quorate/v1/access.proto",
+    "quorate/v1/mqtt.proto",
     "quorate/v1/definitions.proto",
     "quorate/v1/virtual_hosts.proto",
+    "quorate/v1/links.proto",
 ];
 const PEER: &[&str] = &["quorate/peer/v1/peer.proto"];
 
@@ -36,6 +38,7 @@ const IN_DEFINITIONS: &[&str] = &[
     "Header",
     "UserRole",
     "Grant",
+    "TopicPermission",
     "ImportedObject",
 ];
 

@@ -39,6 +39,7 @@ tests:
       - { series: 'quorate_queue_dead_letters_full{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", queue="s"}', values: 0x200 }
       - { series: 'quorate_queue_dead_letters_expiry_timestamp_seconds{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", queue="s"}', values: 604800x200 }
       - { series: 'quorate_queue_oldest_due_timestamp_seconds{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", queue="s"}', values: 0+60x200 }
+      - { series: 'quorate_link_blocked{namespace="q", job="quorate-peers", instance="a", link="l"}', values: 0x170 1x2 0x28 }
       - { series: 'quorate_tls_certificate_expiry_seconds{namespace="q", job="quorate-peers", instance="a", port="client"}', values: 2592000x200 }
       - { series: 'quorate_build_info{namespace="q", job="quorate-peers", instance="a", version="1.0.0"}', values: 1x200 }
       - { series: 'quorate_build_info{namespace="q", job="quorate-peers", instance="b", version="1.0.0"}', values: 1x200 }
@@ -82,6 +83,7 @@ tests:
       - { series: 'quorate_queue_dead_letters_full{job="q", instance="a", namespace="default", group="1", queue="s"}', values: 1x200 }
       - { series: 'quorate_queue_dead_letters_expiry_timestamp_seconds{job="q", instance="a", namespace="default", group="1", queue="s"}', values: 80000x200 }
       - { series: 'quorate_queue_oldest_due_timestamp_seconds{job="q", instance="a", namespace="default", group="1", queue="s"}', values: 0x200 }
+      - { series: 'quorate_link_blocked{job="q", instance="a", link="l"}', values: 1x200 }
       - { series: 'quorate_tls_certificate_expiry_seconds{job="q", instance="a", port="client"}', values: 86400x200 }
       - { series: 'quorate_build_info{job="q", instance="a", version="1.0.0"}', values: 1x200 }
       - { series: 'quorate_build_info{job="q", instance="b", version="1.1.0"}', values: 1x200 }
@@ -108,6 +110,7 @@ tests:
           - { labels: '{alertname="QuorateDeadLettersExpiring"}', value: 1 }
           - { labels: '{alertname="QuorateDeadLettersFull"}', value: 1 }
           - { labels: '{alertname="QuorateQueueFailing"}', value: 1 }
+          - { labels: '{alertname="QuorateLinkBlocked"}', value: 1 }
           - { labels: '{alertname="QuorateCertificateExpires"}', value: 1 }
       - expr: count by (alertname) (ALERTS{alertstate="firing", alertname=~"QuorateDiskFilling|QuorateQueueBehind|QuorateVersionsMixed"})
         eval_time: 180m
@@ -115,6 +118,19 @@ tests:
           - { labels: '{alertname="QuorateDiskFilling"}', value: 1 }
           - { labels: '{alertname="QuorateQueueBehind"}', value: 1 }
           - { labels: '{alertname="QuorateVersionsMixed"}', value: 1 }
+
+  # A consumer that requeues every message is failing. One that also acks most of them is not.
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_queue_redelivered_total{job="q", group="1", queue="loop"}', values: 0+40x30 }
+      - { series: 'quorate_queue_messages{job="q", group="1", queue="loop", state="acked"}', values: 0x30 }
+      - { series: 'quorate_queue_redelivered_total{job="q", group="1", queue="busy"}', values: 0+40x30 }
+      - { series: 'quorate_queue_messages{job="q", group="1", queue="busy", state="acked"}', values: 0+400x30 }
+    promql_expr_test:
+      - expr: count by (queue) (ALERTS{alertstate="firing", alertname="QuorateQueueFailing"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{queue="loop"}', value: 1 }
 
   # Queues that are reported without a name trigger the same alerts as named ones.
   - interval: 1m

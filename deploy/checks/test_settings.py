@@ -19,7 +19,10 @@ ALL_FEATURES = {
     "insecure": False,
     "replicas": 5,
     "definitions": {"secret": "quorate-definitions"},
+    "links": {"allow": ["rabbitmq.shop.svc:5672", "10.0.0.0/8:*"], "secrets": {"shop": "shop-links"}},
+    "networkPolicy": {"egress": [{"ports": [{"port": 5672}]}]},
     "amqp": {"allowPlaintext": True},
+    "mqtt": {"allowPlaintext": True},
     "management": {"expose": True, "allowPlaintext": True},
     "config": {"proxy_protocol_from": ["10.0.0.0/24"]},
     "tls": {"enabled": True, "clientCertificates": True},
@@ -59,6 +62,7 @@ class Kubernetes(unittest.TestCase):
                     self.assertEqual(printed["node"], ordinal + 1)
                     self.assertEqual(len(printed["peers"]), first)
                     defaults = {"dashboard": "127.0.0.1:7441", "amqp": "off", "amqps": "off", "management": "off"}
+                    defaults |= {"mqtt": "off", "mqtts": "off"}
                     self.assertEqual(printed["listen"], defaults | objects.config()["listen"])
                     self.assertEqual(printed["advertise"]["client"], environment_vars["QUORATE_ADVERTISE_CLIENT"])
 

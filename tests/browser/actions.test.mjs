@@ -91,6 +91,21 @@ test("message page, retry and purge cover both shards of a namespace", async (t)
   assert.deepEqual((await sharded.peek("counter")).sort(), numbered("later key", 6));
 });
 
+test("form binds to an exchange as its type says", async (t) => {
+  const tab = await newTab(t, shop);
+  await shop.run("queue create sorted");
+  for (const [type, fields] of [["direct", { "Routing key": "#" }], ["headers", { Headers: "format=pdf" }], ["fanout", {}]]) {
+    await shop.run(`exchange create by-${type} --type ${type}`);
+    await tab.open(`/actions/bind?name=by-${type}`);
+    await tab.fill({ "Its name": "sorted", ...fields });
+    await tab.press("Bind");
+  }
+
+  for (const target of ["by-direct --routing-key paid", "by-headers --header format=txt"]) await assert.rejects(shop.run(`publish ${target} lost`), /UNROUTABLE/);
+  for (const target of ["by-direct --routing-key #", "by-headers --header format=pdf", "by-fanout --routing-key any"]) await shop.run(`publish ${target} kept`);
+  assert.deepEqual(await shop.peek("sorted"), ["kept", "kept", "kept"]);
+});
+
 test("message is published to a queue with properties, found by them, copied and moved", async (t) => {
   await Promise.all(["letters", "letters_error"].map((name) => shop.run(`queue create ${name}`)));
   const tab = await newTab(t, shop);
@@ -129,7 +144,7 @@ test("message is published to a queue with properties, found by them, copied and
 
 test("publisher with the highest rate is listed first, and the filter hides the others", async (t) => {
   await createTopic(shop, "flood");
-  shop.startPublisher("flood --subject eu", 100, String);
+  shop.startPublisher("flood --routing-key eu", 100, String);
   const tab = await newTab(t, shop);
   await tab.open("/connections");
   await tab.press("Highest publish rate");
@@ -226,7 +241,7 @@ test("topic and queue are created and bound, and the queue is deleted", async (t
   await tab.press("Bind");
   await tab.fill({ "Its name": "packing", "Routing key": "*.free" });
   await tab.press("Bind");
-  for (const subject of ["7.paid", "8.open", "9.free"]) await shop.publish(`orders --subject ${subject}`, subject);
+  for (const subject of ["7.paid", "8.open", "9.free"]) await shop.publish(`orders --routing-key ${subject}`, subject);
   assert.deepEqual(await shop.peek("packing"), ["7.paid", "9.free"]);
 
   await tab.open("/queue?name=packing");

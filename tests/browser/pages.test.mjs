@@ -12,7 +12,7 @@ const { cluster, newTab } = await startSuite();
 const shop = await cluster.namespace("shop");
 const LONG_NAME = "a-queue-with-a-generated-name-" + "0123456789abcdef".repeat(3);
 await createTopic(shop, "orders", "billing", "mailer", "paused", LONG_NAME);
-await shop.publish("orders --subject web.paid --key customer-7 --header region=eu", '{"order":1}', '{"order":2}');
+await shop.publish("orders --routing-key web.paid --key customer-7 --header region=eu", '{"order":1}', '{"order":2}');
 await shop.publish("orders --delay 1h", "later");
 await shop.consume("mailer --reject", 1);
 await shop.run("queue pause paused");
@@ -23,7 +23,12 @@ await cluster.addUser("clerk", "reader");
 await shop.run("permission set clerk ^clerk .* .*");
 // Like any AMQP connection, the first declaration creates the standard exchanges.
 await shop.run("exchange create events --type fanout");
+const sensor = await cluster.connectMqtt("shop", "sensor");
+await sensor.subscribeAsync("commands/#");
+await sensor.publishAsync("state", "on", { qos: 1, retain: true });
+await sensor.endAsync();
 await shop.run("policy set limit ^unused max-length=1000");
+await shop.as("admin").run("link create relay --src-queue paused --dest-queue mailer --paused");
 shop.startStuckConsumer("billing --credit 1");
 const connection = await eventually(async () => (await shop.run("connection list --queue billing"))[0].connection);
 const group = (await cluster.groupOf("shop")).id;
@@ -39,8 +44,13 @@ const PAGES = {
   "/message?name=orders&offset=0": /mailer/,
   "/nodes": /^Yes/,
   "/connections": /connections are open/,
+  "/mqtt-sessions": /1 session/,
+  "/mqtt-session?name=sensor": /absent/,
+  "/mqtt-retained": /1 retained message/,
   "/access": /./,
   "/policies": /has 1 policy/,
+  "/links": /^1 of 1 link is paused/,
+  "/link?name=relay": /is paused/,
   "/virtual-hosts": /attention/,
   "/search?find=order": /^1 name contains/,
 };
@@ -74,11 +84,20 @@ const ACTIONS = {
   "delete-virtual-host": ["name=shop", "confirm=shop"],
   "set-policy": ["name=limit", "pattern=.&definition=max-length%3D9"],
   "delete-policy": ["name=limit"],
+  "create-shovel": ["", "name=added&src-queue=billing&dest-queue=mailer"],
+  "pause-link": ["name=relay"],
+  "resume-link": ["name=relay"],
+  "restart-link": ["name=relay"],
+  "delete-link": ["name=relay"],
   "add-user": ["", "name=added&tags=administrator"],
   "edit-user": ["name=reader", "tags=administrator"],
   "delete-user": ["name=clerk", "confirm=clerk"],
   "set-permissions": ["name=reader", "vhost=shop&configure=.*"],
   "remove-permissions": ["name=clerk&vhost=shop"],
+  "set-topic-permission": ["name=reader", "vhost=shop&exchange=orders&write=&read="],
+  "remove-topic-permission": ["name=clerk&vhost=shop&exchange=amq.topic"],
+  "delete-mqtt-session": ["name=sensor", "confirm=sensor"],
+  "delete-retained": ["name=state", "confirm=state"],
   drain: ["name=3", "confirm=3"],
   undrain: ["name=3"],
   "move-leader": [`name=${group}`],
@@ -102,8 +121,9 @@ async function state() {
     shop.queue("billing"),
     cluster.status(),
   ]);
-  const [users, policies, namespaces] = await Promise.all(["user list", "policy list", "namespace list"].map((words) => shop.run(words)));
-  const all = { users, policies, namespaces, queues, topics, orders, billing, draining: status.nodes.map((node) => node.draining) };
+  const lists = await Promise.all(["user list", "policy list", "namespace list", "mqtt sessions", "mqtt retained"].map((words) => shop.run(words)));
+  const links = (await shop.run("link list")).map((link) => `${link.link} ${link.state}`);
+  const all = { lists, links, queues, topics, orders, billing, draining: status.nodes.map((node) => node.draining) };
 
   // A queue falls behind as time passes, without any action.
   return JSON.parse(JSON.stringify(all, (key, value) => (key === "state" ? undefined : value)));

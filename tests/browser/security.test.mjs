@@ -33,7 +33,7 @@ test("hostile message harms no page, and its copy command publishes an identical
   const controls = "\n\r\t\x07\x1b[2J\n\ndata: x\n";
   const hostile = markup + shell + controls;
   await createTopic(traffic, "hostile", "waiting", "failing");
-  await traffic.run("publish hostile", `--subject=${markup}$(touch harmed)`, `--key=${hostile}`, `--header=<b id\u202e>=${hostile}`, "--", `-${hostile}${"x".repeat(500)}\n`);
+  await traffic.run("publish hostile", `--routing-key=${markup}$(touch harmed)`, `--key=${hostile}`, `--header=<b id\u202e>=${hostile}`, "--", `-${hostile}${"x".repeat(500)}\n`);
   await traffic.consume("failing --reject", 1);
 
   for (const variant of [VARIANTS.light, VARIANTS.narrow]) {
@@ -50,7 +50,7 @@ test("hostile message harms no page, and its copy command publishes an identical
     await traffic.paste(await tab.text("#copy .cmd"));
   }
   const messages = await traffic.run("read hostile --linearizable");
-  const [original, ...copies] = messages.map(({ subject, key, headers, payload }) => ({ subject, key, headers, payload }));
+  const [original, ...copies] = messages.map(({ routing_key: subject, key, headers, payload }) => ({ subject, key, headers, payload }));
   assert.equal(original.key, hostile);
   assert.deepEqual(copies, [original, original]);
   assert.ok(!fs.existsSync(cluster.file("harmed")));
@@ -67,8 +67,9 @@ test("form is refused with a foreign Origin, a foreign Host, or without its sess
 
   for (const origin of ["https://evil.example", cluster.nodes[1].url, "null"]) assert.equal(await post(origin, { origin }, { token }), 403, origin);
   const host = `evil.example:${tab.node.ports.dashboard}`;
-  assert.equal(await post("foreign host", { host, origin: `http://${host}` }, { token }), 421);
-  assert.equal((await request(tab.url("/"), { headers: { cookie: own.cookie, host } })).status, 421);
+  // A browser sends no cookie to another host name, so a page that has rebound its name must sign in.
+  assert.equal(await post("foreign host", { host, origin: `http://${host}`, cookie: "" }, { token }), 303);
+  assert.equal((await request(tab.url("/sign-in"), { headers: { host } })).status, 200);
   assert.equal(await post("no token"), 403);
   assert.equal(await post("token of another session", {}, { token: otherToken }), 403);
   assert.equal(await post("genuine", {}, { token }), 303);

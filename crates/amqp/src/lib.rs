@@ -14,6 +14,7 @@ mod connection;
 mod death_headers;
 mod exception;
 mod message;
+mod native_fields;
 mod publish_options;
 mod request;
 mod routing_keys;
@@ -25,8 +26,9 @@ pub use connection::{
 pub use death_headers::first_and_last_death;
 pub use exception::{Exception, ReplyCode};
 pub use message::properties_with_deaths;
+pub use publish_options::{EXPIRATION_MS_MAX, IncomingMessage, PublishOptions};
 pub use request::{
-    AttachedConsumer, Call, ConsumeRequest, Credentials, Deliveries, PublishTarget, Pulled, QueueStatus,
-    Reply, Request, Secret,
+    AttachedConsumer, Call, ConsumeRequest, Credentials, Deliveries, KeyCheck, LinkConsumer, PublishTarget,
+    Pulled, QueueStatus, Reply, Request, Secret,
 };
 pub use routing_keys::append_further_routing_keys;

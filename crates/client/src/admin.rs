@@ -89,6 +89,19 @@ impl Client {
         self.call(request, async |node, r| node.admin().describe_topic(r).await).await
     }
 
+    /// Returns a topic without its bindings. `None` if it does not exist, or if the user may not see it.
+    ///
+    /// # Errors
+    /// [`CallError`]: `NAMESPACE_NOT_FOUND`, `INVALID_ARGUMENT`, or no answer.
+    pub async fn find_topic(&self, topic: &str) -> Result<Option<v1::Topic>, CallError> {
+        let found = self.describe_topic(topic).await;
+        if is_refused(&found, Reason::TopicNotFound) || is_refused(&found, Reason::PermissionDenied) {
+            return Ok(None);
+        }
+
+        Ok(found?.topic)
+    }
+
     /// Returns one page of the topics for which the user has a permission. The client sets `namespace` and `shard`.
     ///
     /// # Errors
@@ -107,8 +120,18 @@ impl Client {
     /// # Errors
     /// [`CallError`]: `NAMESPACE_NOT_FOUND`, or no answer.
     pub async fn topics(&self) -> Result<Vec<v1::Topic>, CallError> {
+        self.topics_containing("").await
+    }
+
+    /// Like [`Client::topics`], for the topics whose names contain `text`.
+    ///
+    /// # Errors
+    /// As [`Client::topics`].
+    pub async fn topics_containing(&self, text: &str) -> Result<Vec<v1::Topic>, CallError> {
         let page = |after| async move {
-            let request = v1::ListTopicsRequest { after, limit: PAGE_SIZE, ..Default::default() };
+            let name_contains = text.to_owned();
+            let request =
+                v1::ListTopicsRequest { after, name_contains, limit: PAGE_SIZE, ..Default::default() };
             let page = self.list_topics(request).await?;
             Ok((page.topics, page.has_more))
         };
@@ -141,18 +164,29 @@ impl Client {
         bindings: &[(&str, &str)],
         start: Start,
     ) -> Result<(), CallError> {
+        let bindings = bindings.iter().map(|&(topic, filter)| binding(topic, queue, filter)).collect();
+        self.create_queue_with(queue, config, bindings, start).await
+    }
+
+    async fn create_queue_with(
+        &self,
+        queue: &str,
+        config: v1::QueueConfig,
+        bindings: Vec<v1::Binding>,
+        start: Start,
+    ) -> Result<(), CallError> {
         let request = v1::CreateQueueRequest {
             namespace: self.namespace_name(),
             queue: queue.to_owned(),
             config: Some(config),
-            bindings: bindings.iter().map(|&(topic, filter)| binding(topic, queue, filter)).collect(),
+            bindings,
             start: start.to_proto(),
             ..Default::default()
         };
         self.change(request, async |node, r| node.admin().create_queue(r).await).await.map(drop)
     }
 
-    /// Like [`Client::create_queue_from`] with one binding, but deletes a new queue again if the binding is
+    /// Creates the queue of `binding` as [`Client::create_queue_from`] does, but deletes it again if the binding is
     /// refused and the queue is still unused. These are separate steps, so do not use this method if other clients
     /// create the same queue at the same moment.
     ///
@@ -160,19 +194,18 @@ impl Client {
     /// [`CallError`]: as `create_queue_from`.
     pub async fn create_bound_queue(
         &self,
-        queue: &str,
         config: v1::QueueConfig,
-        topic: &str,
-        filter: &str,
+        binding: v1::Binding,
         start: Start,
     ) -> Result<(), CallError> {
+        let queue = binding.queue.as_str();
         let is_new = match self.describe_queue(queue).await {
             Ok(_) => false,
             Err(CallError::Refused(refusal)) => refusal.reason == Reason::QueueNotFound,
             Err(error) => return Err(error),
         };
 
-        let created = self.create_queue_from(queue, config, &[(topic, filter)], start).await;
+        let created = self.create_queue_with(queue, config, vec![binding.clone()], start).await;
 
         if is_new
             && matches!(&created, Err(CallError::Refused(refusal)) if refusal.reason != Reason::QueueExists)

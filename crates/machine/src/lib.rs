@@ -48,6 +48,7 @@ pub use config::annotations::{AnnotationChange, Annotations};
 pub use config::backlog::{BacklogLimit, WhenFull};
 pub use config::backoff::Backoff;
 pub use config::lifetime::{Lifetime, Owner};
+pub use config::link::{Link, LinkChange, LinkId, LinkKey, LinkKind, Links};
 pub use config::namespace::{
     NamespaceConfig, NamespaceProperties, NamespaceSetting, Policy, PolicyKind, PolicyValue,
 };
@@ -61,6 +62,7 @@ pub use machine::{Footprint, Growth, Machine};
 pub use message::counters::MessageCounters;
 pub use message::finished::{FinishedRun, Outcome};
 pub use message::history::History;
+pub use message::mqtt_options::{MqttOptions, RetainedChange};
 pub use message::options::{KeyHash, MessageOptions};
 pub use message::provenance::{Address, Death, DeathReason, Provenance};
 pub use names::{DEFAULT_EXCHANGE, STREAM_PREFIX, delay_queue, delayed_topic, stream_name, stream_topic};
@@ -68,6 +70,7 @@ pub use op::applied::{
     Answer, Appended, Applied, Deliver, Discarded, Effect, LeaseRun, RenderedReply, Reply, SettleResult,
 };
 pub use op::batch::{Batch, Envelope, Origin};
+pub use op::mqtt::{HandshakeStep, MqttConnect, MqttOp, MqttWill};
 pub use op::publishes::{MalformedPublishes, PublishView, Publishes, PublishesBuilder, RunView, Runs};
 pub use op::settlement::{LeaseRange, Settlement, Verdict};
 pub use op::{
@@ -84,12 +87,19 @@ pub use rows::{LoadError, is_page_row};
 pub use sessions::NodeSession;
 pub use sessions::owner::SessionOwner;
 pub use sessions::producers::ProducerView;
+pub use shard::mqtt::{
+    DueWill, MqttMatch, MqttSessionView, MqttStats, RetainedView, SESSION_PACKET_IDS, session_packet_id,
+};
 pub use shard::{
-    BackfillView, BindingView, BlockSlice, CompactableBlock, ConsumerView, DeadLettersView, MarkView, Pause,
-    PeekPage, PeekStates, PeekedRun, PeekedState, PendingDeadLetters, PendingRun, QueueBytes, QueueHealth,
-    QueueLength, QueuePurpose, QueueState, QueueStats, QueueSummary, QueueView, Scan, Shard, ShardStats,
-    SparseSearch, TopicBindingView, TopicStats, TopicView, TraceRoute, Unmeasured, Violation, entries_in_row,
+    BackfillView, BindingView, BlockSlice, CompactableBlock, ConsumerView, DeadLettersView, EventCounts,
+    MarkView, Pause, PeekPage, PeekStates, PeekedRun, PeekedState, PendingDeadLetters, PendingRun,
+    QueueActivity, QueueBytes, QueueHealth, QueueLength, QueueProgress, QueuePurpose, QueueState, QueueStats,
+    QueueSummary, QueueView, Scan, Shard, ShardStats, SparseSearch, TopicBindingView, TopicStats, TopicView,
+    TraceRoute, Unmeasured, Violation, entries_in_row,
 };
 pub use system::quota::{Quota, QuotaTarget};
-pub use system::users::{AccessChange, Grant, PasswordHash, RoleRecord, UserChange, UserRecord};
+pub use system::users::{
+    AccessChange, Grant, PasswordHash, RoleRecord, TopicPermission, TopicPermissionChange, UserChange,
+    UserRecord,
+};
 pub use system::{Drain, Move, NamespaceView, NodeStatus, Placement, RecoverySource, System};

@@ -6,14 +6,14 @@ use crate::request::ApiRequest;
 use crate::routes;
 use axum::Router;
 use axum::extract::Request;
-use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, ORIGIN, X_CONTENT_TYPE_OPTIONS};
-use axum::http::{HeaderMap, Method};
+use axum::http::Method;
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 use futures::future::BoxFuture;
 use percent_encoding::percent_decode_str;
 use quorate_amqp_server::AmqpServer;
-use quorate_broker::{Broker, Protocol, Requirement, WebConnection};
+use quorate_broker::{Broker, Protocol, Requirement, WebConnection, is_from_web_page};
 use quorate_types::{Reason, Refusal};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -63,6 +63,8 @@ impl ManagementApi {
             let protocol = match (port.protocol, port.is_tls) {
                 (Protocol::AMQP, false) => "amqp",
                 (Protocol::AMQP, true) => "amqp/ssl",
+                (Protocol::MQTT, false) => "mqtt",
+                (Protocol::MQTT, true) => "mqtt/ssl",
                 (Protocol::WEB, false) => "http",
                 (Protocol::WEB, true) => "https",
                 (Protocol::PEER, _) => "clustering",
@@ -120,11 +122,6 @@ impl ManagementApi {
     }
 }
 
-/// A browser adds remembered passwords and client certificates to the requests of any page. Tools send neither header.
-fn is_from_web_page(headers: &HeaderMap) -> bool {
-    headers.contains_key(ORIGIN) || headers.get("sec-fetch-site").is_some_and(|site| site != "none")
-}
-
 /// The decoded segments after `/api`. A final slash is ignored.
 fn split_path(path: &str) -> Result<Vec<String>, ApiError> {
     let segments = path.strip_suffix('/').unwrap_or(path).split('/').skip(2);
@@ -134,12 +131,12 @@ fn split_path(path: &str) -> Result<Vec<String>, ApiError> {
     decoded.map_err(|_| ApiError::invalid("the path must be UTF-8 text"))
 }
 
-/// Changes are logged, and so are the reads that reveal password hashes. The broker logs definitions, and the
+/// Changes are logged, and so are the reads that reveal passwords or their hashes. The broker logs definitions, and the
 /// changes that an AMQP channel makes.
 fn audited_act(method: &Method, path: &[&str]) -> Option<&'static str> {
     match (method.as_str(), path) {
         (_, ["queues" | "exchanges" | "bindings" | "definitions", ..]) => None,
-        ("GET", ["users", ..]) => Some("http_get"),
+        ("GET", ["users", ..] | ["parameters", _, _, _]) => Some("http_get"),
         ("PUT", _) => Some("http_put"),
         ("POST", _) => Some("http_post"),
         ("DELETE", _) => Some("http_delete"),

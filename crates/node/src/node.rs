@@ -9,7 +9,9 @@ use quorate_broker::{
 };
 use quorate_consensus::Group;
 use quorate_grpc::Grpc;
+use quorate_http_api::HttpApi;
 use quorate_management::ManagementApi;
+use quorate_mqtt_server::MqttServer;
 use quorate_wire::InProcess;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +23,7 @@ pub struct Node {
     running: RunningBroker,
     grpc: Grpc,
     management: Arc<ManagementApi>,
+    http_api: Arc<HttpApi>,
     /// Passes the router to the web ports. `None` once it is used.
     web_router: Option<oneshot::Sender<Router>>,
 }
@@ -37,6 +40,7 @@ impl Node {
         let broker = Broker::new(config, &environment);
 
         let amqp = AmqpServer::new(broker.clone(), Arc::clone(&environment.entropy));
+        let mqtt = MqttServer::new(broker.clone(), Arc::clone(&environment.entropy));
 
         let admin_routes = quorate_grpc_admin::routes(&broker, Arc::clone(&amqp));
         let (routes, health_reports) =
@@ -44,20 +48,23 @@ impl Node {
         let grpc = Grpc::new(&broker, routes);
 
         let management = ManagementApi::new(broker.clone(), Arc::clone(&amqp));
+        let http_api = HttpApi::new(broker.clone(), Arc::clone(&environment.entropy));
 
         let (web_router, router) = oneshot::channel();
         let services = grpc.clone();
         let web = WebServer::new(&broker, router, Box::new(move |client| services.in_process(client)));
 
         let protocols = Protocols {
-            servers: vec![grpc.for_clients(), amqp, web],
+            link_syntax: quorate_links::SYNTAX,
+            run_links: quorate_links::runner(broker.clone(), Arc::clone(&amqp)),
+            servers: vec![grpc.for_clients(), amqp, mqtt, web],
             proxied_calls: grpc.for_proxies(),
             node_calls: admin_routes,
         };
         let mut running = broker.start(environment, protocols).await?;
         running.spawn("health reports", health_reports);
 
-        Ok(Self { broker, running, grpc, management, web_router: Some(web_router) })
+        Ok(Self { broker, running, grpc, management, http_api, web_router: Some(web_router) })
     }
 
     /// The ports that the node has bound.
@@ -70,11 +77,14 @@ impl Node {
         self.broker.dashboard_url()
     }
 
-    /// Serves `router`, and the management API under `/api`, on the dashboard and management ports until the node stops.
+    /// Serves `router`, the management API under `/api`, and the HTTP API under `/v1`, on the dashboard and management ports
+    /// until the node stops.
     ///
     /// Each request has a [`quorate_broker::WebConnection`] in its extensions. Only the first call has an effect.
     pub fn serve_web(&mut self, router: Router) {
         if let Some(sender) = self.web_router.take() {
+            let router = Arc::clone(&self.http_api).in_front_of(router);
+
             // This fails only if the node has stopped.
             drop(sender.send(Arc::clone(&self.management).in_front_of(router)));
         }

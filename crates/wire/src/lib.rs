@@ -12,6 +12,8 @@ pub mod unbuffered_stream;
 pub mod v1;
 pub mod vectored_body;
 
+mod binding;
+mod buffered_socket;
 mod change;
 mod client_name;
 mod closed_port;
@@ -24,6 +26,7 @@ mod headers;
 mod in_process;
 mod known_addresses;
 mod limits;
+mod links;
 mod log_limit;
 mod net;
 mod parse;
@@ -38,6 +41,7 @@ mod token;
 mod vectored_message;
 mod view;
 
+pub use buffered_socket::BufferedSocket;
 pub use change::{ChangeError, ChangeRequest, change_shards};
 pub use client_name::{CLIENT_NAME_BYTES_MAX, CLIENT_NAME_KEY, is_control, sanitize_client_name};
 pub use closed_port::closes_its_port;
@@ -48,6 +52,7 @@ pub use limits::{
     CLIENT_BYTES_MAX, CONCURRENT_STREAMS_MAX, CONNECTION_WINDOW_BYTES, KEEP_ALIVE_INTERVAL,
     KEEP_ALIVE_TIMEOUT, PEER_BYTES_MAX, PEER_STREAMS_MAX, STREAM_WINDOW_BYTES, slow_transfer_time,
 };
+pub use links::local_uri;
 pub use log_limit::LogLimit;
 pub use net::{
     APPEND_MARKER, AddressError, ChannelOptions, Connect, Connection, ConnectionInfo, EXIT_WATCH_MARKER, Io,
@@ -65,8 +70,8 @@ pub use status::{
 };
 pub use tcp::TcpNet;
 pub use tls::{
-    CertifiedNames, ClientFiles, ClientTls, KeyFiles, PeerTls, ServerFiles, ServerTls, TlsError, TlsNet,
-    is_certificate_error, public_key_of,
+    CertifiedNames, ClientFiles, ClientTls, ExternalTls, KeyFiles, PeerTls, ServerFiles, ServerTls, TlsError,
+    TlsNet, is_certificate_error, public_key_of,
 };
 pub use token::{RENEWAL_ID_KEY, TOKEN_BYTES_MAX};
 pub use vectored_message::VectoredForward;

@@ -40,6 +40,14 @@ pub trait Connect: Send + Sync + 'static {
     /// # Errors
     /// The connection error. [`io::ErrorKind::ConnectionRefused`] means that the host is up but the port is closed.
     fn probe<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<()>>;
+
+    /// Looks up the addresses of `host:port`, for a caller that must check them before it connects.
+    ///
+    /// # Errors
+    /// The name does not resolve.
+    fn resolve(&self, address: String) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>> {
+        Box::pin(async move { Ok(tokio::net::lookup_host(address).await?.collect()) })
+    }
 }
 
 /// Accepts incoming connections.
@@ -155,7 +163,7 @@ pub enum Traffic {
 /// The first byte of a connection that carries proxied calls. HTTP/2 itself always starts with `P`.
 const PROXY_MARKER: u8 = 1;
 
-/// The first byte of a relayed AMQP connection.
+/// The first byte of a relayed AMQP or MQTT connection.
 pub const RELAY_MARKER: u8 = 2;
 
 /// The first byte of a connection that carries the log entries of one Raft group.
@@ -175,7 +183,7 @@ pub enum PeerUse {
     ExitWatch,
     /// The gRPC calls of one user.
     Proxy,
-    /// One AMQP connection. It starts with a [`crate::peer::AmqpHandover`].
+    /// One AMQP or MQTT connection. It starts with a [`crate::peer::Handover`].
     Relay,
 }
 

@@ -47,6 +47,10 @@ pub struct MessageView<'a> {
     pub priority: u64,
     /// The encoded AMQP properties, not yet validated. Empty if the message has none.
     pub amqp_properties: &'a [u8],
+    /// The exchange to which the message was published, if a link has stored it under that address.
+    pub original_exchange: Option<&'a [u8]>,
+    /// The encoded MQTT properties, not yet validated. Empty unless an MQTT client has published the message.
+    pub mqtt: &'a [u8],
 }
 
 impl<'a> MessageView<'a> {
@@ -73,6 +77,8 @@ impl<'a> MessageView<'a> {
                 8 => view.delay_ms = number(field)?,
                 9 => view.priority = number(field)?,
                 10 => view.amqp_properties = delimited(field)?,
+                11 => view.mqtt = delimited(field)?,
+                15 => view.original_exchange = field.bytes,
                 _ => {}
             }
         }
@@ -123,6 +129,7 @@ mod tests {
             delay_ms: 300,
             priority: 9,
             amqp_properties: Bytes::from_static(&[0, 0]),
+            mqtt: Bytes::from_static(&[8, 1]),
         }
     }
 

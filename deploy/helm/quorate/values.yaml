@@ -32,6 +32,13 @@ definitions:
   # A Secret with the key `definitions.json`, which each pod imports before it is ready. Empty: none.
   secret: ""
 
+links:
+  # The hosts to which shovels and webhooks may connect, such as [rabbitmq.shop.svc:5672, "10.0.0.0/8:*"]. With networkPolicy.enabled,
+  # add them to networkPolicy.egress too.
+  allow: []
+  # For each namespace of Quorate, a Secret whose keys its links can use as `secret:KEY`, such as {shop: shop-links}.
+  secrets: {}
+
 # The Service that routes clients to any ready node.
 service:
   # LoadBalancer or NodePort adds the Service NAME-external, for clients outside Kubernetes. It then gets the other values below.
@@ -53,8 +60,8 @@ podServices:
   firstNodePorts: {}
   loadBalancerSourceRanges: []
 
-# The ports that clients outside Kubernetes may reach: amqps, amqp, management and client (gRPC).
-# Empty: amqps and client, or without TLS amqp and client.
+# The ports that clients outside Kubernetes may reach: amqps, amqp, mqtts, mqtt, management and client (gRPC).
+# Empty: amqps, mqtts and client, or without TLS amqp, mqtt and client.
 externalPorts: []
 
 # The HOST:PORT to which a node refers clients. {pod} becomes the pod's name (quorate-0), {index} its number (0).
@@ -65,6 +72,12 @@ amqp:
   # Serve RabbitMQ's client libraries: with tls.enabled on port 5671, and otherwise on port 5672.
   enabled: true
   # With tls.enabled, also serve port 5672. Passwords and messages are not encrypted there.
+  allowPlaintext: false
+
+mqtt:
+  # Serve MQTT, also over WebSocket: with tls.enabled on port 8883, and otherwise on port 1883.
+  enabled: true
+  # With tls.enabled, also serve port 1883. Passwords and messages are not encrypted there.
   allowPlaintext: false
 
 management:
@@ -146,7 +159,7 @@ podAnnotations: {}
 
 networkPolicy:
   enabled: true
-  # The pods that may connect to AMQP, the management API and gRPC.
+  # The pods that may connect to AMQP, MQTT, the management API and gRPC.
   clients:
     - namespaceSelector: {}
       podSelector: { matchLabels: { quorate-client: "true" } }
@@ -160,7 +173,7 @@ networkPolicy:
   dashboard:
     - namespaceSelector: {}
       podSelector: { matchLabels: { quorate-dashboard: "true" } }
-  # Egress rules in addition to other nodes and DNS, e.g. for an OTLP collector.
+  # Egress rules in addition to other nodes and DNS, e.g. for an OTLP collector or for links.allow.
   egress: []
 
 monitoring:

@@ -5,6 +5,8 @@
 mod amqp;
 mod fixture;
 mod grpc;
+mod http;
+mod mqtt;
 mod namespace_rules;
 mod rules;
 
@@ -21,6 +23,11 @@ const PAYLOAD: Bytes = Bytes::from_static(&[7; 100]);
 pub trait Adapter: Sized {
     /// A message that the client has received and not settled.
     type Delivery;
+
+    /// Adds the permissions and the routing that the protocol needs to reach the topics of the fixture.
+    async fn prepare(_node: &fixture::Fixture) -> Result<()> {
+        Ok(())
+    }
 
     /// Connects. A protocol may check the login only with the first request.
     async fn connect(node: &Node, login: Login) -> Result<Self>;
@@ -63,9 +70,10 @@ fn encode(properties: Properties<'_>) -> Bytes {
     encoded.freeze()
 }
 
-/// Defines one test for each rule, each with a node of its own.
+/// Defines one test for each rule, each with a node of its own. The limits on connections and on publishers do not count single
+/// requests, so a protocol that has nothing else passes `requests of`.
 macro_rules! contract {
-    ($adapter:ty) => {
+    (requests of $adapter:ty) => {
         super::contract! {
             $adapter:
             publishes_deliveries_and_acks_are_counted,
@@ -76,22 +84,30 @@ macro_rules! contract {
             changes_are_audited,
             forbidden_actions_are_refused_and_audited,
             wrong_password_and_foreign_namespace_are_refused,
+            topic_permission_restricts_the_subjects_of_an_open_client,
             revoked_permission_stops_an_open_client,
             only_an_impersonator_publishes_as_another_user,
             refusal_hides_a_name_that_the_user_may_not_see,
             rate_quota_slows_a_publisher_down,
-            stream_quota_counts_publishers_and_consumers,
-            connection_limit_of_a_namespace_holds,
             queue_limit_of_a_namespace_holds,
             shortage_stops_publishers_but_lets_a_worker_drain,
             critical_shortage_also_stops_transactions,
             errors_are_logged_at_a_limited_rate,
         }
     };
+    ($adapter:ty) => {
+        super::contract!(requests of $adapter);
+        super::contract! {
+            $adapter:
+            stream_quota_counts_publishers_and_consumers,
+            connection_limit_of_a_namespace_holds,
+        }
+    };
     ($adapter:ty: $($rule:ident,)*) => {$(
         #[tokio::test]
         async fn $rule() -> anyhow::Result<()> {
             let mut node = super::fixture::Fixture::start().await?;
+            <$adapter as super::Adapter>::prepare(&node).await?;
             tokio::time::timeout(2 * crate::harness::WAIT_TIMEOUT, super::rules::$rule::<$adapter>(&mut node)).await??;
             node.finish().await
         }

@@ -16,6 +16,7 @@ pub async fn publishes_deliveries_and_acks_are_counted<A: Adapter>(node: &mut Fi
     for _ in 0..3 {
         app.publish(JOBS, PLAIN).await?;
         let delivery = app.receive(JOBS).await?;
+        node.expect_metric("consumers", 1).await?;
         app.ack(delivery).await?;
     }
 
@@ -29,7 +30,7 @@ pub async fn publishes_deliveries_and_acks_are_counted<A: Adapter>(node: &mut Fi
         node.expect_metric(counter, 3).await?;
     }
     ensure!(node.metric("published_bytes_total").await? >= 3 * super::PAYLOAD.len() as u64);
-    node.expect_metric("consumers", 1).await
+    Ok(())
 }
 
 pub async fn transactions_are_counted<A: Adapter>(node: &mut Fixture) -> Result<()> {
@@ -142,6 +143,27 @@ pub async fn revoked_permission_stops_an_open_client<A: Adapter>(node: &mut Fixt
     ensure!(publisher.publish(JOBS, PLAIN).await.is_err());
     ensure!(node.counters(JOBS).await?.routed == 1);
     Ok(())
+}
+
+pub async fn topic_permission_restricts_the_subjects_of_an_open_client<A: Adapter>(
+    node: &mut Fixture,
+) -> Result<()> {
+    let restrict = async |write: &str| {
+        let permissions = [JOBS, "amq.topic"]
+            .map(|exchange| json!({ "user": "app", "vhost": "shop", "exchange": exchange, "write": write, "read": ".*" }));
+        node.import(json!({ "topic_permissions": permissions })).await
+    };
+
+    restrict("^($|{username})").await?;
+    let mut app: A = node.connect(APP).await?;
+    app.publish(JOBS, PLAIN).await?;
+
+    restrict("^other").await?;
+    wait_until("the publisher to be refused", async || {
+        app.publish(JOBS, PLAIN).await.err().context("it was accepted")
+    })
+    .await?;
+    node.expect_log("audit", json!({ "user": "app", "act": "publish", "reason": "PERMISSION_DENIED" })).await
 }
 
 pub async fn only_an_impersonator_publishes_as_another_user<A: Adapter>(node: &mut Fixture) -> Result<()> {

@@ -15,7 +15,9 @@ mod expiry;
 mod forwarding;
 mod history;
 mod leases;
+pub(crate) mod links;
 mod lost;
+pub(crate) mod mqtt;
 mod order;
 pub(crate) mod progress;
 mod queues;
@@ -67,6 +69,8 @@ pub(crate) struct Oracle {
     pub(crate) expiry: expiry::ExpiryChecker,
     pub(crate) replies: replies::ReplyChecker,
     pub(crate) queues: queues::QueueChecker,
+    pub(crate) links: links::LinkChecker,
+    pub(crate) mqtt: mqtt::MqttChecker,
     violation: Option<Violation>,
 }
 

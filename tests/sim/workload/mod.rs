@@ -1,11 +1,12 @@
 //! The workload: publishers, consumers, readers and an administrator.
 //!
-//! They run on two client hosts, use the public client library or AMQP, and report what they observe to the oracle.
+//! They run on two client hosts, use the public client library, AMQP or MQTT, and report what they observe to the oracle.
 
 mod admin;
 mod amqp;
 mod compacted;
 mod consumer;
+mod mqtt;
 mod pauser;
 mod producer;
 mod publisher;
@@ -68,6 +69,8 @@ pub(crate) struct Shared {
     files: Vec<RefCell<producer::InputFile>>,
     /// The sharded namespace, once it exists.
     sharded: RefCell<Option<sharded::ShardedNamespace>>,
+    /// The state of each MQTT client's session.
+    mqtt_sessions: mqtt::Sessions,
     /// Counts client starts, so that each one gets a different random stream.
     clients_started: Cell<u64>,
 }
@@ -86,6 +89,7 @@ impl Shared {
             compacted_topic: Cell::new(None),
             files: (0..plan.workload.producers).map(|_| RefCell::default()).collect(),
             sharded: RefCell::default(),
+            mqtt_sessions: mqtt::Sessions::default(),
             clients_started: Cell::new(0),
         })
     }
@@ -112,7 +116,7 @@ impl Shared {
         self.phase_changed.notify_waiters();
     }
 
-    /// Number of queues with random settings (`s0`, `s1`, …). Excludes special-purpose ones such as those of
+    /// Number of queues with random settings (`s0`, `s1`, …). Excludes special-purpose ones, such as the queues of
     /// [`routes`].
     fn random_queue_count(&self) -> u64 {
         self.queues.borrow().iter().filter(|(_, name)| name.starts_with('s')).count() as u64
@@ -140,6 +144,8 @@ impl Shared {
                 ..ChannelOptions::client()
             },
             connect: Arc::new(SimNet::default()),
+            // The definition of a link counts as a password, and the simulated network has no TLS.
+            insecure: true,
             entropy: Arc::new(SeededEntropy::new(rng.next())),
             ..ClientOptions::default()
         };
@@ -208,8 +214,14 @@ async fn run_host(shared: Rc<Shared>, host_index: u64) -> turmoil::Result {
     if shared.workload.shards > 0 {
         tokio::task::spawn_local(sharded::run(Rc::clone(&shared), host_index));
     }
+    if shared.workload.links && host_index == 0 {
+        tokio::task::spawn_local(amqp::links::run(Rc::clone(&shared)));
+    }
     if shared.workload.amqp {
         tokio::task::spawn_local(amqp::run(Rc::clone(&shared), host_index));
+    }
+    if shared.workload.mqtt {
+        mqtt::start(&shared, host_index);
     }
     consumer::run(shared, host_index).await
 }

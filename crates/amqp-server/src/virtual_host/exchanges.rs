@@ -76,9 +76,11 @@ impl VirtualHost {
             None => default_exchange()?,
         };
         let resource = self.exchange(&topic);
-        self.check_may_publish(&topic)?;
+        let key_check = self.check_may_publish(&topic)?;
 
         let may_impersonate = self.shard.may_impersonate();
+        let is_administrator = self.shard.is_administrator();
+        let may_set_address = is_default && self.shard.may_set_address();
 
         let target = self.look_up(|shard| {
             if !is_default {
@@ -96,6 +98,9 @@ impl VirtualHost {
                 steps_per_message: shard.publish_steps_per_message_bound(topic.as_str()),
                 steps_per_word: shard.publish_steps_per_word_bound(topic.as_str()),
                 may_impersonate,
+                key_check: key_check.clone(),
+                is_administrator,
+                may_set_address,
                 rules: publish_rules(shard, &topic),
             })
         });

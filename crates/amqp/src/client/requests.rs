@@ -1,13 +1,13 @@
 //! The handshake, and the methods that wait for a reply.
 
 use super::incoming::{Assembler, Reply};
-use super::transport::Transport;
 use super::{Answer, Client, ClientError, Delivery, FRAME_BYTES_MAX};
 use crate::codec::method::{
     BasicConsume, BasicGet, BasicQos, ChannelOpen, ConnectionClose, ConnectionOpen, ConnectionStart,
-    ConnectionStartOk, ConnectionTuneOk, ExchangeUnbind, ExchangeUnbindOk, QueueBind, QueueDeclare,
+    ConnectionStartOk, ConnectionTuneOk, LINK_CAPABILITY, QueueBind, QueueDeclare,
 };
 use crate::codec::{LongString, Method, MethodId, PROTOCOL_HEADER, TableBuilder, Value};
+use quorate_wire::BufferedSocket;
 use std::collections::VecDeque;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -29,7 +29,7 @@ const FRAME_BYTES_MIN: u32 = 4096;
 /// The login and the settings of a connection.
 #[derive(Clone, Copy, Debug)]
 pub struct ConnectOptions<'a> {
-    /// The user. Default `guest`.
+    /// The user. Default `guest`. If the password is empty too, the client logs in with its certificate.
     pub user: &'a str,
     /// The password. Default `guest`.
     pub password: &'a str,
@@ -61,17 +61,24 @@ pub struct DeclaredQueue {
 
 /// These methods are not cancel safe: drop the client after cancelling one. They fail like [`Client::next_event`].
 impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
-    /// Logs in with the mechanism `PLAIN` and opens the virtual host (§2.2.4).
+    /// Logs in with the mechanism `PLAIN` or `EXTERNAL`, and opens the virtual host (§2.2.4).
     pub async fn connect(socket: S, options: ConnectOptions<'_>) -> Result<Self, ClientError> {
         let mut client = Self {
-            transport: Transport::new(socket),
+            transport: BufferedSocket::new(socket),
             assembler: Assembler::default(),
             events: VecDeque::new(),
             frame_max: FRAME_BYTES_MAX as usize,
+            is_open: false,
+            has_link_methods: false,
         };
 
         client.transport.output.inline().extend_from_slice(PROTOCOL_HEADER);
-        client.expect_reply(0, ConnectionStart::ID).await?;
+        let reply = client.expect_reply(0, ConnectionStart::ID).await?;
+        if let Method::ConnectionStart(start) = reply.method()?
+            && let Some(Value::Table(capabilities)) = start.server_properties.get("capabilities")
+        {
+            client.has_link_methods = capabilities.get(LINK_CAPABILITY) == Some(Value::Bool(true));
+        }
 
         client.send_login(options);
         let reply = client.next_reply().await?;
@@ -89,6 +96,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
 
         let open = ConnectionOpen { virtual_host: options.virtual_host.as_bytes(), ..Default::default() };
         client.call(0, open).await?;
+        client.is_open = true;
         Ok(client)
     }
 
@@ -179,10 +187,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
             properties.push("connection_name", Value::String(name.as_bytes()));
         }
 
-        let response = format!("\0{}\0{}", options.user, options.password);
+        let is_external = options.user.is_empty() && options.password.is_empty();
+        let response =
+            if is_external { String::new() } else { format!("\0{}\0{}", options.user, options.password) };
         let start_ok = ConnectionStartOk {
             client_properties: properties.table(),
-            mechanism: b"PLAIN",
+            mechanism: if is_external { b"EXTERNAL" } else { b"PLAIN" },
             response: LongString(response.as_bytes()),
             locale: b"en_US",
         };
@@ -192,12 +202,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
     async fn request(&mut self, channel: u16, method: Method<'_>) -> Result<Reply, ClientError> {
         self.send(channel, method);
 
-        // With one exception, the number of a reply follows the number of its request.
-        let expected = match method.id() {
-            ExchangeUnbind::ID => ExchangeUnbindOk::ID,
-            id => MethodId { method: id.method + 1, ..id },
-        };
-        self.expect_reply(channel, expected).await
+        self.expect_reply(channel, method.id().reply()).await
     }
 
     async fn expect_reply(&mut self, channel: u16, expected: MethodId) -> Result<Reply, ClientError> {

@@ -10,6 +10,7 @@ mod arguments;
 mod binding;
 mod consumer_arguments;
 mod exchange;
+mod federation;
 mod labels;
 mod names;
 mod policy;
@@ -25,8 +26,12 @@ pub use arguments::{Arguments, is_declared, is_durable};
 pub use binding::{Binding, Destination};
 pub(crate) use consumer_arguments::ConsumerArguments;
 pub use exchange::{ExchangeDeclaration, ExchangeKind};
+pub use federation::Upstreams;
 pub use labels::label_annotations;
-pub use names::{DEFAULT_EXCHANGE, is_reply_address, is_reserved, namespace_of, virtual_host_of};
+pub use names::{
+    DEFAULT_EXCHANGE, LINK_QUEUE_PREFIX, is_link_queue, is_reply_address, is_reserved, namespace_of,
+    virtual_host_of,
+};
 pub(crate) use names::{
     DIRECT_REPLY_TO, exchange_of_topic, generate_name, generate_reply_address, parse_exchange_name,
     parse_queue_name,

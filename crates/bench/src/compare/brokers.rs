@@ -1,6 +1,7 @@
 //! Starts and stops a three-node cluster of any supported broker, and reads its resource usage.
 
-use crate::peers::{Installation, NotInstalled, start_nats, start_rabbitmq};
+use crate::mqtt;
+use crate::peers::{Installation, NotInstalled, start_mosquitto, start_nats, start_rabbitmq};
 use crate::targets::{Amqp, FLOOR_FILE_BYTES, QueueType};
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
@@ -42,6 +43,9 @@ pub(crate) enum Broker {
     RabbitmqQuorum,
     /// RabbitMQ stream, 3 replicas: does not sync.
     RabbitmqStream,
+    /// Mosquitto: one process, which keeps messages in memory. Only `compare mqtt` measures it.
+    #[value(skip)]
+    Mosquitto,
 }
 
 impl Broker {
@@ -68,6 +72,7 @@ impl Broker {
             Self::Jetstream => "JetStream, default",
             Self::RabbitmqQuorum => "RabbitMQ quorum queue",
             Self::RabbitmqStream => "RabbitMQ stream, AMQP 0-9-1",
+            Self::Mosquitto => "Mosquitto, one node in memory",
         }
     }
 }
@@ -128,6 +133,10 @@ pub(crate) struct Cluster {
     pub(crate) rabbitmq: Option<Installation>,
     /// The client address of each node, such as `127.0.0.1:4222`. For Quorate, these are the gRPC ports.
     pub(crate) addresses: Vec<String>,
+    /// Whether the nodes can run shovels to this machine.
+    pub(crate) has_links: bool,
+    /// The MQTT address of each node. Only Quorate, and the peers in `compare mqtt`, listen there.
+    pub(crate) mqtt_addresses: Vec<String>,
     /// The last field, so that it is deleted after the processes were killed.
     pub(crate) dir: TempDir,
 }
@@ -136,9 +145,27 @@ impl Cluster {
     /// Starts a cluster in a new directory that is named after the benchmark. Returns `None` if NATS or RabbitMQ is
     /// needed but not installed.
     pub(crate) async fn start(broker: Broker, paths: &Paths, benchmark: &str) -> Result<Option<Self>> {
+        Self::launch(broker, paths, benchmark, false).await
+    }
+
+    /// Like [`Self::start`], for a cluster that can run shovels.
+    pub(crate) async fn start_with_links(broker: Broker, paths: &Paths) -> Result<Option<Self>> {
+        Self::launch(broker, paths, "links", true).await
+    }
+
+    async fn launch(broker: Broker, paths: &Paths, benchmark: &str, has_links: bool) -> Result<Option<Self>> {
         let dir = paths.new_data_directory(benchmark)?;
         let (processes, addresses) = (Vec::new(), Vec::new());
-        let mut cluster = Self { broker, processes, quorate: None, rabbitmq: None, addresses, dir };
+        let mut cluster = Self {
+            broker,
+            processes,
+            quorate: None,
+            rabbitmq: None,
+            addresses,
+            mqtt_addresses: Vec::new(),
+            has_links,
+            dir,
+        };
         let root = paths.peers_root.as_deref();
         let started = match broker {
             Broker::Quorate | Broker::QuorateBaseline | Broker::QuorateAmqp => {
@@ -146,7 +173,10 @@ impl Cluster {
             }
             Broker::Floor | Broker::FloorKeeping => cluster.start_floor().await,
             Broker::JetstreamAlways | Broker::Jetstream => start_nats(&mut cluster, root).await,
-            Broker::RabbitmqQuorum | Broker::RabbitmqStream => start_rabbitmq(&mut cluster, root).await,
+            Broker::RabbitmqQuorum | Broker::RabbitmqStream => {
+                start_rabbitmq(&mut cluster, root, benchmark == mqtt::BENCHMARK).await
+            }
+            Broker::Mosquitto => start_mosquitto(&mut cluster).await,
         };
         match started {
             Ok(()) => Ok(Some(cluster)),
@@ -200,6 +230,7 @@ impl Cluster {
     pub(crate) fn allocate_ports(&mut self) -> Result<Vec<Ports>> {
         let ports = Ports::find_free(NODES)?;
         self.addresses = ports.iter().map(|ports| format!("127.0.0.1:{}", ports.client)).collect();
+        self.mqtt_addresses = ports.iter().map(|ports| format!("127.0.0.1:{}", ports.mqtt)).collect();
         Ok(ports)
     }
 
@@ -237,7 +268,8 @@ impl Cluster {
             _ => paths.quorate_binary()?,
         };
         let (directory, ports) = (self.dir.path().to_owned(), self.allocate_ports()?);
-        let spec = ClusterSpec { binary, directory, ports, arguments: Vec::new() };
+        let arguments = self.has_links.then(|| "--links-allow=127.0.0.1:*".to_owned()).into_iter().collect();
+        let spec = ClusterSpec { binary, directory, ports, arguments };
         let quorate = self.quorate.insert(LocalCluster::new(&spec));
         quorate.start_all()?;
         Ok(quorate.wait_ready(READY_TIMEOUT, |_, _| {}).await?)

@@ -6,8 +6,8 @@
 
 mod changes;
 mod consumer;
-mod default_topic;
 mod holders;
+pub(crate) mod mqtt;
 mod namespace;
 mod options;
 mod outcome;
@@ -16,12 +16,15 @@ mod publish;
 pub(crate) mod sessions;
 mod settle;
 mod shard_client;
+mod standard_topics;
 
-pub use consumer::{AttachRequest, Consumer, DeliveryRun, ReadLimits};
+pub use consumer::{AttachRequest, Consumer, DeliveryRun, PullRequest, Pulled, ReadLimits};
 pub use holders::Holders;
+pub use mqtt::MqttSession;
 pub use namespace::Namespace;
 pub use options::OpenOptions;
 pub use outcome::{PendingPublish, Published};
 pub use publish::{EncodedPublish, Sequence, Shortage};
 pub use settle::PendingSettle;
 pub use shard_client::ShardClient;
+pub(crate) use standard_topics::standard_topic;

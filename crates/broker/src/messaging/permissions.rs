@@ -6,8 +6,9 @@ use crate::data::amqp_properties;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_machine::ConsumerToken;
-use quorate_machine::{CommitSettle, Publishes};
-use quorate_types::{Permission, QueueName, Reason, Refusal};
+use quorate_machine::{CommitSettle, DEFAULT_EXCHANGE, Publishes};
+use quorate_types::{Filter, Permission, QueueName, Reason, Refusal};
+use quorate_wire::MessageView;
 use ring::digest::{SHA256, digest};
 
 impl ShardClient {
@@ -34,6 +35,47 @@ impl ShardClient {
         self.check_cached(Permission::Publish, topic)
     }
 
+    /// Checks that the client may publish a message with this [subject list](quorate_types::SUBJECT_SEPARATOR) to a topic.
+    /// [`Self::publish`] does this too, but refuses all of its messages together.
+    pub fn check_subjects(&self, topic: &str, subject_list: &str) -> Result<(), Refusal> {
+        let checked = self.permissions.lock().check_subjects(self.namespace.as_str(), topic, subject_list);
+        checked.inspect_err(|refusal| self.audit_denial(Permission::Publish.as_str(), topic, refusal))
+    }
+
+    /// Like [`Self::check_publish`], and returns whether a topic permission restricts the subjects.
+    pub fn restricts_subjects(&self, topic: &str) -> Result<bool, Refusal> {
+        let checked = self.permissions.lock().restricts_subjects(self.namespace.as_str(), topic);
+        checked.inspect_err(|refusal| self.audit_denial(Permission::Publish.as_str(), topic, refusal))
+    }
+
+    /// Checks that the client may publish these encoded messages to a topic: the topic, their subjects and their publisher.
+    pub fn check_messages(&self, topic: &str, messages: &[Bytes]) -> Result<(), Refusal> {
+        if self.restricts_subjects(topic)? {
+            for view in messages.iter().filter_map(|message| MessageView::parse(message).ok()) {
+                self.check_subjects(topic, &amqp_properties::subject_list(&view))?;
+            }
+        }
+
+        // Only links write this field, but a message is stored as its client has encoded it.
+        let claims_address =
+            |message: &Bytes| MessageView::parse(message).is_ok_and(|view| view.original_exchange.is_some());
+        if topic == DEFAULT_EXCHANGE && messages.iter().any(claims_address) && !self.may_set_address() {
+            let text =
+                "a message names another topic as its origin: that needs publish for all topics and subjects";
+            return Err(Refusal::new(Reason::PermissionDenied, text));
+        }
+
+        self.check_user_ids(topic, messages)
+    }
+
+    /// Checks that the client may receive the messages of a topic that match a filter.
+    pub fn check_filter(&self, topic: &str, filter: &Filter) -> Result<(), Refusal> {
+        self.check_cached(Permission::Consume, topic)?;
+
+        let checked = self.client.caller.check_filter(self.namespace.as_str(), topic, filter);
+        checked.inspect_err(|refusal| self.audit_denial("bind", topic, refusal))
+    }
+
     /// Checks that the client may consume from a queue. [`Self::attach`] does this too.
     pub fn check_consume(&self, queue: &QueueName) -> Result<(), Refusal> {
         self.check_cached(Permission::Consume, queue.as_str())
@@ -43,10 +85,24 @@ impl ShardClient {
     /// an administrator without tags.
     pub fn may_impersonate(&self) -> bool {
         let caller = &self.client.caller;
-        let administer = Requirement::OnAllNames(Permission::Administer, self.namespace.as_str());
 
-        (self.options.administrators_impersonate && caller.may(administer))
+        (self.options.administrators_impersonate && self.is_administrator())
             || (caller.user().is_some() && caller.may(Requirement::Impersonate))
+    }
+
+    /// Whether the client may administer the namespace.
+    pub fn is_administrator(&self) -> bool {
+        self.client.caller.may(Requirement::OnAllNames(Permission::Administer, self.namespace.as_str()))
+    }
+
+    /// Whether the client's messages may claim to come from another topic, with another subject.
+    pub fn may_set_address(&self) -> bool {
+        let caller = &self.client.caller;
+        let namespace = self.namespace.as_str();
+
+        self.is_administrator()
+            || (caller.may(Requirement::OnAllNames(Permission::Publish, namespace))
+                && caller.may(Requirement::Unrestricted(namespace)))
     }
 
     /// Checks that no encoded message names another user as its publisher, unless [that is allowed](Self::may_impersonate).
@@ -83,7 +139,7 @@ impl ShardClient {
         std::array::from_fn(|index| hash.as_ref()[index])
     }
 
-    /// Checks the topics and queues of a publish or commit.
+    /// Checks the topics, subjects and queues of a publish or commit.
     pub(super) fn check_operation(
         &self,
         publishes: &Publishes,
@@ -101,9 +157,16 @@ impl ShardClient {
         }
 
         let mut previous = None;
+        let mut is_restricted = false;
         for publish in publishes.iter().filter(|publish| publish.fragment_bytes > 0) {
             if previous.replace(publish.topic) != Some(publish.topic) {
-                self.check_publish(publish.topic)?;
+                is_restricted = self.restricts_subjects(publish.topic)?;
+            }
+            if is_restricted {
+                publish
+                    .runs
+                    .into_iter()
+                    .try_for_each(|run| self.check_subjects(publish.topic, run.subject))?;
             }
         }
         Ok(())
@@ -114,7 +177,7 @@ impl ShardClient {
         checked.inspect_err(|refusal| self.audit_denial(permission.as_str(), name, refusal))
     }
 
-    fn audit_denial(&self, act: &str, name: &str, refusal: &Refusal) {
+    pub(super) fn audit_denial(&self, act: &str, name: &str, refusal: &Refusal) {
         if refusal.reason == Reason::PermissionDenied {
             self.client.audit(act, &format!("{}/{name}", self.namespace), Some(refusal));
         }

@@ -21,7 +21,7 @@ const QUOTA_WAIT_MAX: Duration = Duration::from_secs(60 * 60);
 /// The messages of a client, in the form in which a shard stores them.
 #[derive(Debug)]
 pub struct EncodedPublish {
-    /// [`ShardOp::Publish`] or [`ShardOp::Commit`].
+    /// [`ShardOp::Publish`], [`ShardOp::Commit`] or [`quorate_machine::MqttOp::Publish`].
     pub op: ShardOp,
     /// The fragments of all publishes in `op` (see [`quorate_machine::block`]).
     pub payloads: Rope,
@@ -64,9 +64,12 @@ impl Demand {
 impl EncodedPublish {
     fn parts(&self) -> Result<(&Publishes, &[CommitSettle]), Refusal> {
         match &self.op {
-            ShardOp::Publish(publishes) => Ok((publishes, &[])),
             ShardOp::Commit(commit) => Ok((&commit.publishes, &commit.settles)),
-            _ => Err(Refusal::invalid("the operation is neither a publish nor a commit")),
+            op => {
+                let publishes =
+                    op.publishes().ok_or_else(|| Refusal::invalid("the operation publishes nothing"))?;
+                Ok((publishes, &[]))
+            }
         }
     }
 }
@@ -84,7 +87,7 @@ impl ShardClient {
     ) -> PendingPublish {
         let mut spans = Spans::default();
         let mut demand = Demand::OF_REFUSED_REQUEST;
-        let mut lacks_default_topic = false;
+        let mut missing_topic = None;
         let mut permitted = request.and_then(|mut request| {
             if let ShardOp::Commit(commit) = &mut request.op {
                 commit.settles.iter_mut().for_each(|settle| settle.token = self.token_of_user(settle.token));
@@ -96,7 +99,7 @@ impl ShardClient {
             spans.set_str("quorate.namespace", self.namespace.as_str());
 
             self.check_operation(publishes, settles)?;
-            lacks_default_topic = self.lacks_default_topic(publishes);
+            missing_topic = self.missing_standard_topic(publishes);
             demand = Demand {
                 messages: publishes.messages(),
                 bytes: publishes.fragment_bytes(),
@@ -106,7 +109,9 @@ impl ShardClient {
             Ok(request)
         });
 
-        if lacks_default_topic && let Err(refusal) = Box::pin(self.create_default_topic()).await {
+        if let Some(topic) = missing_topic
+            && let Err(refusal) = Box::pin(self.create_standard_topic(&topic)).await
+        {
             permitted = Err(refusal);
         }
 

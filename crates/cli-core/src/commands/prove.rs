@@ -1,12 +1,13 @@
 //! `quorate prove`: checks the delivery guarantees under load and faults. The test itself is in [`crate::prove`].
 
 use crate::connect::access::{AccessArgs, ClusterTarget};
+use crate::connect::clients::client_starting_at;
 use crate::output::Output;
 use crate::output::failure::Failure;
 use crate::process::runtime::Work;
 use crate::process::signals::Signals;
 use crate::process::temp_cluster::TempCluster;
-use crate::prove::{Nemesis, Protocol, Report, Trial, TrialOptions};
+use crate::prove::{Nemesis, Protocol, Report, Trial, TrialOptions, work};
 use clap::Args;
 use quorate_client::OsEntropy;
 use quorate_types::Entropy;
@@ -30,6 +31,7 @@ Examples:
   quorate prove --exactly-once                      also kill workers that move messages
   quorate prove --exactly-once --shards 4           the same on four shards
   quorate prove --protocol amqp --exactly-once      the same with AMQP clients and transactions
+  quorate prove --protocol mqtt                     MQTT sessions with QoS 1 and 2, and wills
   quorate prove --nodes 10.0.0.1:7411,10.0.0.2:7411,10.0.0.3:7411
                                                     audit a running cluster; nothing is killed";
 
@@ -53,6 +55,9 @@ pub struct ProveArgs {
     /// With --nodes, keeps the topic.
     #[arg(long)]
     keep: bool,
+    /// Run as a worker process of --exactly-once.
+    #[arg(long, hide = true, num_args = 3, value_names = ["NAMESPACE", "QUEUE", "TOPIC"], requires = "nodes")]
+    worker: Vec<String>,
     #[command(flatten)]
     access: AccessArgs,
 }
@@ -63,6 +68,11 @@ pub fn run(args: ProveArgs, output: Output) -> Work<'static> {
 }
 
 async fn execute(args: ProveArgs, output: Output) -> Result<(), Failure> {
+    if let [namespace, queue, topic] = &args.worker[..] {
+        let target = ClusterTarget::new(args.nodes.clone(), &args.access)?;
+        return work(&client_starting_at(&target, 0, namespace)?, queue, topic).await;
+    }
+
     check_protocol(&args)?;
 
     let signals = Signals::catch()?;
@@ -74,13 +84,16 @@ async fn execute(args: ProveArgs, output: Output) -> Result<(), Failure> {
 
 fn check_protocol(args: &ProveArgs) -> Result<(), Failure> {
     let problem = match args.options.protocol {
-        Protocol::Amqp if args.options.shards > 1 => {
-            "a virtual host of AMQP has one shard: leave out --shards"
+        Protocol::Amqp | Protocol::Mqtt if args.options.shards > 1 => {
+            "a virtual host has one shard: leave out --shards"
         }
-        Protocol::Amqp if !args.nodes.is_empty() => {
-            "--protocol amqp starts its own cluster: leave out --nodes"
+        Protocol::Amqp | Protocol::Mqtt if !args.nodes.is_empty() => {
+            "this protocol needs a cluster of its own: leave out --nodes"
         }
-        Protocol::Amqp | Protocol::Grpc => return Ok(()),
+        Protocol::Mqtt if args.options.exactly_once => {
+            "MQTT has no transactions, and QoS 2 is always checked: leave out --exactly-once"
+        }
+        Protocol::Amqp | Protocol::Mqtt | Protocol::Grpc => return Ok(()),
     };
     Err(Failure::Usage(problem.to_owned()))
 }
@@ -95,7 +108,12 @@ async fn prove(args: &ProveArgs, output: Output) -> Result<(), Failure> {
     spinner.finish_and_clear();
     let directory = cluster.directory.path().to_owned();
     let target = ClusterTarget::without_auth(cluster.processes.addresses());
-    let trial = Trial::new(args.options, target, cluster.processes.amqp_addresses(), output);
+    let addresses = match args.options.protocol {
+        Protocol::Grpc => Vec::new(),
+        Protocol::Amqp => cluster.processes.amqp_addresses(),
+        Protocol::Mqtt => cluster.processes.mqtt_addresses(),
+    };
+    let trial = Trial::new(args.options, target, addresses, output);
     let nemesis = Nemesis::new(&mut cluster.processes, seed, &directory)?;
     let report = trial.run(Some(nemesis), seed, Some(&directory)).await;
     let keep = args.keep || !report.as_ref().is_ok_and(|r| r.passed);

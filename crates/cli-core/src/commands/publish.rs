@@ -12,7 +12,7 @@ use futures::future::Either;
 use quorate_client::syntax::Metadata;
 use quorate_client::{
     Client, Destination, Message, OsEntropy, Producer, ProducerOptions, PublishError, Publisher,
-    PublisherOptions, Reason, Receipt, Refusal, TraceParent, syntax,
+    PublisherOptions, Reason, Receipt, Refusal, TraceParent, syntax, v1,
 };
 use quorate_types::{Entropy, Millis};
 use serde::Serialize;
@@ -30,7 +30,7 @@ const EXAMPLES: &str = "\
 Returns when a majority of nodes has the message on disk.
 
 Examples:
-  quorate publish orders 'a book' --subject 7.paid
+  quorate publish orders 'a book' --routing-key 7.paid
   quorate publish orders --file order.json --key customer-7 --header content-type=application/json
   quorate publish --queue emails '{}' --property content_type=application/json --header retries:=3
   seq 1000 | quorate publish numbers                each line is a message
@@ -62,7 +62,7 @@ pub struct PublishArgs {
     #[arg(long, requires = "file")]
     lines: bool,
     /// Routing key: words separated by dots.
-    #[arg(long, short, visible_alias = "routing-key", default_value = "")]
+    #[arg(long = "routing-key", short = 's', alias = "subject", value_name = "KEY", default_value = "")]
     subject: String,
     /// Message key, used for ordering, sharding and compaction.
     ///
@@ -253,7 +253,7 @@ async fn publish_one(
         let reason = format!("no queue matched, and topic {topic} has no retention");
         ("discarded", format!("discarded: {reason} (offset {offset})"))
     } else if receipt.routed == 0 {
-        ("stored", format!("stored at {location}, no queue matched"))
+        ("stored", format!("stored at {location}, {}", describe_unrouted(client, &destination).await))
     } else {
         ("stored", format!("stored at {location}, routed to {}", counted(receipt.routed, "queue")))
     };
@@ -274,6 +274,28 @@ async fn publish_one(
         return Err(not_stored("the message was", topic));
     }
     Ok(())
+}
+
+/// Says what became of a stored message that reached no queue directly. A receipt does not count forwarded messages.
+async fn describe_unrouted(client: &Client, destination: &Destination) -> String {
+    if let Destination::Queue(name) = destination
+        && client.find_stream(name).await.is_some()
+    {
+        return format!("appended to the stream {name}");
+    }
+
+    let topic = client.find_topic(destination.topic()).await.ok().flatten().unwrap_or_default();
+    let config = topic.config.unwrap_or_default();
+    let is_kept_here = config.retention_ms.is_some() || config.retention_bytes.is_some() || config.compacted;
+
+    let has_other_ways =
+        topic.bound_topics > 0 || !config.alternate_topic.is_empty() || config.routing() == v1::Routing::Name;
+    match (has_other_ways, is_kept_here) {
+        (true, false) => "forwarded to another topic",
+        (true, true) => "no queue of this topic matched",
+        (false, _) => "no queue matched",
+    }
+    .to_owned()
 }
 
 /// The error for messages that their topic has discarded. `subject` names them, with a verb.

@@ -19,11 +19,16 @@ const PASSWORD_BYTES: usize = 18;
 
 /// Returns the content of a new password file.
 pub fn random_password() -> std::io::Result<String> {
-    let mut bytes = [0; PASSWORD_BYTES];
+    Ok(format!("{}\n", URL_SAFE_NO_PAD.encode(random_bytes::<PASSWORD_BYTES>()?)))
+}
+
+/// Returns bytes that are random enough for a key.
+pub fn random_bytes<const COUNT: usize>() -> std::io::Result<[u8; COUNT]> {
+    let mut bytes = [0; COUNT];
     SystemRandom::new()
         .fill(&mut bytes)
         .map_err(|_| std::io::Error::other("no random numbers are available"))?;
-    Ok(format!("{}\n", URL_SAFE_NO_PAD.encode(bytes)))
+    Ok(bytes)
 }
 
 /// Creates a file with the permissions `mode`. Fails if the file exists.
@@ -56,11 +61,25 @@ pub fn new_password(user: &str, file: Option<&Path>) -> Result<String, Failure> 
     }
 }
 
-fn prompt_without_echo(question: &str) -> Result<String, Failure> {
+/// Reads an existing password as [`new_password`] does, but prompts only once.
+pub fn password(question: &str, file: Option<&Path>) -> Result<String, Failure> {
+    match file {
+        Some(file) => from_file(file),
+        None if std::io::stdin().is_terminal() => prompt_without_echo(question),
+        None => read_stdin_line(),
+    }
+}
+
+/// Writes a question to standard error, and reads one line of standard input.
+pub fn prompt(question: &str) -> Result<String, Failure> {
     // A failure to write to standard error cannot be reported anywhere.
     let _ = write!(std::io::stderr(), "{question}").and_then(|()| std::io::stderr().flush());
+    read_stdin_line()
+}
+
+fn prompt_without_echo(question: &str) -> Result<String, Failure> {
     let _guard = EchoGuard::disable_echo();
-    let answer = read_stdin_line();
+    let answer = prompt(question);
     let _ = writeln!(std::io::stderr());
     answer
 }

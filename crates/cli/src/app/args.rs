@@ -1,9 +1,9 @@
 //! The list of commands, and the option `--output`. Each command declares its own arguments next to its code.
 
 use crate::commands::{
-    backup, binding, cluster, completion, connection, dead_letters, definitions, dev, health, namespace,
-    permission, policy, producer, profile, queue, quota, request, restore, role, search, serve, token, top,
-    topic, user, vhost,
+    backup, binding, cluster, completion, connection, dead_letters, definitions, dev, health, link, migrate,
+    mqtt, namespace, permission, policy, producer, profile, queue, quota, request, restore, role, search,
+    serve, token, top, topic, user, vhost, webhook,
 };
 use clap::{Parser, Subcommand};
 use quorate_cli_core::commands::{bench, consume, export, import, move_messages, prove, publish, read};
@@ -56,6 +56,12 @@ pub(crate) enum Command {
     /// Set, list and delete the policies of a virtual host.
     #[command(subcommand)]
     Policy(policy::PolicyCommand),
+    /// Create shovels, and list, pause and delete links.
+    #[command(subcommand)]
+    Link(link::LinkCommand),
+    /// Post the messages of a queue to a URL.
+    #[command(subcommand)]
+    Webhook(webhook::WebhookCommand),
     /// Find queues, streams and exchanges in all virtual hosts.
     Search(search::SearchArgs),
     /// Limit the publish rate and streams of namespaces and users.
@@ -67,6 +73,9 @@ pub(crate) enum Command {
     /// List and close client connections.
     #[command(subcommand)]
     Connection(connection::ConnectionCommand),
+    /// Show and delete MQTT sessions and retained messages.
+    #[command(subcommand)]
+    Mqtt(mqtt::MqttCommand),
     /// Create, change, list and delete users.
     #[command(subcommand)]
     User(user::UserCommand),
@@ -105,6 +114,8 @@ pub(crate) enum Command {
     /// Export and import queues, policies and users, also from RabbitMQ.
     #[command(subcommand)]
     Definitions(definitions::DefinitionsCommand),
+    /// Move the definitions and messages of a running RabbitMQ to Quorate.
+    Migrate(migrate::MigrateArgs),
     /// Write the messages of a topic or queue as JSON lines.
     Export(export::ExportArgs),
     /// Publish JSON lines, each exactly once.

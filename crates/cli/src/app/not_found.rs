@@ -71,11 +71,25 @@ pub(crate) async fn explain(failure: Failure, invocation: &Invocation) -> Failur
         // The name was not typed, or it is listed: the object was just created, or is missing on only some shards.
         return failure;
     };
-    let mut message = kind.message(name, &invocation.command, client.namespace(), existing.as_deref());
+    let mut message = if is_stream(kind.reason, client, name).await {
+        format!(
+            "`{name}` is a stream, which this command does not support; show its messages with `quorate read`"
+        )
+    } else {
+        kind.message(name, &invocation.command, client.namespace(), existing.as_deref())
+    };
     if COMMANDS_REPORTING_PROGRESS.contains(&invocation.command.as_str()) {
         message = format!("{} (hint: {message})", refusal.message);
     }
     Failure::Refused(Refusal::new(refusal.reason, message))
+}
+
+/// Whether the missing queue or topic is a stream.
+async fn is_stream(reason: Reason, args: &ClientArgs, name: &str) -> bool {
+    let Ok(client) = args.lazy_client() else { return false };
+
+    matches!(reason, Reason::QueueNotFound | Reason::TopicNotFound)
+        && matches!(tokio::time::timeout(LIST_TIMEOUT, client.find_stream(name)).await, Ok(Some(_)))
 }
 
 /// Returns the first typed name that is not in `existing` and appears as a word in the node's error `message`. The
@@ -142,7 +156,11 @@ async fn list_existing_names(
         Reason::QueueNotFound => client.queues().await?.into_iter().map(|s| s.name).collect(),
         Reason::ProducerNotFound => client.producers().await?.into_iter().map(|p| p.name).collect(),
         Reason::NamespaceNotFound => client.namespaces().await?.into_iter().map(|n| n.name).collect(),
-        Reason::UserNotFound => client.users().await?.into_iter().map(|user| user.name).collect(),
+        Reason::UserNotFound => {
+            // A cluster with more users than one page has too many similar names for a suggestion.
+            let page = client.users_page(quorate_client::v1::ListUsersRequest::default()).await?;
+            page.users.into_iter().filter(|_| !page.has_more).map(|user| user.name).collect()
+        }
         Reason::RoleNotFound => {
             // The built-in role is not part of the list.
             let created = client.roles().await?.into_iter().map(|role| role.name);

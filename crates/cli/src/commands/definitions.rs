@@ -17,14 +17,11 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-/// Leaves room for the other fields in the largest request.
-const FILE_BYTES_MAX: usize = 19 << 20;
-
 /// Most imports end before the first note.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 const EXAMPLES: &str = "\
-Definitions are namespaces, topics, queues, bindings, policies, users, roles and quotas. The import reads
+Definitions are namespaces, topics, queues, bindings, policies, links, users, roles and quotas. The import reads
 RabbitMQ's exports and Quorate's own. It deletes nothing, and lists what it skips. With --vhost, both commands
 apply to one virtual host, without users.
 
@@ -37,7 +34,7 @@ Examples:
 #[derive(Debug, Subcommand)]
 #[command(after_help = EXAMPLES, mut_subcommands = ClientArgs::add_to)]
 pub(crate) enum DefinitionsCommand {
-    /// Write the definitions as JSON, including password hashes.
+    /// Write the definitions as JSON, including passwords and their hashes.
     Export {
         /// Output file, or `-` for standard output.
         #[arg(long, short, value_name = "PATH", default_value = "-")]
@@ -60,6 +57,9 @@ pub(crate) enum DefinitionsCommand {
         /// Succeed even if a virtual host, queue, exchange or binding is skipped.
         #[arg(long)]
         allow_skipped: bool,
+        /// Pause the shovels and other links that the import creates.
+        #[arg(long)]
+        pause_links: bool,
     },
 }
 
@@ -76,16 +76,9 @@ pub(crate) async fn run(
             write_export(&args.connect().await?.export_definitions(request).await?, &file, overwrite, output)
                 .await
         }
-        DefinitionsCommand::Import { file, dry_run, yes, allow_skipped } => {
+        DefinitionsCommand::Import { file, dry_run, yes, allow_skipped, pause_links } => {
             let mut text = Vec::new();
             input::open(&file).await?.read_to_end(&mut text).await.map_err(Failure::cannot_read(&file))?;
-
-            if text.len() > FILE_BYTES_MAX {
-                return Err(Failure::Usage(format!(
-                    "the file is larger than {} MiB: remove its white space with `jq -c`, or split it by virtual host",
-                    FILE_BYTES_MAX >> 20
-                )));
-            }
 
             // The file can contain passwords.
             args.lazy_client()?.check_can_send_password()?;
@@ -96,21 +89,31 @@ pub(crate) async fn run(
                 dry_run,
                 allow_deletion: yes,
                 is_restore: false,
+                pause_links,
             };
             let report = import(&args.connect().await?, request, output).await?;
 
             let document = json!({ "dry_run": dry_run, "removed_messages": report.removed_messages, "objects": report.objects });
             output.result(format_report(&report, dry_run), &document)?;
 
-            if report.missing_objects > 0 && !allow_skipped {
-                let missing = counted(report.missing_objects, "object");
-                return Err(Failure::Refused(Refusal::invalid(format_args!(
-                    "{missing} cannot be imported, so messages could go nowhere: correct the file, or add --allow-skipped"
-                ))));
-            }
-            Ok(())
+            check_complete(&report, allow_skipped)
         }
     }
+}
+
+/// Fails if an import skips a virtual host, queue, exchange or binding.
+pub(super) fn check_complete(
+    report: &v1::ImportDefinitionsResponse,
+    allows_skipped: bool,
+) -> Result<(), Failure> {
+    if report.missing_objects == 0 || allows_skipped {
+        return Ok(());
+    }
+
+    let missing = counted(report.missing_objects, "object");
+    Err(Failure::Refused(Refusal::invalid(format_args!(
+        "{missing} cannot be imported, so messages could go nowhere: correct the definitions, or add --allow-skipped"
+    ))))
 }
 
 /// Imports a file, and shows that a long import is still running.
@@ -143,6 +146,17 @@ async fn write_export(
     let json: Value = serde_json::from_slice(definitions).map_err(|error| Failure::Output(error.into()))?;
     let text = format!("{json:#}\n");
 
+    let [queues, topics] =
+        ["queues", "topics"].map(|list| json["quorate"][list].as_array().map_or(0, Vec::len) as u64);
+    if queues + topics > 0 {
+        output.note(format!(
+            "warning: the section `quorate` has {} and {}, which were created or changed with Quorate's own settings; \
+             RabbitMQ ignores that section",
+            counted(queues, "queue"),
+            counted(topics, "topic")
+        ));
+    }
+
     match OutputFile::open(path, overwrite).await? {
         OutputFile::Stdout => return output.bytes(text.as_bytes()),
         OutputFile::Stream(mut stream) => {
@@ -161,7 +175,7 @@ async fn write_export(
     )
 }
 
-const COLUMNS: &[Column<v1::ImportedObject>] = &[
+pub(super) const COLUMNS: &[Column<v1::ImportedObject>] = &[
     ("ACTION", |object| object.action.clone()),
     ("KIND", |object| object.kind.clone()),
     ("VHOST", |object| object.virtual_host.clone()),

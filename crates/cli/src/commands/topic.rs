@@ -5,7 +5,7 @@ use super::choices::{Choices, one_of, word_for};
 use super::configure::{Confirmation, nothing_to_change, suggest_yes};
 use super::declaration::{ExchangeDeclarationArgs, mixed_with_settings};
 use super::inspect::{self, TraceArgs};
-use super::queue::binding::{FilterArgs, HeaderArgs, bindings_document, filter_kind_word, with_headers};
+use super::queue::binding::{ConditionArgs, bindings_document, filter_kind_word, with_headers};
 use super::setting_args::SettingArgs;
 use clap::{Args, Subcommand};
 use quorate_cli_core::connect::clients::ClientArgs;
@@ -142,23 +142,34 @@ pub(crate) struct TopicBinding {
     /// Topic that receives the messages.
     to: String,
     #[command(flatten)]
-    filter: FilterArgs,
-    #[command(flatten)]
-    headers: HeaderArgs,
+    condition: ConditionArgs,
 }
 
 impl TopicBinding {
-    async fn into_proto(self, client: &Client) -> v1::TopicBinding {
-        let filter_kind = self.filter.kind(client, &self.from).await.into();
-        v1::TopicBinding {
-            from: self.from,
-            to: self.to,
-            filter_kind,
-            filter: self.filter.filter,
-            headers: self.headers.to_proto(),
-            arguments: self.headers.arguments.clone().unwrap_or_default(),
-        }
+    async fn to_proto(&self, client: &Client) -> Result<v1::TopicBinding, Failure> {
+        Ok(self.condition.binding(client, &self.from, "").await?.into_topic_binding(&self.to))
     }
+}
+
+pub(super) async fn add_forwarding(
+    client: &Client,
+    binding: v1::TopicBinding,
+    output: Output,
+) -> Result<(), Failure> {
+    let existing = client.describe_topic(&binding.from).await.unwrap_or_default().topic_bindings;
+    let exists = existing.iter().any(|other| format_forwarding(other) == format_forwarding(&binding));
+
+    client.add_topic_binding(binding.clone()).await?;
+    report_forwarding(if exists { "kept the existing" } else { "added" }, &binding, output)
+}
+
+pub(super) async fn remove_forwarding(
+    client: &Client,
+    binding: v1::TopicBinding,
+    output: Output,
+) -> Result<(), Failure> {
+    client.remove_topic_binding(binding.clone()).await?;
+    report_forwarding("removed", &binding, output)
 }
 
 pub(super) fn forwarding_document(binding: &v1::TopicBinding) -> Value {
@@ -197,7 +208,7 @@ pub(crate) async fn run(command: TopicCommand, args: ClientArgs, output: Output)
                 || routing != v1::Routing::Filters
                 || hash_input.is_some()
             {
-                return Err(mixed_with_settings("topic"));
+                return Err(mixed_with_settings());
             }
             declaration.declare(&client, &topic, output).await
         }
@@ -211,7 +222,9 @@ pub(crate) async fn run(command: TopicCommand, args: ClientArgs, output: Output)
             client.create_topic(&topic, config).await?;
             output.result(format!("topic {topic} is ready"), &json!({ "topic": topic }))
         }
-        TopicCommand::List { contains } => list(&client, contains, output).await,
+        TopicCommand::List { contains } => {
+            output.list(&client.topics_containing(&contains.unwrap_or_default()).await?, COLUMNS, document)
+        }
         TopicCommand::Describe { topic } => describe(&client, &topic, output).await,
         TopicCommand::Configure { topic, settings, confirmation } => {
             let deleted = client.configure_topic(&topic, &settings.into(), confirmation.mode()).await;
@@ -219,18 +232,10 @@ pub(crate) async fn run(command: TopicCommand, args: ClientArgs, output: Output)
         }
         TopicCommand::Trace(trace) => inspect::trace(&client, trace, output).await,
         TopicCommand::Bind(binding) => {
-            let binding = binding.into_proto(&client).await;
-            let existing = client.describe_topic(&binding.from).await.unwrap_or_default().topic_bindings;
-            let exists =
-                existing.iter().any(|other| forwarding_document(other) == forwarding_document(&binding));
-
-            client.add_topic_binding(binding.clone()).await?;
-            report_forwarding(if exists { "kept the existing" } else { "added" }, &binding, output)
+            add_forwarding(&client, binding.to_proto(&client).await?, output).await
         }
         TopicCommand::Unbind(binding) => {
-            let binding = binding.into_proto(&client).await;
-            client.remove_topic_binding(binding.clone()).await?;
-            report_forwarding("removed", &binding, output)
+            remove_forwarding(&client, binding.to_proto(&client).await?, output).await
         }
         TopicCommand::Delete { topic, if_unused, yes } => {
             if !yes {
@@ -252,7 +257,7 @@ pub(crate) async fn run(command: TopicCommand, args: ClientArgs, output: Output)
 }
 
 /// Refuses to delete a topic that has messages of its own.
-async fn check_empty(client: &Client, name: &str) -> Result<(), Failure> {
+pub(super) async fn check_empty(client: &Client, name: &str) -> Result<(), Failure> {
     let contents = match TopicContents::of(&client.describe_topic(name).await?) {
         TopicContents { retained: 0, delayed: 0 } => return Ok(()),
         TopicContents { retained, delayed: 0 } => counted(retained, "retained message"),
@@ -263,21 +268,6 @@ async fn check_empty(client: &Client, name: &str) -> Result<(), Failure> {
     Err(Failure::Usage(format!(
         "topic {name} has {contents}, which would be deleted with it: add --yes to delete them"
     )))
-}
-
-async fn list(client: &Client, contains: Option<String>, output: Output) -> Result<(), Failure> {
-    let mut request =
-        v1::ListTopicsRequest { name_contains: contains.unwrap_or_default(), ..Default::default() };
-    let mut topics = Vec::new();
-    loop {
-        let page = client.list_topics(request.clone()).await?;
-        let next_after = page.topics.last().filter(|_| page.has_more).map(|last| last.name.clone());
-        topics.extend(page.topics);
-        match next_after {
-            Some(after) => request.after = after,
-            None => return output.list(&topics, COLUMNS, document),
-        }
-    }
 }
 
 /// The names of up to 1,000 paused queues. A failure is ignored, because the list needs all shards of the namespace,

@@ -7,7 +7,7 @@ use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::output::{Column, Output};
 use quorate_cli_core::process::secrets;
 use quorate_client::{Client, v1};
-use quorate_types::Refusal;
+use quorate_types::{Refusal, RoleName};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
@@ -18,6 +18,7 @@ Examples:
   quorate user add ann --role clerk --user admin --password-file admin.txt --ca ca.crt
   quorate user add robot --role clerk --new-password-file robot.txt
   quorate user add shop.example.com --role clerk --no-password      logs in with a certificate or a token
+  quorate user add sensor-17 --role device --generate-password
   quorate user add shovel --tag impersonator      then see `quorate permission`
   quorate user password ann
   quorate user roles ann clerk reader
@@ -34,6 +35,11 @@ pub(crate) struct NewPassword {
     /// Set no password; the user needs a token or certificate.
     #[arg(long, conflicts_with = "new_password_file")]
     no_password: bool,
+    /// Generate a random password, and print it.
+    ///
+    /// Use this for devices. A random password needs no slow hash, so thousands can log in within a second.
+    #[arg(long, conflicts_with_all = ["new_password_file", "no_password"])]
+    generate_password: bool,
 }
 
 impl NewPassword {
@@ -42,8 +48,62 @@ impl NewPassword {
             return Ok(None);
         }
         client.check_can_send_password()?;
+
+        if self.generate_password {
+            return Ok(Some(secrets::random_password().map_err(Failure::Output)?.trim_end().to_owned()));
+        }
         secrets::new_password(user, self.new_password_file.as_deref()).map(Some)
     }
+
+    /// Prints the result of a command, with the password if it was generated.
+    fn report(
+        &self,
+        mut text: String,
+        mut document: Value,
+        password: Option<String>,
+        output: Output,
+    ) -> Result<(), Failure> {
+        if let Some(password) = password.filter(|_| self.generate_password) {
+            text += &format!("\npassword: {password}");
+            document["password"] = password.into();
+        }
+        output.result(text, &document)
+    }
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Consent {
+    /// Continue even if that removes the last administrator.
+    #[arg(long)]
+    yes: bool,
+}
+
+impl Consent {
+    /// Connects, unless `change` would remove the last administrator without `--yes`.
+    async fn connect(
+        &self,
+        args: &ClientArgs,
+        name: &str,
+        change: impl FnOnce(v1::User) -> Option<v1::User>,
+    ) -> Result<Client, Failure> {
+        let client = args.connect().await?;
+
+        // If the users cannot be listed, the change itself reports why.
+        if !self.yes
+            && client.is_last_administrator(name).await.unwrap_or(false)
+            && !client.user(name).await?.and_then(change).is_some_and(|user| has_admin_role_or_tag(&user))
+        {
+            return Err(Failure::Usage(format!(
+                "{name} is the last administrator, and no other user could manage users: add another one first, or add --yes"
+            )));
+        }
+        Ok(client)
+    }
+}
+
+fn has_admin_role_or_tag(user: &v1::User) -> bool {
+    user.roles.iter().any(|role| role == RoleName::ADMIN)
+        || user.tags.iter().any(|tag| tag == "administrator")
 }
 
 #[derive(Debug, Subcommand)]
@@ -76,6 +136,8 @@ pub(crate) enum UserCommand {
         name: String,
         /// New roles; omit them to remove all roles.
         roles: Vec<String>,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Replace a user's RabbitMQ tags.
     Tags {
@@ -87,6 +149,8 @@ pub(crate) enum UserCommand {
         /// are stored and ignored.
         #[arg(value_name = "TAG")]
         tags: Vec<String>,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Remove a user's personal grants in some namespaces.
     ///
@@ -104,6 +168,8 @@ pub(crate) enum UserCommand {
     Delete {
         /// Name of the user.
         name: String,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Show the user, roles and grants of your credentials.
     Whoami,
@@ -111,28 +177,52 @@ pub(crate) enum UserCommand {
 
 pub(crate) async fn run(command: UserCommand, args: ClientArgs, output: Output) -> Result<(), Failure> {
     match command {
-        UserCommand::Add { name, roles, tags, password } => {
+        UserCommand::Add { name, roles, tags, password: source } => {
             let client = args.lazy_client()?;
-            let password = password.read(&name, &client)?;
-            client.create_user_with_tags(&name, password.as_deref(), &roles, &tags).await?;
-            output.result(
-                format!("user {name} is ready"),
-                &json!({ "user": name, "roles": roles, "tags": tags }),
+            let password = source.read(&name, &client)?;
+            let text = format!("user {name} is ready");
+            let document = json!({ "user": name, "roles": roles, "tags": tags });
+
+            let password_is_random = source.generate_password;
+            client
+                .create_user_from(v1::CreateUserRequest {
+                    user: name,
+                    roles,
+                    password: password.clone(),
+                    tags,
+                    password_is_random,
+                })
+                .await?;
+            source.report(text, document, password, output)
+        }
+        UserCommand::Password { name, password: source } => {
+            let client = args.lazy_client()?;
+            let password = source.read(&name, &client)?;
+
+            let request = v1::UpdateUserRequest {
+                user: name.clone(),
+                password: password.clone(),
+                remove_password: password.is_none(),
+                password_is_random: source.generate_password,
+                ..Default::default()
+            };
+            client.update_user(request).await?;
+            source.report(
+                format!("changed the password of user {name}"),
+                json!({ "user": name }),
+                password,
+                output,
             )
         }
-        UserCommand::Password { name, password } => {
-            let client = args.lazy_client()?;
-            let password = password.read(&name, &client)?;
-            client.change_password(&name, password.as_deref()).await?;
-            output.result(format!("changed the password of user {name}"), &json!({ "user": name }))
-        }
-        UserCommand::Roles { name, roles } => {
-            args.connect().await?.set_roles(&name, &roles).await?;
+        UserCommand::Roles { name, roles, consent } => {
+            let change = |user| Some(v1::User { roles: roles.clone(), ..user });
+            consent.connect(&args, &name, change).await?.set_roles(&name, &roles).await?;
             let text = join_or_none(&roles);
             output.result(format!("roles of user {name}: {text}"), &json!({ "user": name, "roles": roles }))
         }
-        UserCommand::Tags { name, tags } => {
-            args.connect().await?.set_tags(&name, &tags).await?;
+        UserCommand::Tags { name, tags, consent } => {
+            let change = |user| Some(v1::User { tags: tags.clone(), ..user });
+            consent.connect(&args, &name, change).await?.set_tags(&name, &tags).await?;
             let text = join_or_none(&tags);
             output.result(format!("tags of user {name}: {text}"), &json!({ "user": name, "tags": tags }))
         }
@@ -140,8 +230,8 @@ pub(crate) async fn run(command: UserCommand, args: ClientArgs, output: Output) 
             revoke(&args.connect().await?, &name, &namespaces, output).await
         }
         UserCommand::List => output.list(&args.connect().await?.users().await?, COLUMNS, document),
-        UserCommand::Delete { name } => {
-            args.connect().await?.delete_user(&name).await?;
+        UserCommand::Delete { name, consent } => {
+            consent.connect(&args, &name, |_| None).await?.delete_user(&name).await?;
             output.result(format!("deleted user {name}"), &json!({ "user": name }))
         }
         UserCommand::Whoami => show_caller(&args.connect().await?, output).await,
@@ -158,20 +248,16 @@ pub(super) async fn revoke(
     namespaces: &[String],
     output: Output,
 ) -> Result<(), Failure> {
-    if let Some(user) = find_user(client, name).await? {
+    if let Some(user) = client.user(name).await? {
         check_has_grants(&user, namespaces).map_err(Failure::Refused)?;
     }
     client.revoke_grants(name, namespaces).await?;
 
-    let user = find_user(client, name).await?.unwrap_or_default();
+    let user = client.user(name).await?.unwrap_or_default();
     let grants: Vec<String> = user.grants.iter().map(format_grant).collect();
     let text = format!("remaining grants of user {name}, without its roles: {}", join_or_none(&grants));
 
     output.result(text, &document(&user))
-}
-
-async fn find_user(client: &Client, name: &str) -> Result<Option<v1::User>, Failure> {
-    Ok(client.users().await?.into_iter().find(|user| user.name == name))
 }
 
 fn check_has_grants(user: &v1::User, namespaces: &[String]) -> Result<(), Refusal> {
@@ -219,5 +305,6 @@ fn document(user: &v1::User) -> Value {
         "has_password": user.has_password,
         "tags": user.tags,
         "grants": user.grants.iter().map(grant_document).collect::<Value>(),
+        "topic_permissions": user.topic_permissions,
     })
 }

@@ -6,7 +6,7 @@
 use super::settings::LogFormat;
 use super::units::{ByteSize, Milliseconds};
 use clap::Args;
-use quorate_node::AddressRange;
+use quorate_node::{AddressRange, AllowRule};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -94,12 +94,16 @@ section! {
         auth: Auth,
         /// AMQP.
         amqp: Amqp,
+        /// MQTT.
+        mqtt: Mqtt,
         /// Limits.
         limits: Limits,
         /// Replication.
         consensus: Consensus,
         /// Storage.
         storage: Storage,
+        /// Links.
+        links: Links,
         /// Logs.
         log: Log,
         /// Traces.
@@ -137,6 +141,16 @@ section! {
         /// The usual port is 5671. It uses the certificate and the users of the client port.
         #[arg(id = "listen.amqps", long = "listen-amqps", value_name = "HOST:PORT", env = "QUORATE_LISTEN_AMQPS")]
         amqps: String,
+        /// Address for MQTT clients, also over WebSocket, or "off".
+        ///
+        /// The usual port is 1883. It has no TLS, and uses the users of the client port.
+        #[arg(id = "listen.mqtt", long = "listen-mqtt", value_name = "HOST:PORT", env = "QUORATE_LISTEN_MQTT")]
+        mqtt: String,
+        /// Address for MQTT clients with TLS, also over WebSocket, or "off".
+        ///
+        /// The usual port is 8883. It uses the certificate and the users of the client port.
+        #[arg(id = "listen.mqtts", long = "listen-mqtts", value_name = "HOST:PORT", env = "QUORATE_LISTEN_MQTTS")]
+        mqtts: String,
         /// Address for RabbitMQ's management API and the dashboard, or "off".
         ///
         /// The usual port is 15672. It uses TLS like the client port, unless amqp.plaintext_management is set. The dashboard's port
@@ -254,6 +268,23 @@ section! {
 }
 
 section! {
+    /// The ports for MQTT 3.1.1 and 5.
+    #[command(next_help_heading = "MQTT")]
+    Mqtt {
+        /// Allow the MQTT port on the network, although it has no TLS.
+        ///
+        /// Passwords and messages are then not encrypted. Use this only in a private network.
+        #[arg(id = "mqtt.allow_plaintext", long = "mqtt-allow-plaintext", value_name = "BOOL", env = "QUORATE_MQTT_ALLOW_PLAINTEXT", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        allow_plaintext: bool,
+        /// Delete a session when its client is absent for this long.
+        ///
+        /// It applies from a client's next connection on, unless the client asks for less. 0 means no limit.
+        #[arg(id = "mqtt.session_expiry_max_ms", long = "mqtt-session-expiry-max-ms", value_name = "DURATION", env = "QUORATE_MQTT_SESSION_EXPIRY_MAX_MS")]
+        session_expiry_max_ms: Milliseconds,
+    }
+}
+
+section! {
     /// Limits on time and memory.
     #[command(next_help_heading = "Limits")]
     Limits {
@@ -341,6 +372,29 @@ section! {
         /// Format of log lines.
         #[arg(id = "log.format", long = "log-format", value_enum, env = "QUORATE_LOG_FORMAT")]
         format: LogFormat,
+    }
+}
+
+section! {
+    /// Shovels, federation and webhooks.
+    #[command(next_help_heading = "Links")]
+    Links {
+        /// Servers to which links may connect.
+        ///
+        /// The host is a name, an address, a network, "*.DOMAIN" or "*". The port can be "*". A wildcard in the host matches only
+        /// public addresses.
+        #[arg(id = "links.allow", long = "links-allow", value_name = "HOST:PORT,…", env = "QUORATE_LINKS_ALLOW", value_delimiter = ',')]
+        allow: Vec<AllowRule>,
+        /// Directory with the passwords and certificates of links.
+        ///
+        /// It has one subdirectory for each namespace. The password "secret:NAME" is read from the file NAME in it.
+        #[arg(id = "links.secrets_dir", long = "links-secrets-dir", value_name = "PATH", env = "QUORATE_LINKS_SECRETS_DIR")]
+        secrets_dir: PathBuf,
+        /// Memory for the messages that all links hold.
+        ///
+        /// Above it, each link holds only one message at a time.
+        #[arg(id = "links.memory_bytes_max", long = "links-memory-bytes-max", value_name = "SIZE", env = "QUORATE_LINKS_MEMORY_BYTES_MAX")]
+        memory_bytes_max: ByteSize,
     }
 }
 

@@ -2,6 +2,8 @@
 
 use crate::dev::Dev;
 use crate::stderr;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
 
 #[test]
 fn missing_object_is_reported_with_existing_names_and_fitting_advice() {
@@ -49,7 +51,7 @@ fn text_output_shows_key_and_dead_letter_reason() {
     let dev = Dev::start(&["--nodes=1"]);
     dev.run("queue create repair failed");
     dev.run("queue create packing orders --dead-letter-topic failed");
-    dev.run("publish orders book --subject paid --key c7");
+    dev.run("publish orders book --routing-key paid --key c7");
     assert_eq!(dev.run("consume packing --reject --count 1"), "orders@0  paid  key=c7  book\n");
     for command in ["read failed", "queue peek repair", "consume repair --count 1"] {
         let text = dev.run(command);
@@ -97,8 +99,8 @@ fn pause_holds_messages_and_purge_and_discard_delete_only_selected_ones() {
     let described = dev.run("queue describe packing");
     assert!(described.contains("paused         by admin at "), "{described}");
     assert!(described.contains("next position  4\n"), "{described}");
-    let moved = dev.command("move packing --topic archive --idle 100ms").output().unwrap();
-    assert!(stderr(&moved).contains("queue packing is paused"), "{}", stderr(&moved));
+    let moved = dev.command("move packing --topic failed --yes").output().unwrap();
+    assert!(stderr(&moved).contains("it is paused: resume it first"), "{}", stderr(&moved));
 
     dev.assert_refused("queue purge packing", "delete 4 messages from packing");
     assert_eq!(dev.run("queue purge packing --before-position 2 --yes"), "purged 2 messages from packing\n");
@@ -110,12 +112,73 @@ fn pause_holds_messages_and_purge_and_discard_delete_only_selected_ones() {
 }
 
 #[test]
+fn move_to_a_topic_asks_first_and_ends_although_its_messages_return() {
+    let dev = Dev::start(&["--nodes=1"]);
+    dev.run("queue create loop t");
+    dev.run("queue create other t");
+    dev.run(&format!("publish t --lines --file {}", crate::write_file(dev.dir(), "lines", "a\nb\nc\n")));
+
+    dev.assert_refused("move loop --topic t", "would move 3 messages from loop to t");
+    assert_eq!(dev.run("move loop --topic t --yes"), "moved 3 messages from loop to t\n");
+    dev.assert_refused("queue purge loop", "delete 3 messages");
+    dev.assert_refused("queue purge other", "delete 6 messages");
+}
+
+#[test]
+fn move_refuses_a_topic_that_would_block_it_or_repeat_a_message() {
+    let dev = Dev::start(&["--nodes=1"]);
+    dev.run("queue create urgent t --priority-max 5");
+    dev.run("queue create elsewhere u");
+    dev.run("topic create inner --type fanout --internal");
+    dev.run("topic create outer --type fanout --argument alternate-exchange=t");
+    dev.run("publish t a --priority 5");
+
+    dev.assert_refused("move urgent --topic inner --yes", "it is internal");
+    dev.assert_refused("move urgent --topic t --yes", "t can route messages back to urgent");
+    dev.assert_refused("move urgent --topic outer --yes", "outer can route messages back to urgent");
+    assert_eq!(dev.run("move urgent --topic u --yes"), "moved 1 message from urgent to u\n");
+}
+
+#[test]
+fn refused_move_gives_the_reason_without_amqp_codes() {
+    let dev = Dev::prepare(&[
+        "queue create a t",
+        "queue create b --backlog-messages-max 1",
+        "publish t x",
+        "publish t y",
+    ]);
+
+    dev.assert_refused("move a b --yes", "error: BACKLOG_FULL: nothing was stored");
+}
+
+#[tokio::test]
+async fn checkpoint_of_a_link_has_no_age() {
+    let dev = Dev::prepare(&[
+        "vhost create far",
+        "link create x --src-queue a --dest-queue b --dest-uri amqp:///far",
+    ]);
+
+    let started = timeout(Duration::from_secs(60), async {
+        loop {
+            sleep(Duration::from_millis(200)).await;
+            let listed = dev.run("queue list --vhost far --contains amq.link.");
+            if listed.contains("keeps up") {
+                break listed;
+            }
+        }
+    });
+
+    let listed = started.await.unwrap();
+    assert!(!listed.contains(':'), "the column OLDEST has a time: {listed}");
+}
+
+#[test]
 fn seek_returns_when_the_messages_are_ready() {
     let dev = Dev::start(&["--nodes=1"]);
     dev.run("topic create orders --retention-age 1h");
     dev.run("queue create packing orders paid");
     let lines = crate::write_file(dev.dir(), "lines", &"x\n".repeat(30_000));
-    dev.run(&format!("publish orders --subject paid --lines --file {lines}"));
+    dev.run(&format!("publish orders --routing-key paid --lines --file {lines}"));
     dev.run("queue purge packing --yes");
     dev.assert_refused("topic delete orders", "30000 retained messages");
     dev.run("queue seek packing earliest");

@@ -16,6 +16,8 @@ pub struct NamespaceSample {
     pub topics_total: u64,
     /// The highest number of queues in one shard.
     pub queues_total: u64,
+    /// Number of MQTT sessions, which do not count as queues.
+    pub mqtt_sessions: u64,
     /// The tracked queues, furthest behind first.
     pub queues: Vec<v1::QueueStats>,
     /// The tracked topics, by name.
@@ -40,6 +42,7 @@ impl NamespaceSample {
         self.totals.behind = self.totals.behind.max(totals.behind);
         self.topics_total = self.topics_total.max(stats.topics_total);
         self.queues_total = self.queues_total.max(stats.queues_total);
+        self.mqtt_sessions += stats.mqtt_sessions;
     }
 }
 
@@ -91,6 +94,9 @@ fn add_queue(sum: &mut v1::QueueStats, part: v1::QueueStats) {
     if let Some(health) = part.health {
         sum.health.get_or_insert_default().add_shard(health);
     }
+    if let Some(activity) = part.activity {
+        sum.activity.get_or_insert_default().add_shard(activity);
+    }
     sum.pause = sum.pause.take().or(part.pause);
 }
 
@@ -116,6 +122,7 @@ pub fn stats_of(queue: &v1::Queue) -> v1::QueueStats {
         dead: counters.dead,
         oldest_due_ms: queue.oldest_due_ms,
         health: queue.health,
+        activity: queue.activity.clone(),
         credit: queue.credit,
         pause: queue.pause.clone(),
     }

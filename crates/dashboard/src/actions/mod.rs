@@ -10,7 +10,9 @@ mod dead_letters;
 mod declare;
 mod delete_topic;
 mod dialog;
+mod links;
 mod move_messages;
+mod mqtt;
 mod policies;
 mod publish;
 mod purge;
@@ -76,16 +78,25 @@ pub(crate) const ACTIONS: &[Action] = actions! {
     "delete-virtual-host": virtual_hosts::delete_dialog, virtual_hosts::delete;
     "set-policy": policies::set_dialog, policies::set;
     "delete-policy": policies::delete_dialog, policies::delete;
+    "create-shovel": links::create_dialog, links::create;
+    "pause-link": links::pause_dialog, links::pause;
+    "resume-link": links::resume_dialog, links::resume;
+    "restart-link": links::restart_dialog, links::restart;
+    "delete-link": links::delete_dialog, links::delete;
     "add-user": users::add_dialog, users::add;
     "edit-user": users::edit_dialog, users::edit;
     "delete-user": users::delete_dialog, users::delete;
     "set-permissions": users::permit_dialog, users::permit;
     "remove-permissions": users::revoke_dialog, users::revoke;
+    "set-topic-permission": users::restrict_dialog, users::restrict;
+    "remove-topic-permission": users::unrestrict_dialog, users::unrestrict;
     "drain": cluster::drain_dialog, cluster::drain;
     "undrain": cluster::undrain_dialog, cluster::undrain;
     "move-leader": cluster::move_leader_dialog, cluster::move_leader;
     "rebalance": cluster::rebalance_dialog, cluster::rebalance;
     "close-connection": cluster::close_dialog, cluster::close;
+    "delete-mqtt-session": mqtt::delete_session_dialog, mqtt::delete_session;
+    "delete-retained": mqtt::delete_retained_dialog, mqtt::delete_retained;
 };
 
 /// The result of an action that succeeded.

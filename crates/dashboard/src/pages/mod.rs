@@ -5,9 +5,12 @@ mod access;
 mod connections;
 mod dead_letters;
 mod layout;
+mod link;
+mod links;
 mod message;
 mod message_history;
 mod message_row;
+mod mqtt;
 mod nodes;
 mod overview;
 mod policies;
@@ -25,6 +28,7 @@ mod user;
 mod virtual_hosts;
 
 pub(crate) use layout::{Notice, Page, Tab};
+pub(crate) use link::{key_of as link_key_of, title_of as link_title_of};
 pub(crate) use message_row::added_header;
 pub(crate) use user::find_user;
 
@@ -40,7 +44,7 @@ pub(crate) struct Route {
 }
 
 /// All pages.
-pub(crate) const ROUTES: [Route; 14] = [
+pub(crate) const ROUTES: [Route; 19] = [
     Route { path: "/", tab: Tab::Overview, load: |visit| Box::pin(async { overview::page(visit) }) },
     Route { path: "/queues", tab: Tab::Queues, load: |visit| Box::pin(queues::page(visit)) },
     Route { path: "/queue", tab: Tab::Queues, load: |visit| Box::pin(queue::page(visit)) },
@@ -50,9 +54,22 @@ pub(crate) const ROUTES: [Route; 14] = [
     Route { path: "/message", tab: Tab::Topics, load: |visit| Box::pin(message::page(visit)) },
     Route { path: "/nodes", tab: Tab::Nodes, load: |visit| Box::pin(async { nodes::page(visit) }) },
     Route { path: "/connections", tab: Tab::Connections, load: |visit| Box::pin(connections::page(visit)) },
+    Route {
+        path: "/mqtt-sessions",
+        tab: Tab::Connections,
+        load: |visit| Box::pin(mqtt::sessions_page(visit)),
+    },
+    Route { path: "/mqtt-session", tab: Tab::Connections, load: |visit| Box::pin(mqtt::session_page(visit)) },
+    Route {
+        path: "/mqtt-retained",
+        tab: Tab::Connections,
+        load: |visit| Box::pin(mqtt::retained_page(visit)),
+    },
     Route { path: "/access", tab: Tab::Access, load: |visit| Box::pin(access::page(visit)) },
     Route { path: "/user", tab: Tab::Access, load: |visit| Box::pin(user::page(visit)) },
     Route { path: "/policies", tab: Tab::Policies, load: |visit| Box::pin(policies::page(visit)) },
+    Route { path: "/links", tab: Tab::Links, load: |visit| Box::pin(links::page(visit)) },
+    Route { path: "/link", tab: Tab::Links, load: |visit| Box::pin(link::page(visit)) },
     Route {
         path: "/virtual-hosts",
         tab: Tab::VirtualHosts,

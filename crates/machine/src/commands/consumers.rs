@@ -62,6 +62,9 @@ impl Shard {
             return Ok(Answer::Done);
         };
         state.attach_count += u64::from(matches!(mode, ConsumerMode::Normal | ConsumerMode::Exclusive));
+        if mode != ConsumerMode::Passive {
+            state.activity.last_progress = ctx.now;
+        }
         let attach_order = former_order.unwrap_or(state.attach_count);
         let ignores_priority =
             state.config.queue_type == QueueType::Classic && state.config.kind.has_single_active_consumer();
@@ -137,7 +140,7 @@ impl Shard {
     /// Its other leases are requeued in this log entry, before the new consumer is granted any; otherwise it would
     /// receive later messages first. As with a detach, its credit bounds the work. It is unknown which messages were
     /// written to the old connection, so all of them count as an attempt.
-    fn take_over(
+    pub(super) fn take_over(
         &mut self,
         former: ConsumerId,
         id: ConsumerId,

@@ -15,7 +15,7 @@ use crate::op::applied::{Answer, Reply, SettleResult};
 use crate::op::settlement::{Settlement, Verdict};
 use crate::op::{ConsumerIdentity, ShardOp};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
-use crate::shard::{Lease, LeaseEndReason, LeasePart, Queue, QueuedRun, Shard};
+use crate::shard::{Consumer, Lease, LeaseEndReason, LeasePart, Queue, QueuedRun, Shard};
 use quorate_types::{ConsumerId, Millis, QueueId, simulation};
 use std::ops::Bound::{Excluded, Included};
 use std::time::Duration;
@@ -27,13 +27,17 @@ const LEASES_COVERED_MAX: u64 = 20_000;
 
 impl Shard {
     /// Whether no client waits for an operation, so that it can be delayed briefly. That is true of the acks of a consumer that has
-    /// unused credit, and whose protocol does not answer acks ([`ConsumerIdentity::LAST_EPOCH`]).
+    /// unused credit, and whose protocol does not answer acks: MQTT, or one with [`ConsumerIdentity::LAST_EPOCH`].
     pub fn can_wait(&self, op: &ShardOp) -> bool {
         let ShardOp::Settle { consumer, settlements } = op else { return false };
         let Some(consumer) = self.consumers.get(consumer) else { return false };
 
+        let is_unanswered =
+            consumer.identity.is_some_and(|identity| identity.epoch == ConsumerIdentity::LAST_EPOCH)
+                || self.queue_config(consumer.queue).is_some_and(|config| config.queue_type.is_mqtt());
+
         consumer.available_credit() > 0
-            && consumer.identity.is_some_and(|identity| identity.epoch == ConsumerIdentity::LAST_EPOCH)
+            && is_unanswered
             && settlements.iter().all(|settlement| settlement.verdict == Verdict::Ack)
     }
 
@@ -75,6 +79,14 @@ impl Shard {
         let mut settled = 0;
         for position in self.candidate_leases(consumer_id, settlement.first, settlement.last) {
             settled += self.settle_lease(queue_id, position, settlement, ctx);
+        }
+
+        if matches!(settlement.verdict, Verdict::Ack | Verdict::Reject)
+            && self.consumers.get(&consumer_id).is_some_and(Consumer::is_passive)
+            && let Some(queue) = self.queues.get_mut(&queue_id)
+        {
+            queue.usage.pulled += settled;
+            ctx.touch_queue(queue_id);
         }
         SettleResult { settled, stale: requested - settled }
     }

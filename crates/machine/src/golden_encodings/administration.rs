@@ -11,14 +11,18 @@ use crate::op::restore::RestoreProgress;
 use crate::op::restore::RestoreStep;
 use crate::op::restore::ShardHeader;
 use crate::{
-    NamespaceConfig, NamespaceProperties, NamespaceSetting, Policy, PolicyKind, PolicyValue, QueueType,
+    Link, LinkChange, LinkKey, LinkKind, NamespaceConfig, NamespaceProperties, NamespaceSetting, Policy,
+    PolicyKind, PolicyValue, QueueType,
 };
 
 use crate::op::applied::Answer;
 use crate::op::{ShardOp, SystemOp};
 use crate::rows::RowKey;
 use crate::system::quota::{Quota, QuotaTarget};
-use crate::system::users::{AccessChange, Grant, PasswordHash, RoleRecord, UserChange, UserRecord};
+use crate::system::users::{
+    AccessChange, Grant, PasswordHash, RoleRecord, TopicPermission, TopicPermissionChange, UserChange,
+    UserRecord,
+};
 use crate::system::{Drain, NodeStatus};
 use quorate_types::{
     Filter, GroupId, Incarnation, Millis, NamePattern, NamespaceId, NodeId, Permission, RoleName, ShardPlace,
@@ -44,6 +48,16 @@ fn user() -> UserRecord {
         roles: vec![role_name()],
         grants: role().grants,
         tags: vec!["monitoring".to_owned()],
+        topic_permissions: vec![topic_permission()],
+    }
+}
+
+fn topic_permission() -> TopicPermission {
+    TopicPermission {
+        namespace: Some(namespace()),
+        topic: "amq.topic".parse().unwrap(),
+        write: "^{client_id}".to_owned(),
+        read: String::new(),
     }
 }
 
@@ -53,7 +67,7 @@ fn role() -> RoleRecord {
         grant(None, NamePattern::Filter(Filter::parse("orders.*").unwrap())),
         grant(Some(namespace()), NamePattern::Regex("^app-".to_owned())),
     ];
-    RoleRecord { name: role_name(), grants }
+    RoleRecord { name: role_name(), grants, topic_permissions: vec![topic_permission()] }
 }
 
 fn quota() -> Quota {
@@ -101,6 +115,10 @@ fn access_changes() -> [AccessChange; 5] {
         revoked: [namespace()].into(),
         granted: role().grants,
         keeps_logins: true,
+        topic_permissions: vec![
+            TopicPermissionChange::Set(topic_permission()),
+            TopicPermissionChange::Remove { namespace: namespace(), topic: Some(topic_permission().topic) },
+        ],
     };
     [
         AccessChange::CreateUser { user: user(), only_if_first: true },
@@ -207,6 +225,27 @@ pub(super) fn policy() -> Policy {
         priority: 3,
         definition: ["a", "b", "c"].map(str::to_owned).into_iter().zip(values).collect(),
     }
+}
+
+pub(super) fn link() -> Link {
+    Link {
+        key: LinkKey::new(LinkKind::Shovel, "away"),
+        id: [7; 16],
+        owner: "anna".parse().ok(),
+        is_paused: true,
+        restarts: 300,
+        definition: "{}".into(),
+    }
+}
+
+pub(super) fn link_changes() -> [LinkChange; 5] {
+    [
+        LinkChange::Put(link().into()),
+        LinkChange::Delete(link().key),
+        LinkChange::SetPaused(link().key, true),
+        LinkChange::Restart(link().key),
+        LinkChange::Finish(link().into()),
+    ]
 }
 
 pub(super) fn namespace_settings() -> Vec<NamespaceSetting> {

@@ -5,6 +5,7 @@ use crate::op::restore::RestoreStep;
 
 use crate::config::backlog::WhenFull;
 use crate::config::backoff::Backoff;
+use crate::config::link::{LinkChange, LinkKind};
 use crate::config::settings::{ConfigureMode, QueueSetting, TopicSetting};
 use crate::config::{QueueKind, Routing};
 use crate::message::provenance::DeathReason;
@@ -12,8 +13,8 @@ use crate::op::applied::{Answer, Effect};
 use crate::op::batch::Origin;
 use crate::op::settlement::Verdict;
 use crate::op::{
-    ConsumerMode, DeadLetterAction, DeadLetterSource, Op, RunLocation, SeekTo, SessionOp, ShardOp, Start,
-    SystemOp,
+    ConsumerMode, DeadLetterAction, DeadLetterSource, MqttOp, Op, RunLocation, SeekTo, SessionOp, ShardOp,
+    Start, SystemOp,
 };
 use crate::rows::RowKey;
 use crate::sessions::SessionKind;
@@ -58,7 +59,7 @@ variants! {
         CreateTopic ConfigureTopic DeleteTopic CreateQueue ConfigureQueue DeleteQueue RenewQueue Bind Unbind
         BindTopic UnbindTopic Publish Commit Cancel Attach Detach SetCredit MakePassive Pull Settle SetPaused Purge Seek PreviewSeek Mark DeleteMark
         ResolveDeadLetters Backfill Rewrite MoveDeadLetters CloseShard CloseForRestore OpenShard Restore
-        ConfigureNamespace Measure
+        ConfigureNamespace Measure ChangeLink Mqtt
     }
     "system_op" SystemOp {
         FormCluster RegisterNode JoinNode RemoveNode ForgetNode BeginDrain EndDrain MoveGroup GroupMoved
@@ -67,15 +68,16 @@ variants! {
     }
     "answer" Answer {
         Done SessionOpened ProducerOpened Published Committed Settled Purged Cancelled NamespaceCreated Restored DeadLetters
-        Configured Created Pulled Resumed
+        Configured Created Pulled Resumed Connected
     }
     "key" RowKey {
         Meta Limits Session ReplyPage Topic Binding Block Queue Leases Consumer Node Namespace Placement Backfill ShardStatus Mark
         ExpiredProducers TopicBinding MessageIds KeyIndex BlockPage Restore RestoredNamespace User Role Quota NodeStatus GroupMove RemovedNode Drain
         FencedProducers Superseded DeadLetters TopicAnnotations QueueAnnotations Cancelled
         ReadyPage DelayedPage EntryPage
-        QueueMessageIds NamespaceProperties Policy
+        QueueMessageIds NamespaceProperties Policy Link MqttFilter Will Retained
     }
+    "mqtt_op" MqttOp { Connect Configure Subscribe Unsubscribe Publish Handshake PublishWill DeleteRetained }
     "effect" Effect { Deliver CloseConsumer DropBlock PlacementChanged RecordAck }
     "origin" Origin { Session Unnumbered }
     "start" Start { Latest Offset Time }
@@ -84,7 +86,9 @@ variants! {
     "dead_letter_source" DeadLetterSource { Retained Queued }
     "dead_letter_action" DeadLetterAction { Redrive Discard }
     "holding" Holding { One Isolated Several }
-    "consumer_mode" ConsumerMode { Normal Exclusive Passive Mover }
+    "consumer_mode" ConsumerMode { Normal Exclusive Passive Mover Link }
+    "link_kind" LinkKind { Shovel FederationUpstream FederationUpstreamSet Move }
+    "link_change" LinkChange { Put Delete SetPaused Restart Finish }
     "abandonment" Abandonment { LastConsumerLeft OwnerEnded }
     "run_place" RunLocation { Queued Dead }
     "configure_mode" ConfigureMode { KeepMessages AllowDeletion DryRun }

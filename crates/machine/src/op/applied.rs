@@ -128,6 +128,17 @@ pub enum Answer {
         /// [`Effect::Deliver`].
         kept: u64,
     },
+    /// The answer to [`crate::MqttOp::Connect`].
+    Connected {
+        /// Whether the session existed, and continues.
+        is_resumed: bool,
+        /// The position of the first message that arrives during this connection.
+        next_position: u64,
+        /// Whether the connection must wait for [an earlier will](crate::Shard::has_due_will).
+        has_due_will: bool,
+        /// The index of the log entry.
+        index: u64,
+    },
 }
 
 /// Consecutive messages of a publish that were not stored.
@@ -147,7 +158,7 @@ pub struct Appended {
     /// Number of messages.
     pub count: u32,
     /// Number of this topic's queues that received at least one message. Excludes queues that are reached
-    /// only by forwarding, and those that receive their messages later through a backfill or a match on headers.
+    /// only by forwarding, and queues that receive their messages later through a backfill or a match on headers.
     pub routed: u32,
     /// The log entry that first published this message id, if the publish is a duplicate. The other fields then repeat
     /// the original result.

@@ -6,13 +6,13 @@ use super::publishes::Publishes;
 use super::settlement::{LeaseRange, Settlement};
 use super::{
     Commit, ConsumerIdentity, ConsumerMode, DeadLetterAction, DeadLetterRange, DeadLetterRun,
-    DeadLetterSource, DeleteConditions, Match, Op, Rewrite, SeekTo, Start,
+    DeadLetterSource, DeleteConditions, Match, MqttOp, Op, Rewrite, SeekTo, Start,
 };
 use crate::config::annotations::{AnnotationChange, Annotations};
 use crate::config::settings::{ConfigureMode, QueueSetting, TopicSetting};
 use crate::config::{QueueConfig, TopicConfig};
 use crate::op::restore::Restore;
-use crate::{MeasuredRun, NamespaceSetting};
+use crate::{LinkChange, MeasuredRun, NamespaceSetting};
 use quorate_types::{
     ConsumerId, MarkName, QueueId, QueueName, Selector, ShardPlace, TopicId, TopicName, UserName,
 };
@@ -223,7 +223,7 @@ pub enum ShardOp {
         queue: QueueName,
         /// Whether the queue is paused afterwards.
         paused: bool,
-        /// The user who is recorded with a pause; `None` if authentication is disabled.
+        /// The user to record with a pause; `None` if authentication is disabled.
         user: Option<UserName>,
     },
     /// Removes the ready and delayed messages of a queue. Leased messages stay with their consumers. Answer:
@@ -356,6 +356,25 @@ pub enum ShardOp {
         /// The sizes, in order of position.
         runs: Vec<MeasuredRun>,
     },
+    /// Changes a link. Refused (`LINK_NOT_FOUND`) if the change needs a link that does not exist.
+    ChangeLink(LinkChange),
+    /// An operation on MQTT sessions, wills or retained messages.
+    Mqtt(Box<MqttOp>),
+}
+
+impl ShardOp {
+    /// The publishes of an operation that stores new messages.
+    pub fn publishes(&self) -> Option<&Publishes> {
+        match self {
+            Self::Publish(publishes) => Some(publishes),
+            Self::Commit(commit) => Some(&commit.publishes),
+            Self::Mqtt(op) => match &**op {
+                MqttOp::Publish { publishes, .. } | MqttOp::PublishWill { publishes, .. } => Some(publishes),
+                _ => None,
+            },
+            _ => None,
+        }
+    }
 }
 
 impl From<ShardOp> for Op {

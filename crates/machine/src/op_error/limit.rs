@@ -113,4 +113,26 @@ pub enum Limit {
         "the patterns with many wildcards would have more than {max} words in this shard: use fewer wildcards, or remove such bindings"
     )]
     ComplexPatterns { max: u64 },
+
+    // Limits of links.
+    #[error("a namespace can have at most {max} links, with {bytes_max} bytes in total: delete unused links")]
+    Links { max: usize, bytes_max: usize },
+    #[error("the link has more than {max} bytes: shorten its definition")]
+    LinkBytes { max: usize },
+
+    // Limits of MQTT.
+    #[error("the MQTT session has reached its limit of {max} subscriptions: unsubscribe, or use wildcards")]
+    MqttFilters { max: u32 },
+    #[error(
+        "the MQTT session has reached its limit of {max} shared subscriptions: unsubscribe, or use wildcards"
+    )]
+    MqttShares { max: usize },
+    #[error("the namespace has reached its limit of {max} retained messages: delete unused ones")]
+    RetainedMessages { max: u64 },
+    #[error("the wills of the namespace would take more than {max} bytes: use smaller wills")]
+    WillBytes { max: u64 },
+    #[error(
+        "more than {max} retained messages wait in the MQTT session: receive them before subscribing again"
+    )]
+    RetainedCopies { max: u64 },
 }

@@ -14,6 +14,8 @@ pub use invalid::{Invalid, InvalidMessage, InvalidSetting, RestoreError};
 pub use limit::Limit;
 pub use version::UnsupportedVersion;
 
+use crate::LinkKey;
+use quorate_types::mqtt::{ClientId, TopicFilter};
 use quorate_types::{
     BootId, ConsumerId, GroupId, MarkName, NamespaceName, NodeId, ProducerName, QueueId, QueueName, Reason,
     Refusal, RoleName, Selector, SessionId, TopicId, TopicName, UserName,
@@ -314,6 +316,14 @@ pub enum OpError {
         "it holds messages, or its consumers have processed some. Find them with `quorate queue list`, and delete those queues and their topics. Or restore under another name"
     )]
     RestoreTargetInUse,
+    #[error("{0} does not exist")]
+    LinkNotFound(LinkKey),
+
+    // MQTT.
+    #[error("the session of MQTT client {0} belongs to another user: choose another client ID")]
+    SessionOfAnotherUser(ClientId),
+    #[error("the MQTT session has no subscription {0}")]
+    MqttFilterNotFound(TopicFilter),
 }
 
 /// A topic or a message that belongs on another shard (`WRONG_SHARD`).
@@ -356,7 +366,7 @@ impl OpError {
                 Reason::ProducerFenced
             }
             Self::ProducerExpired(_) => Reason::ProducerExpired,
-            Self::ProducerOfAnotherUser(_) => Reason::PermissionDenied,
+            Self::ProducerOfAnotherUser(_) | Self::SessionOfAnotherUser(_) => Reason::PermissionDenied,
             Self::NamespaceNotFound(_)
             | Self::NamespaceDeleted(_)
             | Self::NamespaceClosed(_)
@@ -379,9 +389,11 @@ impl OpError {
             Self::QueueExists(_) => Reason::QueueExists,
             Self::WouldDeleteMessages { .. } => Reason::WouldDeleteMessages,
             Self::MarkNotFound { .. } => Reason::MarkNotFound,
-            Self::BindingNotFound { .. } | Self::TopicBindingNotFound { .. } | Self::NoBackfill { .. } => {
-                Reason::BindingNotFound
-            }
+            Self::LinkNotFound(_) => Reason::LinkNotFound,
+            Self::BindingNotFound { .. }
+            | Self::MqttFilterNotFound(_)
+            | Self::TopicBindingNotFound { .. }
+            | Self::NoBackfill { .. } => Reason::BindingNotFound,
             Self::AlreadyBound { .. } => Reason::BindingExists,
             Self::OffsetBeyondEnd { .. } | Self::StaleBackfill { .. } => Reason::OffsetOutOfRange,
             Self::MessageTooLarge { .. } => Reason::MessageTooLarge,

@@ -103,7 +103,7 @@ pub(crate) enum RowKey {
     ShardStatus,
     /// A mark of a queue, by its number.
     Mark(QueueId, u64),
-    /// The last sessions of expired or deleted producers. Absent if there are none.
+    /// The last sessions of expired or deleted producers. Absent without such sessions.
     ExpiredProducers,
     /// A binding from a topic to another one, by its number.
     TopicBinding(TopicId, TopicId, u64),
@@ -156,6 +156,14 @@ pub(crate) enum RowKey {
     NamespaceProperties,
     /// A policy, by the hash of its kind and name.
     Policy(KeyHash),
+    /// A link, by the hash of its kind and name.
+    Link(KeyHash),
+    /// A filter of an MQTT session, by its number.
+    MqttFilter(QueueId, u64),
+    /// The will of an MQTT client, by its number.
+    Will(u64),
+    /// The topic name of a retained message, by its offset.
+    Retained(u64),
 }
 
 /// Decodes the value of a row that needs no conversion.

@@ -19,6 +19,7 @@ mod entries;
 mod failed_nodes;
 mod lifetime;
 mod load;
+pub(crate) mod mqtt;
 mod pages;
 mod placement;
 mod query;
@@ -29,11 +30,11 @@ mod sets;
 mod timers;
 mod topic;
 
-use crate::NamespaceConfig;
 use crate::context::Context;
 use crate::op::restore::RestoreProgress;
 use crate::op_error::OpError;
 use crate::paged::PagedMap;
+use crate::{Links, NamespaceConfig};
 pub(crate) use annotations::Annotated;
 use annotations::AnnotationStore;
 pub use check::Violation;
@@ -50,8 +51,10 @@ pub(crate) use delivery::requeue::LeaseEndReason;
 #[cfg(test)]
 pub(crate) use lifetime::Abandonment;
 use lifetime::LifetimeIndex;
+use mqtt::MqttState;
+pub(crate) use mqtt::{RetainedMessage, Session, SessionFilter, StoredWill};
 pub use query::peek::{PeekPage, PeekStates, PeekedRun, PeekedState};
-pub use query::queue_state::QueueState;
+pub use query::queue_state::{QueueProgress, QueueState};
 pub use query::size::{QueueBytes, QueueLength};
 pub use query::stats::{QueueStats, ShardStats, TopicStats};
 pub use query::summary::QueueSummary;
@@ -62,6 +65,7 @@ pub use query::view::{
 use queue::ConfigCounts;
 pub use queue::Pause;
 pub(crate) use queue::Queue;
+pub use queue::activity::{EventCounts, QueueActivity};
 pub use queue::backlog::Unmeasured;
 pub(crate) use queue::backlog::messages_for_bytes;
 pub(crate) use queue::changes::LeasePart;
@@ -69,8 +73,9 @@ pub use queue::dead_letter_store::DeadLettersView;
 pub(crate) use queue::dead_letter_store::{DeadLetters, DeadRun, MoveState};
 pub use queue::dead_lettering::{PendingDeadLetters, PendingRun};
 pub(crate) use queue::finish::RemovedRun;
-pub use queue::health::{QueueHealth, QueuePurpose};
+pub use queue::health::QueueHealth;
 pub(crate) use queue::mark::{Mark, MarkedOffset};
+pub use queue::purpose::QueuePurpose;
 pub(crate) use queue::run::{DelayedRun, Lease, QueuedRun, ReadyRun};
 pub(crate) use routing::admission::{Admission, Projection, Room};
 #[cfg(test)]
@@ -109,7 +114,8 @@ pub struct Shard {
     pub(crate) queues: BTreeMap<QueueId, Queue>,
     pub(crate) queue_names: BTreeMap<QueueName, QueueId>,
     pub(crate) last_queue_id: u64,
-    /// The highest binding number assigned so far. The versions of backfills are taken from the same counter.
+    /// The highest binding number assigned so far. The versions of backfills, and the numbers of MQTT filters and wills,
+    /// are taken from the same counter.
     pub(crate) last_binding: u64,
     /// First position of a new queue. It is higher than all positions of deleted queues, so that a late ack for
     /// one of those cannot match a message of a new queue with the same name.
@@ -117,6 +123,8 @@ pub struct Shard {
     pub(crate) consumers: BTreeMap<ConsumerId, Consumer>,
     pub(crate) annotations: AnnotationStore,
     pub(crate) namespace: Arc<NamespaceConfig>,
+    pub(crate) links: Arc<Links>,
+    pub(crate) mqtt: MqttState,
     pub(crate) closing: Closing,
     /// This shard's number and the number of shards in its namespace.
     pub(crate) place: ShardPlace,
@@ -194,9 +202,9 @@ impl Shard {
         self.queues.values().filter(|queue| !queue.deleting)
     }
 
-    /// The topics that are not deleted.
+    /// The topics that clients can name.
     pub(crate) fn live_topics(&self) -> impl Iterator<Item = &Topic> {
-        self.topics.values().filter(|topic| !topic.is_deleted)
+        self.topics.values().filter(|topic| topic.is_listed())
     }
 
     /// Starts dropping the messages of a purged or deleted queue. Ticks finish the work that exceeds the entry's
@@ -254,6 +262,7 @@ impl Shard {
             debug_assert!(self.queues.get(&id).is_none_or(|s| s.counters.is_conserved()));
             self.schedule_queue(id);
             if let Some(queue) = self.queues.get_mut(&id) {
+                queue.record_activity(ctx.now);
                 queue.shrink_if_idle();
             }
         }

@@ -158,11 +158,14 @@ groups:
           max by (namespace, exported_namespace, job, group, queue) (delta(quorate_queue_failed_messages[5m])) > 30
           and max by (namespace, exported_namespace, job, group, queue) (delta(quorate_queue_failed_messages[5m]))
           > max by (namespace, exported_namespace, job, group, queue) (delta(quorate_queue_messages{state="acked"}[5m]))
+          or max by (namespace, exported_namespace, job, group, queue) (increase(quorate_queue_redelivered_total[5m])) > 30
+          and max by (namespace, exported_namespace, job, group, queue) (increase(quorate_queue_redelivered_total[5m]))
+          > max by (namespace, exported_namespace, job, group, queue) (delta(quorate_queue_messages{state="acked"}[5m]))
         for: 15m
         labels: { severity: warning }
         annotations:
           summary: More messages fail than are acked in queue {{ $labels.queue }} of {{ $labels.job }}
-          description: "In five minutes, {{ $value | humanize }} messages were rejected, expired or did not fit."
+          description: "In five minutes, {{ $value | humanize }} messages were rejected, were requeued, expired or did not fit."
 
       - alert: QuorateDeadLettersExpiring
         expr: |
@@ -190,6 +193,15 @@ groups:
         annotations:
           summary: Queue {{ or $labels.queue "(name omitted)" }} of {{ $labels.job }} is behind
           description: "Its oldest ready or unacked message is {{ $value | humanizeDuration }} old."
+
+      - alert: QuorateLinkBlocked
+        expr: |
+          avg_over_time((max by (namespace, exported_namespace, job, link) (quorate_link_blocked))[5m:]) > 0.5
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Link {{ $labels.link }} of {{ $labels.job }} is blocked
+          description: "It moves no messages, so they pile up in its source. `quorate link describe` shows the reason."
 
       - alert: QuorateCertificateExpires
         expr: quorate_tls_certificate_expiry_seconds - time() < 7 * 24 * 3600

@@ -10,12 +10,13 @@ use crate::connection::Activity;
 use crate::connection::batch::{Message, Publish};
 use crate::exception::{Exception, ReplyCode};
 use crate::message::{self, StoredMessage};
+use crate::native_fields::native_fields;
 use crate::publish_options::IncomingMessage;
-use crate::request::Call;
-use crate::topology::{Resource, exchange_of_topic, parse_exchange_name};
+use crate::request::{Call, KeyCheck};
+use crate::topology::{DEFAULT_EXCHANGE, Resource, exchange_of_topic, parse_exchange_name};
 use bytes::Bytes;
 use quorate_machine::{Appended, Discarded, MessageOptions, block};
-use quorate_types::{Reason, Refusal, Subject};
+use quorate_types::{Reason, Refusal, Subject, subjects};
 
 /// The largest body, as in RabbitMQ. The shard's limit for a message leaves room for the largest properties.
 const BODY_BYTES_MAX: u64 = 16 << 20;
@@ -29,6 +30,8 @@ pub(super) struct Content {
     message: Message,
     /// Number of body bytes that have not arrived. `None` until the content header has arrived.
     missing_bytes: Option<u64>,
+    /// Whether a link has announced that the properties stand for the fields of a gRPC message.
+    is_native: bool,
 }
 
 /// The confirms of a channel. Its messages are numbered from 1, and are answered in that order.
@@ -70,9 +73,20 @@ impl Content {
         let published = incoming.options(target.rules)?;
         *options = published.options;
 
-        let with_address = with_reply_address(properties, consumers)?;
-        let encoded = with_address.as_deref().unwrap_or(header.properties);
-        message::store_header(encoded, &published, header.body_bytes, stored);
+        if let Some(KeyCheck(check)) = &target.key_check {
+            let list =
+                format!("{}{}", String::from_utf8_lossy(incoming.routing_key), published.further_subjects);
+            subjects(&list).try_for_each(|key| check(key))?;
+        }
+
+        if let Some(fields) = self.is_native.then(|| native_fields(properties)).flatten() {
+            stored.extend(fields);
+            message::store_header(&[], &published, header.body_bytes, stored);
+        } else {
+            let with_address = with_reply_address(properties, consumers)?;
+            let encoded = with_address.as_deref().unwrap_or(header.properties);
+            message::store_header(encoded, &published, header.body_bytes, stored);
+        }
         *further_subjects = published.further_subjects;
 
         if header.body_bytes > BODY_BYTES_MAX {
@@ -136,7 +150,7 @@ impl Channel {
         if context.hold_if_blocked(self.open.transaction.is_some()) {
             return Ok(Progress::Deferred);
         }
-        let Some(target) = context.targets.get(method.exchange).cloned() else {
+        let Some(mut target) = context.targets.get(method.exchange).cloned() else {
             self.prepare_publish(method.exchange, context)?;
             return Ok(Progress::Deferred);
         };
@@ -155,6 +169,24 @@ impl Channel {
         stored.clear();
         let start = message::store_routing_key(routing_key, &mut stored);
 
+        let is_native = self.open.link.as_mut().is_some_and(|link| std::mem::take(&mut link.is_native));
+        if let Some(link) = &mut self.open.link {
+            target.may_impersonate |= target.is_administrator;
+            if let Some(address) = link.address.take().filter(|_| method.exchange.is_empty()) {
+                if !target.may_set_address {
+                    return Err(ReplyCode::AccessRefused.because(format_args!(
+                        "user '{}' needs write access to all exchanges and topics to keep the address of a message",
+                        context.user
+                    )));
+                }
+                message::store_original_address(
+                    &address.exchange,
+                    address.routing_key.as_deref(),
+                    &mut stored,
+                );
+            }
+        }
+
         let message = Message {
             target,
             mandatory: method.mandatory,
@@ -163,7 +195,7 @@ impl Channel {
             further_subjects: String::new(),
             options: MessageOptions::default(),
         };
-        self.open.content = Some(Content { message, missing_bytes: None });
+        self.open.content = Some(Content { message, missing_bytes: None, is_native });
         Ok(Progress::Done)
     }
 
@@ -195,7 +227,12 @@ impl Channel {
 
     fn publish_if_complete(&mut self, context: &mut Context) -> Result<(), Exception> {
         let complete = self.open.content.take_if(|content| content.missing_bytes == Some(0));
-        let Some(Content { message, .. }) = complete else { return Ok(()) };
+        let Some(Content { mut message, .. }) = complete else { return Ok(()) };
+
+        // The broker that the message comes from has already made its copies.
+        if self.open.link.is_some() && message.target.topic.as_str() == DEFAULT_EXCHANGE {
+            message.further_subjects.clear();
+        }
 
         match &mut self.open.transaction {
             Some(transaction) => transaction.publish(self.number, &message, &context.settings)?,

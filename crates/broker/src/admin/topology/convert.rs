@@ -4,14 +4,17 @@ use super::settings::{queue_config_to_proto, topic_config_to_proto};
 use crate::admin::millis;
 use crate::data::gateway::ShardLocation;
 use crate::data::session;
+use crate::observe::sessions::is_mqtt_session;
 use bytes::Bytes;
 use quorate_amqp::topology::{EffectivePolicy, ExchangeDeclaration, is_stream_topic};
 use quorate_machine::{
     Annotations, BackfillView, BindingView, ConsumerView, MarkView, NodeSession, Owner, Pause, ProducerView,
-    QueueHealth, QueuePurpose, QueueView, TopicBindingView, TopicView,
+    QueueActivity, QueueHealth, QueuePurpose, QueueView, TopicBindingView, TopicView,
 };
 use quorate_types::message::{Header, HeaderValue};
-use quorate_types::{ClusterId, Filter, FilterKind, GroupId, HeaderMatch, MatchRule, Millis, NamespaceId};
+use quorate_types::{
+    ClusterId, Filter, FilterKind, GroupId, HeaderMatch, MatchRule, Millis, NamespaceId, Selector,
+};
 use quorate_wire::v1;
 
 /// Length of `Queue.first_bindings`: enough for a row of a list to show where messages come from.
@@ -63,14 +66,7 @@ fn header_match_to_proto(header_match: &HeaderMatch) -> v1::HeaderMatch {
 pub(crate) fn topic_binding_to_proto(
     TopicBindingView { from, to, selector }: &TopicBindingView,
 ) -> v1::TopicBinding {
-    v1::TopicBinding {
-        from: from.to_string(),
-        to: to.to_string(),
-        filter: selector.filter.as_str().to_owned(),
-        filter_kind: filter_kind_to_proto(&selector.filter).into(),
-        headers: selector.headers.as_ref().map(header_match_to_proto),
-        arguments: selector.arguments.to_string(),
-    }
+    v1::Binding { topic: from.to_string(), ..selector_to_proto(selector) }.into_topic_binding(to.as_str())
 }
 
 pub(crate) fn namespace_to_proto(name: &str, id: NamespaceId, groups: &[GroupId]) -> v1::Namespace {
@@ -108,6 +104,7 @@ pub(crate) fn topic_to_proto(group: GroupId, topic: &TopicView, annotations: &An
         type_name: type_name.to_owned(),
         policies: policy_names(annotations),
         dead_letters: topic.dead_letters,
+        unacked: topic.unacked,
         bound_queues: u32::try_from(queues).unwrap_or(u32::MAX),
         bound_topics: u32::try_from(topics).unwrap_or(u32::MAX),
         shards: Vec::new(),
@@ -118,10 +115,18 @@ pub(crate) fn binding_to_proto(binding: &BindingView) -> v1::Binding {
     v1::Binding {
         topic: binding.topic.to_string(),
         queue: binding.queue.to_string(),
-        filter: binding.selector.filter.as_str().to_owned(),
-        filter_kind: filter_kind_to_proto(&binding.selector.filter).into(),
-        headers: binding.selector.headers.as_ref().map(header_match_to_proto),
-        arguments: binding.selector.arguments.to_string(),
+        ..selector_to_proto(&binding.selector)
+    }
+}
+
+/// A binding without its topic and its queue.
+pub(super) fn selector_to_proto(selector: &Selector) -> v1::Binding {
+    v1::Binding {
+        filter: selector.filter.as_str().to_owned(),
+        filter_kind: filter_kind_to_proto(&selector.filter).into(),
+        headers: selector.headers.as_ref().map(header_match_to_proto),
+        arguments: selector.arguments.to_string(),
+        ..v1::Binding::default()
     }
 }
 
@@ -133,7 +138,12 @@ pub(crate) fn topic_details(
 ) -> v1::DescribeTopicResponse {
     v1::DescribeTopicResponse {
         topic: Some(topic_to_proto(group, topic, annotations)),
-        bindings: topic.bindings.iter().map(binding_to_proto).collect(),
+        bindings: topic
+            .bindings
+            .iter()
+            .filter(|binding| !is_mqtt_session(binding.queue.as_str()))
+            .map(binding_to_proto)
+            .collect(),
         topic_bindings: topic.topic_bindings.iter().map(topic_binding_to_proto).collect(),
         ..v1::DescribeTopicResponse::default()
     }
@@ -209,6 +219,8 @@ pub(crate) fn health_to_proto(health: &QueueHealth) -> v1::QueueHealth {
         QueuePurpose::DeadLetters => v1::QueuePurpose::DeadLetters,
         QueuePurpose::Delay => v1::QueuePurpose::Delay,
         QueuePurpose::StreamReader => v1::QueuePurpose::StreamReader,
+        QueuePurpose::Session => v1::QueuePurpose::Session,
+        QueuePurpose::DeadEnd => v1::QueuePurpose::DeadEnd,
     };
 
     v1::QueueHealth {
@@ -218,6 +230,18 @@ pub(crate) fn health_to_proto(health: &QueueHealth) -> v1::QueueHealth {
         failed: health.failed,
         next_release_ms: health.next_release.map(Millis::get),
     }
+}
+
+pub(crate) fn activity_to_proto(activity: &QueueActivity, purpose: QueuePurpose) -> v1::QueueActivity {
+    let intervals = activity.intervals.iter().map(|(start, counts)| v1::ActivityInterval {
+        start_ms: start.get(),
+        routed: counts.routed,
+        acked: counts.acked,
+        redelivered: counts.redelivered,
+        failed: counts.failed(purpose),
+    });
+
+    v1::QueueActivity { intervals: intervals.collect(), last_progress_ms: activity.last_progress.get() }
 }
 
 pub(crate) fn queue_to_proto(group: GroupId, view: &QueueView, annotations: &Annotations) -> v1::Queue {
@@ -244,6 +268,7 @@ pub(crate) fn queue_to_proto(group: GroupId, view: &QueueView, annotations: &Ann
         oldest_due_ms: view.oldest_due.map(Millis::get),
         pause: view.pause.as_ref().map(pause_to_proto),
         health: Some(health_to_proto(&view.health)),
+        activity: Some(activity_to_proto(&view.activity, view.health.purpose)),
         policies: policy_names(annotations),
         can_replay: view.can_replay,
         credit: view.credit,

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) const PAGE_MAX: u32 = 1_000;
 
 /// Number of items on a page, for the `limit` of a request.
-pub(super) fn page_size(limit: u32) -> usize {
+pub(crate) fn page_size(limit: u32) -> usize {
     (if limit == 0 { PAGE_MAX } else { limit.min(PAGE_MAX) }) as usize
 }
 
@@ -113,6 +113,7 @@ pub(crate) fn queue(parts: Vec<(ShardLocation, v1::Queue)>) -> v1::Queue {
         merged.credit += part.credit;
         merged.can_replay |= part.can_replay;
         merged.health.get_or_insert_default().add_shard(part.health.unwrap_or_default());
+        merged.activity.get_or_insert_default().add_shard(part.activity.unwrap_or_default());
         for binding in part.first_bindings {
             if !merged.first_bindings.contains(&binding) {
                 merged.first_bindings.push(binding);

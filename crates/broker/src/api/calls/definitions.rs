@@ -19,7 +19,7 @@ calls! {
     import_definitions(v1::ImportDefinitionsRequest) -> v1::ImportDefinitionsResponse {
         needs: definitions_requirements(&admin.client.caller, request.virtual_host.as_deref()),
         audit: (!request.dry_run).then(|| request.virtual_host().to_owned()),
-        handler: definitions::import(admin.access(), request),
+        handler: definitions::import(admin.access(), &admin.client.caller, request),
     }
 }
 
@@ -29,7 +29,8 @@ pub fn definitions_requirements<'a>(caller: &Caller, virtual_host: Option<&'a st
 
     match virtual_host.filter(|_| !caller.may(global)).map(namespace_of) {
         Some(namespace) => {
-            Permission::ALL.map(|permission| Requirement::OnAllNames(permission, namespace)).into()
+            let grants = Permission::ALL.map(|permission| Requirement::OnAllNames(permission, namespace));
+            grants.into_iter().chain([Requirement::Unrestricted(namespace)]).collect()
         }
         None => vec![global],
     }

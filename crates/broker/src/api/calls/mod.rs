@@ -6,8 +6,12 @@ mod access;
 mod backup;
 mod cluster;
 mod definitions;
+mod link_service;
+mod links;
 mod management;
 mod messages;
+mod moves;
+mod mqtt;
 mod quotas;
 mod stream;
 mod topology;
@@ -39,6 +43,11 @@ impl Admin {
     /// The client whose permissions apply.
     pub fn client(&self) -> &Client {
         &self.client
+    }
+
+    /// The ID of the cluster, as in its status.
+    pub fn cluster_id(&self) -> String {
+        self.gateway().cluster().to_string()
     }
 
     /// Checks that the client has all of these permissions.

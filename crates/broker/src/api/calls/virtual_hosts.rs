@@ -15,9 +15,9 @@ use crate::data::host_settings::HostSettings;
 use quorate_amqp::topology::virtual_host_of;
 use quorate_machine::{
     AccessChange, ConfigureMode, DeleteConditions, NamespaceSetting, NamespaceView, Op, OpError, ShardOp,
-    System, UserChange,
+    System, SystemOp, TopicPermissionChange, UserChange,
 };
-use quorate_machine::{Policy, PolicyKind};
+use quorate_machine::{LinkChange, Policy, PolicyKind};
 use quorate_types::Permission::Administer;
 use quorate_types::{GroupId, NamespaceName, NodeId, Reason, Refusal};
 use quorate_wire::v1;
@@ -154,7 +154,7 @@ impl Admin {
         Ok(())
     }
 
-    /// Deletes a virtual host with its queues, their messages, and all permissions for it, as RabbitMQ does.
+    /// Deletes a virtual host with its queues, their messages, its links, and all permissions for it, as RabbitMQ does.
     ///
     /// # Errors
     /// `NAMESPACE_PROTECTED`, or `NAMESPACE_NOT_EMPTY` for the default one. The virtual host is then unchanged.
@@ -253,6 +253,12 @@ impl Admin {
     }
 
     async fn delete_with_contents(&self, host: &VirtualHost) -> Result<(), Refusal> {
+        // A link would declare its queues again.
+        for link in self.gateway().query_links(host.group).await?.rows {
+            let delete = ShardOp::ChangeLink(LinkChange::Finish(link));
+            self.gateway().call(host.group, delete, self.gateway().deadline()).await?;
+        }
+
         let catalog = self.catalog(host, Names::All, Names::All).await?;
 
         let conditions = DeleteConditions::default();
@@ -267,17 +273,29 @@ impl Admin {
     }
 
     async fn revoke_all(&self, namespace: &NamespaceName) -> Result<(), Refusal> {
-        let mut users = read_system(self.gateway(), System::users).await?;
-        users.retain(|user| user.grants.iter().any(|grant| grant.namespace.as_ref() == Some(namespace)));
+        let change = UserChange {
+            revoked: [namespace.clone()].into(),
+            topic_permissions: vec![TopicPermissionChange::Remove {
+                namespace: namespace.clone(),
+                topic: None,
+            }],
+            ..UserChange::default()
+        };
 
-        for user in users {
-            let change = UserChange { revoked: [namespace.clone()].into(), ..UserChange::default() };
-            match self.access().change::<()>(AccessChange::ChangeUser { user: user.name, change }).await {
+        let users: Vec<_> = read_system(self.gateway(), |system| system.users().cloned().collect()).await?;
+        let mut ops = Vec::new();
+        for user in users.iter().filter(|user| user.with(&change) != ***user) {
+            let change = AccessChange::ChangeUser { user: user.name.clone(), change: change.clone() };
+            ops.push(SystemOp::Access(change).into());
+        }
+
+        for reply in call_all(self.gateway(), GroupId::SYSTEM, &ops).await? {
+            match reply {
                 Err(refusal) if refusal.reason != Reason::UserNotFound => return Err(refusal),
                 _ => {}
             }
         }
-        Ok(())
+        self.gateway().caught_up_replica(GroupId::SYSTEM, self.gateway().deadline()).await.map(drop)
     }
 
     /// A namespace with several shards is not a virtual host.

@@ -31,6 +31,7 @@ fn full() -> NodeStats {
         backlog_bytes: Some(10),
         oldest_due: Some(Millis::new(5_000)),
         health: quorate_machine::QueueHealth::default(),
+        activity: quorate_machine::QueueActivity::default(),
         credit: 10,
         pause: None,
         dead_letters: DeadLettersView { next_expiry: Some(Millis::new(9_000)), ..DeadLettersView::default() },
@@ -53,6 +54,7 @@ fn full() -> NodeStats {
     let shard = ShardStats { topics: vec![topic], topics_total: 1, queues_total: 1, ..ShardStats::default() };
     let storage = StorageStats { sync_us: 1_500_000, ..StorageStats::default() };
     let group = GroupStats {
+        mqtt: quorate_machine::MqttStats::default(),
         status,
         namespace: "shop".to_owned(),
         time_ahead: Duration::ZERO,
@@ -84,7 +86,9 @@ fn page() -> String {
     // A labelled counter has samples only after it was incremented.
     metrics.client_connections.publish_refused(Reason::DiskLow);
     metrics.client_connections.request_refused(Reason::TopicNotFound);
-    Scrape { certificates: vec![("client", 1)], stats: Some(full()), rabbitmq: None }
+    let links = vec![LinkStats { name: "relay".to_owned(), ..LinkStats::default() }];
+
+    Scrape { certificates: vec![("client", 1)], stats: Some(full()), rabbitmq: None, links }
         .render(&metrics)
         .unwrap()
 }

@@ -6,7 +6,7 @@ use super::consumer_clients::ConsumerClients;
 use crate::commands::annotations::{format_annotations, policies_cell};
 use crate::commands::choices::word_for;
 use crate::commands::queue_state::current_state;
-use crate::commands::time;
+use crate::commands::{link, time};
 use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::output::{Column, Output, counted};
 use quorate_client::{Client, QueueSettings, SettingTable, syntax, v1};
@@ -15,6 +15,8 @@ use serde_json::{Value, json};
 pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Failure> {
     let description = client.describe_queue(name).await?;
     let clients = ConsumerClients::fetch(client, name, &description.consumers).await;
+    // A namespace with several shards has no links, and the description is useful without them.
+    let links = client.links_of_queue(name).await.unwrap_or_default();
     let queue = description.queue.clone().unwrap_or_default();
     let counters = queue.counters.unwrap_or_default();
     let config = queue.config.clone().unwrap_or_default();
@@ -23,6 +25,7 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
     line("queue", queue.name.clone());
     line("type", syntax::format_queue_type(&queue).to_owned());
     line("state", state_text(&queue));
+    links.iter().for_each(|one| line("consumed by", link::summary(one)));
     if let Some(pause) = &queue.pause {
         line("paused", pause_text(pause));
     }
@@ -50,7 +53,7 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
         line("deleted", condition);
     }
     for (label, count) in named_counters(&counters) {
-        line(if label == "leased" { "unacked" } else { label }, count.to_string());
+        line(label, count.to_string());
     }
     for binding in &description.bindings {
         line("binding", format!("{} {}", binding.topic, syntax::format_binding(binding)));
@@ -80,7 +83,7 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
     }
 
     let text = format!("{}\n\n{}", lines.join("\n"), settings_text(&config));
-    output.result(text, &description_document(&description, &clients))
+    output.result(text, &description_document(&description, &clients, &links))
 }
 
 /// Lists the settings with the names and values that `quorate queue configure` accepts.
@@ -96,7 +99,11 @@ fn settings_text(config: &v1::QueueConfig) -> String {
     lines.join("\n")
 }
 
-fn description_document(description: &v1::DescribeQueueResponse, clients: &ConsumerClients) -> Value {
+fn description_document(
+    description: &v1::DescribeQueueResponse,
+    clients: &ConsumerClients,
+    links: &[v1::Link],
+) -> Value {
     let queue = description.queue.clone().unwrap_or_default();
     let annotations = queue.config.as_ref().map(|config| config.annotations.clone());
 
@@ -109,6 +116,7 @@ fn description_document(description: &v1::DescribeQueueResponse, clients: &Consu
     document["attached"] =
         description.consumers.iter().map(|c| clients.add_fields(c, consumer_document(c))).collect();
     document["bindings"] = bindings_document(&description.bindings);
+    document["links"] = links.iter().map(link::document).collect();
 
     document
 }
@@ -130,7 +138,12 @@ fn state_text(queue: &v1::Queue) -> String {
     let mut text = current_state(queue);
 
     if let Some(config) = queue.config.as_ref().filter(|_| health.purpose() == v1::QueuePurpose::Delay) {
-        text += &format!(", then sends them to topic {}", config.dead_letter_topic);
+        text += &match &config.dead_letter_subject {
+            Some(name) if config.dead_letter_topic == quorate_types::DEFAULT_EXCHANGE => {
+                format!(", then sends them to queue {name}")
+            }
+            _ => format!(", then sends them to topic {}", config.dead_letter_topic),
+        };
     }
     if let Some(at_ms) = health.next_release_ms {
         text += &format!("; the next leaves at {}", time::format_seconds(at_ms));
@@ -211,7 +224,7 @@ fn named_counters(counters: &v1::QueueCounters) -> [(&'static str, u64); 11] {
     [
         ("routed", counters.routed),
         ("ready", counters.ready),
-        ("leased", counters.leased),
+        ("unacked", counters.leased),
         ("delayed", counters.delayed),
         ("dead", counters.dead),
         ("acked", counters.acked),
@@ -225,7 +238,7 @@ fn named_counters(counters: &v1::QueueCounters) -> [(&'static str, u64); 11] {
 
 pub(super) const COLUMNS: &[Column<v1::Queue>] = &[
     ("QUEUE", |queue| queue.name.clone()),
-    ("TYPE", |queue| syntax::format_queue_type(queue).to_owned()),
+    ("TYPE", |queue| type_name(queue).to_owned()),
     ("POLICY", |queue| policies_cell(&queue.policies)),
     ("READY", |queue| queue.counters.unwrap_or_default().ready.to_string()),
     ("UNACKED", |queue| queue.counters.unwrap_or_default().leased.to_string()),
@@ -235,8 +248,17 @@ pub(super) const COLUMNS: &[Column<v1::Queue>] = &[
     ("CONSUMERS", |queue| queue.consumers.to_string()),
     ("GROUP", |queue| queue.group.to_string()),
     ("OLDEST", |queue| queue.oldest_due_ms.map_or_else(|| "-".to_owned(), time::format_seconds)),
-    ("STATE", current_state),
+    ("STATE", state_of_row),
 ];
+
+/// In a list, a stream is a queue without settings.
+fn type_name(queue: &v1::Queue) -> &'static str {
+    if queue.config.is_some() { syntax::format_queue_type(queue) } else { "stream" }
+}
+
+fn state_of_row(queue: &v1::Queue) -> String {
+    if queue.config.is_some() { current_state(queue) } else { "retains messages".to_owned() }
+}
 
 pub(super) fn document(queue: &v1::Queue) -> Value {
     let config = queue.config.clone().unwrap_or_default();
@@ -253,7 +275,7 @@ pub(super) fn document(queue: &v1::Queue) -> Value {
         "drop_rejected": config.drop_rejected,
         "message_id_window_ms": config.message_id_window_ms,
         "message_ids_max": config.message_ids_max,
-        "dead_letter_subject": config.dead_letter_subject,
+        "dead_letter_routing_key": config.dead_letter_subject,
         "ttl_ms": config.ttl_ms,
         "backlog": backlog_document(config.backlog.as_ref()),
         "backlog_bytes": queue.backlog_bytes,
@@ -270,9 +292,9 @@ pub(super) fn document(queue: &v1::Queue) -> Value {
         "pause": queue.pause.as_ref().map(pause_document),
         "group": queue.group,
     });
-    document["type"] = syntax::format_queue_type(queue).into();
+    document["type"] = type_name(queue).into();
     document["policies"] = json!(queue.policies);
-    document["state"] = current_state(queue).into();
+    document["state"] = state_of_row(queue).into();
     document["queued_dead_letters"] = queue.health.unwrap_or_default().queued_dead_letters.into();
     for (name, count) in named_counters(&queue.counters.unwrap_or_default()) {
         document[name] = count.into();
@@ -287,7 +309,7 @@ fn backlog_document(limit: Option<&v1::BacklogLimit>) -> Value {
         "messages_max": limit.messages_max,
         "bytes_max": limit.bytes_max,
         "when_full": syntax::format_when_full(limit.when_full()),
-        "excludes_leased": limit.excludes_leased,
+        "excludes_unacked": limit.excludes_leased,
     })
 }
 

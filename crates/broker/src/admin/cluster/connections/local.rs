@@ -19,9 +19,13 @@ const CONSUMERS_SHOWN_MAX: usize = 100;
 /// A client receives this text if the operator has given no reason.
 const DEFAULT_CLOSE_REASON: &str = "closed by an operator";
 
+type AddressFilter = dyn Fn(&v1::PublishAddress) -> bool + Send + Sync;
+
 /// A validated request for a list.
 pub(super) struct Query {
     queue: Option<(NamespaceName, QueueName)>,
+    /// Tells whether an address leads to `queue`. `None` if only its consumers are wanted.
+    pub(super) reaches_queue: Option<Box<AddressFilter>>,
     pub(super) id: Option<ConnectionId>,
     after: Option<ConnectionId>,
     limit: u32,
@@ -49,6 +53,7 @@ impl Query {
             contains,
             ranking: request.ranking(),
             queue,
+            reaches_queue: None,
             with_channels,
             id: id(&request.id)?,
             after: id(&request.after)?,
@@ -65,8 +70,19 @@ impl Query {
         let Some((namespace, queue)) = &self.queue else {
             return self.has_text(connection, &consumers).then_some(consumers);
         };
-        consumers.retain(|consumer| consumer.namespace == *namespace && consumer.queue == *queue);
-        (!consumers.is_empty()).then_some(consumers)
+        consumers.retain(|consumer| {
+            consumer.namespace == *namespace
+                && (consumer.queue == *queue || consumer.permission_name.as_ref() == Some(queue))
+        });
+        (!consumers.is_empty() || self.is_publisher(connection, namespace)).then_some(consumers)
+    }
+
+    fn is_publisher(&self, connection: &ConnectionDetails, namespace: &NamespaceName) -> bool {
+        let Some(reaches_queue) = &self.reaches_queue else { return false };
+
+        connection
+            .last_publish()
+            .is_some_and(|address| address.namespace == namespace.as_str() && reaches_queue(&address))
     }
 
     fn has_text(&self, connection: &ConnectionDetails, consumers: &[Arc<ConsumerDetails>]) -> bool {
@@ -74,9 +90,9 @@ impl Query {
             return true;
         }
 
-        let amqp = connection.amqp();
+        let host = connection.opened_host();
         let address = connection.origin.remote.to_string();
-        let relayed_for = amqp.and_then(|amqp| amqp.relayed_for).map(|client| client.to_string());
+        let relayed_for = host.and_then(|host| host.relayed_for).map(|client| client.to_string());
         let published = connection.last_publish().unwrap_or_default();
 
         let texts = [
@@ -84,7 +100,7 @@ impl Query {
             connection.client_name(),
             &address,
             relayed_for.as_deref().unwrap_or_default(),
-            amqp.map_or("", |amqp| &amqp.virtual_host),
+            host.map_or("", |host| &host.virtual_host),
             &published.topic,
             &published.subject,
         ];
@@ -232,7 +248,7 @@ fn connection_to_proto(
             client_name: consumer.client_name.to_string(),
             shard: consumer.shard,
         });
-    let amqp = connection.amqp();
+    let host = connection.opened_host();
 
     v1::ClientConnection {
         id: id.to_string(),
@@ -241,17 +257,19 @@ fn connection_to_proto(
         address: connection.origin.remote.to_string(),
         protocol: connection.origin.protocol.0.to_owned(),
         tls: connection.origin.tls,
-        virtual_host: amqp.map(|amqp| amqp.virtual_host.clone()).unwrap_or_default(),
+        virtual_host: host.map(|host| host.virtual_host.clone()).unwrap_or_default(),
         name: connection.client_name().to_owned(),
-        relayed_for: amqp
-            .and_then(|amqp| amqp.relayed_for)
+        relayed_for: host
+            .and_then(|host| host.relayed_for)
             .map(|client| client.to_string())
             .unwrap_or_default(),
         channels: if query.with_channels { connection.channels() } else { Vec::new() },
         channels_total: connection.channel_count(),
         published: Some(connection.published()),
-        last_publish: connection.last_publish().filter(|_| query.queue.is_none()),
-        is_blocked: amqp.is_some_and(|amqp| amqp.is_blocked.load(Ordering::Relaxed)),
+        last_publish: connection
+            .last_publish()
+            .filter(|_| query.queue.is_none() || query.reaches_queue.is_some()),
+        is_blocked: host.is_some_and(|host| host.is_blocked.load(Ordering::Relaxed)),
         connected_at_ms: clock.ms_at(connection.opened_at),
         consumers: consumers.collect(),
         consumers_total: held.len() as u64,

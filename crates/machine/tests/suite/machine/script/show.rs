@@ -52,6 +52,7 @@ fn reply(reply: &Reply) -> String {
         }
         Ok(Answer::Pulled { run: None, .. }) => "nothing to pull".to_owned(),
         Ok(Answer::Resumed { kept }) => format!("kept {kept}"),
+        Ok(Answer::Connected { is_resumed, .. }) => format!("connected, resumed: {is_resumed}"),
         Ok(Answer::Purged { messages }) => format!("purged {messages}"),
         Ok(Answer::Cancelled { queues }) => format!("cancelled in {queues} queues"),
         Ok(Answer::NamespaceCreated { id, groups, revision }) => {
@@ -213,6 +214,7 @@ fn shard(shard: &Shard, lines: &mut Vec<String>) {
             ConsumerMode::Normal => format!("consumer {id} of {name}: holds {held} of {credit}"),
             ConsumerMode::Exclusive => format!("exclusive consumer {id} of {name}: holds {held} of {credit}"),
             ConsumerMode::Mover => format!("mover {id} of {name}: holds {held} of {credit}"),
+            ConsumerMode::Link => format!("link {id} of {name}: holds {held} of {credit}"),
             ConsumerMode::Passive => format!("passive consumer {id} of {name}: holds {held}"),
         });
         lines.extend(shard.leases_of(id).iter().map(|lease| format!("  {}", run(lease))));

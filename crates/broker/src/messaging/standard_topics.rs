@@ -1,0 +1,38 @@
+//! Creates the standard exchanges when they are first used, in a namespace that no AMQP client has opened yet.
+
+use super::ShardClient;
+use quorate_amqp::topology::{ExchangeDeclaration, is_reserved};
+use quorate_machine::{Publishes, ShardOp};
+use quorate_types::{Reason, Refusal};
+
+/// The operation that creates the standard exchange with this name. `None` for other names.
+pub(crate) fn standard_topic(name: &str) -> Option<ShardOp> {
+    let exchange = ExchangeDeclaration::standard().find(|one| one.name.as_str() == name)?;
+
+    Some(ShardOp::CreateTopic {
+        config: exchange.config(),
+        annotations: exchange.annotations(),
+        topic: exchange.name,
+    })
+}
+
+impl ShardClient {
+    /// The standard exchange with which the publishes begin, if the local replica does not have its topic.
+    pub(super) fn missing_standard_topic(&self, publishes: &Publishes) -> Option<String> {
+        // An AMQP connection has created these topics when it opened the virtual host.
+        let topic = publishes.iter().next().filter(|_| self.options.client_retries)?.topic;
+
+        (is_reserved(topic) && self.read(|shard| shard.topic_config(topic).is_none()).unwrap_or(false))
+            .then(|| topic.to_owned())
+    }
+
+    /// Needs no permission, because the topic belongs to the broker.
+    pub(super) async fn create_standard_topic(&self, name: &str) -> Result<(), Refusal> {
+        let Some(create) = standard_topic(name) else { return Ok(()) };
+
+        match self.change(create).await {
+            Err(refusal) if refusal.reason != Reason::TopicExists => Err(refusal),
+            _ => Ok(()),
+        }
+    }
+}
