@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 /// The commit to upgrade from. It has the same disk formats and peer protocol as this tree. Until 1.0, a change that
 /// replaces a format must set this to a commit that already has the new format.
-pub(crate) const OLDER_COMMIT: &str = "1a310d593bd688e4ac4da5eb698dccdadade9791";
+pub(crate) const OLDER_COMMIT: &str = "beab8c2a41807597379c9ceb3fa9801ddfbff347";
 
 /// The paths of both binaries.
 #[derive(Clone, Debug)]
