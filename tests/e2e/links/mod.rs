@@ -1,5 +1,6 @@
 //! Tests shovels with real nodes.
 
+mod changes;
 mod faults;
 mod proxy;
 mod two_clusters;

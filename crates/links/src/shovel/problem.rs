@@ -31,6 +31,8 @@ pub(crate) enum Problem {
     NoPosition,
     #[error("the server has cancelled the consumer: its queue may have been deleted")]
     Cancelled,
+    #[error("the queue was deleted and created again")]
+    Recreated,
     #[error("the server has refused a message: a queue may be full")]
     Nacked,
     #[error("a message has reached no queue")]

@@ -67,8 +67,8 @@ pub(super) struct OpenSource {
     charged_until: u64,
     /// The average size of recent messages. `None` before the first batch.
     message_bytes: Option<usize>,
-    /// For other servers than Quorate, the origin of the delivery tags.
-    random_origin: [u8; 16],
+    /// The queue to which all positions on this connection refer. Quorate reports it. For other servers it is a random number.
+    origin: Option<[u8; 16]>,
 }
 
 struct Consumer {
@@ -128,6 +128,8 @@ pub(super) fn ack_in_transaction(peer: &mut Peer, messages: &[Held]) {
 impl OpenSource {
     /// On Quorate, the channel must be that of a link.
     pub(super) fn new(peer: Peer, source: &Source, context: &LinkContext) -> Self {
+        let random = u128::from(context.term.random()) << 64 | u128::from(context.term.random());
+
         Self {
             held: VecDeque::new(),
             obstacle: None,
@@ -141,8 +143,7 @@ impl OpenSource {
             memory: LinkMemory::new(&context.memory),
             charged_until: peer.client.received_bytes(),
             message_bytes: None,
-            random_origin: (u128::from(context.term.random()) << 64 | u128::from(context.term.random()))
-                .to_be_bytes(),
+            origin: (!peer.is_quorate()).then_some(random.to_be_bytes()),
             peer,
         }
     }
@@ -188,7 +189,9 @@ impl OpenSource {
 
         match self.consumer.take() {
             None if is_wanted && self.acking.is_empty() && self.held.is_empty() => {
-                self.consume(wanted, source, link).await?
+                self.consume(wanted, source, link).await?;
+                // A server reports the deletion of a queue only to its consumers.
+                self.inspect().await?;
             }
             None => {}
             Some(consumer) if !is_wanted => self.cancel(&consumer).await?,
@@ -253,23 +256,26 @@ impl OpenSource {
         self.receive_deferred()
     }
 
+    /// Fails if the queue was created again since the last call, because its positions have then started again.
     pub(super) async fn inspect(&mut self) -> Result<QueueReport, Problem> {
-        if !self.peer.is_quorate() {
+        if let Some(origin) = self.origin.filter(|_| !self.peer.is_quorate()) {
             let lowest_unsettled = self.held.front().map_or(u64::MAX, |held| held.position);
-            return Ok(QueueReport { origin: self.random_origin, lowest_unsettled });
+            return Ok(QueueReport { origin, lowest_unsettled });
         }
 
         let reply = self.peer.call(LinkInspect { queue: self.queue.as_bytes() }).await?;
         let Method::LinkInspectOk(report) = reply.method()? else { return Err(reply.unexpected().into()) };
         self.receive_deferred()?;
 
+        let origin: [u8; 16] = report.origin.try_into().map_err(|_| Problem::NoPosition)?;
+        if *self.origin.get_or_insert(origin) != origin {
+            return Err(Problem::Recreated);
+        }
+
         // The lease of a held message may have ended, and another consumer may have acked it.
         let lowest_unsettled =
             self.held.iter().map(|held| held.position).fold(report.lowest_unsettled, u64::min);
-        Ok(QueueReport {
-            origin: report.origin.try_into().map_err(|_| Problem::NoPosition)?,
-            lowest_unsettled,
-        })
+        Ok(QueueReport { origin, lowest_unsettled })
     }
 
     /// Number of ready messages. Quorate adds the messages that are leased to this connection.
