@@ -30,8 +30,8 @@ pub(crate) struct LinkContext {
     pub(crate) monitor: LinkMonitor,
     /// Asks the link to finish the messages in flight and to return. It is dropped if that takes too long.
     pub(crate) stop: CancellationToken,
-    /// Whether this leader has run the link. Otherwise it may be a restored copy of a link that runs elsewhere.
-    pub(crate) has_run: bool,
+    /// Whether the link may be the copy of one that runs elsewhere.
+    pub(crate) is_restored: bool,
 }
 
 /// Why a link has returned.
@@ -59,7 +59,7 @@ impl LinkContext {
             id: plan.id,
             monitor,
             stop: CancellationToken::new(),
-            has_run: !plan.is_paused || former.is_some_and(|former| former.has_run),
+            is_restored: plan.is_restored,
         }
     }
 

@@ -14,6 +14,8 @@ pub(crate) struct Plan {
     /// The user whose permissions apply. `None` for all permissions.
     pub(crate) owner: Option<UserName>,
     pub(crate) is_paused: bool,
+    /// Whether the link may be the copy of one that runs elsewhere.
+    pub(crate) is_restored: bool,
     pub(crate) restarts: u32,
     /// The reason if the definition is invalid, for example because a newer version has stored it.
     pub(crate) definition: Result<Definition, String>,
@@ -32,6 +34,7 @@ impl Plan {
             id: row.id,
             owner: row.owner.clone().filter(|_| row.key.kind != LinkKind::Move),
             is_paused: row.is_paused,
+            is_restored: row.is_restored,
             restarts: row.restarts,
             definition: Definition::parse(row.key.kind, &json).map_err(|refusal| refusal.message),
             row: Some(Arc::clone(row)),

@@ -3,10 +3,11 @@
 use crate::context::{Ending, LinkContext, Node};
 use crate::federation::{self, FederatedObject};
 use crate::plan::Plan;
+use futures::future::join_all;
 use quorate_amqp::topology::virtual_host_of;
 use quorate_broker::{LinkState, LinkTerm};
-use quorate_machine::{Link, LinkChange, LinkKey, LinkKind, Links};
-use std::collections::BTreeMap;
+use quorate_machine::{Link, LinkChange, LinkId, LinkKey, LinkKind, Links};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinHandle;
@@ -50,8 +51,16 @@ pub(crate) async fn run(node: Arc<Node>, term: LinkTerm) {
                 term.spawn(federation::create_standard_exchanges(Arc::clone(&node), term.clone()));
             }
 
-            let plans = plans(&links, &objects, &tasks, &term);
-            tasks = follow(plans, tasks, &node, &term);
+            let known_deleted: BTreeSet<_> = known.deleted().map(|row| row.id).collect();
+            let deleted: Vec<_> = links.deleted().filter(|row| !known_deleted.contains(&row.id)).collect();
+            let wanted = plans(&Vec::from_iter(links.iter()), &objects, &tasks, &term);
+
+            // These tasks start first, so that a new link with the same name replaces their status.
+            let missed = missed_plans(&deleted, &links, &objects, &wanted, &tasks, &term);
+            let mut removed: Vec<_> = missed.iter().map(|plan| Task::stopped(plan, &node, &term)).collect();
+            removed.extend(follow(wanted, &mut tasks, &node, &term));
+
+            term.spawn(delete(removed, deleted.iter().map(|row| row.id).collect(), term.clone()));
             known = links;
             known_objects = objects;
         }
@@ -64,18 +73,42 @@ pub(crate) async fn run(node: Arc<Node>, term: LinkTerm) {
 }
 
 fn plans(
-    links: &Links,
+    rows: &[&Arc<Link>],
     objects: &[FederatedObject],
     tasks: &BTreeMap<LinkKey, Task>,
     term: &LinkTerm,
 ) -> Vec<Arc<Plan>> {
-    let upstreams: Vec<&Link> = links.iter().map(Arc::as_ref).filter(|row| is_upstream(row)).collect();
+    let upstreams: Vec<&Link> =
+        rows.iter().copied().map(Arc::as_ref).filter(|row| is_upstream(row)).collect();
 
     let virtual_host = virtual_host_of(term.namespace().as_str());
     let derived = federation::plans(objects, &upstreams, virtual_host, |key| tasks.contains_key(key));
 
-    let stored = links.iter().filter(|row| !is_upstream(row)).map(|row| plan_of_row(row, tasks));
+    let stored = rows.iter().copied().filter(|row| !is_upstream(row)).map(|row| plan_of_row(row, tasks));
     stored.chain(derived.into_iter().map(Arc::new)).collect()
+}
+
+/// The plans of the `deleted` rows that have no task, for example because an earlier leader has run them.
+fn missed_plans(
+    deleted: &[&Arc<Link>],
+    links: &Links,
+    objects: &[FederatedObject],
+    wanted: &[Arc<Plan>],
+    tasks: &BTreeMap<LinkKey, Task>,
+    term: &LinkTerm,
+) -> Vec<Arc<Plan>> {
+    if deleted.is_empty() {
+        return Vec::new();
+    }
+
+    // A derived link can depend on two rows: an upstream, and a set.
+    let keys: BTreeSet<_> = deleted.iter().map(|row| &row.key).collect();
+    let upstreams = links.iter().filter(|row| is_upstream(row) && !keys.contains(&row.key));
+    let rows: Vec<_> = deleted.iter().copied().chain(upstreams).collect();
+
+    let known: BTreeSet<_> =
+        tasks.values().map(|task| &task.plan).chain(wanted).map(|plan| plan.id).collect();
+    plans(&rows, objects, tasks, term).into_iter().filter(|plan| !known.contains(&plan.id)).collect()
 }
 
 /// Parses only a row that has changed, because a shard can have a thousand.
@@ -91,32 +124,50 @@ fn is_upstream(row: &Link) -> bool {
     matches!(row.key.kind, LinkKind::FederationUpstream | LinkKind::FederationUpstreamSet)
 }
 
-/// Starts, replaces and removes tasks, so that they match the plans.
+/// Starts and replaces tasks, so that they match the plans. Returns the tasks that have no plan.
 fn follow(
     plans: Vec<Arc<Plan>>,
-    mut old: BTreeMap<LinkKey, Task>,
+    tasks: &mut BTreeMap<LinkKey, Task>,
     node: &Node,
     term: &LinkTerm,
-) -> BTreeMap<LinkKey, Task> {
-    let mut tasks = BTreeMap::new();
+) -> Vec<Task> {
+    let mut old = std::mem::take(tasks);
+    let mut removed = Vec::new();
 
     for plan in plans {
         let task = match old.remove(&plan.key) {
             Some(task) if Arc::ptr_eq(&task.plan, &plan) || task.plan == plan => task,
             Some(task) if task.plan.id == plan.id => Task::start(plan, Some(task), node, term),
-            Some(deleted) => {
-                term.spawn(deleted.delete());
+            deleted => {
+                removed.extend(deleted);
                 Task::start(plan, None, node, term)
             }
-            None => Task::start(plan, None, node, term),
         };
         tasks.insert(task.plan.key.clone(), task);
     }
 
-    for deleted in old.into_values() {
-        term.spawn(deleted.delete());
+    removed.extend(old.into_values());
+    removed
+}
+
+/// Stops the tasks and deletes their queues. It removes the rows last, so that the next leader can complete the work.
+async fn delete(tasks: Vec<Task>, rows: Vec<LinkId>, term: LinkTerm) {
+    let stopping = tasks.into_iter().map(|task| async move {
+        let monitor = task.context.monitor.clone();
+        task.stop(None).await;
+        (monitor.state() == LinkState::Finished).then_some(monitor)
+    });
+    let finished = join_all(stopping).await;
+
+    for id in rows {
+        while term.change(LinkChange::Forget(id)).await.is_err_and(|refusal| refusal.is_retryable()) {
+            sleep(CHECK_INTERVAL).await;
+        }
     }
-    tasks
+
+    if finished.iter().any(Option::is_some) {
+        sleep(FINISHED_SHOWN_FOR).await;
+    }
 }
 
 impl Task {
@@ -136,13 +187,11 @@ impl Task {
         Self { plan, context, handle }
     }
 
-    async fn delete(self) {
-        let monitor = self.context.monitor.clone();
-        self.stop(None).await;
+    /// A task that runs nothing, through which the queues of a deleted link are deleted.
+    fn stopped(plan: &Arc<Plan>, node: &Node, term: &LinkTerm) -> Self {
+        let context = LinkContext::new(node, term, plan, None);
 
-        if monitor.state() == LinkState::Finished {
-            sleep(FINISHED_SHOWN_FOR).await;
-        }
+        Self { plan: Arc::clone(plan), context, handle: term.spawn(async {}) }
     }
 
     /// Stops the link, and removes the queues and bindings that its successor does not use.

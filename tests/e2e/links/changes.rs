@@ -1,11 +1,13 @@
 //! Tests shovels that are replaced or deleted, or whose source is.
 
 use super::proxy::Proxies;
-use super::{Application, CHANNEL, put, start_cluster, wait_for_length, wait_for_link};
-use anyhow::Result;
+use super::{Application, CHANNEL, key, put, start_cluster, wait_for_length, wait_for_link};
+use crate::harness::wait_until;
+use anyhow::{Result, ensure};
 use quorate_amqp::client::ConnectOptions;
 use quorate_amqp::codec::method::QueueDelete;
-use quorate_client::v1::LinkState;
+use quorate_client::v1::{LinkAction, LinkState};
+use rustix::process::Signal;
 use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -32,4 +34,36 @@ async fn waiting_link_repeats_no_message_of_a_source_that_was_created_again() ->
     assert!(proxies.cuts() > 0);
 
     cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn next_leader_deletes_the_queues_of_a_deleted_link() -> Result<()> {
+    let mut near = start_cluster(1).await?;
+    let far = start_cluster(1).await?;
+    let client = near.client(0)?;
+
+    let uri = format!("amqp://{}", far.nodes[0].amqp_address());
+    put(&client, "tap", json!({ "src-uri": uri, "src-exchange": "amq.fanout", "dest-queue": "to" })).await?;
+    wait_for_link(&client, "tap", |link| link.state() == LinkState::Running).await?;
+    client.control_link(&key("tap"), LinkAction::Pause).await?;
+
+    far.nodes[0].signal(Signal::STOP)?;
+    client.delete_link(&key("tap")).await?;
+    near.nodes[0].kill().await?;
+    far.nodes[0].signal(Signal::CONT)?;
+    near.nodes[0].start()?;
+    near.wait_ready().await?;
+
+    for (cluster, expected) in [(&far, &[][..]), (&near, &["to"][..])] {
+        let client = cluster.client(0)?;
+        wait_until("the queues of the link to be deleted", async || {
+            let names = Vec::from_iter(client.queues().await?.into_iter().map(|queue| queue.name));
+            ensure!(names == expected, "{names:?}");
+            Ok(())
+        })
+        .await?;
+    }
+
+    far.finish().await?;
+    near.finish().await
 }

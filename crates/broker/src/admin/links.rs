@@ -104,8 +104,7 @@ pub(crate) fn prepare(
         return Err(Refusal::invalid(ConnectError::NotAllowed(endpoint)));
     }
 
-    let definition = new.definition.to_string();
-    Ok(Link { key: new.key.clone(), id: services.new_id(), owner, is_paused, restarts: 0, definition })
+    Ok(Link { is_paused, ..Link::new(new.key.clone(), services.new_id(), owner, new.definition.to_string()) })
 }
 
 /// Checks that a restored link gives the caller no permission that it lacks. Anyone can write a backup that names any owner.

@@ -26,7 +26,8 @@ pub(super) enum Target {
 impl FederatedObject {
     /// Visits every queue and topic, unless the shard has no upstream.
     pub(crate) fn find_all(shard: &Shard) -> Vec<Self> {
-        if !shard.links().iter().any(|row| row.key.kind == LinkKind::FederationUpstream) {
+        let links = shard.links();
+        if !links.iter().chain(links.deleted()).any(|row| row.key.kind == LinkKind::FederationUpstream) {
             return Vec::new();
         }
 

@@ -15,7 +15,7 @@ fn row(name: &str, definition: Json) -> Link {
         if definition.is_array() { LinkKind::FederationUpstreamSet } else { LinkKind::FederationUpstream };
     let key = LinkKey::new(kind, name);
 
-    Link { key, id: [7; 16], owner: None, is_paused: false, restarts: 0, definition: definition.to_string() }
+    Link::new(key, [7; 16], None, definition.to_string())
 }
 
 fn queue(name: &str, upstreams: Upstreams) -> FederatedObject {

@@ -10,6 +10,12 @@ use crate::definition::uri::AmqpUri;
 use quorate_amqp::codec::Method;
 use quorate_amqp::codec::method::{QueueDelete, QueueUnbind};
 use quorate_amqp::topology::is_link_queue;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// A new leader cleans up just after a failure, when the other end may still be electing a leader too.
+const RETRIES: u32 = 2;
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// Cleans up after a shovel that was deleted, or replaced by `successor`. It logs a warning for each queue that remains.
 ///
@@ -49,20 +55,19 @@ pub(crate) async fn delete_queue(uris: &[AmqpUri], queue: &str, context: &LinkCo
 }
 
 async fn remove(uris: &[AmqpUri], queue: &str, method: Method<'_>, context: &LinkContext) {
-    let removing = async {
-        let mut peer = Peer::connect(uris, context).await?;
-        if peer.is_quorate() || !is_link_queue(queue) {
-            peer.call(method).await?;
+    let reason = if !context.is_restored || uris.iter().all(|uri| uri.is_in(context.term.namespace())) {
+        let mut result = try_to_remove(uris, queue, method, context).await;
+        for _ in 0..RETRIES {
+            if result.is_err() {
+                sleep(RETRY_DELAY).await;
+                result = try_to_remove(uris, queue, method, context).await;
+            }
         }
-        peer.close().await;
-        Ok::<_, Problem>(())
-    };
 
-    let reason = if context.has_run || uris.iter().all(|uri| uri.is_in(context.term.namespace())) {
-        let Err(problem) = removing.await else { return };
+        let Err(problem) = result else { return };
         problem.to_string()
     } else {
-        "the link was paused, and may be a restored copy of one that still runs".to_owned()
+        "the link was never resumed, and may be a restored copy of one that still runs".to_owned()
     };
     tracing::warn!(
         namespace = %context.term.namespace(),
@@ -71,4 +76,19 @@ async fn remove(uris: &[AmqpUri], queue: &str, method: Method<'_>, context: &Lin
         reason,
         "cannot remove a queue or binding of a link: if it exists, delete it yourself"
     );
+}
+
+async fn try_to_remove(
+    uris: &[AmqpUri],
+    queue: &str,
+    method: Method<'_>,
+    context: &LinkContext,
+) -> Result<(), Problem> {
+    let mut peer = Peer::connect(uris, context).await?;
+    if peer.is_quorate() || !is_link_queue(queue) {
+        peer.call(method).await?;
+    }
+
+    peer.close().await;
+    Ok(())
 }

@@ -10,13 +10,15 @@ use crate::{Answer, KeyHash, Limit, Link, LinkChange, LinkKey, Links, LoadError,
 
 /// Each link is a task of the leader, with up to two connections.
 const LINKS_MAX: usize = 1_000;
+/// Includes the rows of deleted links. All links can be deleted and defined again before the leader has removed one row.
+const ROWS_MAX: usize = 2 * LINKS_MAX;
 /// Keeps every row well below 64 KiB.
 const LINK_BYTES_MAX: usize = 16 << 10;
 /// All links still fit into one response.
 const TOTAL_BYTES_MAX: usize = 3 << 20;
 
 impl Shard {
-    /// The links of the namespace. A change replaces the allocation, so [`Arc::ptr_eq`] detects it.
+    /// The links of the namespace. A change replaces a shared allocation, so [`Arc::ptr_eq`] with a clone detects it.
     pub fn links(&self) -> &Arc<Links> {
         &self.links
     }
@@ -26,41 +28,45 @@ impl Shard {
 
         match change {
             LinkChange::Put(link) => return self.put_link(link, ctx),
-            LinkChange::Delete(key) => {
-                self.existing_link(key)?;
-                self.store_link(key, None, ctx);
-            }
+            LinkChange::Delete(key) => self.delete_link(key, ctx)?,
             LinkChange::SetPaused(key, is_paused) => {
-                let link = Link { is_paused: *is_paused, ..self.existing_link(key)?.clone() };
-                self.store_link(key, Some(link), ctx);
+                let mut link = self.existing_link(key)?.clone();
+                link.is_paused = *is_paused;
+                link.is_restored &= *is_paused;
+                self.store_link(link, ctx);
             }
             LinkChange::Restart(key) => {
                 let mut link = self.existing_link(key)?.clone();
                 link.restarts = link.restarts.wrapping_add(1);
-                self.store_link(key, Some(link), ctx);
+                self.store_link(link, ctx);
             }
             LinkChange::Finish(finished) => {
                 let current = self.links.get(&finished.key);
                 if current
                     .is_some_and(|link| link.id == finished.id && link.definition == finished.definition)
                 {
-                    self.store_link(&finished.key, None, ctx);
+                    self.delete_link(&finished.key, ctx)?;
                 }
             }
+            LinkChange::Forget(id) => self.remove_link_row(Link::hash_when_deleted(id), ctx),
         }
         Ok(Answer::Done)
     }
 
-    /// Prepares the shard for a backup. A restore that is only a test must not take messages from another broker.
+    /// Prepares the shard for a backup. A restore that is only a test must not take messages from another broker, or delete its queues.
     pub(crate) fn pause_links(&mut self) {
-        for link in Arc::make_mut(&mut self.links).0.values_mut() {
-            Arc::make_mut(link).is_paused = true;
+        let links = &mut Arc::make_mut(&mut self.links).0;
+        links.retain(|_, link| !link.is_deleted);
+
+        for link in links.values_mut().map(Arc::make_mut) {
+            link.is_paused = true;
+            link.is_restored = true;
         }
     }
 
     pub(crate) fn load_link(&mut self, key: KeyHash, bytes: &[u8]) -> Result<(), LoadError> {
         let link: Link = rows::decode(RowKey::Link(key), bytes)?;
-        refuse_if!(link.key.hash() != key, LoadError::contradiction(RowKey::Link(key)));
+        refuse_if!(link.hash() != key, LoadError::contradiction(RowKey::Link(key)));
 
         Arc::make_mut(&mut self.links).0.insert(key, Arc::new(link));
         Ok(())
@@ -71,8 +77,9 @@ impl Shard {
 
         let others = || self.links.iter().filter(|link| link.key != new.key);
         let bytes = others().map(|link| link.definition.len()).sum::<usize>() + new.definition.len();
+        let count = others().count();
         refuse_if!(
-            others().count() >= LINKS_MAX || bytes > TOTAL_BYTES_MAX,
+            count >= LINKS_MAX || count + self.links.deleted().count() >= ROWS_MAX || bytes > TOTAL_BYTES_MAX,
             Limit::Links { max: LINKS_MAX, bytes_max: TOTAL_BYTES_MAX }
         );
 
@@ -83,24 +90,35 @@ impl Shard {
             link.id = old.id;
             link.restarts = old.restarts;
             link.is_paused |= old.is_paused;
+            link.is_restored = old.is_restored;
         }
 
-        self.store_link(&new.key, Some(link), ctx);
+        self.store_link(link, ctx);
         Ok(Answer::Created { is_new })
+    }
+
+    fn delete_link(&mut self, key: &LinkKey, ctx: &mut Context) -> Result<(), OpError> {
+        let deleted = Link { is_deleted: true, ..self.existing_link(key)?.clone() };
+
+        self.remove_link_row(key.hash(), ctx);
+        self.store_link(deleted, ctx);
+        Ok(())
     }
 
     fn existing_link(&self, key: &LinkKey) -> Result<&Link, OpError> {
         self.links.get(key).map(Arc::as_ref).ok_or_else(|| OpError::LinkNotFound(key.clone()))
     }
 
-    fn store_link(&mut self, key: &LinkKey, link: Option<Link>, ctx: &mut Context) {
-        let mut links = Links::clone(&self.links);
-        match link {
-            Some(link) => links.0.insert(key.hash(), Arc::new(link)),
-            None => links.0.remove(&key.hash()),
-        };
+    fn store_link(&mut self, link: Link, ctx: &mut Context) {
+        let hash = link.hash();
 
-        self.links = Arc::new(links);
-        ctx.touch(RowKey::Link(key.hash()));
+        Arc::make_mut(&mut self.links).0.insert(hash, Arc::new(link));
+        ctx.touch(RowKey::Link(hash));
+    }
+
+    fn remove_link_row(&mut self, hash: KeyHash, ctx: &mut Context) {
+        if Arc::make_mut(&mut self.links).0.remove(&hash).is_some() {
+            ctx.touch(RowKey::Link(hash));
+        }
     }
 }

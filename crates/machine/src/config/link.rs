@@ -23,6 +23,10 @@ pub struct Link {
     pub owner: Option<UserName>,
     /// Whether the link is stopped.
     pub is_paused: bool,
+    /// Whether the link comes from a backup, and has not been resumed since. Its original may still run, and use the same queues.
+    pub is_restored: bool,
+    /// Whether the row only remains until the leader has deleted the queues of the link. Its key is free for another link.
+    pub is_deleted: bool,
     /// Number of restarts that were requested. The leader notices a request by this number.
     pub restarts: u32,
     /// A JSON text, which can contain passwords.
@@ -32,6 +36,30 @@ pub struct Link {
 impl Link {
     /// The start of the name of a queue in which a link keeps its checkpoint.
     pub const QUEUE_PREFIX: &str = "amq.link.";
+
+    /// Creates the row of a new link that runs.
+    pub fn new(key: LinkKey, id: LinkId, owner: Option<UserName>, definition: String) -> Self {
+        Self {
+            key,
+            id,
+            owner,
+            is_paused: false,
+            is_restored: false,
+            is_deleted: false,
+            restarts: 0,
+            definition,
+        }
+    }
+
+    /// The key of the row.
+    pub(crate) fn hash(&self) -> KeyHash {
+        if self.is_deleted { Self::hash_when_deleted(&self.id) } else { self.key.hash() }
+    }
+
+    /// The first byte is not that of any kind, so no name has the same hash.
+    pub(crate) fn hash_when_deleted(id: &LinkId) -> KeyHash {
+        KeyHash::of(&[&[u8::MAX][..], &id[..]].concat())
+    }
 }
 
 /// Names a link in its namespace.
@@ -62,7 +90,7 @@ pub enum LinkChange {
     /// Adds a link, or replaces the definition and the owner of an existing one. A paused link stays paused. Answer:
     /// [`crate::Answer::Created`].
     Put(Arc<Link>),
-    /// Deletes a link.
+    /// Deletes a link. Its row remains in [`Links::deleted`].
     Delete(LinkKey),
     /// Pauses or resumes a link.
     SetPaused(LinkKey, bool),
@@ -70,6 +98,8 @@ pub enum LinkChange {
     Restart(LinkKey),
     /// Deletes a link that has done its work. Does nothing if the link was deleted or got another definition since.
     Finish(Arc<Link>),
+    /// Removes the row of a deleted link, after the leader has deleted its queues. Does nothing if there is no such row.
+    Forget(LinkId),
 }
 
 /// The links of a shard. A copy shares the rows.
@@ -77,9 +107,14 @@ pub enum LinkChange {
 pub struct Links(pub(crate) BTreeMap<KeyHash, Arc<Link>>);
 
 impl Links {
-    /// All links, in an order that is the same on every replica.
-    pub fn iter(&self) -> impl ExactSizeIterator<Item = &Arc<Link>> {
-        self.0.values()
+    /// The links that are not deleted, in an order that is the same on every replica.
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<Link>> {
+        self.0.values().filter(|link| !link.is_deleted)
+    }
+
+    /// The deleted links whose queues the leader must still delete.
+    pub fn deleted(&self) -> impl Iterator<Item = &Arc<Link>> {
+        self.0.values().filter(|link| link.is_deleted)
     }
 
     /// Looks up a link.
@@ -87,7 +122,7 @@ impl Links {
         self.0.get(&key.hash())
     }
 
-    /// Whether the shard has no link.
+    /// Whether the shard has no link, and no row of a deleted one.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

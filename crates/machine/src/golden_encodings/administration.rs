@@ -233,18 +233,21 @@ pub(super) fn link() -> Link {
         id: [7; 16],
         owner: "anna".parse().ok(),
         is_paused: true,
+        is_restored: true,
+        is_deleted: false,
         restarts: 300,
         definition: "{}".into(),
     }
 }
 
-pub(super) fn link_changes() -> [LinkChange; 5] {
+pub(super) fn link_changes() -> [LinkChange; 6] {
     [
         LinkChange::Put(link().into()),
         LinkChange::Delete(link().key),
         LinkChange::SetPaused(link().key, true),
         LinkChange::Restart(link().key),
         LinkChange::Finish(link().into()),
+        LinkChange::Forget(link().id),
     ]
 }
 

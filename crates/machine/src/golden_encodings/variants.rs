@@ -88,7 +88,7 @@ variants! {
     "holding" Holding { One Isolated Several }
     "consumer_mode" ConsumerMode { Normal Exclusive Passive Mover Link }
     "link_kind" LinkKind { Shovel FederationUpstream FederationUpstreamSet Move }
-    "link_change" LinkChange { Put Delete SetPaused Restart Finish }
+    "link_change" LinkChange { Put Delete SetPaused Restart Finish Forget }
     "abandonment" Abandonment { LastConsumerLeft OwnerEnded }
     "run_place" RunLocation { Queued Dead }
     "configure_mode" ConfigureMode { KeepMessages AllowDeletion DryRun }

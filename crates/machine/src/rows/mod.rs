@@ -156,7 +156,7 @@ pub(crate) enum RowKey {
     NamespaceProperties,
     /// A policy, by the hash of its kind and name.
     Policy(KeyHash),
-    /// A link, by the hash of its kind and name.
+    /// A link, by the hash of its kind and name, or of its ID once it is deleted.
     Link(KeyHash),
     /// A filter of an MQTT session, by its number.
     MqttFilter(QueueId, u64),

@@ -90,15 +90,7 @@ pub(super) async fn start(
         if request.credit == 0 { CREDIT_DEFAULT } else { request.credit }.into();
 
     let gateway = admin.gateway();
-    let id = gateway.links().new_id();
-    let link = Link {
-        key,
-        id,
-        owner: admin.user(),
-        is_paused: false,
-        restarts: 0,
-        definition: definition.to_string(),
-    };
+    let link = Link::new(key, gateway.links().new_id(), admin.user(), definition.to_string());
     gateway.call(host.group, ShardOp::ChangeLink(LinkChange::Put(link.into())), gateway.deadline()).await?;
 
     Ok(v1::StartMoveResponse { count })

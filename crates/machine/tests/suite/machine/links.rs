@@ -6,14 +6,7 @@ use quorate_types::Reason;
 use std::sync::Arc;
 
 fn link(name: &str, id: u8, definition: &str) -> Arc<Link> {
-    Arc::new(Link {
-        key: key(name),
-        id: [id; 16],
-        owner: None,
-        is_paused: false,
-        restarts: 0,
-        definition: definition.to_owned(),
-    })
+    Arc::new(Link::new(key(name), [id; 16], None, definition.to_owned()))
 }
 
 fn key(name: &str) -> LinkKey {
@@ -53,9 +46,29 @@ fn finished_link_does_not_delete_its_successor() {
         [(link("a", 2, "first"), true), (link("a", 1, "other"), true), (link("a", 1, "first"), false)]
     {
         change(&mut driver, LinkChange::Finish(finished)).unwrap();
-        assert_eq!(!driver.state().links().is_empty(), remains);
+        assert_eq!(driver.state().links().get(&key("a")).is_some(), remains);
     }
     assert_eq!(reason(&change(&mut driver, LinkChange::Delete(key("a")))), Some(Reason::LinkNotFound));
+}
+
+#[test]
+fn deleted_link_keeps_a_row_until_the_leader_has_deleted_its_queues() {
+    let (mut driver, _) = Driver::shard();
+    for id in 1..=3 {
+        change(&mut driver, LinkChange::Put(link("a", id, "{}"))).unwrap();
+        change(&mut driver, LinkChange::Delete(key("a"))).unwrap();
+    }
+    change(&mut driver, LinkChange::Put(link("a", 4, "{}"))).unwrap();
+
+    for id in [1, 1, 3, 4] {
+        change(&mut driver, LinkChange::Forget([id; 16])).unwrap();
+    }
+
+    let reloaded = driver.reloaded();
+    let links = reloaded.shard().unwrap().links();
+    assert_eq!(Vec::from_iter(links.deleted().map(|link| link.id)), [[2; 16]]);
+    assert_eq!(Vec::from_iter(links.iter().map(|link| link.id)), [[4; 16]]);
+    driver.check();
 }
 
 #[test]
@@ -79,10 +92,13 @@ fn links_are_limited_in_number_and_size() {
 fn restored_link_is_paused() {
     let (mut driver, _) = Driver::shard();
     change(&mut driver, LinkChange::Put(link("a", 1, "secret"))).unwrap();
+    change(&mut driver, LinkChange::Put(link("b", 2, "{}"))).unwrap();
+    change(&mut driver, LinkChange::Delete(key("b"))).unwrap();
 
     let (restored, _) = crate::properties::backup::backup_and_restore(&driver, 10, 1_000);
 
-    let expected = Link { is_paused: true, ..Link::clone(&link("a", 1, "secret")) };
+    let expected = Link { is_paused: true, is_restored: true, ..Link::clone(&link("a", 1, "secret")) };
+    assert_eq!(restored.state().links().deleted().count(), 0);
     assert_eq!(restored.state().links().get(&key("a")), Some(&Arc::new(expected)));
     assert!(!format!("{:?}", restored.state().links()).contains("secret"));
 }
