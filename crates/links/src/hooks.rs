@@ -12,6 +12,7 @@ pub const SYNTAX: LinkSyntax = LinkSyntax {
     parse: definition::summarize,
     redact: definition::redact_json,
     own_queue_name: context::own_queue_name,
+    keeps_own_queues: definition::keeps_own_queues,
 };
 
 /// Returns the function that runs the links of a shard while the node leads it.

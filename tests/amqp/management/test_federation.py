@@ -147,6 +147,15 @@ class Federation(ClusterTest):
         self.admin.put(f"policies/{host}/topic", {"pattern": "^amq.topic$", "definition": {"federation-upstream": "other"}})
         self.wait_for_links(host, "running")
 
+    def test_upstream_of_an_exchange_cannot_leave_its_queue_behind(self):
+        self.subscribe(self.down, "#")
+        self.federate(self.near, self.far, "exchanges")
+        self.wait_for_links(self.near, "running")
+
+        response = self.admin.request("PUT", f"parameters/federation-upstream/{self.near}/other", {"value": {"uri": self.uri("elsewhere")}})
+
+        self.assertIn("leave behind", response.text)
+
     def test_invalid_definitions_are_refused(self):
         uri = self.uri(self.far)
         both = {"federation-upstream": "a", "federation-upstream-set": "b"}

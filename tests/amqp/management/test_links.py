@@ -173,6 +173,18 @@ class LinksTest(ClusterTest):
         self.assert_command_fails(self.linker.try_command("link delete copy", HOST), "would delete 2 messages")
         self.linker.command("link delete copy --yes", HOST)
 
+    def test_new_definition_cannot_leave_the_queue_of_a_link_behind(self):
+        tap = shovel(None, "tapped", src_exchange="amq.direct")
+        self.assertEqual(self.put("tap", tap).status, 201)
+
+        for value in (shovel("other", "tapped"), {**tap, "src-uri": self.remote("word")}):
+            self.assertIn("leave behind", self.put("tap", value).text)
+            file = {"parameters": [{"component": "shovel", "name": "tap", "value": value}]}
+            self.admin.request("POST", "definitions/links", file)
+            self.assertEqual(self.admin.get("parameters/shovel/links/tap")["value"], tap)
+
+        self.assertEqual(self.put("tap", {**tap, "src-exchange-key": "other"}).status, 204)
+
     def test_move_needs_only_the_permissions_to_consume_and_publish(self):
         for queue in ("porter.in", "porter.out", "private"):
             self.amqp.queue_declare(queue, durable=True)

@@ -49,6 +49,8 @@ pub struct LinkView {
     pub owner: Option<UserName>,
     /// Whether the link is stopped.
     pub is_paused: bool,
+    /// Whether the link comes from a backup, and has not been resumed since.
+    pub is_restored: bool,
     /// The keys of RabbitMQ's parameter, with their values.
     pub definition: Json,
     /// Describes the source, without secrets.
@@ -107,6 +109,39 @@ pub(crate) fn prepare(
     Ok(Link { is_paused, ..Link::new(new.key.clone(), services.new_id(), owner, new.definition.to_string()) })
 }
 
+/// Checks that a new definition leaves behind no queue that a link has bound at its source. That queue would grow forever, and the
+/// link cannot delete it, because other URIs can name the same cluster. `stored` must show its secrets.
+///
+/// # Errors
+/// `INVALID_ARGUMENT`.
+pub(crate) fn check_replacement(gateway: &Gateway, stored: &LinkList, new: &NewLink) -> Result<(), Refusal> {
+    // The URIs of a restored link may still name the place of its original.
+    let Some(old) = stored.links.iter().find(|link| link.key == new.key && !link.is_restored) else {
+        return Ok(());
+    };
+
+    let has_own_queue = new.key.kind != LinkKind::FederationUpstream
+        || stored.others.iter().any(|link| is_exchange_from(link, &new.key.name));
+    if !has_own_queue
+        || (gateway.links().syntax.keeps_own_queues)(new.key.kind, &old.definition, &new.definition)
+    {
+        return Ok(());
+    }
+
+    Err(Refusal::invalid(format_args!(
+        "{} has a queue of its own at its source, which the new definition would leave behind: delete it first, \
+         or keep one of its URIs in the list if the new ones name the same cluster",
+        new.key
+    )))
+}
+
+/// Whether a derived link federates an exchange from this upstream.
+fn is_exchange_from(link: &LinkReport, upstream: &str) -> bool {
+    let labels = &link.status.labels;
+
+    labels.contains_key("exchange") && labels.get("upstream").is_some_and(|name| name == upstream)
+}
+
 /// Checks that a restored link gives the caller no permission that it lacks. Anyone can write a backup that names any owner.
 ///
 /// # Errors
@@ -162,6 +197,7 @@ pub(crate) async fn fetch(gateway: &Gateway, group: GroupId, secrets: Secrets) -
             key: row.key.clone(),
             owner: row.owner.clone(),
             is_paused: row.is_paused,
+            is_restored: row.is_restored,
             definition,
             source: summary.source,
             destination: summary.destination,

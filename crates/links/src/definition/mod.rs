@@ -20,7 +20,8 @@ use quorate_broker::LinkSummary;
 use quorate_machine::LinkKind;
 use quorate_types::Refusal;
 use serde_json::Value as Json;
-use shovel::Shovel;
+use shovel::{Shovel, SourceKind};
+use uri::AmqpUri;
 use webhook::Webhook;
 
 /// A valid definition. It has no debug output, because it contains secrets.
@@ -40,6 +41,22 @@ pub(crate) fn summarize(kind: LinkKind, json: &Json) -> Result<LinkSummary, Refu
         LinkKind::FederationUpstreamSet => summarize_set(json),
         LinkKind::Shovel | LinkKind::Move => Ok(Definition::parse(kind, json)?.summary()),
     }
+}
+
+/// Whether the definition `new` reaches the queues that `old` has declared for itself at its source.
+pub(crate) fn keeps_own_queues(kind: LinkKind, old: &Json, new: &Json) -> bool {
+    let Some(old) = place_of_own_queues(kind, old) else { return true };
+
+    place_of_own_queues(kind, new).is_some_and(|new| AmqpUri::is_same_place(&old, &new))
+}
+
+fn place_of_own_queues(kind: LinkKind, json: &Json) -> Option<Vec<AmqpUri>> {
+    if kind == LinkKind::FederationUpstream {
+        return AmqpUri::parse_list(&mut Fields::new(json).ok()?, "uri").ok();
+    }
+
+    let Definition::Shovel(shovel) = Definition::parse(kind, json).ok()? else { return None };
+    matches!(shovel.source.kind, SourceKind::Exchange { .. }).then_some(shovel.source.uris)
 }
 
 impl Definition {

@@ -2,7 +2,8 @@
 
 use super::shovel::{DeleteAfter, Shovel};
 use super::uri::AmqpUri;
-use super::{Fields, redact_json};
+use super::{Fields, keeps_own_queues, redact_json};
+use quorate_machine::LinkKind;
 use quorate_types::Refusal;
 use serde_json::{Value as Json, json};
 
@@ -95,4 +96,22 @@ fn redacted_definition_shows_only_scheme_host_port_and_virtual_host() {
         "dest-add-forward-headers": true,
     });
     assert_eq!(json, expected);
+}
+
+#[test]
+fn own_queue_is_kept_by_an_exchange_in_the_same_virtual_host() {
+    let shovel =
+        |uri: Json, key: &str, name: &str| json!({ "src-uri": uri, key: name, "dest-uri": "amqp://" });
+    let old = shovel(json!("amqp://u:old@one/v"), "src-exchange", "a");
+
+    for (new, is_kept) in [
+        (shovel(json!(["amqp://two/v", "amqp://u:new@one/v"]), "src-exchange", "b"), true),
+        (shovel(json!("amqp://one/v"), "src-queue", "a"), false),
+        (shovel(json!("amqp://one/w"), "src-exchange", "a"), false),
+        (shovel(json!("amqp://two/v"), "src-exchange", "a"), false),
+        (shovel(json!("amqp:///v"), "src-exchange", "a"), false),
+    ] {
+        assert_eq!(keeps_own_queues(LinkKind::Shovel, &old, &new), is_kept, "{new}");
+    }
+    assert!(keeps_own_queues(LinkKind::Shovel, &shovel(json!("amqp://"), "src-queue", "a"), &old));
 }

@@ -64,6 +64,18 @@ impl AmqpUri {
         self.remote.is_none() && namespace_of(&self.virtual_host) == namespace.as_str()
     }
 
+    /// Whether two lists name the same virtual host. Each names the nodes of one cluster, so one common node is enough.
+    pub(crate) fn is_same_place(first: &[Self], second: &[Self]) -> bool {
+        first.iter().any(|uri| second.iter().any(|other| uri.place() == other.place()))
+    }
+
+    fn place(&self) -> (Option<&Endpoint>, &str) {
+        match &self.remote {
+            Some(remote) => (Some(&remote.endpoint), &self.virtual_host),
+            None => (None, namespace_of(&self.virtual_host)),
+        }
+    }
+
     /// Reads a key with one URI, or with several for the nodes of one cluster. The list is never empty.
     pub(crate) fn parse_list(fields: &mut Fields, key: &str) -> Result<Vec<Self>, Refusal> {
         let texts = fields.texts(key)?;

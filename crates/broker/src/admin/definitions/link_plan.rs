@@ -4,7 +4,7 @@ use super::fields::Fields;
 use super::file::Part;
 use super::namespace_plan::shard_count;
 use super::steps::{self, Object, Report, Step};
-use crate::admin::links::{self, LinkView, NewLink, Secrets};
+use crate::admin::links::{self, LinkList, LinkView, NewLink, Secrets};
 use crate::auth::{Caller, Requirement};
 use crate::data::gateway::Gateway;
 use quorate_amqp::topology::namespace_of;
@@ -79,13 +79,12 @@ impl LinkImport<'_> {
                 continue;
             };
 
-            let existing = stored.iter().find(|link| link.key == key);
+            let existing = stored.links.iter().find(|link| link.key == key);
             if existing.is_some_and(|link| link.definition == fields.0["value"]) {
                 continue;
             }
 
-            if let Some(op) = report.unless_skipped(&object, self.operation(namespace, key, fields, existing))
-            {
+            if let Some(op) = report.unless_skipped(&object, self.operation(namespace, key, fields, stored)) {
                 let line =
                     if existing.is_some() { object.changed("new definition") } else { object.created() };
                 plan.steps.push(Step::new(op, [line]));
@@ -95,16 +94,16 @@ impl LinkImport<'_> {
     }
 
     /// `None` if the namespace has several shards, or will have.
-    async fn stored_links(&self, namespace: &str, part: &Part<'_>) -> Result<Option<Vec<LinkView>>, Refusal> {
+    async fn stored_links(&self, namespace: &str, part: &Part<'_>) -> Result<Option<LinkList>, Refusal> {
         let groups = match self.gateway.namespace(namespace).await {
             Err(refusal) if refusal.reason == Reason::NamespaceNotFound => {
-                return Ok((!shard_count(part, &[])?.is_sharded()).then(Vec::new));
+                return Ok((!shard_count(part, &[])?.is_sharded()).then(LinkList::default));
             }
             view => view?.groups,
         };
         let [group] = groups[..] else { return Ok(None) };
 
-        Ok(Some(links::fetch(self.gateway, group, Secrets::Shown).await?.links))
+        Ok(Some(links::fetch(self.gateway, group, Secrets::Shown).await?))
     }
 
     fn operation(
@@ -112,8 +111,9 @@ impl LinkImport<'_> {
         namespace: &str,
         key: LinkKey,
         fields: Fields<'_>,
-        existing: Option<&LinkView>,
+        stored: &LinkList,
     ) -> Result<ShardOp, Refusal> {
+        let existing = stored.links.iter().find(|link| link.key == key);
         let is_paused = match existing {
             Some(link) => link.is_paused,
             None => self.pauses || fields.flag(PAUSED)?.unwrap_or(false),
@@ -125,6 +125,8 @@ impl LinkImport<'_> {
 
         let new = NewLink { key, definition: fields.0["value"].clone(), is_paused: Some(is_paused) };
         let row = links::prepare(self.gateway, owner, namespace, &new)?;
+        links::check_replacement(self.gateway, stored, &new)?;
+
         Ok(ShardOp::ChangeLink(LinkChange::Put(row.into())))
     }
 }

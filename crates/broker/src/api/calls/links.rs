@@ -17,9 +17,12 @@ impl Admin {
     /// Stores a link, or replaces its definition. The client becomes its owner. Returns whether the link is new.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` for an invalid definition or a host that is not allowed, or `LIMIT_REACHED`.
+    /// `INVALID_ARGUMENT` for an invalid definition, a host that is not allowed or a queue that would be left behind, or `LIMIT_REACHED`.
     pub async fn put_link(&self, host: &VirtualHost, link: NewLink) -> Result<bool, Refusal> {
         let row = links::prepare(self.gateway(), &self.client.caller, host.namespace.as_str(), &link)?;
+        let stored = links::fetch(self.gateway(), host.group, Secrets::Shown).await?;
+        links::check_replacement(self.gateway(), &stored, &link)?;
+
         let is_new =
             self.change_link(host, LinkChange::Put(row.into())).await? == Answer::Created { is_new: true };
 

@@ -26,6 +26,8 @@ pub struct LinkSyntax {
     pub redact: fn(&mut Json),
     /// The name of the queue that a link declares for itself at its source.
     pub own_queue_name: fn(&LinkId) -> String,
+    /// Whether the second definition reaches the queues that the first one has declared for itself at its source.
+    pub keeps_own_queues: fn(LinkKind, &Json, &Json) -> bool,
 }
 
 /// The facts about a valid definition that the broker needs. They contain no secret.
