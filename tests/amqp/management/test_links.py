@@ -163,6 +163,22 @@ class LinksTest(ClusterTest):
         self.assertEqual(actions("--pause-links"), ["change shovel"])
         self.wait_for_status("imported", state="running")
 
+    def test_import_by_an_administrator_keeps_the_owner(self):
+        def export():
+            return [parameter for parameter in self.admin.get("definitions/links")["parameters"] if parameter["name"] == "owned"]
+
+        self.put("owned", shovel("owned.in", "owned.out"))
+        [exported] = export()
+        self.assertEqual(exported["owner"], "linker")
+
+        self.admin.request("DELETE", "parameters/shovel/links/owned")
+        self.admin.call("POST", "definitions/links", {"parameters": [exported]})
+        self.assertEqual(export(), [exported])
+
+        changed = {"component": "shovel", "name": "owned", "value": shovel("owned.in", "owned.other")}
+        self.admin.call("POST", "definitions/links", {"parameters": [changed]})
+        self.assertEqual(export(), [{**exported, **changed}])
+
     def test_link_with_a_queue_of_its_own_is_deleted_only_after_the_count(self):
         self.linker.command("link create copy --src-exchange amq.fanout --dest-queue copies", HOST)
         self.wait_for_status("copy", state="running")

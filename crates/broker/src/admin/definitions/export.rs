@@ -7,7 +7,7 @@ use super::access_plan::Access;
 use super::fields::Fields;
 use super::file::{NATIVE, NATIVE_FORMAT};
 use super::host_plan::{HOST_LIMITS, OPERATOR_POLICY};
-use super::link_plan::parameter_json;
+use super::link_plan::exported_json;
 use super::native::{self, user_annotations};
 use super::objects::limits_json;
 use super::objects::{RABBITMQ_VERSION, binding_json, exchange_json, host_json, queue_json};
@@ -156,7 +156,7 @@ impl Export {
             self.add_host(virtual_host, &settings);
 
             let links = links::fetch(gateway, group, Secrets::Shown).await?.links;
-            for parameter in links.iter().filter_map(|link| parameter_json(virtual_host, link)) {
+            for parameter in links.iter().filter_map(|link| exported_json(virtual_host, link)) {
                 self.push("parameters", parameter);
             }
         } else {

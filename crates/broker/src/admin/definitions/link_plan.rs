@@ -8,13 +8,15 @@ use crate::admin::links::{self, LinkList, LinkView, NewLink, Secrets};
 use crate::auth::{Caller, Requirement};
 use crate::data::gateway::Gateway;
 use quorate_amqp::topology::namespace_of;
-use quorate_machine::{LinkChange, LinkKey, LinkKind, ShardOp};
-use quorate_types::{Permission, Reason, Refusal};
+use quorate_machine::{Link, LinkChange, LinkKey, LinkKind, ShardOp};
+use quorate_types::{Permission, Reason, Refusal, UserName};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 
 /// A field of a parameter that only Quorate has. RabbitMQ ignores it.
 const PAUSED: &str = "paused";
+/// Another such field, in an export: the user with whose permissions the link acts.
+const OWNER: &str = "owner";
 
 /// The steps that import the links of one virtual host.
 pub(super) struct LinkPlan {
@@ -43,6 +45,15 @@ pub fn parameter_json(virtual_host: &str, link: &LinkView) -> Option<Json> {
     let mut parameter = json!({ "vhost": virtual_host, "component": component, "name": link.key.name, "value": link.definition });
     if link.is_paused {
         parameter[PAUSED] = true.into();
+    }
+    Some(parameter)
+}
+
+/// Like [`parameter_json`], with the owner, so that an import gives the link no further permission.
+pub(super) fn exported_json(virtual_host: &str, link: &LinkView) -> Option<Json> {
+    let mut parameter = parameter_json(virtual_host, link)?;
+    if let Some(owner) = &link.owner {
+        parameter[OWNER] = owner.as_str().into();
     }
     Some(parameter)
 }
@@ -121,13 +132,21 @@ impl LinkImport<'_> {
 
         // An administrator can give itself every permission, but may have none yet in a virtual host that the file creates.
         let is_administrator = self.caller.may(Requirement::Global(Permission::Administer));
-        let owner = if is_administrator { &Caller::Unrestricted } else { self.caller };
+        let caller = if is_administrator { &Caller::Unrestricted } else { self.caller };
+
+        let named =
+            fields.optional_text(OWNER)?.map(UserName::parse).transpose().map_err(Refusal::invalid)?;
+        if !is_administrator && named.as_ref().is_some_and(|owner| Some(owner.as_str()) != caller.user()) {
+            let text = "the link has another owner: import it as an administrator, or remove its owner to become the owner";
+            return Err(Refusal::new(Reason::PermissionDenied, text));
+        }
 
         let new = NewLink { key, definition: fields.0["value"].clone(), is_paused: Some(is_paused) };
-        let row = links::prepare(self.gateway, owner, namespace, &new)?;
+        let row = links::prepare(self.gateway, caller, namespace, &new)?;
         links::check_replacement(self.gateway, stored, &new)?;
 
-        Ok(ShardOp::ChangeLink(LinkChange::Put(row.into())))
+        let owner = named.or_else(|| row.owner.clone()).or_else(|| existing?.owner.clone());
+        Ok(ShardOp::ChangeLink(LinkChange::Put(Link { owner, ..row }.into())))
     }
 }
 
