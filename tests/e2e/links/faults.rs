@@ -4,7 +4,7 @@ use super::{
     ALLOW_LOOPBACK, Application, CHANNEL, key, put, start_cluster, wait_for_block, wait_for_length,
     wait_for_link,
 };
-use crate::access::{ADMIN_PASSWORD, start_with_auth};
+use crate::access::{ADMIN_PASSWORD, CLERK_PASSWORD, start_with_auth};
 use crate::harness::{Authority, Cluster, WAIT_TIMEOUT, free_block, wait_until};
 use anyhow::{Context, Result, ensure};
 use bytes::BytesMut;
@@ -260,6 +260,32 @@ async fn link_acts_with_the_current_permissions_of_its_owner() -> Result<()> {
     wait_for_length(&cluster, "from", 4).await?;
 
     cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn client_that_poses_as_a_link_escapes_no_limit() -> Result<()> {
+    let cluster = start_with_auth(1, |_| Ok(Vec::new())).await?;
+    cluster.create_clerk(&[(&["publish", "consume"], "#"), (&["configure"], "amq.link.#")]).await?;
+    Application::connect(&cluster, ADMIN).await?.declare("jobs", json!({})).await?;
+
+    let mut poser = pose_as_link(&cluster).await?;
+    let refusal = poser.0.consume(CHANNEL, "jobs").await.err().context("the consumer was accepted")?;
+    ensure!(refusal.to_string().contains("configure access"), "{refusal}");
+
+    let mut poser = pose_as_link(&cluster).await?;
+    poser.declare("amq.link.x", json!({ "x-max-length": 1_000 })).await?;
+    let refusal = poser.publish("", "amq.link.x", 1..100).await.err().context("the queue has no limit")?;
+    ensure!(refusal.to_string().contains("BACKLOG_FULL"), "{refusal}");
+
+    cluster.finish().await
+}
+
+async fn pose_as_link(cluster: &Cluster) -> Result<Application> {
+    let options = ConnectOptions { user: "clerk", password: CLERK_PASSWORD, ..ADMIN };
+    let mut application = Application::connect(cluster, options).await?;
+
+    application.0.call(CHANNEL, LinkSelect { id: &[7; 16], ..Default::default() }).await?;
+    Ok(application)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -46,6 +46,8 @@ impl VirtualHost {
         link: LinkConsumer,
     ) -> Result<Attachment, Exception> {
         let ConsumeRequest { queue, credit, priority, .. } = request;
+        self.check_may_consume_as_link(queue)?;
+
         let mut attachment =
             self.attach_as(link.token, queue, Some(queue), *credit, *priority, link.mode).await?;
 

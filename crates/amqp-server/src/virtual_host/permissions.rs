@@ -35,6 +35,15 @@ impl VirtualHost {
         self.shard.check_consume(queue).map_err(|refusal| self.denial("read", self.queue(queue), &refusal))
     }
 
+    /// The consumer of a link has no timeout and no delivery limit. So its user must be one that could change these settings.
+    pub(super) fn check_may_consume_as_link(&self, queue: &QueueName) -> Result<(), Exception> {
+        let changes_policies = Requirement::ChangePolicies(self.shard.namespace().as_str());
+        if self.shard.client().caller.check(changes_policies).is_ok() {
+            return Ok(());
+        }
+        self.check_permission("consume", Access::Configure, self.queue(queue))
+    }
+
     /// Returns a check for each routing key, if a topic permission restricts them.
     pub(super) fn check_may_publish(&self, exchange: &TopicName) -> Result<Option<KeyCheck>, Exception> {
         let resource = self.exchange(exchange);

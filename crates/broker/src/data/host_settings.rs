@@ -7,12 +7,17 @@ use quorate_amqp::topology::{
     is_link_queue, stream_name,
 };
 use quorate_machine::{
-    Annotations, ConfigureMode, NamespaceConfig, NamespaceProperties, NamespaceSetting, PolicyKind,
-    QueueConfig, QueueType, Shard, ShardOp, TopicConfig,
+    Annotations, ConfigureMode, NamespaceConfig, NamespaceProperties, NamespaceSetting, Policy, PolicyKind,
+    PolicyValue, QueueConfig, QueueType, Shard, ShardOp, TopicConfig,
 };
 use quorate_types::{QueueName, Refusal, TopicName};
 
 use super::ranked_policies::RankedPolicies;
+
+/// Twice the size of a link's largest checkpoint.
+const CHECKPOINT_QUEUE_BYTES_MAX: i64 = 1 << 20;
+/// The limit counts only ready messages. A link consumes before it publishes, and then has one or two.
+const CHECKPOINT_QUEUE_MESSAGES_MAX: i64 = 10;
 
 /// The settings of one virtual host at one moment.
 #[derive(Default)]
@@ -184,8 +189,9 @@ impl HostSettings {
         annotations: &Annotations,
     ) -> EffectivePolicy {
         match config.queue_type {
-            // A limit or a time to live would remove the checkpoint.
-            _ if is_link_queue(name.as_str()) => EffectivePolicy::default(),
+            _ if is_link_queue(name.as_str()) => {
+                EffectivePolicy::new(ObjectType::ClassicQueue, annotations, None, Some(&checkpoint_policy()))
+            }
             QueueType::Native | QueueType::Classic | QueueType::MqttSession | QueueType::MqttShare => {
                 self.policy_of(name.as_str(), ObjectType::ClassicQueue, annotations)
             }
@@ -209,5 +215,24 @@ impl HostSettings {
             self.policies.find(name, object),
             self.operator_policies.find(name, object),
         )
+    }
+}
+
+/// Replaces the policies of a checkpoint queue, because their limits or a time to live would remove the checkpoint. Any client can
+/// declare such a queue, so it must be too small to be of other use.
+fn checkpoint_policy() -> Policy {
+    let definition = [
+        ("max-length-bytes".to_owned(), PolicyValue::Integer(CHECKPOINT_QUEUE_BYTES_MAX)),
+        ("max-length".to_owned(), PolicyValue::Integer(CHECKPOINT_QUEUE_MESSAGES_MAX)),
+        ("overflow".to_owned(), PolicyValue::Text("reject-publish".into())),
+    ];
+
+    Policy {
+        kind: PolicyKind::Operator,
+        name: "link-checkpoint".to_owned(),
+        pattern: String::new(),
+        apply_to: "queues".to_owned(),
+        priority: 0,
+        definition: definition.into(),
     }
 }

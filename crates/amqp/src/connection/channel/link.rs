@@ -4,6 +4,7 @@
 //!
 //! - A consumer replaces the earlier consumer of the same link and queue at once, wherever that one is connected. So its messages
 //!   arrive in order, and the earlier one can commit nothing. Its deliveries use up no attempt, and have no time limit.
+//!   The user must therefore be able to configure the queue, or to change policies.
 //! - `link.position` precedes consecutive deliveries, and gives the position of the first one in its queue.
 //! - `link.inspect` returns the origin of a queue, its lowest unsettled position, and the number of messages for the link.
 //! - `basic.qos` also applies to existing consumers.
@@ -13,7 +14,7 @@
 //! - The default exchange ignores `CC` and `BCC`, and an administrator may keep the `user_id` of a message.
 //! - With `must_store`, a commit is refused if one of its messages would reach no queue. With `forbids_eviction`, a commit that
 //!   settles a message is refused if it would evict another one.
-//! - The channel may declare a [checkpoint queue](crate::topology::is_link_queue).
+//! - The channel may declare a [checkpoint queue](crate::topology::is_link_queue), which has a small fixed size limit.
 
 use super::calls::{Continuation, PendingCall};
 use super::consumers::Role;
