@@ -39,6 +39,19 @@ impl IncomingMessage<'_> {
     /// # Errors
     /// 406 if the expiration, the delay or the further routing keys are invalid.
     pub fn options(&self, rules: PublishRules) -> Result<PublishOptions, Exception> {
+        self.derive_options(rules, check_is_array)
+    }
+
+    /// Like [`Self::options`], for a message that a link copies. In a message from gRPC, `CC` can be an ordinary text header.
+    pub(crate) fn options_of_copy(&self, rules: PublishRules) -> Result<PublishOptions, Exception> {
+        self.derive_options(rules, |_| Ok(()))
+    }
+
+    fn derive_options(
+        &self,
+        rules: PublishRules,
+        check_further_keys: impl Fn(Entry<'_>) -> Result<(), Exception>,
+    ) -> Result<PublishOptions, Exception> {
         let properties = &self.properties;
         let mut key = rules.has_routing_key_as_key.then_some(Cow::Borrowed(self.routing_key));
         let mut id = properties.message_id.filter(|_| rules.has_message_id_as_id).map(Cow::Borrowed);
@@ -48,7 +61,7 @@ impl IncomingMessage<'_> {
             let is = |name: &str| header.name == name.as_bytes();
 
             if is(CC) || is(BCC) {
-                check_is_array(header)?;
+                check_further_keys(header)?;
                 has_further_keys = true;
             } else if is(KEY_HEADER) {
                 key = header.value.to_text().or(key);

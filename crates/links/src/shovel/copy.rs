@@ -17,8 +17,8 @@ const FORWARD_HEADER: &str = "x-shovelled";
 const TIMESTAMP_HEADER: &str = "x-shovelled-timestamp";
 /// RabbitMQ's header for the upstreams of federated exchanges that a message has passed.
 const RECEIVED_FROM_HEADER: &str = "x-received-from";
-/// Names further routing keys. The default exchange of another broker would copy the message to the queues with those names.
-const CC_HEADER: &[u8] = b"CC";
+/// Names further routing keys.
+const CC_HEADER: &str = "CC";
 
 /// Makes the copies of one shovel.
 pub(super) struct Copier<'a> {
@@ -49,10 +49,8 @@ impl<'a> Copier<'a> {
             ),
         };
 
-        // Searching the bytes is faster than decoding the headers of every message.
-        let removes_cc = destination.queue().is_some()
-            && !peer.is_quorate()
-            && message.properties.windows(CC_HEADER.len()).any(|bytes| bytes == CC_HEADER);
+        let removes_cc =
+            !peer.is_quorate() && has_unwanted_cc(&message.properties, destination.queue().is_some());
         let is_changed = removes_cc
             || destination.clears_user_id
             || destination.adds_forward_headers
@@ -99,7 +97,7 @@ impl<'a> Copier<'a> {
     fn changed_headers(&self, original: Table<'_>, removes_cc: bool) -> TableBuilder {
         let adds_timestamp = self.shovel.destination.adds_timestamp_header;
         let is_removed = |name: &[u8]| {
-            (removes_cc && name == CC_HEADER)
+            (removes_cc && name == CC_HEADER.as_bytes())
                 || (adds_timestamp && name == TIMESTAMP_HEADER.as_bytes())
                 || (self.forward_entry.is_some() && name == FORWARD_HEADER.as_bytes())
         };
@@ -130,6 +128,17 @@ impl<'a> Copier<'a> {
         }
         headers
     }
+}
+
+/// Another broker refuses a `CC` that is no array, and its default exchange would copy the message to the queues with those names.
+fn has_unwanted_cc(properties: &[u8], is_for_queue: bool) -> bool {
+    // Searching the bytes is faster than decoding the headers of every message.
+    if !properties.windows(CC_HEADER.len()).any(|bytes| bytes == CC_HEADER.as_bytes()) {
+        return false;
+    }
+
+    let value = Properties::decode(properties).ok().and_then(|properties| properties.headers?.get(CC_HEADER));
+    value.is_some_and(|value| is_for_queue || !matches!(value, Value::Array(_)))
 }
 
 fn has_made_a_hop(message: &Message) -> bool {
@@ -183,4 +192,24 @@ fn forward_entry(shovel: &Shovel, context: &LinkContext) -> TableBuilder {
         entry.push(name, Value::String(text.as_bytes()));
     }
     entry
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn exchange_of_another_broker_receives_cc_only_as_an_array() {
+        let keys = ArrayBuilder::default();
+
+        for (value, is_unwanted) in [(Value::Array(keys.array()), false), (Value::String(b"boss"), true)] {
+            let mut headers = TableBuilder::default();
+            headers.push(CC_HEADER, value);
+            let mut encoded = BytesMut::new();
+            Properties { headers: Some(headers.table()), ..Properties::default() }.encode(&mut encoded);
+
+            assert_eq!(has_unwanted_cc(&encoded, false), is_unwanted);
+            assert!(has_unwanted_cc(&encoded, true));
+        }
+    }
 }

@@ -30,6 +30,8 @@ pub(super) struct Content {
     message: Message,
     /// Number of body bytes that have not arrived. `None` until the content header has arrived.
     missing_bytes: Option<u64>,
+    /// Whether the channel is that of a link.
+    is_copy: bool,
     /// Whether a link has announced that the properties stand for the fields of a gRPC message.
     is_native: bool,
 }
@@ -70,7 +72,11 @@ impl Content {
         {
             return Err(context.refuse_impersonation(&target.topic, claimed));
         }
-        let published = incoming.options(target.rules)?;
+        let published = if self.is_copy {
+            incoming.options_of_copy(target.rules)?
+        } else {
+            incoming.options(target.rules)?
+        };
         *options = published.options;
 
         if let Some(KeyCheck(check)) = &target.key_check {
@@ -195,7 +201,8 @@ impl Channel {
             further_subjects: String::new(),
             options: MessageOptions::default(),
         };
-        self.open.content = Some(Content { message, missing_bytes: None, is_native });
+        let is_copy = self.open.link.is_some();
+        self.open.content = Some(Content { message, missing_bytes: None, is_copy, is_native });
         Ok(Progress::Done)
     }
 
