@@ -6,11 +6,10 @@ use crate::codec::{ContentHeader, Frame, FrameKind, Method, MethodId};
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
 
-/// The largest body that is kept. Quorate and RabbitMQ 4 accept 16 MiB, and a gRPC message can be slightly larger.
-const BODY_BYTES_MAX: u64 = 17 << 20;
-/// The most messages whose frames may be interleaved, and the most bytes of their bodies. Known servers send one at a time.
-const PARTIAL_MESSAGES_MAX: usize = 16;
-const PARTIAL_BYTES_MAX: u64 = 2 * BODY_BYTES_MAX;
+/// The largest body that a client keeps by default. Quorate and RabbitMQ 4 accept 16 MiB, and a gRPC message can be slightly larger.
+pub const BODY_BYTES_MAX: u64 = 17 << 20;
+/// The most messages whose frames may be interleaved. Known servers send one at a time.
+const PARTIAL_MESSAGES_MAX: usize = 8;
 
 /// One method from the server, with its message if it carries one.
 #[derive(Debug)]
@@ -52,8 +51,10 @@ impl Reply {
 }
 
 /// Joins the frames of each message. Frames of different channels may be interleaved (§4.2.6).
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Assembler {
+    /// The limit for one body, and for all incomplete ones together.
+    pub(super) body_bytes_max: u64,
     partial_messages: BTreeMap<u16, PartialMessage>,
     /// The channel of the last `link.position`, and the position of its next delivery.
     next_position: Option<(u16, u64)>,
@@ -71,6 +72,8 @@ struct PartialMessage {
     body: BytesMut,
     /// Includes the bytes of a body that is too large to keep.
     received_bytes: u64,
+    /// The limit when the message began.
+    body_bytes_max: u64,
     is_native: bool,
 }
 
@@ -78,6 +81,17 @@ struct PartialMessage {
 struct Header {
     properties: Bytes,
     body_bytes: u64,
+}
+
+impl Default for Assembler {
+    fn default() -> Self {
+        Self {
+            body_bytes_max: BODY_BYTES_MAX,
+            partial_messages: BTreeMap::new(),
+            next_position: None,
+            is_native: false,
+        }
+    }
 }
 
 impl Assembler {
@@ -117,11 +131,13 @@ impl Assembler {
         let had_header = partial.header.is_some();
         let body = partial.add_frame(kind, channel, payload)?;
         let bytes = partial.header.as_ref().map_or(0, |header| header.body_bytes);
-        let is_too_large = bytes > BODY_BYTES_MAX;
+        let max = partial.body_bytes_max;
+        let is_too_large =
+            bytes > max && !matches!(Method::decode(&partial.method), Ok(Method::BasicReturn(_)));
 
         let Some(body) = body else {
             if !had_header && is_too_large {
-                return Err(ClientError::MessageTooLarge { bytes, max: BODY_BYTES_MAX });
+                return Err(ClientError::MessageTooLarge { bytes, max });
             }
             return self.check_partial_messages().map(|()| None);
         };
@@ -142,7 +158,7 @@ impl Assembler {
     fn check_partial_messages(&self) -> Result<(), ClientError> {
         let bytes: u64 = self.partial_messages.values().map(|partial| partial.body.len() as u64).sum();
 
-        if self.partial_messages.len() > PARTIAL_MESSAGES_MAX || bytes > PARTIAL_BYTES_MAX {
+        if self.partial_messages.len() > PARTIAL_MESSAGES_MAX || bytes > self.body_bytes_max {
             return Err(ClientError::TooManyIncompleteMessages);
         }
         Ok(())
@@ -157,6 +173,7 @@ impl Assembler {
                     header: None,
                     body: BytesMut::new(),
                     received_bytes: 0,
+                    body_bytes_max: self.body_bytes_max,
                 };
                 self.partial_messages.insert(channel, partial);
                 self.check_partial_messages()?;
@@ -218,7 +235,7 @@ impl PartialMessage {
             }
             (FrameKind::Body, Some(header)) if received <= header.body_bytes => {
                 self.received_bytes = received;
-                if header.body_bytes <= BODY_BYTES_MAX {
+                if header.body_bytes <= self.body_bytes_max {
                     self.body.extend_from_slice(&payload);
                 }
                 Ok((received == header.body_bytes).then(|| self.body.split().freeze()))

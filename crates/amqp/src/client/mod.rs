@@ -19,7 +19,7 @@ mod unconfirmed;
 
 pub use error::{ClientError, CloseReason};
 pub use event::{Confirm, Delivery, Event, Input, Message};
-pub use incoming::Reply;
+pub use incoming::{BODY_BYTES_MAX, Reply};
 pub use requests::{ConnectOptions, DeclaredQueue};
 pub use unconfirmed::Unconfirmed;
 
@@ -68,6 +68,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
     /// Buffers a nack that returns one delivery to its queue.
     pub fn requeue(&mut self, delivery: &Delivery) {
         self.send(delivery.channel, BasicNack { delivery_tag: delivery.tag, multiple: false, requeue: true });
+    }
+
+    /// Sets the size of the largest body that the client keeps. A larger delivery is [`ClientError::MessageTooLarge`], and a larger
+    /// message that is returned can lack its body.
+    pub fn set_body_bytes_max(&mut self, bytes: u64) {
+        self.assembler.body_bytes_max = bytes;
     }
 
     /// Buffers a heartbeat.

@@ -149,3 +149,16 @@ async fn flush_completes_although_the_server_writes_before_it_reads() {
         matches!(client.next_event().await, Ok(Event::Delivery(delivery)) if delivery.message.body == body)
     );
 }
+
+#[tokio::test]
+async fn returned_message_above_the_limit_arrives_without_its_body() {
+    let (mut client, mut server) = connect().await;
+    client.set_body_bytes_max(5_000);
+    let body = Bytes::from(vec![7; 5_001]);
+    server.write_all(&[message(BasicReturn::default(), &body), deliver(1, &body)].concat()).await.unwrap();
+
+    assert!(
+        matches!(client.next_event().await, Ok(Event::Returned { message, .. }) if message.body.is_empty())
+    );
+    assert!(matches!(client.next_event().await, Err(ClientError::MessageTooLarge { max: 5_000, .. })));
+}

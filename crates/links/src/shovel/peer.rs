@@ -3,7 +3,9 @@
 use super::problem::Problem;
 use crate::context::LinkContext;
 use crate::definition::uri::{AmqpUri, Remote};
-use quorate_amqp::client::{Client, ClientError, ConnectOptions, Event, Input, Reply};
+use quorate_amqp::client::{
+    BODY_BYTES_MAX, Client, ClientError, ConnectOptions, Delivery, Event, Input, Reply,
+};
 use quorate_amqp::codec::method::{ChannelOpen, ConnectionClose, QueueDeclare};
 use quorate_amqp::codec::{Method, MethodId, TableBuilder};
 use quorate_wire::Socket;
@@ -27,10 +29,14 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A server has failed after two heartbeat timeouts without input (§4.2.7). The link sends twice in each.
 const SILENT_INTERVALS_MAX: u32 = 4;
 
-/// The most input that is kept while the link waits for something else. It has room for the highest prefetch.
-const DEFERRED_COUNT_MAX: usize = 20_000;
-/// The most bytes of that input, and of the output that the server has not read. It has room for the largest batch.
-const BUFFERED_BYTES_MAX: usize = 40 << 20;
+/// The limit for a body, and for the input that is kept while the link waits for something else. It has room for the largest checkpoint.
+const INPUT_BYTES_MAX: u64 = 2 << 20;
+/// The limit for that input at a source. It has room for the largest message, or for the largest prefetch of smaller ones.
+const SOURCE_DEFERRED_BYTES_MAX: u64 = BODY_BYTES_MAX + INPUT_BYTES_MAX;
+/// The most output that the server has not read, apart from the current batch. It has room for an ack of each prefetched message.
+const UNWRITTEN_BYTES_MAX: usize = 1 << 20;
+/// A frame keeps its read buffer alive, which is at most one frame and one read.
+pub(super) const READ_BUFFER_BYTES_MAX: u64 = 192 << 10;
 
 pub(super) const NOT_FOUND: u16 = 404;
 const ACCESS_REFUSED: u16 = 403;
@@ -42,11 +48,25 @@ pub(crate) struct Peer {
     pub(crate) client: Client<Socket>,
     /// `None` within the node, where an idle connection needs no timer.
     heartbeat: Option<Heartbeat>,
-    /// Input that arrived while the link waited for something else. The only error is a message that is too large.
-    deferred: VecDeque<Result<Input, ClientError>>,
-    /// The number of received bytes when the first of them arrived.
-    deferred_from: u64,
+    deferred: DeferredInput,
     password: String,
+}
+
+/// Input that arrived while the link waited for something else.
+#[derive(Default)]
+struct DeferredInput {
+    entries: VecDeque<Deferred>,
+    bytes: u64,
+    bytes_max: u64,
+    /// The number of received bytes when the last entry was added.
+    counted_until: u64,
+}
+
+struct Deferred {
+    /// The only error is a message that is too large.
+    input: Result<Input, ClientError>,
+    /// The memory that the entry keeps alive.
+    bytes: u64,
 }
 
 struct Heartbeat {
@@ -92,8 +112,10 @@ impl Peer {
     }
 
     pub(super) async fn open(socket: Socket, options: ConnectOptions<'_>) -> Result<Self, Problem> {
-        let client =
+        let mut client =
             Client::connect(socket, options).await.map_err(|error| without(options.password, error))?;
+        client.set_body_bytes_max(INPUT_BYTES_MAX);
+
         let interval = Duration::from_secs(options.heartbeat_s.into()) / 2;
         let heartbeat = (!interval.is_zero()).then(|| Heartbeat {
             interval,
@@ -103,9 +125,16 @@ impl Peer {
         });
 
         let password = options.password.to_owned();
-        let mut peer = Self { client, heartbeat, deferred: VecDeque::new(), deferred_from: 0, password };
+        let deferred = DeferredInput { bytes_max: INPUT_BYTES_MAX, ..DeferredInput::default() };
+        let mut peer = Self { client, heartbeat, deferred, password };
         peer.call(ChannelOpen::default()).await?;
         Ok(peer)
+    }
+
+    /// Raises the limits for input. Only a source has a reason to send much.
+    pub(super) fn expect_messages(&mut self) {
+        self.client.set_body_bytes_max(BODY_BYTES_MAX);
+        self.deferred.bytes_max = SOURCE_DEFERRED_BYTES_MAX;
     }
 
     pub(crate) fn is_quorate(&self) -> bool {
@@ -162,7 +191,7 @@ impl Peer {
     }
 
     pub(super) fn next_deferred(&mut self) -> Option<Result<Input, Problem>> {
-        Some(self.deferred.pop_front()?.map_err(Problem::Client))
+        Some(self.deferred.remove(0)?.map_err(Problem::Client))
     }
 
     /// The first input that is wanted. All other input is deferred.
@@ -170,7 +199,7 @@ impl Peer {
         &mut self,
         is_wanted: impl Fn(&Input) -> bool + Send,
     ) -> Result<Input, Problem> {
-        let index = self.deferred.iter().position(|input| input.as_ref().is_ok_and(&is_wanted));
+        let index = self.deferred.entries.iter().position(|entry| entry.input.as_ref().is_ok_and(&is_wanted));
         if let Some(input) = index.and_then(|index| self.deferred.remove(index)) {
             return Ok(input?);
         }
@@ -178,9 +207,9 @@ impl Peer {
         loop {
             match self.receive().await {
                 Ok(input) if is_wanted(&input) => return Ok(input),
-                Ok(input) => self.defer(Ok(input))?,
+                Ok(input) => self.deferred.push(Ok(input), self.client.received_bytes())?,
                 Err(Problem::Client(error @ ClientError::MessageTooLarge { .. })) => {
-                    self.defer(Err(error))?
+                    self.deferred.push(Err(error), self.client.received_bytes())?
                 }
                 Err(problem) => return Err(problem),
             }
@@ -202,7 +231,7 @@ impl Peer {
 
     /// Fails if the output grows, because the server answers methods that it has not read.
     pub(super) fn check_output(&mut self) -> Result<(), Problem> {
-        if self.client.unwritten_bytes() > BUFFERED_BYTES_MAX { Err(Problem::Flood) } else { Ok(()) }
+        if self.client.unwritten_bytes() > UNWRITTEN_BYTES_MAX { Err(Problem::Flood) } else { Ok(()) }
     }
 
     /// Closes the connection. The server has then received all acks, and has requeued the other messages.
@@ -236,20 +265,33 @@ impl Peer {
             }
         }
     }
+}
 
-    fn defer(&mut self, input: Result<Input, ClientError>) -> Result<(), Problem> {
-        let received_bytes = self.client.received_bytes();
-        if self.deferred.is_empty() {
-            self.deferred_from = received_bytes;
-        }
-        if self.deferred.len() >= DEFERRED_COUNT_MAX
-            || received_bytes - self.deferred_from > BUFFERED_BYTES_MAX as u64
-        {
+impl DeferredInput {
+    fn push(&mut self, input: Result<Input, ClientError>, received_bytes: u64) -> Result<(), Problem> {
+        // A server could hide each frame in a large buffer. A message has two frames before its body.
+        let buffer_bytes_max = match &input {
+            Ok(Input::Event(Event::Delivery(Delivery { message, .. }) | Event::Returned { message, .. })) => {
+                message.body.len() as u64 + 3 * READ_BUFFER_BYTES_MAX
+            }
+            _ => READ_BUFFER_BYTES_MAX,
+        };
+        let new_bytes = received_bytes - std::mem::replace(&mut self.counted_until, received_bytes);
+        let bytes = size_of::<Deferred>() as u64 + new_bytes.min(buffer_bytes_max);
+
+        if self.bytes + bytes > self.bytes_max {
             return Err(Problem::Flood);
         }
-
-        self.deferred.push_back(input);
+        self.bytes += bytes;
+        self.entries.push_back(Deferred { input, bytes });
         Ok(())
+    }
+
+    fn remove(&mut self, index: usize) -> Option<Result<Input, ClientError>> {
+        let Deferred { input, bytes } = self.entries.remove(index)?;
+
+        self.bytes -= bytes;
+        Some(input)
     }
 }
 

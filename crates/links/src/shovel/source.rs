@@ -3,7 +3,7 @@
 //! A shovel never requeues a message in order to retry, because a quorum queue in RabbitMQ drops a message after some returns.
 
 use super::checkpoint;
-use super::peer::{Peer, is_reply_to};
+use super::peer::{Peer, READ_BUFFER_BYTES_MAX, is_reply_to};
 use super::problem::Problem;
 use crate::context::{LinkContext, own_queue_name};
 use crate::definition::shovel::{Source, SourceKind};
@@ -28,8 +28,6 @@ const PREFETCH_MAX: u16 = 10_000;
 
 /// The most acks whose transactions are unanswered. Each frees credit, so an honest server answers before it delivers much more.
 const UNANSWERED_ACKS_MAX: usize = 4 * PREFETCH_MAX as usize;
-/// A message keeps its read buffer alive, which is at most one frame and one read.
-const READ_BUFFER_BYTES_MAX: u64 = 192 << 10;
 /// Leaves room for a number within the 255 bytes of a consumer tag.
 const CONSUMER_NAME_BYTES_MAX: usize = 200;
 
@@ -127,7 +125,8 @@ pub(super) fn ack_in_transaction(peer: &mut Peer, messages: &[Held]) {
 
 impl OpenSource {
     /// On Quorate, the channel must be that of a link.
-    pub(super) fn new(peer: Peer, source: &Source, context: &LinkContext) -> Self {
+    pub(super) fn new(mut peer: Peer, source: &Source, context: &LinkContext) -> Self {
+        peer.expect_messages();
         let random = u128::from(context.term.random()) << 64 | u128::from(context.term.random());
 
         Self {

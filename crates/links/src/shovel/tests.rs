@@ -4,8 +4,9 @@ use super::peer::{CHANNEL, Peer};
 use super::problem::Problem;
 use bytes::BytesMut;
 use quorate_amqp::client::ConnectOptions;
-use quorate_amqp::codec::Method;
 use quorate_amqp::codec::method::*;
+use quorate_amqp::codec::{Method, encode_content};
+use quorate_types::Parts;
 use std::time::Duration;
 use tokio::io::{AsyncWriteExt, DuplexStream, duplex};
 use tokio::time::Instant;
@@ -47,6 +48,26 @@ async fn endless_events_in_place_of_a_reply_end_the_connection() {
     tokio::spawn(async move { while server.write_all(&events).await.is_ok() {} });
 
     assert!(matches!(peer.call(BasicQos::default()).await, Err(Problem::Flood)));
+}
+
+#[tokio::test]
+async fn only_a_source_may_send_the_largest_message_in_place_of_a_reply() {
+    for (is_source, body_bytes, received_max) in [(false, 200_000, 3 << 20), (true, 16 << 20, 33 << 20)] {
+        let (mut peer, mut server) = connect().await;
+        if is_source {
+            peer.expect_messages();
+        }
+
+        let mut message = Parts::default();
+        message.put(&frame(CHANNEL, BasicDeliver::default()).freeze());
+        encode_content(CHANNEL, b"\0\0", &vec![0; body_bytes].into(), 128 << 10, &mut message);
+        let message = message.concat();
+        tokio::spawn(async move { while server.write_all(&message).await.is_ok() {} });
+
+        assert!(matches!(peer.call(BasicQos::default()).await, Err(Problem::Flood)));
+        assert!(peer.client.received_bytes() < received_max);
+        assert!(matches!(peer.next_deferred(), Some(Ok(_))));
+    }
 }
 
 #[tokio::test]
