@@ -46,7 +46,7 @@ pub(crate) struct DevArgs {
     ///
     /// The other nodes use the following ports. Peer ports are 10 higher, HTTP ports 20 higher, dashboard
     /// ports 30 higher, AMQP ports 40 higher, and MQTT ports 50 higher. With the default, the AMQP ports start at 5672, the MQTT
-    /// ports at 1883, and those of the management API at 15672, if those are free.
+    /// ports at 1883, and the management ports at 15672, if these ports are free.
     #[arg(long, value_name = "PORT", default_value_t = DEFAULT_BASE_PORT)]
     base_port: u16,
     /// Require clients to log in, and create the user `admin`.
