@@ -201,7 +201,9 @@ class RetryTest(WebhookTest):
         self.create_webhook(receiver.url)
         self.publish(b"a book")
 
-        self.wait_for_state("paused")
+        self.wait_for_state("paused", "410 Gone")
+        self.assertIn("410 Gone", self.cluster.run("link list"))
+        self.assertIn("410 Gone", self.ok(self.request("GET", f"/api/shovels/vhost/%2F/{self.name}"))["reason"])
         self.wait_for_counters(ready=1)
 
         receiver.answer = accept

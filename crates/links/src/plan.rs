@@ -33,7 +33,7 @@ impl Plan {
             key: row.key.clone(),
             id: row.id,
             owner: row.owner.clone().filter(|_| row.key.kind != LinkKind::Move),
-            is_paused: row.is_paused,
+            is_paused: row.is_paused(),
             is_restored: row.is_restored,
             restarts: row.restarts,
             definition: Definition::parse(row.key.kind, &json).map_err(|refusal| refusal.message),

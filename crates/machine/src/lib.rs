@@ -48,7 +48,7 @@ pub use config::annotations::{AnnotationChange, Annotations};
 pub use config::backlog::{BacklogLimit, WhenFull};
 pub use config::backoff::Backoff;
 pub use config::lifetime::{Lifetime, Owner};
-pub use config::link::{Link, LinkChange, LinkId, LinkKey, LinkKind, Links};
+pub use config::link::{Link, LinkChange, LinkId, LinkKey, LinkKind, LinkPause, Links};
 pub use config::namespace::{
     NamespaceConfig, NamespaceProperties, NamespaceSetting, Policy, PolicyKind, PolicyValue,
 };

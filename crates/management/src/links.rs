@@ -185,7 +185,11 @@ fn status_json(request: &ApiRequest<'_>, virtual_host: &str, link: &LinkView) ->
     });
 
     if json["state"] == "terminated" {
-        json["reason"] = if status.reason.is_empty() { status.state.as_str() } else { &status.reason }.into();
+        json["reason"] = match link.pause_reason {
+            Some(reason) => format!("paused: {reason}").into(),
+            None if status.reason.is_empty() => status.state.as_str().into(),
+            None => status.reason.as_str().into(),
+        };
     }
     for (key, field) in [("src-protocol", "src_protocol"), ("dest-protocol", "dest_protocol")] {
         json[field] = link.definition[key].as_str().unwrap_or("amqp091").into();

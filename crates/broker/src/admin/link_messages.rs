@@ -18,6 +18,7 @@ pub(crate) fn row_to_proto(row: &LinkView, namespace: &NamespaceName) -> v1::Lin
         link.kind = "webhook".to_owned();
     }
 
+    let pause_reason = row.pause_reason.filter(|_| link.state() == v1::LinkState::Paused);
     let local_queue =
         row.source_queue.clone().filter(|_| row.source_namespace.as_deref() == Some(namespace.as_str()));
     v1::Link {
@@ -26,6 +27,7 @@ pub(crate) fn row_to_proto(row: &LinkView, namespace: &NamespaceName) -> v1::Lin
         destination: row.destination.clone(),
         source_queue: local_queue.unwrap_or_default(),
         owns_queue: row.owns_queue,
+        pause_reason: pause_reason.unwrap_or_default().to_owned(),
         ..link
     }
 }

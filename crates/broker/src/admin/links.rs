@@ -5,7 +5,7 @@ use crate::auth::Requirement::{ChangePolicies, Global, MessagingIn};
 use crate::data::gateway::Gateway;
 use crate::data::links::{LinkReport, LinkState, LinkStatus, ShardLinks};
 use crate::net::ConnectError;
-use quorate_machine::{Link, LinkKey, LinkKind};
+use quorate_machine::{Link, LinkKey, LinkKind, LinkPause};
 use quorate_types::Permission::Administer;
 use quorate_types::{GroupId, NAME_BYTES_MAX, Reason, Refusal, UserName};
 use serde_json::Value as Json;
@@ -49,6 +49,8 @@ pub struct LinkView {
     pub owner: Option<UserName>,
     /// Whether the link is stopped.
     pub is_paused: bool,
+    /// Why the link has paused itself. `None` if it runs, or if the pause was requested.
+    pub pause_reason: Option<&'static str>,
     /// Whether the link comes from a backup, and has not been resumed since.
     pub is_restored: bool,
     /// The keys of RabbitMQ's parameter, with their values.
@@ -106,7 +108,8 @@ pub(crate) fn prepare(
         return Err(Refusal::invalid(ConnectError::NotAllowed(endpoint)));
     }
 
-    Ok(Link { is_paused, ..Link::new(new.key.clone(), services.new_id(), owner, new.definition.to_string()) })
+    let pause = LinkPause::requested_if(is_paused);
+    Ok(Link { pause, ..Link::new(new.key.clone(), services.new_id(), owner, new.definition.to_string()) })
 }
 
 /// Checks that a new definition leaves behind no queue that a link has bound at its source. That queue would grow forever, and the
@@ -196,7 +199,8 @@ pub(crate) async fn fetch(gateway: &Gateway, group: GroupId, secrets: Secrets) -
         list.links.push(LinkView {
             key: row.key.clone(),
             owner: row.owner.clone(),
-            is_paused: row.is_paused,
+            is_paused: row.is_paused(),
+            pause_reason: explain_pause(row.pause),
             is_restored: row.is_restored,
             definition,
             source: summary.source,
@@ -217,4 +221,11 @@ pub(crate) async fn fetch(gateway: &Gateway, group: GroupId, secrets: Secrets) -
     });
     list.others = statuses.into_iter().map(|(key, status)| LinkReport { key, status }).collect();
     Ok(list)
+}
+
+fn explain_pause(pause: LinkPause) -> Option<&'static str> {
+    match pause {
+        LinkPause::None | LinkPause::Requested => None,
+        LinkPause::DestinationGone => Some("its server has answered 410 Gone"),
+    }
 }

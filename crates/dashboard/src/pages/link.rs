@@ -90,6 +90,10 @@ fn explain(link: &v1::Link) -> String {
         (LinkState::Blocked, Some(error)) => {
             format!("It tries again by itself. The last attempt failed: {}.", error.message)
         }
+        (LinkState::Paused, _) if !link.pause_reason.is_empty() => format!(
+            "It has paused itself, because {}. Its messages wait in its source until you resume it.",
+            link.pause_reason
+        ),
         (LinkState::Paused, _) => "Its messages wait in its source until you resume it.".to_owned(),
         _ => format!("It has moved {moved}."),
     }

@@ -79,7 +79,7 @@ impl<'a> Sources<'a> {
             let members = Member::list(&set.definition.parse().unwrap_or_default()).into_iter();
             let selected = members.filter_map(|Member { upstream, overrides }| {
                 let upstream = sources.find(&upstream)?.clone();
-                let is_paused = upstream.is_paused || set.is_paused;
+                let is_paused = upstream.is_paused || set.is_paused();
                 let restarts = upstream.restarts.wrapping_add(set.restarts);
 
                 Some(Selected { overrides, is_paused, restarts, ..upstream })
@@ -110,7 +110,7 @@ impl<'a> Selected<'a> {
     fn new(row: &'a Link) -> Self {
         let definition = Arc::new(row.definition.parse().unwrap_or_default());
 
-        Self { row, definition, overrides: Map::new(), is_paused: row.is_paused, restarts: row.restarts }
+        Self { row, definition, overrides: Map::new(), is_paused: row.is_paused(), restarts: row.restarts }
     }
 
     /// The name of the object at the upstream.

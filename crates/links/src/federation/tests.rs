@@ -6,7 +6,7 @@ use super::{summarize_set, summarize_upstream};
 use crate::definition::Definition;
 use crate::plan::Plan;
 use quorate_amqp::topology::{Arguments, ExchangeKind, Upstreams};
-use quorate_machine::{Link, LinkKey, LinkKind};
+use quorate_machine::{Link, LinkKey, LinkKind, LinkPause};
 use quorate_types::{QueueName, TopicName};
 use serde_json::{Value as Json, json};
 
@@ -52,7 +52,10 @@ fn policy_selects_one_upstream_a_set_or_all() {
 fn member_of_a_set_replaces_keys_and_is_paused_with_its_set() {
     let upstream =
         row("us", json!({ "uri": "amqp://u:sesame@us", "prefetch-count": 5, "trust-user-id": true }));
-    let set = Link { is_paused: true, ..row("set", json!([{ "upstream": "us", "prefetch-count": 9 }])) };
+    let set = Link {
+        pause: LinkPause::Requested,
+        ..row("set", json!([{ "upstream": "us", "prefetch-count": 9 }]))
+    };
 
     let plan =
         plans(&[queue("q", Upstreams::Set("set".into()))], &[&upstream, &set], "/", |_| false).remove(0);

@@ -14,7 +14,7 @@ use crate::context::{Ending, LinkContext};
 use crate::definition::webhook::Webhook;
 use dispatcher::{Dispatcher, Exit};
 use quorate_broker::{AttachRequest, LinkState, MessageForm, OpenOptions, ShardClient};
-use quorate_machine::{ConsumerMode, LinkChange, OpError, QueueKind};
+use quorate_machine::{ConsumerMode, LinkChange, LinkPause, OpError, QueueKind};
 use quorate_types::{QueueName, Refusal};
 use server::Server;
 use std::time::Duration;
@@ -95,7 +95,7 @@ async fn consume(webhook: &Webhook, context: &LinkContext) -> Result<(), Refusal
     let dispatcher = Dispatcher::new(context, &server, consumer, origin, source.kind);
     if dispatcher.run(queue).await? == Exit::Gone {
         tracing::warn!(namespace = %term.namespace(), link = %key, "pausing a webhook, because its server has answered 410 Gone");
-        term.change(LinkChange::SetPaused(key.clone(), true)).await?;
+        term.change(LinkChange::SetPaused(key.clone(), LinkPause::DestinationGone)).await?;
     }
     Ok(())
 }

@@ -6,7 +6,9 @@ use crate::codec::encoded_len;
 use crate::context::Context;
 use crate::op_error::refuse_if;
 use crate::rows::{self, RowKey};
-use crate::{Answer, KeyHash, Limit, Link, LinkChange, LinkKey, Links, LoadError, OpError, Reply, Shard};
+use crate::{
+    Answer, KeyHash, Limit, Link, LinkChange, LinkKey, LinkPause, Links, LoadError, OpError, Reply, Shard,
+};
 
 /// Each link is a task of the leader, with up to two connections.
 const LINKS_MAX: usize = 1_000;
@@ -29,10 +31,10 @@ impl Shard {
         match change {
             LinkChange::Put(link) => return self.put_link(link, ctx),
             LinkChange::Delete(key) => self.delete_link(key, ctx)?,
-            LinkChange::SetPaused(key, is_paused) => {
+            LinkChange::SetPaused(key, pause) => {
                 let mut link = self.existing_link(key)?.clone();
-                link.is_paused = *is_paused;
-                link.is_restored &= *is_paused;
+                link.pause = *pause;
+                link.is_restored &= link.is_paused();
                 self.store_link(link, ctx);
             }
             LinkChange::Restart(key) => {
@@ -59,7 +61,9 @@ impl Shard {
         links.retain(|_, link| !link.is_deleted);
 
         for link in links.values_mut().map(Arc::make_mut) {
-            link.is_paused = true;
+            if !link.is_paused() {
+                link.pause = LinkPause::Requested;
+            }
             link.is_restored = true;
         }
     }
@@ -89,8 +93,10 @@ impl Shard {
         if let Some(old) = old {
             link.id = old.id;
             link.restarts = old.restarts;
-            link.is_paused |= old.is_paused;
             link.is_restored = old.is_restored;
+            if old.is_paused() {
+                link.pause = old.pause;
+            }
         }
 
         self.store_link(link, ctx);

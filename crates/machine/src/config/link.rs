@@ -21,8 +21,8 @@ pub struct Link {
     pub id: LinkId,
     /// The user with whose permissions the link acts. `None` if a node has stored the link, or if authentication was off.
     pub owner: Option<UserName>,
-    /// Whether the link is stopped.
-    pub is_paused: bool,
+    /// Whether the link is stopped, and why.
+    pub pause: LinkPause,
     /// Whether the link comes from a backup, and has not been resumed since. Its original may still run, and use the same queues.
     pub is_restored: bool,
     /// Whether the row only remains until the leader has deleted the queues of the link. Its key is free for another link.
@@ -43,7 +43,7 @@ impl Link {
             key,
             id,
             owner,
-            is_paused: false,
+            pause: LinkPause::None,
             is_restored: false,
             is_deleted: false,
             restarts: 0,
@@ -59,6 +59,29 @@ impl Link {
     /// The first byte is not that of any kind, so no name has the same hash.
     pub(crate) fn hash_when_deleted(id: &LinkId) -> KeyHash {
         KeyHash::of(&[&[u8::MAX][..], &id[..]].concat())
+    }
+
+    /// Whether the link is stopped until it is resumed.
+    pub fn is_paused(&self) -> bool {
+        self.pause != LinkPause::None
+    }
+}
+
+/// Why a link is stopped until it is resumed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LinkPause {
+    /// The link runs.
+    None,
+    /// An operator, an import or a restore has paused the link.
+    Requested,
+    /// The server of a webhook has answered with the status 410.
+    DestinationGone,
+}
+
+impl LinkPause {
+    /// The result of an operator's choice.
+    pub fn requested_if(is_paused: bool) -> Self {
+        if is_paused { Self::Requested } else { Self::None }
     }
 }
 
@@ -93,7 +116,7 @@ pub enum LinkChange {
     /// Deletes a link. Its row remains in [`Links::deleted`].
     Delete(LinkKey),
     /// Pauses or resumes a link.
-    SetPaused(LinkKey, bool),
+    SetPaused(LinkKey, LinkPause),
     /// Makes the leader stop a link and start it again.
     Restart(LinkKey),
     /// Deletes a link that has done its work. Does nothing if the link was deleted or got another definition since.
@@ -170,12 +193,12 @@ impl fmt::Display for LinkKey {
 /// Leaves out the secrets.
 impl fmt::Debug for Link {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { key, owner, is_paused, restarts, .. } = self;
+        let Self { key, owner, pause, restarts, .. } = self;
 
         f.debug_struct("Link")
             .field("key", key)
             .field("owner", owner)
-            .field("is_paused", is_paused)
+            .field("pause", pause)
             .field("restarts", restarts)
             .finish_non_exhaustive()
     }

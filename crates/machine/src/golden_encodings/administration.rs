@@ -11,8 +11,8 @@ use crate::op::restore::RestoreProgress;
 use crate::op::restore::RestoreStep;
 use crate::op::restore::ShardHeader;
 use crate::{
-    Link, LinkChange, LinkKey, LinkKind, NamespaceConfig, NamespaceProperties, NamespaceSetting, Policy,
-    PolicyKind, PolicyValue, QueueType,
+    Link, LinkChange, LinkKey, LinkKind, LinkPause, NamespaceConfig, NamespaceProperties, NamespaceSetting,
+    Policy, PolicyKind, PolicyValue, QueueType,
 };
 
 use crate::op::applied::Answer;
@@ -232,7 +232,7 @@ pub(super) fn link() -> Link {
         key: LinkKey::new(LinkKind::Shovel, "away"),
         id: [7; 16],
         owner: "anna".parse().ok(),
-        is_paused: true,
+        pause: LinkPause::Requested,
         is_restored: true,
         is_deleted: false,
         restarts: 300,
@@ -240,11 +240,14 @@ pub(super) fn link() -> Link {
     }
 }
 
+pub(super) const LINK_PAUSES: [LinkPause; 3] =
+    [LinkPause::None, LinkPause::Requested, LinkPause::DestinationGone];
+
 pub(super) fn link_changes() -> [LinkChange; 6] {
     [
         LinkChange::Put(link().into()),
         LinkChange::Delete(link().key),
-        LinkChange::SetPaused(link().key, true),
+        LinkChange::SetPaused(link().key, LinkPause::Requested),
         LinkChange::Restart(link().key),
         LinkChange::Finish(link().into()),
         LinkChange::Forget(link().id),

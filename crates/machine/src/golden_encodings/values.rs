@@ -505,6 +505,7 @@ fn nested_values() -> Vec<Example> {
     ];
     all.extend(modes.map(|mode| Example::variant("consumer_mode", mode)));
     all.extend(crate::LinkKind::ALL.map(|kind| Example::variant("link_kind", kind)));
+    all.extend(super::administration::LINK_PAUSES.map(|pause| Example::variant("link_pause", pause)));
     all.extend(super::administration::link_changes().map(|change| Example::variant("link_change", change)));
     let abandonments = [Abandonment::LastConsumerLeft, Abandonment::OwnerEnded];
     all.extend(abandonments.map(|reason| Example::variant("abandonment", reason)));

@@ -5,7 +5,7 @@ use crate::op::restore::RestoreStep;
 
 use crate::config::backlog::WhenFull;
 use crate::config::backoff::Backoff;
-use crate::config::link::{LinkChange, LinkKind};
+use crate::config::link::{LinkChange, LinkKind, LinkPause};
 use crate::config::settings::{ConfigureMode, QueueSetting, TopicSetting};
 use crate::config::{QueueKind, Routing};
 use crate::message::provenance::DeathReason;
@@ -88,6 +88,7 @@ variants! {
     "holding" Holding { One Isolated Several }
     "consumer_mode" ConsumerMode { Normal Exclusive Passive Mover Link }
     "link_kind" LinkKind { Shovel FederationUpstream FederationUpstreamSet Move }
+    "link_pause" LinkPause { None Requested DestinationGone }
     "link_change" LinkChange { Put Delete SetPaused Restart Finish Forget }
     "abandonment" Abandonment { LastConsumerLeft OwnerEnded }
     "run_place" RunLocation { Queued Dead }

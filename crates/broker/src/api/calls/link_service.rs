@@ -5,7 +5,7 @@ use crate::admin::link_messages::{report_to_proto, row_to_proto, without_destina
 use crate::admin::links::{self, LinkList, LinkView, NewLink, Secrets};
 use crate::auth::Requirement::{AnyInNamespace, ChangePolicies, OnAllNames};
 use crate::auth::{VisibleNames, hide_in_refusal, namespace_or_default};
-use quorate_machine::{LinkChange, LinkKey, LinkKind, OpError, ShardOp};
+use quorate_machine::{LinkChange, LinkKey, LinkKind, LinkPause, OpError, ShardOp};
 use quorate_types::Permission::Administer;
 use quorate_types::Refusal;
 use quorate_wire::v1;
@@ -134,8 +134,8 @@ async fn control(
 ) -> Result<v1::ControlLinkResponse, Refusal> {
     let key = parse_key(request.key.as_ref())?;
     let wanted = match request.action() {
-        v1::LinkAction::Pause => LinkChange::SetPaused(key.clone(), true),
-        v1::LinkAction::Resume => LinkChange::SetPaused(key.clone(), false),
+        v1::LinkAction::Pause => LinkChange::SetPaused(key.clone(), LinkPause::Requested),
+        v1::LinkAction::Resume => LinkChange::SetPaused(key.clone(), LinkPause::None),
         v1::LinkAction::Restart => LinkChange::Restart(key.clone()),
         v1::LinkAction::Unspecified => return Err(Refusal::invalid("the request has no action")),
     };

@@ -3,7 +3,7 @@
 use super::{Admin, VirtualHost};
 use crate::admin::links::{self, LinkList, NewLink, Secrets};
 use crate::auth::Requirement::{ChangePolicies, OnAllNames};
-use quorate_machine::{Answer, LinkChange, LinkKey, ShardOp};
+use quorate_machine::{Answer, LinkChange, LinkKey, LinkPause, ShardOp};
 use quorate_types::Permission::Administer;
 use quorate_types::Refusal;
 
@@ -44,7 +44,9 @@ impl Admin {
         key: &LinkKey,
         is_paused: bool,
     ) -> Result<(), Refusal> {
-        self.change_link(host, LinkChange::SetPaused(key.clone(), is_paused)).await.map(drop)
+        self.change_link(host, LinkChange::SetPaused(key.clone(), LinkPause::requested_if(is_paused)))
+            .await
+            .map(drop)
     }
 
     /// Makes a link close its connections and start again.

@@ -28,7 +28,7 @@ pub(super) async fn describe(client: &Client, key: &v1::LinkKey, output: Output)
         ("owner", Some(link.owner.clone())),
         ("state", Some(link.state().label().to_owned())),
         ("since", (link.state_since_ms > 0).then(|| time::format_seconds(link.state_since_ms))),
-        ("reason", link.error.as_ref().map(error_text)),
+        ("reason", reason(&link)),
         ("node", unless_zero(link.node)),
         ("moved", Some(link.moved.to_string())),
         ("pending", Some(link.pending.to_string())),
@@ -66,6 +66,7 @@ pub(crate) fn document(link: &v1::Link) -> Value {
         "state": link.state().label(),
         "state_since_ms": Some(link.state_since_ms).filter(|ms| *ms > 0),
         "error": error,
+        "pause_reason": Some(&link.pause_reason).filter(|reason| !reason.is_empty()),
         "node": Some(link.node).filter(|node| *node > 0),
         "moved": link.moved,
         "pending": link.pending,
@@ -74,16 +75,20 @@ pub(crate) fn document(link: &v1::Link) -> Value {
     })
 }
 
-/// The state, with the reason if the link is blocked.
+/// The state, with its reason if it has one.
 fn state_text(link: &v1::Link) -> String {
-    match &link.error {
-        Some(error) => format!("blocked: {}", error_text(error)),
-        None if link.state() == v1::LinkState::Unspecified => "-".to_owned(),
-        None => link.state().label().to_owned(),
+    let state = link.state();
+
+    match reason(link) {
+        Some(reason) => format!("{}: {reason}", state.label()),
+        None if state == v1::LinkState::Unspecified => "-".to_owned(),
+        None => state.label().to_owned(),
     }
 }
 
-/// The text can come from a remote server, so it must not start a line of its own.
-fn error_text(error: &v1::Error) -> String {
-    terminal::escape_line(&error.message)
+/// Why the link is blocked or paused. The text can come from a remote server, so it must not start a line of its own.
+fn reason(link: &v1::Link) -> Option<String> {
+    let text = link.error.as_ref().map_or(&link.pause_reason, |error| &error.message);
+
+    (!text.is_empty()).then(|| terminal::escape_line(text))
 }

@@ -1,7 +1,7 @@
 //! Tests of the rows of links.
 
 use crate::common::{Driver, reason};
-use quorate_machine::{Answer, Link, LinkChange, LinkKey, LinkKind, Reply, ShardOp};
+use quorate_machine::{Answer, Link, LinkChange, LinkKey, LinkKind, LinkPause, Reply, ShardOp};
 use quorate_types::Reason;
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ fn new_definition_keeps_the_id_and_the_pause() {
         change(&mut driver, LinkChange::Put(link("a", 1, "old"))),
         Ok(Answer::Created { is_new: true })
     );
-    change(&mut driver, LinkChange::SetPaused(key("a"), true)).unwrap();
+    change(&mut driver, LinkChange::SetPaused(key("a"), LinkPause::DestinationGone)).unwrap();
     change(&mut driver, LinkChange::Restart(key("a"))).unwrap();
 
     assert_eq!(
@@ -32,7 +32,8 @@ fn new_definition_keeps_the_id_and_the_pause() {
         Ok(Answer::Created { is_new: false })
     );
 
-    let expected = Link { is_paused: true, restarts: 1, ..Link::clone(&link("a", 1, "new")) };
+    let expected =
+        Link { pause: LinkPause::DestinationGone, restarts: 1, ..Link::clone(&link("a", 1, "new")) };
     assert_eq!(driver.reloaded().shard().unwrap().links().get(&key("a")), Some(&Arc::new(expected)));
     driver.check();
 }
@@ -97,7 +98,8 @@ fn restored_link_is_paused() {
 
     let (restored, _) = crate::properties::backup::backup_and_restore(&driver, 10, 1_000);
 
-    let expected = Link { is_paused: true, is_restored: true, ..Link::clone(&link("a", 1, "secret")) };
+    let expected =
+        Link { pause: LinkPause::Requested, is_restored: true, ..Link::clone(&link("a", 1, "secret")) };
     assert_eq!(restored.state().links().deleted().count(), 0);
     assert_eq!(restored.state().links().get(&key("a")), Some(&Arc::new(expected)));
     assert!(!format!("{:?}", restored.state().links()).contains("secret"));
