@@ -124,6 +124,9 @@ async fn move_ends_when_its_source_is_deleted() -> Result<()> {
         Ok(())
     })
     .await?;
+    let finished = client.links().await?.links.remove(0);
+    assert_eq!((finished.source.as_str(), finished.destination.as_str()), ("queue from", "queue to"));
+
     let outcome = moving.finish().await?;
     assert_eq!((outcome.moved, outcome.refusal), (cluster.counters("to").await?.ready, None));
 

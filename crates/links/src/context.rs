@@ -3,8 +3,9 @@
 use crate::memory::NodeMemory;
 use crate::plan::Plan;
 use quorate_amqp_server::AmqpServer;
-use quorate_broker::{Broker, Client, LinkMonitor, LinkTerm};
+use quorate_broker::{Broker, Client, LinkEnds, LinkMonitor, LinkTerm};
 use quorate_machine::{LinkId, LinkKey};
+use quorate_types::NamespaceName;
 use ring::digest::{SHA256, digest};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
@@ -47,7 +48,10 @@ impl LinkContext {
     /// `former` is the context in which the same link has run until now.
     pub(crate) fn new(node: &Node, term: &LinkTerm, plan: &Plan, former: Option<&Self>) -> Self {
         let monitor = former.map_or_else(|| term.report(plan.key.clone()), |former| former.monitor.clone());
-        monitor.update(|status| status.labels.clone_from(&plan.labels));
+        monitor.update(|status| {
+            status.labels.clone_from(&plan.labels);
+            status.ends = ends_of(plan, term.namespace());
+        });
 
         Self {
             term: term.clone(),
@@ -72,6 +76,16 @@ impl LinkContext {
 /// The name of the queue that a link binds to its source exchange.
 pub(crate) fn own_queue_name(id: &LinkId) -> String {
     format!("quorate.link.{}", public_id(id))
+}
+
+fn ends_of(plan: &Plan, namespace: &NamespaceName) -> LinkEnds {
+    let Ok(definition) = &plan.definition else { return LinkEnds::default() };
+    let summary = definition.summary();
+
+    let is_local = summary.source_namespace.as_deref() == Some(namespace.as_str());
+    let local_queue = is_local.then(|| summary.source_queue.unwrap_or_else(|| own_queue_name(&plan.id)));
+
+    LinkEnds { source: summary.source, destination: summary.destination, local_queue }
 }
 
 fn public_id(id: &LinkId) -> String {

@@ -1,7 +1,7 @@
 //! Converts links and their statuses to protobuf messages.
 
 use super::links::LinkView;
-use crate::data::links::{LinkReport, LinkState, LinkStatus};
+use crate::data::links::{LinkEnds, LinkReport, LinkState, LinkStatus};
 use quorate_machine::{LinkKey, LinkKind};
 use quorate_types::{HIDDEN_NAME, NamespaceName, Reason, Refusal};
 use quorate_wire::{error_of, v1};
@@ -32,12 +32,13 @@ pub(crate) fn row_to_proto(row: &LinkView, namespace: &NamespaceName) -> v1::Lin
     }
 }
 
-/// A link that has no row. If federation has derived it, its labels name its ends.
+/// A link that has no row, because it has finished or federation has derived it.
 pub(crate) fn report_to_proto(report: &LinkReport) -> v1::Link {
     let link = to_proto(&report.key, Some(&report.status));
     let label = |name: &str| report.status.labels.get(name).map_or("", String::as_str);
     if report.status.labels.is_empty() {
-        return link;
+        let LinkEnds { source, destination, .. } = report.status.ends.clone();
+        return v1::Link { source, destination, ..link };
     }
 
     let object = label("type");
@@ -55,6 +56,11 @@ pub(crate) fn without_destination(link: v1::Link) -> v1::Link {
     let error = link.error.clone().map(|error| v1::Error { message, ..error });
 
     v1::Link { owner: String::new(), destination: HIDDEN_NAME.to_owned(), error, ..link }
+}
+
+/// A link for a caller who may see only its state and its counts.
+pub(crate) fn without_ends(link: v1::Link) -> v1::Link {
+    v1::Link { source: HIDDEN_NAME.to_owned(), ..without_destination(link) }
 }
 
 fn to_proto(key: &LinkKey, status: Option<&LinkStatus>) -> v1::Link {

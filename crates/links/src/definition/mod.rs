@@ -75,7 +75,7 @@ impl Definition {
         }
     }
 
-    fn summary(&self) -> LinkSummary {
+    pub(crate) fn summary(&self) -> LinkSummary {
         match self {
             Self::Shovel(shovel) => shovel.summary(),
             Self::Webhook(webhook) => webhook.summary(),

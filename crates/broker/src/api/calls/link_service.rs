@@ -1,7 +1,7 @@
 //! The calls of `quorate.v1.Links`. Unlike the management API, they also serve a user who may only move messages.
 
 use super::{Admin, VirtualHost, calls, moves};
-use crate::admin::link_messages::{report_to_proto, row_to_proto, without_destination};
+use crate::admin::link_messages::{report_to_proto, row_to_proto, without_destination, without_ends};
 use crate::admin::links::{self, LinkList, LinkView, NewLink, Secrets};
 use crate::auth::Requirement::{AnyInNamespace, ChangePolicies, OnAllNames};
 use crate::auth::{VisibleNames, hide_in_refusal, namespace_or_default};
@@ -121,10 +121,11 @@ async fn describe(
         return Ok(v1::DescribeLinkResponse { link: Some(link), may_change });
     }
 
-    // A finished move has no owner, but its name is random, and its report has only counts.
+    // A finished move has no owner, but its name is random, so a caller who knows it may see the counts.
     let report =
         list.others.iter().find(|report| report.key == key && (sees_all || key.kind == LinkKind::Move));
     let link = report.map(report_to_proto).ok_or(OpError::LinkNotFound(key))?;
+    let link = if sees_all { link } else { without_ends(link) };
     Ok(v1::DescribeLinkResponse { link: Some(link), may_change: false })
 }
 

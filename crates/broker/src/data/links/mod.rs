@@ -2,7 +2,7 @@
 
 mod status;
 
-pub use status::{LinkMonitor, LinkReport, LinkState, LinkStatus};
+pub use status::{LinkEnds, LinkMonitor, LinkReport, LinkState, LinkStatus};
 
 use crate::auth::AccessControl;
 use crate::config::links::{Endpoint, LinksConfig};

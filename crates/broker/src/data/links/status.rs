@@ -55,6 +55,20 @@ pub struct LinkStatus {
     pub is_exactly_once: bool,
     /// Describes a link that has no row of its own.
     pub labels: BTreeMap<String, String>,
+    /// The source and the destination, which remain known after the row is deleted.
+    #[serde(default)]
+    pub ends: LinkEnds,
+}
+
+/// The source and the destination of a link, without secrets.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LinkEnds {
+    /// Describes the source for people.
+    pub source: String,
+    /// Describes the destination for people.
+    pub destination: String,
+    /// The queue that the link consumes, if that is in the link's own namespace.
+    pub local_queue: Option<String>,
 }
 
 /// The status of a link, with its name.
