@@ -15,6 +15,8 @@ impl v1::QueueHealth {
         self.queued_dead_letters += other.queued_dead_letters;
         self.failed += other.failed;
         self.next_release_ms = self.next_release_ms.into_iter().chain(other.next_release_ms).min();
+        self.has_blocked_link |= other.has_blocked_link;
+        self.has_paused_link |= other.has_paused_link;
     }
 }
 

@@ -72,6 +72,35 @@ async fn missing_or_full_destination_blocks_a_link_and_costs_no_message() -> Res
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lists_and_statistics_say_that_the_link_of_a_queue_has_stopped() -> Result<()> {
+    let cluster = start_cluster(3).await?;
+    let client = cluster.client(0)?;
+    Application::connect(&cluster, ConnectOptions::default()).await?.declare("from", json!({})).await?;
+
+    let definition = json!({ "src-queue": "from", "dest-uri": "amqp://127.0.0.1:1", "dest-queue": "to" });
+    put(&client, "away", definition).await?;
+    wait_for_block(&client, "away", "destination").await?;
+
+    for node in 0..3 {
+        let client = cluster.client(node)?;
+        let listed = client.queues().await?.into_iter().find(|queue| queue.name == "from");
+
+        for queue in [listed, client.describe_queue("from").await?.queue] {
+            assert!(queue.and_then(|queue| queue.health).is_some_and(|health| health.has_blocked_link));
+        }
+    }
+
+    client.control_link(&key("away"), LinkAction::Pause).await?;
+    wait_for_link(&client, "away", |link| link.state() == LinkState::Paused).await?;
+
+    let groups = client.stats(10).await?.into_iter().flat_map(|node| node.groups);
+    let reported = groups.flat_map(|group| group.queues).find(|queue| queue.name == "from");
+    assert!(reported.and_then(|queue| queue.health).is_some_and(|health| health.has_paused_link));
+
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn retries_do_not_flood_the_other_queues_of_an_exchange() -> Result<()> {
     let (cluster, mut application) = start().await?;
     let client = cluster.client(0)?;

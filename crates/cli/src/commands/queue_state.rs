@@ -17,6 +17,8 @@ pub(super) fn format_state(backlog: &Backlog) -> String {
         Condition::ReadsStream => "reads a stream",
         Condition::Losing { .. } if backlog.stats.consumers == 0 => "no consumer, messages fail",
         Condition::Losing { .. } => "more fail than are acked",
+        Condition::LinkBlocked => "link blocked",
+        Condition::LinkPaused => "link paused",
         Condition::NoConsumer => "no consumer",
         Condition::Starting => "just attached",
         Condition::KeepsUp => "keeps up",

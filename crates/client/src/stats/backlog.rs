@@ -59,6 +59,10 @@ pub enum Condition {
     Delays,
     /// The queue is the position of a consumer in a stream, which is not stuck.
     ReadsStream,
+    /// No consumer is attached, because the link that should consume the queue is blocked.
+    LinkBlocked,
+    /// No consumer is attached, because the link that should consume the queue is paused.
+    LinkPaused,
     /// No consumer is attached.
     NoConsumer,
     /// The queue is not behind, and no backlog is building up.
@@ -173,18 +177,30 @@ fn diagnose(stats: &v1::QueueStats, now_ms: u64) -> Condition {
         _ if stats.pause.is_some() => Condition::Paused,
         v1::QueuePurpose::DeadEnd if stats.routed > 0 => Condition::DeadEnd,
         // A delay queue or a dead-letter queue can hold ordinary messages on another shard.
-        _ if is_behind && stats.consumers == 0 => Condition::NoConsumer,
+        _ if is_behind && stats.consumers == 0 => cause_of_missing_consumer(stats),
         v1::QueuePurpose::DeadLetters if !is_behind => Condition::HoldsDeadLetters,
         _ if minute.failed > minute.acked.max(FAILED_RATE_MIN) => Condition::Losing { failed: minute.failed },
         _ if is_behind => cause_of_delay(stats, minute, now_ms),
         v1::QueuePurpose::Delay => Condition::Delays,
         v1::QueuePurpose::StreamReader => Condition::ReadsStream,
-        _ if stats.consumers == 0 => Condition::NoConsumer,
+        _ if stats.consumers == 0 => cause_of_missing_consumer(stats),
         // Messages that wait for a retry count as delayed, so a queue can fail without falling behind.
         _ if minute.retried > FAILED_RATE_MIN && is_failing(stats, minute) => {
             Condition::Failing { retried: minute.retried }
         }
         _ => trend_of_queue(stats, now_ms),
+    }
+}
+
+fn cause_of_missing_consumer(stats: &v1::QueueStats) -> Condition {
+    let health = stats.health.unwrap_or_default();
+
+    if health.has_blocked_link {
+        Condition::LinkBlocked
+    } else if health.has_paused_link {
+        Condition::LinkPaused
+    } else {
+        Condition::NoConsumer
     }
 }
 
@@ -350,6 +366,20 @@ mod tests {
         assert_eq!(condition(&aged(1_000), [900, 30, 0, 0]), Condition::KeepsUp);
         assert_eq!(condition(&aged(10_000), [90, 88, 0, 0]), Condition::KeepsUp);
         assert_eq!(condition(&one_long_job, [1, 0, 0, 0]), Condition::KeepsUp);
+    }
+
+    #[test]
+    fn stopped_link_explains_a_missing_consumer() {
+        let judge = |health, age_ms| {
+            condition(&v1::QueueStats { consumers: 0, health: Some(health), ..aged(age_ms) }, [0; 4])
+        };
+        let blocked = v1::QueueHealth { has_blocked_link: true, ..Default::default() };
+        let paused = v1::QueueHealth { has_paused_link: true, ..Default::default() };
+
+        for age_ms in [0, 240_000] {
+            assert_eq!(judge(blocked, age_ms), Condition::LinkBlocked);
+            assert_eq!(judge(paused, age_ms), Condition::LinkPaused);
+        }
     }
 
     #[test]

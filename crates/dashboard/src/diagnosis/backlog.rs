@@ -55,6 +55,8 @@ impl Explain for Backlog {
             Condition::Losing { failed } => {
                 format!("{}/s of its messages are rejected, expire or overflow", format_rate(Some(failed)))
             }
+            Condition::LinkBlocked => "its link is blocked".to_owned(),
+            Condition::LinkPaused => "its link is paused".to_owned(),
             Condition::NoConsumer => "it has no consumer".to_owned(),
             Condition::KeepsUp => "it keeps up".to_owned(),
             Condition::Starting => "a consumer has just attached".to_owned(),

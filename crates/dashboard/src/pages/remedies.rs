@@ -65,6 +65,7 @@ pub(super) fn remedies(
             )]
         }
         Condition::NoConsumer | Condition::Losing { .. } => vec![for_missing_consumer(backlog, config)],
+        Condition::LinkBlocked | Condition::LinkPaused => vec![for_stopped_link(visit)],
         Condition::Unserved => {
             vec![Advice::new(
                 "Start another consumer.",
@@ -110,6 +111,11 @@ pub(super) fn remedies(
         remedies.push(advice.button(Button::link("Review them", visit.link_to("/dead-letters", name))));
     }
     remedies
+}
+
+fn for_stopped_link(visit: &Visit) -> Advice {
+    Advice::new("Check its link.", "The link takes no messages until it runs again.")
+        .button(Button::link("Open the links", visit.link("/links")))
 }
 
 fn for_missing_consumer(backlog: &Backlog, config: &v1::QueueConfig) -> Advice {

@@ -4,6 +4,7 @@ use super::ClusterService;
 use super::reports::{call_peer, role};
 use crate::admin::millis;
 use crate::admin::node_status::NodeStatus;
+use crate::admin::stopped_links::StoppedLinks;
 use crate::admin::topology::convert::{activity_to_proto, health_to_proto, pause_to_proto};
 use crate::observe::sessions::is_mqtt_session;
 use crate::observe::stats::{GroupStats, REPORTED_MAX};
@@ -88,6 +89,11 @@ fn add_leader_stats(status: &NodeStatus, groups: &mut [v1::GroupStats], limit: u
             summaries.iter().filter_map(|summary| shard.queue_stats(&summary.name)).collect()
         });
         group.queues = rows.iter().map(queue_to_proto).collect();
+
+        let stopped = StoppedLinks::new(status.gateway.links().reports_of(GroupId::new(group.group)));
+        for queue in &mut group.queues {
+            stopped.mark(&queue.name, queue.consumers, queue.health.as_mut());
+        }
     }
 }
 

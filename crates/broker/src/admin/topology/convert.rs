@@ -229,6 +229,8 @@ pub(crate) fn health_to_proto(health: &QueueHealth) -> v1::QueueHealth {
         queued_dead_letters: health.queued_dead_letters,
         failed: health.failed,
         next_release_ms: health.next_release.map(Millis::get),
+        // Only the leader knows the states of links: see `StoppedLinks`.
+        ..v1::QueueHealth::default()
     }
 }
 

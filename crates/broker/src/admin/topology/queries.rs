@@ -3,6 +3,7 @@
 
 use super::annotations;
 use crate::admin::hidden_names::as_seen_by;
+use crate::admin::stopped_links::mark_queues;
 use crate::admin::topology::changes::query_spread;
 use crate::admin::topology::convert::{owner_to_proto, producer_to_proto, queue_details, topic_details};
 use crate::admin::topology::merge::{self, page};
@@ -87,7 +88,8 @@ pub(crate) async fn fetch_queue(
     let shards = shards(gateway, &request.namespace, request.shard).await?;
     let responses = query_shards(gateway, shards, request.shard, local, remote).await;
     // After an interrupted change, a queue may exist on only some of the shards.
-    let details = merge::queue_details(skip_not_found(responses, Reason::QueueNotFound)?);
+    let mut details = merge::queue_details(skip_not_found(responses, Reason::QueueNotFound)?);
+    mark_queues(gateway, &request.namespace, details.queue.as_mut_slice()).await;
 
     as_seen_by(details, &caller, &request.namespace)
 }

@@ -187,6 +187,20 @@ impl Gateway {
         links_of(&self.query(group, Target::Links(true), self.deadline()).await?)
     }
 
+    /// The statuses of a shard's links. Empty if its leader does not answer. If the local replica has no link, this asks no other
+    /// node.
+    pub(crate) async fn query_link_reports(&self, group: GroupId) -> Vec<LinkReport> {
+        if self.node_with_replicas(&[group]).is_some() {
+            return self.query_links(group).await.map(|links| links.reports).unwrap_or_default();
+        }
+
+        let Ok(replica) = self.local_group(group).map(|local| local.group) else { return Vec::new() };
+        if replica.read(|machine| machine.shard().is_none_or(|shard| shard.links().is_empty())) {
+            return Vec::new();
+        }
+        self.link_reports(&replica).await.unwrap_or_default()
+    }
+
     async fn link_reports(&self, replica: &Group) -> Option<Vec<LinkReport>> {
         let group = replica.id();
         let leadership = replica.leadership().borrow().clone();

@@ -11,6 +11,7 @@ pub(crate) mod shard;
 use super::merge::{self, PAGE_MAX};
 use super::queries::shards;
 use crate::admin::hidden_names::as_seen_by;
+use crate::admin::stopped_links::mark_queues;
 use crate::auth::{Caller, VisibleNames};
 use crate::data::gateway::{Gateway, ShardLocation};
 use crate::observe::sessions::is_mqtt_session;
@@ -82,8 +83,12 @@ pub(crate) fn fetch_queues<'a>(
         }
         let page = selection::queues(summaries, request, gateway.leader_clock().wall())?;
         let parts = fetch_page(gateway, &sources, Kind::Queues, &page, |r| r.queues, |s| &s.name).await?;
+
+        let mut queues: Vec<v1::Queue> = parts.into_iter().map(merge::queue).collect();
+        mark_queues(gateway, &request.namespace, &mut queues).await;
+
         Ok(v1::ListQueuesResponse {
-            queues: as_seen_by(parts.into_iter().map(merge::queue).collect(), &caller, &request.namespace)?,
+            queues: as_seen_by(queues, &caller, &request.namespace)?,
             has_more: page.has_more(),
             total: page.total,
             skipped: page.skipped,

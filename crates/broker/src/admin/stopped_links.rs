@@ -1,0 +1,51 @@
+//! Marks the queues that have no consumer because their link is blocked or paused.
+
+use crate::data::gateway::Gateway;
+use crate::data::links::{LinkReport, LinkState};
+use quorate_wire::v1;
+use std::collections::BTreeSet;
+
+/// The names of the queues of one shard whose links do not run.
+#[derive(Default)]
+pub(crate) struct StoppedLinks {
+    blocked: BTreeSet<String>,
+    paused: BTreeSet<String>,
+}
+
+impl StoppedLinks {
+    pub(crate) fn new(reports: Vec<LinkReport>) -> Self {
+        let mut stopped = Self::default();
+
+        for LinkReport { status, .. } in reports {
+            match status.state {
+                LinkState::Blocked => stopped.blocked.extend(status.ends.local_queue),
+                LinkState::Paused => stopped.paused.extend(status.ends.local_queue),
+                LinkState::Starting | LinkState::Running | LinkState::Waiting | LinkState::Finished => {}
+            }
+        }
+        stopped
+    }
+
+    pub(crate) fn mark(&self, queue: &str, consumers: u32, health: Option<&mut v1::QueueHealth>) {
+        if let Some(health) = health.filter(|_| consumers == 0) {
+            health.has_blocked_link = self.blocked.contains(queue);
+            health.has_paused_link = self.paused.contains(queue);
+        }
+    }
+}
+
+/// Marks the queues of a namespace. Their descriptions are useful without the marks, so a failure is ignored.
+pub(crate) async fn mark_queues(gateway: &Gateway, namespace: &str, queues: &mut [v1::Queue]) {
+    if queues.iter().all(|queue| queue.consumers > 0) {
+        return;
+    }
+
+    // A namespace with several shards has no links.
+    let location = gateway.shards(namespace).await.and_then(|shards| shards.given_or_only(None));
+    let Ok(location) = location else { return };
+    let stopped = StoppedLinks::new(Box::pin(gateway.query_link_reports(location.group)).await);
+
+    for queue in queues {
+        stopped.mark(&queue.name, queue.consumers, queue.health.as_mut());
+    }
+}
