@@ -177,9 +177,17 @@ impl Client {
     /// Deletes a user.
     ///
     /// # Errors
-    /// [`CallError`]: `USER_NOT_FOUND`, `PERMISSION_DENIED`, or no answer.
+    /// [`CallError`]: `USER_NOT_FOUND`, `PERMISSION_DENIED`, `INVALID_ARGUMENT` for the last administrator, or no answer.
     pub async fn delete_user(&self, user: &str) -> Result<(), CallError> {
-        let request = v1::DeleteUserRequest { user: user.to_owned() };
+        self.delete_user_from(v1::DeleteUserRequest { user: user.to_owned(), allow_no_administrator: false })
+            .await
+    }
+
+    /// Like [`Client::delete_user`], with all fields of the request.
+    ///
+    /// # Errors
+    /// As for [`Client::delete_user`].
+    pub async fn delete_user_from(&self, request: v1::DeleteUserRequest) -> Result<(), CallError> {
         let (result, retried) =
             self.call_reporting_retry(request, async |node, r| node.access().delete_user(r).await).await;
 

@@ -60,12 +60,10 @@ pub(crate) async fn delete_many(request: &ApiRequest<'_>) -> Reply {
         body["users"].as_array().ok_or_else(|| ApiError::invalid("the field users must be a list"))?;
     let names: BTreeSet<&str> = names.iter().filter_map(Json::as_str).collect();
 
-    for user in users {
-        if names.contains(user.name.as_str()) {
-            request.admin.change_access(AccessChange::DeleteUser { user: user.name.clone() }).await?;
-        }
-    }
+    let named = users.iter().filter(|user| names.contains(user.name.as_str()));
+    let deletions = named.map(|user| AccessChange::DeleteUser { user: user.name.clone() }).collect();
 
+    request.admin.change_access_in_order(deletions).await?;
     no_content()
 }
 

@@ -2,9 +2,9 @@
 
 use crate::admin::definitions::fields::Fields;
 use crate::admin::definitions::users::{add_permissions, permissions_json, topic_permission};
-use crate::admin::read_system;
 use crate::admin::topology::merge::page_size;
-use crate::auth::{NameMatcher, Passwords, tags};
+use crate::admin::{administrators, read_system};
+use crate::auth::{Caller, NameMatcher, Passwords, tags};
 use crate::data::gateway::Gateway;
 use quorate_amqp::topology::namespace_of;
 use quorate_machine::{
@@ -31,6 +31,19 @@ impl AccessService {
         gateway.call(GroupId::SYSTEM, SystemOp::Access(change), gateway.deadline()).await?;
         // Wait for the local replica, so that the next call through this node sees the change.
         gateway.caught_up_replica(GroupId::SYSTEM, gateway.deadline()).await.map(|_| R::default())
+    }
+
+    /// Like [`Self::change`], unless that removes the last administrator without the caller's consent.
+    async fn change_guarded<R: Default>(
+        &self,
+        change: AccessChange,
+        caller: &Caller,
+        allows_no_administrator: bool,
+    ) -> Result<R, Refusal> {
+        if !allows_no_administrator {
+            administrators::check_one_remains(&self.gateway, caller, std::slice::from_ref(&change)).await?;
+        }
+        self.change(change).await
     }
 
     pub(crate) async fn create_user(
@@ -85,6 +98,7 @@ impl AccessService {
     pub(crate) async fn update_user(
         &self,
         request: &v1::UpdateUserRequest,
+        caller: &Caller,
     ) -> Result<v1::UpdateUserResponse, Refusal> {
         let user = user(&request.user)?;
         let password = match (&request.password, request.remove_password) {
@@ -118,7 +132,8 @@ impl AccessService {
             change.topic_permissions.push(TopicPermissionChange::Set(permission));
         }
 
-        self.change(AccessChange::ChangeUser { user, change }).await
+        self.change_guarded(AccessChange::ChangeUser { user, change }, caller, request.allow_no_administrator)
+            .await
     }
 
     async fn is_current_password(&self, user: &UserName, password: Option<&str>) -> Result<bool, Refusal> {
@@ -133,8 +148,11 @@ impl AccessService {
     pub(crate) async fn delete_user(
         &self,
         request: &v1::DeleteUserRequest,
+        caller: &Caller,
     ) -> Result<v1::DeleteUserResponse, Refusal> {
-        self.change(AccessChange::DeleteUser { user: user(&request.user)? }).await
+        let change = AccessChange::DeleteUser { user: user(&request.user)? };
+
+        self.change_guarded(change, caller, request.allow_no_administrator).await
     }
 
     pub(crate) async fn list_users(
@@ -159,10 +177,11 @@ impl AccessService {
     pub(crate) async fn put_role(
         &self,
         request: &v1::PutRoleRequest,
+        caller: &Caller,
     ) -> Result<v1::PutRoleResponse, Refusal> {
         let role = parse_role(&request.role.clone().unwrap_or_default())?;
 
-        self.change(AccessChange::PutRole { role }).await
+        self.change_guarded(AccessChange::PutRole { role }, caller, false).await
     }
 
     pub(crate) async fn delete_role(
@@ -193,21 +212,11 @@ fn select_users(
     let page: Vec<_> =
         users[skipped..].iter().take(page_size(request.limit)).map(|user| user_to_proto(user)).collect();
 
-    let administers = |role: &&Arc<RoleRecord>| {
-        role.grants.iter().any(|grant| grant.permits_everywhere(Permission::Administer))
-    };
-    let admin_roles: BTreeSet<&str> =
-        roles.iter().filter(administers).map(|role| role.name.as_str()).chain([RoleName::ADMIN]).collect();
-    let administrators = users.iter().filter(|user| {
-        tags::is_administrator(&user.tags)
-            || user.roles.iter().any(|role| admin_roles.contains(role.as_str()))
-    });
-
     v1::ListUsersResponse {
         has_more: skipped + page.len() < users.len(),
         total: users.len() as u64,
         skipped: skipped as u64,
-        administrators: administrators.count() as u64,
+        administrators: administrators::count(&users, roles) as u64,
         users: page,
     }
 }

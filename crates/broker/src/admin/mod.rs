@@ -1,6 +1,7 @@
 //! The calls that manage and inspect a cluster: its topology, users, quotas, nodes and backups.
 
 pub(crate) mod access;
+pub(crate) mod administrators;
 pub(crate) mod backup;
 pub(crate) mod cluster;
 pub mod definitions;

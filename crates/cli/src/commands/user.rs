@@ -7,7 +7,7 @@ use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::output::{Column, Output};
 use quorate_cli_core::process::secrets;
 use quorate_client::{Client, v1};
-use quorate_types::{Refusal, RoleName};
+use quorate_types::Refusal;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
@@ -79,31 +79,14 @@ pub(crate) struct Consent {
 }
 
 impl Consent {
-    /// Connects, unless `change` would remove the last administrator without `--yes`.
-    async fn connect(
-        &self,
-        args: &ClientArgs,
-        name: &str,
-        change: impl FnOnce(v1::User) -> Option<v1::User>,
-    ) -> Result<Client, Failure> {
-        let client = args.connect().await?;
-
-        // If the users cannot be listed, the change itself reports why.
-        if !self.yes
-            && client.is_last_administrator(name).await.unwrap_or(false)
-            && !client.user(name).await?.and_then(change).is_some_and(|user| has_admin_role_or_tag(&user))
-        {
-            return Err(Failure::Usage(format!(
-                "{name} is the last administrator, and no other user could manage users: add another one first, or add --yes"
-            )));
+    /// A request that changes nothing yet.
+    fn update_of(&self, name: &str) -> v1::UpdateUserRequest {
+        v1::UpdateUserRequest {
+            user: name.to_owned(),
+            allow_no_administrator: self.yes,
+            ..Default::default()
         }
-        Ok(client)
     }
-}
-
-fn has_admin_role_or_tag(user: &v1::User) -> bool {
-    user.roles.iter().any(|role| role == RoleName::ADMIN)
-        || user.tags.iter().any(|tag| tag == "administrator")
 }
 
 #[derive(Debug, Subcommand)]
@@ -215,14 +198,20 @@ pub(crate) async fn run(command: UserCommand, args: ClientArgs, output: Output) 
             )
         }
         UserCommand::Roles { name, roles, consent } => {
-            let change = |user| Some(v1::User { roles: roles.clone(), ..user });
-            consent.connect(&args, &name, change).await?.set_roles(&name, &roles).await?;
+            let new = Some(v1::Roles { names: roles.clone() });
+            args.connect()
+                .await?
+                .update_user(v1::UpdateUserRequest { roles: new, ..consent.update_of(&name) })
+                .await?;
             let text = join_or_none(&roles);
             output.result(format!("roles of user {name}: {text}"), &json!({ "user": name, "roles": roles }))
         }
         UserCommand::Tags { name, tags, consent } => {
-            let change = |user| Some(v1::User { tags: tags.clone(), ..user });
-            consent.connect(&args, &name, change).await?.set_tags(&name, &tags).await?;
+            let new = Some(v1::Tags { names: tags.clone() });
+            args.connect()
+                .await?
+                .update_user(v1::UpdateUserRequest { tags: new, ..consent.update_of(&name) })
+                .await?;
             let text = join_or_none(&tags);
             output.result(format!("tags of user {name}: {text}"), &json!({ "user": name, "tags": tags }))
         }
@@ -231,7 +220,8 @@ pub(crate) async fn run(command: UserCommand, args: ClientArgs, output: Output) 
         }
         UserCommand::List => output.list(&args.connect().await?.users().await?, COLUMNS, document),
         UserCommand::Delete { name, consent } => {
-            consent.connect(&args, &name, |_| None).await?.delete_user(&name).await?;
+            let request = v1::DeleteUserRequest { user: name.clone(), allow_no_administrator: consent.yes };
+            args.connect().await?.delete_user_from(request).await?;
             output.result(format!("deleted user {name}"), &json!({ "user": name }))
         }
         UserCommand::Whoami => show_caller(&args.connect().await?, output).await,

@@ -69,6 +69,8 @@ pub(super) async fn edit(visit: &Visit) -> Result<Done, Failure> {
         password: password(visit).map(str::to_owned),
         tags: Some(v1::Tags { names: words(visit, "tags") }),
         roles: Some(v1::Roles { names: words(visit, "roles") }),
+        // The dialog has shown a warning.
+        allow_no_administrator: true,
         ..Default::default()
     };
     visit.client.update_user(request).await?;
@@ -106,7 +108,10 @@ async fn with_warning(dialog: Dialog, visit: &Visit) -> Result<Dialog, Failure> 
 
 pub(super) async fn delete(visit: &Visit) -> Result<Done, Failure> {
     require_typed_name(visit)?;
-    visit.client.delete_user(visit.name()).await?;
+
+    // The dialog has shown a warning.
+    let request = v1::DeleteUserRequest { user: visit.name().to_owned(), allow_no_administrator: true };
+    visit.client.delete_user_from(request).await?;
 
     Ok(Done::new(visit.link("/access"), format!("The user {} is deleted.", shorten(visit.name()))))
 }

@@ -21,7 +21,7 @@ calls! {
     delete_user(v1::DeleteUserRequest) -> v1::DeleteUserResponse {
         needs: [Global(Administer)],
         audit: Some(request.user.clone()),
-        handler: admin.access().delete_user(request),
+        handler: admin.access().delete_user(request, &admin.client.caller),
     }
 
     list_users(v1::ListUsersRequest) -> v1::ListUsersResponse {
@@ -33,7 +33,7 @@ calls! {
     put_role(v1::PutRoleRequest) -> v1::PutRoleResponse {
         needs: [Global(Administer)],
         audit: request.role.as_ref().map(|role| role.name.clone()),
-        handler: admin.access().put_role(request),
+        handler: admin.access().put_role(request, &admin.client.caller),
     }
 
     delete_role(v1::DeleteRoleRequest) -> v1::DeleteRoleResponse {
@@ -51,7 +51,7 @@ calls! {
     update_user(v1::UpdateUserRequest) -> v1::UpdateUserResponse {
         needs: (!changes_only_own_password(request, &admin.client.caller)).then_some(Global(Administer)),
         audit: Some(request.user.clone()),
-        handler: admin.access().update_user(request),
+        handler: admin.access().update_user(request, &admin.client.caller),
     }
 
     who_am_i(v1::WhoAmIRequest) -> v1::WhoAmIResponse {

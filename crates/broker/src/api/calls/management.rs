@@ -4,7 +4,7 @@
 use super::Admin;
 use crate::admin::definitions::fields::Fields;
 use crate::admin::definitions::users::parse_user;
-use crate::admin::read_system;
+use crate::admin::{administrators, read_system};
 use crate::auth::Digest;
 use crate::auth::Requirement::Global;
 use quorate_machine::{AccessChange, UserRecord};
@@ -45,9 +45,22 @@ impl Admin {
     }
 
     /// Changes a user or a role.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` if that would remove the last administrator.
     pub async fn change_access(&self, change: AccessChange) -> Result<(), Refusal> {
+        self.change_access_in_order(vec![change]).await
+    }
+
+    /// Like [`Self::change_access`] for each change. If together they would remove the last administrator, none is applied.
+    pub async fn change_access_in_order(&self, changes: Vec<AccessChange>) -> Result<(), Refusal> {
         self.check([Global(Administer)])?;
-        self.access().change(change).await
+        administrators::check_one_remains(self.gateway(), &self.client.caller, &changes).await?;
+
+        for change in changes {
+            self.access().change::<()>(change).await?;
+        }
+        Ok(())
     }
 
     /// The connections to virtual hosts, with their channels. A user who may not observe the cluster sees only its own.
