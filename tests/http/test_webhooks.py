@@ -148,6 +148,12 @@ class RequestTest(WebhookTest):
         self.wait_for_state("blocked", "certificate")
         self.assertEqual(receiver.requests, [])
 
+    def test_webhook_for_a_missing_queue_is_refused(self):
+        with self.assertRaisesRegex(Failure, "QUEUE_NOT_FOUND"):
+            self.create_webhook("http://127.0.0.1:1")
+
+        self.assertNotIn(self.name, self.cluster.run("link list"))
+
     def test_webhook_has_the_current_permissions_of_its_owner(self):
         self.create_queue()
         receiver = self.start_receiver()

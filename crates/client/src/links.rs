@@ -10,7 +10,8 @@ impl Client {
     /// `paused`, a new link runs and an existing one stays as it is. The link is durable when this returns.
     ///
     /// # Errors
-    /// [`CallError`]: `INVALID_ARGUMENT`, `PERMISSION_DENIED`, `LIMIT_REACHED`, or no answer.
+    /// [`CallError`]: `INVALID_ARGUMENT`, `PERMISSION_DENIED`, `LIMIT_REACHED`, `QUEUE_NOT_FOUND` for the queue of a webhook, or no
+    /// answer.
     pub async fn put_link(
         &self,
         key: &v1::LinkKey,
@@ -20,7 +21,7 @@ impl Client {
         self.send_link(v1::PutLinkRequest { paused, ..self.put_link_request(key, definition) }).await
     }
 
-    /// Checks that [`Client::put_link`] would accept a link, and changes nothing.
+    /// Checks that [`Client::put_link`] would accept a definition, and changes nothing. Its queues need not exist yet.
     ///
     /// # Errors
     /// As for [`Client::put_link`].

@@ -100,6 +100,7 @@ impl Webhook {
             source_namespace: Some(self.namespace.clone()),
             source_queue: Some(self.queue.to_string()),
             needs_own_namespace: true,
+            needs_source_queue: true,
             ..LinkSummary::default()
         }
     }

@@ -2,14 +2,15 @@
 
 use super::{Admin, VirtualHost};
 use crate::admin::links::{self, LinkList, NewLink, Secrets};
+use crate::admin::topology::listing::catalog::Names;
 use crate::auth::Requirement::{ChangePolicies, OnAllNames};
-use quorate_machine::{Answer, LinkChange, LinkKey, LinkPause, ShardOp};
+use quorate_machine::{Answer, LinkChange, LinkKey, LinkPause, OpError, ShardOp};
 use quorate_types::Permission::Administer;
 use quorate_types::Refusal;
 
 /// A change of a link needs the same permission as a change of a policy. A missing link is `LINK_NOT_FOUND`.
 impl Admin {
-    /// Does the checks of [`Self::put_link`], and changes nothing. The namespace need not exist yet.
+    /// Checks a definition as [`Self::put_link`] does, and changes nothing. The namespace and the queues need not exist yet.
     pub fn check_link(&self, namespace: &str, link: &NewLink) -> Result<(), Refusal> {
         links::prepare(self.gateway(), &self.client.caller, namespace, link).map(drop)
     }
@@ -17,11 +18,15 @@ impl Admin {
     /// Stores a link, or replaces its definition. The client becomes its owner. Returns whether the link is new.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` for an invalid definition, a host that is not allowed or a queue that would be left behind, or `LIMIT_REACHED`.
+    /// `INVALID_ARGUMENT` for an invalid definition, a host that is not allowed or a queue that would be left behind. `QUEUE_NOT_FOUND`
+    /// for the queue of a webhook, or `LIMIT_REACHED`.
     pub async fn put_link(&self, host: &VirtualHost, link: NewLink) -> Result<bool, Refusal> {
         let row = links::prepare(self.gateway(), &self.client.caller, host.namespace.as_str(), &link)?;
         let stored = links::fetch(self.gateway(), host.group, Secrets::Shown).await?;
         links::check_replacement(self.gateway(), &stored, &link)?;
+        if !row.is_paused() {
+            Box::pin(self.check_source_queue(host, &link)).await?;
+        }
 
         let is_new =
             self.change_link(host, LinkChange::Put(row.into())).await? == Answer::Created { is_new: true };
@@ -65,6 +70,19 @@ impl Admin {
         })?;
 
         links::fetch(self.gateway(), host.group, secrets).await
+    }
+
+    /// Refuses a link whose queue is missing and would not be declared. The client learns nothing about a queue that it may not see.
+    async fn check_source_queue(&self, host: &VirtualHost, link: &NewLink) -> Result<(), Refusal> {
+        let summary = (self.gateway().links().syntax.parse)(link.key.kind, &link.definition)?;
+        let needed =
+            summary.source_queue.filter(|name| summary.needs_source_queue && host.visible.contains(name));
+        let Some(name) = needed else { return Ok(()) };
+
+        let queue = quorate_wire::queue(&name)?;
+        let catalog = self.catalog(host, Names::NONE, Names::of([queue.as_str()])).await?;
+
+        if catalog.queues.contains_key(&queue) { Ok(()) } else { Err(OpError::QueueNotFound(queue).into()) }
     }
 
     async fn change_link(&self, host: &VirtualHost, change: LinkChange) -> Result<Answer, Refusal> {

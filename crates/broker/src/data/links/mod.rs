@@ -43,6 +43,8 @@ pub struct LinkSummary {
     pub needs_own_namespace: bool,
     /// The queue that the definition names as the source.
     pub source_queue: Option<String>,
+    /// Whether that queue must exist in the link's namespace, because the link cannot declare it.
+    pub needs_source_queue: bool,
     /// Whether the link consumes a queue of its own instead.
     pub owns_queue: bool,
     /// The servers that the link connects to.
