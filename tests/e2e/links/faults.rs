@@ -100,6 +100,23 @@ async fn lists_and_statistics_say_that_the_link_of_a_queue_has_stopped() -> Resu
     cluster.finish().await
 }
 
+/// `quorate migrate` creates such a link if `--amqp-url` names the destination.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn link_whose_source_is_its_destination_is_blocked_and_moves_nothing() -> Result<()> {
+    let (cluster, mut application) = start().await?;
+    let client = cluster.client(0)?;
+    application.declare("orders", json!({})).await?;
+    application.publish("", "orders", 0..3).await?;
+
+    for (name, uri) in [("local", "amqp://".to_owned()), ("remote", remote(&cluster))] {
+        put(&client, name, json!({ "src-uri": uri, "src-queue": "orders", "dest-queue": "orders" })).await?;
+        wait_for_block(&client, name, "the destination queue itself").await?;
+    }
+
+    assert_eq!(cluster.counters("orders").await?.routed, 3);
+    cluster.finish().await
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn retries_do_not_flood_the_other_queues_of_an_exchange() -> Result<()> {
     let (cluster, mut application) = start().await?;

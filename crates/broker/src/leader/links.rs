@@ -105,6 +105,11 @@ impl LinkTerm {
         })
     }
 
+    /// The [origin](crate::ShardClient::queue_origin) of a queue of the shard.
+    pub fn queue_origin(&self, queue: &str) -> Option<[u8; 16]> {
+        self.0.local_group.queue_origin(self.0.gateway.cluster(), queue)
+    }
+
     /// The policies and limits of the namespace.
     pub fn settings(&self) -> Arc<HostSettings> {
         self.0.local_group.settings()

@@ -13,7 +13,6 @@ use parking_lot::Mutex;
 use quorate_machine::{Machine, Owner, QuotaTarget, Shard};
 use quorate_types::{Millis, NamespaceName, QueueName, Reason, Refusal, SessionId};
 use quorate_wire::slow_transfer_time;
-use ring::digest::{SHA256, digest};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -153,13 +152,7 @@ impl ShardClient {
     /// Identifies a queue across all clusters. With a position, it identifies a message. A restore or a recovery uses
     /// positions again, but it also gives the shard a new group, and so its queues a new origin.
     pub fn queue_origin(&self, queue: &QueueName) -> Option<[u8; 16]> {
-        let id = self.read(|shard| Some(shard.queue_state(queue.as_str())?.id)).ok()??;
-        let hash = digest(
-            &SHA256,
-            format!("{} {} {}", self.gateway.cluster(), self.location.group, id.get()).as_bytes(),
-        );
-
-        hash.as_ref().first_chunk().copied()
+        self.local_group.queue_origin(self.gateway.cluster(), queue.as_str())
     }
 
     /// The log time of the local replica.

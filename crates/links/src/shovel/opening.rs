@@ -144,10 +144,25 @@ impl Runner<'_> {
         Ok(transactions)
     }
 
+    /// Whether the shovel would return the messages to their queue forever. Any address can lead to this cluster, so only the origin
+    /// of the source reveals that.
+    fn would_circulate(&self, source_origin: [u8; 16]) -> bool {
+        let term = &self.context.term;
+        let destination = &self.shovel.destination;
+        let is_local = destination.uris.iter().all(|uri| uri.is_in(term.namespace()));
+
+        is_local
+            && self.shovel.delete_after == DeleteAfter::Never
+            && destination.queue().and_then(|queue| term.queue_origin(queue)) == Some(source_origin)
+    }
+
     /// Forgets the positions that the source cannot deliver, and counts the messages that the shovel must move.
     async fn start_source(&mut self, source: &mut OpenSource, is_exactly_once: bool) -> Result<(), Problem> {
         source.check()?;
         let report = source.inspect().await?;
+        if self.would_circulate(report.origin) {
+            return Err(Problem::SameQueue);
+        }
 
         if std::mem::replace(&mut self.progress.origin, report.origin) != report.origin {
             self.progress.stored.remove_below(u64::MAX);

@@ -47,6 +47,8 @@ pub(crate) enum Problem {
     CannotKeepAddress,
     #[error("src-on-demand needs a destination in the link's own virtual host")]
     CannotSeeDemand,
+    #[error("it is the destination queue itself, in this cluster: correct the address of the source")]
+    SameQueue,
 }
 
 impl Problem {

@@ -10,7 +10,8 @@ use crate::data::forwarder::{Forwarder, ForwarderOptions, ForwarderParts, GroupR
 use parking_lot::Mutex;
 use quorate_consensus::{Group, spawn_supervised};
 use quorate_machine::SessionOwner;
-use quorate_types::SessionId;
+use quorate_types::{ClusterId, SessionId};
+use ring::digest::{SHA256, digest};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -86,6 +87,14 @@ impl LocalGroup {
             client_sessions: Arc::default(),
             stop,
         }
+    }
+
+    /// See [`crate::ShardClient::queue_origin`].
+    pub(crate) fn queue_origin(&self, cluster: ClusterId, queue: &str) -> Option<[u8; 16]> {
+        let id = self.group.read(|machine| Some(machine.shard()?.queue_state(queue)?.id))?;
+        let hash = digest(&SHA256, format!("{cluster} {} {}", self.group.id(), id.get()).as_bytes());
+
+        hash.as_ref().first_chunk().copied()
     }
 
     /// Returns whether the group was stopped. A holder of a stopped handle must get a new one from the gateway.
