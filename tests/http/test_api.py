@@ -9,12 +9,13 @@ import shutil
 import socket
 import subprocess
 import time
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from pathlib import Path
 
 import pika
 from cloudevents.v1.conversion import to_binary, to_structured
 from cloudevents.v1.http import CloudEvent, from_http
+from cluster import DEADLINE_S
 from fixture import ClusterTest, basic_login
 
 GUIDE = Path(__file__).parents[2] / "docs/guides/http.md"
@@ -151,6 +152,23 @@ class PullTest(ClusterTest):
             self.assertLess(self.applied_index() - before, 10)
             self.publish(b"at last")
             self.assertEqual([message["payload"] for message in waiting.result(10)], ["at last"])
+
+    def test_each_message_wakes_a_waiting_pull(self):
+        self.create_queue()
+
+        with ThreadPoolExecutor(8) as pool:
+            waiting = [pool.submit(self.pull, "wait_ms=50000", node=1) for _ in range(8)]
+            finished = as_completed(waiting, DEADLINE_S)
+
+            # Without a wake-up, a pull would find its message only at its next check, every 2 s.
+            delays = []
+            for _ in waiting:
+                self.publish(b"job")
+                published_at = time.monotonic()
+                self.assertEqual(len(next(finished).result()), 1)
+                delays.append(time.monotonic() - published_at)
+
+        self.assertLess(max(delays), 1.5)
 
     def test_message_returns_when_its_lease_ends(self):
         self.create_queue()

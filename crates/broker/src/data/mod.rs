@@ -13,4 +13,5 @@ pub(crate) mod message_options;
 pub(crate) mod pressure;
 pub(crate) mod quotas;
 mod ranked_policies;
+pub(crate) mod ready_watch;
 pub(crate) mod session;

@@ -7,6 +7,8 @@ use crate::data::active_consumers::ActiveConsumers;
 use crate::data::batcher::{Batcher, BatcherOptions, GroupProposer};
 use crate::data::delivery::{Delivery, GroupReplica};
 use crate::data::forwarder::{Forwarder, ForwarderOptions, ForwarderParts, GroupRoutes};
+use crate::data::ready_watch::ReadyWatch;
+use futures::FutureExt;
 use parking_lot::Mutex;
 use quorate_consensus::{Group, spawn_supervised};
 use quorate_machine::SessionOwner;
@@ -30,6 +32,8 @@ pub(crate) struct LocalGroup {
     pub(crate) delivery: Arc<Delivery>,
     /// The consumers of this node's clients.
     pub(crate) consumers: Arc<ActiveConsumers>,
+    /// Wakes this node's clients that wait for messages to pull.
+    pub(crate) ready_watch: Arc<ReadyWatch>,
     pub(super) rules: Arc<NamespaceRules>,
     /// Client sessions that were opened through this node and that the local replica may not have applied yet.
     pub(super) client_sessions: Arc<Mutex<BTreeMap<SessionId, SessionOwner>>>,
@@ -77,12 +81,18 @@ impl LocalGroup {
             block_cache: parts.block_cache.for_new_replica(),
         };
         let delivery = Delivery::spawn(me.node, Arc::new(replica), forwarder.clone(), stop.clone());
+
+        let ready_watch = Arc::<ReadyWatch>::default();
+        let watching = Arc::clone(&ready_watch).run(group.clone());
+        spawn_supervised("waiting pulls", stop.clone().run_until_cancelled_owned(watching).map(drop));
+
         Self {
             group,
             batcher,
             forwarder,
             delivery,
             consumers: Arc::default(),
+            ready_watch,
             rules: Arc::default(),
             client_sessions: Arc::default(),
             stop,

@@ -13,8 +13,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
-/// How often a waiting pull looks at the local replica. Waking it for each entry would cost more on a busy shard.
-const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// The first pause before a pull tries again, or looks whether its messages are settled.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+
+/// How often a waiting pull checks without a wake-up. Its node can lose the shard, and a woken pull can fail before it takes its message.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The longest pause between two attempts to lease ready messages that are held back, for example in a paused queue. Each
 /// attempt writes to the log.
@@ -77,7 +80,7 @@ impl ShardClient {
             drop(waiting);
 
             let mut consumer = shard.attach(passive_consumer(&queue, token)).await?;
-            let mut pause = CHECK_INTERVAL;
+            let mut pause = PAUSE_MIN;
             while ready > 0 {
                 let runs = consumer.pull(ready.min(limits.messages_max), limits.bytes_max).await?;
                 if !runs.is_empty() {
@@ -102,7 +105,7 @@ impl ShardClient {
 
         loop {
             match self.gateway.quotas().open_stream(self.quota_keys.clone()) {
-                Err(_) if Instant::now() < deadline => sleep(CHECK_INTERVAL).await,
+                Err(_) if Instant::now() < deadline => sleep(PAUSE_MIN).await,
                 opened => return opened,
             }
         }
@@ -114,8 +117,13 @@ impl ShardClient {
             self.catch_up().await?;
         }
 
+        // Fails for a missing queue, so that a client cannot fill the watch with names.
+        self.read(|shard| Supply::of(shard, queue))??;
+        let signal = self.local_group.ready_watch.subscribe(queue);
+
         let mut renew_at = Instant::now();
         loop {
+            let access_changed = self.access_changed();
             self.check_consume(queue)?;
             if !self.is_serving() {
                 return Err(Refusal::new(
@@ -130,13 +138,24 @@ impl ShardClient {
             let Supply { ready, expires_after } = self.read(|shard| Supply::of(shard, queue))??;
             if let Some(expires_after) = expires_after.filter(|_| ready == 0 && Instant::now() >= renew_at) {
                 self.change(ShardOp::RenewQueue { queue: queue.clone() }).await?;
-                renew_at = Instant::now() + expires_after / 2;
+                renew_at = Instant::now() + PAUSE_MIN.max(expires_after / 2);
             }
             if ready > 0 || Instant::now() >= deadline {
                 return Ok(ready);
             }
 
-            sleep_until(deadline.min(Instant::now() + CHECK_INTERVAL)).await;
+            let mut wake_at = deadline.min(Instant::now() + RECHECK_INTERVAL);
+            if expires_after.is_some() {
+                wake_at = wake_at.min(renew_at);
+            }
+
+            tokio::select! {
+                biased;
+                () = signal.notified() => {}
+                () = access_changed => {}
+                () = self.draining() => {}
+                () = sleep_until(wake_at) => {}
+            }
         }
     }
 }
@@ -215,7 +234,7 @@ impl Pulled {
             }
 
             let settled = async {
-                let mut pause = CHECK_INTERVAL;
+                let mut pause = PAUSE_MIN;
                 while consumer.outstanding() > 0 {
                     sleep(pause).await;
                     pause = LINGER_MAX.min(2 * pause);
