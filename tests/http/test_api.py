@@ -225,6 +225,11 @@ class PullTest(ClusterTest):
         self.cluster.run(f"queue create {self.name}.single {self.name} --kind failover")
         self.assert_problem(self.post(f"queues/{self.name}.single/pull"), 409, "QUEUE_EXCLUSIVE")
 
+    def test_pull_from_a_stream_does_not_claim_that_it_is_missing(self):
+        self.amqp_channel().queue_declare(self.name, durable=True, arguments={"x-queue-type": "stream"})
+
+        self.assert_problem(self.post(f"queues/{self.name}/pull"), 400, "INVALID_ARGUMENT", "is a stream")
+
     def test_workers_that_fail_at_random_process_each_job_exactly_once(self):
         self.create_queue()
         self.cluster.run(f"queue create {self.name}.results {self.name} unused")

@@ -7,7 +7,9 @@ use super::{AttachRequest, Consumer, DeliveryRun, ReadLimits};
 use crate::data::quotas::OpenStream;
 use crate::messaging::ShardClient;
 use futures::future::{BoxFuture, try_join_all};
-use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, ConsumerToken, OpError, Shard, ShardOp};
+use quorate_machine::{
+    Answer, ConsumerIdentity, ConsumerMode, ConsumerToken, OpError, Shard, ShardOp, stream_topic,
+};
 use quorate_types::{QueueName, Reason, Refusal};
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,7 +61,7 @@ impl ShardClient {
     /// If the future is dropped, the messages are requeued, and no delivery attempt is used up.
     ///
     /// # Errors
-    /// As [`Self::attach`]. `QUEUE_EXCLUSIVE` if the queue allows only one active consumer.
+    /// As [`Self::attach`]. `QUEUE_EXCLUSIVE` if the queue allows only one active consumer. `INVALID_ARGUMENT` for a stream.
     pub fn pull(
         self: &Arc<Self>,
         request: PullRequest,
@@ -162,6 +164,11 @@ impl ShardClient {
 
 impl Supply {
     fn of(shard: &Shard, queue: &QueueName) -> Result<Self, Refusal> {
+        if stream_topic(queue).is_some_and(|topic| shard.topic_config(topic.as_str()).is_some()) {
+            return Err(Refusal::invalid(format_args!(
+                "{queue} is a stream, and a pull keeps no position in it: consume it over AMQP or gRPC instead"
+            )));
+        }
         let state = shard.queue_state(queue.as_str()).ok_or_else(|| OpError::QueueNotFound(queue.clone()))?;
 
         // Two pulls would hold messages at the same time, which breaks the order that such a queue promises.
