@@ -25,15 +25,21 @@ from reference import rabbitmq
 ADMIN_PASSWORD = "not/for@the:log"
 APP = pika.PlainCredentials("webshop", "webshop-password")
 DELAY_S = 8
+# The time to live of a message in the queue "later". It ends after the command has begun to drain the other queues.
+OWN_DELAY_S = 40
 BACKLOG = 2000
 # The length limit of the two queues that are full in both brokers.
 LIMIT = 30
 
 QUORUM = {"x-queue-type": "quorum"}
+TO_ORDERS = {"x-dead-letter-exchange": "shop", "x-dead-letter-routing-key": "orders.retried"}
 QUEUES = {
     "orders": QUORUM,
     "invoices": {},
-    "retry": QUORUM | {"x-message-ttl": DELAY_S * 1000, "x-dead-letter-exchange": "shop", "x-dead-letter-routing-key": "orders.retried"},
+    "retry": QUORUM | TO_ORDERS | {"x-message-ttl": DELAY_S * 1000},
+    "later": QUORUM | TO_ORDERS,
+    # The messages of this queue never expire, so they must move without a consumer.
+    "parked": TO_ORDERS,
     "full": QUORUM | {"x-max-length": LIMIT, "x-overflow": "reject-publish"},
     "ring": {"x-max-length": LIMIT},
     "strict": QUORUM | {"x-delivery-limit": 3},
@@ -56,7 +62,7 @@ def check_migration(cluster):
             return stack.enter_context(Application(work, addresses, ledger, *arguments))
 
         source.set_up()
-        publish_once(old, ledger, orders=BACKLOG, full=LIMIT, ring=LIMIT, audit=1)
+        publish_once(old, ledger, orders=BACKLOG, full=LIMIT, ring=LIMIT, audit=1, parked=3)
         publisher = start(publish, old, ["orders", "invoices", "retry"])
         consumer = start(consume, old, ["invoices"])
         eventually(source.check_has_statistics)
@@ -84,8 +90,11 @@ def check_migration(cluster):
         step("Moving the publishers, and filling two queues in Quorate")
         publish_once(new, ledger, full=LIMIT, ring=LIMIT)
         start(publish, new, ["orders", "invoices", "retry"]).stop_after(5)
+        publish_once(old, ledger, later=3)
         publisher.stop()
         command.wait_for("blocked")
+        if json.loads(cluster.run("queue describe later -p shop"))["ready"] > 0:
+            raise Failure("the command has moved delayed messages, whose delay then starts again")
 
         step("Cutting the blocked links, and killing the leader")
         for _ in range(3):
@@ -98,6 +107,7 @@ def check_migration(cluster):
         command.wait_for_success()
         print(*command.output().splitlines()[-12:], sep="\n")
 
+        start(consume, new, ["parked"])
         eventually(ledger.check)
         if source.policies() != policies:
             raise Failure(f"RabbitMQ's policies were not restored: {source.policies()}")
@@ -245,7 +255,8 @@ class Ledger:
 
     def send(self, channel, queue):
         body = f"{queue} {next(self.numbers)} {time.monotonic()}"
-        properties = pika.BasicProperties(delivery_mode=2, user_id=APP.username)
+        expiration = str(OWN_DELAY_S * 1000) if queue == "later" else None
+        properties = pika.BasicProperties(delivery_mode=2, user_id=APP.username, expiration=expiration)
         channel.basic_publish("shop", f"{queue}.new", body, properties, mandatory=True)
 
         if queue != "audit":
@@ -253,11 +264,12 @@ class Ledger:
 
     def receive(self, channel, method, properties, body):
         queue, _, sent_at = body.decode().split()
-        expected = ("shop", "orders.retried" if queue == "retry" else f"{queue}.new", APP.username)
+        delay_s = {"retry": DELAY_S, "later": OWN_DELAY_S}.get(queue)
+        expected = ("shop", "orders.retried" if delay_s else f"{queue}.new", APP.username)
 
         if (method.exchange, method.routing_key, properties.user_id) != expected:
             self.faults.append(f"{body} arrived as {method} with {properties}")
-        if queue == "retry" and time.monotonic() < float(sent_at) + DELAY_S - 0.1:
+        if delay_s and time.monotonic() < float(sent_at) + delay_s - 0.1:
             self.faults.append(f"{body} arrived before its delay had ended")
 
         self.arrived.append(body.decode())

@@ -60,6 +60,12 @@ impl Api {
         }
     }
 
+    pub(super) async fn post(&self, path: &str, object: &Json) -> Result<Json, Failure> {
+        let body = self.request(Method::POST, path, object.to_string().into()).await?;
+
+        decode_json_value(&body).map_err(|refusal| self.refused(&Method::POST, path, &refusal.message))
+    }
+
     pub(super) async fn put(&self, path: &str, object: &Json) -> Result<(), Failure> {
         self.request(Method::PUT, path, object.to_string().into()).await.map(drop)
     }

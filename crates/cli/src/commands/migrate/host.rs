@@ -3,6 +3,7 @@
 use super::address::{AmqpAddress, encode};
 use super::api::Api;
 use super::definitions::{Definitions, import};
+use super::delays::Delays;
 use super::delivery_limits;
 use super::progress::{HostProgress, QueueProgress};
 use super::snapshot::{HostSnapshot, SourceQueue};
@@ -48,6 +49,9 @@ pub(super) struct Host {
     missing: BTreeSet<String>,
     /// Since when no application has been connected.
     unused_since: Option<Instant>,
+    /// The queues that were drained in the last round.
+    draining: BTreeSet<String>,
+    delays: Delays,
 }
 
 /// A queue of RabbitMQ with everything that is known about it.
@@ -66,6 +70,8 @@ impl Host {
             stored: BTreeMap::new(),
             missing: BTreeSet::new(),
             unused_since: None,
+            draining: BTreeSet::new(),
+            delays: Delays::default(),
         }
     }
 
@@ -109,6 +115,7 @@ impl Host {
             steps.push(Step { queue, destination, treatment, link: links.get(&link_name(&queue.name)) });
         }
 
+        self.spare_delay_queues(source, &mut steps).await?;
         self.import_missing_queues(source, &steps).await?;
 
         let limited = steps.iter().filter(|step| step.treatment == Treatment::LiftLimit);
@@ -129,6 +136,27 @@ impl Host {
             self.delete_link(name).await?;
         }
 
+        Ok(())
+    }
+
+    /// Before a queue without consumers is drained, checks that its messages do not wait for their own time to live.
+    async fn spare_delay_queues(&mut self, source: &Source, steps: &mut [Step<'_>]) -> Result<(), Failure> {
+        let mut draining = BTreeSet::new();
+
+        for step in steps.iter_mut().filter(|step| step.treatment == Treatment::Drain) {
+            let name = &step.queue.name;
+            let may_delay = step.destination.is_some_and(|queue| queue.consumers == 0)
+                && !source.forced.contains(name)
+                && !self.draining.contains(name);
+
+            if may_delay && self.delays.head_expires(&source.api, &self.name, step.queue).await? {
+                step.treatment = Treatment::AwaitExpiry;
+            } else {
+                draining.insert(name.clone());
+            }
+        }
+
+        self.draining = draining;
         Ok(())
     }
 

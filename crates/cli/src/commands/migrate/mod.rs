@@ -6,6 +6,7 @@
 mod address;
 mod api;
 mod definitions;
+mod delays;
 mod delivery_limits;
 mod host;
 mod migration;
