@@ -8,6 +8,8 @@ use quorate_client::{ConsumerOptions, Message, PublisherOptions, v1};
 use quorate_mqtt::client::{Client, ClientError, ConnectOptions, Event};
 use quorate_mqtt::codec::{Disconnect, Packet, Properties, Property, Publish, Qos, ReasonCode, Will};
 use quorate_types::mqtt::TOPIC;
+use rustix::process::Signal;
+use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -102,6 +104,41 @@ async fn disconnect_behind_a_message_removes_the_will_before_the_next_connection
     for _ in 0..20 {
         ensure!(next_message(&mut watcher).await?.topic == "reading");
     }
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn disconnect_on_a_slow_node_precedes_the_next_connection_to_another_node() -> Result<()> {
+    // Shorter than the longest wait for a former connection.
+    const PAUSE: Duration = Duration::from_millis(400);
+
+    let cluster = Cluster::start(3).await?;
+    let leader = cluster.leader().await?;
+    let slow = cluster.followers().await?[0];
+    let mut watcher = connect(&cluster, leader, ConnectOptions::default()).await?;
+    watcher.subscribe("#", Qos::AtLeastOnce).await?;
+
+    let will = Some(Will { topic: "status".to_owned(), ..Default::default() });
+    let options = ConnectOptions { client_id: "hall", will, ..Default::default() };
+    let mut former = connect(&cluster, slow, options.clone()).await?;
+
+    cluster.nodes[slow].signal(Signal::STOP)?;
+    former.publish(Publish::new("first", "21", Qos::AtMostOnce));
+    former.send(&Packet::Disconnect(Disconnect::default()));
+    former.flush().await?;
+
+    let mut connecting = Box::pin(connect(&cluster, leader, options));
+    let has_waited = timeout(PAUSE, &mut connecting).await.is_err();
+    cluster.nodes[slow].signal(Signal::CONT)?;
+    ensure!(has_waited, "the new connection has overtaken the former one");
+
+    let mut sensor = connecting.await?;
+    publish(&mut sensor, Publish::new("second", "22", Qos::AtLeastOnce)).await?;
+    for expected in ["first", "second"] {
+        let topic = next_message(&mut watcher).await?.topic;
+        ensure!(topic == expected, "received {topic} instead of {expected}");
+    }
+
     cluster.finish().await
 }
 

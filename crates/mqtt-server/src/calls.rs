@@ -67,16 +67,9 @@ pub(crate) fn open(server: Arc<MqttServer>, client: Client, virtual_host: String
     })
 }
 
-/// Starts or resumes the session when `turn` has completed.
-pub(crate) fn connect(
-    shard: Arc<ShardClient>,
-    connect: Box<Connect>,
-    turn: impl Future<Output = ()> + Send + 'static,
-) -> Call {
-    Box::pin(async move {
-        turn.await;
-        Ok(Done::Connected(Box::new(shard.connect_mqtt(*connect).await?)))
-    })
+/// Starts or resumes the session.
+pub(crate) fn connect(shard: &Arc<ShardClient>, connect: Connect) -> Call {
+    shard.connect_mqtt(connect).map(|result| result.map(|session| Done::Connected(Box::new(session)))).boxed()
 }
 
 /// Performs a request of an open connection.
@@ -112,4 +105,9 @@ pub(crate) fn read(mut session: Box<MqttSession>, bytes_max: usize, limit: Packe
 /// Removes the filters that the user may no longer have.
 pub(crate) fn check_access(mut session: Box<MqttSession>) -> Call {
     Box::pin(async move { session.check_access().await.map(|()| Done::Queued(session)) })
+}
+
+/// Lets the client's next connection take the session over.
+pub(crate) fn confirm_flush(mut session: Box<MqttSession>) -> Call {
+    Box::pin(async move { session.confirm_flush().await.map(|()| Done::Queued(session)) })
 }

@@ -8,7 +8,6 @@
 //! acknowledgement, and the client repeats the operation on its next connection.
 
 mod calls;
-mod local_clients;
 mod notices;
 mod server;
 mod task;

@@ -1,6 +1,5 @@
 //! The events of the node that concern an open connection.
 
-use crate::local_clients::Successor;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -19,8 +18,6 @@ pub(crate) enum Notice {
     Draining,
     /// An operator closes the connection, for this reason.
     CloseRequested(String),
-    /// The client has opened another connection to this node.
-    Superseded(Option<Successor>),
     /// The node has lost the shard.
     Lost(Refusal),
 }

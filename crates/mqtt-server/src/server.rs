@@ -1,6 +1,5 @@
 //! The MQTT server, and what its connections share.
 
-use crate::local_clients::LocalClients;
 use crate::task::{ConnectionTask, Source};
 use crate::websocket;
 use bytes::Bytes;
@@ -18,7 +17,6 @@ const HTTP_START: u8 = b'G';
 pub struct MqttServer {
     pub(crate) broker: Broker,
     pub(crate) settings: Arc<Settings>,
-    pub(crate) clients: Arc<LocalClients>,
 }
 
 impl MqttServer {
@@ -34,7 +32,7 @@ impl MqttServer {
             entropy,
         };
 
-        Arc::new(Self { broker, settings: Arc::new(settings), clients: Arc::default() })
+        Arc::new(Self { broker, settings: Arc::new(settings) })
     }
 
     /// Performs the WebSocket handshake if the client starts one.

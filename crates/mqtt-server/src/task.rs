@@ -2,7 +2,6 @@
 
 use crate::MqttServer;
 use crate::calls::{self, Call, Done};
-use crate::local_clients::Successor;
 use crate::notices::{self, Notice, Notices};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
@@ -15,6 +14,7 @@ use quorate_wire::{ConnectionInfo, sanitize_client_name};
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use tokio::task::coop::has_budget_remaining;
 use tokio::time::Instant;
 
 /// Where a connection comes from.
@@ -44,8 +44,6 @@ pub(crate) struct ConnectionTask {
     call: Option<Call>,
     notices: Notices,
     has_access_changed: bool,
-    /// The next connection of the client, which waits until this one is idle.
-    successor: Option<Successor>,
 }
 
 impl ConnectionTask {
@@ -70,7 +68,6 @@ impl ConnectionTask {
             call: None,
             notices: Notices::new(),
             has_access_changed: false,
-            successor: None,
         });
 
         Box::pin(async move { admission.run_in_turns(task.run()).await })
@@ -94,7 +91,6 @@ impl ConnectionTask {
         self.call = None;
         self.session = None;
         self.notices.clear();
-        self.successor = None;
         if let Some(shard) = self.shard.take() {
             shard.leave();
         }
@@ -126,13 +122,23 @@ impl ConnectionTask {
         has_progressed |=
             self.socket.poll_timer(context, now, deadline, self.protocol.is_blocked()).is_ready();
 
-        if has_progressed || self.protocol.is_closed() {
+        if has_progressed || self.protocol.is_closed() || self.start_flush_confirmation() {
             return Poll::Ready(());
         }
-        if self.call.is_none() {
-            self.successor = None;
-        }
         Poll::Pending
+    }
+
+    /// Answers the client's next connection if the socket has no input left. Call it after a round without progress.
+    fn start_flush_confirmation(&mut self) -> bool {
+        // Without budget, Tokio reports no input even if the socket has some.
+        let has_read_all = self.may_read() && has_budget_remaining();
+        let Some(session) = self.session.take_if(|session| has_read_all && session.take_flush_request())
+        else {
+            return false;
+        };
+
+        self.call = Some(calls::confirm_flush(session));
+        true
     }
 
     fn poll_notices(&mut self, context: &mut Context<'_>) -> bool {
@@ -144,7 +150,6 @@ impl ConnectionTask {
                 self.protocol.drain(ReasonCode::SERVER_SHUTTING_DOWN, "the node is stopping or being drained")
             }
             Notice::CloseRequested(reason) => self.protocol.drain(ReasonCode::ADMINISTRATIVE_ACTION, &reason),
-            Notice::Superseded(successor) => self.successor = successor,
             Notice::Lost(refusal) => self.protocol.abort(refusal),
         }
         true
@@ -211,13 +216,7 @@ impl ConnectionTask {
                 let done = Done::LoggedIn(self.client.caller.clone(), login);
                 Some(Box::pin(async { Ok(done) }))
             }
-            (Request::Connect(connect), _) => {
-                let shard = Arc::clone(self.shard.as_ref()?);
-                let (registration, former_is_idle) = self.server.clients.register(&shard, &connect.client_id);
-
-                self.notices.push(registration.successor().map(Notice::Superseded).boxed());
-                Some(calls::connect(shard, connect, former_is_idle))
-            }
+            (Request::Connect(connect), _) => Some(calls::connect(self.shard.as_ref()?, *connect)),
             (request, _) => self.session.take().map(|session| calls::perform(session, request)),
         }
     }

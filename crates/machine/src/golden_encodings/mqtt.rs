@@ -75,6 +75,8 @@ fn ops() -> Vec<MqttOp> {
         MqttOp::Handshake { consumer, steps },
         MqttOp::PublishWill { number: 300, publishes: publishes() },
         MqttOp::DeleteRetained { filter: filter() },
+        MqttOp::RequestFlush { former: consumer },
+        MqttOp::ConfirmFlush { consumer },
     ]
 }
 
@@ -86,6 +88,7 @@ pub(super) fn examples() -> Vec<Example> {
         user: Some("ann".to_owned()),
         since: at,
         will: Some(7),
+        is_flush_requested: true,
         sent_below: 300,
         published: [1, 300].into(),
         received: [299].into(),

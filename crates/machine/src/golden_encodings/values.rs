@@ -425,6 +425,7 @@ fn effects() -> Vec<Effect> {
         Effect::DropBlock { index: 70_000 },
         Effect::PlacementChanged,
         Effect::RecordAck { node: NodeId::new(3), consumer: consumer() },
+        Effect::RequestFlush { node: NodeId::new(3), consumer: consumer() },
     ]
 }
 

@@ -77,8 +77,11 @@ variants! {
         ReadyPage DelayedPage EntryPage
         QueueMessageIds NamespaceProperties Policy Link MqttFilter Will Retained
     }
-    "mqtt_op" MqttOp { Connect Configure Subscribe Unsubscribe Publish Handshake PublishWill DeleteRetained }
-    "effect" Effect { Deliver CloseConsumer DropBlock PlacementChanged RecordAck }
+    "mqtt_op" MqttOp {
+        Connect Configure Subscribe Unsubscribe Publish Handshake PublishWill DeleteRetained
+        RequestFlush ConfirmFlush
+    }
+    "effect" Effect { Deliver CloseConsumer DropBlock PlacementChanged RecordAck RequestFlush }
     "origin" Origin { Session Unnumbered }
     "start" Start { Latest Offset Time }
     "seek" SeekTo { Start Mark }

@@ -200,6 +200,12 @@ impl Machine {
                 require_session(origin)?;
                 Ok(Answer::Purged { messages: self.require_shard()?.remove_matching_retained(filter, ctx) })
             }
+            MqttOp::RequestFlush { former } => {
+                require_session(origin)?;
+                self.require_shard()?.request_flush(*former, ctx);
+                Ok(Answer::Done)
+            }
+            MqttOp::ConfirmFlush { consumer } => self.require_shard()?.confirm_flush(*consumer, ctx),
         }
     }
 

@@ -231,7 +231,9 @@ impl Shard {
             | MqttOp::Configure { .. }
             | MqttOp::Unsubscribe { .. }
             | MqttOp::Handshake { .. }
-            | MqttOp::DeleteRetained { .. } => Growth::None,
+            | MqttOp::DeleteRetained { .. }
+            | MqttOp::RequestFlush { .. }
+            | MqttOp::ConfirmFlush { .. } => Growth::None,
         }
     }
 

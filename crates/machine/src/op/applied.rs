@@ -207,6 +207,13 @@ pub enum Effect {
         /// The consumer whose messages were acked.
         consumer: ConsumerId,
     },
+    /// Pass [`crate::MqttOp::RequestFlush`] to an MQTT connection.
+    RequestFlush {
+        /// The node that the consumer is attached to.
+        node: NodeId,
+        /// The connection.
+        consumer: ConsumerId,
+    },
 }
 
 /// Leases granted to one consumer by one entry.

@@ -77,6 +77,19 @@ pub enum MqttOp {
         /// Selects the messages by their topic names.
         filter: TopicFilter,
     },
+    /// Asks a connection to submit the packets that it has received, because its client has connected again. A takeover would
+    /// refuse its last messages, and would publish the will although the client has sent `DISCONNECT`.
+    ///
+    /// Does nothing if that connection has ended. See [`crate::Shard::awaits_flush`].
+    RequestFlush {
+        /// The former connection.
+        former: ConsumerId,
+    },
+    /// Answers [`Self::RequestFlush`].
+    ConfirmFlush {
+        /// The connection.
+        consumer: ConsumerId,
+    },
 }
 
 /// The arguments of [`MqttOp::Connect`].
@@ -131,8 +144,9 @@ impl MqttOp {
             | Self::Subscribe { consumer, .. }
             | Self::Unsubscribe { consumer, .. }
             | Self::Publish { consumer, .. }
-            | Self::Handshake { consumer, .. } => Some(*consumer),
-            Self::PublishWill { .. } | Self::DeleteRetained { .. } => None,
+            | Self::Handshake { consumer, .. }
+            | Self::ConfirmFlush { consumer } => Some(*consumer),
+            Self::PublishWill { .. } | Self::DeleteRetained { .. } | Self::RequestFlush { .. } => None,
         }
     }
 }

@@ -24,6 +24,8 @@ struct State {
     runs: VecDeque<LeaseRun>,
     /// The first reason for which the consumer was closed.
     closed: Option<Refusal>,
+    /// See [`quorate_machine::MqttOp::RequestFlush`].
+    is_flush_requested: bool,
     waker: Option<Waker>,
 }
 
@@ -67,6 +69,17 @@ impl ConsumerChannel {
 
         state.register(context.waker());
         Poll::Pending
+    }
+
+    /// Returns whether a flush was requested since the last call.
+    pub(crate) fn take_flush_request(&self) -> bool {
+        std::mem::take(&mut self.state.lock().is_flush_requested)
+    }
+
+    pub(super) fn request_flush(&self) {
+        let mut state = self.state.lock();
+        state.is_flush_requested = true;
+        state.wake();
     }
 
     /// Queues a run. Returns false if the channel is full.

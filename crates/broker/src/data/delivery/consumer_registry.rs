@@ -107,10 +107,23 @@ impl ConsumerRegistry {
 
     /// Records that a commit has acked messages of a consumer.
     pub(super) fn record_ack(&self, consumer: ConsumerId) {
-        let entry = self.entries.get(&consumer.number);
-        if let Some(entry) = entry.filter(|_| self.session == Some(consumer.session)) {
-            entry.channel.last_ack.record();
+        if let Some(channel) = self.channel_of(consumer) {
+            channel.last_ack.record();
         }
+    }
+
+    /// Passes [`quorate_machine::MqttOp::RequestFlush`] to a connection.
+    pub(super) fn request_flush(&self, consumer: ConsumerId) {
+        if let Some(channel) = self.channel_of(consumer) {
+            channel.request_flush();
+        }
+    }
+
+    /// `None` also for a consumer of an earlier session.
+    fn channel_of(&self, consumer: ConsumerId) -> Option<&ConsumerChannel> {
+        let entry = self.entries.get(&consumer.number).filter(|_| self.session == Some(consumer.session))?;
+
+        Some(&entry.channel)
     }
 
     /// Closes a consumer that the state machine has removed.

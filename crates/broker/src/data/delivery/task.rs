@@ -141,7 +141,11 @@ impl Delivery {
                     registry.close(consumer, &refusal.into())
                 }
                 Effect::RecordAck { node, consumer } if node == self.me => registry.record_ack(consumer),
+                Effect::RequestFlush { node, consumer } if node == self.me => {
+                    registry.request_flush(consumer)
+                }
                 Effect::Deliver(_)
+                | Effect::RequestFlush { .. }
                 | Effect::RecordAck { .. }
                 | Effect::CloseConsumer { .. }
                 | Effect::DropBlock { .. }

@@ -241,9 +241,14 @@ impl Consumer {
         poll_fn(|context| self.channel.poll_closed(context)).await
     }
 
-    /// Like [`Self::closed`]. The task is also woken when messages are granted.
+    /// Like [`Self::closed`]. The task is also woken when messages are granted, or a flush is requested.
     pub(crate) fn poll_closed(&self, context: &Context<'_>) -> Poll<Refusal> {
         self.channel.poll_closed(context)
+    }
+
+    /// Returns whether [`quorate_machine::MqttOp::RequestFlush`] has arrived since the last call.
+    pub(crate) fn take_flush_request(&self) -> bool {
+        self.channel.take_flush_request()
     }
 
     /// Reads the next granted messages. Waits for the disk, but not for grants. The result is empty if no granted

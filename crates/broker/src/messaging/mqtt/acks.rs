@@ -42,7 +42,9 @@ impl MqttSession {
 
         let mut submitted = Vec::new();
         for part in steps.chunks(Settlement::PER_OP_MAX) {
-            submitted.push(self.submit(MqttOp::Handshake { consumer: self.id, steps: part.to_vec() }).await?);
+            submitted.push(
+                self.shard.submit_mqtt(MqttOp::Handshake { consumer: self.id, steps: part.to_vec() }).await?,
+            );
         }
 
         let shard = Arc::clone(&self.shard);

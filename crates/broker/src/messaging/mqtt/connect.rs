@@ -7,21 +7,25 @@ use super::subscriptions::join_share;
 use crate::data::gateway::unexpected_answer;
 use crate::messaging::ShardClient;
 use futures::future::{BoxFuture, ready};
-use quorate_machine::{Answer, MqttConnect, MqttOp, MqttWill, session_packet_id};
+use quorate_machine::{Answer, Machine, MqttConnect, MqttOp, MqttWill, session_packet_id};
 use quorate_types::mqtt::{AckReply, ClientId, Connect, Disconnect, Event, TOPIC, Will};
 use quorate_types::{Reason, Refusal, simulation};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::timeout_at;
+use tokio::time::{Instant, timeout_at};
 
 /// A connection has more leases than its client may hold, so that the next message need not wait for the commit of an ack.
 const CREDIT_MIN: u32 = 100;
 const CREDIT_MAX: u32 = 2_000;
 
+/// The longest wait for a client's former connection. It is reached only if that connection keeps receiving or waits for a quota,
+/// or if its node has just failed.
+const FLUSH_WAIT_MAX: Duration = Duration::from_secs(1);
+
 impl ShardClient {
     /// Opens an MQTT session, and ends any other connection that it has. Returns when a majority has the session on disk, and
-    /// the earlier wills of the client are published.
+    /// the earlier wills of the client are published. The other connection can first submit the packets that it has received.
     ///
     /// # Errors
     /// `PERMISSION_DENIED` for the session of another user or for a forbidden will; `LIMIT_REACHED`; `QUOTA_EXCEEDED`; a
@@ -42,6 +46,8 @@ impl ShardClient {
         }
 
         let client_id = connect.client_id.clone();
+        self.flush_former_connection(&client_id).await?;
+
         let will = connect.will.as_ref().map(|will| stored_will(will, &client_id)).transpose()?;
         let user = self.client.caller.user().map(str::to_owned);
         let credit = (2 * u32::from(connect.receive_maximum)).clamp(CREDIT_MIN, CREDIT_MAX);
@@ -95,33 +101,66 @@ impl ShardClient {
         Ok(session)
     }
 
+    /// See [`MqttOp::RequestFlush`]. The local replica knows the former connection, because opening the shard has caught up with it.
+    async fn flush_former_connection(&self, client_id: &ClientId) -> Result<(), Refusal> {
+        let user = self.client.caller.user();
+        let Some(former) = self.read(|shard| shard.connection_to_flush(client_id, user))? else {
+            return Ok(());
+        };
+
+        let requested = self.submit_mqtt(MqttOp::RequestFlush { former }).await?;
+        requested.await?;
+        self.catch_up().await?;
+
+        let is_flushed = |machine: &Machine| machine.shard().is_none_or(|shard| !shard.awaits_flush(former));
+        self.wait_for_replica(Instant::now() + FLUSH_WAIT_MAX, is_flushed).await;
+        Ok(())
+    }
+
     /// Waits until the local replica has applied the entry `index`, and no will of the client is due. Otherwise a retained
     /// "offline" could replace the "online" of the new connection.
     async fn wait_for_earlier_wills(&self, client_id: &ClientId, index: u64) -> Result<(), Refusal> {
-        let group = &self.local_group.group;
-        let deadline = self.gateway.deadline();
-        let mut applied = group.applied();
-        let is_clear = || {
-            group.read(|machine| {
-                let has_due_will =
-                    machine.shard().is_some_and(|shard| shard.has_due_will(client_id, machine.now()))
-                        && !simulation::bug_enabled("a connection does not wait for an earlier will");
+        let is_clear = |machine: &Machine| {
+            let has_due_will =
+                machine.shard().is_some_and(|shard| shard.has_due_will(client_id, machine.now()))
+                    && !simulation::bug_enabled("a connection does not wait for an earlier will");
 
-                machine.applied().is_some_and(|last| last.index >= index) && !has_due_will
-            })
+            machine.applied().is_some_and(|last| last.index >= index) && !has_due_will
         };
 
-        while !is_clear() {
-            if !matches!(timeout_at(deadline, applied.changed()).await, Ok(Ok(()))) {
-                let text = "this node has not caught up with the MQTT session in time: connect again";
-                return Err(Refusal::new(Reason::Unavailable, text));
-            }
+        if !self.wait_for_replica(self.gateway.deadline(), is_clear).await {
+            let text = "this node has not caught up with the MQTT session in time: connect again";
+            return Err(Refusal::new(Reason::Unavailable, text));
         }
         Ok(())
+    }
+
+    /// Returns whether the local replica has met a condition before the deadline.
+    async fn wait_for_replica(&self, deadline: Instant, condition: impl Fn(&Machine) -> bool) -> bool {
+        let group = &self.local_group.group;
+        let mut applied = group.applied();
+
+        while !group.read(&condition) {
+            if !matches!(timeout_at(deadline, applied.changed()).await, Ok(Ok(()))) {
+                return false;
+            }
+        }
+        true
     }
 }
 
 impl MqttSession {
+    /// Returns whether the client's next connection has begun to wait for [`Self::confirm_flush`] since the last call. The task of
+    /// [`Self::poll_event`] is woken when that happens.
+    pub fn take_flush_request(&self) -> bool {
+        self.sources.iter().any(|source| source.consumer.take_flush_request())
+    }
+
+    /// Lets the client's next connection take the session over, after all queued requests.
+    pub async fn confirm_flush(&mut self) -> Result<(), Refusal> {
+        self.shard.submit_mqtt(MqttOp::ConfirmFlush { consumer: self.id }).await.map(drop)
+    }
+
     /// Ends the connection after all queued requests. The future completes when the end is applied.
     ///
     /// # Errors
@@ -131,7 +170,7 @@ impl MqttSession {
             let discards_will = how.discards_will && self.will_topic.is_some();
             if discards_will || how.expiry_secs.is_some() {
                 let op = MqttOp::Configure { consumer: self.id, discards_will, expiry_secs: how.expiry_secs };
-                drop(self.submit(op).await?);
+                drop(self.shard.submit_mqtt(op).await?);
             }
 
             let detaching: Vec<_> = self.sources.drain(..).map(|source| source.consumer.detach()).collect();

@@ -134,20 +134,21 @@ impl MqttSession {
         }
         active.any(|source| source.consumer.has_runs())
     }
+}
 
+impl ShardClient {
     /// Queues an operation. The returned future waits for its reply. The operation is applied even if that is dropped.
     ///
     /// # Errors
     /// A retryable refusal if nothing was queued.
-    pub(super) async fn submit(&mut self, op: MqttOp) -> Result<BoxFuture<'static, RenderedReply>, Refusal> {
-        let shard = Arc::clone(&self.shard);
+    pub(super) async fn submit_mqtt(&self, op: MqttOp) -> Result<BoxFuture<'static, RenderedReply>, Refusal> {
         let op = Op::from(op);
-        if let Err(refusal) = shard.gateway.pressure().admit(&shard.local_group.group, &op) {
+        if let Err(refusal) = self.gateway.pressure().admit(&self.local_group.group, &op) {
             return Ok(Box::pin(std::future::ready(Err(refusal))));
         }
 
-        let answer = shard.submit(Operation::new(shard.numbering(), op, Rope::new())).await?;
-        let completion = wait_for_answer(answer, shard.gateway.deadline(), shard.location.group);
+        let answer = self.submit(Operation::new(self.numbering(), op, Rope::new())).await?;
+        let completion = wait_for_answer(answer, self.gateway.deadline(), self.location.group);
 
         Ok(Box::pin(completion.map(|completion| completion.reply)))
     }

@@ -24,16 +24,18 @@ impl MqttSession {
                 subscription.options.qos = subscription.options.qos.min(Qos::AtLeastOnce);
             }
 
-            let reply: PendingReply = match self
-                .shard
-                .check_mqtt_subscribe(&self.client_id, &subscription.filter)
-            {
-                Ok(()) => {
-                    self.submit(MqttOp::Subscribe { consumer: self.id, subscription: subscription.clone() })
-                        .await?
-                }
-                Err(refusal) => Box::pin(ready(Err(refusal))),
-            };
+            let reply: PendingReply =
+                match self.shard.check_mqtt_subscribe(&self.client_id, &subscription.filter) {
+                    Ok(()) => {
+                        self.shard
+                            .submit_mqtt(MqttOp::Subscribe {
+                                consumer: self.id,
+                                subscription: subscription.clone(),
+                            })
+                            .await?
+                    }
+                    Err(refusal) => Box::pin(ready(Err(refusal))),
+                };
             replies.push((subscription, reply));
         }
 
@@ -66,7 +68,12 @@ impl MqttSession {
         if is_forbidden {
             self.will_topic = None;
             drop(
-                self.submit(MqttOp::Configure { consumer: self.id, discards_will: true, expiry_secs: None })
+                self.shard
+                    .submit_mqtt(MqttOp::Configure {
+                        consumer: self.id,
+                        discards_will: true,
+                        expiry_secs: None,
+                    })
                     .await?,
             );
         }
@@ -160,7 +167,12 @@ impl MqttSession {
         let mut replies = Vec::with_capacity(filters.len());
         for filter in filters {
             replies.push(
-                self.submit(MqttOp::Unsubscribe { consumer: self.id, filter: filter.clone(), is_revoked })
+                self.shard
+                    .submit_mqtt(MqttOp::Unsubscribe {
+                        consumer: self.id,
+                        filter: filter.clone(),
+                        is_revoked,
+                    })
                     .await?,
             );
         }

@@ -6,11 +6,11 @@ use crate::config::QueueConfig;
 use crate::config::lifetime::Lifetime;
 use crate::context::Context;
 use crate::expected::Expected;
-use crate::op::applied::{Answer, Reply};
+use crate::op::applied::{Answer, Effect, Reply};
 use crate::op::{MqttConnect, MqttWill};
 use crate::op_error::{Entity, Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
-use crate::shard::{Shard, StoredWill};
+use crate::shard::{Consumer, Shard, StoredWill};
 use crate::{Annotations, QueueType};
 use quorate_types::mqtt::ClientId;
 use quorate_types::{ConsumerId, QueueId, simulation};
@@ -44,6 +44,7 @@ impl Shard {
         let session = queue.mqtt.get_or_insert_default();
         session.user = connect.user.clone().or(session.user.take());
         session.since = ctx.now;
+        session.is_flush_requested = false;
 
         // The client has returned within the delay of its will.
         if let Some(former) = std::mem::replace(&mut session.will, will)
@@ -84,6 +85,25 @@ impl Shard {
         Ok(Answer::Done)
     }
 
+    /// Applies [`crate::MqttOp::RequestFlush`].
+    pub(crate) fn request_flush(&mut self, former: ConsumerId, ctx: &mut Context) {
+        let Some(&Consumer { node, queue, .. }) = self.consumers.get(&former) else { return };
+        let Ok(session) = self.session_of_connection(former) else { return };
+
+        session.is_flush_requested = true;
+        ctx.touch(RowKey::Queue(queue));
+        ctx.effects.push(Effect::RequestFlush { node, consumer: former });
+    }
+
+    /// Applies [`crate::MqttOp::ConfirmFlush`].
+    pub(crate) fn confirm_flush(&mut self, consumer: ConsumerId, ctx: &mut Context) -> Reply {
+        let id = self.queue_of_connection(consumer)?;
+
+        self.session_of_connection(consumer)?.is_flush_requested = false;
+        ctx.touch(RowKey::Queue(id));
+        Ok(Answer::Done)
+    }
+
     fn check_connect(&self, connect: &MqttConnect, ctx: &Context) -> Result<(), OpError> {
         let MqttConnect { consumer, client_id, user, will, credit, .. } = connect;
         refuse_if!(self.place.shards.is_sharded(), Invalid::MqttWithShards);
@@ -94,9 +114,8 @@ impl Shard {
         refuse_if!(!(1..=max).contains(credit), Invalid::Credit { credit: *credit, max });
 
         let session = self.session_named(client_id);
-        let owner = session.and_then(|session| session.user.as_ref());
         refuse_if!(
-            owner.zip(user.as_ref()).is_some_and(|(owner, user)| owner != user),
+            session.is_some_and(|session| !session.admits(user.as_deref())),
             OpError::SessionOfAnotherUser(client_id.clone())
         );
 

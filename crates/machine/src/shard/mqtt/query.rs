@@ -117,6 +117,23 @@ impl Shard {
             .collect()
     }
 
+    /// The connection that a new one of this user would replace. `None` also if its node has failed, and so cannot answer
+    /// [`crate::MqttOp::RequestFlush`].
+    pub fn connection_to_flush(&self, client_id: &ClientId, user: Option<&str>) -> Option<ConsumerId> {
+        let queue = self.find_queue(client_id.queue_name().as_str())?;
+        let connection = self.consumers.get(queue.consumers.first()?)?;
+
+        (queue.mqtt.as_ref()?.admits(user) && connection.suspended_after.is_none()).then_some(connection.id)
+    }
+
+    /// Whether a connection has neither ended nor answered [`crate::MqttOp::RequestFlush`].
+    pub fn awaits_flush(&self, connection: ConsumerId) -> bool {
+        let queue = self.consumers.get(&connection).and_then(|found| self.queues.get(&found.queue));
+        let queue = queue.filter(|queue| queue.consumers.contains(&connection));
+
+        queue.and_then(|queue| queue.mqtt.as_ref()).is_some_and(|session| session.is_flush_requested)
+    }
+
     /// How a connection receives the message at a position of its session. `is_own` says whether the client has published it.
     ///
     /// `None` if no filter asks for the message, or if the connection has ended.

@@ -31,6 +31,8 @@ pub(crate) struct Session {
     pub(crate) since: Millis,
     /// The number of the last connection's will, which may already have been published.
     pub(crate) will: Option<u64>,
+    /// Whether the client's next connection waits for [`crate::MqttOp::ConfirmFlush`].
+    pub(crate) is_flush_requested: bool,
     /// The ready messages below this position may have been sent. They do not expire, and are neither evicted nor purged.
     pub(crate) sent_below: u64,
     /// The identifiers of the client's messages with QoS 2 that are stored, and that the client has not released.
@@ -43,6 +45,11 @@ pub(crate) struct Session {
 }
 
 impl Session {
+    /// Whether a user may connect to the session.
+    pub(crate) fn admits(&self, user: Option<&str>) -> bool {
+        self.user.as_deref().zip(user).is_none_or(|(owner, user)| owner == user)
+    }
+
     /// Whether a filter with QoS 1 or 2 asks for a new message.
     fn keeps(&self, subject_list: &str) -> bool {
         let Some(name) = subjects(subject_list).next().and_then(TopicPath::of_subject) else { return false };

@@ -28,6 +28,31 @@ fn a_new_connection_ends_the_former_one_and_receives_its_messages_again() {
 }
 
 #[test]
+fn a_flush_is_awaited_until_the_former_connection_confirms_it_or_ends() {
+    let mut shard = Fixture::new();
+    let former = shard.connect("a");
+    let to_flush = |user| shard.driver.state().connection_to_flush(&client_id("a"), Some(user));
+    assert_eq!(["ada", "eve"].map(to_flush), [Some(former), None]);
+
+    let effects = shard.driver.run_ok(shard.node, MqttOp::RequestFlush { former });
+    assert!(matches!(effects[..], [Effect::RequestFlush { consumer, .. }] if consumer == former));
+    shard.restart();
+    assert!(shard.driver.state().awaits_flush(former));
+
+    shard.run(MqttOp::ConfirmFlush { consumer: former }).unwrap();
+    shard.restart();
+    assert!(!shard.driver.state().awaits_flush(former));
+
+    shard.run(MqttOp::RequestFlush { former }).unwrap();
+    shard.disconnect(former);
+    assert!(!shard.driver.state().awaits_flush(former));
+
+    let new = shard.connect("a");
+    shard.run(MqttOp::RequestFlush { former }).unwrap();
+    assert!(!shard.driver.state().awaits_flush(new));
+}
+
+#[test]
 fn another_user_can_neither_resume_nor_replace_a_session() {
     let mut shard = Fixture::new();
     let owner = shard.subscriber("a", "t");

@@ -95,6 +95,7 @@ fn effect(effect: &Effect) -> String {
         Effect::DropBlock { index } => format!("drop block {index}"),
         Effect::PlacementChanged => "placement changed".to_owned(),
         Effect::RecordAck { node, consumer } => format!("record ack of {consumer} on node {node}"),
+        Effect::RequestFlush { node, consumer } => format!("request flush of {consumer} on node {node}"),
     }
 }
 
