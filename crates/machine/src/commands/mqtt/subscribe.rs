@@ -28,8 +28,8 @@ impl Shard {
         self.forget_settled_filters(id, ctx);
 
         let filters = &self.session_of_connection(consumer)?.filters;
-        let former = filters.find(filter).map(|(number, _)| number);
-        let is_unchanged = filters.find(filter).is_some_and(|(_, stored)| stored.options == *options);
+        let former = filters.find(filter).map(|(number, stored)| (number, stored.clone()));
+        let is_unchanged = former.as_ref().is_some_and(|(_, stored)| stored.options == *options);
         let max = ctx.limits.bindings_max;
         refuse_if!(
             filters.count() - usize::from(former.is_some()) >= max as usize,
@@ -66,14 +66,17 @@ impl Shard {
             return Ok(Answer::Done);
         }
 
-        if let Some(former) = former {
-            self.end_filter(id, former, from, ctx);
-        }
-        self.last_binding += 1;
-        let number = self.last_binding;
-
+        // The new filter joins its shared subscription first, so that the former one is not the last member.
         let stored =
             SessionFilter { filter: filter.clone(), options: *options, from, retained_until, until: None };
+        self.mqtt.shares.join(&stored);
+        if let Some((number, former)) = former {
+            self.end_filter(id, number, from, ctx);
+            self.leave_share(&former, ctx);
+        }
+
+        self.last_binding += 1;
+        let number = self.last_binding;
         self.session_of_connection(consumer)?.filters.insert(number, stored);
         ctx.touch(RowKey::MqttFilter(id, number));
         Ok(Answer::Done)
@@ -89,13 +92,14 @@ impl Shard {
     ) -> Reply {
         let id = self.queue_of_connection(consumer)?;
         let found = self.session_of_connection(consumer)?.filters.find(filter);
-        let (number, _) = found.ok_or_else(|| OpError::MqttFilterNotFound(filter.clone()))?;
+        let (number, stored) = found.ok_or_else(|| OpError::MqttFilterNotFound(filter.clone()))?;
+        let stored = stored.clone();
 
         let until = if is_revoked { 0 } else { self.next_position_of(id) };
         self.end_filter(id, number, until, ctx);
 
-        match filter.share_queue() {
-            Some(share) => self.leave_share(&share, ctx),
+        match filter.group() {
+            Some(_) => self.leave_share(&stored, ctx),
             None => self.unbind_filter(id, filter, ctx)?,
         }
         Ok(Answer::Done)
@@ -120,9 +124,7 @@ impl Shard {
     /// Makes the messages of a new filter arrive. A refusal changes nothing.
     fn bind_filter(&mut self, id: QueueId, filter: &TopicFilter, ctx: &mut Context) -> Result<(), OpError> {
         if let Some(share) = filter.share_queue() {
-            self.ensure_share(&share, filter, ctx)?;
-            *self.mqtt.share_members.entry(share).or_default() += 1;
-            return Ok(());
+            return self.ensure_share(&share, filter, ctx);
         }
 
         let Some(name) = self.queues.get(&id).expected().map(|queue| queue.name.clone()) else {

@@ -9,6 +9,7 @@ mod retained;
 mod retained_index;
 mod rows;
 mod session;
+mod shares;
 mod wills;
 
 pub(crate) use filters::SessionFilter;
@@ -23,9 +24,9 @@ use super::Shard;
 use crate::context::Context;
 use crate::op::ConsumerMode;
 use crate::rows::RowKey;
-use quorate_types::{QueueId, QueueName};
+use quorate_types::QueueId;
 use retained_index::RetainedIndex;
-use std::collections::BTreeMap;
+use shares::Shares;
 use wills::Wills;
 
 /// The state of MQTT that is not part of a queue.
@@ -33,8 +34,7 @@ use wills::Wills;
 pub(crate) struct MqttState {
     pub(crate) wills: Wills,
     pub(crate) retained: RetainedIndex,
-    /// Number of sessions that have each shared subscription, by its queue. Derived.
-    pub(crate) share_members: BTreeMap<QueueName, u64>,
+    pub(crate) shares: Shares,
 }
 
 impl Shard {
@@ -48,20 +48,14 @@ impl Shard {
 
         for (number, stored) in session.filters.iter() {
             ctx.touch(RowKey::MqttFilter(id, number));
-            if let Some(share) = stored.filter.share_queue() {
-                self.leave_share(&share, ctx);
-            }
+            self.leave_share(stored, ctx);
         }
     }
 
-    /// Counts one member less, and deletes the shared subscription with its last member.
-    pub(crate) fn leave_share(&mut self, name: &QueueName, ctx: &mut Context) {
-        if let Some(members) = self.mqtt.share_members.get_mut(name).filter(|members| **members > 1) {
-            *members -= 1;
-            return;
-        }
+    /// If the filter is shared, counts one member less, and deletes the shared subscription with its last member.
+    pub(crate) fn leave_share(&mut self, stored: &SessionFilter, ctx: &mut Context) {
+        let Some(name) = self.mqtt.shares.leave(stored) else { return };
 
-        self.mqtt.share_members.remove(name);
         if let Some(share) = self.find_queue(name.as_str()) {
             ctx.count_steps(share.deletion_steps());
             self.start_queue_deletion(share.id, ctx);

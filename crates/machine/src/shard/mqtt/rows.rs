@@ -2,14 +2,14 @@
 
 use super::SessionFilter;
 use super::retained_index::RetainedMessage;
+use super::shares::Shares;
 use crate::QueueType;
 use crate::codec::encode_row;
 use crate::op_error::refuse_if;
 use crate::rows::{self, LoadError, RowKey};
 use crate::shard::{Queue, Shard};
-use quorate_types::mqtt::{ClientId, TopicFilter};
-use quorate_types::{QueueId, QueueName};
-use std::collections::BTreeMap;
+use quorate_types::QueueId;
+use quorate_types::mqtt::ClientId;
 
 impl Shard {
     /// Encodes a row. `None` if it does not exist, or is no row of MQTT.
@@ -56,26 +56,21 @@ impl Shard {
         let filters = &mut session.ok_or_else(|| LoadError::dangling(key))?.filters;
         refuse_if!(filters.find(&stored.filter).is_some(), LoadError::contradiction(key));
 
-        if let Some(share) = stored.filter.share_queue() {
-            *self.mqtt.share_members.entry(share).or_default() += 1;
-        }
+        self.mqtt.shares.join(&stored);
         filters.insert(number, stored);
         Ok(())
     }
 
     /// A row that contradicts the others, if there is one. Visits all sessions, wills and retained messages.
     pub(crate) fn inconsistent_mqtt_row(&self) -> Option<RowKey> {
-        let mut members: BTreeMap<QueueName, u64> = BTreeMap::new();
+        let mut shares = Shares::default();
         for session in self.queues.values().filter_map(|queue| queue.mqtt.as_ref()) {
-            for share in session.filters.shared().filter_map(TopicFilter::share_queue) {
-                *members.entry(share).or_default() += 1;
-            }
+            session.filters.current().for_each(|stored| shares.join(stored));
         }
 
-        let are_counted = members == self.mqtt.share_members;
+        let are_counted = shares == self.mqtt.shares;
         let lacks_members = |queue: &Queue| {
-            queue.config.queue_type == QueueType::MqttShare
-                && !(are_counted && members.contains_key(&queue.name))
+            queue.config.queue_type == QueueType::MqttShare && !(are_counted && shares.contains(&queue.name))
         };
         if let Some(queue) =
             self.live_queues().find(|queue| !has_valid_session(queue) || lacks_members(queue))

@@ -4,6 +4,7 @@
 //! message with that identifier. So the identifier must be the same on every node, it must not be used twice, and a message
 //! that may have been sent must stay until the client has answered.
 
+use super::MqttState;
 use super::filters::Filters;
 use crate::context::Context;
 use crate::message::options::MessageOptions;
@@ -58,6 +59,26 @@ impl Session {
     }
 }
 
+impl MqttState {
+    /// Whether a new message waits in a session or a shared subscription while no client is connected. It does unless it would be
+    /// delivered with QoS 0.
+    pub(crate) fn keeps_while_absent(
+        &self,
+        queue: &Queue,
+        subject_list: &str,
+        options: MessageOptions,
+    ) -> bool {
+        if options.mqtt.is_some_and(|mqtt| mqtt.qos == Qos::AtMostOnce) {
+            return false;
+        }
+
+        match &queue.mqtt {
+            Some(session) => session.keeps(subject_list),
+            None => self.shares.has_acknowledging_member(&queue.name),
+        }
+    }
+}
+
 impl Queue {
     /// The MQTT session, if its client is not connected.
     pub(crate) fn absent_session(&self) -> Option<&Session> {
@@ -67,13 +88,6 @@ impl Queue {
     /// Whether this is a session or a shared subscription to which no client is connected.
     pub(crate) fn lacks_mqtt_client(&self) -> bool {
         self.config.queue_type.is_mqtt() && self.consumers.is_empty()
-    }
-
-    /// Whether a new message waits while no MQTT client is connected. It does unless it would be delivered with QoS 0. For a
-    /// shared subscription only the publisher's QoS counts, because its members can have different ones.
-    pub(crate) fn keeps_while_absent(&self, subject_list: &str, options: MessageOptions) -> bool {
-        options.mqtt.is_none_or(|mqtt| mqtt.qos > Qos::AtMostOnce)
-            && self.mqtt.as_ref().is_none_or(|session| session.keeps(subject_list))
     }
 
     /// See [`Session::sent_below`]. 0 in other queues.

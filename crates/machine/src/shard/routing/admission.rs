@@ -210,9 +210,8 @@ impl Shard {
             let delivered = projection.delivered.entry(queue.id).or_default();
             let credit = self.free_credit(queue, *delivered + route.messages.count, now);
 
-            for arrival in
-                arrivals.of(route.messages, queue, None).iter().filter(|arrival| !queue.skips(arrival, now))
-            {
+            let parts = arrivals.of(route.messages, queue, None, &self.mqtt);
+            for arrival in parts.iter().filter(|arrival| !queue.skips(arrival, now)) {
                 let label = arrival.label;
                 let mut staying = arrival.messages.count;
                 if limit.excludes_leased

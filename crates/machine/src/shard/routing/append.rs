@@ -116,7 +116,7 @@ impl Shard {
                 ctx.touch_queue(queue_id);
             }
 
-            for arrival in arrivals.of(route.messages, queue, ttl) {
+            for arrival in arrivals.of(route.messages, queue, ttl, &self.mqtt) {
                 let Arrival { messages, label, due, id, .. } = *arrival;
                 let offset = offset + (messages.start - route.messages.start);
                 let run = ReadyRun { topic, offset, count: messages.count, attempts: 0, label };

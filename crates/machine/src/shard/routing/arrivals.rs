@@ -8,6 +8,7 @@ use super::RoutingPlan;
 use super::range_set::{MessageRange, NumberedRuns};
 use crate::message::options::Label;
 use crate::shard::Queue;
+use crate::shard::mqtt::MqttState;
 use crate::{KeyHash, MessageOptions, QueueType, RunView, Runs};
 
 /// Consecutive messages that a queue can store as one run.
@@ -68,6 +69,7 @@ impl<'a> Arrivals<'a> {
         messages: MessageRange,
         queue: &Queue,
         topic_ttl: Option<Duration>,
+        mqtt: &MqttState,
     ) -> &[Arrival] {
         let Self { routing, now, .. } = *self;
         let ttl = queue.config.ttl_with(topic_ttl);
@@ -105,7 +107,7 @@ impl<'a> Arrivals<'a> {
         let runs = self.numbered.get_or_insert_with(|| NumberedRuns::new(self.runs));
         for (first, RunView { subject, count, options }) in runs.in_range(messages) {
             let step = if queue.inspects_each_message() { 1 } else { count };
-            let is_wanted = !queue.lacks_mqtt_client() || queue.keeps_while_absent(subject, options);
+            let is_wanted = !queue.lacks_mqtt_client() || mqtt.keeps_while_absent(queue, subject, options);
 
             for start in (first..first + u64::from(count)).step_by(step as usize) {
                 let next = arrival(MessageRange { start, count: step.into() }, options);

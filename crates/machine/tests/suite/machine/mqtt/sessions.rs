@@ -208,3 +208,33 @@ fn a_message_with_qos_0_enters_a_shared_subscription_only_while_a_member_is_conn
     assert_eq!(shard.receive(member), [2, 3]);
     shard.check();
 }
+
+#[test]
+fn no_message_waits_for_a_shared_subscription_whose_absent_members_all_have_qos_0() {
+    const SHARED: &str = "$share/g/t";
+    let mut shard = Fixture::new();
+    let queue = filter(SHARED).share_queue().unwrap();
+    let [first, second] = ["a", "b"].map(|client| shard.connect(client));
+
+    // Only the attached consumers of its queue count as connected members.
+    for member in [first, second] {
+        shard.subscribe(member, SHARED, Qos::AtMostOnce, RetainHandling::Never);
+    }
+    shard.send(first, "t", 1);
+
+    shard.subscribe(second, SHARED, Qos::AtLeastOnce, RetainHandling::Never);
+    shard.restart();
+    shard.send(first, "t", 2);
+
+    shard.subscribe(second, SHARED, Qos::AtMostOnce, RetainHandling::Never);
+    shard.send(first, "t", 3);
+
+    shard.subscribe(second, SHARED, Qos::AtLeastOnce, RetainHandling::Never);
+    shard.delete("b").unwrap();
+    shard.send(first, "t", 4);
+
+    let member = shard.new_consumer();
+    shard.run(common::attach(member, queue.as_str(), 10)).unwrap();
+    assert_eq!(shard.receive(member), [2]);
+    shard.check();
+}
