@@ -88,7 +88,8 @@ pub use sessions::NodeSession;
 pub use sessions::owner::SessionOwner;
 pub use sessions::producers::ProducerView;
 pub use shard::mqtt::{
-    DueWill, MqttMatch, MqttSessionView, MqttStats, RetainedView, SESSION_PACKET_IDS, session_packet_id,
+    DueWill, MqttFilters, MqttMatch, MqttSessionView, MqttStats, RetainedView, SESSION_PACKET_IDS,
+    session_packet_id,
 };
 pub use shard::{
     BackfillView, BindingView, BlockSlice, CompactableBlock, ConsumerView, DeadLettersView, EventCounts,

@@ -7,7 +7,7 @@ use super::in_flight::{Acknowledged, Leased};
 use super::session::{MqttSession, Share};
 use super::stored::{self, DecodedMessage};
 use crate::messaging::{DeliveryRun, ReadLimits};
-use quorate_machine::{MqttMatch, Shard};
+use quorate_machine::{MqttFilters, MqttMatch};
 use quorate_types::mqtt::{Ack, Delivery, Qos};
 use quorate_types::{ConsumerId, Millis, Refusal};
 use std::time::Duration;
@@ -52,17 +52,17 @@ impl MqttSession {
         }
 
         let mut candidates = candidates_of(source.consumer.id(), &runs);
+        let filters = self.shard.read(|shard| shard.mqtt_filters(self.id))?;
         let mut turn_ends = Instant::now() + MATCHING_TURN;
         for candidate in &mut candidates {
-            self.shard.read(|shard| {
-                candidate.match_filters(shard, source.share.as_ref(), self.client_id.as_str())
-            })?;
+            candidate.match_filters(filters.as_ref(), source.share.as_ref(), self.client_id.as_str());
 
             if Instant::now() > turn_ends {
                 yield_now().await;
                 turn_ends = Instant::now() + MATCHING_TURN;
             }
         }
+        drop(filters);
 
         let now = self.shard.log_time();
         let mut acknowledged = Acknowledged::default();
@@ -113,19 +113,16 @@ impl MqttSession {
 }
 
 impl Candidate {
-    fn match_filters(&mut self, shard: &Shard, share: Option<&Share>, client_id: &str) {
+    fn match_filters(&mut self, filters: Option<&MqttFilters>, share: Option<&Share>, client_id: &str) {
         let Some(DecodedMessage { message, publisher, .. }) = &self.decoded else { return };
 
         self.matched = match share {
             Some(share) => {
                 share.filter.matches(&message.topic).then(|| MqttMatch::default().with(share.options))
             }
-            None => shard.mqtt_match(
-                self.leased.consumer,
-                self.leased.position,
-                &message.topic,
-                publisher == client_id,
-            ),
+            None => filters.and_then(|filters| {
+                filters.find_match(self.leased.position, &message.topic, publisher == client_id)
+            }),
         };
     }
 

@@ -77,7 +77,7 @@ impl Shard {
 
         self.last_binding += 1;
         let number = self.last_binding;
-        self.session_of_connection(consumer)?.filters.insert(number, stored);
+        self.session_of_connection(consumer)?.filters_mut().insert(number, stored);
         ctx.touch(RowKey::MqttFilter(id, number));
         Ok(Answer::Done)
     }
@@ -183,7 +183,7 @@ impl Shard {
     /// Makes a filter apply to no message from `position` on.
     fn end_filter(&mut self, id: QueueId, number: u64, position: u64, ctx: &mut Context) {
         if let Some(session) = self.queues.get_mut(&id).and_then(|queue| queue.mqtt.as_mut()) {
-            session.filters.end(number, position);
+            session.filters_mut().end(number, position);
             ctx.touch(RowKey::MqttFilter(id, number));
         }
         self.forget_settled_filters(id, ctx);
@@ -203,7 +203,7 @@ impl Shard {
 
         let Some(session) = &mut queue.mqtt else { return };
         for number in settled {
-            session.filters.remove(number);
+            session.filters_mut().remove(number);
             ctx.touch(RowKey::MqttFilter(id, number));
         }
     }

@@ -32,18 +32,21 @@ impl SessionFilter {
 /// The current and the ended filters of a session.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Filters {
-    by_number: BTreeMap<u64, SessionFilter>,
+    /// Boxed, because a map reserves room for eleven values, and most sessions have one or two filters.
+    by_number: BTreeMap<u64, Box<SessionFilter>>,
     /// The numbers of the filters that were replaced or removed.
     ended: BTreeSet<u64>,
-    /// Has one number for each text.
-    current_texts: TextIndex,
+    /// The number of the current filter with each text.
+    current_texts: TextIndex<u64>,
+    /// The first position and the number of each ended filter with a text. Their positions do not overlap.
+    ///
     /// Routing does not search these. They have no bindings, so no limit on the work of a publish would count them.
-    ended_texts: TextIndex,
+    ended_texts: TextIndex<BTreeSet<(u64, u64)>>,
 }
 
-/// The numbers of the filters with each text.
+/// Finds the texts of filters that may match a name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct TextIndex(BTreeMap<TopicFilter, BTreeSet<u64>>);
+struct TextIndex<V>(BTreeMap<TopicFilter, V>);
 
 impl Filters {
     /// Number of current and ended filters.
@@ -56,16 +59,16 @@ impl Filters {
     }
 
     pub(crate) fn get(&self, number: u64) -> Option<&SessionFilter> {
-        self.by_number.get(&number)
+        self.by_number.get(&number).map(Box::as_ref)
     }
 
     /// All filters with their numbers, oldest first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &SessionFilter)> {
-        self.by_number.iter().map(|(number, stored)| (*number, stored))
+        self.by_number.iter().map(|(number, stored)| (*number, stored.as_ref()))
     }
 
     pub(crate) fn current(&self) -> impl Iterator<Item = &SessionFilter> {
-        self.by_number.values().filter(|stored| stored.until.is_none())
+        self.by_number.values().map(Box::as_ref).filter(|stored| stored.until.is_none())
     }
 
     pub(crate) fn ended(&self) -> impl Iterator<Item = (u64, &SessionFilter)> {
@@ -78,7 +81,7 @@ impl Filters {
 
     /// The current filter with this text, and its number.
     pub(crate) fn find(&self, filter: &TopicFilter) -> Option<(u64, &SessionFilter)> {
-        let number = *self.current_texts.0.get(filter)?.last()?;
+        let number = *self.current_texts.0.get(filter)?;
 
         Some((number, self.get(number)?))
     }
@@ -87,10 +90,12 @@ impl Filters {
     pub(crate) fn insert(&mut self, number: u64, stored: SessionFilter) {
         if stored.until.is_some() {
             self.ended.insert(number);
+            self.ended_texts.0.entry(stored.filter.clone()).or_default().insert((stored.from, number));
+        } else {
+            self.current_texts.0.insert(stored.filter.clone(), number);
         }
 
-        self.index_of(&stored).0.entry(stored.filter.clone()).or_default().insert(number);
-        self.by_number.insert(number, stored);
+        self.by_number.insert(number, Box::new(stored));
     }
 
     /// Makes a filter apply to no message from `position` on.
@@ -101,58 +106,65 @@ impl Filters {
     }
 
     pub(crate) fn remove(&mut self, number: u64) -> Option<SessionFilter> {
-        let stored = self.by_number.remove(&number)?;
-        self.ended.remove(&number);
+        let stored = *self.by_number.remove(&number)?;
+        if !self.ended.remove(&number) {
+            self.current_texts.0.remove(&stored.filter);
+            return Some(stored);
+        }
 
-        let TextIndex(texts) = self.index_of(&stored);
-        let numbers = texts.get_mut(&stored.filter)?;
-        numbers.remove(&number);
-        if numbers.is_empty() {
-            texts.remove(&stored.filter);
+        let starts = self.ended_texts.0.get_mut(&stored.filter)?;
+        starts.remove(&(stored.from, number));
+        if starts.is_empty() {
+            self.ended_texts.0.remove(&stored.filter);
         }
         Some(stored)
     }
 
-    /// The current and ended filters that match a name, without shared subscriptions.
-    pub(crate) fn matching<'a>(&'a self, name: &'a TopicPath) -> impl Iterator<Item = &'a SessionFilter> {
-        self.current_matching(name).chain(self.matching_in(&self.ended_texts, name))
+    /// The current and ended filters that apply to a message at a position, without shared subscriptions. Visits at most one ended
+    /// filter of each text.
+    pub(crate) fn applying_to<'a>(
+        &'a self,
+        name: &'a TopicPath,
+        position: u64,
+    ) -> impl Iterator<Item = &'a SessionFilter> {
+        let texts = self.ended_texts.candidates(name).into_iter();
+        let latest = texts.filter_map(move |starts| starts.range(..=(position, u64::MAX)).next_back());
+        let ended = latest.filter_map(move |(_, number)| self.get_matching(*number, name));
+
+        self.current_matching(name).chain(ended).filter(move |stored| stored.positions().contains(&position))
     }
 
-    /// Like [`Self::matching`], without the ended filters.
+    /// The current filters that match a name, without shared subscriptions.
     pub(crate) fn current_matching<'a>(
         &'a self,
         name: &'a TopicPath,
     ) -> impl Iterator<Item = &'a SessionFilter> {
-        self.matching_in(&self.current_texts, name)
+        let numbers = self.current_texts.candidates(name).into_iter();
+
+        numbers.filter_map(move |number| self.get_matching(*number, name))
     }
 
-    /// The time depends only on the filters that match a beginning of the name.
-    fn matching_in<'a>(
-        &'a self,
-        index: &'a TextIndex,
-        name: &'a TopicPath,
-    ) -> impl Iterator<Item = &'a SessionFilter> {
-        let mut numbers = Vec::new();
-        if !index.0.is_empty() {
-            index.search(&mut String::new(), name.as_str().split('/'), &mut numbers);
-        }
-
-        let found = numbers.into_iter().filter_map(move |number| self.get(number));
-        found.filter(move |stored| stored.filter.group().is_none() && stored.filter.matches(name))
-    }
-
-    fn index_of(&mut self, stored: &SessionFilter) -> &mut TextIndex {
-        if stored.until.is_some() { &mut self.ended_texts } else { &mut self.current_texts }
+    fn get_matching(&self, number: u64, name: &TopicPath) -> Option<&SessionFilter> {
+        self.get(number).filter(|stored| stored.filter.group().is_none() && stored.filter.matches(name))
     }
 }
 
-impl TextIndex {
-    /// Adds the filters that begin with `prefix`, and whose other levels match `levels`.
-    fn search(&self, prefix: &mut String, mut levels: Split<'_, char>, found: &mut Vec<u64>) {
+impl<V> TextIndex<V> {
+    /// The time depends only on the texts that match a beginning of the name.
+    fn candidates(&self, name: &TopicPath) -> Vec<&V> {
+        let mut found = Vec::new();
+        if !self.0.is_empty() {
+            self.search(&mut String::new(), name.as_str().split('/'), &mut found);
+        }
+        found
+    }
+
+    /// Adds the texts that begin with `prefix`, and whose other levels match `levels`.
+    fn search<'a>(&'a self, prefix: &mut String, mut levels: Split<'_, char>, found: &mut Vec<&'a V>) {
         let length = prefix.len();
 
         prefix.push('#');
-        found.extend(self.0.get(prefix.as_str()).into_iter().flatten());
+        found.extend(self.0.get(prefix.as_str()));
 
         let Some(level) = levels.next() else { return };
         let is_last = levels.clone().next().is_none();
@@ -161,7 +173,7 @@ impl TextIndex {
             prefix.truncate(length);
             prefix.push_str(word);
             if is_last {
-                found.extend(self.0.get(prefix.as_str()).into_iter().flatten());
+                found.extend(self.0.get(prefix.as_str()));
             }
 
             prefix.push('/');
@@ -193,20 +205,27 @@ mod tests {
     proptest! {
         #[test]
         fn search_finds_each_matching_filter_once(
-            texts in prop::collection::vec("[ab$+/]{0,5}#?", 0..40),
-            name in "[ab$/]{1,5}",
+            texts in prop::collection::vec("[ab$+/]{0,3}#?", 0..80),
+            name in "[ab$/]{1,4}",
+            position in 0..80_u64,
         ) {
             let name = TopicPath::parse(&name).unwrap();
             let mut filters = Filters::default();
             for (from, filter) in (0..).zip(texts.iter().filter_map(|text| TopicFilter::parse(text).ok())) {
+                if let Some((former, _)) = filters.find(&filter) {
+                    filters.end(former, from);
+                }
+
                 let options = SubscriptionOptions::default();
                 filters.insert(from, SessionFilter { filter, options, from, retained_until: from, until: None });
+                if from % 3 == 0 {
+                    filters.end(from, from + from % 2);
+                }
             }
-            (0..40).step_by(3).for_each(|number| filters.end(number, 100));
 
             let is_match = |stored: &&SessionFilter| stored.filter.matches(&name);
-            let all = filters.iter().map(|(_, stored)| stored);
-            prop_assert_eq!(starts(filters.matching(&name)), starts(all.filter(is_match)));
+            let applying = filters.iter().map(|(_, stored)| stored).filter(|stored| stored.positions().contains(&position));
+            prop_assert_eq!(starts(filters.applying_to(&name, position)), starts(applying.filter(is_match)));
             prop_assert_eq!(starts(filters.current_matching(&name)), starts(filters.current().filter(is_match)));
         }
     }

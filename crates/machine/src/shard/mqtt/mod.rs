@@ -13,7 +13,7 @@ mod shares;
 mod wills;
 
 pub(crate) use filters::SessionFilter;
-pub use query::{MqttMatch, MqttSessionView, MqttStats, RetainedView};
+pub use query::{MqttFilters, MqttMatch, MqttSessionView, MqttStats, RetainedView};
 pub(crate) use retained_index::RetainedMessage;
 pub(crate) use session::Session;
 pub use session::{SESSION_PACKET_IDS, session_packet_id};

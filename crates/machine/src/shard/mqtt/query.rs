@@ -1,10 +1,12 @@
 //! Read-only views of MQTT sessions and retained messages, for connections and for operators.
 
 use super::Session;
+use super::filters::Filters;
 use crate::shard::{Queue, Shard};
 use quorate_types::mqtt::{ClientId, Qos, SESSION_PREFIX, SubscriptionOptions, TopicFilter, TopicPath};
 use quorate_types::{ConsumerId, Millis, NodeId, TopicId};
 use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// An MQTT session.
@@ -88,6 +90,33 @@ impl MqttMatch {
     }
 }
 
+/// The filters of a session at one moment. Thousands of them can match one name, so a connection matches its messages after it has
+/// unlocked the replica. Drop this value soon: while it exists, a change of the filters copies them.
+#[derive(Clone, Debug)]
+pub struct MqttFilters(Arc<Filters>);
+
+impl MqttFilters {
+    /// How the client receives the message at a position of its session. `is_own` says whether the client has published it.
+    ///
+    /// `None` if no filter asks for the message.
+    pub fn find_match(&self, position: u64, name: &TopicPath, is_own: bool) -> Option<MqttMatch> {
+        let mut found: Option<MqttMatch> = None;
+
+        for stored in self.0.applying_to(name, position) {
+            let is_wanted = !(is_own && stored.options.no_local);
+
+            if position < stored.retained_until {
+                let retained = MqttMatch { is_retained: true, ..MqttMatch::default() };
+                return is_wanted.then(|| retained.with(stored.options));
+            }
+            if is_wanted {
+                found = Some(found.unwrap_or_default().with(stored.options));
+            }
+        }
+        found
+    }
+}
+
 impl Shard {
     /// The sessions in the order of their client IDs, beginning behind `after`.
     pub fn mqtt_sessions<'a>(
@@ -134,31 +163,11 @@ impl Shard {
         queue.and_then(|queue| queue.mqtt.as_ref()).is_some_and(|session| session.is_flush_requested)
     }
 
-    /// How a connection receives the message at a position of its session. `is_own` says whether the client has published it.
-    ///
-    /// `None` if no filter asks for the message, or if the connection has ended.
-    pub fn mqtt_match(
-        &self,
-        consumer: ConsumerId,
-        position: u64,
-        name: &TopicPath,
-        is_own: bool,
-    ) -> Option<MqttMatch> {
+    /// The filters of a connection's session. `None` if the connection has ended.
+    pub fn mqtt_filters(&self, consumer: ConsumerId) -> Option<MqttFilters> {
         let session = self.queues.get(&self.consumers.get(&consumer)?.queue)?.mqtt.as_ref()?;
-        let mut found: Option<MqttMatch> = None;
 
-        for stored in session.filters.matching(name).filter(|stored| stored.positions().contains(&position)) {
-            let is_wanted = !(is_own && stored.options.no_local);
-
-            if position < stored.retained_until {
-                let retained = MqttMatch { is_retained: true, ..MqttMatch::default() };
-                return is_wanted.then(|| retained.with(stored.options));
-            }
-            if is_wanted {
-                found = Some(found.unwrap_or_default().with(stored.options));
-            }
-        }
-        found
+        Some(MqttFilters(Arc::clone(&session.filters)))
     }
 
     /// The retained messages in the order of the levels of their names, beginning behind the name `after`.

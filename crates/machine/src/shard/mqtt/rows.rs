@@ -53,7 +53,7 @@ impl Shard {
     fn load_filter(&mut self, id: QueueId, number: u64, stored: SessionFilter) -> Result<(), LoadError> {
         let key = RowKey::MqttFilter(id, number);
         let session = self.queues.get_mut(&id).and_then(|queue| queue.mqtt.as_mut());
-        let filters = &mut session.ok_or_else(|| LoadError::dangling(key))?.filters;
+        let filters = session.ok_or_else(|| LoadError::dangling(key))?.filters_mut();
         refuse_if!(filters.find(&stored.filter).is_some(), LoadError::contradiction(key));
 
         self.mqtt.shares.join(&stored);

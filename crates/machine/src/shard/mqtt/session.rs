@@ -14,6 +14,7 @@ use quorate_types::mqtt::{Qos, TopicPath};
 use quorate_types::{Millis, subjects};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// The messages of a session use the packet identifiers from 1 to this one. The other half is for shared subscriptions.
 pub const SESSION_PACKET_IDS: u16 = 1 << 15;
@@ -40,15 +41,19 @@ pub(crate) struct Session {
     pub(crate) published: BTreeSet<u16>,
     /// The positions of the deliveries with QoS 2 that the client has received, and has not completed.
     pub(crate) received: BTreeSet<u64>,
-    /// Each filter has a row of its own.
+    /// Each filter has a row of its own. The connection shares them while it [matches messages](super::MqttFilters).
     #[serde(skip)]
-    pub(crate) filters: Filters,
+    pub(crate) filters: Arc<Filters>,
 }
 
 impl Session {
     /// Whether a user may connect to the session.
     pub(crate) fn admits(&self, user: Option<&str>) -> bool {
         self.user.as_deref().zip(user).is_none_or(|(owner, user)| owner == user)
+    }
+
+    pub(crate) fn filters_mut(&mut self) -> &mut Filters {
+        Arc::make_mut(&mut self.filters)
     }
 
     /// Whether a filter with QoS 1 or 2 asks for a new message.

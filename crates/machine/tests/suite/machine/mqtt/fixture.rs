@@ -167,13 +167,16 @@ impl Fixture {
 
     pub(super) fn held(&self, consumer: ConsumerId) -> Vec<Held> {
         let state = self.driver.state();
+        let filters = state.mqtt_filters(consumer);
         let mut held = Vec::new();
 
         for lease in state.leases_of(consumer) {
             for skipped in 0..lease.count {
                 let number = self.number_at(lease.topic, lease.offset + skipped);
                 let position = lease.position + skipped;
-                let matched = state.mqtt_match(consumer, position, &self.names[&number], false);
+                let matched = filters
+                    .as_ref()
+                    .and_then(|filters| filters.find_match(position, &self.names[&number], false));
 
                 held.push(Held { number, position, attempt: lease.attempt, matched });
             }

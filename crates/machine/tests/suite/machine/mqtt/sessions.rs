@@ -238,3 +238,18 @@ fn no_message_waits_for_a_shared_subscription_whose_absent_members_all_have_qos_
     assert_eq!(shard.receive(member), [2]);
     shard.check();
 }
+
+#[test]
+fn each_waiting_message_keeps_the_qos_of_its_own_version_of_a_filter() {
+    let mut shard = Fixture::new();
+    let consumer = shard.connect("a");
+    let granted = Vec::from_iter([Qos::AtLeastOnce, Qos::ExactlyOnce].into_iter().cycle().take(50));
+
+    for (number, qos) in (0..).zip(&granted) {
+        shard.subscribe(consumer, "t", *qos, RetainHandling::Never);
+        shard.send(consumer, "t", number);
+    }
+    shard.restart();
+
+    assert!(shard.held(consumer).into_iter().map(|held| held.matched.unwrap().qos).eq(granted));
+}
