@@ -110,7 +110,8 @@ pub(super) fn examples() -> Vec<Example> {
         until: Some(302),
     };
     all.extend(Example::plain_row((RowKey::MqttFilter(QueueId::new(300), 7), ""), stored));
-    let stored = StoredWill { client_id: client_id(), will: will(), due_at: Some(at) };
+    let stored =
+        StoredWill { client_id: client_id(), user: Some("ann".to_owned()), will: will(), due_at: Some(at) };
     all.extend(Example::plain_row((RowKey::Will(7), ""), stored));
     let stored = RetainedMessage { name: will().topic, expires_at: Some(at) };
     all.extend(Example::plain_row((RowKey::Retained(300), ""), stored));

@@ -135,4 +135,12 @@ pub enum Limit {
         "more than {max} retained messages wait in the MQTT session: receive them before subscribing again"
     )]
     RetainedCopies { max: u64 },
+    #[error(
+        "the user has {sessions} MQTT sessions, which is its share of the namespace: delete unused ones, or use more users"
+    )]
+    SessionsOfUser { sessions: u64 },
+    #[error(
+        "the wills of the user take {bytes} bytes, which is its share of the namespace: use smaller wills, or more users"
+    )]
+    WillBytesOfUser { bytes: u64 },
 }

@@ -12,7 +12,6 @@ use crate::op_error::{Entity, Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
 use crate::shard::{Consumer, Shard, StoredWill};
 use crate::{Annotations, QueueType};
-use quorate_types::mqtt::ClientId;
 use quorate_types::{ConsumerId, QueueId, simulation};
 use std::time::Duration;
 
@@ -36,12 +35,13 @@ impl Shard {
         if resumed.is_none() {
             self.create_queue(&name, &queue_config(QueueType::MqttSession), &Annotations::new(), false, ctx)?;
         }
-        let will = connect.will.as_ref().map(|will| self.add_will(&connect.client_id, will, ctx));
+        let will = connect.will.as_ref().map(|will| self.add_will(connect, will, ctx));
 
         let queue = self.named_queue_mut(&name)?;
         let id = queue.id;
         let next_position = queue.next_position;
         let session = queue.mqtt.get_or_insert_default();
+        let is_unowned = session.user.is_none();
         session.user = connect.user.clone().or(session.user.take());
         session.since = ctx.now;
         session.is_flush_requested = false;
@@ -53,6 +53,9 @@ impl Shard {
             self.mqtt.wills.remove(former, ctx);
         }
 
+        if is_unowned {
+            self.mqtt.sessions_by_user.add(connect.user.as_deref(), 1);
+        }
         self.set_session_expiry(id, connect.expiry_secs, ctx);
         self.attach(new, &name, ctx)?;
         self.resume_filters(id, ctx);
@@ -119,14 +122,34 @@ impl Shard {
             OpError::SessionOfAnotherUser(client_id.clone())
         );
 
-        let max = ctx.limits.queues_max;
-        refuse_if!(session.is_none() && self.queue_names.len() >= max as usize, Limit::Queues { max });
+        if session.is_none() {
+            self.check_room_for_session(user.as_deref(), ctx)?;
+        }
+        if let Some(will) = will {
+            self.check_room_for_will(user.as_deref(), will)?;
+        }
+        Ok(())
+    }
 
-        let will_bytes = will.as_ref().map_or(0, MqttWill::memory_bytes);
-        refuse_if!(
-            self.mqtt.wills.memory_bytes() + will_bytes > WILL_BYTES_MAX,
-            Limit::WillBytes { max: WILL_BYTES_MAX }
-        );
+    /// A user may add a session while it has fewer than are still free. So one user can take half of the room, and is stopped long
+    /// before any smaller one.
+    fn check_room_for_session(&self, user: Option<&str>, ctx: &Context) -> Result<(), Limit> {
+        let max = ctx.limits.queues_max;
+        let free = u64::from(max).saturating_sub(self.queue_names.len() as u64);
+        refuse_if!(free == 0, Limit::Queues { max });
+
+        let sessions = self.mqtt.sessions_by_user.get(user);
+        refuse_if!(sessions >= free, Limit::SessionsOfUser { sessions });
+        Ok(())
+    }
+
+    /// The memory for wills is divided like the room for sessions.
+    fn check_room_for_will(&self, user: Option<&str>, will: &MqttWill) -> Result<(), Limit> {
+        let free = WILL_BYTES_MAX.saturating_sub(self.mqtt.wills.memory_bytes());
+        refuse_if!(will.memory_bytes() > free, Limit::WillBytes { max: WILL_BYTES_MAX });
+
+        let bytes = self.mqtt.wills.memory_bytes_of(user);
+        refuse_if!(bytes >= free, Limit::WillBytesOfUser { bytes });
         Ok(())
     }
 
@@ -149,13 +172,17 @@ impl Shard {
         !has_ended
     }
 
-    fn add_will(&mut self, client_id: &ClientId, will: &MqttWill, ctx: &mut Context) -> u64 {
+    fn add_will(&mut self, connect: &MqttConnect, will: &MqttWill, ctx: &mut Context) -> u64 {
         self.last_binding += 1;
         let number = self.last_binding;
 
-        self.mqtt
-            .wills
-            .insert(number, StoredWill { client_id: client_id.clone(), will: will.clone(), due_at: None });
+        let stored = StoredWill {
+            client_id: connect.client_id.clone(),
+            user: connect.user.clone(),
+            will: will.clone(),
+            due_at: None,
+        };
+        self.mqtt.wills.insert(number, stored);
         ctx.touch(RowKey::Will(number));
         number
     }

@@ -10,6 +10,7 @@ mod retained_index;
 mod rows;
 mod session;
 mod shares;
+mod user_totals;
 mod wills;
 
 pub(crate) use filters::SessionFilter;
@@ -27,6 +28,7 @@ use crate::rows::RowKey;
 use quorate_types::QueueId;
 use retained_index::RetainedIndex;
 use shares::Shares;
+use user_totals::UserTotals;
 use wills::Wills;
 
 /// The state of MQTT that is not part of a queue.
@@ -35,12 +37,14 @@ pub(crate) struct MqttState {
     pub(crate) wills: Wills,
     pub(crate) retained: RetainedIndex,
     pub(crate) shares: Shares,
+    pub(crate) sessions_by_user: UserTotals,
 }
 
 impl Shard {
     /// Ends the session of a queue that is being deleted. Its will becomes due, and it leaves its shared subscriptions.
     pub(super) fn end_mqtt_session(&mut self, id: QueueId, ctx: &mut Context) {
         let Some(session) = self.queues.get_mut(&id).and_then(|queue| queue.mqtt.take()) else { return };
+        self.mqtt.sessions_by_user.subtract(session.user.as_deref(), 1);
 
         if let Some(number) = session.will {
             self.mqtt.wills.make_due(number, ctx.now, ctx);

@@ -3,6 +3,7 @@
 //! A will has a row of its own, because it can outlive its session. The payload of a message must be in a log entry, so the
 //! leader proposes each will when it is *due*.
 
+use super::user_totals::UserTotals;
 use crate::context::Context;
 use crate::op::{MqttOp, MqttWill};
 use crate::rows::RowKey;
@@ -21,6 +22,8 @@ const WILL_BYTES: u64 = 500;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StoredWill {
     pub(crate) client_id: ClientId,
+    /// `None` if authentication is disabled.
+    pub(crate) user: Option<String>,
     pub(crate) will: MqttWill,
     /// `None` while the client is connected.
     pub(crate) due_at: Option<Millis>,
@@ -42,6 +45,7 @@ pub(crate) struct Wills {
     by_client: BTreeSet<(ClientId, u64)>,
     by_due_time: BTreeSet<(Millis, u64)>,
     memory_bytes: u64,
+    bytes_by_user: UserTotals,
 }
 
 impl MqttWill {
@@ -63,6 +67,10 @@ impl Wills {
 
     pub(crate) fn memory_bytes(&self) -> u64 {
         self.memory_bytes
+    }
+
+    pub(crate) fn memory_bytes_of(&self, user: Option<&str>) -> u64 {
+        self.bytes_by_user.get(user)
     }
 
     pub(crate) fn get(&self, number: u64) -> Option<&StoredWill> {
@@ -92,6 +100,7 @@ impl Wills {
     /// The caller must mark the row as changed.
     pub(crate) fn insert(&mut self, number: u64, stored: StoredWill) {
         self.memory_bytes += stored.will.memory_bytes();
+        self.bytes_by_user.add(stored.user.as_deref(), stored.will.memory_bytes());
         self.by_client.insert((stored.client_id.clone(), number));
         self.by_due_time.extend(stored.due_at.map(|at| (at, number)));
         self.by_number.insert(number, stored);
@@ -101,6 +110,7 @@ impl Wills {
         let stored = self.by_number.remove(&number)?;
 
         self.memory_bytes -= stored.will.memory_bytes();
+        self.bytes_by_user.subtract(stored.user.as_deref(), stored.will.memory_bytes());
         self.by_client.remove(&(stored.client_id.clone(), number));
         if let Some(at) = stored.due_at {
             self.by_due_time.remove(&(at, number));

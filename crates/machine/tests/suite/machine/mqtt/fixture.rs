@@ -11,7 +11,7 @@ use quorate_machine::{
 use quorate_types::mqtt::{
     ClientId, Qos, RetainHandling, Subscription, SubscriptionOptions, TOPIC, TopicFilter, TopicPath,
 };
-use quorate_types::{ConsumerId, SessionId, TopicId};
+use quorate_types::{ConsumerId, Limits, SessionId, TopicId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -41,7 +41,12 @@ pub(super) struct Held {
 
 impl Fixture {
     pub(super) fn new() -> Self {
-        let (mut driver, node) = Driver::shard();
+        Self::with_limits(Limits::default())
+    }
+
+    pub(super) fn with_limits(limits: Limits) -> Self {
+        let mut driver = Driver::with_limits(SHARD, limits);
+        let node = driver.open_node_session(1, 1);
         driver.create_topic(node, TOPIC);
 
         Self { driver, node, last_consumer: 0, names: BTreeMap::new(), rows: BTreeMap::new() }

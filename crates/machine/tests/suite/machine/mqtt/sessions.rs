@@ -4,7 +4,7 @@ use super::fixture::{Fixture, client_id, filter, with_qos};
 use crate::common::{self, reason};
 use quorate_machine::{Effect, MqttOp, QueueConfig, SeekTo, Settlement, ShardOp, Start, Verdict};
 use quorate_types::mqtt::{Qos, RetainHandling, TOPIC};
-use quorate_types::{ConsumerId, Reason};
+use quorate_types::{ConsumerId, Limits, Reason};
 
 #[test]
 fn a_new_connection_ends_the_former_one_and_receives_its_messages_again() {
@@ -67,6 +67,27 @@ fn another_user_can_neither_resume_nor_replace_a_session() {
 
     shard.send(owner, "t", 1);
     assert_eq!(shard.receive(owner), [1]);
+}
+
+#[test]
+fn one_user_leaves_room_for_the_sessions_of_others() {
+    let mut shard = Fixture::with_limits(Limits { queues_max: 6, ..Limits::default() });
+    for client in ["a", "b", "c"] {
+        shard.connect(client);
+    }
+    shard.restart();
+
+    let request = shard.request("d");
+    assert_eq!(reason(&shard.run(MqttOp::Connect(request))), Some(Reason::LimitReached));
+
+    // The user can still resume and replace its sessions.
+    shard.connect("a");
+    shard.open("b", |request| request.clean_start = true);
+    shard.delete("c").unwrap();
+    shard.connect("d");
+
+    shard.open("e", |request| request.user = Some("bob".to_owned()));
+    shard.check();
 }
 
 #[test]

@@ -1,10 +1,10 @@
 //! When wills are published, and in which order.
 
 use super::fixture::{Fixture, client_id, limit, with_qos};
-use crate::common::Step;
-use quorate_machine::{Answer, Envelope, MqttOp, Op, Origin, WhenFull};
-use quorate_types::ConsumerId;
+use crate::common::{Step, reason};
+use quorate_machine::{Answer, Envelope, MqttConnect, MqttOp, MqttWill, Op, Origin, WhenFull};
 use quorate_types::mqtt::Qos;
+use quorate_types::{ConsumerId, Reason};
 
 fn connect_with_will(shard: &mut Fixture, number: u64, delay_secs: u64) -> ConsumerId {
     let will = shard.will("gone", number, with_qos(Qos::AtLeastOnce, 0), delay_secs);
@@ -64,4 +64,26 @@ fn a_will_reaches_a_full_session() {
     let watcher = shard.connect("watcher");
     assert_eq!(shard.receive(watcher), [1, 2]);
     shard.check();
+}
+
+#[test]
+fn one_user_leaves_room_for_the_wills_of_others() {
+    let mut shard = Fixture::new();
+    let small = shard.will("gone", 1, with_qos(Qos::AtLeastOnce, 0), 0);
+    let large = MqttWill { message: vec![0; 16 << 20].into(), ..small.clone() };
+    let connections: Vec<ConsumerId> = (0..8)
+        .map(|n| shard.open(&format!("d{n}"), |request| request.will = Some(large.clone())).0)
+        .collect();
+
+    let request = MqttConnect { will: Some(small.clone()), ..shard.request("a") };
+    assert_eq!(reason(&shard.run(MqttOp::Connect(request.clone()))), Some(Reason::LimitReached));
+    shard.open("b", |request| {
+        request.user = Some("bob".to_owned());
+        request.will = Some(small);
+    });
+
+    shard
+        .run(MqttOp::Configure { consumer: connections[0], discards_will: true, expiry_secs: None })
+        .unwrap();
+    shard.run(MqttOp::Connect(request)).unwrap();
 }
