@@ -3,66 +3,109 @@
 //! After its variables are replaced, each device has an expression of its own. Compiling one takes a hundred times as long as
 //! parsing it, which would stall a node when thousands of devices connect at once.
 //!
-//! An expression is *simple* if it has only literals, classes, `.`, `^`, `$`, groups, alternatives and `?`, and if `*` and `+`
-//! repeat single characters. Each element is applied once, to all positions that a match can have reached.
+//! An expression is *simple* if its matches do not depend on the order of backtracking, as they do with backreferences and atomic
+//! groups. Each element is then applied to all positions that a match can have reached.
 
-use fancy_regex::{Assertion, Expr};
+use fancy_regex::{Assertion, Expr, LookAround};
+use std::cell::Cell;
+
+/// The most positions to which elements are applied. Beyond that, compiling the expression is faster.
+const STEPS_MAX: usize = 50_000;
 
 /// Byte offsets in the text, in ascending order.
 type Positions = Vec<usize>;
 
-/// Returns whether the expression finds a match in the text, or `None` if the expression is not simple.
+/// Returns whether the expression finds a match in the text. `None` if the expression is not simple, or takes too many steps.
 ///
 /// `is_in_class` tests one character against a class such as `[a-z]`.
 pub(super) fn matches(regex: &str, text: &str, is_in_class: &dyn Fn(&str, &str) -> bool) -> Option<bool> {
     let expression = Expr::parse_tree(regex).ok()?.expr;
-    let starts = (0..=text.len()).filter(|start| text.is_char_boundary(*start)).collect();
+    let search = Search { text, is_in_class, steps_left: Cell::new(STEPS_MAX) };
 
-    Some(!Search { text, is_in_class }.advance(&expression, starts)?.is_empty())
+    Some(!search.advance(&expression, search.all_positions())?.is_empty())
 }
 
 struct Search<'a> {
     text: &'a str,
     is_in_class: &'a dyn Fn(&str, &str) -> bool,
+    steps_left: Cell<usize>,
 }
 
 impl Search<'_> {
-    /// The positions at which a match of the expression ends, if it begins at one of `starts`.
-    fn advance(&self, expression: &Expr, starts: Positions) -> Option<Positions> {
-        let keep = |wanted| starts.iter().copied().filter(|start| *start == wanted).collect();
-
-        Some(match expression {
-            Expr::Empty => starts,
-            Expr::Assertion(Assertion::StartText) => keep(0),
-            Expr::Assertion(Assertion::EndText) => keep(self.text.len()),
-            Expr::Group(child) => self.advance(child, starts)?,
-            Expr::Concat(children) => {
-                children.iter().try_fold(starts, |ends, child| self.advance(child, ends))?
-            }
-            Expr::Alt(children) => children.iter().try_fold(Vec::new(), |ends, child| {
-                Some(union(ends, self.advance(child, starts.clone())?))
-            })?,
-            Expr::Repeat { child, lo: 0, hi: 1, .. } => union(self.advance(child, starts.clone())?, starts),
-            Expr::Repeat { child, lo: lo @ (0 | 1), hi: usize::MAX, .. } if is_character(child) => {
-                self.repeat(child, if *lo == 1 { self.advance(child, starts)? } else { starts })
-            }
-            _ if is_character(expression) => {
-                starts.iter().filter_map(|start| self.step(expression, *start)).collect()
-            }
-            _ => return None,
-        })
+    fn all_positions(&self) -> Positions {
+        (0..=self.text.len()).filter(|start| self.text.is_char_boundary(*start)).collect()
     }
 
-    /// Matches a character any number of times.
-    fn repeat(&self, character: &Expr, starts: Positions) -> Positions {
-        let mut ends = Positions::new();
+    /// The positions at which a match of the expression ends, if it begins at one of `starts`.
+    fn advance(&self, expression: &Expr, starts: Positions) -> Option<Positions> {
+        self.steps_left.set(self.steps_left.get().checked_sub(1 + starts.len())?);
 
-        for start in starts {
-            if ends.last().is_none_or(|last| *last < start) {
-                ends.extend(std::iter::successors(Some(start), |end| self.step(character, *end)));
+        match expression {
+            Expr::Empty => Some(starts),
+            Expr::Assertion(assertion) => keep(starts, |start| self.holds(*assertion, start)),
+            Expr::Group(child) => self.advance(child, starts),
+            Expr::Concat(children) => {
+                children.iter().try_fold(starts, |ends, child| self.advance(child, ends))
+            }
+            Expr::Alt(children) => children
+                .iter()
+                .try_fold(Vec::new(), |ends, child| Some(union(ends, self.advance(child, starts.clone())?))),
+            Expr::Repeat { child, lo, hi, .. } => {
+                let required = (0..*lo).try_fold(starts, |ends, _| self.advance(child, ends))?;
+                self.repeat(child, required, hi.checked_sub(*lo)?)
+            }
+            Expr::LookAround(child, kind @ (LookAround::LookAhead | LookAround::LookAheadNeg)) => {
+                let is_negated = *kind == LookAround::LookAheadNeg;
+                keep(starts, |start| Some(self.advance(child, vec![start])?.is_empty() == is_negated))
+            }
+            Expr::LookAround(child, kind) => {
+                let is_negated = *kind == LookAround::LookBehindNeg;
+                let ends = self.advance(child, self.all_positions())?;
+                keep(starts, |start| Some(ends.binary_search(&start).is_err() == is_negated))
+            }
+            _ if is_character(expression) => {
+                Some(starts.iter().filter_map(|start| self.step(expression, *start)).collect())
+            }
+            _ => None,
+        }
+    }
+
+    /// Matches an expression up to `rounds_max` times. Each round continues only from the positions that the last one has added.
+    fn repeat(&self, expression: &Expr, starts: Positions, rounds_max: usize) -> Option<Positions> {
+        let mut added = starts.clone();
+        let mut ends = starts;
+
+        for _ in 0..rounds_max {
+            added = self.advance(expression, added)?;
+            added.retain(|end| ends.binary_search(end).is_err());
+            if added.is_empty() {
+                break;
+            }
+
+            for &end in &added {
+                ends.insert(ends.partition_point(|earlier| *earlier < end), end);
             }
         }
-        ends
+        Some(ends)
+    }
+
+    fn holds(&self, assertion: Assertion, position: usize) -> Option<bool> {
+        match assertion {
+            Assertion::StartText => Some(position == 0),
+            Assertion::EndText => Some(position == self.text.len()),
+            Assertion::WordBoundary => Some(self.is_word_boundary(position)),
+            Assertion::NotWordBoundary => Some(!self.is_word_boundary(position)),
+            _ => None,
+        }
+    }
+
+    fn is_word_boundary(&self, position: usize) -> bool {
+        let (before, after) = self.text.split_at(position);
+        let [ends_word, starts_word] = [before.chars().next_back(), after.chars().next()].map(|character| {
+            character.is_some_and(|character| (self.is_in_class)(r"\w", character.encode_utf8(&mut [0; 4])))
+        });
+
+        ends_word != starts_word
     }
 
     /// The position behind the character at `start`, if that matches.
@@ -71,8 +114,15 @@ impl Search<'_> {
         let found = &self.text[start..end];
 
         let is_match = match character {
-            Expr::Literal { val, .. } => val == found,
-            Expr::Delegate { inner, .. } => (self.is_in_class)(inner, found),
+            Expr::Literal { val, casei: false } => val == found,
+            Expr::Literal { val, .. } if val.is_ascii() && found.is_ascii() => {
+                val.eq_ignore_ascii_case(found)
+            }
+            Expr::Literal { val, .. } => {
+                (self.is_in_class)(&format!("(?i){}", fancy_regex::escape(val)), found)
+            }
+            Expr::Delegate { inner, casei: false } => (self.is_in_class)(inner, found),
+            Expr::Delegate { inner, .. } => (self.is_in_class)(&format!("(?i){inner}"), found),
             _ => found != "\n",
         };
         is_match.then_some(end)
@@ -81,12 +131,20 @@ impl Search<'_> {
 
 fn is_character(expression: &Expr) -> bool {
     match expression {
-        Expr::Literal { val, casei } => !casei && val.chars().count() == 1,
-        _ => matches!(
-            expression,
-            Expr::Delegate { casei: false, .. } | Expr::Any { newline: false, crlf: false }
-        ),
+        Expr::Literal { val, .. } => val.chars().count() == 1,
+        _ => matches!(expression, Expr::Delegate { .. } | Expr::Any { newline: false, crlf: false }),
     }
+}
+
+/// The positions that pass a test. `None` if the test has no result for one of them.
+fn keep(positions: Positions, test: impl Fn(usize) -> Option<bool>) -> Option<Positions> {
+    let mut kept = Positions::new();
+    for position in positions {
+        if test(position)? {
+            kept.push(position);
+        }
+    }
+    Some(kept)
 }
 
 fn union(mut positions: Positions, more: Positions) -> Positions {
@@ -106,23 +164,57 @@ mod tests {
         Regex::new(regex).unwrap().is_match(text).unwrap()
     }
 
-    fn simple_expression() -> impl Strategy<Value = String> {
-        let elements = ["a", "b", "é", r"\.", ".", "^", "$", "a*", "b+", ".*", ".+?", r"[^.]+", "[ab]"];
+    /// Knows the classes of [`simple_expression`]. Compiling one for each character would take minutes.
+    fn is_in_class(class: &str, found: &str) -> bool {
+        match class {
+            "[ab]" => "ab".contains(found),
+            "(?i)[ab]" => "abA".contains(found),
+            "(?i)a" => "aA".contains(found),
+            "(?i)é" => "éÉ".contains(found),
+            _ => found != ".",
+        }
+    }
 
-        prop::sample::select(elements.to_vec()).prop_map(str::to_owned).prop_recursive(3, 12, 4, |inner| {
+    fn simple_expression() -> impl Strategy<Value = String> {
+        let elements = [
+            "a",
+            "b",
+            "é",
+            r"\.",
+            ".",
+            "^",
+            "$",
+            "a*",
+            "b+",
+            ".*",
+            ".+?",
+            r"[^.]+",
+            "[ab]",
+            "[ab]{2}",
+            "(?i:a)",
+            "(?i:é)",
+            "(?i:[ab])",
+            r"\b",
+            r"\B",
+            "(?<=a)",
+            r"(?<!b\.)",
+        ];
+        let rounds = prop::sample::select(vec!["?", "*", "+", "{2}", "{1,2}", "{2,}"]);
+
+        prop::sample::select(elements.to_vec()).prop_map(str::to_owned).prop_recursive(3, 12, 4, move |inner| {
             prop_oneof![
                 3 => prop::collection::vec(inner.clone(), 1..5).prop_map(|parts| parts.concat()),
                 1 => (inner.clone(), inner.clone()).prop_map(|(left, right)| format!("({left}|{right})")),
-                1 => inner.prop_map(|part| format!("(a{part})?")),
+                2 => (inner.clone(), rounds.clone()).prop_map(|(part, rounds)| format!("(a{part}){rounds}")),
+                1 => (inner, "[=!]").prop_map(|(part, sign)| format!("(?{sign}{part})")),
             ]
         })
     }
 
     proptest! {
         #[test]
-        fn simple_expression_matches_like_the_engine(regex in simple_expression(), texts in prop::collection::vec("[abé.]{0,6}", 20)) {
+        fn simple_expression_matches_like_the_engine(regex in simple_expression(), texts in prop::collection::vec("[aaabAéÉ.]{0,6}", 20)) {
             let compiled = Regex::new(&regex).unwrap();
-            let is_in_class = |class: &str, found: &str| if class == "[ab]" { "ab".contains(found) } else { found != "." };
 
             for text in texts {
                 prop_assert_eq!(matches(&regex, &text, &is_in_class), compiled.is_match(&text).ok(), "{} in {}", regex, text);
@@ -131,10 +223,17 @@ mod tests {
     }
 
     #[test]
+    fn usual_expressions_of_devices_are_simple() {
+        for regex in [r"^up\.d-1(\.\w+)*$", r"^(?!admin)[a-z]{2,8}\.d-1\b", r"(?i)^UP\.D-1\.[A-Z]+$"] {
+            assert_eq!(matches(regex, "up.d-1.state", &engine_matches), Some(true), "{regex}");
+            assert_eq!(matches(regex, "up.d-10.state", &engine_matches), Some(false), "{regex}");
+        }
+    }
+
+    #[test]
     fn other_expressions_are_left_to_the_engine() {
-        for regex in ["(?i)a", "x(?!a)", "(ab)*", "a{2}", r"(a)\1", r"\ba", "("] {
+        for regex in [r"(a)\1", "(?>a|ab)", "(", "((a?){999}){999}"] {
             assert_eq!(matches(regex, "a", &engine_matches), None, "{regex}");
         }
-        assert_eq!(matches(r"^up\.d-1\.\w+$", "up.d-1.state", &engine_matches), Some(true));
     }
 }
