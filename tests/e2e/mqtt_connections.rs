@@ -1,10 +1,10 @@
 //! Tests MQTT connections with real nodes: relays, gRPC clients on the other side, and the ways in which a node closes them.
 
 use crate::access::{CLERK_PASSWORD, no_extra_arguments, start_with_auth};
-use crate::harness::{Cluster, WAIT_TIMEOUT};
+use crate::harness::{Cluster, WAIT_TIMEOUT, wait_until};
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
-use quorate_client::{ConsumerOptions, Message, PublisherOptions, v1};
+use quorate_client::{ConfigureMode, ConsumerOptions, Message, PublisherOptions, v1};
 use quorate_mqtt::client::{Client, ClientError, ConnectOptions, Event};
 use quorate_mqtt::codec::{Disconnect, Packet, Properties, Property, Publish, Qos, ReasonCode, Will};
 use quorate_types::mqtt::TOPIC;
@@ -138,6 +138,49 @@ async fn disconnect_on_a_slow_node_precedes_the_next_connection_to_another_node(
         let topic = next_message(&mut watcher).await?.topic;
         ensure!(topic == expected, "received {topic} instead of {expected}");
     }
+
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn expired_message_of_a_session_is_dead_lettered_and_redriven_with_its_topic_name() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let admin = cluster.client(0)?;
+    admin.create_topic("dead", Default::default()).await?;
+    admin.create_queue("parked", Default::default(), &[("dead", "#")]).await?;
+
+    let policy = v1::Policy {
+        name: "sessions".to_owned(),
+        pattern: "^mqtt-subscription-".to_owned(),
+        definition: r#"{"dead-letter-exchange": "dead", "dead-letter-routing-key": "expired"}"#.to_owned(),
+        ..Default::default()
+    };
+    admin.put_policy(policy, ConfigureMode::AllowDeletion).await?;
+
+    let lasting =
+        ConnectOptions { client_id: "lamp", clean_start: false, session_expiry_s: 600, ..Default::default() };
+    let mut lamp = connect(&cluster, 0, lasting.clone()).await?;
+    lamp.subscribe("lamp/+", Qos::AtLeastOnce).await?;
+    drop(lamp);
+    wait_until("the lamp to be absent", async || {
+        ensure!(admin.describe_queue("mqtt-subscription-lampqos1").await?.consumers.is_empty());
+        Ok(())
+    })
+    .await?;
+
+    let mut switch = connect(&cluster, 0, ConnectOptions::default()).await?;
+    let properties = Properties::default().with(Property::MessageExpiry(1));
+    publish(&mut switch, Publish { properties, ..Publish::new("lamp/power", "on", Qos::AtLeastOnce) })
+        .await?;
+    wait_until("the dead letter to be redriven", async || {
+        ensure!(admin.redrive_to_origin("parked", &[]).await?.messages == 1);
+        Ok(())
+    })
+    .await?;
+
+    let mut lamp = connect(&cluster, 0, lasting).await?;
+    let message = next_message(&mut lamp).await?;
+    ensure!(message.topic == "lamp/power" && message.payload == "on" && !message.retain, "{message:?}");
 
     cluster.finish().await
 }

@@ -1,0 +1,115 @@
+//! Policies that give a session dead letters, and their redrive.
+
+use super::fixture::{Fixture, client_id, limit, retaining, with_qos};
+use crate::common::{self, reason};
+use quorate_machine::{
+    Answer, DeadLetterRange, MessageOptions, QueueConfig, QueuePolicy, RetainedChange, WhenFull,
+};
+use quorate_types::mqtt::{Qos, RetainHandling};
+use quorate_types::{QueueName, Reason, TopicName};
+use std::time::Duration;
+
+const ALL: DeadLetterRange = DeadLetterRange { first: 0, last: u64::MAX };
+
+/// The absent session `a` may have sent message 1. Message 2 has expired, and message 3 waits.
+fn with_expired_message(shard: &mut Fixture, policy: QueuePolicy) {
+    let publisher = shard.connect("publisher");
+    let consumer = shard.subscriber("a", "t");
+    shard.set_policy("a", policy);
+
+    let brief = MessageOptions { ttl_ms: 1_000, ..with_qos(Qos::AtLeastOnce, 0) };
+    shard.publish(publisher, "t", 1, brief).unwrap();
+    shard.disconnect(consumer);
+    shard.publish(publisher, "t", 2, brief).unwrap();
+    shard.send(publisher, "t", 3);
+
+    shard.driver.advance(2_000);
+    shard.restart();
+}
+
+fn keeping_dead_letters() -> QueuePolicy {
+    QueuePolicy { keeps_dead_letters: true, ..QueuePolicy::default() }
+}
+
+fn redrive(shard: &mut Fixture) -> u64 {
+    match shard.run(common::redrive(client_id("a").queue_name(), vec![ALL])) {
+        Ok(Answer::DeadLetters { messages, .. }) => messages,
+        other => panic!("not redriven: {other:?}"),
+    }
+}
+
+/// Resumes the session, and returns the numbers of the messages that its filters ask for.
+fn deliverable(shard: &mut Fixture) -> Vec<u64> {
+    shard.restart();
+    let consumer = shard.connect("a");
+
+    shard.held(consumer).iter().filter(|held| held.matched.is_some()).map(|held| held.number).collect()
+}
+
+#[test]
+fn a_redriven_message_follows_the_others_of_its_session() {
+    let mut shard = Fixture::new();
+    with_expired_message(&mut shard, keeping_dead_letters());
+
+    assert_eq!(redrive(&mut shard), 1);
+    assert_eq!(deliverable(&mut shard), [1, 3, 2]);
+}
+
+#[test]
+fn a_redrive_does_not_overfill_a_session() {
+    let mut shard = Fixture::new();
+    with_expired_message(&mut shard, keeping_dead_letters());
+    shard.set_policy("a", QueuePolicy { keeps_dead_letters: true, ..limit(2, WhenFull::DropOldest) });
+
+    let refused = shard.run(common::redrive(client_id("a").queue_name(), vec![ALL]));
+
+    assert_eq!(reason(&refused), Some(Reason::BacklogFull));
+    assert_eq!(deliverable(&mut shard), [1, 3]);
+}
+
+#[test]
+fn a_redriven_message_is_not_sent_after_its_filter_was_removed() {
+    let mut shard = Fixture::new();
+    with_expired_message(&mut shard, keeping_dead_letters());
+    let consumer = shard.connect("a");
+    shard.unsubscribe(consumer, "t").unwrap();
+
+    assert_eq!(redrive(&mut shard), 1);
+    assert_eq!(deliverable(&mut shard), [1, 3]);
+}
+
+#[test]
+fn a_dead_letter_returns_from_another_queue_to_its_session() {
+    let mut shard = Fixture::new();
+    shard.driver.create_topic(shard.node, "dead");
+    shard.run(common::create_queue("parked", QueueConfig::default())).unwrap();
+    shard.run(common::bind("dead", "parked", "#")).unwrap();
+
+    let dead_letter_topic = Some(TopicName::parse("dead").unwrap());
+    with_expired_message(&mut shard, QueuePolicy { dead_letter_topic, ..QueuePolicy::default() });
+    shard.driver.move_dead_letters();
+    assert_eq!(shard.driver.queue("parked").counters.ready, 1);
+
+    shard.run(common::redrive_to_origin(QueueName::parse("parked").unwrap(), vec![ALL])).unwrap();
+    assert_eq!(deliverable(&mut shard), [1, 3, 2]);
+}
+
+#[test]
+fn the_copy_of_a_replaced_retained_message_can_be_redriven() {
+    let mut shard = Fixture::new();
+    let publisher = shard.connect("publisher");
+    for (name, number) in [("t/1", 1), ("t/2", 2)] {
+        shard.publish(publisher, name, number, retaining(RetainedChange::Replace)).unwrap();
+    }
+
+    let (consumer, _) = shard.open("a", |request| request.credit = 1);
+    shard.set_policy("a", QueuePolicy { ttl: Some(Duration::from_secs(1)), ..keeping_dead_letters() });
+    shard.subscribe(consumer, "t/+", Qos::AtLeastOnce, RetainHandling::Always);
+    shard.driver.advance(2_000);
+
+    shard.publish(publisher, "t/2", 3, retaining(RetainedChange::Replace)).unwrap();
+    shard.compact();
+
+    assert_eq!(redrive(&mut shard), 1);
+    assert_eq!(deliverable(&mut shard), [1, 3, 2]);
+}
