@@ -4,6 +4,7 @@ use crate::access::{CLERK_PASSWORD, no_extra_arguments, start_with_auth};
 use crate::harness::{Cluster, WAIT_TIMEOUT, wait_until};
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
+use futures::future::try_join_all;
 use quorate_client::{ConfigureMode, ConsumerOptions, Message, PublisherOptions, v1};
 use quorate_mqtt::client::{Client, ClientError, ConnectOptions, Event};
 use quorate_mqtt::codec::{Disconnect, Packet, Properties, Property, Publish, Qos, ReasonCode, Will};
@@ -181,6 +182,15 @@ async fn expired_message_of_a_session_is_dead_lettered_and_redriven_with_its_top
     let mut lamp = connect(&cluster, 0, lasting).await?;
     let message = next_message(&mut lamp).await?;
     ensure!(message.topic == "lamp/power" && message.payload == "on" && !message.retain, "{message:?}");
+
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn more_clients_than_a_node_sets_up_at_a_time_can_connect_at_once() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+
+    let _clients = try_join_all((0..400).map(|_| connect(&cluster, 0, ConnectOptions::default()))).await?;
 
     cluster.finish().await
 }

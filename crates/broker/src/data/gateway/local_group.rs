@@ -19,6 +19,10 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+/// The most MQTT sessions that a node opens in one group at a time. They share a few log entries, so more would not be faster, but
+/// would delay the operations of connected clients.
+const MQTT_SETUPS_MAX: usize = 256;
+
 /// A group that runs on this node, with the tasks that serve it. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct LocalGroup {
@@ -34,6 +38,8 @@ pub(crate) struct LocalGroup {
     pub(crate) consumers: Arc<ActiveConsumers>,
     /// Wakes this node's clients that wait for messages to pull.
     pub(crate) ready_watch: Arc<ReadyWatch>,
+    /// Each MQTT connection holds a permit while it opens its session.
+    pub(crate) mqtt_setups: Arc<Semaphore>,
     pub(super) rules: Arc<NamespaceRules>,
     /// Client sessions that were opened through this node and that the local replica may not have applied yet.
     pub(super) client_sessions: Arc<Mutex<BTreeMap<SessionId, SessionOwner>>>,
@@ -93,6 +99,7 @@ impl LocalGroup {
             delivery,
             consumers: Arc::default(),
             ready_watch,
+            mqtt_setups: Arc::new(Semaphore::new(MQTT_SETUPS_MAX)),
             rules: Arc::default(),
             client_sessions: Arc::default(),
             stop,

@@ -13,6 +13,7 @@ use quorate_types::{Reason, Refusal, simulation};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
 /// A connection has more leases than its client may hold, so that the next message need not wait for the commit of an ack.
@@ -28,26 +29,41 @@ impl ShardClient {
     /// the earlier wills of the client are published. The other connection can first submit the packets that it has received.
     ///
     /// # Errors
-    /// `PERMISSION_DENIED` for the session of another user or for a forbidden will; `LIMIT_REACHED`; `QUOTA_EXCEEDED`; a
-    /// retryable refusal if the outcome is unknown.
+    /// `PERMISSION_DENIED` for the session of another user or for a forbidden will; `LIMIT_REACHED`; `QUOTA_EXCEEDED`;
+    /// `OVERLOADED` if too many clients are connecting; a retryable refusal if the outcome is unknown.
     pub fn connect_mqtt(
         self: &Arc<Self>,
         connect: Connect,
     ) -> BoxFuture<'static, Result<MqttSession, Refusal>> {
         let shard = Arc::clone(self);
 
-        Box::pin(async move { shard.open_mqtt_session(&connect).await })
+        // The steps are boxed, so that thousands of connections that wait for their turn take little memory.
+        Box::pin(async move {
+            shard.check_mqtt_connect(&connect)?;
+            Box::pin(shard.flush_former_connection(&connect.client_id)).await?;
+
+            let _turn = shard.wait_for_setup_turn().await?;
+            Box::pin(Arc::clone(&shard).open_mqtt_session(&connect)).await
+        })
+    }
+
+    async fn wait_for_setup_turn(&self) -> Result<SemaphorePermit<'_>, Refusal> {
+        let turn = timeout_at(self.gateway.deadline(), self.local_group.mqtt_setups.acquire()).await;
+
+        turn.ok().and_then(Result::ok).ok_or_else(|| {
+            Refusal::new(
+                Reason::Overloaded,
+                "too many MQTT clients are connecting to this node: connect again later",
+            )
+        })
     }
 
     async fn open_mqtt_session(self: Arc<Self>, connect: &Connect) -> Result<MqttSession, Refusal> {
-        self.check_mqtt_connect(connect)?;
         if self.read(|shard| shard.topic_config(TOPIC).is_none())? {
             self.create_standard_topic(TOPIC).await?;
         }
 
         let client_id = connect.client_id.clone();
-        self.flush_former_connection(&client_id).await?;
-
         let will = connect.will.as_ref().map(|will| stored_will(will, &client_id)).transpose()?;
         let user = self.client.caller.user().map(str::to_owned);
         let credit = (2 * u32::from(connect.receive_maximum)).clamp(CREDIT_MIN, CREDIT_MAX);
