@@ -12,6 +12,7 @@
 
 mod backup;
 pub mod block;
+mod boxed_map;
 mod codec;
 mod commands;
 mod config;

@@ -169,7 +169,9 @@ impl Shard {
                 self.finish_messages(queue_id, &lease, Outcome::Acked, ctx)
             }
             Verdict::Nack if simulation::bug_enabled("treat a nack as an ack") => {
-                self.queues.entry(queue_id).and_modify(|s| s.counters.acked += lease.count);
+                if let Some(queue) = self.queues.get_mut(&queue_id) {
+                    queue.counters.acked += lease.count;
+                }
             }
             Verdict::Nack => {
                 let reason = LeaseEndReason::Nacked { delay: None, failure };

@@ -95,6 +95,7 @@ pub(crate) use topic::origin::Origin;
 
 pub(crate) use topic::{Binding, Block, BlockPart, RemovedBinding, Topic};
 
+use crate::boxed_map::BoxedMap;
 use crate::timer_queue::TimerQueue;
 use quorate_types::{ConsumerId, QueueId, QueueName, SessionId, ShardPlace, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -111,7 +112,7 @@ pub struct Shard {
     pub(crate) topic_names: TopicNames,
     pub(crate) last_topic_id: u64,
     /// All queues, including deleted ones that are still being emptied.
-    pub(crate) queues: BTreeMap<QueueId, Queue>,
+    pub(crate) queues: BoxedMap<QueueId, Queue>,
     pub(crate) queue_names: BTreeMap<QueueName, QueueId>,
     pub(crate) last_queue_id: u64,
     /// The highest binding number assigned so far. The versions of backfills, and the numbers of MQTT filters and wills,

@@ -4,6 +4,7 @@
 //! applies to a range of positions, and is kept until these are settled. So a redelivery has its original QoS, even if the
 //! client has changed its subscriptions since.
 
+use crate::boxed_map::BoxedMap;
 use quorate_types::mqtt::{SubscriptionOptions, TopicFilter, TopicPath};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,8 +33,7 @@ impl SessionFilter {
 /// The current and the ended filters of a session.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Filters {
-    /// Boxed, because a map reserves room for eleven values, and most sessions have one or two filters.
-    by_number: BTreeMap<u64, Box<SessionFilter>>,
+    by_number: BoxedMap<u64, SessionFilter>,
     /// The numbers of the filters that were replaced or removed.
     ended: BTreeSet<u64>,
     /// The number of the current filter with each text.
@@ -59,16 +59,16 @@ impl Filters {
     }
 
     pub(crate) fn get(&self, number: u64) -> Option<&SessionFilter> {
-        self.by_number.get(&number).map(Box::as_ref)
+        self.by_number.get(&number)
     }
 
     /// All filters with their numbers, oldest first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &SessionFilter)> {
-        self.by_number.iter().map(|(number, stored)| (*number, stored.as_ref()))
+        self.by_number.range(..).map(|(number, stored)| (*number, stored))
     }
 
     pub(crate) fn current(&self) -> impl Iterator<Item = &SessionFilter> {
-        self.by_number.values().map(Box::as_ref).filter(|stored| stored.until.is_none())
+        self.by_number.values().filter(|stored| stored.until.is_none())
     }
 
     pub(crate) fn ended(&self) -> impl Iterator<Item = (u64, &SessionFilter)> {
@@ -95,7 +95,7 @@ impl Filters {
             self.current_texts.0.insert(stored.filter.clone(), number);
         }
 
-        self.by_number.insert(number, Box::new(stored));
+        self.by_number.insert(number, stored);
     }
 
     /// Makes a filter apply to no message from `position` on.
@@ -106,7 +106,7 @@ impl Filters {
     }
 
     pub(crate) fn remove(&mut self, number: u64) -> Option<SessionFilter> {
-        let stored = *self.by_number.remove(&number)?;
+        let stored = self.by_number.remove(&number)?;
         if !self.ended.remove(&number) {
             self.current_texts.0.remove(&stored.filter);
             return Some(stored);
