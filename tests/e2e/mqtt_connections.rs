@@ -218,6 +218,31 @@ async fn mqtt_client_learns_why_the_node_closes_its_connection() -> Result<()> {
     cluster.finish().await
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn message_expires_while_it_waits_for_the_receive_maximum_in_an_idle_cluster() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let mut lamp =
+        connect(&cluster, 0, ConnectOptions { receive_max: Some(1), ..Default::default() }).await?;
+    lamp.subscribe("#", Qos::AtLeastOnce).await?;
+
+    let mut switch = connect(&cluster, 0, ConnectOptions::default()).await?;
+    for (topic, expiry_secs) in [("first", 600), ("short", 1), ("long", 600)] {
+        let properties = Properties::default().with(Property::MessageExpiry(expiry_secs));
+        publish(&mut switch, Publish { properties, ..Publish::new(topic, "on", Qos::AtLeastOnce) }).await?;
+    }
+
+    let Event::Message(first) = timeout(WAIT_TIMEOUT, lamp.next_event()).await?? else { bail!("no message") };
+    ensure!(first.topic == "first");
+    ensure!(timeout(Duration::from_millis(1_200), lamp.next_event()).await.is_err());
+    lamp.ack(&first);
+
+    let next = next_message(&mut lamp).await?;
+    let has_aged = next.properties.iter().any(|property| matches!(property, Property::MessageExpiry(..600)));
+    ensure!(next.topic == "long" && has_aged, "{next:?}");
+
+    cluster.finish().await
+}
+
 async fn connect(cluster: &Cluster, node: usize, options: ConnectOptions<'_>) -> Result<Connection> {
     let socket = TcpStream::connect(cluster.nodes[node].mqtt_address()).await?;
     socket.set_nodelay(true)?;

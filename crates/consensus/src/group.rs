@@ -25,7 +25,7 @@ use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use openraft::{ChangeMembers, Instant as _, ReadPolicy};
 use quorate_machine::{History, Machine, Reply};
 use quorate_storage::StorageError;
-use quorate_types::{GroupId, LogId, NodeId, Voter, simulation};
+use quorate_types::{GroupId, LogId, Millis, NodeId, Voter, simulation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
@@ -242,6 +242,12 @@ impl Group {
     /// and must not call back into the group.
     pub fn read<R>(&self, query: impl FnOnce(&Machine) -> R) -> R {
         self.inner.replica.read(query)
+    }
+
+    /// The log time, plus the time since this replica applied its last batch. Unlike [`Machine::now`], it advances while the
+    /// group is idle. It differs between replicas, and can go back.
+    pub fn estimated_time(&self) -> Millis {
+        self.inner.replica.estimated_time()
     }
 
     /// Captures the current state, or a slightly newer one, for a backup. The blocks that it references are retained

@@ -131,7 +131,6 @@ impl VirtualHost {
         });
         let next_offset = next_offset.await?;
 
-        // The log time is current, because the reader was just created.
         let start = start_of(request.stream_start, next_offset, self.shard.log_time());
         let selectors = vec![Filter::match_all().into()];
         let bind = ShardOp::Bind { topic, queue: reader.clone(), selectors, start, create_topic: false };

@@ -155,9 +155,9 @@ impl ShardClient {
         self.local_group.queue_origin(self.gateway.cluster(), queue.as_str())
     }
 
-    /// The log time of the local replica.
+    /// The log time of the local replica, which continues to advance while the shard is idle.
     pub fn log_time(&self) -> Millis {
-        self.local_group.group.read(Machine::now)
+        self.local_group.group.estimated_time()
     }
 
     /// The most messages that a client should combine into one publish, so that routing them is not too much work.

@@ -53,6 +53,7 @@ impl Replica {
                     state.machine.apply(at, &batch);
                 }
                 let applied = state.machine.apply(at, &batch);
+                state.applied_at = Instant::now();
                 report_offsets(&batch, &applied.replies);
                 applied
             }

@@ -32,7 +32,7 @@ use parking_lot::{Mutex, MutexGuard};
 use quorate_machine::{History, Machine, Shard};
 use quorate_storage::{GroupStorage, Row, StorageError};
 use quorate_types::simulation::{self, Fact};
-use quorate_types::{GroupId, LogId, Voter};
+use quorate_types::{GroupId, LogId, Millis, Voter};
 use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -75,6 +75,8 @@ pub(crate) struct Replica {
 /// The state that changes as entries are applied. Locked for one entry at a time, and never across an await.
 struct State {
     machine: Machine,
+    /// When the last batch was applied, or the state was loaded.
+    applied_at: Instant,
     /// Outcomes of recent messages, recorded since the replay after startup finished.
     history: History,
     hashes: HashHistory,
@@ -226,6 +228,12 @@ impl Replica {
         query(&state.machine, &state.history)
     }
 
+    /// See [`crate::Group::estimated_time`].
+    pub(crate) fn estimated_time(&self) -> Millis {
+        let state = blocking::lock(&self.state);
+        state.machine.now().after(state.applied_at.elapsed())
+    }
+
     /// Calls `query` with the state hashes after earlier entries.
     pub(crate) fn read_hashes<R>(&self, query: impl FnOnce(&HashHistory) -> R) -> R {
         query(&self.lock().hashes)
@@ -310,6 +318,7 @@ impl State {
             hashes,
             history: History::new(machine.now()),
             machine,
+            applied_at: Instant::now(),
             membership,
             pending_drops: Vec::new(),
             dirty_since: None,

@@ -27,6 +27,8 @@ const HEADER_BYTES_MAX: usize = 60_000;
 const HEADER_OVERHEAD_BYTES: usize = 6;
 /// The longest expiration that AMQP publishers may set: ten years.
 const EXPIRATION_MS_MAX: u64 = 315_360_000_000;
+/// MQTT counts expiry in seconds. A message with a shorter time to live is still sent if the shard has leased it in time.
+const TTL_MIN: Duration = Duration::from_secs(1);
 /// The delivery mode of a message that need not survive a restart.
 const TRANSIENT: u8 = 1;
 
@@ -158,7 +160,7 @@ pub(crate) fn decode(bytes: &Bytes, subject: Option<&Subject>, stored_at: Millis
             properties,
         },
         publisher: field.publisher,
-        expires_at: (view.ttl_ms > 0).then(|| due.after(Duration::from_millis(view.ttl_ms))),
+        expires_at: (view.ttl_ms > 0).then(|| due.after(Duration::from_millis(view.ttl_ms).max(TTL_MIN))),
     })
 }
 

@@ -86,3 +86,12 @@ fn fuzz_stored_mqtt_message() {
         );
     });
 }
+
+#[test]
+fn message_with_an_expiry_of_0_can_be_sent_within_a_second() {
+    let published = message(Properties { expiry_secs: Some(0), ..properties() });
+    let stored = encode(&published, 0, &ClientId::parse("hall").unwrap()).unwrap();
+
+    let decoded = decode(&stored.bytes.into(), None, Millis::new(5_000)).unwrap();
+    assert_eq!(decoded.expires_at, Some(Millis::new(6_000)));
+}
