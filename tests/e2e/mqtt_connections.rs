@@ -243,6 +243,27 @@ async fn message_expires_while_it_waits_for_the_receive_maximum_in_an_idle_clust
     cluster.finish().await
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn receipt_of_a_message_with_qos_2_is_shown_as_an_ack() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let mut lamp = connect(&cluster, 0, ConnectOptions { client_id: "lamp", ..Default::default() }).await?;
+    lamp.subscribe("#", Qos::ExactlyOnce).await?;
+
+    let mut switch = connect(&cluster, 0, ConnectOptions::default()).await?;
+    switch.publish(Publish::new("power", "on", Qos::ExactlyOnce));
+    switch.flush().await?;
+    next_message(&mut lamp).await?;
+    ensure!(matches!(timeout(WAIT_TIMEOUT, lamp.next_event()).await??, Event::Released { .. }));
+
+    let queue = "mqtt-subscription-lampqos1".to_owned();
+    let request = v1::ListConnectionsRequest { queue, ..Default::default() };
+    let listed = cluster.client(0)?.list_connections(request).await?.connections;
+    let mut consumers = listed.iter().flat_map(|connection| &connection.consumers);
+    ensure!(consumers.any(|consumer| consumer.last_ack_ms.is_some()), "{listed:?}");
+
+    cluster.finish().await
+}
+
 async fn connect(cluster: &Cluster, node: usize, options: ConnectOptions<'_>) -> Result<Connection> {
     let socket = TcpStream::connect(cluster.nodes[node].mqtt_address()).await?;
     socket.set_nodelay(true)?;

@@ -32,9 +32,7 @@ impl ShardClient {
         let mut spans = Spans::default();
         let submitted = match settlements {
             Ok(settlements) => {
-                if let Some(active) = self.local_group.consumers.get(ConsumerKey::Number(consumer.number)) {
-                    active.begin_settling(&settlements, self.gateway.traces(), &mut spans);
-                }
+                self.begin_settling(consumer, &settlements, &mut spans);
 
                 let op = ShardOp::Settle { consumer, settlements }.into();
                 self.submit(Operation::new(self.numbering(), op, Rope::new())).await
@@ -43,6 +41,13 @@ impl ShardClient {
         };
 
         PendingSettle { shard: Arc::clone(self), submitted, deadline: self.gateway.deadline(), spans }
+    }
+
+    /// Records the time of a consumer's ack, and begins a span for each traced message.
+    pub(super) fn begin_settling(&self, consumer: ConsumerId, settlements: &[Settlement], spans: &mut Spans) {
+        if let Some(active) = self.local_group.consumers.get(ConsumerKey::Number(consumer.number)) {
+            active.begin_settling(settlements, self.gateway.traces(), spans);
+        }
     }
 
     /// Records the settlements of a commit as if they were a settle. Returns the number of their messages.

@@ -2,6 +2,8 @@
 
 use super::in_flight::Acknowledged;
 use super::session::{Answered, MqttSession};
+use crate::observe::traces::Spans;
+use futures::future::try_join_all;
 use quorate_machine::{HandshakeStep, MqttOp, Settlement};
 use quorate_types::Refusal;
 use quorate_types::mqtt::{Ack, Event};
@@ -22,7 +24,7 @@ impl MqttSession {
     }
 
     pub(super) async fn submit_acknowledged(&mut self, acknowledged: Acknowledged) -> Result<(), Refusal> {
-        let Acknowledged { acks, steps, replies } = acknowledged;
+        let Acknowledged { acks, steps, receipts, replies } = acknowledged;
 
         for (consumer, settlements) in acks {
             let settle = self.shard.settle(consumer, Ok(settlements)).await;
@@ -40,6 +42,9 @@ impl MqttSession {
             return Ok(());
         }
 
+        let mut spans = Spans::default();
+        self.shard.begin_settling(self.id, &receipts, &mut spans);
+
         let mut submitted = Vec::new();
         for part in steps.chunks(Settlement::PER_OP_MAX) {
             submitted.push(
@@ -50,9 +55,9 @@ impl MqttSession {
         let shard = Arc::clone(&self.shard);
         let completed = steps.iter().filter(|step| matches!(step, HandshakeStep::Completed(_))).count();
         self.pending.push_back(Box::pin(async move {
-            for reply in submitted {
-                reply.await?;
-            }
+            let applied = try_join_all(submitted).await;
+            spans.end(applied.as_ref().err());
+            applied?;
 
             shard.gateway.metrics().settled_messages.inc_by(completed as u64);
             Ok(Answered {

@@ -16,6 +16,14 @@ pub(super) struct Leased {
     pub(super) attempt: u32,
 }
 
+impl Leased {
+    fn to_ack(self) -> Settlement {
+        let Self { position, attempt, .. } = self;
+
+        Settlement { first: position, last: position, attempt, verdict: Verdict::Ack, failure: None }
+    }
+}
+
 /// The packet for which a delivery waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Awaited {
@@ -37,6 +45,8 @@ pub(super) struct InFlight {
 pub(super) struct Acknowledged {
     pub(super) acks: BTreeMap<ConsumerId, Vec<Settlement>>,
     pub(super) steps: Vec<HandshakeStep>,
+    /// The acks that the steps imply.
+    pub(super) receipts: Vec<Settlement>,
     /// The packets that may be sent when the steps are applied.
     pub(super) replies: Vec<AckReply>,
 }
@@ -49,13 +59,7 @@ impl Acknowledged {
 
         match acks.last_mut() {
             Some(range) if range.last + 1 == position && range.attempt == attempt => range.last = position,
-            _ => acks.push(Settlement {
-                first: position,
-                last: position,
-                attempt,
-                verdict: Verdict::Ack,
-                failure: None,
-            }),
+            _ => acks.push(leased.to_ack()),
         }
     }
 }
@@ -134,6 +138,7 @@ impl InFlight {
             (Ack::Received(_), Some((leased, Awaited::Receipt | Awaited::Completion))) => {
                 self.deliveries.insert(packet_id, (leased, Awaited::Completion));
                 out.steps.push(HandshakeStep::Received(leased.position));
+                out.receipts.push(leased.to_ack());
                 out.replies.push(AckReply::Release(packet_id));
             }
             (Ack::Completed(_), Some((leased, Awaited::Completion))) => {
