@@ -1,5 +1,6 @@
 //! The type of a queue, in RabbitMQ's words.
 
+use quorate_types::mqtt::SHARE_PREFIX;
 use quorate_wire::v1;
 
 /// Names the type of a queue, or the use of a queue that the broker has created. A queue without an AMQP type is `classic`.
@@ -11,6 +12,34 @@ pub fn format_queue_type(queue: &v1::Queue) -> &'static str {
         (v1::QueueType::Quorum, _) => "quorum",
         (v1::QueueType::Internal, v1::QueuePurpose::Delay) => "delayed-message",
         (v1::QueueType::Internal, v1::QueuePurpose::StreamReader) => "stream-reader",
+        (v1::QueueType::Internal, v1::QueuePurpose::Session) => "mqtt-session",
+        (v1::QueueType::Internal, _) if queue.name.starts_with(SHARE_PREFIX) => "mqtt-share",
         (v1::QueueType::Internal, _) => "direct-reply",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn internal_queues_are_named_by_their_use() {
+        for (name, purpose, expected) in [
+            ("mqtt-subscription-hallqos1", v1::QueuePurpose::Session, "mqtt-session"),
+            ("mqtt-share-workers/jobs", v1::QueuePurpose::Unspecified, "mqtt-share"),
+            ("amq.rabbitmq.reply-to.1", v1::QueuePurpose::Unspecified, "direct-reply"),
+        ] {
+            let queue = v1::Queue {
+                name: name.to_owned(),
+                config: Some(v1::QueueConfig {
+                    queue_type: v1::QueueType::Internal.into(),
+                    ..Default::default()
+                }),
+                health: Some(v1::QueueHealth { purpose: purpose.into(), ..Default::default() }),
+                ..Default::default()
+            };
+
+            assert_eq!(format_queue_type(&queue), expected);
+        }
     }
 }
