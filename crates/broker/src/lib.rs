@@ -47,7 +47,9 @@ pub use config::tls::{ExposureError, TlsConfig};
 pub use config::{AdvertiseConfig, Config, ConfigError, ListenConfig, TraceConfig};
 pub use data::delivery::{MessageForm, MessageRun};
 pub use data::gateway::{CREDIT_DEFAULT, NamespaceShards, PUBLISH_BYTES_MAX, RequestLimits, ShardLocation};
-pub use data::links::{LinkEnds, LinkMonitor, LinkReport, LinkState, LinkStatus, LinkSummary, LinkSyntax};
+pub use data::links::{
+    LinkEnds, LinkMonitor, LinkReport, LinkState, LinkStatus, LinkSummary, LinkSyntax, LinkVersion,
+};
 pub use data::message_options::publish_options;
 pub use data::{amqp_properties, host_settings};
 pub use environment::production::{EnvironmentError, SystemClock};

@@ -1,6 +1,7 @@
 //! The description of a link that should run.
 
 use crate::definition::Definition;
+use quorate_broker::LinkVersion;
 use quorate_machine::{Link, LinkId, LinkKey, LinkKind};
 use quorate_types::UserName;
 use std::collections::BTreeMap;
@@ -21,6 +22,8 @@ pub(crate) struct Plan {
     pub(crate) definition: Result<Definition, String>,
     /// The row that is deleted when the link has finished.
     pub(crate) row: Option<Arc<Link>>,
+    /// The row whose changes wait for the link to stop. For a derived link, it is that of the upstream.
+    pub(crate) version: Option<LinkVersion>,
     /// Appear in the status.
     pub(crate) labels: BTreeMap<String, String>,
 }
@@ -38,6 +41,7 @@ impl Plan {
             restarts: row.restarts,
             definition: Definition::parse(row.key.kind, &json).map_err(|refusal| refusal.message),
             row: Some(Arc::clone(row)),
+            version: Some(LinkVersion::of(row)),
             labels: BTreeMap::new(),
         }
     }

@@ -217,6 +217,7 @@ async fn run_plan(plan: &Plan, context: &LinkContext) {
         Ok(definition) => definition,
     };
     context.monitor.set_state(LinkState::Starting);
+    context.monitor.update(|status| status.runs_for.clone_from(&plan.version));
 
     let too_late = async {
         context.stop.cancelled().await;
@@ -227,6 +228,7 @@ async fn run_plan(plan: &Plan, context: &LinkContext) {
         ending = Box::pin(definition.run(context)) => ending,
         () = too_late => Ending::Stopped,
     };
+    context.monitor.update(|status| status.runs_for = None);
 
     if let Some(row) = plan.row.as_ref().filter(|_| ending == Ending::Finished) {
         context.monitor.set_state(LinkState::Finished);

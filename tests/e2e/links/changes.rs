@@ -67,3 +67,29 @@ async fn next_leader_deletes_the_queues_of_a_deleted_link() -> Result<()> {
     far.finish().await?;
     near.finish().await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn link_moves_no_message_that_is_published_after_its_change() -> Result<()> {
+    let cluster = start_cluster(1).await?;
+    let client = cluster.client(0)?;
+    let mut application = Application::connect(&cluster, ConnectOptions::default()).await?;
+
+    for name in ["paused", "replaced", "deleted"] {
+        put(&client, name, json!({ "src-queue": name, "dest-queue": "old" })).await?;
+        wait_for_link(&client, name, |link| link.state() == LinkState::Running).await?;
+
+        match name {
+            "paused" => client.control_link(&key(name), LinkAction::Pause).await?,
+            "deleted" => client.delete_link(&key(name)).await?,
+            _ => put(&client, name, json!({ "src-queue": name, "dest-queue": "new" })).await?,
+        }
+        application.publish("", name, 0..3).await?;
+    }
+
+    wait_for_length(&cluster, "new", 3).await?;
+    application.expect("paused", 0..3).await?;
+    wait_for_length(&cluster, "deleted", 3).await?;
+    assert_eq!(cluster.counters("old").await?.routed, 0);
+
+    cluster.finish().await
+}

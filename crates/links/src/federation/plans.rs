@@ -8,6 +8,7 @@ use crate::definition::uri::AmqpUri;
 use crate::definition::{Definition, redact};
 use crate::plan::Plan;
 use quorate_amqp::topology::Upstreams;
+use quorate_broker::LinkVersion;
 use quorate_machine::{Link, LinkId, LinkKey, LinkKind};
 use quorate_types::Refusal;
 use ring::digest::{SHA256, digest};
@@ -32,6 +33,7 @@ struct Sources<'a> {
 #[derive(Clone)]
 struct Selected<'a> {
     row: &'a Link,
+    version: LinkVersion,
     definition: Arc<Json>,
     /// The keys of the member, which replace the same keys of the definition.
     overrides: Map<String, Json>,
@@ -110,7 +112,14 @@ impl<'a> Selected<'a> {
     fn new(row: &'a Link) -> Self {
         let definition = Arc::new(row.definition.parse().unwrap_or_default());
 
-        Self { row, definition, overrides: Map::new(), is_paused: row.is_paused(), restarts: row.restarts }
+        Self {
+            row,
+            version: LinkVersion::of(row),
+            definition,
+            overrides: Map::new(),
+            is_paused: row.is_paused(),
+            restarts: row.restarts,
+        }
     }
 
     /// The name of the object at the upstream.
@@ -157,6 +166,7 @@ impl<'a> Selected<'a> {
             restarts: self.restarts,
             definition: definition.map_err(|refusal| refusal.message),
             row: None,
+            version: Some(self.version.clone()),
             labels: labels.into(),
         }
     }
@@ -205,6 +215,7 @@ fn excess_plan() -> Plan {
         restarts: 0,
         definition: Err(reason),
         row: None,
+        version: None,
         labels: BTreeMap::new(),
     }
 }

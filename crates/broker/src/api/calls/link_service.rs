@@ -5,7 +5,7 @@ use crate::admin::link_messages::{report_to_proto, row_to_proto, without_destina
 use crate::admin::links::{self, LinkList, LinkView, NewLink, Secrets};
 use crate::auth::Requirement::{AnyInNamespace, ChangePolicies, OnAllNames};
 use crate::auth::{VisibleNames, hide_in_refusal, namespace_or_default};
-use quorate_machine::{LinkChange, LinkKey, LinkKind, LinkPause, OpError, ShardOp};
+use quorate_machine::{LinkChange, LinkKey, LinkKind, LinkPause, OpError};
 use quorate_types::Permission::Administer;
 use quorate_types::Refusal;
 use quorate_wire::v1;
@@ -166,7 +166,7 @@ async fn change(admin: &Admin, namespace: &str, key: &LinkKey, change: LinkChang
         }
     }
 
-    gateway.call(host.group, ShardOp::ChangeLink(change), gateway.deadline()).await.map(drop)
+    links::change(gateway, host.group, key, change).await.map(drop)
 }
 
 /// A move has all permissions, so its refusal can name a queue that the caller may not see.

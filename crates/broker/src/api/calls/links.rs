@@ -4,7 +4,7 @@ use super::{Admin, VirtualHost};
 use crate::admin::links::{self, LinkList, NewLink, Secrets};
 use crate::admin::topology::listing::catalog::Names;
 use crate::auth::Requirement::{ChangePolicies, OnAllNames};
-use quorate_machine::{Answer, LinkChange, LinkKey, LinkPause, OpError, ShardOp};
+use quorate_machine::{Answer, LinkChange, LinkKey, LinkPause, OpError};
 use quorate_types::Permission::Administer;
 use quorate_types::Refusal;
 
@@ -28,8 +28,8 @@ impl Admin {
             Box::pin(self.check_source_queue(host, &link)).await?;
         }
 
-        let is_new =
-            self.change_link(host, LinkChange::Put(row.into())).await? == Answer::Created { is_new: true };
+        let is_new = self.change_link(host, &link.key, LinkChange::Put(row.into())).await?
+            == Answer::Created { is_new: true };
 
         if !is_new && link.is_paused == Some(false) {
             self.set_link_paused(host, &link.key, false).await?;
@@ -37,26 +37,26 @@ impl Admin {
         Ok(is_new)
     }
 
-    /// Deletes a link. The leader then stops it, and deletes the queues that it has declared for itself.
+    /// Stops and deletes a link. The leader then deletes the queues that the link has declared for itself.
     pub async fn delete_link(&self, host: &VirtualHost, key: &LinkKey) -> Result<(), Refusal> {
-        self.change_link(host, LinkChange::Delete(key.clone())).await.map(drop)
+        self.change_link(host, key, LinkChange::Delete(key.clone())).await.map(drop)
     }
 
-    /// Pauses or resumes a link. It has stopped when its status says so.
+    /// Pauses or resumes a link. Its counters are final when its status says that it is paused.
     pub async fn set_link_paused(
         &self,
         host: &VirtualHost,
         key: &LinkKey,
         is_paused: bool,
     ) -> Result<(), Refusal> {
-        self.change_link(host, LinkChange::SetPaused(key.clone(), LinkPause::requested_if(is_paused)))
+        self.change_link(host, key, LinkChange::SetPaused(key.clone(), LinkPause::requested_if(is_paused)))
             .await
             .map(drop)
     }
 
     /// Makes a link close its connections and start again.
     pub async fn restart_link(&self, host: &VirtualHost, key: &LinkKey) -> Result<(), Refusal> {
-        self.change_link(host, LinkChange::Restart(key.clone())).await.map(drop)
+        self.change_link(host, key, LinkChange::Restart(key.clone())).await.map(drop)
     }
 
     /// Lists the links of a virtual host. They name queues and exchanges, so the client must see all of those, or may change links.
@@ -85,10 +85,14 @@ impl Admin {
         if catalog.queues.contains_key(&queue) { Ok(()) } else { Err(OpError::QueueNotFound(queue).into()) }
     }
 
-    async fn change_link(&self, host: &VirtualHost, change: LinkChange) -> Result<Answer, Refusal> {
+    async fn change_link(
+        &self,
+        host: &VirtualHost,
+        key: &LinkKey,
+        change: LinkChange,
+    ) -> Result<Answer, Refusal> {
         self.check([ChangePolicies(host.namespace.as_str())])?;
 
-        let gateway = self.gateway();
-        gateway.call(host.group, ShardOp::ChangeLink(change), gateway.deadline()).await
+        links::change(self.gateway(), host.group, key, change).await
     }
 }

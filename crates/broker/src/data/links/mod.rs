@@ -2,7 +2,7 @@
 
 mod status;
 
-pub use status::{LinkEnds, LinkMonitor, LinkReport, LinkState, LinkStatus};
+pub use status::{LinkEnds, LinkMonitor, LinkReport, LinkState, LinkStatus, LinkVersion};
 
 use crate::auth::AccessControl;
 use crate::config::links::{Endpoint, LinksConfig};
@@ -69,6 +69,16 @@ pub(crate) struct LinkServices {
     clock: Arc<dyn Clock>,
     node: NodeId,
     monitors: Mutex<BTreeMap<(GroupId, LinkKey), Weak<Monitored>>>,
+}
+
+impl ShardLinks {
+    /// Whether a link still runs for the row `key` as it was before a change or its deletion.
+    pub(crate) fn runs_former_version(&self, key: &LinkKey) -> bool {
+        let current = self.rows.iter().find(|row| row.key == *key).map(|row| LinkVersion::of(row));
+        let mut running = self.reports.iter().filter_map(|report| report.status.runs_for.as_ref());
+
+        running.any(|version| version.key == *key && Some(version) != current.as_ref())
+    }
 }
 
 impl LinkServices {

@@ -1,7 +1,7 @@
 //! The state and the counters of running links. They are only in the memory of the shard's leader.
 
 use parking_lot::Mutex;
-use quorate_machine::LinkKey;
+use quorate_machine::{KeyHash, Link, LinkKey};
 use quorate_types::{Clock, GroupId, Millis, NamespaceName, NodeId, Reason};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -58,6 +58,16 @@ pub struct LinkStatus {
     /// The source and the destination, which remain known after the row is deleted.
     #[serde(default)]
     pub ends: LinkEnds,
+    /// The row for which the link runs. `None` once it has stopped.
+    #[serde(default)]
+    pub runs_for: Option<LinkVersion>,
+}
+
+/// Identifies the row of a link with its whole content, without revealing a secret.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LinkVersion {
+    pub(crate) key: LinkKey,
+    content: KeyHash,
 }
 
 /// The source and the destination of a link, without secrets.
@@ -90,6 +100,13 @@ pub(super) struct Monitored {
     pub(super) key: LinkKey,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) status: Mutex<LinkStatus>,
+}
+
+impl LinkVersion {
+    /// The version of a row. Every change of the row results in another one.
+    pub fn of(row: &Link) -> Self {
+        Self { key: row.key.clone(), content: KeyHash::of(&serde_json::to_vec(row).unwrap_or_default()) }
+    }
 }
 
 impl LinkState {
