@@ -129,7 +129,24 @@ impl Shovel {
         if shovel.source.on_demand && (!has_local_queue || shovel.delete_after != DeleteAfter::Never) {
             return Err(invalid("src-on-demand", "needs a local dest-queue, and no src-delete-after"));
         }
+        if shovel.returns_messages_forever() {
+            return Err(Refusal::invalid(
+                "the shovel would publish each message to its own source again: give it dest-queue, or another exchange or key",
+            ));
+        }
         Ok(shovel)
+    }
+
+    /// Whether each message gets the exchange and the key that have led it to the source. Each round would also add a copy to the
+    /// other queues of that exchange.
+    fn returns_messages_forever(&self) -> bool {
+        let DestinationKind::Exchange { name, key: None } = &self.destination.kind else { return false };
+        let keeps_exchange = match &self.source.kind {
+            SourceKind::Queue(_) => name.is_none(),
+            SourceKind::Exchange { name: source, .. } => name.as_ref().is_none_or(|name| name == source),
+        };
+
+        keeps_exchange && self.is_atomic() && self.delete_after == DeleteAfter::Never
     }
 
     /// Whether both ends are in the same local virtual host, so that one transaction can ack and publish.

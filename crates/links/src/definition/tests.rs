@@ -63,6 +63,21 @@ fn invalid_definition_is_refused_with_its_key_and_without_its_password() {
 }
 
 #[test]
+fn shovel_that_would_feed_its_own_source_forever_is_refused() {
+    for (changes, is_refused) in [
+        (json!({ "dest-queue": null }), true),
+        (json!({ "dest-queue": null, "src-queue": null, "src-exchange": "x" }), true),
+        (json!({ "dest-queue": null, "src-queue": null, "src-exchange": "x", "dest-exchange": "x" }), true),
+        (json!({ "dest-queue": null, "src-queue": null, "src-exchange": "x", "dest-exchange": "y" }), false),
+        (json!({ "dest-queue": null, "dest-exchange-key": "other" }), false),
+        (json!({ "dest-queue": null, "dest-uri": "amqp:///other" }), false),
+        (json!({ "dest-queue": null, "src-delete-after": "queue-length" }), false),
+    ] {
+        assert_eq!(parse(&changes).is_err(), is_refused, "{changes}");
+    }
+}
+
+#[test]
 fn uri_has_the_defaults_of_rabbitmq() {
     assert!(AmqpUri::parse("amqp://").unwrap() == AmqpUri::local("/"));
     assert!(AmqpUri::parse("amqp://anna@/a%2Fb").unwrap() == AmqpUri::local("a/b"));
@@ -100,8 +115,7 @@ fn redacted_definition_shows_only_scheme_host_port_and_virtual_host() {
 
 #[test]
 fn own_queue_is_kept_by_an_exchange_in_the_same_virtual_host() {
-    let shovel =
-        |uri: Json, key: &str, name: &str| json!({ "src-uri": uri, key: name, "dest-uri": "amqp://" });
+    let shovel = |uri: Json, key: &str, name: &str| json!({ "src-uri": uri, key: name, "dest-uri": "amqp://", "dest-queue": "to" });
     let old = shovel(json!("amqp://u:old@one/v"), "src-exchange", "a");
 
     for (new, is_kept) in [
