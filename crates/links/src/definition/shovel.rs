@@ -2,10 +2,12 @@
 
 use super::fields::{Fields, invalid};
 use super::uri::AmqpUri;
-use quorate_amqp::codec::Properties;
-use quorate_amqp::topology::namespace_of;
+use quorate_amqp::IncomingMessage;
+use quorate_amqp::codec::method::QueueDeclare;
+use quorate_amqp::codec::{Properties, TableBuilder};
+use quorate_amqp::topology::{PublishRules, QueueDeclaration, StreamDeclaration, namespace_of};
 use quorate_broker::LinkSummary;
-use quorate_types::Refusal;
+use quorate_types::{QueueName, Refusal};
 use serde_json::{Map, Value as Json};
 use std::time::Duration;
 
@@ -227,6 +229,9 @@ impl Source {
                 "a stream cannot be the source: it does not remember which messages were moved",
             ));
         }
+        if let SourceKind::Queue(queue) = &source.kind {
+            check_queue_arguments("src-queue-args", &source.uris, queue, &source.queue_arguments)?;
+        }
         Ok(source)
     }
 }
@@ -287,6 +292,9 @@ impl Destination {
         if destination.keeps_address && destination.queue().is_none() {
             return Err(invalid("dest-keep-address", "needs dest-queue"));
         }
+        if let Some(queue) = destination.queue() {
+            check_queue_arguments("dest-queue-args", &destination.uris, queue, &destination.queue_arguments)?;
+        }
         Ok(destination)
     }
 }
@@ -344,7 +352,43 @@ fn check_properties(properties: Map<String, Json>) -> Result<Map<String, Json>, 
     fields.number("priority", 0..=u8::MAX.into())?;
     fields.number("timestamp", 0..=u64::MAX)?;
 
-    fields.finish().map(|()| properties)
+    fields.finish()?;
+
+    let expiration = properties.get("expiration").and_then(Json::as_str).map(str::as_bytes);
+    let message = IncomingMessage {
+        routing_key: b"",
+        properties: Properties { expiration, ..Properties::default() },
+        body_bytes: 0,
+    };
+    message.options(PublishRules::default()).map_err(|exception| Refusal::invalid(exception.text))?;
+
+    Ok(properties)
+}
+
+/// Checks the arguments for a queue in this cluster. Another broker may accept other arguments.
+fn check_queue_arguments(
+    key: &str,
+    uris: &[AmqpUri],
+    queue: &str,
+    arguments: &Map<String, Json>,
+) -> Result<(), Refusal> {
+    let Some(local) = uris.iter().find(|uri| uri.remote.is_none()) else { return Ok(()) };
+    let name = QueueName::parse(queue).map_err(Refusal::invalid)?;
+
+    let arguments = TableBuilder::from_json(arguments);
+    let method = QueueDeclare {
+        queue: queue.as_bytes(),
+        durable: true,
+        arguments: arguments.table(),
+        ..Default::default()
+    };
+    let checked = if StreamDeclaration::is_requested(&method) {
+        StreamDeclaration::parse(name, &method, &local.virtual_host).map(drop)
+    } else {
+        QueueDeclaration::parse(name, &method, &local.virtual_host).map(drop)
+    };
+
+    checked.map_err(|exception| invalid(key, format_args!("is invalid: {}", exception.text)))
 }
 
 /// Forms send an empty text for a field that was left blank.

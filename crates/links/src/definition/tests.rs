@@ -55,6 +55,10 @@ fn invalid_definition_is_refused_with_its_key_and_without_its_password() {
         (json!({ "src-delete-after": "soon" }), "src-delete-after"),
         (json!({ "src-on-demand": true, "dest-uri": "amqp://host" }), "local dest-queue"),
         (json!({ "dest-publish-properties": { "priority": 256 } }), "priority"),
+        (json!({ "dest-publish-properties": { "expiration": "soon" } }), "invalid expiration"),
+        (json!({ "dest-queue-args": { "x-queue-type": "heap" } }), "dest-queue-args"),
+        (json!({ "dest-queue-args": { "x-queue-type": "stream", "x-max-age": "old" } }), "x-max-age"),
+        (json!({ "src-queue-args": { "x-max-length": "ten" } }), "src-queue-args"),
         (json!({ "amqp://u:sesame@host": 1 }), "unknown key"),
     ] {
         let message = parse(&changes).err().unwrap().message;
