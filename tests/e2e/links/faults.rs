@@ -118,6 +118,18 @@ async fn link_whose_source_is_its_destination_is_blocked_and_moves_nothing() -> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn link_whose_source_is_a_stream_says_so() -> Result<()> {
+    let (cluster, mut application) = start().await?;
+    let client = cluster.client(0)?;
+    application.declare("audit", json!({ "x-queue-type": "stream" })).await?;
+
+    put(&client, "copy", json!({ "src-queue": "audit", "dest-queue": "to" })).await?;
+    wait_for_block(&client, "copy", "is a stream").await?;
+
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn retries_do_not_flood_the_other_queues_of_an_exchange() -> Result<()> {
     let (cluster, mut application) = start().await?;
     let client = cluster.client(0)?;

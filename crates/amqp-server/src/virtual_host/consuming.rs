@@ -1,6 +1,7 @@
 //! Attaches consumers, and serves `basic.get`.
 
 use super::queues::QueueOrStream;
+use super::streams::find_stream;
 use super::{VirtualHost, unavailable};
 use crate::event::Attachment;
 use quorate_amqp::topology::{QueueDeclaration, is_stream_topic};
@@ -66,8 +67,14 @@ impl VirtualHost {
         self.check_may_consume(queue)?;
         let not_found = || self.queue(queue).not_found();
 
-        let progress =
-            self.read_current(|shard| shard.queue_progress(queue.as_str(), consumer).ok_or_else(not_found));
+        let progress = self.read_current(|shard| {
+            if find_stream(shard, queue).is_some() {
+                let stream = self.queue(queue);
+                return Err(ReplyCode::PreconditionFailed
+                    .because(format_args!("{stream} is a stream, which a link cannot consume")));
+            }
+            shard.queue_progress(queue.as_str(), consumer).ok_or_else(not_found)
+        });
         let progress = progress.await?;
 
         Ok(Reply::Progress { origin: self.shard.queue_origin(queue).ok_or_else(not_found)?, progress })
