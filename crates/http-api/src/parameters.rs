@@ -1,5 +1,6 @@
 //! Reads the named values of a query or of a JSON object. Unknown names are refused, so that a typing mistake has no effect.
 
+use percent_encoding::percent_decode_str;
 use quorate_types::Refusal;
 use serde_json::{Map, Value as Json};
 use std::collections::BTreeMap;
@@ -15,9 +16,12 @@ pub(crate) struct Parameters {
 
 impl Parameters {
     pub(crate) fn of_query(query: Option<&str>) -> Result<Self, Refusal> {
-        let mut values = Map::new();
+        let query = query.unwrap_or_default();
+        // The parser would replace invalid bytes, so that different keys become the same.
+        percent_decode_str(query).decode_utf8().map_err(|_| must_be("the query", "UTF-8 text"))?;
 
-        for (name, value) in form_urlencoded::parse(query.unwrap_or_default().as_bytes()) {
+        let mut values = Map::new();
+        for (name, value) in form_urlencoded::parse(query.as_bytes()) {
             if values.insert(name.to_string(), Json::String(value.into_owned())).is_some() {
                 return Err(must_be(&name, "given only once"));
             }

@@ -63,6 +63,15 @@ fn replay_finds_the_options_of_the_publish() {
 }
 
 #[test]
+fn routing_key_that_is_not_utf8_is_refused() {
+    let request =
+        |query| Outgoing::from_request("orders".parse().unwrap(), Some(query), &http(&[]), Bytes::new());
+
+    assert!(request("routing_key=caf%C3%A9").is_ok());
+    assert!(request("routing_key=caf%E9").is_err());
+}
+
+#[test]
 fn both_modes_of_a_cloud_event_have_the_same_id() {
     let binary = outgoing("", &[("ce-source", "/shop"), ("ce-id", "7")], "");
     let structured = outgoing(
