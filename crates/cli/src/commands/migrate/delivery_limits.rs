@@ -51,7 +51,11 @@ pub(super) fn is_fixed(queue: &SourceQueue) -> bool {
 pub(super) fn needs_lifting(queue: &SourceQueue) -> bool {
     let from_policy = queue.policy_value(KEY);
 
-    queue.is_quorum() && !is_unlimited(if from_policy.is_null() { queue.argument(KEY) } else { from_policy })
+    // An argument replaces the default.
+    let is_limited =
+        if from_policy.is_null() { !queue.argument(KEY).is_i64() } else { !is_unlimited(from_policy) };
+
+    queue.is_quorum() && is_limited
 }
 
 pub(super) fn is_override(name: &str) -> bool {

@@ -127,8 +127,12 @@ fn quorum_queue_gets_no_link_while_any_limit_applies() {
     for (argument, policy) in [(Json::Null, Json::Null), (Json::Null, json!(5)), (json!(-1), json!(5))] {
         assert_eq!(treatment(quorum(argument, policy), false, true), Treatment::LiftLimit);
     }
-    for (argument, policy) in [(Json::Null, json!(-1)), (Json::Null, json!(LIFTED)), (json!(-1), Json::Null)]
-    {
+    for (argument, policy) in [
+        (Json::Null, json!(-1)),
+        (Json::Null, json!(LIFTED)),
+        (json!(-1), Json::Null),
+        (json!(3), Json::Null),
+    ] {
         assert!(!needs_lifting(&queue(quorum(argument, policy))));
     }
 }
