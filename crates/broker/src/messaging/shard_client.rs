@@ -236,7 +236,8 @@ impl ShardClient {
 
         // An election only delays the client. A replica that is far behind sends it to another node.
         let replica = &self.local_group.group;
-        let index = timeout_at(deadline, self.gateway.read_index(replica)).await.map_err(|_| cut_off())?;
+        let reading = self.local_group.reads.read_index(|| self.gateway.read_index(replica));
+        let index = timeout_at(deadline, reading).await.map_err(|_| cut_off())?;
 
         if !matches!(timeout(CATCH_UP_TIMEOUT, replica.wait_applied(index)).await, Ok(Ok(()))) {
             let text =

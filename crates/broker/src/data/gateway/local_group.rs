@@ -3,6 +3,7 @@
 
 use super::GatewayParts;
 use super::namespace_rules::NamespaceRules;
+use super::shared_reads::SharedReads;
 use crate::data::active_consumers::ActiveConsumers;
 use crate::data::batcher::{Batcher, BatcherOptions, GroupProposer};
 use crate::data::delivery::{Delivery, GroupReplica};
@@ -40,6 +41,8 @@ pub(crate) struct LocalGroup {
     pub(crate) ready_watch: Arc<ReadyWatch>,
     /// Each MQTT connection holds a permit while it opens its session.
     pub(crate) mqtt_setups: Arc<Semaphore>,
+    /// The read indexes with which new clients catch up.
+    pub(crate) reads: Arc<SharedReads>,
     pub(super) rules: Arc<NamespaceRules>,
     /// Client sessions that were opened through this node and that the local replica may not have applied yet.
     pub(super) client_sessions: Arc<Mutex<BTreeMap<SessionId, SessionOwner>>>,
@@ -100,6 +103,7 @@ impl LocalGroup {
             consumers: Arc::default(),
             ready_watch,
             mqtt_setups: Arc::new(Semaphore::new(MQTT_SETUPS_MAX)),
+            reads: Arc::default(),
             rules: Arc::default(),
             client_sessions: Arc::default(),
             stop,

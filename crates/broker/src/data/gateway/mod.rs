@@ -11,6 +11,7 @@ mod node_sessions;
 mod read_index;
 mod remote;
 mod sessions;
+mod shared_reads;
 
 pub(crate) use calls::unexpected_answer;
 pub(crate) use handle::{Gateway, GatewayParts};

@@ -126,7 +126,8 @@ impl ShardClient {
 
         let requested = self.submit_mqtt(MqttOp::RequestFlush { former }).await?;
         requested.await?;
-        self.catch_up().await?;
+        // The replica must have applied the request.
+        self.wait_until_deliverable().await?;
 
         let is_flushed = |machine: &Machine| machine.shard().is_none_or(|shard| !shard.awaits_flush(former));
         self.wait_for_replica(Instant::now() + FLUSH_WAIT_MAX, is_flushed).await;
