@@ -95,12 +95,15 @@ impl Queue {
     }
 
     /// Whether a message that has died for this reason might stay in the queue forever after a redrive. It then has no time to
-    /// live, and the queue has no consumer.
+    /// live, and the queue has no consumer. An absent MQTT client receives the message when it returns.
     pub(crate) fn would_strand(&self, reason: DeathReason) -> bool {
         let would_expire = reason == DeathReason::Expired
             || (reason == DeathReason::BacklogFull && self.config.ttl.is_some());
 
-        would_expire && self.config.dead_letter_topic.is_some() && self.attached_count() == 0
+        would_expire
+            && self.config.dead_letter_topic.is_some()
+            && self.attached_count() == 0
+            && !self.config.queue_type.is_mqtt()
     }
 }
 
