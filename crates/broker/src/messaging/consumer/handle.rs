@@ -12,7 +12,7 @@ use crate::messaging::ShardClient;
 use crate::net::{Charge, ConsumerDetails, ListedConsumer};
 use crate::observe::metrics::ConsumerGuard;
 use futures::future::BoxFuture;
-use quorate_machine::{Op, Settlement, ShardOp, Verdict};
+use quorate_machine::{Op, ShardOp, Verdict};
 use quorate_types::{ConsumerId, QueueName, Reason, Refusal};
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -400,10 +400,7 @@ impl Consumer {
         }
 
         let leases = self.replica().leases(self.id());
-        let mut settlements = unsent::settlements(&leases, self.sent(), Verdict::Extend);
-        settlements.truncate(Settlement::PER_OP_MAX);
-
-        if !settlements.is_empty() {
+        for settlements in unsent::settlements(&leases, self.sent(), Verdict::Extend) {
             self.pending_extension =
                 self.submit(Op::Shard(ShardOp::Settle { consumer: self.id(), settlements })).ok();
         }
@@ -443,8 +440,8 @@ impl Consumer {
         self.runs.release(leases.last().map_or(0, |run| run.granted_before + run.count));
 
         let deadline = self.shard.gateway.deadline();
-        for settlements in releases.chunks(Settlement::PER_OP_MAX) {
-            let op = Op::Shard(ShardOp::Settle { consumer: self.id(), settlements: settlements.to_vec() });
+        for settlements in releases {
+            let op = Op::Shard(ShardOp::Settle { consumer: self.id(), settlements });
             drop(self.shard.submit_when_room(op, deadline).await?);
         }
         Ok(())
