@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 /// The commit to upgrade from. It has the same disk formats and peer protocol as this tree. Until 1.0, a change that
 /// replaces a format must set this to a commit that already has the new format.
-pub(crate) const OLDER_COMMIT: &str = "beab8c2a41807597379c9ceb3fa9801ddfbff347";
+pub(crate) const OLDER_COMMIT: &str = "4a503bce25fef88cb306ba0b3d6ec4179c2a49fe";
 
 /// The paths of both binaries.
 #[derive(Clone, Debug)]
