@@ -102,7 +102,7 @@ async fn lists_and_statistics_say_that_the_link_of_a_queue_has_stopped() -> Resu
 
 /// `quorate migrate` creates such a link if `--amqp-url` names the destination.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn link_whose_source_is_its_destination_is_blocked_and_moves_nothing() -> Result<()> {
+async fn link_from_a_queue_to_itself_is_blocked_and_moves_nothing() -> Result<()> {
     let (cluster, mut application) = start().await?;
     let client = cluster.client(0)?;
     application.declare("orders", json!({})).await?;
@@ -118,7 +118,7 @@ async fn link_whose_source_is_its_destination_is_blocked_and_moves_nothing() -> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn link_whose_source_is_a_stream_says_so() -> Result<()> {
+async fn link_from_a_stream_is_blocked_with_that_reason() -> Result<()> {
     let (cluster, mut application) = start().await?;
     let client = cluster.client(0)?;
     application.declare("audit", json!({ "x-queue-type": "stream" })).await?;

@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn queue_whose_messages_expire_names_its_missing_consumer() {
+    fn queue_with_expiring_messages_names_its_missing_consumer() {
         let condition = Condition::Losing { failed: 12.0 };
         let backlog = Backlog { condition, ..Backlog::at(v1::QueueStats::default(), 0) };
 

@@ -121,7 +121,7 @@ async fn describe(
         return Ok(v1::DescribeLinkResponse { link: Some(link), may_change });
     }
 
-    // A finished move has no owner, but its name is random, so a caller who knows it may see the counts.
+    // A finished move has no owner. Its name is random, so any caller with that name may see the counts.
     let report =
         list.others.iter().find(|report| report.key == key && (sees_all || key.kind == LinkKind::Move));
     let link = report.map(report_to_proto).ok_or(OpError::LinkNotFound(key))?;

@@ -231,7 +231,7 @@ fn a_message_with_qos_0_enters_a_shared_subscription_only_while_a_member_is_conn
 }
 
 #[test]
-fn no_message_waits_for_a_shared_subscription_whose_absent_members_all_have_qos_0() {
+fn shared_subscription_with_only_absent_qos_0_members_keeps_no_message() {
     const SHARED: &str = "$share/g/t";
     let mut shard = Fixture::new();
     let queue = filter(SHARED).share_queue().unwrap();
