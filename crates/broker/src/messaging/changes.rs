@@ -2,7 +2,7 @@
 
 use super::ShardClient;
 use crate::auth::hide_in_refusal;
-use crate::data::forwarder::{Operation, wait_for_answer};
+use crate::data::forwarder::Operation;
 use futures::future::BoxFuture;
 use quorate_machine::{Answer, Op, ShardOp};
 use quorate_types::{Refusal, Rope};
@@ -41,7 +41,7 @@ impl ShardClient {
 
         let answer = self.submit(Operation::new(self.numbering(), op, Rope::new())).await?;
 
-        wait_for_answer(answer, self.gateway.deadline(), self.location.group).await.reply
+        self.wait_for_answer(answer, self.gateway.deadline()).await.reply
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::ShardClient;
 use crate::auth::hide_in_refusal;
-use crate::data::forwarder::{Completion, wait_for_answer};
+use crate::data::forwarder::Completion;
 use crate::data::gateway::unexpected_answer;
 use crate::observe::metrics::DataMetrics;
 use crate::observe::traces::Spans;
@@ -59,7 +59,7 @@ impl PendingPublish {
         self.retry_after
     }
 
-    /// Waits for the shard's answer, at most for the operation timeout.
+    /// Waits for the shard's answer, until the shard has been silent for the operation timeout.
     ///
     /// # Errors
     /// Nothing was stored if the refusal is [final](Refusal::is_final). Otherwise the outcome is unknown.
@@ -88,7 +88,7 @@ impl PendingPublish {
 
 impl Submission {
     async fn finish(self, shard: &ShardClient) -> Result<Published, Refusal> {
-        let reply = wait_for_answer(self.answer, self.deadline, shard.location.group).await.reply;
+        let reply = shard.wait_for_answer(self.answer, self.deadline).await.reply;
 
         let metrics = shard.gateway.metrics();
         let result = Published::from_reply(reply, self.refused);

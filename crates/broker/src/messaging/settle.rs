@@ -2,7 +2,7 @@
 
 use super::ShardClient;
 use crate::data::active_consumers::ConsumerKey;
-use crate::data::forwarder::{Operation, Submitted, wait_for_answer};
+use crate::data::forwarder::{Operation, Submitted};
 use crate::data::gateway::unexpected_answer;
 use crate::observe::traces::Spans;
 use quorate_machine::{Answer, CommitSettle, SettleResult, Settlement, ShardOp};
@@ -76,14 +76,14 @@ impl PendingSettle {
         self.submitted.as_ref().err()
     }
 
-    /// Waits for the result of each settlement, at most for the operation timeout. The results are durable.
+    /// Waits for the result of each settlement, until the shard has been silent for the operation timeout. The results are durable.
     ///
     /// # Errors
     /// Nothing was settled if the refusal is [final](Refusal::is_final). Otherwise the outcome is unknown.
     pub async fn outcome(self) -> Result<Vec<SettleResult>, Refusal> {
         let Self { shard, submitted, deadline, spans } = self;
         let reply = match submitted {
-            Ok(answer) => wait_for_answer(answer, deadline, shard.location.group).await.reply,
+            Ok(answer) => shard.wait_for_answer(answer, deadline).await.reply,
             Err(refusal) => Err(refusal),
         };
         let result = reply.and_then(|answer| match answer {

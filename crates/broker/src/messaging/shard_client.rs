@@ -3,7 +3,7 @@
 use super::{Namespace, OpenOptions};
 use crate::auth::CachedCaller;
 use crate::config::ports::Protocol;
-use crate::data::forwarder::{Numbering, Operation, Submitted};
+use crate::data::forwarder::{Completion, Numbering, Operation, Submitted};
 use crate::data::gateway::{Gateway, LocalGroup, RequestLimits, Reservation, ShardLocation};
 use crate::data::host_settings::HostSettings;
 use crate::data::quotas::{OpenStream, quota_keys};
@@ -16,6 +16,7 @@ use quorate_wire::slow_transfer_time;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// How long a client waits for this node's replica to catch up. After that, it is asked to use another node.
@@ -225,6 +226,16 @@ impl ShardClient {
         } else {
             forwarder.submit_while_awaited(operation)
         }
+    }
+
+    /// Waits for the answer to a queued operation. The deadline moves while the shard completes earlier operations: a client
+    /// must not fail because others have given the shard much work.
+    pub(super) fn wait_for_answer(
+        &self,
+        answer: oneshot::Receiver<Completion>,
+        deadline: Instant,
+    ) -> impl Future<Output = Completion> + Send + use<> {
+        self.local_group.forwarder.wait_for_answer(answer, deadline, self.limits().operation_timeout)
     }
 
     /// Waits until this node may deliver the shard's messages: the leader has answered a recent heartbeat, and the

@@ -149,6 +149,8 @@ pub(crate) struct Forwarder {
 pub(super) struct Backlog {
     pub(super) operations: AtomicUsize,
     pub(super) unanswered_since: Mutex<Option<Instant>>,
+    /// When the group last completed an operation, or a part of one.
+    pub(super) advanced_at: Mutex<Option<Instant>>,
 }
 
 /// The dependencies of a [`Forwarder`].
@@ -262,7 +264,40 @@ impl Forwarder {
     /// As `submit`; `NO_QUORUM` when the deadline passes.
     pub(crate) async fn call(&self, operation: Operation, deadline: Instant) -> Result<Completion, Refusal> {
         let answer = self.submit_while_awaited(operation)?;
-        Ok(wait_for_answer(answer, deadline, self.group).await)
+        Ok(self.wait_for_answer(answer, deadline, Duration::ZERO).await)
+    }
+
+    /// Waits for an answer until the deadline, or until the queue has not advanced for `stall_max`, whichever is later. Then it
+    /// returns `NO_QUORUM`: the outcome is unknown.
+    ///
+    /// The queue is bounded and answered in order, so the wait ends even if the queue keeps advancing.
+    pub(crate) fn wait_for_answer(
+        &self,
+        mut answer: oneshot::Receiver<Completion>,
+        mut deadline: Instant,
+        stall_max: Duration,
+    ) -> impl Future<Output = Completion> + Send + use<> {
+        let group = self.group;
+        let backlog = Arc::clone(&self.backlog);
+
+        async move {
+            // On a busy connection the answer has usually arrived already, so avoid starting a timer.
+            let refusal = match answer.try_recv() {
+                Ok(completion) => return completion,
+                Err(oneshot::error::TryRecvError::Closed) => stopped(group),
+                Err(oneshot::error::TryRecvError::Empty) => loop {
+                    match timeout_at(deadline, &mut answer).await {
+                        Ok(Ok(completion)) => return completion,
+                        Ok(Err(_)) => break stopped(group),
+                        Err(_) => match backlog.advanced_at.lock().map(|time| time + stall_max) {
+                            Some(later) if later > Instant::now() => deadline = later,
+                            _ => break no_quorum(group),
+                        },
+                    }
+                },
+            };
+            Completion { session: SessionId::NONE, reply: Err(refusal) }
+        }
     }
 
     /// Returns a watch of the gateway's session with the group. The value is `None` while no session is open.
@@ -279,25 +314,6 @@ impl Forwarder {
     pub(crate) fn pending_operations(&self) -> usize {
         self.backlog.operations.load(Ordering::Relaxed)
     }
-}
-
-/// Waits for an answer until the deadline. After the deadline it returns `NO_QUORUM`: the outcome is unknown.
-pub(crate) async fn wait_for_answer(
-    mut answer: oneshot::Receiver<Completion>,
-    deadline: Instant,
-    group: GroupId,
-) -> Completion {
-    // On a busy connection the answer has usually arrived already, so avoid starting a timer.
-    let refusal = match answer.try_recv() {
-        Ok(answer) => return answer,
-        Err(oneshot::error::TryRecvError::Closed) => stopped(group),
-        Err(oneshot::error::TryRecvError::Empty) => match timeout_at(deadline, answer).await {
-            Ok(Ok(answer)) => return answer,
-            Ok(Err(_)) => stopped(group),
-            Err(_) => no_quorum(group),
-        },
-    };
-    Completion { session: SessionId::NONE, reply: Err(refusal) }
 }
 
 fn overloaded(group: GroupId) -> Refusal {

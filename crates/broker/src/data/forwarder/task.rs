@@ -247,7 +247,10 @@ impl Task {
             return self.on_session_answer(outcome);
         }
         match self.queue.answer(id, outcome) {
-            NextStep::Continue => self.failures = 0,
+            NextStep::Continue => {
+                self.failures = 0;
+                *self.backlog.advanced_at.lock() = Some(self.last_progress);
+            }
             NextStep::Resend(refusal) => self.lose_link(&refusal),
             NextStep::OpenSession => self.lose_session(),
         }

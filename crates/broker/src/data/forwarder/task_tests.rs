@@ -4,7 +4,7 @@ use super::super::test_support::{Fixture, TEST_TIMEOUT, remote};
 use super::*;
 use bytes::Bytes;
 use quorate_machine::{RenderedReply, SessionOp};
-use quorate_types::{BootId, GroupId};
+use quorate_types::BootId;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -242,9 +242,34 @@ async fn dropped_answer_channel_is_unavailable_at_once() {
     let (caller, answer) = oneshot::channel();
     drop(caller);
     let deadline = Instant::now() + TEST_TIMEOUT;
-    let answer = super::super::wait_for_answer(answer, deadline, GroupId::new(1)).await;
+    let answer = Fixture::new(None).forwarder.wait_for_answer(answer, deadline, Duration::ZERO).await;
     assert_eq!(answer.reply.unwrap_err().reason, Reason::Unavailable);
     assert!(Instant::now() < deadline);
+}
+
+#[tokio::test(start_paused = true)]
+async fn wait_ends_only_when_earlier_operations_stop_being_answered() {
+    const STALL_MAX: Duration = Duration::from_secs(3);
+
+    let mut fixture = Fixture::new(Some(remote(2)));
+    let mut link = fixture.link().await;
+    link.open(7).await;
+
+    let earlier = [fixture.submit(), fixture.submit(), fixture.submit()];
+    let deadline = Instant::now() + STALL_MAX;
+    let served = tokio::spawn(fixture.forwarder.wait_for_answer(fixture.submit(), deadline, STALL_MAX));
+    let forgotten = tokio::spawn(fixture.forwarder.wait_for_answer(fixture.submit(), deadline, STALL_MAX));
+
+    for _ in 0..=earlier.len() {
+        let request = link.request().await;
+        tokio::time::sleep(STALL_MAX / 2).await;
+        link.answer(request.id, Outcome::Replied(Ok(Answer::Done)));
+    }
+    let last_answer = Instant::now();
+
+    assert_eq!(served.await.unwrap().reply, Ok(Answer::Done));
+    assert_eq!(forgotten.await.unwrap().reply.unwrap_err().reason, Reason::NoQuorum);
+    assert_eq!(last_answer.elapsed().as_secs(), STALL_MAX.as_secs());
 }
 
 #[tokio::test(start_paused = true)]

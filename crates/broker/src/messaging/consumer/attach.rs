@@ -4,7 +4,7 @@ use super::Consumer;
 use super::registration::Registration;
 use super::window::Window;
 use crate::data::active_consumers::{ActiveConsumer, ConsumerKey};
-use crate::data::forwarder::{Operation, Submitted, wait_for_answer};
+use crate::data::forwarder::{Operation, Submitted};
 use crate::messaging::{Holders, ShardClient};
 use crate::net::ConsumerDetails;
 use futures::future::BoxFuture;
@@ -147,7 +147,7 @@ impl ShardClient {
         let pending = self.submit_when_room(op, deadline).await?;
         registration.record_submitted();
 
-        let completion = wait_for_answer(pending, deadline, group).await;
+        let completion = self.wait_for_answer(pending, deadline).await;
         let answer = completion.reply.inspect_err(|refusal| {
             // After a retryable refusal, such as a timeout, the attach may still be committed.
             if !refusal.is_retryable() {

@@ -6,7 +6,7 @@ use super::unsent;
 use super::window::Window;
 use crate::data::active_consumers::ActiveGuard;
 use crate::data::delivery::{ConsumerChannel, MessageReader, MessageRun, Replica};
-use crate::data::forwarder::{Completion, Operation, Submitted, wait_for_answer};
+use crate::data::forwarder::{Completion, Operation, Submitted};
 use crate::data::quotas::OpenStream;
 use crate::messaging::ShardClient;
 use crate::net::{Charge, ConsumerDetails, ListedConsumer};
@@ -383,10 +383,10 @@ impl Consumer {
         let answer = shard.submit_when_room(op, deadline).await?;
 
         Ok(async move {
-            match wait_for_answer(answer, deadline, group).await.reply {
+            match shard.wait_for_answer(answer, deadline).await.reply {
                 Err(refusal) if refusal.is_retryable() => Err(refusal),
                 // A final refusal means that the consumer is gone, which `ready` reports.
-                _ => shard.gateway.caught_up_replica(group, deadline).await.map(drop),
+                _ => shard.gateway.caught_up_replica(group, shard.gateway.deadline()).await.map(drop),
             }
         })
     }
@@ -466,7 +466,7 @@ impl Consumer {
                     shard.submit_when_room(Op::Shard(ShardOp::Detach { consumer, written }), deadline).await?
                 }
             };
-            wait_for_answer(answer, deadline, shard.local_group.forwarder.group()).await.reply.map(drop)
+            shard.wait_for_answer(answer, deadline).await.reply.map(drop)
         }
     }
 

@@ -1,7 +1,7 @@
 //! [`MqttSession`]: its state, and the events that it reports.
 
 use super::in_flight::InFlight;
-use crate::data::forwarder::{Operation, wait_for_answer};
+use crate::data::forwarder::Operation;
 use crate::messaging::{Consumer, ShardClient};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -148,7 +148,7 @@ impl ShardClient {
         }
 
         let answer = self.submit(Operation::new(self.numbering(), op, Rope::new())).await?;
-        let completion = wait_for_answer(answer, self.gateway.deadline(), self.location.group);
+        let completion = self.wait_for_answer(answer, self.gateway.deadline());
 
         Ok(Box::pin(completion.map(|completion| completion.reply)))
     }
