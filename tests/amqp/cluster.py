@@ -220,6 +220,11 @@ class Node:
     def frozen(self):
         """Pauses the node inside a `with` block. Its connections stay open."""
         self._process.send_signal(signal.SIGSTOP)
+        # On a busy host, the node's threads can run long enough after the signal to serve another request.
+        _, status = os.waitpid(self._process.pid, os.WUNTRACED)
+        if not os.WIFSTOPPED(status):
+            raise Failure(f"node {self.number} has exited")
+
         try:
             yield
         finally:

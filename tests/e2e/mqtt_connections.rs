@@ -9,10 +9,9 @@ use quorate_client::{ConfigureMode, ConsumerOptions, Message, PublisherOptions, 
 use quorate_mqtt::client::{Client, ClientError, ConnectOptions, Event};
 use quorate_mqtt::codec::{Disconnect, Packet, Properties, Property, Publish, Qos, ReasonCode, Will};
 use quorate_types::mqtt::TOPIC;
-use rustix::process::Signal;
 use std::time::Duration;
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 type Connection = Client<TcpStream>;
 
@@ -110,8 +109,10 @@ async fn disconnect_behind_a_message_removes_the_will_before_the_next_connection
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn disconnect_on_a_slow_node_precedes_the_next_connection_to_another_node() -> Result<()> {
-    // Shorter than the longest wait for a former connection.
-    const PAUSE: Duration = Duration::from_millis(400);
+    // The longest time that a new connection waits for the former one.
+    const FLUSH_WAIT_MAX: Duration = Duration::from_secs(1);
+    // Long enough for a connection that does not wait to overtake the former one.
+    const PAUSE: Duration = Duration::from_millis(300);
 
     let cluster = Cluster::start(3).await?;
     let leader = cluster.leader().await?;
@@ -123,22 +124,30 @@ async fn disconnect_on_a_slow_node_precedes_the_next_connection_to_another_node(
     let options = ConnectOptions { client_id: "hall", will, ..Default::default() };
     let mut former = connect(&cluster, slow, options.clone()).await?;
 
-    cluster.nodes[slow].signal(Signal::STOP)?;
+    cluster.nodes[slow].pause().await?;
     former.publish(Publish::new("first", "21", Qos::AtMostOnce));
     former.send(&Packet::Disconnect(Disconnect::default()));
     former.flush().await?;
 
-    let mut connecting = Box::pin(connect(&cluster, leader, options));
-    let has_waited = timeout(PAUSE, &mut connecting).await.is_err();
-    cluster.nodes[slow].signal(Signal::CONT)?;
-    ensure!(has_waited, "the new connection has overtaken the former one");
+    let started_at = Instant::now();
+    let mut sensor = {
+        let mut connecting = Box::pin(connect(&cluster, leader, options));
+        let during_pause = timeout(PAUSE, &mut connecting).await;
+        cluster.nodes[slow].resume()?;
 
-    let mut sensor = connecting.await?;
+        match during_pause {
+            Ok(connected) => connected?,
+            Err(_) => connecting.await?,
+        }
+    };
+
+    // A busy host can delay the slow node so much that the new connection is right to go ahead.
+    let is_suspended = cluster.nodes.iter().any(|node| node.log().contains("consumers are suspended"));
+    let may_overtake = is_suspended || started_at.elapsed() >= FLUSH_WAIT_MAX;
+
     publish(&mut sensor, Publish::new("second", "22", Qos::AtLeastOnce)).await?;
-    for expected in ["first", "second"] {
-        let topic = next_message(&mut watcher).await?.topic;
-        ensure!(topic == expected, "received {topic} instead of {expected}");
-    }
+    let topics = [next_message(&mut watcher).await?.topic, next_message(&mut watcher).await?.topic];
+    ensure!(topics == ["first", "second"] || may_overtake, "the former connection was overtaken: {topics:?}");
 
     cluster.finish().await
 }

@@ -5,7 +5,7 @@ use super::http;
 use super::ports::Ports;
 use super::wait::wait_until;
 use anyhow::{Context, Result, anyhow, ensure};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use std::fs::OpenOptions;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -196,11 +196,32 @@ impl Node {
         Ok(status)
     }
 
-    /// Sends a signal to the process.
-    pub fn signal(&self, signal: Signal) -> Result<()> {
+    /// Sends SIGSTOP and waits until all threads have stopped. On a busy host they can run long enough after the signal
+    /// to serve another request.
+    pub async fn pause(&self) -> Result<()> {
+        let pid = self.pid()?;
+        self.signal(Signal::STOP)?;
+
+        wait_until(&format!("node {} to stop running", self.id), async || {
+            let status = waitid(WaitId::Pid(pid), WaitIdOptions::STOPPED | WaitIdOptions::NOHANG)?;
+            ensure!(status.is_some(), "a thread still runs");
+            Ok(())
+        })
+        .await
+    }
+
+    /// Lets a paused process continue.
+    pub fn resume(&self) -> Result<()> {
+        self.signal(Signal::CONT)
+    }
+
+    fn signal(&self, signal: Signal) -> Result<()> {
+        Ok(kill_process(self.pid()?, signal)?)
+    }
+
+    fn pid(&self) -> Result<Pid> {
         let pid = self.child.as_ref().and_then(Child::id).context("the node is not running")?;
-        let pid = Pid::from_raw(i32::try_from(pid)?).context("the process ID is 0")?;
-        Ok(kill_process(pid, signal)?)
+        Pid::from_raw(i32::try_from(pid)?).context("the process ID is 0")
     }
 
     /// Simulates a lost disk by deleting the data directory. The node must be stopped.

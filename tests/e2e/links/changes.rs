@@ -7,7 +7,6 @@ use anyhow::{Result, ensure};
 use quorate_amqp::client::ConnectOptions;
 use quorate_amqp::codec::method::QueueDelete;
 use quorate_client::v1::{LinkAction, LinkState};
-use rustix::process::Signal;
 use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -47,10 +46,10 @@ async fn next_leader_deletes_the_queues_of_a_deleted_link() -> Result<()> {
     wait_for_link(&client, "tap", |link| link.state() == LinkState::Running).await?;
     client.control_link(&key("tap"), LinkAction::Pause).await?;
 
-    far.nodes[0].signal(Signal::STOP)?;
+    far.nodes[0].pause().await?;
     client.delete_link(&key("tap")).await?;
     near.nodes[0].kill().await?;
-    far.nodes[0].signal(Signal::CONT)?;
+    far.nodes[0].resume()?;
     near.nodes[0].start()?;
     near.wait_ready().await?;
 
