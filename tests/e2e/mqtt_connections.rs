@@ -172,8 +172,10 @@ async fn expired_message_of_a_session_is_dead_lettered_and_redriven_with_its_top
     let mut lamp = connect(&cluster, 0, lasting.clone()).await?;
     lamp.subscribe("lamp/+", Qos::AtLeastOnce).await?;
     drop(lamp);
-    wait_until("the lamp to be absent", async || {
-        ensure!(admin.describe_queue("mqtt-subscription-lampqos1").await?.consumers.is_empty());
+    wait_until("the lamp to be absent, and its session to have the policy", async || {
+        let described = admin.describe_queue("mqtt-subscription-lampqos1").await?;
+        ensure!(described.consumers.is_empty());
+        ensure!(described.queue.is_some_and(|queue| queue.policies == ["sessions"]));
         Ok(())
     })
     .await?;
@@ -242,7 +244,8 @@ async fn message_expires_while_it_waits_for_the_receive_maximum_in_an_idle_clust
 
     let Event::Message(first) = timeout(WAIT_TIMEOUT, lamp.next_event()).await?? else { bail!("no message") };
     ensure!(first.topic == "first");
-    ensure!(timeout(Duration::from_millis(1_200), lamp.next_event()).await.is_err());
+    // Well beyond the expiry, because a node's log time lags by the duration of the last commit.
+    ensure!(timeout(Duration::from_secs(3), lamp.next_event()).await.is_err());
     lamp.ack(&first);
 
     let next = next_message(&mut lamp).await?;
