@@ -57,11 +57,7 @@ impl Connection {
         let properties = std::mem::take(&mut handshake.answer);
 
         self.requests.finish_oldest();
-        self.output.send(&Packet::ConnAck(ConnAck {
-            session_present,
-            code: ReasonCode::SUCCESS,
-            properties,
-        }));
+        self.output.send(&acceptance(session_present, properties));
         self.state = State::Open;
         self.receive(&[]);
     }
@@ -121,6 +117,12 @@ impl Connection {
             answer.push(Property::AssignedClientId(connect.client_id.as_str()));
         }
         let answer = Properties::from_iter(answer);
+
+        // Checked before the session is taken over for a client that could not learn of it.
+        if !self.output.allows(&acceptance(false, answer.clone())) {
+            let text = "the client's maximum packet size has no room for CONNACK";
+            return Err(Farewell::new(ReasonCode::IMPLEMENTATION_SPECIFIC_ERROR, text));
+        }
 
         self.has_lasting_session = connect.expiry_secs > 0;
         self.silence_max =
@@ -197,6 +199,11 @@ impl Connection {
             }));
         }
     }
+}
+
+/// A successful `CONNACK`.
+fn acceptance(session_present: bool, properties: Properties) -> Packet {
+    Packet::ConnAck(ConnAck { session_present, code: ReasonCode::SUCCESS, properties })
 }
 
 /// Removes the password from the packet.

@@ -47,8 +47,20 @@ impl Output {
         self.limit.version
     }
 
+    /// Whether the packet is within the client's maximum packet size.
+    pub(super) fn allows(&self, packet: &Packet) -> bool {
+        self.limit.bytes_max.is_none_or(|bytes_max| {
+            let mut encoded = Parts::default();
+            packet.encode(self.limit.version, &mut encoded);
+            encoded.len() <= bytes_max as usize
+        })
+    }
+
+    /// Discards a packet that is too large for the client (§3.1.2.11.4).
     pub(super) fn send(&mut self, packet: &Packet) {
-        packet.encode(self.limit.version, &mut self.bytes);
+        if self.allows(packet) {
+            packet.encode(self.limit.version, &mut self.bytes);
+        }
     }
 
     pub(super) fn send_message(&mut self, delivery: &Delivery) {

@@ -42,6 +42,15 @@ impl Harness {
         harness
     }
 
+    fn connecting_with_packet_limit(bytes_max: u32) -> Self {
+        let mut connect = Connect::from(ConnectOptions { client_id: "small", ..Default::default() });
+        connect.properties = connect.properties.with(Property::MaximumPacketSize(bytes_max));
+
+        let mut harness = Self::new(Version::V5);
+        harness.send([Packet::Connect(Box::new(connect))]);
+        harness
+    }
+
     pub(super) fn open(version: Version) -> Self {
         let mut harness =
             Self::connecting(ConnectOptions { version, keep_alive_s: 10, ..Default::default() });
@@ -287,10 +296,8 @@ fn another_node_gets_the_early_input_without_the_password() {
 
 #[test]
 fn small_client_gets_no_packet_above_its_maximum() {
-    let mut connect = Connect::from(ConnectOptions { client_id: "small", ..Default::default() });
-    connect.properties = connect.properties.with(Property::MaximumPacketSize(20));
-    let mut client = Harness::new(Version::V5);
-    client.send([Packet::Connect(Box::new(connect)), publish(Qos::AtLeastOnce, 1)]);
+    let mut client = Harness::connecting_with_packet_limit(20);
+    client.send([publish(Qos::AtLeastOnce, 1)]);
     client.accept();
     client.requests();
     client.connection.published(vec![full()]);
@@ -298,6 +305,21 @@ fn small_client_gets_no_packet_above_its_maximum() {
     assert!(client.output().iter().all(|packet| encode(packet, Version::V5).len() <= 20));
     let allows = |bytes| client.connection.packet_limit().allows(&delivery(bytes));
     assert!(allows(14) && !allows(15));
+}
+
+#[test]
+fn client_without_room_for_connack_is_refused_before_its_login() {
+    let mut fitting = Harness::connecting_with_packet_limit(13);
+    fitting.accept();
+    assert_eq!(fitting.output_lines(), ["CONNACK 0x00"]);
+
+    // The refusal has 5 bytes.
+    for (bytes_max, expected) in [(12, &["CONNACK 0x83"][..]), (4, &[][..])] {
+        let mut client = Harness::connecting_with_packet_limit(bytes_max);
+
+        assert!(client.requests().is_empty() && client.connection.is_closed());
+        assert_eq!(client.output_lines(), expected);
+    }
 }
 
 pub(super) fn delivery(payload_bytes: usize) -> mqtt::Delivery {
