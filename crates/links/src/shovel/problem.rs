@@ -33,6 +33,8 @@ pub(crate) enum Problem {
     Cancelled,
     #[error("the queue was deleted and created again")]
     Recreated,
+    #[error("the queue is a stream, which does not remember which messages were moved: use a queue instead")]
+    Stream,
     #[error("the server has refused a message: a queue may be full")]
     Nacked,
     #[error("a message has reached no queue")]

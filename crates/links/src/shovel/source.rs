@@ -31,6 +31,11 @@ const UNANSWERED_ACKS_MAX: usize = 4 * PREFETCH_MAX as usize;
 /// Leaves room for a number within the 255 bytes of a consumer tag.
 const CONSUMER_NAME_BYTES_MAX: usize = 200;
 
+/// The argument for the priority of a consumer.
+const PRIORITY: &str = "x-priority";
+/// Ends the text with which RabbitMQ refuses an argument for a stream.
+const STREAM_TYPE: &str = "of queue type rabbit_stream_queue";
+
 /// A message that is not acked yet.
 pub(super) struct Held {
     tag: u64,
@@ -113,6 +118,37 @@ pub(super) async fn declare(peer: &mut Peer, source: &Source, context: &LinkCont
             };
             peer.call(bind).await.map(drop)
         }
+    }
+}
+
+/// Starts a consumer, unless the queue is a stream. A stream would deliver only the messages that arrive from now on.
+///
+/// AMQP cannot ask for the type of a queue. But RabbitMQ refuses a priority for a stream, so the consumer always has one.
+pub(super) async fn start_consumer(
+    peer: &mut Peer,
+    queue: &str,
+    tag: &str,
+    source: &Source,
+) -> Result<(), Problem> {
+    let mut arguments = TableBuilder::from_json(&source.consumer_arguments);
+    if !source.consumer_arguments.contains_key(PRIORITY) {
+        // On demand, the applications at the source come first. The default is 0.
+        arguments.push(PRIORITY, Value::Integer(if source.on_demand { -1 } else { 0 }));
+    }
+
+    let method = BasicConsume {
+        queue: queue.as_bytes(),
+        consumer_tag: tag.as_bytes(),
+        arguments: arguments.table(),
+        ..Default::default()
+    };
+    match peer.call(method).await {
+        Err(Problem::Client(ClientError::ChannelClosed { reason, .. }))
+            if reason.text.ends_with(STREAM_TYPE) =>
+        {
+            Err(Problem::Stream)
+        }
+        result => result.map(drop),
     }
 }
 
@@ -314,20 +350,8 @@ impl OpenSource {
         let tag =
             format!("{}-{}", &name[..name.floor_char_boundary(CONSUMER_NAME_BYTES_MAX)], self.consumer_count);
 
-        // The applications at the source come first.
-        let mut arguments = TableBuilder::from_json(&source.consumer_arguments);
-        if source.on_demand && !source.consumer_arguments.contains_key("x-priority") {
-            arguments.push("x-priority", Value::Integer(-1));
-        }
-
         self.peer.call(BasicQos { prefetch_count: prefetch, ..Default::default() }).await?;
-        let method = BasicConsume {
-            queue: self.queue.as_bytes(),
-            consumer_tag: tag.as_bytes(),
-            arguments: arguments.table(),
-            ..Default::default()
-        };
-        self.peer.call(method).await?;
+        start_consumer(&mut self.peer, &self.queue, &tag, source).await?;
 
         self.consumer = Some(Consumer { tag, prefetch });
         Ok(())

@@ -1,14 +1,16 @@
-//! Tests of a shovel's connection against a hostile server.
+//! Tests of a shovel's connection against a scripted server.
 
 use super::peer::{CHANNEL, Peer};
 use super::problem::Problem;
+use super::source::start_consumer;
+use crate::definition::shovel::{Source, SourceKind};
 use bytes::BytesMut;
 use quorate_amqp::client::ConnectOptions;
 use quorate_amqp::codec::method::*;
 use quorate_amqp::codec::{Method, encode_content};
 use quorate_types::Parts;
 use std::time::Duration;
-use tokio::io::{AsyncWriteExt, DuplexStream, duplex};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::time::Instant;
 
 fn frame<'a>(channel: u16, method: impl Into<Method<'a>>) -> BytesMut {
@@ -79,4 +81,23 @@ async fn password_that_the_server_quotes_is_hidden() {
 
     let text = peer.next().await.unwrap_err().to_string();
     assert!(text.ends_with("bad password (hidden)"), "{text}");
+}
+
+#[tokio::test]
+async fn consumer_has_a_priority_so_that_rabbitmq_refuses_a_stream() {
+    let (mut peer, mut server) = connect().await;
+    let reply_text = b"PRECONDITION_FAILED - invalid arg 'x-priority' for queue 'audit' in vhost '/' \
+                       of queue type rabbit_stream_queue";
+    let close = ChannelClose { reply_code: 406, reply_text, ..Default::default() };
+    server.write_all(&frame(CHANNEL, close)).await.unwrap();
+
+    let source = Source::new(Vec::new(), SourceKind::Queue("audit".to_owned()));
+    let result = start_consumer(&mut peer, "audit", "tag", &source).await;
+    assert!(matches!(result, Err(Problem::Stream)), "{result:?}");
+
+    peer.client.write().await.unwrap();
+    drop(peer);
+    let mut sent = Vec::new();
+    server.read_to_end(&mut sent).await.unwrap();
+    assert!(String::from_utf8_lossy(&sent).contains("x-priority"));
 }
