@@ -9,6 +9,7 @@
 //! | Quorate at both ends | A transaction with a [checkpoint] | Exactly once, in order |
 //! | Another broker at an end | A transaction, or publisher confirms | At least once |
 
+mod batch_limit;
 mod checkpoint;
 mod clean_up;
 mod confirms;
@@ -29,6 +30,7 @@ pub(crate) use clean_up::{clean_up, delete_queue};
 
 use crate::context::{Ending, LinkContext};
 use crate::definition::shovel::{DeleteAfter, Shovel};
+use batch_limit::BatchLimit;
 use checkpoint::{Progress, Stamp};
 use copy::Copier;
 use problem::{Failure, Problem};
@@ -37,10 +39,7 @@ use source::OpenSource;
 use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
-use tokio::time::sleep;
-
-/// The most messages in one batch. A larger one would delay the other clients of the destination's shard.
-const BATCH_MESSAGES_MAX: usize = 2_000;
+use tokio::time::{Instant, sleep};
 
 /// The pause after the first failure. It doubles with each further one.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
@@ -57,8 +56,7 @@ struct Runner<'a> {
     progress: Progress,
     /// The last message that was sent to the checkpoint queue.
     stamp: Stamp,
-    /// One after a failure, so that only the message that causes it is retried. It doubles with each success.
-    batch_messages_max: usize,
+    batch_limit: BatchLimit,
     /// Number of failures since the last success.
     failures: u32,
     /// Whether both ends were open at some time.
@@ -73,7 +71,7 @@ pub(crate) async fn run(shovel: &Shovel, context: &LinkContext) -> Ending {
         copier: Copier::new(shovel, context),
         progress: Progress::default(),
         stamp: Stamp { writer: context.term.random(), sequence: 0 },
-        batch_messages_max: BATCH_MESSAGES_MAX,
+        batch_limit: BatchLimit::new(),
         failures: 0,
         has_started: false,
     };
@@ -125,15 +123,20 @@ impl Runner<'_> {
         let LinkContext { monitor, term, key, .. } = self.context;
         tracing::debug!(namespace = %term.namespace(), link = %key, %failure, "a link has failed: retrying");
 
+        let is_nack = matches!(failure, Failure::Destination(Problem::Nacked));
+        if is_nack {
+            self.batch_limit.record_nack(Instant::now());
+        } else {
+            self.batch_limit.record_failure();
+        }
+
         self.failures = self.failures.saturating_add(1);
-        self.batch_messages_max = 1;
         monitor.update(|status| status.failures += 1);
         if self.failures >= FAILURES_UNTIL_BLOCKED {
             monitor.set_refused(failure.to_string(), failure.code());
         }
 
-        let may_flood = matches!(failure, Failure::Destination(Problem::Nacked))
-            && self.shovel.destination.queue().is_none();
+        let may_flood = is_nack && self.shovel.destination.queue().is_none();
         let delay_max =
             self.shovel.reconnect_delay.max(if may_flood { NACK_DELAY_MAX } else { Duration::ZERO });
         let delay = RETRY_DELAY_MIN.saturating_mul(2u32.saturating_pow(self.failures - 1)).min(delay_max);

@@ -5,7 +5,7 @@
 use super::opening::OpenDestination;
 use super::problem::{Failure, Problem};
 use super::source::{Held, OpenSource, PREFETCH_DEFAULT};
-use super::{BATCH_MESSAGES_MAX, Runner, alongside};
+use super::{Runner, alongside};
 use crate::context::Ending;
 use crate::definition::shovel::DeleteAfter;
 use quorate_amqp::client::{Event, Input};
@@ -15,7 +15,7 @@ use quorate_types::simulation;
 use std::future::pending;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 /// A batch ends at this size, unless it has only one message.
 const BATCH_BYTES_MAX: usize = 2 << 20;
@@ -162,7 +162,7 @@ impl Runner<'_> {
         if stored.is_ok() {
             simulation::reached("link moved a batch");
             self.failures = 0;
-            self.batch_messages_max = (2 * self.batch_messages_max).min(BATCH_MESSAGES_MAX);
+            self.batch_limit.record_success(Instant::now());
             source.measure(&batch);
 
             // Before the ack, which lets the source deliver more.
@@ -182,7 +182,7 @@ impl Runner<'_> {
         let mut bytes = 0;
         let mut count = 0;
 
-        for held in source.held.iter().take(self.batch_messages_max) {
+        for held in source.held.iter().take(self.batch_limit.messages()) {
             let is_new = !self.progress.stored.contains(held.position);
             bytes += held.bytes();
             if (is_new && remaining == 0) || (count > 0 && bytes > BATCH_BYTES_MAX) {
