@@ -1,5 +1,6 @@
 //! Checks new links, changes links, and lists the links of a shard.
 
+use crate::admin::outdated_links;
 use crate::auth::Caller;
 use crate::auth::Requirement::{ChangePolicies, Global, MessagingIn};
 use crate::data::gateway::Gateway;
@@ -10,14 +11,6 @@ use quorate_types::Permission::Administer;
 use quorate_types::{GroupId, NAME_BYTES_MAX, Reason, Refusal, UserName};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
-use std::time::Duration;
-use tokio::time::{sleep, timeout};
-
-/// How long a change waits for its link to stop. A link that takes longer only finishes the messages in flight. Clients try another
-/// node after 5 s.
-const STOP_WAIT_MAX: Duration = Duration::from_secs(2);
-/// Half of the time in which the leader notices a change.
-const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(25);
 
 /// A link that is about to be stored.
 #[derive(Clone)]
@@ -185,27 +178,20 @@ pub(crate) fn check_name(name: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Applies a change of the link `key`, and waits until the link has stopped using its former row. Otherwise it would still move
-/// messages that are published after the answer. The caller must check permissions.
+/// Applies a change of a link, and waits until the link has stopped using its former row. The caller must check permissions.
 ///
 /// # Errors
 /// `LINK_NOT_FOUND`, `LIMIT_REACHED`, or a retryable refusal.
 pub(crate) async fn change(
     gateway: &Gateway,
+    namespace: &str,
     group: GroupId,
-    key: &LinkKey,
     change: LinkChange,
 ) -> Result<Answer, Refusal> {
     let answer = gateway.call(group, ShardOp::ChangeLink(change), gateway.deadline()).await?;
 
-    // The change is durable, so a failure to see its effect is no error.
-    let stopped = async {
-        while gateway.query_links(group).await.is_ok_and(|links| links.runs_former_version(key)) {
-            sleep(STOP_CHECK_INTERVAL).await;
-        }
-    };
     if answer != (Answer::Created { is_new: true }) {
-        timeout(STOP_WAIT_MAX, Box::pin(stopped)).await.ok();
+        outdated_links::wait_until_stopped(gateway, namespace, group).await;
     }
     Ok(answer)
 }

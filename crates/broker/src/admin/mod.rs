@@ -12,6 +12,7 @@ pub(crate) mod link_messages;
 pub(crate) mod links;
 pub(crate) mod mqtt;
 pub(crate) mod node_status;
+pub(crate) mod outdated_links;
 pub(crate) mod quotas;
 pub(crate) mod rabbitmq_reporter;
 pub(crate) mod reader;

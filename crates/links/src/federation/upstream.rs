@@ -69,6 +69,7 @@ pub(crate) fn summarize_set(json: &Json) -> Result<LinkSummary, Refusal> {
 
     Ok(LinkSummary {
         source: format!("upstreams {}", names.join(", ")),
+        members: names,
         owns_queue: true,
         ..LinkSummary::default()
     })

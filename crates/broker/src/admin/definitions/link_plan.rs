@@ -5,6 +5,7 @@ use super::file::Part;
 use super::namespace_plan::shard_count;
 use super::steps::{self, Object, Report, Step};
 use crate::admin::links::{self, LinkList, LinkView, NewLink, Secrets};
+use crate::admin::outdated_links;
 use crate::auth::{Caller, Requirement};
 use crate::data::gateway::Gateway;
 use quorate_amqp::topology::namespace_of;
@@ -159,6 +160,9 @@ impl LinkPlan {
 
         let view = steps::final_outcome(gateway.namespace(&self.namespace).await)?;
         let Some(group) = view.ok().and_then(|view| view.groups.first().copied()) else { return Ok(()) };
-        steps::apply(gateway, group, self.steps, report).await
+        steps::apply(gateway, group, self.steps, report).await?;
+
+        outdated_links::wait_until_stopped(gateway, &self.namespace, group).await;
+        Ok(())
     }
 }

@@ -6,6 +6,7 @@ use super::native::user_annotations;
 use super::policies::{Preview, policy_operations};
 use super::steps::{self, Object, Report, Step, final_outcome};
 use super::wanted::{Wanted, WantedObject};
+use crate::admin::outdated_links;
 use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::admin::topology::namespaces::create_and_open_namespace;
 use crate::data::gateway::Gateway;
@@ -271,6 +272,7 @@ impl ShardPlan {
         }
         if changes_policies {
             policy_preview.wait_until_applied(gateway, namespace.as_str()).await?;
+            outdated_links::wait_until_stopped(gateway, namespace.as_str(), group).await;
         }
 
         steps::apply(gateway, group, settings, report).await

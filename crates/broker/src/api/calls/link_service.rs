@@ -166,7 +166,7 @@ async fn change(admin: &Admin, namespace: &str, key: &LinkKey, change: LinkChang
         }
     }
 
-    links::change(gateway, host.group, key, change).await.map(drop)
+    links::change(gateway, host.namespace.as_str(), host.group, change).await.map(drop)
 }
 
 /// A move has all permissions, so its refusal can name a queue that the caller may not see.

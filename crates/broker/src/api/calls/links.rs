@@ -28,8 +28,8 @@ impl Admin {
             Box::pin(self.check_source_queue(host, &link)).await?;
         }
 
-        let is_new = self.change_link(host, &link.key, LinkChange::Put(row.into())).await?
-            == Answer::Created { is_new: true };
+        let is_new =
+            self.change_link(host, LinkChange::Put(row.into())).await? == Answer::Created { is_new: true };
 
         if !is_new && link.is_paused == Some(false) {
             self.set_link_paused(host, &link.key, false).await?;
@@ -39,7 +39,7 @@ impl Admin {
 
     /// Stops and deletes a link. The leader then deletes the queues that the link has declared for itself.
     pub async fn delete_link(&self, host: &VirtualHost, key: &LinkKey) -> Result<(), Refusal> {
-        self.change_link(host, key, LinkChange::Delete(key.clone())).await.map(drop)
+        self.change_link(host, LinkChange::Delete(key.clone())).await.map(drop)
     }
 
     /// Pauses or resumes a link. Its counters are final when its status says that it is paused.
@@ -49,14 +49,14 @@ impl Admin {
         key: &LinkKey,
         is_paused: bool,
     ) -> Result<(), Refusal> {
-        self.change_link(host, key, LinkChange::SetPaused(key.clone(), LinkPause::requested_if(is_paused)))
+        self.change_link(host, LinkChange::SetPaused(key.clone(), LinkPause::requested_if(is_paused)))
             .await
             .map(drop)
     }
 
     /// Makes a link close its connections and start again.
     pub async fn restart_link(&self, host: &VirtualHost, key: &LinkKey) -> Result<(), Refusal> {
-        self.change_link(host, key, LinkChange::Restart(key.clone())).await.map(drop)
+        self.change_link(host, LinkChange::Restart(key.clone())).await.map(drop)
     }
 
     /// Lists the links of a virtual host. They name queues and exchanges, so the client must see all of those, or may change links.
@@ -85,14 +85,9 @@ impl Admin {
         if catalog.queues.contains_key(&queue) { Ok(()) } else { Err(OpError::QueueNotFound(queue).into()) }
     }
 
-    async fn change_link(
-        &self,
-        host: &VirtualHost,
-        key: &LinkKey,
-        change: LinkChange,
-    ) -> Result<Answer, Refusal> {
+    async fn change_link(&self, host: &VirtualHost, change: LinkChange) -> Result<Answer, Refusal> {
         self.check([ChangePolicies(host.namespace.as_str())])?;
 
-        links::change(self.gateway(), host.group, key, change).await
+        links::change(self.gateway(), host.namespace.as_str(), host.group, change).await
     }
 }

@@ -6,9 +6,9 @@ use crate::admin::definitions::call_all;
 use crate::admin::definitions::fields::Fields;
 use crate::admin::definitions::policies::{Preview, policy_operations};
 use crate::admin::definitions::users::add_permissions;
-use crate::admin::read_system;
 use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::admin::topology::namespaces::{close_and_delete_namespace, create_and_open_namespace};
+use crate::admin::{outdated_links, read_system};
 use crate::auth::Requirement::{AnyInNamespace, ChangePolicies, OnAllNames};
 use crate::auth::VisibleNames;
 use crate::data::host_settings::HostSettings;
@@ -238,6 +238,7 @@ impl Admin {
         if mode != ConfigureMode::DryRun {
             self.store_settings(host, vec![change]).await?;
             preview.wait_until_applied(self.gateway(), host.namespace.as_str()).await?;
+            outdated_links::wait_until_stopped(self.gateway(), host.namespace.as_str(), host.group).await;
         }
         Ok(removed)
     }

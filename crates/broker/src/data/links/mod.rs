@@ -51,6 +51,8 @@ pub struct LinkSummary {
     pub endpoints: Vec<Endpoint>,
     /// The namespaces of the ends that are in this cluster.
     pub namespaces: Vec<String>,
+    /// The upstreams that an upstream set names.
+    pub members: Vec<String>,
 }
 
 /// The rows and the statuses of a shard's links, as nodes exchange them.
@@ -72,12 +74,12 @@ pub(crate) struct LinkServices {
 }
 
 impl ShardLinks {
-    /// Whether a link still runs for the row `key` as it was before a change or its deletion.
-    pub(crate) fn runs_former_version(&self, key: &LinkKey) -> bool {
-        let current = self.rows.iter().find(|row| row.key == *key).map(|row| LinkVersion::of(row));
+    /// Whether a link still runs for its row as it was before a change or its deletion.
+    pub(crate) fn runs_former_version(&self) -> bool {
+        let rows: BTreeMap<_, _> = self.rows.iter().map(|row| (&row.key, row)).collect();
         let mut running = self.reports.iter().filter_map(|report| report.status.runs_for.as_ref());
 
-        running.any(|version| version.key == *key && Some(version) != current.as_ref())
+        running.any(|version| rows.get(&version.key).is_none_or(|row| LinkVersion::of(row) != *version))
     }
 }
 
