@@ -42,7 +42,7 @@ pub(crate) async fn run(node: Arc<Node>, term: LinkTerm) {
         applied.mark_unchanged();
         let started_at = Instant::now();
         let current = term.read(|shard| (Arc::clone(shard.links()), FederatedObject::find_all(shard)));
-        let pause = CHECK_INTERVAL + PAUSE_FACTOR * started_at.elapsed();
+        let next_look_at = started_at + PAUSE_FACTOR * started_at.elapsed();
 
         if let Some((links, objects)) = current
             && (!Arc::ptr_eq(&links, &known) || objects != known_objects)
@@ -68,7 +68,18 @@ pub(crate) async fn run(node: Arc<Node>, term: LinkTerm) {
         if applied.changed().await.is_err() {
             return;
         }
-        sleep(pause).await;
+        pause(&term, &known, next_look_at).await;
+    }
+}
+
+/// Ends early if a row changes, because the answer to that change waits for its link.
+async fn pause(term: &LinkTerm, known: &Arc<Links>, until: Instant) {
+    loop {
+        sleep(CHECK_INTERVAL).await;
+
+        if Instant::now() >= until || term.read(|shard| !Arc::ptr_eq(shard.links(), known)) == Some(true) {
+            return;
+        }
     }
 }
 
