@@ -321,6 +321,25 @@ async fn link_acts_with_the_current_permissions_of_its_owner() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_user_does_not_inherit_the_links_of_a_deleted_user_with_its_name() -> Result<()> {
+    let cluster = start_with_auth(1, |_| Ok(Vec::new())).await?;
+    let admin = cluster.client(0)?;
+    let grants = [(&["administer", "configure", "publish", "consume"][..], "#")];
+    let definition = json!({ "src-queue": "from", "dest-queue": "to" });
+    put(&cluster.create_clerk(&grants).await?, "own", definition.clone()).await?;
+
+    admin.delete_user("clerk").await?;
+    cluster.create_clerk(&grants).await?;
+    let link = wait_for_link(&admin, "own", |link| link.state() == LinkState::Blocked).await?;
+    assert_eq!(link.owner, "clerk (deleted)");
+
+    put(&admin, "own", definition).await?;
+    wait_for_link(&admin, "own", |link| link.state() == LinkState::Running).await?;
+
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn client_that_poses_as_a_link_escapes_no_limit() -> Result<()> {
     let cluster = start_with_auth(1, |_| Ok(Vec::new())).await?;
     cluster.create_clerk(&[(&["publish", "consume"], "#"), (&["configure"], "amq.link.#")]).await?;

@@ -3,7 +3,7 @@
 use crate::admin::definitions::fields::Fields;
 use crate::admin::definitions::users::{add_permissions, permissions_json, topic_permission};
 use crate::admin::topology::merge::page_size;
-use crate::admin::{administrators, read_system};
+use crate::admin::{administrators, link_owners, read_system};
 use crate::auth::{Caller, NameMatcher, Passwords, tags};
 use crate::data::gateway::Gateway;
 use quorate_amqp::topology::namespace_of;
@@ -150,9 +150,15 @@ impl AccessService {
         request: &v1::DeleteUserRequest,
         caller: &Caller,
     ) -> Result<v1::DeleteUserResponse, Refusal> {
-        let change = AccessChange::DeleteUser { user: user(&request.user)? };
+        let user = user(&request.user)?;
+        let change = AccessChange::DeleteUser { user: user.clone() };
+        let deleted = self.change_guarded(change, caller, request.allow_no_administrator).await;
 
-        self.change_guarded(change, caller, request.allow_no_administrator).await
+        // An earlier attempt may have deleted the user, and then failed.
+        if deleted.as_ref().err().is_none_or(|refusal| refusal.reason == Reason::UserNotFound) {
+            Box::pin(link_owners::disown(&self.gateway, &BTreeSet::from([user]))).await?;
+        }
+        deleted
     }
 
     pub(crate) async fn list_users(

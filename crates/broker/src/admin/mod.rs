@@ -9,6 +9,7 @@ pub mod definitions;
 mod fuzz;
 pub(crate) mod hidden_names;
 pub(crate) mod link_messages;
+pub(crate) mod link_owners;
 pub(crate) mod links;
 pub(crate) mod mqtt;
 pub(crate) mod node_status;

@@ -4,13 +4,14 @@
 use super::Admin;
 use crate::admin::definitions::fields::Fields;
 use crate::admin::definitions::users::parse_user;
-use crate::admin::{administrators, read_system};
+use crate::admin::{administrators, link_owners, read_system};
 use crate::auth::Digest;
 use crate::auth::Requirement::Global;
 use quorate_machine::{AccessChange, UserRecord};
 use quorate_types::Permission::{Administer, Observe};
 use quorate_types::{Refusal, UserName};
 use quorate_wire::v1;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl Admin {
@@ -57,10 +58,20 @@ impl Admin {
         self.check([Global(Administer)])?;
         administrators::check_one_remains(self.gateway(), &self.client.caller, &changes).await?;
 
+        let mut deleted = BTreeSet::new();
+        let mut outcome = Ok(());
         for change in changes {
-            self.access().change::<()>(change).await?;
+            outcome = self.access().change::<()>(change.clone()).await;
+            if outcome.is_err() {
+                break;
+            }
+            if let AccessChange::DeleteUser { user } = change {
+                deleted.insert(user);
+            }
         }
-        Ok(())
+
+        Box::pin(link_owners::disown(self.gateway(), &deleted)).await?;
+        outcome
     }
 
     /// The connections to virtual hosts, with their channels. A user who may not observe the cluster sees only its own.

@@ -1,0 +1,100 @@
+//! Takes the links of a deleted user away from its name. They would otherwise run with the permissions of the next user of that name.
+
+use crate::admin::read_system;
+use crate::data::gateway::Gateway;
+use futures::future::join_all;
+use quorate_machine::{Link, LinkChange, LinkKind, ShardOp, System};
+use quorate_types::{GroupId, Reason, Refusal, UserName};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// Follows the name of an owner that was deleted.
+const DELETED: &str = " (deleted)";
+/// Leaves room for that suffix in the 254 bytes of a name.
+const NAME_BYTES_MAX: usize = 240;
+
+/// The most shards that are read at a time. Each answer can have 3 MiB.
+const SHARDS_AT_ONCE: usize = 16;
+
+/// Gives the links of these users an owner that does not exist, and deletes their moves. Can be repeated.
+///
+/// Call this after the users are deleted, so that they store no further link, and an unavailable shard does not keep them.
+///
+/// # Errors
+/// The refusal of a shard. The links of the other shards are changed.
+pub(crate) async fn disown(gateway: &Gateway, users: &BTreeSet<UserName>) -> Result<(), Refusal> {
+    if users.is_empty() {
+        return Ok(());
+    }
+
+    // A namespace with several shards has no links.
+    let mut namespaces = read_system(gateway, System::usable_namespaces).await?;
+    namespaces.retain(|namespace| namespace.groups.len() == 1);
+
+    let mut outcome = Ok(());
+    for namespaces in namespaces.chunks(SHARDS_AT_ONCE) {
+        let changes: Vec<_> = namespaces
+            .iter()
+            .map(|namespace| Box::pin(disown_in(gateway, namespace.groups[0], users)))
+            .collect();
+
+        for (namespace, result) in namespaces.iter().zip(join_all(changes).await) {
+            let Some(refusal) = result.err().filter(|refusal| refusal.reason != Reason::NamespaceNotFound)
+            else {
+                continue;
+            };
+            let text = format!(
+                "the user is deleted, but may still own links in namespace {}: {}; run `quorate user delete` again",
+                namespace.name, refusal.message
+            );
+            outcome = Err(Refusal::new(refusal.reason, text));
+        }
+    }
+    outcome
+}
+
+async fn disown_in(gateway: &Gateway, group: GroupId, users: &BTreeSet<UserName>) -> Result<(), Refusal> {
+    for link in gateway.query_links(group).await?.rows {
+        let Some(owner) = link.owner.as_ref().filter(|owner| users.contains(*owner)) else { continue };
+        let change = without_owner(&link, owner)?;
+
+        gateway.call(group, ShardOp::ChangeLink(change), gateway.deadline()).await?;
+    }
+    Ok(())
+}
+
+/// A link with a local end is then blocked. A pause would hide it from the alert, and any policymaker could end that pause.
+fn without_owner(link: &Arc<Link>, owner: &UserName) -> Result<LinkChange, Refusal> {
+    // Another user cannot take over a move. Its remaining messages stay in the source.
+    if link.key.kind == LinkKind::Move {
+        return Ok(LinkChange::Finish(Arc::clone(link)));
+    }
+
+    let name = owner.as_str();
+    let name = format!("{}{DELETED}", &name[..name.floor_char_boundary(NAME_BYTES_MAX)]);
+    let owner = UserName::parse(&name).map_err(Refusal::invalid)?;
+
+    Ok(LinkChange::Put(Link { owner: Some(owner), ..Link::clone(link) }.into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_machine::LinkKey;
+
+    fn link(kind: LinkKind, owner: &str) -> Arc<Link> {
+        Link::new(LinkKey::new(kind, "a"), [1; 16], UserName::parse(owner).ok(), "{}".to_owned()).into()
+    }
+
+    #[test]
+    fn link_of_a_deleted_user_gets_another_owner_and_a_move_ends() {
+        for (name, kept) in [("ann".to_owned(), "ann".to_owned()), ("é".repeat(127), "é".repeat(120))] {
+            let owner = UserName::parse(&name).unwrap();
+            let disowned = link(LinkKind::Shovel, &format!("{kept} (deleted)"));
+            assert_eq!(without_owner(&link(LinkKind::Shovel, &name), &owner), Ok(LinkChange::Put(disowned)));
+
+            let moving = link(LinkKind::Move, &name);
+            assert_eq!(without_owner(&moving, &owner), Ok(LinkChange::Finish(moving)));
+        }
+    }
+}
