@@ -33,7 +33,7 @@ async fn wait_for_messages(cluster: &Cluster, queue: &str, count: u64) -> Result
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn backup_contains_links_and_restore_pauses_them() -> Result<()> {
+async fn backup_contains_the_links_that_are_not_deleted_and_restore_pauses_them() -> Result<()> {
     let original = Cluster::start(1).await?;
     let directory = tempfile::tempdir()?;
     let file = directory.path().join("links.backup");
@@ -48,6 +48,13 @@ async fn backup_contains_links_and_restore_pauses_them() -> Result<()> {
     let definition =
         json!({ "src-uri": "amqp://", "src-queue": "from", "dest-uri": "amqp://", "dest-queue": "to" });
     client.put_link(&key, &definition.to_string(), None).await?;
+
+    // The row of this link remains for some seconds, while the leader tries to delete its queue. The copy must not try that too.
+    let deleted = LinkKey::shovel("deleted");
+    let unreachable = json!({ "src-uri": "amqp://192.0.2.1", "src-exchange": "x", "dest-uri": "amqp://", "dest-queue": "to" });
+    client.put_link(&deleted, &unreachable.to_string(), Some(true)).await?;
+    client.delete_link(&deleted).await?;
+
     run_with_file(&original, "backup", file).await?;
     assert_ne!(client.links().await?.links[0].state(), LinkState::Paused);
     original.finish().await?;
@@ -68,6 +75,7 @@ async fn backup_contains_links_and_restore_pauses_them() -> Result<()> {
 
     restored.control_link(&key, LinkAction::Resume).await?;
     wait_for_messages(&copy, "to", 3).await?;
+    assert!(!copy.nodes[0].log().contains("cannot remove a queue or binding of a link"));
 
     copy.finish().await
 }
