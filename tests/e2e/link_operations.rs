@@ -3,7 +3,9 @@
 use crate::harness::{Cluster, run, wait_until};
 use anyhow::{Context, Result, ensure};
 use quorate_client::v1::{LinkAction, LinkKey, LinkState};
-use quorate_client::{Client, Destination, Message, MoveOptions, PeekOptions, PublisherOptions};
+use quorate_client::{
+    Client, ConfigureMode, Destination, Message, MoveOptions, PeekOptions, PublisherOptions, QueueSettings,
+};
 use serde_json::json;
 
 async fn create_queue_with(client: &Client, name: &str, messages: u64) -> Result<()> {
@@ -14,6 +16,14 @@ async fn create_queue_with(client: &Client, name: &str, messages: u64) -> Result
         let numbers = (0..messages).map(|number| Message::new(number.to_string()).key("k"));
         client.publisher(PublisherOptions::default()).publish_batch(name, numbers).await?;
     }
+    Ok(())
+}
+
+async fn limit_length(client: &Client, queue: &str, messages: Option<u64>) -> Result<()> {
+    let mut settings = QueueSettings::default();
+    settings.backlog_messages_max(messages);
+
+    client.configure_queue(queue, &settings, ConfigureMode::KeepMessages).await?;
     Ok(())
 }
 
@@ -89,15 +99,24 @@ async fn move_continues_after_a_restart_and_takes_exactly_its_count() -> Result<
     create_queue_with(&client, "from", COUNT + 50).await?;
     create_queue_with(&client, "to", 0).await?;
 
+    // The last message does not fit, so the move cannot finish before the restart.
+    limit_length(&client, "to", Some(COUNT - 1)).await?;
     let options = MoveOptions { count: Some(COUNT), credit: 1 };
     let mut moving = client.start_move("from", &Destination::Queue("to".to_owned()), options).await?;
-    let moved = moving.progress().await?.context("the move was too fast for this test")?;
+    wait_for_messages(&cluster, "to", 1).await?;
     cluster.nodes[0].kill().await?;
-    ensure!(moved < COUNT, "the move was too fast for this test");
 
     cluster.nodes[0].start()?;
     cluster.wait_ready().await?;
-    while moving.progress().await?.is_some() {}
+    limit_length(&client, "to", None).await?;
+    wait_until("the move to finish", async || {
+        let link = client.describe_link(moving.key()).await?.link.unwrap_or_default();
+        ensure!(link.state() == LinkState::Finished, "{link:?}");
+        Ok(())
+    })
+    .await?;
+
+    assert_eq!(moving.progress().await?, None);
     let outcome = moving.finish().await?;
 
     assert_eq!((outcome.moved, outcome.unknown, outcome.refusal), (COUNT, 0, None));

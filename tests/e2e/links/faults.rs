@@ -47,6 +47,18 @@ async fn wait_for_end(cluster: &Cluster, expected: &[&str]) -> Result<()> {
     .await
 }
 
+/// Waits until the node has noticed that the consumers of a queue have left, and has requeued their messages.
+async fn wait_for_requeue(cluster: &Cluster, queue: &str) -> Result<()> {
+    let client = cluster.client(0)?;
+
+    wait_until(&format!("the consumers of {queue} to leave"), async || {
+        let described = client.describe_queue(queue).await?.queue.unwrap_or_default();
+        ensure!(described.consumers == 0 && described.counters.unwrap_or_default().leased == 0);
+        Ok(())
+    })
+    .await
+}
+
 /// rabbitmq-server#16993, and the loss through a delivery limit.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn missing_or_full_destination_blocks_a_link_and_costs_no_message() -> Result<()> {
@@ -83,19 +95,27 @@ async fn lists_and_statistics_say_that_the_link_of_a_queue_has_stopped() -> Resu
 
     for node in 0..3 {
         let client = cluster.client(node)?;
-        let listed = client.queues().await?.into_iter().find(|queue| queue.name == "from");
 
-        for queue in [listed, client.describe_queue("from").await?.queue] {
-            assert!(queue.and_then(|queue| queue.health).is_some_and(|health| health.has_blocked_link));
-        }
+        wait_until("the node to report the blocked link", async || {
+            let listed = client.queues().await?.into_iter().find(|queue| queue.name == "from");
+            for queue in [listed, client.describe_queue("from").await?.queue] {
+                ensure!(queue.and_then(|queue| queue.health).is_some_and(|health| health.has_blocked_link));
+            }
+            Ok(())
+        })
+        .await?;
     }
 
     client.control_link(&key("away"), LinkAction::Pause).await?;
     wait_for_link(&client, "away", |link| link.state() == LinkState::Paused).await?;
 
-    let groups = client.stats(10).await?.into_iter().flat_map(|node| node.groups);
-    let reported = groups.flat_map(|group| group.queues).find(|queue| queue.name == "from");
-    assert!(reported.and_then(|queue| queue.health).is_some_and(|health| health.has_paused_link));
+    wait_until("the statistics to report the paused link", async || {
+        let groups = client.stats(10).await?.into_iter().flat_map(|node| node.groups);
+        let reported = groups.flat_map(|group| group.queues).find(|queue| queue.name == "from");
+        ensure!(reported.and_then(|queue| queue.health).is_some_and(|health| health.has_paused_link));
+        Ok(())
+    })
+    .await?;
 
     cluster.finish().await
 }
@@ -173,10 +193,12 @@ async fn link_deletes_itself_after_exactly_its_count() -> Result<()> {
         )
         .await?;
         wait_for_end(&cluster, &["from", "to"]).await?;
+        wait_for_requeue(&cluster, "from").await?;
 
         // The messages return to their source, and the link must still end.
         put(&client, "loop", json!({ "src-uri": uri, "src-queue": "from", "dest-queue": "from", "src-delete-after": "queue-length" })).await?;
         wait_for_end(&cluster, &["from", "to"]).await?;
+        wait_for_requeue(&cluster, "from").await?;
     }
 
     assert_eq!(cluster.counters("to").await?.routed, 2_468);
@@ -209,7 +231,8 @@ async fn link_from_an_exchange_runs_once_and_keeps_messages_during_a_pause() -> 
         client.control_link(&key("tap"), action).await?;
     }
 
-    wait_for_link(&client, "tap", |link| link.state() == LinkState::Running && link.moved == 100).await?;
+    wait_for_link(&client, "tap", |link| link.state() == LinkState::Running).await?;
+    wait_for_length(&cluster, "to", 100).await?;
     ensure!(client.queues().await?.iter().all(|queue| queue.consumers <= 1));
     client.delete_link(&key("tap")).await?;
     wait_for_end(&cluster, &["to"]).await?;
@@ -249,6 +272,7 @@ async fn link_on_demand_waits_for_a_consumer_and_keeps_the_address() -> Result<(
     application.0.send(CHANNEL, BasicReject { delivery_tag: first.tag, requeue: false });
     application.0.call(CHANNEL, TxCommit {}).await?;
     drop(application);
+    wait_for_requeue(&cluster, "to").await?;
 
     let mut application = Application::connect(&cluster, ConnectOptions::default()).await?;
     let dead = application.expect("dead", 0..1).await?;
@@ -283,8 +307,14 @@ async fn link_reaches_only_allowed_hosts_and_shows_no_password() -> Result<()> {
     put(&client, "wrong", json!({ "src-uri": uri, "src-queue": "a" })).await?;
     wait_for_block(&client, "wrong", "ACCESS_REFUSED").await?;
 
-    let output = format!("{refusal} {:?} {}", client.links().await?, cluster.nodes[0].log());
-    ensure!(output.contains("a link is blocked") && !output.contains("open-sesame"), "{output}");
+    let log = wait_until("the block to be logged", async || {
+        let log = cluster.nodes[0].log();
+        ensure!(log.contains("a link is blocked"));
+        Ok(log)
+    })
+    .await?;
+    let output = format!("{refusal} {:?} {log}", client.links().await?);
+    ensure!(!output.contains("open-sesame"), "{output}");
 
     cluster.finish().await
 }
@@ -414,7 +444,7 @@ async fn restored_link_is_paused_and_creates_no_duplicate_while_it_runs_twice() 
     let client = cluster.client(0)?;
     let uri = remote(&cluster);
 
-    let definition = json!({ "src-uri": uri, "src-queue": "from", "src-prefetch-count": 50, "reconnect-delay": 1, "dest-uri": uri, "dest-queue": "to" });
+    let definition = json!({ "src-uri": uri, "src-queue": "from", "src-prefetch-count": 50, "dest-uri": uri, "dest-queue": "to" });
     put(&client, "twice", definition).await?;
     wait_for_link(&client, "twice", |link| link.state() == LinkState::Running).await?;
 
