@@ -15,7 +15,7 @@ from pathlib import Path
 import pika
 from cloudevents.v1.conversion import to_binary, to_structured
 from cloudevents.v1.http import CloudEvent, from_http
-from cluster import DEADLINE_S
+from cluster import DEADLINE_S, Failure, eventually
 from fixture import ClusterTest, basic_login
 
 GUIDE = Path(__file__).parents[2] / "docs/guides/http.md"
@@ -229,6 +229,17 @@ class PullTest(ClusterTest):
         self.amqp_channel().queue_declare(self.name, durable=True, arguments={"x-queue-type": "stream"})
 
         self.assert_problem(self.post(f"queues/{self.name}/pull"), 400, "INVALID_ARGUMENT", "is a stream")
+
+    def test_namespace_with_several_shards_is_refused_with_that_reason(self):
+        self.cluster.run("namespace create sharded --shards 2")
+
+        def check():
+            response = self.request("POST", "/v1/namespaces/sharded/queues/jobs/pull")
+            if response.json["reason"] != "WRONG_SHARD":
+                raise Failure(f"the answer is {response.json}")
+            return response
+
+        self.assert_problem(eventually(check), 409, "WRONG_SHARD", "has several shards")
 
     def test_workers_that_fail_at_random_process_each_job_exactly_once(self):
         self.create_queue()
