@@ -112,6 +112,19 @@ class Cluster:
         if self._group(namespace)["leader"] != node.number:
             raise Failure(f"node {node.number} did not become the leader")
 
+    def balance_leaders(self):
+        """Otherwise the nodes move the leader of a new virtual host some seconds later, which restarts its links."""
+
+        def check():
+            for group in json.loads(self.run("cluster status"))["groups"]:
+                if sum(replica["role"] in ("leader", "follower") for replica in group["replicas"]) != len(self.nodes):
+                    raise Failure(f"a replica is not ready: {group}")
+
+            if moves := json.loads(self.run("cluster rebalance"))["leaders"]:
+                raise Failure(f"the leaders still move: {moves}")
+
+        eventually(check)
+
     def run(self, words, via=None, stdin=None):
         """Runs a `quorate` command as the administrator, and returns its output."""
         addresses = ",".join(node.addresses["client"] for node in via or self.nodes)

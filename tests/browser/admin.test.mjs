@@ -152,6 +152,7 @@ test("virtual host is added, and its deletion first counts its messages", async 
   await tab.fill({ Name: "doomed", Description: "for a test", "Default queue type": "quorum" });
   await tab.press("Add");
   assert.equal((await cli.run("vhost describe doomed"))[0].default_queue_type, "quorum");
+  await cluster.balanceLeaders();
 
   const channel = await openChannel(t, "doomed");
   await channel.assertQueue("jobs");
@@ -188,6 +189,7 @@ test("user without a tag or a role cannot use the dashboard, and the last admini
 
 test("search covers all virtual hosts and their streams, but only the names that the user may see", async (t) => {
   for (const vhost of ["east", "west"]) await cli.run(`vhost add ${vhost}`);
+  await cluster.balanceLeaders();
   await cli.run("queue create audit -p east --type stream");
   for (const name of ["audit.open", "audit.secret"]) await cli.run(`queue create ${name} -p west --type classic`);
   const clerk = await addUser("clerk", "none", "west", "", "", "open$");

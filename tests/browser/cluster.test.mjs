@@ -99,7 +99,10 @@ test("leader is moved, and the leaders are rebalanced", async (t) => {
 
   await tab.press("Rebalance leaders");
   await tab.notice(/leaders? (was|were) moved/);
-  await eventually(() => assert.deepEqual(tab.node.audited("rebalance").map((entry) => entry.user), ["admin"]));
+
+  // The setup has rebalanced as ops.
+  const users = () => tab.node.audited("rebalance").map(({ user }) => user).filter((user) => user !== "ops");
+  await eventually(() => assert.deepEqual(users(), ["admin"]));
 });
 
 /** Kills the leader, restarts it, and returns how long the overview took to report the failure. */

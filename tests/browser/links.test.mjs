@@ -5,6 +5,9 @@ import { test } from "node:test";
 import { eventually } from "./support/eventually.mjs";
 import { numbered, startSuite } from "./support/suite.mjs";
 
+/** A move that waits for a quota notices its deletion only when its request times out, after 30 s. */
+const RESUME_MS = 120_000;
+
 const { cluster, newTab } = await startSuite();
 const shop = await cluster.namespace("shop");
 
@@ -79,7 +82,7 @@ test("move that takes long continues without the browser", async (t) => {
   await tab.page.close();
 
   await cluster.cli.run("quota delete --of-namespace limited");
-  await eventually(async () => assert.deepEqual(await limited.peek("arrived"), numbered("message", 3)));
+  await eventually(async () => assert.deepEqual(await limited.peek("arrived"), numbered("message", 3)), RESUME_MS);
 });
 
 test("user with a token moves messages on the command line", async () => {

@@ -22,6 +22,7 @@ class Federation(ClusterTest):
             self.admin.put(f"vhosts/{host}")
             self.admin.put(f"permissions/{host}/federator", EVERYTHING)
             self.addCleanup(self.admin.call, "DELETE", f"vhosts/{host}")
+        self.cluster.balance_leaders()
 
         self.down = self.channel(self.admin, self.near)
         self.up = self.channel(self.admin, self.far)

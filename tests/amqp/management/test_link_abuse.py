@@ -14,6 +14,7 @@ class LinkAbuseTest(ClusterTest):
         self.admin.put(f"vhosts/{name}")
         self.addCleanup(self.admin.request, "DELETE", f"vhosts/{name}")
         self.admin.put(f"permissions/{name}/admin", EVERYTHING)
+        self.cluster.balance_leaders()
         return self.channel(self.admin, name)
 
     def add_user(self, name, tags=""):
@@ -75,6 +76,7 @@ class LinkAbuseTest(ClusterTest):
 
         self.admin.command("backup original --file=original.backup")
         self.admin.command("restore original=rehearsal --file=original.backup")
+        self.cluster.balance_leaders()
         eventually(lambda: self.check_link("rehearsal", "paused"))
         self.admin.command("link delete copy --yes --vhost=rehearsal")
 

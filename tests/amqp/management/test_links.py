@@ -32,6 +32,7 @@ class LinksTest(ClusterTest):
             "permissions": [{"user": name, "vhost": "links", **(porter if name == "porter" else EVERYTHING)} for name in users],
         }
         cls.admin.call("POST", "definitions", definitions)
+        cls.cluster.balance_leaders()
         cls.linker, cls.onlooker, cls.porter = (User(cls.cluster, name, "word") for name in users)
 
     def setUp(self):

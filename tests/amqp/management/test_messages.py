@@ -26,6 +26,7 @@ class MessagesTest(ClusterTest):
             "permissions": [{"user": "clerk", "vhost": "messages", "configure": "", "write": "", "read": ".*"}],
         }
         cls.admin.call("POST", "definitions", definitions)
+        cls.cluster.balance_leaders()
         cls.clerk = User(cls.cluster, "clerk", "word")
 
     def setUp(self):
@@ -170,7 +171,7 @@ class MoveDuringFailureTest(OwnClusterTest):
         for queue in ("from", "to"):
             channel.queue_declare(queue, durable=True, arguments={"x-queue-type": "quorum"})
         self.admin.command("publish --queue from", stdin="".join(f"{number}\n" for number in range(count)))
-        self.cluster.make_leader(victim)
+        eventually(lambda: self.cluster.make_leader(victim))
 
         def has_started():
             if length(channel, "to") == 0:

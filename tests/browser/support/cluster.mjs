@@ -53,7 +53,18 @@ export class Cluster {
   /** Creates a namespace, and returns the command line for it. */
   async namespace(name, { shards = 1 } = {}) {
     await this.cli.run(`namespace create ${name} --shards ${shards}`);
+    await this.balanceLeaders();
     return this.cli.with({ QUORATE_NAMESPACE: name });
+  }
+
+  /** Otherwise the nodes move the leader of a new namespace some seconds later. A page can show that, and a link restarts its count. */
+  async balanceLeaders() {
+    await eventually(async () => {
+      for (const { replicas } of (await this.status()).groups) {
+        assert.equal(replicas.filter(({ role }) => role === "leader" || role === "follower").length, this.nodes.length);
+      }
+      assert.deepEqual((await this.cli.run("cluster rebalance"))[0].leaders, []);
+    });
   }
 
   /** Connects an MQTT client of `admin` to a virtual host. Its session never expires. */
