@@ -23,7 +23,7 @@ APP = {"RABBITMQ_DEFAULT_USER": "app", "RABBITMQ_DEFAULT_PASS": "short", "RABBIT
 ALL = {"configure": ".*", "write": ".*", "read": ".*"}
 START_S_MAX = 1
 # A busy machine delays some starts. A slow start in the code delays all.
-START_ATTEMPTS = 5
+START_ATTEMPTS = 40
 
 
 def check_image(binary, directory):

@@ -85,10 +85,10 @@ class ClusterTest(unittest.TestCase):
         self.assertEqual(response.headers["Content-Type"], "application/problem+json")
         self.assertIn(detail, response.json["detail"])
 
-    def wait_for_counters(self, queue=None, **expected):
-        def check():
-            counters = json.loads(self.cluster.run(f"queue describe {queue or self.name}"))
-            if any(counters[name] != value for name, value in expected.items()):
-                raise Failure(f"expected {expected}, but the counters are {counters}")
+    def check_counters(self, queue=None, **expected):
+        counters = json.loads(self.cluster.run(f"queue describe {queue or self.name}"))
+        if any(counters[name] != value for name, value in expected.items()):
+            raise Failure(f"expected {expected}, but the counters are {counters}")
 
-        eventually(check)
+    def wait_for_counters(self, queue=None, **expected):
+        eventually(lambda: self.check_counters(queue, **expected))

@@ -2,6 +2,7 @@
 
 import base64
 import collections
+import itertools
 import json
 import random
 import re
@@ -98,6 +99,8 @@ class PublishTest(ClusterTest):
             for node in range(3):
                 self.ok(self.post(path, kind, {"Idempotency-Key": kind}, node))
 
+        # A pull takes only the messages that its node knows of. This command waits until the node has caught up.
+        self.cluster.run(f"queue describe {self.name}", via=[self.cluster.nodes[2]])
         self.assertEqual([message["payload"] for message in self.pull("max=10", node=2)], ["topic", "queue"])
 
     def test_full_queue_refuses_the_message_for_all_queues(self):
@@ -142,14 +145,19 @@ class PullTest(ClusterTest):
     def test_waiting_pull_writes_nothing_and_returns_with_the_first_message(self):
         self.create_queue()
 
-        with ThreadPoolExecutor() as pool:
-            waiting = pool.submit(self.pull, "wait_ms=50000&max=10", node=1)
+        def check_log_is_quiet():
             before = self.applied_index()
             for _ in range(20):
                 self.assertEqual(self.pull("wait_ms=50"), [])
 
+            if (entries := self.applied_index() - before) >= 10:
+                raise Failure(f"20 empty pulls have written {entries} entries")
+
+        with ThreadPoolExecutor() as pool:
+            waiting = pool.submit(self.pull, "wait_ms=50000&max=10", node=1)
+
             # The consumers of earlier tests may still be leaving.
-            self.assertLess(self.applied_index() - before, 10)
+            eventually(check_log_is_quiet)
             self.publish(b"at last")
             self.assertEqual([message["payload"] for message in waiting.result(10)], ["at last"])
 
@@ -209,8 +217,8 @@ class PullTest(ClusterTest):
         self.assertEqual(attempts, [1, 1, 1])
 
     def test_pull_keeps_a_queue_from_expiring_and_does_not_delete_it(self):
-        self.create_queue("--expires-after 2s --delete-when-unused")
-        self.assertEqual(self.pull("wait_ms=3000"), [])
+        self.create_queue("--expires-after 6s --delete-when-unused")
+        self.assertEqual(self.pull("wait_ms=9000"), [])
 
         for _ in range(2):
             self.publish(b"job")
@@ -242,15 +250,20 @@ class PullTest(ClusterTest):
         self.assert_problem(eventually(check), 409, "WRONG_SHARD", "has several shards")
 
     def test_workers_that_fail_at_random_process_each_job_exactly_once(self):
-        self.create_queue()
+        self.create_queue("--backoff none")
         self.cluster.run(f"queue create {self.name}.results {self.name} unused")
         jobs = [str(number) for number in range(300)]
         self.ok(self.settle(publish=[{"topic": self.name, "payload": job} for job in jobs]))
 
-        with ThreadPoolExecutor() as pool:
-            list(pool.map(self.work, range(4)))
+        seeds = itertools.count()
 
-        self.wait_for_counters(acked=len(jobs))
+        def run_workers():
+            with ThreadPoolExecutor() as pool:
+                list(pool.map(self.work, itertools.islice(seeds, 4)))
+            self.check_counters(acked=len(jobs))
+
+        # A forgotten job can return after all workers have stopped.
+        eventually(run_workers)
         results = collections.Counter()
         while messages := self.ok(self.post(f"queues/{self.name}.results/pull?max=100"))["messages"]:
             results.update(message["payload"] for message in messages)

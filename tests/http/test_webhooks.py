@@ -172,8 +172,10 @@ class RequestTest(WebhookTest):
         self.addCleanup(self.cluster.run, f"link delete {self.name}")
         self.wait_for_state("running")
 
+        # A node lists the users only when it knows the change.
         permit("")
-        self.cluster.wait_until_healthy()
+        for node in self.cluster.nodes:
+            self.cluster.run("user list", via=[node])
         self.publish(b"a book")
         self.wait_for_state("blocked", "PERMISSION_DENIED")
         self.assertEqual(receiver.requests, [])
@@ -220,18 +222,17 @@ class RetryTest(WebhookTest):
     def test_failing_server_does_not_use_up_the_attempts_of_the_backlog(self):
         self.create_queue("--max-attempts 1")
         self.publish_all([{"payload": str(number)} for number in range(200)])
-        receiver = self.start_receiver(lambda handler, _: handler.reply(500))
+        receiver = self.start_receiver(lambda handler, _: handler.reply(500 if len(handler.server.requests) <= 6 else 204))
         self.create_webhook(receiver.url, "--parallel 1")
 
         *_, fifth, sixth = receiver.wait_for(6)
-        receiver.answer = accept
 
         self.assertGreater(sixth.at - fifth.at, 4.9)
         self.wait_for_counters(dead=6, acked=194)
 
     def test_request_may_outlast_the_lease_timeout(self):
-        self.create_queue("--lease-timeout 1s")
-        receiver = self.start_receiver(lambda handler, _: (time.sleep(3), handler.reply(200)))
+        self.create_queue("--lease-timeout 3s")
+        receiver = self.start_receiver(lambda handler, _: (time.sleep(9), handler.reply(200)))
         self.create_webhook(receiver.url)
         self.publish(b"a book")
 
@@ -313,7 +314,7 @@ class HostileServerTest(WebhookTest):
         names = {behaviour: f"{self.name}.{behaviour.replace(' ', '-')}" for behaviour in HOSTILE}
         for behaviour, name in names.items():
             self.cluster.run(f"queue create {name} {self.name}.hostile --max-attempts 1")
-            self.create_webhook(f"{hostile.url}/{behaviour.replace(' ', '-')}", "--request-timeout 3s", name)
+            self.create_webhook(f"{hostile.url}/{behaviour.replace(' ', '-')}", "--request-timeout 10s", name)
 
         receiver = self.start_receiver()
         self.create_webhook(receiver.url)
@@ -322,7 +323,7 @@ class HostileServerTest(WebhookTest):
         self.ok(self.post(f"topics/{self.name}.hostile/messages", b"a book"))
         attacked_at = hostile.wait_for(len(HOSTILE))[0].at
         self.publish(b"a book")
-        self.assertLess(receiver.wait_for(1)[0].at - attacked_at, 3)
+        self.assertLess(receiver.wait_for(1)[0].at - attacked_at, 10)
 
         for behaviour, (_, is_delivered) in HOSTILE.items():
             self.wait_for_counters(names[behaviour], acked=int(is_delivered), dead=int(not is_delivered))

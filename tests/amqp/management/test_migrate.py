@@ -1,6 +1,7 @@
 """`quorate migrate`, with another Quorate in the place of RabbitMQ. `tests/amqp/run migrate` uses the real one."""
 
 import contextlib
+import itertools
 import json
 import subprocess
 
@@ -43,7 +44,8 @@ class Migrate(ClusterTest):
         self.assertNotIn("moving", self.admin.names("vhosts"))
         self.assertEqual(self.source.names("policies/moving"), ["limits"])
 
-        eventually(self.migrate_until_linked)
+        timeouts_s = itertools.count(4, 4)
+        eventually(lambda: self.migrate_until_linked(next(timeouts_s)))
         lifted = self.source.get("queues/moving/jobs")["effective_policy_definition"]
         self.assertEqual(lifted, POLICY["definition"] | {"delivery-limit": 10**9})
         self.assertEqual(self.admin.names("policies/moving"), ["limits"])
@@ -65,9 +67,9 @@ class Migrate(ClusterTest):
 
         self.assert_command_fails(result, "belongs to the destination")
 
-    def migrate_until_linked(self):
+    def migrate_until_linked(self, timeout_s):
         with contextlib.suppress(subprocess.TimeoutExpired):
-            self.fail(self.migrate("--yes", timeout=4).stderr)
+            self.fail(self.migrate("--yes", timeout=timeout_s).stderr)
 
         if "moving" not in self.admin.names("vhosts") or not self.admin.get("parameters/shovel/moving"):
             raise Failure("the migration has created no link")
