@@ -5,11 +5,37 @@
 
 use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::time::Instant;
 
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 /// Work that takes longer than this is worth the cost of [`run_blocking`].
-pub(crate) const LONG_TIME: Duration = Duration::from_millis(10);
+const LONG_TIME: Duration = Duration::from_millis(10);
+
+/// After a slow run, this many are expected to be slow too. Short runs often come between the slow ones.
+const SLOW_RUNS: u32 = 8;
+
+/// Work that is done again and again, and is usually too short for [`run_blocking`].
+#[derive(Debug, Default)]
+pub struct RecurringWork {
+    slow_runs_left: AtomicU32,
+}
+
+impl RecurringWork {
+    /// Runs `work`, with [`run_blocking`] if a recent run took long. So a series of slow runs stops other tasks only once.
+    pub fn run<T>(&self, work: impl FnOnce() -> T) -> T {
+        let slow_runs_left = self.slow_runs_left.load(Ordering::Relaxed);
+
+        let started_at = Instant::now();
+        let result = if slow_runs_left > 0 { run_blocking(work) } else { work() };
+
+        let is_slow = started_at.elapsed() > LONG_TIME;
+        self.slow_runs_left
+            .store(if is_slow { SLOW_RUNS } else { slow_runs_left.saturating_sub(1) }, Ordering::Relaxed);
+        result
+    }
+}
 
 /// Runs `work` on this thread, after moving the thread's other tasks to another one. That costs about 50 µs. A runtime with a
 /// single thread, as in the simulator, only runs `work`.
@@ -45,5 +71,21 @@ mod tests {
         });
 
         receiver.recv_timeout(Duration::from_secs(10)).unwrap();
+    }
+
+    #[test]
+    fn second_slow_run_does_not_stop_the_only_worker() {
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
+
+        let task = runtime.spawn(async {
+            let work = RecurringWork::default();
+            let (sender, receiver) = mpsc::channel();
+            work.run(|| receiver.recv_timeout(2 * LONG_TIME)).unwrap_err();
+
+            tokio::spawn(async move { sender.send(()) });
+            work.run(|| receiver.recv_timeout(Duration::from_secs(10)))
+        });
+
+        runtime.block_on(task).unwrap().unwrap();
     }
 }

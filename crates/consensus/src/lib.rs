@@ -35,7 +35,7 @@ mod tick_schedule;
 mod timers;
 mod type_config;
 
-pub use blocking::run_blocking;
+pub use blocking::{RecurringWork, run_blocking};
 pub use codec::DecodeError;
 pub use effects::{EffectSink, GroupEvent};
 pub use error::{Failure, MembershipError, ProposeError, StartError};

@@ -4,7 +4,7 @@
 //! The state is stored as rows. A snapshot is a file with all rows, and an [`Image`] holds those rows in
 //! memory.
 
-use crate::blocking::{LONG_TIME, run_blocking};
+use crate::blocking::RecurringWork;
 use crate::codec;
 use crate::replica::{Image, Replica};
 use crate::type_config::{RaftLogId, SnapshotMeta, StoredMembership, TypeConfig, log_id, raft_log_id};
@@ -14,27 +14,22 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::type_config::alias::SnapshotOf;
 use std::io;
 use std::sync::Arc;
-use tokio::time::Instant;
 
 /// Entries between two yields to the scheduler: a replay of the whole log must not starve heartbeats on a runtime with
 /// one thread.
 const YIELD_ENTRIES: usize = 64;
-
-/// After a slow entry, this many are applied with [`run_blocking`]. Small entries often come between the slow ones.
-const SLOW_ENTRIES: u32 = 8;
 
 /// Applies committed entries. Owned by openraft's worker task, so its methods never run concurrently. A clone builds each
 /// snapshot.
 #[derive(Clone)]
 pub(crate) struct StateMachine {
     pub(crate) replica: Arc<Replica>,
-    /// How many of the next entries are expected to take long, because a recent one did.
-    slow_entries: u32,
+    applying: Arc<RecurringWork>,
 }
 
 impl StateMachine {
     pub(crate) fn new(replica: Arc<Replica>) -> Self {
-        Self { replica, slow_entries: 0 }
+        Self { replica, applying: Arc::default() }
     }
 }
 
@@ -54,25 +49,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let mut since_yield = 0;
         while let Some((entry, responder)) = entries.try_next().await? {
             // An entry has a responder only on the node that proposed it.
-            let apply = || {
+            self.applying.run(|| {
                 self.replica.apply(entry, |replies| {
                     if let Some(responder) = responder {
                         responder.send(replies);
                     }
                 })
-            };
-
-            let started_at = Instant::now();
-            if self.slow_entries > 0 {
-                run_blocking(apply)?
-            } else {
-                apply()?
-            }
-            self.slow_entries = if started_at.elapsed() > LONG_TIME {
-                SLOW_ENTRIES
-            } else {
-                self.slow_entries.saturating_sub(1)
-            };
+            })?;
 
             since_yield += 1;
             if since_yield == YIELD_ENTRIES {

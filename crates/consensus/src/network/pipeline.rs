@@ -147,11 +147,14 @@ impl Pipeline {
         }
         self.pacing.record_sent(sent);
 
-        if now >= self.next_consumer_check {
-            let Client { replica, target, .. } = &self.client;
-            self.is_paced = replica.read(|machine| {
+        // Replication must not wait for a slow entry.
+        let Client { replica, target, .. } = &self.client;
+        if now >= self.next_consumer_check
+            && let Some(is_paced) = replica.try_read(|machine| {
                 machine.shard().is_some_and(|shard| !shard.has_consumers_on_node(target.node))
-            });
+            })
+        {
+            self.is_paced = is_paced;
             self.next_consumer_check = now + CONSUMER_CHECK_INTERVAL;
         }
     }

@@ -228,6 +228,11 @@ impl Replica {
         query(&state.machine, &state.history)
     }
 
+    /// Like [`Self::read`], but returns `None` instead of waiting for an entry that is being applied.
+    pub(crate) fn try_read<R>(&self, query: impl FnOnce(&Machine) -> R) -> Option<R> {
+        self.state.try_lock().map(|state| query(&state.machine))
+    }
+
     /// See [`crate::Group::estimated_time`].
     pub(crate) fn estimated_time(&self) -> Millis {
         let state = blocking::lock(&self.state);

@@ -3,7 +3,7 @@
 use crate::cluster::leader_clock::LeaderClock;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use quorate_consensus::{Group, ProposeError};
+use quorate_consensus::{Group, ProposeError, RecurringWork};
 use quorate_machine::{Op, Reply, ShardOp};
 use quorate_types::{Millis, NodeId, Reason, Refusal};
 use tokio::sync::oneshot;
@@ -46,6 +46,8 @@ pub(crate) struct GroupProposer {
     /// Provides the timestamps.
     pub(crate) clock: LeaderClock,
     pub(crate) me: NodeId,
+    /// Sizing an entry can route its messages, which takes as long as applying it.
+    pub(crate) sizing: RecurringWork,
 }
 
 /// Converts a Raft proposal error to a retryable refusal.
@@ -67,7 +69,7 @@ impl Proposer for GroupProposer {
     }
 
     fn operations_within(&self, ops: &[&Op], steps_max: u64) -> usize {
-        self.group.read(|machine| machine.operations_within(ops, steps_max))
+        self.sizing.run(|| self.group.read(|machine| machine.operations_within(ops, steps_max)))
     }
 
     fn can_wait(&self, op: &ShardOp) -> bool {

@@ -11,7 +11,7 @@ use crate::data::forwarder::{Forwarder, ForwarderOptions, ForwarderParts, GroupR
 use crate::data::ready_watch::ReadyWatch;
 use futures::FutureExt;
 use parking_lot::Mutex;
-use quorate_consensus::{Group, spawn_supervised};
+use quorate_consensus::{Group, RecurringWork, spawn_supervised};
 use quorate_machine::SessionOwner;
 use quorate_types::{ClusterId, SessionId};
 use ring::digest::{SHA256, digest};
@@ -61,8 +61,12 @@ impl LocalGroup {
             Arc::clone(&parts.pressure).follow_group(me.node, group.clone(), stop.clone()),
         );
 
-        let proposer =
-            Arc::new(GroupProposer { group: group.clone(), clock: parts.leader_clock.clone(), me: me.node });
+        let proposer = Arc::new(GroupProposer {
+            group: group.clone(),
+            clock: parts.leader_clock.clone(),
+            me: me.node,
+            sizing: RecurringWork::default(),
+        });
         let (metrics, traces) = (parts.metrics.clone(), parts.traces.clone());
         let batcher = Batcher::spawn(proposer, BatcherOptions::default(), metrics, traces, stop.clone());
         let routes = GroupRoutes {
