@@ -6,6 +6,7 @@ use crate::data::gateway::{Gateway, ShardLocation};
 use crate::data::host_settings::HostSettings;
 use futures::future::BoxFuture;
 use quorate_amqp::topology::Route;
+use quorate_consensus::run_blocking;
 use quorate_machine::{
     Annotations, ConsumerMode, MessageCounters, QueueBytes, QueueConfig, Shard, TopicConfig,
 };
@@ -173,7 +174,7 @@ impl Catalog {
     }
 
     pub(crate) fn decode(json: &[u8]) -> Result<Self, Refusal> {
-        serde_json::from_slice(json).map_err(|error| {
+        run_blocking(|| serde_json::from_slice(json)).map_err(|error| {
             Refusal::new(Reason::Upgrading, format!("cannot read the catalog of another node: {error}"))
         })
     }

@@ -2,7 +2,7 @@
 
 use super::catalog::Catalog;
 use crate::admin::topology::convert::{queue_to_proto, topic_to_proto};
-use quorate_consensus::Group;
+use quorate_consensus::{Group, run_blocking};
 use quorate_machine::{QueueSummary, Shard, TopicView};
 use quorate_types::{Millis, QueueName, Reason, Refusal, TopicName};
 use quorate_wire::peer::list_query::Kind;
@@ -15,6 +15,11 @@ use quorate_wire::{self as wire};
 /// # Errors
 /// `UPGRADING` if this version does not know the kind of query; `INVALID_ARGUMENT` for a malformed queue name.
 pub(crate) fn answer(replica: &Group, query: &ListQuery) -> Result<ListResponse, Refusal> {
+    // One topic can have many megabytes of bindings.
+    run_blocking(|| build_response(replica, query))
+}
+
+fn build_response(replica: &Group, query: &ListQuery) -> Result<ListResponse, Refusal> {
     let names = || query.names.iter().map(String::as_str);
     let matches = |name: &str| name.contains(&query.name_contains);
     let matching = |topics: Vec<TopicName>| {
