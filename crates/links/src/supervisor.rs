@@ -17,6 +17,8 @@ use tokio::time::{Instant, sleep, timeout};
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// With federation, a look visits every queue. The pause after it is this many times as long, so that it costs the shard 1 %.
 const PAUSE_FACTOR: u32 = 100;
+/// A change of a policy waits 2 s for its links to stop.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The time in which a link can finish its messages in flight. It loses none if it is dropped earlier.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time in which a deleted link can delete its queues.
@@ -42,7 +44,7 @@ pub(crate) async fn run(node: Arc<Node>, term: LinkTerm) {
         applied.mark_unchanged();
         let started_at = Instant::now();
         let current = term.read(|shard| (Arc::clone(shard.links()), FederatedObject::find_all(shard)));
-        let next_look_at = started_at + PAUSE_FACTOR * started_at.elapsed();
+        let next_look_at = started_at + PAUSE_MAX.min(PAUSE_FACTOR * started_at.elapsed());
 
         if let Some((links, objects)) = current
             && (!Arc::ptr_eq(&links, &known) || objects != known_objects)
