@@ -47,7 +47,10 @@ pub(crate) async fn put(request: &ApiRequest<'_>, name: &str) -> Reply {
 }
 
 pub(crate) async fn delete(request: &ApiRequest<'_>, name: &str) -> Reply {
-    let user = request.admin.user_record(name).await?.ok_or(ApiError::NotFound)?;
+    let Some(user) = request.admin.user_record(name).await? else {
+        request.admin.finish_deleting_users(&BTreeSet::from([name])).await?;
+        return Err(ApiError::NotFound);
+    };
 
     request.admin.change_access(AccessChange::DeleteUser { user: user.name }).await?;
     no_content()
@@ -58,12 +61,13 @@ pub(crate) async fn delete_many(request: &ApiRequest<'_>) -> Reply {
     let body = request.json().await?;
     let names =
         body["users"].as_array().ok_or_else(|| ApiError::invalid("the field users must be a list"))?;
-    let names: BTreeSet<&str> = names.iter().filter_map(Json::as_str).collect();
+    let mut missing: BTreeSet<&str> = names.iter().filter_map(Json::as_str).collect();
 
-    let named = users.iter().filter(|user| names.contains(user.name.as_str()));
+    let named = users.iter().filter(|user| missing.remove(user.name.as_str()));
     let deletions = named.map(|user| AccessChange::DeleteUser { user: user.name.clone() }).collect();
 
     request.admin.change_access_in_order(deletions).await?;
+    request.admin.finish_deleting_users(&missing).await?;
     no_content()
 }
 

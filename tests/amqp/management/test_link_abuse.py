@@ -46,6 +46,20 @@ class LinkAbuseTest(ClusterTest):
 
         self.assertLess(length(channel, "inbox"), 5_000)
 
+    def test_largest_link_does_not_survive_the_deletion_of_its_owner(self):
+        self.add_host("padded")
+        owner = self.add_user("padder", "policymaker")
+        self.admin.put("permissions/padded/padder", EVERYTHING)
+        shovel = {"src-uri": "amqp:///padded", "src-queue": "a", "dest-uri": "amqp:///padded", "dest-queue": "b"}
+
+        for padding in range(16 << 10, 14 << 10, -8):
+            value = {**shovel, "src-consumer-args": {"padding": "x" * padding}}
+            if owner.request("PUT", "parameters/shovel/padded/large", {"value": value}).status == 201:
+                break
+
+        self.admin.call("DELETE", "users/padder")
+        self.assertIn("padder (deleted)", self.admin.command("link describe large --vhost=padded"))
+
     def test_administrator_of_one_namespace_restores_only_links_that_it_owns(self):
         self.add_host("tenancy")
         tenant = self.add_user("tenant", "management")

@@ -1,8 +1,9 @@
 //! Takes the links of a deleted user away from its name. They would otherwise run with the permissions of the next user of that name.
 
+use crate::admin::definitions::call_all;
 use crate::admin::read_system;
 use crate::data::gateway::Gateway;
-use futures::future::join_all;
+use futures::{FutureExt, StreamExt, stream};
 use quorate_machine::{Link, LinkChange, LinkKind, ShardOp, System};
 use quorate_types::{GroupId, Reason, Refusal, UserName};
 use std::collections::BTreeSet;
@@ -31,20 +32,20 @@ pub(crate) async fn disown(gateway: &Gateway, users: &BTreeSet<UserName>) -> Res
     let mut namespaces = read_system(gateway, System::usable_namespaces).await?;
     namespaces.retain(|namespace| namespace.groups.len() == 1);
 
-    let mut outcome = Ok(());
-    for namespaces in namespaces.chunks(SHARDS_AT_ONCE) {
-        let changes: Vec<_> = namespaces
-            .iter()
-            .map(|namespace| Box::pin(disown_in(gateway, namespace.groups[0], users)))
-            .collect();
+    let changes: Vec<_> = namespaces
+        .iter()
+        .map(|namespace| {
+            let change = disown_in(gateway, namespace.groups[0], users);
+            change.map(move |result| (namespace, result)).boxed()
+        })
+        .collect();
+    let mut results = stream::iter(changes).buffer_unordered(SHARDS_AT_ONCE);
 
-        for (namespace, result) in namespaces.iter().zip(join_all(changes).await) {
-            let Some(refusal) = result.err().filter(|refusal| refusal.reason != Reason::NamespaceNotFound)
-            else {
-                continue;
-            };
+    let mut outcome = Ok(());
+    while let Some((namespace, result)) = results.next().await {
+        if let Some(refusal) = result.err().filter(|refusal| refusal.reason != Reason::NamespaceNotFound) {
             let text = format!(
-                "the user is deleted, but may still own links in namespace {}: {}; run `quorate user delete` again",
+                "the user is deleted, but may still own links in namespace {}: {}; delete the user again",
                 namespace.name, refusal.message
             );
             outcome = Err(Refusal::new(refusal.reason, text));
@@ -54,13 +55,14 @@ pub(crate) async fn disown(gateway: &Gateway, users: &BTreeSet<UserName>) -> Res
 }
 
 async fn disown_in(gateway: &Gateway, group: GroupId, users: &BTreeSet<UserName>) -> Result<(), Refusal> {
+    let mut changes = Vec::new();
     for link in gateway.query_links(group).await?.rows {
-        let Some(owner) = link.owner.as_ref().filter(|owner| users.contains(*owner)) else { continue };
-        let change = without_owner(&link, owner)?;
-
-        gateway.call(group, ShardOp::ChangeLink(change), gateway.deadline()).await?;
+        if let Some(owner) = link.owner.as_ref().filter(|owner| users.contains(*owner)) {
+            changes.push(ShardOp::ChangeLink(without_owner(&link, owner)?).into());
+        }
     }
-    Ok(())
+
+    call_all(gateway, group, &changes).await?.into_iter().try_for_each(|reply| reply.map(drop))
 }
 
 /// A link with a local end is then blocked. A pause would hide it from the alert, and any policymaker could end that pause.

@@ -12,6 +12,9 @@ use quorate_types::{GroupId, NAME_BYTES_MAX, Reason, Refusal, UserName};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 
+/// A row can have 16 KiB. The rest is for the names of the link and of its owner, which changes when the owner is deleted.
+const DEFINITION_BYTES_MAX: usize = 15 << 10;
+
 /// A link that is about to be stored.
 #[derive(Clone)]
 pub struct NewLink {
@@ -73,7 +76,7 @@ pub struct LinkView {
 /// Checks a new link, and returns its row. The caller becomes its owner. Only a paused link may name a host that is not allowed.
 ///
 /// # Errors
-/// `PERMISSION_DENIED` or `INVALID_ARGUMENT`.
+/// `PERMISSION_DENIED`, `INVALID_ARGUMENT` or `LIMIT_REACHED`.
 pub(crate) fn prepare(
     gateway: &Gateway,
     caller: &Caller,
@@ -109,8 +112,14 @@ pub(crate) fn prepare(
         return Err(Refusal::invalid(ConnectError::NotAllowed(endpoint)));
     }
 
+    let definition = new.definition.to_string();
+    if definition.len() > DEFINITION_BYTES_MAX {
+        let text = format!("the definition of a link can have at most {DEFINITION_BYTES_MAX} bytes");
+        return Err(Refusal::new(Reason::LimitReached, text));
+    }
+
     let pause = LinkPause::requested_if(is_paused);
-    Ok(Link { pause, ..Link::new(new.key.clone(), services.new_id(), owner, new.definition.to_string()) })
+    Ok(Link { pause, ..Link::new(new.key.clone(), services.new_id(), owner, definition) })
 }
 
 /// Checks that a new definition leaves behind no queue that a link has bound at its source. That queue would grow forever, and the

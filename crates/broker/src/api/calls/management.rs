@@ -74,6 +74,14 @@ impl Admin {
         outcome
     }
 
+    /// Takes the links away from the names of users that do not exist. An earlier attempt to delete them may have failed at that step.
+    pub async fn finish_deleting_users(&self, names: &BTreeSet<&str>) -> Result<(), Refusal> {
+        self.check([Global(Administer)])?;
+
+        let names = names.iter().filter_map(|name| UserName::parse(name).ok()).collect();
+        Box::pin(link_owners::disown(self.gateway(), &names)).await
+    }
+
     /// The connections to virtual hosts, with their channels. A user who may not observe the cluster sees only its own.
     pub async fn visible_connections(&self) -> Result<Vec<v1::ClientConnection>, Refusal> {
         let sees_all = self.client.caller.may(Global(Observe));
