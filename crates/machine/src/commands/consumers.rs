@@ -55,6 +55,12 @@ impl Shard {
 
         self.check_held_ranges(former, held, ctx)?;
 
+        // A passive consumer holds its messages next to the active one. If it kept them in another mode, two would be active.
+        let was_passive = former.and_then(|id| self.consumers.get(&id)).is_some_and(Consumer::is_passive);
+        let becomes_rival =
+            was_passive && mode != ConsumerMode::Passive && state.config.kind.has_single_active_consumer();
+        let held = if becomes_rival { &[] } else { held };
+
         let former_order = former.and_then(|former| Some(self.consumers.get(&former)?.attach_order));
         let kept = former.map(|former| self.take_over(former, id, held, ctx)).unwrap_or_default();
 

@@ -178,7 +178,8 @@ pub enum ShardOp {
         identity: Option<ConsumerIdentity>,
         /// Whether the consumer is exclusive or passive. Exclusivity refuses with `QUEUE_EXCLUSIVE`.
         mode: ConsumerMode,
-        /// The leases of its former attachment that the consumer still holds. Limited like the ranges of a settle.
+        /// The leases of its former attachment that the consumer still holds. Limited like the ranges of a settle. In a queue
+        /// with a single active consumer, the leases of a passive consumer pass only to a passive one.
         held: Vec<LeaseRange>,
     },
     /// Detaches a consumer. Its leased messages are requeued at their old positions.

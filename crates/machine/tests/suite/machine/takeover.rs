@@ -2,7 +2,8 @@
 
 use crate::common::{self, Driver, identity, queue_name};
 use quorate_machine::{
-    Answer, ConsumerMode, Effect, LeaseRange, LeaseRun, Op, Reply, SessionOp, ShardOp, Verdict,
+    Answer, ConsumerMode, Effect, LeaseRange, LeaseRun, Op, QueueConfig, QueueKind, Reply, SessionOp,
+    ShardOp, Verdict,
 };
 use quorate_types::{ConsumerId, Limits, NodeId, Reason, SessionId};
 
@@ -106,6 +107,29 @@ fn takeover_keeps_the_leases_that_the_consumer_still_holds() {
     driver.check();
     driver.settle(consumer, 1, 2, 1, Verdict::Ack);
     assert_eq!(driver.queue("s").counters.acked, 2);
+}
+
+#[test]
+fn passive_consumer_that_returns_as_active_does_not_hold_messages_next_to_the_active_one() {
+    let (mut driver, session) = Driver::shard();
+    let config = QueueConfig { kind: QueueKind::Failover, ..common::without_backoff() };
+    driver.create_topic(session, "t");
+    driver.run_ok(session, common::create_queue("s", config));
+    driver.run_ok(session, common::bind("t", "s", "#"));
+
+    driver.run_ok(session, attach(session, 1, 1, 1));
+    driver.publish(session, "t", &[("a", 1)]);
+    driver.run_ok(session, ShardOp::MakePassive { consumer: ConsumerId { session, number: 1 } });
+    driver.run_ok(session, attach(session, 2, 2, 1));
+    driver.publish(session, "t", &[("a", 1)]);
+
+    let mut op = attach(session, 3, 1, 2);
+    if let Op::Shard(ShardOp::Attach { held, .. }) = &mut op {
+        held.push(LeaseRange { first: 0, last: 0, attempt: 1 });
+    }
+
+    assert_eq!(driver.run(session, op).0, Ok(Answer::Done));
+    driver.check();
 }
 
 #[test]

@@ -61,7 +61,10 @@ impl Model {
 
         let former_order = former.map(|former| self.consumers[&former].attach_order);
         if let Some(former) = former {
-            new.granted = self.move_leases((former, id), held);
+            let becomes_rival = kind.has_single_active_consumer()
+                && self.consumers[&former].is_passive()
+                && !new.is_passive();
+            new.granted = if becomes_rival { 0 } else { self.move_leases((former, id), held) };
             new.held_several = new.granted > 0 && self.consumers[&former].held_several;
             self.detach(former, u64::MAX);
         }
