@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, timeout};
 
 /// How long a publish waits for a rate quota if its client cannot be asked to send it again.
 const QUOTA_WAIT_MAX: Duration = Duration::from_secs(60 * 60);
@@ -167,15 +167,10 @@ impl ShardClient {
         }
 
         let deadline = Instant::now() + self.quota_wait_max();
-        while let Err(exceeded) = quotas.charge_publish(&self.quota_keys, demand.messages, demand.bytes) {
-            let retry_at = Instant::now() + exceeded.wait;
-            if retry_at > deadline
-                || self.gateway.draining().run_until_cancelled(sleep_until(retry_at)).await.is_none()
-            {
-                return Err(exceeded);
-            }
-        }
-        Ok(())
+        let draining = self.gateway.draining();
+        quotas
+            .wait_and_charge_publish(&self.quota_keys, demand.messages, demand.bytes, deadline, &draining)
+            .await
     }
 
     fn quota_wait_max(&self) -> Duration {

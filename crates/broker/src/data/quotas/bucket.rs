@@ -31,6 +31,19 @@ impl Bucket {
         let cost = Duration::from_secs(amount / rate).saturating_add(fraction).min(COST_MAX);
         self.drained_at = start.checked_add(cost).or(self.drained_at);
     }
+
+    /// Lets the amount that has not drained yet drain at the new rate. `None` means no limit.
+    pub(super) fn change_rate(&mut self, old: Option<u64>, new: Option<u64>, now: Instant) {
+        if old == new {
+            return;
+        }
+
+        let remaining = self.drained_at.take().map_or(Duration::ZERO, |at| at.saturating_duration_since(now));
+        if let Some((old, new)) = old.zip(new) {
+            let amount = remaining.as_nanos().saturating_mul(u128::from(old)) / 1_000_000_000;
+            self.take(u64::try_from(amount).unwrap_or(u64::MAX), new, now);
+        }
+    }
 }
 
 #[cfg(test)]

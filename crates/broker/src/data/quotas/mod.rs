@@ -17,7 +17,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::CancellationToken;
 
 /// The quotas and their current usage on this node. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -30,6 +32,8 @@ struct Inner {
     /// Whether any quota is set. Lets every publish skip the lock in the common case.
     has_quotas: AtomicBool,
     state: Mutex<State>,
+    /// Wakes the waiting publishes when the quotas change.
+    changed: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -63,13 +67,15 @@ impl Quotas {
     /// Replaces all quotas. A quota that existed before keeps its usage.
     pub(crate) fn set(&self, quotas: BTreeMap<QuotaTarget, Quota>) {
         let mut state = self.inner.state.lock();
-        let mut old_quotas = std::mem::take(&mut state.quotas);
-        let usage = |(key, quota): (QuotaTarget, Quota)| {
-            let usage = QuotaUsage { quota, ..old_quotas.remove(&key).unwrap_or_default() };
-            (key, usage)
-        };
-        state.quotas = quotas.into_iter().map(usage).collect();
+        let now = Instant::now();
+
+        state.quotas.retain(|key, _| quotas.contains_key(key));
+        for (key, quota) in quotas {
+            state.quotas.entry(key).or_default().change_quota(quota, now);
+        }
+
         self.inner.has_quotas.store(!state.quotas.is_empty(), Ordering::Relaxed);
+        self.inner.changed.notify_waiters();
     }
 
     /// Returns whether any quota is set.
@@ -77,16 +83,37 @@ impl Quotas {
         self.inner.has_quotas.load(Ordering::Relaxed)
     }
 
-    /// Charges a publish to the quotas in `keys`, if none of them is currently exceeded.
+    /// Waits until the quotas in `keys` allow a publish, and charges it to them.
     ///
     /// # Errors
-    /// [`Exceeded`] if a quota is exceeded. The publish is then charged to none of them.
-    pub(crate) fn charge_publish(
+    /// [`Exceeded`] as soon as the wait would last beyond `deadline`, or when `cancel` is cancelled.
+    pub(crate) async fn wait_and_charge_publish(
         &self,
         keys: &[QuotaTarget],
         messages: u64,
         bytes: u64,
+        deadline: Instant,
+        cancel: &CancellationToken,
     ) -> Result<(), Exceeded> {
+        loop {
+            // Created before the attempt, so that no change after the attempt is missed.
+            let changed = self.inner.changed.notified();
+            let Err(exceeded) = self.charge_publish(keys, messages, bytes) else { return Ok(()) };
+
+            let retry_at = Instant::now() + exceeded.wait;
+            if retry_at > deadline
+                || cancel.run_until_cancelled(timeout_at(retry_at, changed)).await.is_none()
+            {
+                return Err(exceeded);
+            }
+        }
+    }
+
+    /// Charges a publish to the quotas in `keys`, if none of them is currently exceeded.
+    ///
+    /// # Errors
+    /// [`Exceeded`] if a quota is exceeded. The publish is then charged to none of them.
+    fn charge_publish(&self, keys: &[QuotaTarget], messages: u64, bytes: u64) -> Result<(), Exceeded> {
         if !self.has_quotas() {
             return Ok(());
         }
@@ -151,6 +178,12 @@ impl State {
 }
 
 impl QuotaUsage {
+    fn change_quota(&mut self, quota: Quota, now: Instant) {
+        self.messages.change_rate(self.quota.messages_per_second, quota.messages_per_second, now);
+        self.bytes.change_rate(self.quota.bytes_per_second, quota.bytes_per_second, now);
+        self.quota = quota;
+    }
+
     fn exceeded(&self, key: &QuotaTarget, now: Instant) -> Option<Exceeded> {
         let Quota { messages_per_second, bytes_per_second, .. } = self.quota;
         let rates =

@@ -50,6 +50,31 @@ async fn changed_quota_keeps_its_usage() {
     assert_eq!(wait(quotas.charge_publish(&[shop()], 1, 0)), 0);
 }
 
+#[tokio::test(start_paused = true)]
+async fn waiting_publish_continues_when_its_quota_is_deleted_or_raised() {
+    let deleted = BTreeMap::new();
+    let raised = BTreeMap::from([(shop(), rates(Some(1_000), None))]);
+
+    for new_quotas in [deleted, raised] {
+        let quotas = Quotas::default();
+        let keys = [shop()];
+        quotas.set([(shop(), rates(Some(1), None))].into());
+        quotas.charge_publish(&keys, 100, 0).unwrap();
+
+        let started_at = Instant::now();
+        let deadline = started_at + Duration::from_secs(1_000);
+        let cancel = CancellationToken::new();
+        let waiting = quotas.wait_and_charge_publish(&keys, 1, 0, deadline, &cancel);
+        let changing = async {
+            advance(Duration::from_secs(1)).await;
+            quotas.set(new_quotas);
+        };
+
+        assert_eq!(tokio::join!(waiting, changing).0, Ok(()));
+        assert_eq!(started_at.elapsed(), Duration::from_secs(1));
+    }
+}
+
 #[test]
 fn stream_above_limit_is_refused_until_another_ends() {
     let quotas = Quotas::default();
