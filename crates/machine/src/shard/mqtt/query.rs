@@ -178,11 +178,6 @@ impl Shard {
         self.mqtt.retained.sorted_after(after).filter_map(|offset| self.view_retained(offset))
     }
 
-    /// Looks up the retained message of a topic name.
-    pub fn mqtt_retained_message(&self, name: &TopicPath) -> Option<RetainedView> {
-        self.view_retained(self.mqtt.retained.offset_of(name)?)
-    }
-
     /// Takes time for each session.
     pub fn mqtt_stats(&self) -> MqttStats {
         let mut stats = MqttStats {
