@@ -15,6 +15,7 @@ tests:
       - { series: 'quorate_group_applied_index{namespace="q", job="quorate-peers", instance="a", group="1"}', values: 0+9x200 }
       - { series: 'quorate_group_applied_index{namespace="q", job="quorate-peers", instance="b", group="1"}', values: 0+9x200 }
       - { series: 'quorate_group_replication_lag_entries{namespace="q", job="quorate-peers", instance="a", group="1", node="2"}', values: 7x200 }
+      - { series: 'quorate_standby_lag_seconds{namespace="q", job="quorate-peers", instance="a", standby="9"}', values: 0.1x200 }
       - { series: 'quorate_group_term{namespace="q", job="quorate-peers", instance="a", group="1"}', values: 3x200 }
       - { series: 'quorate_group_invariant_violations{namespace="q", job="quorate-peers", instance="a", group="1"}', values: 0x200 }
       - { series: 'quorate_disk_low{namespace="q", job="quorate-peers", instance="a"}', values: 0x200 }
@@ -60,6 +61,7 @@ tests:
       - { series: 'quorate_group_voters{job="q", instance="a", group="1"}', values: 3x200 }
       - { series: 'quorate_group_applied_index{job="q", instance="a", group="1"}', values: 5x200 }
       - { series: 'quorate_group_replication_lag_entries{job="q", instance="a", group="1", node="2"}', values: 50000x200 }
+      - { series: 'quorate_standby_lag_seconds{job="q", instance="a", standby="9"}', values: 90x200 }
       - { series: 'quorate_group_term{job="q", instance="a", group="1"}', values: 0+1x200 }
       - { series: 'quorate_group_invariant_violations{job="q", instance="a", group="1"}', values: 1x200 }
       - { series: 'quorate_disk_low{job="q", instance="a"}', values: 1x200 }
@@ -98,6 +100,7 @@ tests:
           - { labels: '{alertname="QuorateGroupWithoutLeader"}', value: 2 }
           - { labels: '{alertname="QuorateGroupUnderReplicated"}', value: 1 }
           - { labels: '{alertname="QuorateReplicationLagging"}', value: 1 }
+          - { labels: '{alertname="QuorateStandbyBehind"}', value: 1 }
           - { labels: '{alertname="QuorateFrequentLeaderChanges"}', value: 1 }
           - { labels: '{alertname="QuorateCounterMismatch"}', value: 1 }
           - { labels: '{alertname="QuorateDiskLow"}', value: 1 }
@@ -118,6 +121,45 @@ tests:
           - { labels: '{alertname="QuorateDiskFilling"}', value: 1 }
           - { labels: '{alertname="QuorateQueueBehind"}', value: 1 }
           - { labels: '{alertname="QuorateVersionsMixed"}', value: 1 }
+
+  # The standby `s` is far behind, with an unknown lag. It still has old messages, an old membership and the deleted group 2.
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_standby_lag_seconds{job="q", instance="a", standby="9"}', values: Inf Inf Inf Inf Inf Inf Inf Inf 90x70 }
+      - { series: 'quorate_group_replication_lag_entries{job="q", instance="a", group="1", node="9"}', values: 50000x70 }
+      - { series: 'quorate_group_leader{job="q", instance="a", group="1"}', values: 1x70 }
+      - { series: 'quorate_group_voters{job="q", instance="a", group="1"}', values: 1x70 }
+      - { series: 'quorate_group_applied_index{job="q", instance="a", group="1"}', values: 50005x70 }
+      - { series: 'quorate_group_role{job="q", instance="s", group="1", role="learner"}', values: 1x70 }
+      - { series: 'quorate_group_role{job="q", instance="s", group="2", role="learner"}', values: 1x70 }
+      - { series: 'quorate_group_leader{job="q", instance="s", group="2"}', values: 0x70 }
+      - { series: 'quorate_group_voters{job="q", instance="s", group="1"}', values: 3x70 }
+      - { series: 'quorate_queue_dead_letters_full{job="q", instance="s", namespace="default", group="1", queue="s"}', values: 1x70 }
+      - { series: 'quorate_queue_dead_letters_expiry_timestamp_seconds{job="q", instance="s", namespace="default", group="1", queue="s"}', values: 0x70 }
+      - { series: 'quorate_queue_oldest_due_timestamp_seconds{job="q", instance="s", namespace="default", group="1", queue="s"}', values: 0x70 }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 7m
+        exp_samples:
+          - { labels: '{alertname="QuorateStandbyBehind"}', value: 1 }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 70m
+        exp_samples:
+          - { labels: '{alertname="QuorateStandbyBehind"}', value: 1 }
+
+  # A standby does not make up for a missing voter.
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_group_voters{job="q", instance="a", group="1"}', values: 3x10 }
+      - { series: 'quorate_group_applied_index{job="q", instance="a", group="1"}', values: 5x10 }
+      - { series: 'quorate_group_applied_index{job="q", instance="b", group="1"}', values: 5x10 }
+      - { series: 'quorate_group_applied_index{job="q", instance="s", group="1"}', values: 5x10 }
+      - { series: 'quorate_group_role{job="q", instance="s", group="1", role="learner"}', values: 1x10 }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="QuorateGroupUnderReplicated"}', value: 1 }
 
   # A consumer that requeues every message is failing. One that also acks most of them is not.
   - interval: 1m

@@ -34,6 +34,20 @@ class Objects:
         self.namespace = self.set["metadata"]["namespace"]
         self.ports = {p["name"]: p["containerPort"] for p in self.container["ports"]}
         self.env = {e["name"]: e.get("value") for e in self.container["env"]}
+        first = self.set["spec"].get("ordinals", {}).get("start", 0)
+        self.ordinals = range(first, first + self.set["spec"]["replicas"])
+
+    def other_region(self):
+        """Returns the DNS domain of another release whose certificates count as nodes, or None."""
+        return self.env.get("QUORATE_TLS_PEER_NAMES", "").partition(",*.")[2] or None
+
+    def listed_peers(self):
+        """Returns the entries of QUORATE_PEERS, without those in the other region."""
+        listed = self.environment(0)["QUORATE_PEERS"].split(",")
+        return [peer for peer in listed if f".{self.other_region()}:" not in peer]
+
+    def joins_other_region(self):
+        return self.listed_peers() != self.environment(0)["QUORATE_PEERS"].split(",")
 
     def of(self, kind):
         return [o for o in self.all if o["kind"] == kind]
@@ -160,6 +174,8 @@ def policies_cover_ports(o):
     own = o.set["spec"]["selector"]["matchLabels"]
     for rule in ingress:
         others = [f for f in rule["from"] if f.get("podSelector", {}).get("matchLabels") != own]
+        if o.other_region():
+            others = [f for f in others if "ipBlock" not in f]
         if any(p["port"] == "peer" for p in rule["ports"]) and others:
             yield f"the peer port is reachable from sources other than nodes: {others}"
 
@@ -232,22 +248,22 @@ def quantities(o):
 
 
 def peers(o):
-    listed = o.environment(0)["QUORATE_PEERS"].split(",")
-    for ordinal, peer in enumerate(listed):
+    listed = o.listed_peers()
+    for ordinal, peer in enumerate(listed, o.ordinals.start):
         node, _, address = peer.partition("=")
         if node != str(ordinal + 1):
             yield f"{peer} is not node {ordinal + 1}"
         expected = f"{pod_name(o, ordinal)}:{o.ports['peer']}"
         if address != expected:
             yield f"node {node} is at {address}, not {expected}"
-    if len(listed) % 2 == 0:
+    if len(listed) % 2 == 0 and not o.joins_other_region():
         yield f"QUORATE_PEERS has an even number of nodes ({len(listed)})"
     replicas = o.set["spec"]["replicas"]
     if replicas < len(listed):
         yield f"QUORATE_PEERS lists {len(listed)} nodes, but there are only {replicas} replicas"
     if replicas > len(listed) and o.env.get("QUORATE_JOIN") != "true":
         yield "QUORATE_JOIN is not set, so nodes beyond the initial ones cannot join"
-    for ordinal in range(replicas):
+    for ordinal in o.ordinals:
         environment_vars = o.environment(ordinal)
         exposed = any(s["spec"].get("type", "ClusterIP") != "ClusterIP" for s in o.of("Service"))
         for name, port in [("PEER", "peer")] + ([] if exposed else [("CLIENT", "client")]):
@@ -337,11 +353,12 @@ def certificates(o):
             yield f"the Issuer {issuer['name']} of certificate {name} does not exist"
     for issuer in o.of("Issuer"):
         secret = issuer["spec"].get("ca", {}).get("secretName")
-        if secret and not created.get(secret, {}).get("isCA"):
+        # A release that joins another region has a copy of that region's authority.
+        if secret and not created.get(secret, {}).get("isCA") and not o.joins_other_region():
             yield f"the Secret {secret} of Issuer {issuer['metadata']['name']} is not a CA certificate"
     mounted = {v["name"]: v["secret"]["secretName"] for v in o.pod["volumes"] if "secret" in v}
     service = f"{o.name}.{o.namespace}.svc"
-    nodes = [pod_name(o, i) for i in range(o.set["spec"]["replicas"])]
+    nodes = [pod_name(o, i) for i in o.ordinals]
     expected = {"peer-tls": nodes, "client-tls": [*nodes, service, f"{service}.cluster.local", "localhost", "127.0.0.1"]}
     for volume, names in expected.items():
         certificate = created.get(mounted.get(volume), None)
@@ -357,7 +374,8 @@ def certificates(o):
 def peer_names(o):
     """The same CA signs node and client certificates, so only certificates with a pod's name may count as nodes."""
     names = o.environment(0).get("QUORATE_TLS_PEER_NAMES")
-    if "QUORATE_TLS_PEER_CA" in o.env and names != f"*.{pod_name(o, 0).partition('.')[2]}":
+    domains = filter(None, [pod_name(o, 0).partition(".")[2], o.other_region()])
+    if "QUORATE_TLS_PEER_CA" in o.env and names != ",".join(f"*.{domain}" for domain in domains):
         yield f"QUORATE_TLS_PEER_NAMES must match only the pods, but accepts {names or 'any name'}"
 
 

@@ -81,10 +81,10 @@ def merge(lower, upper):
     return merged
 
 
-def helm(values):
+def helm(values, namespace=NAMESPACE):
     """Renders the chart with these values. Returns the objects, indexed and sorted by `key`."""
     with helm_python.Chart.load(str(CHART)) as chart:
-        texts = chart.render(values, name=RELEASE, namespace=NAMESPACE)
+        texts = chart.render(values, name=RELEASE, namespace=namespace)
     found = {}
     for name, text in texts.items():
         if name.endswith(".yaml"):

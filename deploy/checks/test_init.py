@@ -47,6 +47,15 @@ class Init(unittest.TestCase):
         self.assertEqual(config["auth"], {"enabled": True})
         self.assertTrue(self.is_valid(4, "fd00::4", "-verify_ip"))
 
+    def test_node_that_is_added_after_a_promotion_joins_through_the_standby(self):
+        self.cluster("init-node", "9", "standby.internal", "--standby")
+        self.assertTrue(self.config(9)["standby"] and self.config(9)["join"])
+        self.assertEqual(self.config(9)["peers"], self.config(1)["peers"])
+
+        self.cluster("init-node", "10", "new.internal")
+        self.assertIn("9=standby.internal:7421", self.config(10)["peers"])
+        self.assertNotIn("standby", self.config(10))
+
     def test_renewal_replaces_only_certificates_and_keys_and_keeps_the_names(self):
         before = self.files()
         self.cluster("renew-certificates")

@@ -50,6 +50,7 @@ mod sharing;
 mod shutdown;
 mod slow_consumer;
 mod stalled_clients;
+mod standby;
 mod tls;
 mod tokens;
 mod tour;

@@ -4,7 +4,7 @@
 use crate::clock::SimClock;
 use crate::memory::SimMemory;
 use crate::net::{self, SimNet};
-use crate::plan::{NODES, Plan, host};
+use crate::plan::{Plan, host};
 use crate::rng::{Rng, SeededEntropy};
 use crate::trace;
 use quorate_consensus::Group;
@@ -37,6 +37,8 @@ pub(crate) enum ProcessState {
 pub(crate) struct SimNode {
     pub(crate) id: NodeId,
     pub(crate) host: String,
+    /// The node joins as a standby.
+    pub(crate) is_standby: bool,
     pub(crate) disk: SimDisk,
     pub(crate) store: SimStore,
     pub(crate) clock: Arc<SimClock>,
@@ -47,7 +49,7 @@ pub(crate) struct SimNode {
     pub(crate) may_fail: Rc<Cell<bool>>,
     /// A full-disk fault is active, so the node is allowed to fail.
     pub(crate) disk_full: Rc<Cell<bool>>,
-    /// The node is being removed from the cluster and is not restarted after it exits.
+    /// The node is being removed from the cluster or awaits its promotion, and is not restarted after it exits.
     pub(crate) retired: Rc<Cell<bool>>,
 }
 
@@ -72,14 +74,17 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Creates three nodes with empty disks. Does not start them.
+    /// Creates the plan's nodes with empty disks. Does not start them.
     pub(crate) fn new(plan: &Plan) -> Self {
-        Self { nodes: (1..=NODES).map(|n| SimNode::new(plan, n)).collect() }
+        let voters = (1..=plan.voters).map(|n| SimNode::new(plan, n, false));
+        let standby = plan.standby().map(|node| SimNode::new(plan, node.get(), true));
+
+        Self { nodes: voters.chain(standby).collect() }
     }
 
     /// Starts an additional node, which joins the existing cluster.
-    pub(crate) fn join(&mut self, sim: &mut Sim<'_>, plan: &Plan) {
-        let node = SimNode::new(plan, self.nodes.len() as u64 + 1);
+    pub(crate) fn join(&mut self, sim: &mut Sim<'_>, plan: &Plan, is_standby: bool) {
+        let node = SimNode::new(plan, self.nodes.len() as u64 + 1, is_standby);
         node.register(sim, plan);
         self.nodes.push(node);
     }
@@ -91,6 +96,15 @@ impl Cluster {
 
     pub(crate) fn node(&self, index: usize) -> &SimNode {
         &self.nodes[index % self.nodes.len()]
+    }
+
+    /// The nodes that should be running.
+    pub(crate) fn active(&self) -> impl Iterator<Item = &SimNode> {
+        self.nodes.iter().filter(|node| !node.retired.get())
+    }
+
+    pub(crate) fn standby(&self) -> Option<&SimNode> {
+        self.nodes.iter().find(|node| node.is_standby)
     }
 
     /// Host names of all nodes.
@@ -168,7 +182,7 @@ fn remove_voter(control: &ProcessControl) {
 }
 
 impl SimNode {
-    fn new(plan: &Plan, n: u64) -> Self {
+    fn new(plan: &Plan, n: u64, is_standby: bool) -> Self {
         let mut rng = Rng::new(plan.seed, &format!("node {n}"));
         let control = ProcessControl {
             node: RefCell::new(None),
@@ -183,6 +197,7 @@ impl SimNode {
         Self {
             id: NodeId::new(n),
             host: host(NodeId::new(n)),
+            is_standby,
             disk: SimDisk::new(rng.next()),
             store: SimStore::new(rng.next()),
             clock: Arc::new(SimClock::default()),
@@ -198,7 +213,7 @@ impl SimNode {
     /// Registers the node as a turmoil host, which starts it.
     fn register(&self, sim: &mut Sim<'_>, plan: &Plan) {
         let node = self.clone();
-        let config = plan.config(self.id);
+        let config = Config { standby: self.is_standby, ..plan.config(self.id) };
         sim.host(self.host.as_str(), move || {
             host_main(config.clone(), node.environment(), Rc::clone(&node.control))
         });

@@ -1,12 +1,13 @@
 //! A deterministic simulator: runs the production nodes and clients on simulated networks, disks and clocks.
 //!
-//! A seed determines a [`Plan`]. [`run`] forms a three-node cluster, injects the plan's faults while clients use the
+//! A seed determines a [`Plan`]. [`run`] forms a cluster, injects the plan's faults while clients use the
 //! cluster, ends all faults, and checks the invariants. The same seed always gives the same run, byte for byte.
 //!
 //! - `cluster`: the nodes as simulated hosts. They call the real `Node::start`.
 //! - `faults`: fault injection, one file per area.
 //! - `workload`: publishers, consumers, readers and an administrator, which use the public client, and AMQP and MQTT clients.
 //! - `oracle`: the invariant checks, one file per invariant.
+//! - `promotion`: stops a standby at a random moment, and checks its promotion.
 //! - `scenario`: scripted tests, for situations that random seeds are unlikely to produce.
 
 mod bugs;
@@ -21,6 +22,7 @@ mod own_process;
 mod plan;
 mod pool;
 mod probes;
+mod promotion;
 mod rng;
 mod run;
 mod scenario;

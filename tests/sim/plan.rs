@@ -2,6 +2,7 @@
 //! starts.
 
 use crate::faults::{FaultKind, Shortage, Sickness};
+use crate::promotion::Promotion;
 use crate::rng::Rng;
 use quorate_node::{AdvertiseConfig, Config, ConsensusOptions, LinksConfig, ListenConfig, StorageOptions};
 use quorate_types::NodeId;
@@ -9,7 +10,7 @@ use quorate_wire::ChannelOptions;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Initial number of nodes, as in a typical deployment.
+/// Number of nodes in a typical deployment. In a larger cluster, the workload connects only to the first ones.
 pub(crate) const NODES: u64 = 3;
 /// The client port of every node.
 pub(crate) const CLIENT_PORT: u16 = 7411;
@@ -26,6 +27,12 @@ pub struct Plan {
     pub seed: u64,
     /// Length of the fault phase, in simulated time.
     pub fault_duration: Duration,
+    /// Number of nodes that form the cluster, which is also the replica count: 3 or 5.
+    pub(crate) voters: u64,
+    /// A further node is a standby.
+    pub(crate) has_standby: bool,
+    /// The standby is stopped during the faults, and promoted at the end of the run.
+    pub(crate) promotion: Option<Promotion>,
     /// Faults start only after the cluster has formed.
     pub(crate) form_before_faults: bool,
     /// Maximum network latency outside of delay faults.
@@ -109,12 +116,27 @@ impl Plan {
             ..choose_workload(&mut rng)
         };
         let (shortage, dns_outage) = (choose_shortage(seed), Rng::new(seed, "names").percent(25));
+
+        let mut layout = Rng::new(seed, "layout");
+        let voters = if layout.percent(20) { 5 } else { NODES };
+        let has_standby = layout.percent(30);
+        let promotion =
+            (has_standby && layout.percent(70)).then(|| Promotion::choose(&mut layout, fault_duration));
+
+        let mut faults = choose_faults(seed);
+        if voters > NODES {
+            faults.insert(FaultKind::Wipe, layout.ms(1_000, 4_000));
+        }
+
         Self {
             seed,
             fault_duration,
-            form_before_faults,
+            voters,
+            has_standby,
+            promotion,
+            form_before_faults: form_before_faults || voters > NODES || has_standby,
             latency_max,
-            faults: choose_faults(seed),
+            faults,
             shortage,
             dns_outage,
             sickness: choose_sickness(seed),
@@ -125,10 +147,24 @@ impl Plan {
         }
     }
 
-    /// Replaces the plan's faults. Each kind is given with the mean time between two injections.
+    /// Replaces the plan's faults, and makes the cluster one of three nodes. Each kind is given with the mean time between two
+    /// injections.
     #[must_use]
     pub fn with_faults(self, faults: &[(FaultKind, Duration)]) -> Self {
-        Self { faults: faults.iter().copied().collect(), shortage: None, form_before_faults: true, ..self }
+        Self {
+            faults: faults.iter().copied().collect(),
+            shortage: None,
+            form_before_faults: true,
+            voters: NODES,
+            has_standby: false,
+            promotion: None,
+            ..self
+        }
+    }
+
+    /// The standby that the run starts with.
+    pub(crate) fn standby(&self) -> Option<NodeId> {
+        self.has_standby.then_some(NodeId::new(self.voters + 1))
     }
 
     /// Adds the chain of links, which only some seeds have.
@@ -166,15 +202,15 @@ impl Plan {
             node,
             advertise: AdvertiseConfig {
                 client: Some(format!("{}:{CLIENT_PORT}", self::host(node))),
-                peer: (node.get() > NODES).then(|| host(node.get())),
+                peer: (node.get() > self.voters).then(|| host(node.get())),
                 dashboard: None,
             },
-            join: node.get() > NODES,
+            join: node.get() > self.voters,
             disk_free_bytes_min: match self.shortage {
                 Some(Shortage::LowDisk) => crate::faults::DISK_FREE_BYTES_MIN,
                 _ => self.config.disk_free_bytes_min,
             },
-            peers: (1..=NODES).map(|n| (NodeId::new(n), host(n))).collect(),
+            peers: (1..=self.voters).map(|n| (NodeId::new(n), host(n))).collect(),
             ..self.config.clone()
         }
     }

@@ -5,7 +5,8 @@ use crate::cluster::SimNode;
 use crate::faults::{self, FaultKind, Sickness};
 use crate::oracle::progress::ProgressCheck;
 use crate::oracle::{Violation, end_of_run, restore};
-use crate::plan::Plan;
+use crate::plan::{NODES, Plan};
+use crate::promotion::{self, StoppedStandby};
 use crate::rng::Rng;
 use crate::workload::Phase;
 use crate::world::World;
@@ -151,12 +152,16 @@ fn simulate(options: RunOptions) -> Report {
 }
 
 fn run_phases(world: &mut World<'_>) {
+    if world.plan.voters > NODES {
+        set_replica_count(world);
+    }
     if world.plan.form_before_faults
         && !wait_for(world, FORMATION_TIMEOUT, "the cluster did not form", pending_formation)
     {
         return;
     }
-    if !inject_faults(world) {
+    let mut stopped_standby = None;
+    if !inject_faults(world, &mut stopped_standby) {
         return;
     }
     trace::line(format_args!("ending all faults"));
@@ -177,18 +182,35 @@ fn run_phases(world: &mut World<'_>) {
     if world.plan.restore && !check_restore(world) {
         return;
     }
-    if world.plan.dns_outage {
+    if let Some(standby) = stopped_standby {
+        promotion::check(world, &standby);
+    } else if world.plan.dns_outage {
         check_failover_without_dns(world);
     } else if let Some(sickness) = world.plan.sickness {
         // A corrupted node may still fail, and no other node may be sick then.
         let mut rng = Rng::new(world.plan.seed, "sick node");
         let leader = world.shard_leader().filter(|_| rng.percent(50));
-        check_progress(
-            world,
-            sickness,
-            world.corrupted().or(leader).unwrap_or(rng.index(world.cluster.nodes.len())),
-        );
+        let corrupted = world.corrupted().filter(|index| !world.cluster.node(*index).is_standby);
+        let any = rng.index(voter_count(world));
+        check_progress(world, sickness, corrupted.or(leader).unwrap_or(any));
     }
+}
+
+fn voter_count(world: &World<'_>) -> usize {
+    world.cluster.nodes.iter().filter(|node| !node.is_standby).count()
+}
+
+/// Makes every voter a replica of every group, while the workload is starting.
+fn set_replica_count(world: &mut World<'_>) {
+    let shared = Rc::clone(&world.shared);
+    let count = u32::try_from(world.plan.voters).unwrap_or_default();
+
+    world.spawn_client("operator", async move {
+        let Some(client) = shared.client(&mut shared.rng("operator"), None) else { return };
+        while client.set_replicas(None, count).await.is_err() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    });
 }
 
 /// Leaves one node sick, and checks that the clients of another make progress.
@@ -202,7 +224,7 @@ pub(crate) fn check_progress(world: &mut World<'_>, sickness: Sickness, node_ind
     let check = ProgressCheck {
         sickness,
         sick_host: world.cluster.node(node_index).host.clone(),
-        healthy_host: world.cluster.node(node_index + 1).host.clone(),
+        healthy_host: world.cluster.node((node_index + 1) % voter_count(world)).host.clone(),
         is_prepared: Rc::clone(&is_prepared),
     };
     let task = world.spawn_client("survivor", check.run());
@@ -286,17 +308,22 @@ fn check_leader_shortage(world: &mut World<'_>) -> bool {
 }
 
 /// Runs the fault phase. Returns `false` after a violation.
-fn inject_faults(world: &mut World<'_>) -> bool {
+fn inject_faults(world: &mut World<'_>, stopped_standby: &mut Option<StoppedStandby>) -> bool {
     let mut rng = Rng::new(world.plan.seed, "faults");
     let kinds: Vec<(FaultKind, Duration)> = world.plan.faults.iter().map(|(k, d)| (*k, *d)).collect();
     let mut due: Vec<(Duration, FaultKind, Duration)> = kinds
         .into_iter()
         .map(|(kind, interval)| (world.now() + random_interval(&mut rng, interval), kind, interval))
         .collect();
-    let end = world.now() + world.plan.fault_duration;
-    while world.now() < end {
+    let start = world.now();
+    let mut promotion = world.plan.promotion;
+
+    while world.now() < start + world.plan.fault_duration {
         if !world.step() {
             return false;
+        }
+        if let Some(promotion) = promotion.as_mut().filter(|_| stopped_standby.is_none()) {
+            *stopped_standby = promotion.prepare(world, start);
         }
         for (at, kind, interval) in &mut due {
             if world.now() >= *at {
@@ -313,7 +340,7 @@ fn random_interval(rng: &mut Rng, interval: Duration) -> Duration {
     rng.ms(1, 2 * ms)
 }
 
-fn advance(world: &mut World<'_>, time: Duration) -> bool {
+pub(crate) fn advance(world: &mut World<'_>, time: Duration) -> bool {
     let end = world.now() + time;
     while world.now() < end {
         if !world.step() {
@@ -325,7 +352,7 @@ fn advance(world: &mut World<'_>, time: Duration) -> bool {
 
 /// Advances the simulation until `pending` returns `None`, and records a liveness violation if that takes longer than
 /// `limit`. Returns `false` after any violation.
-fn wait_for(
+pub(crate) fn wait_for(
     world: &mut World<'_>,
     limit: Duration,
     detail: &str,
@@ -369,12 +396,16 @@ fn trace_replicas(world: &World<'_>) {
 }
 
 fn pending_formation(world: &World<'_>) -> Option<String> {
-    let nodes = world.cluster.nodes.iter();
+    let nodes = world.cluster.active();
     let waiting =
         nodes.filter_map(|node| node.unready_reason().map(|why| format!("{}: {why}", node.host))).next();
     let subscribed = world.shared.queues.borrow().len() as u64 >= world.plan.workload.queues;
     let has_links = !world.plan.workload.links || world.shared.oracle.borrow().links.is_set_up;
-    waiting.or_else(|| (!subscribed || !has_links).then(|| "the queues or links do not exist yet".to_owned()))
+    let is_growing = world.plan.voters > NODES && !world.is_healthy();
+
+    waiting
+        .or_else(|| (!subscribed || !has_links).then(|| "the queues or links do not exist yet".to_owned()))
+        .or_else(|| is_growing.then(|| "a group lacks a voter".to_owned()))
 }
 
 fn pending_work(world: &World<'_>) -> Option<String> {

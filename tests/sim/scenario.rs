@@ -12,7 +12,7 @@ use crate::{determinism, own_process, trace};
 use quorate_amqp::client as amqp;
 use quorate_client::Client;
 use quorate_machine::{Shard, System};
-use quorate_node::{Config, Recovery};
+use quorate_node::{Config, Recovery, RecoveryOptions};
 use quorate_storage::{SimDisk, Storage};
 use quorate_types::{GroupId, NodeId, Voter, simulation};
 use quorate_wire::Socket;
@@ -302,8 +302,23 @@ impl Scenario {
         }
         self.world.shared.oracle.borrow_mut().record_recovery();
 
+        self.recover(survivor, RecoveryOptions::default());
+    }
+
+    /// Kills all nodes, runs `quorate cluster recover --forget-others` on `survivor`, and starts it. The other nodes keep their data.
+    ///
+    /// # Panics
+    /// If the recovery fails.
+    pub fn keep_only(&mut self, survivor: u64) {
+        (1..=self.node_count()).for_each(|node| self.kill(node));
+        self.world.shared.oracle.borrow_mut().record_recovery();
+
+        self.recover(survivor, RecoveryOptions { forget_others: true, start_empty: false });
+    }
+
+    fn recover(&mut self, survivor: u64, options: RecoveryOptions) {
         let environment = self.world.cluster.node(node_index(survivor)).environment();
-        let recovery = self.spawn_host(async move { Recovery::open(environment).await?.run().await });
+        let recovery = self.spawn_host(async move { Recovery::open(environment).await?.run(options).await });
         let recovered = self.finish(&recovery);
         assert!(recovered.is_ok(), "the recovery failed: {recovered:?}");
 
@@ -312,7 +327,13 @@ impl Scenario {
 
     /// Starts an additional node, which joins the cluster. Returns its ID.
     pub fn join(&mut self) -> u64 {
-        self.world.cluster.join(&mut self.world.sim, &self.world.plan);
+        self.world.cluster.join(&mut self.world.sim, &self.world.plan, false);
+        self.node_count()
+    }
+
+    /// Like [`Self::join`], for a standby.
+    pub fn join_as_standby(&mut self) -> u64 {
+        self.world.cluster.join(&mut self.world.sim, &self.world.plan, true);
         self.node_count()
     }
 

@@ -1,15 +1,16 @@
 //! The state of a simulation (hosts, network, active faults) and the loop that advances simulated time.
 //!
-//! Quorate only guarantees to survive the loss of data on a minority of nodes, so faults are limited to one node:
+//! Quorate only guarantees to survive the loss of data on a minority of nodes, so faults are limited to one of three
+//! voters, or two of five. A standby does not count.
 //!
 //! - A node is *impaired* from the time that it loses data or its vote until it is a voter of every group again.
-//! - A node is *corrupted* once bytes on its disk have been damaged. The damage can stay undetected for any time, so no
-//!   other node is impaired for the rest of the run.
+//! - A node is *corrupted* once bytes on its disk have been damaged. The damage can stay undetected for any time, so it
+//!   counts as impaired for the rest of the run. Only one node is corrupted.
 
 use crate::cluster::{Cluster, ProcessState, SimNode};
 use crate::determinism;
 use crate::faults::{self, Links, Undo};
-use crate::plan::{NODES, Plan};
+use crate::plan::Plan;
 use crate::rng::Rng;
 use crate::trace;
 use crate::workload::{self, HOSTS, Shared};
@@ -27,6 +28,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Minimum time for which a node counts as impaired. A later leader can still commit a membership change after the node
 /// that requested it has died.
 const IMPAIRED_MIN: Duration = Duration::from_secs(3);
+/// The highest latency between a standby and a voter. More would exceed the simulated timeouts, which are short.
+const STANDBY_LATENCY_MAX: Duration = Duration::from_millis(30);
 /// Maximum length of a run, in simulated time.
 const DURATION_MAX: Duration = Duration::from_secs(600);
 
@@ -43,10 +46,11 @@ pub(crate) struct World<'a> {
     pub(crate) torn_writes: Vec<usize>,
     /// Number of faults injected so far.
     pub(crate) faults: u64,
-    /// The node that has lost data or its vote and is not a voter again yet.
-    impaired: Option<usize>,
-    /// The earliest time at which the impaired node counts as recovered.
-    impaired_until: Duration,
+    /// The nodes that have lost data or their vote and are not voters again yet, each with the earliest time at which it counts
+    /// as recovered.
+    impaired: BTreeMap<usize, Duration>,
+    /// A fault has taken data of the standby at some time.
+    pub(crate) is_standby_damaged: bool,
     /// The only node whose disk may be corrupted in this run.
     corrupted: Option<usize>,
     /// More than one node has joined the cluster. Before that, losing a disk could create a different cluster.
@@ -96,6 +100,17 @@ impl World<'_> {
         let shared = Shared::new(&plan);
         shared.oracle.borrow_mut().expiry.session_timeout = plan.session_timeout();
         cluster.register(&mut sim, &plan);
+        if let Some(standby) = cluster.standby() {
+            shared.oracle.borrow_mut().record_standby(standby.id);
+            for voter in cluster.nodes.iter().filter(|node| !node.is_standby) {
+                sim.set_link_max_message_latency(
+                    voter.host.as_str(),
+                    standby.host.as_str(),
+                    STANDBY_LATENCY_MAX,
+                );
+            }
+        }
+
         let restart_rng = Rng::new(plan.seed, "restarts");
         Self {
             plan,
@@ -106,8 +121,8 @@ impl World<'_> {
             undos: BTreeMap::new(),
             torn_writes: Vec::new(),
             faults: 0,
-            impaired: None,
-            impaired_until: Duration::ZERO,
+            impaired: BTreeMap::new(),
+            is_standby_damaged: false,
             corrupted: None,
             formed: false,
             now: Duration::ZERO,
@@ -175,16 +190,24 @@ impl World<'_> {
     }
 
     /// Marks a node as impaired before a fault takes its data or its vote. Returns `None` if the fault must not be
-    /// injected: the cluster has not formed, a node is still impaired, or another node is corrupted.
+    /// injected: the cluster has not formed, the node is still impaired, or no majority would stay intact.
     pub(crate) fn try_impair(&mut self, node_index: usize) -> Option<()> {
+        if self.cluster.node(node_index).is_standby {
+            self.is_standby_damaged = true;
+            return Some(());
+        }
+
+        let mut affected: BTreeSet<usize> = self.impaired.keys().copied().chain(self.corrupted).collect();
+        affected.insert(node_index);
+        affected.retain(|index| !self.cluster.node(*index).is_standby);
         if !self.formed
-            || self.impaired.is_some()
-            || self.corrupted.is_some_and(|corrupted| corrupted != node_index)
+            || self.impaired.contains_key(&node_index)
+            || affected.len() as u64 > self.plan.voters / 2
         {
             return None;
         }
-        self.impaired = Some(node_index);
-        self.impaired_until = self.now + IMPAIRED_MIN;
+
+        self.impaired.insert(node_index, self.now + IMPAIRED_MIN);
         Some(())
     }
 
@@ -199,7 +222,7 @@ impl World<'_> {
 
     /// Whether all groups have all their voters, and no disk is being replaced.
     pub(crate) fn is_healthy(&self) -> bool {
-        self.impaired.is_none() && self.has_all_voters()
+        self.impaired.is_empty() && self.has_all_voters()
     }
 
     /// Advances the simulation by one tick. Returns `false` after a violation.
@@ -243,7 +266,7 @@ impl World<'_> {
     }
 
     /// Acts as a process supervisor: restarts nodes that have exited, and reports unexpected failures as violations.
-    /// Also detects that the impaired node has recovered.
+    /// Also detects that an impaired node has recovered.
     fn supervise(&mut self) {
         for node_index in 0..self.cluster.nodes.len() {
             let node = self.cluster.node(node_index);
@@ -252,11 +275,9 @@ impl World<'_> {
                 self.handle_exit(node_index, torn);
             }
         }
-        if let Some(node_index) = self.impaired
-            && self.has_recovered(node_index)
-        {
+        if let Some(node_index) = self.impaired.keys().copied().find(|index| self.has_recovered(*index)) {
             trace::line(format_args!("{} has recovered", self.cluster.node(node_index).host));
-            self.impaired = None;
+            self.impaired.remove(&node_index);
         }
     }
 
@@ -303,7 +324,7 @@ impl World<'_> {
             .iter()
             .filter(|group| {
                 let all = |members: quorate_consensus::Members| {
-                    members.voters.len() as u64 == NODES && !members.is_changing
+                    members.voters.len() as u64 == self.plan.voters && !members.is_changing
                 };
                 group.leadership().borrow().is_leader && all(group.members()) && all(group.applied_members())
             })
@@ -316,7 +337,7 @@ impl World<'_> {
     fn has_recovered(&self, node_index: usize) -> bool {
         let node = self.cluster.node(node_index);
         let changing = self.cluster.nodes.iter().any(SimNode::is_changing_members);
-        let settled = self.now >= self.impaired_until && !changing;
+        let settled = self.impaired.get(&node_index).is_some_and(|until| self.now >= *until) && !changing;
         settled
             && node.process() == ProcessState::Up
             && node.unready_reason().is_none()

@@ -100,6 +100,16 @@ impl Client {
         self.call(request, async |node, r| node.cluster().remove_node(r).await).await.map(drop)
     }
 
+    /// Sets the replica count of a namespace, or without one that of the cluster. `replicas` is 3 or 5, or 0 for the default.
+    /// Returns when the count is stored. The replicas are added or removed in the background.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` for another count, or if too few nodes can vote; `NAMESPACE_NOT_FOUND`; [`CallError::TimedOut`].
+    pub async fn set_replicas(&self, namespace: Option<&str>, replicas: u32) -> Result<(), CallError> {
+        let request = v1::SetReplicasRequest { namespace: namespace.map(str::to_owned), replicas };
+        self.call(request, async |node, r| node.cluster().set_replicas(r).await).await.map(drop)
+    }
+
     /// Returns one page of the client connections of all nodes. `request.queue` refers to this client's namespace,
     /// and `request.namespace` is ignored.
     ///

@@ -10,7 +10,7 @@ use crate::codec;
 use crate::error::{MembershipError, ProposeError};
 use crate::heartbeats::Idleness;
 use crate::network::{Client, Peers};
-use crate::replica::{FrozenState, Replica, StateHash};
+use crate::replica::{FrozenState, Lag, Replica, StateHash};
 use crate::status::{GroupStatus, Leadership, Members};
 use crate::timers::LeaderLiveness;
 use crate::type_config::{
@@ -336,10 +336,24 @@ impl Group {
 
     /// Returns the newest membership in this replica's log, which may not be committed yet.
     pub fn members(&self) -> Members {
+        self.read_membership(members_of)
+    }
+
+    /// The nodes of the voters in [`Self::members`], without the cost of copying the addresses.
+    pub fn voting_nodes(&self) -> Vec<NodeId> {
+        self.read_membership(|membership| membership.voter_ids().map(|voter| voter.node).collect())
+    }
+
+    /// Whether a node is a voter or a learner in [`Self::members`].
+    pub fn has_member(&self, node: NodeId) -> bool {
+        self.read_membership(|membership| membership.nodes().any(|(member, _)| member.node == node))
+    }
+
+    fn read_membership<T>(&self, query: impl FnOnce(&Membership) -> T) -> T {
         let metrics = self.inner.raft.server_metrics();
         // Release the borrow at once, because it blocks openraft from updating its metrics.
-        let membership = Arc::clone(&metrics.borrow_watched().membership_config);
-        members_of(membership.membership())
+        let stored = Arc::clone(&metrics.borrow_watched().membership_config);
+        query(stored.membership())
     }
 
     /// Returns the membership as of the last applied entry. It is committed, so it cannot be rolled back.
@@ -357,6 +371,14 @@ impl Group {
 
     fn raft_ack_age(&self) -> Option<Duration> {
         self.inner.raft.metrics().borrow_watched().last_quorum_acked.map(|at| at.elapsed())
+    }
+
+    /// How far the durable log of a member is behind the entries that this leader has applied.
+    pub fn lag_of(&self, member: Voter) -> Lag {
+        let metrics = self.inner.raft.metrics();
+        let matched = metrics.borrow_watched().replication.as_ref().and_then(|all| *all.get(&member)?);
+
+        matched.map_or(Lag::Unknown, |matched| self.inner.replica.lag_after(matched.index))
     }
 
     /// Returns the current status of this replica.

@@ -43,7 +43,7 @@ pub use group::{Group, Proposal, ProposalOutcome};
 pub use network::RaftService;
 pub use options::ConsensusOptions;
 pub use registry::Registry;
-pub use replica::{FrozenState, StateHash};
+pub use replica::{FrozenState, Lag, StateHash};
 pub use status::{GroupStatus, Leadership, Members, Role};
 pub use supervisor::{Supervisor, TaskPanic, spawn_supervised};
 pub use tick_schedule::TickSchedule;

@@ -1,6 +1,8 @@
-//! One budget for the log that all groups of a node keep for followers that are behind.
+//! The budgets for the log that all groups of a node keep for followers that are behind.
 
+use crate::group::Group;
 use crate::registry::Registry;
+use crate::replica::Replica;
 use quorate_types::{fair_shares, simulation};
 use std::sync::atomic::Ordering;
 
@@ -11,11 +13,18 @@ const GAIN_BYTES_MIN: u64 = 32 << 10;
 
 impl Registry {
     /// Divides [`crate::ConsensusOptions::tail_bytes`] among the groups. A group that exceeds its share purges its
-    /// log in the background. Call it every few seconds. While the disk is low on space, the budget is 0.
-    pub fn divide_log_budget(&self, is_disk_low: bool) {
+    /// log in the background. Call it every few seconds.
+    ///
+    /// `spare_bytes` is the free disk space above the point at which the node refuses publishes. While it is 0, so is the budget.
+    pub fn divide_log_budget(&self, spare_bytes: u64) {
         let groups = self.groups();
         let Some(first) = groups.first() else { return };
-        let budget = if is_disk_low { 0 } else { first.replica().options.tail_bytes };
+        let tail_bytes = first.replica().options.tail_bytes;
+        let is_disk_low = spare_bytes == 0;
+        let budget = if is_disk_low { 0 } else { tail_bytes };
+
+        // Even on a full disk, a follower that is only slightly behind must not need a snapshot.
+        divide_catch_up_budget(&groups, spare_bytes.max(tail_bytes));
 
         let demands: Vec<u64> =
             groups.iter().map(|group| group.replica().storage.purgeable_bytes()).collect();
@@ -23,6 +32,7 @@ impl Registry {
 
         for (group, demand) in groups.iter().zip(demands) {
             group.replica().tail_bytes.store(share, Ordering::Relaxed);
+            group.replica().is_disk_low.store(is_disk_low, Ordering::Relaxed);
 
             if demand > OVERDRAFT_FACTOR * share + GAIN_BYTES_MIN {
                 simulation::reached("log shortened to its share of the budget");
@@ -30,6 +40,21 @@ impl Registry {
             }
         }
     }
+}
+
+/// Limits the log for followers that are catching up to the space that is still spare. That log therefore takes at most half of
+/// the space that would be spare without it.
+fn divide_catch_up_budget(groups: &[Group], spare_bytes: u64) {
+    let demands: Vec<u64> = groups.iter().map(|group| catch_up_demand(group.replica())).collect();
+    let share = largest_share(&demands, spare_bytes);
+
+    for replica in groups.iter().map(Group::replica) {
+        replica.catch_up_bytes.store(share, Ordering::Relaxed);
+    }
+}
+
+fn catch_up_demand(replica: &Replica) -> u64 {
+    replica.log_retention_points().into_iter().min().map_or(0, |last| replica.storage.log_bytes_since(last))
 }
 
 /// The most that one group may keep. It includes the part of the budget that the others do not need.

@@ -46,6 +46,7 @@ async fn purge(replica: &Replica, raft: &Raft) {
     let upto = purge_point(replica, &replica.options, snapshot);
     let purged = replica.storage.purged().map(|id| id.index);
     if purged.is_none_or(|purged| purged < upto) {
+        replica.purge_target.fetch_max(upto, Ordering::Relaxed);
         // Fails only if Raft has stopped.
         drop(raft.trigger().purge_log(upto).await);
     }
@@ -53,9 +54,9 @@ async fn purge(replica: &Replica, raft: &Raft) {
 
 /// Returns the last index to purge, given a snapshot at index `snapshot`.
 ///
-/// A tail of the log is retained for followers that are slightly behind. The entries after a snapshot that is being
-/// sent are retained too, unless they exceed [`ConsensusOptions::transfer_log_bytes`]. Without them, its receiver would
-/// need another snapshot next, and under steady load it would never catch up.
+/// A tail of the log is retained for followers that are slightly behind. The entries that a follower needs next are retained
+/// too while it receives entries or a snapshot, unless they exceed [`ConsensusOptions::catch_up_bytes`]. Without them, it
+/// would need another snapshot, and under steady load it would never catch up.
 pub(crate) fn purge_point(replica: &Replica, options: &ConsensusOptions, snapshot: u64) -> u64 {
     let purged = replica.storage.purged().map(|id| id.index);
     let by_entries = snapshot.saturating_sub(options.tail_entries);
@@ -64,7 +65,9 @@ pub(crate) fn purge_point(replica: &Replica, options: &ConsensusOptions, snapsho
             <= options.tail_bytes.min(replica.tail_bytes.load(Ordering::Relaxed))
     });
     let upto = by_entries.max(by_bytes);
-    let is_within_limit = |at: &u64| replica.storage.log_bytes_since(*at) <= options.transfer_log_bytes;
+
+    let bytes_max = options.catch_up_bytes.min(replica.catch_up_bytes.load(Ordering::Relaxed));
+    let is_within_limit = |at: &u64| replica.storage.log_bytes_since(*at) <= bytes_max;
     replica.log_retention_points().into_iter().filter(is_within_limit).fold(upto, u64::min)
 }
 

@@ -49,8 +49,9 @@ pub struct ConsensusOptions {
     pub transfer_idle_timeout: Duration,
     /// Maximum duration of a snapshot transfer, and of the retention of its blocks. Default 10 minutes.
     pub transfer_timeout: Duration,
-    /// Maximum bytes of log retained for a follower that is receiving a snapshot. Default 1 GiB.
-    pub transfer_log_bytes: u64,
+    /// Maximum bytes of one group's log retained for a follower that is catching up, by entries or by a snapshot. It is less if
+    /// the disk has little room ([`crate::Registry::divide_log_budget`]). Default 1 GiB.
+    pub catch_up_bytes: u64,
     /// The leader moves the payloads of small log entries into large ones while a group retains at least this many
     /// ([`quorate_machine::Shard::movable_entries`]). Default 16,384, which takes about 4 MB of memory.
     pub merge_entries_min: u64,
@@ -76,7 +77,7 @@ impl Default for ConsensusOptions {
             request_timeout: Duration::from_secs(3),
             transfer_idle_timeout: Duration::from_secs(20),
             transfer_timeout: Duration::from_secs(600),
-            transfer_log_bytes: 1 << 30,
+            catch_up_bytes: 1 << 30,
             merge_entries_min: 1 << 14,
             channel: ChannelOptions::peer(),
         }

@@ -159,11 +159,12 @@ impl GroupRecovery {
         Ok(())
     }
 
-    /// Carries out the plan, and makes `me` the only voter. Durable on return. Call [`Storage::accept_salvage`] first.
+    /// Carries out the plan, and makes `me` the only voter. If there is an encoded batch, the group applies it before it serves
+    /// anything else. Durable on return. Call [`Storage::accept_salvage`] first.
     ///
     /// # Errors
     /// If the disk fails.
-    pub fn run(self, me: Voter) -> BoxFuture<'static, Result<(), StorageError>> {
+    pub fn run(self, me: Voter, first_batch: Option<Bytes>) -> BoxFuture<'static, Result<(), StorageError>> {
         Box::pin(async move {
             for (damaged, bytes) in self.replacements {
                 self.storage.log().replace(&damaged, bytes).await?;
@@ -171,9 +172,28 @@ impl GroupRecovery {
             self.group.truncate_after(Some(self.last_index)).await?;
             // Write a snapshot for new replicas to start from, because the entries before the checkpoint may be unreadable.
             self.group.purge_to_checkpoint().await?;
-            make_only_voter(&self.group, me).await
+            make_only_voter(&self.group, me, first_batch).await
         })
     }
+}
+
+/// Discards everything that this stopped node has of a group, and creates the group again with `me` as its only voter and
+/// `first_batch` as its only batch. Durable on return, and may be repeated. Call [`Storage::accept_salvage`] first.
+///
+/// # Errors
+/// If the disk fails.
+pub fn start_empty(
+    storage: &Storage,
+    id: GroupId,
+    me: Voter,
+    first_batch: Option<Bytes>,
+) -> BoxFuture<'_, Result<(), StorageError>> {
+    Box::pin(async move {
+        storage.remove_group(id).await?;
+        storage.forget_departed_groups(|departed| departed == id).await?;
+
+        make_only_voter(&storage.group(id), me, first_batch).await
+    })
 }
 
 /// Creates the replica of group `to` from this node's stopped replica of group `from`, with `me` as its only voter. All entries
@@ -234,9 +254,13 @@ async fn last_consistent_index(group: &GroupStorage, last_index: u64) -> Result<
 
 /// Makes `me` the only voter of a group on the disk of this stopped node. Durable on return, and may be repeated.
 ///
-/// Appends a membership entry in a term that no former voter has seen. When the node starts, it elects itself and
+/// Appends a membership entry and `first_batch`, in a term that no former voter has seen. When the node starts, it elects itself and
 /// commits all entries on its disk.
-async fn make_only_voter(group: &GroupStorage, me: Voter) -> Result<(), StorageError> {
+async fn make_only_voter(
+    group: &GroupStorage,
+    me: Voter,
+    first_batch: Option<Bytes>,
+) -> Result<(), StorageError> {
     let last = group.last();
     let last_vote = group.vote().and_then(|vote| codec::decode_vote(vote.into()).ok());
     let last_term = last_vote.map_or(0, |vote| vote.leader_id.term).max(last.map_or(0, |last| last.term));
@@ -244,8 +268,15 @@ async fn make_only_voter(group: &GroupStorage, me: Voter) -> Result<(), StorageE
     // Save the vote first: a replica must not have entries of a term later than that of its vote.
     let leader_id = LeaderId { term: id.term, voted_for: me };
     group.save_vote(codec::encode_vote(&Vote { leader_id, committed: false })).await?;
+
     let (bytes, has_block) = codec::encode_payload(&Payload::Membership(only_voter(me)));
-    group.append(vec![Record { id, has_block, bytes }], Box::new(drop))?;
+    let mut records = vec![Record { id, has_block, bytes }];
+    records.extend(first_batch.map(|bytes| Record {
+        id: LogId { index: id.index + 1, ..id },
+        has_block: false,
+        bytes,
+    }));
+    group.append(records, Box::new(drop))?;
     group.sync().await
 }
 

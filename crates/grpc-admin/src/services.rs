@@ -97,6 +97,7 @@ service! {
     drain(DrainRequest) -> DrainResponse;
     undrain(UndrainRequest) -> UndrainResponse;
     remove_node(RemoveNodeRequest) -> RemoveNodeResponse;
+    set_replicas(SetReplicasRequest) -> SetReplicasResponse;
     recover_group(RecoverGroupRequest) -> RecoverGroupResponse;
     list_connections(ListConnectionsRequest) -> ListConnectionsResponse;
     close_connection(CloseConnectionRequest) -> CloseConnectionResponse;

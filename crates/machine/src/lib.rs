@@ -104,4 +104,4 @@ pub use system::users::{
     AccessChange, Grant, PasswordHash, RoleRecord, TopicPermission, TopicPermissionChange, UserChange,
     UserRecord,
 };
-pub use system::{Drain, Move, NamespaceView, NodeStatus, Placement, RecoverySource, System};
+pub use system::{Drain, Move, NamespaceView, NodeStatus, Placement, RecoverySource, ReplicaCount, System};

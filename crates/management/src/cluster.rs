@@ -121,8 +121,12 @@ pub(crate) async fn get_memory(request: &ApiRequest<'_>, name: &str) -> Reply {
     ok(&json!({ "memory": "not_available" }))
 }
 
+/// Leaves out the standbys, except this node. RabbitMQ's tools would take the alarm or absence of one for an outage.
 pub(crate) async fn status(request: &ApiRequest<'_>) -> Result<v1::StatusResponse, Refusal> {
-    Box::pin(request.admin.status(&v1::StatusRequest {})).await
+    let mut status = Box::pin(request.admin.status(&v1::StatusRequest {})).await?;
+
+    status.nodes.retain(|node| !node.standby || node.id == request.me().get());
+    Ok(status)
 }
 
 async fn nodes(request: &ApiRequest<'_>) -> Result<Vec<Json>, Refusal> {

@@ -30,7 +30,10 @@ pub(crate) async fn check(request: &ApiRequest<'_>, path: &[&str]) -> Reply {
             )
         }
         ["virtual-hosts" | "is-in-service" | "ready-to-serve-clients"] => {
-            request.api.broker.unready_reason().map(|reason| json!({ "reason": reason }))
+            let broker = &request.api.broker;
+            let as_standby =
+                broker.is_standby().then(|| "the node is a standby, which serves no clients".to_owned());
+            as_standby.or_else(|| broker.unready_reason()).map(|reason| json!({ "reason": reason }))
         }
         ["certificate-expiration", count, unit] => find_expiring_certificate(request, count, unit)?,
         ["port-listener", port] => return check_port(request, port),

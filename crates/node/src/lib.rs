@@ -11,9 +11,9 @@ pub use quorate_broker::{
     AddressRange, AdvertiseConfig, AllowRule, AmqpConfig, AuthConfig, BackupCheck, BoundPort, Config,
     ConfigError, DefaultUser, Environment, EnvironmentError, ExposureError, Failure, IdentityError,
     LinksConfig, ListenConfig, MqttConfig, NameMatcher, PeerPortError, Protocol, RebuildError,
-    RecoverableGroup, Recovery, RecoveryError, StartError, SystemClock, TlsConfig, TokenKeys, TokenKeysError,
-    TraceConfig, WAITING_TO_DRAIN, cancel_rebuild, connect_as_node, exchange_kind, request_rebuild,
-    typed_binding,
+    RecoverableGroup, Recovery, RecoveryError, RecoveryOptions, StartError, SystemClock, TlsConfig,
+    TokenKeys, TokenKeysError, TraceConfig, WAITING_TO_DRAIN, cancel_rebuild, connect_as_node, exchange_kind,
+    request_rebuild, typed_binding,
 };
 pub use quorate_consensus::ConsensusOptions;
 pub use quorate_storage::{DiskOpenError, Mirror, StorageOptions};

@@ -13,6 +13,24 @@ image:
 replicas: 3
 # The number of nodes that form the cluster; all of them must be up for that. Never change it after the first installation.
 firstNodes: 3
+# The ID of the first node. Its pod has the number below: node 11 runs in quorate-10. Never change it after the first installation.
+firstNodeId: 1
+
+# Another release that belongs to the same Quorate cluster: see docs/operations/standby.md. Needs tls.enabled.
+otherRegion:
+  # The DNS domain of its pods, such as quorate-peers.quorate-west.svc.cluster.local.
+  domain: ""
+  # The address ranges of its pods, for the network policy.
+  networks: []
+  # The IDs of its nodes through which this release joins the cluster. The release then never forms a cluster, and cert-manager uses a
+  # copy of the other release's Secret NAME-ca. Empty: this release forms the cluster.
+  join: []
+
+# Run one standby, which copies all data and serves no applications. Needs replicas: 1 and otherRegion.join.
+standby: false
+# Stop the standby, and run `quorate cluster recover` on its volume in the Job NAME-promotion-STEP. The steps are plan, apply, and
+# start-empty, which is apply with --start-empty.
+promotion: ""
 
 # The DNS domain of the Kubernetes cluster.
 clusterDomain: cluster.local
@@ -56,7 +74,7 @@ podServices:
   type: LoadBalancer
   # {pod} and {index} are replaced, as in advertisedAddress.
   annotations: {}
-  # The node ports of pod 0, such as {amqps: 30670}; the other pods use the following ports. Kubernetes chooses the others.
+  # The node ports of the first pod, such as {amqps: 30670}; the other pods use the following ports. Kubernetes chooses the others.
   firstNodePorts: {}
   loadBalancerSourceRanges: []
 

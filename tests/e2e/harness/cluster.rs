@@ -229,8 +229,8 @@ impl Cluster {
         described.queue.and_then(|s| s.counters).context("the queue has no counters")
     }
 
-    /// Waits until every group has all its voters (three, or one per node in a smaller cluster) and all its replicas
-    /// have the same state.
+    /// Waits until every group has all its voters (its replica count, or one per node in a smaller cluster) and all its
+    /// replicas have the same state.
     pub async fn wait_converged(&self) -> Result<StatusResponse> {
         wait_until("all replicas to be voters with the same state", async || {
             let status = self.status().await?;
@@ -243,7 +243,8 @@ impl Cluster {
                 ensure!(voters == target, "group {} has the voters {voters:?}", group.id);
                 // All founding nodes vote in the system group.
                 let has_all_nodes = target == nodes && (nodes.len() <= 3 || group.id == 0);
-                let is_complete = has_all_nodes || (nodes.len() > 3 && target.len() == 3);
+                let replicas = usize::try_from(group.required_replicas)?.max(3);
+                let is_complete = has_all_nodes || (nodes.len() > 3 && target.len() == replicas);
                 ensure!(
                     is_complete && target.is_subset(&nodes),
                     "group {} has the target voters {target:?}",

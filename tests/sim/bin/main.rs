@@ -20,7 +20,7 @@ const SEEDS_PER_BUG: u64 = 300;
 
 /// Simulate whole clusters under random faults. The same seed always gives the same run.
 ///
-/// Each run forms a three-node cluster, injects faults while clients use it, ends all faults, waits for the cluster to
+/// Each run forms a cluster, injects faults while clients use it, ends all faults, waits for the cluster to
 /// become idle, and checks the invariants. Exits with status 1 if an invariant is violated.
 #[derive(Debug, Parser)]
 struct Arguments {

@@ -1,13 +1,14 @@
 //! Faults that lose or corrupt stored data.
 //!
-//! Except for torn writes, they hit one node at a time, because Quorate only guarantees to survive damage to a
-//! minority.
+//! Except for torn writes, they hit only a minority of the voters at a time, because Quorate guarantees no more.
 
 use super::{FaultKind, Undo};
 use crate::cluster::ProcessState;
+use crate::plan::NODES;
 use crate::rng::Rng;
 use crate::world::World;
 use quorate_storage::SimDisk;
+use quorate_types::simulation;
 
 pub(super) fn inject(world: &mut World<'_>, kind: FaultKind, rng: &mut Rng) -> Option<String> {
     let node_index = world
@@ -61,7 +62,23 @@ pub(super) fn inject(world: &mut World<'_>, kind: FaultKind, rng: &mut Rng) -> O
     }
     let downtime = rng.ms(20, 1_000);
     world.undo_after(downtime, Undo::Start(node_index));
-    Some(format!("{host}: {description}"))
+
+    let second = (kind == FaultKind::Wipe && world.plan.voters > NODES).then(|| wipe_another(world, rng));
+    Some(format!("{host}: {description}{}", second.flatten().unwrap_or_default()))
+}
+
+fn wipe_another(world: &mut World<'_>, rng: &mut Rng) -> Option<String> {
+    let node_index = rng.pick(&world.running_nodes())?;
+    world.try_impair(node_index)?;
+    simulation::reached("two disks lost at once");
+
+    let node = world.cluster.node(node_index);
+    node.cut_power(&mut world.sim);
+    node.wipe();
+
+    let description = format!(", and that of {}", node.host);
+    world.undo_after(rng.ms(20, 1_000), Undo::Start(node_index));
+    Some(description)
 }
 
 /// Damages a closed segment of a node that continues to run. A lost sector may also be in the log's last write.

@@ -12,8 +12,8 @@ pub(super) fn inject(world: &mut World<'_>, kind: FaultKind, rng: &mut Rng) -> O
         return Some(format!("{} is asked to transfer leadership", node.host));
     }
     let leader = world.shard_leader()?;
-    let others: Vec<usize> =
-        world.running_nodes().into_iter().filter(|node_index| *node_index != leader).collect();
+    let mut others = world.running_nodes();
+    others.retain(|node_index| *node_index != leader && !world.cluster.node(*node_index).is_standby);
     let node_index = rng.pick(&others)?;
     // With one voter removed, damage to another node would affect a majority.
     world.try_impair(node_index)?;

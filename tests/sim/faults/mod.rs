@@ -80,7 +80,7 @@ pub enum FaultKind {
     DeletedFiles,
     /// The row store is corrupted.
     DamagedStore,
-    /// A node restarts with an empty disk, so its replicas must be replaced.
+    /// A node restarts with an empty disk, so its replicas must be replaced. Of five nodes, two do.
     Wipe,
     /// A wall clock jumps.
     ClockJump,

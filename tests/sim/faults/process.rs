@@ -60,10 +60,10 @@ fn crash(world: &mut World<'_>, node_index: usize, how: Crash) {
     }
 }
 
-/// Starts a node, if it is down.
+/// Starts a node that is down, unless it is retired.
 pub(super) fn start(world: &mut World<'_>, node_index: usize) {
     let node = world.cluster.node(node_index);
-    if node.process() == ProcessState::Down {
+    if node.process() == ProcessState::Down && !node.retired.get() {
         node.start(&mut world.sim);
     }
 }

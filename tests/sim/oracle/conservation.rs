@@ -14,7 +14,7 @@ pub(super) fn check_replica_quickly(node: &str, group: &Group) -> Result<(), Vio
 }
 
 /// Runs all of the state machine's consistency checks on one replica.
-pub(super) fn check_replica(node: &str, group: &Group) -> Result<(), Violation> {
+pub(crate) fn check_replica(node: &str, group: &Group) -> Result<(), Violation> {
     check_state_machine(node, group, Machine::check)
 }
 

@@ -13,7 +13,7 @@ use quorate_types::{QueueName, TopicName};
 /// Describes why the cluster is not idle yet, or returns `None` if it is. The liveness check requires `None` within a
 /// time limit.
 pub(crate) fn pending_work(cluster: &Cluster, oracle: &Oracle) -> Option<String> {
-    for node in &cluster.nodes {
+    for node in cluster.active() {
         if node.process() != ProcessState::Up {
             return Some(format!("{} is not running", node.host));
         }
@@ -122,7 +122,7 @@ fn dead_or_evicted_messages(cluster: &Cluster, oracle: &mut Oracle) -> MessageSe
 }
 
 fn replicas_by_node(cluster: &Cluster) -> Vec<(String, Vec<Group>)> {
-    cluster.nodes.iter().map(|n| (n.host.clone(), n.groups())).collect()
+    cluster.active().map(|n| (n.host.clone(), n.groups())).collect()
 }
 
 /// The name, node and counters of every queue that is known to exist, for every node.

@@ -6,7 +6,7 @@
 
 mod acked;
 mod backlog;
-mod conservation;
+pub(crate) mod conservation;
 mod content;
 mod dead_letters;
 mod duplicates;
@@ -36,6 +36,8 @@ pub(crate) use queues::{ChannelHistory, Queue, Source};
 use crate::determinism;
 use crate::trace;
 use quorate_amqp::client::Delivery;
+use quorate_machine::Machine;
+use quorate_types::NodeId;
 use quorate_types::simulation::{self, Fact};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -134,6 +136,32 @@ impl Oracle {
     pub(crate) fn record_recovery(&mut self) {
         self.check_new_facts();
         self.raft.record_recovery();
+    }
+
+    /// Tells the checks that a node's copies do not count for a majority.
+    pub(crate) fn record_standby(&mut self, node: NodeId) {
+        self.raft.standby = Some(node);
+    }
+
+    /// Checks that a state that a recovery would keep is one that the group's log once produced.
+    pub(crate) fn check_recoverable(&mut self, machine: &Machine) {
+        self.check_new_facts();
+        if let Some(id) = machine.applied() {
+            self.check(self.raft.check_produced(machine.group(), id, machine.hash()));
+        }
+    }
+
+    /// Forgets what the clients have observed, because a promoted standby continues from an earlier moment.
+    pub(crate) fn record_promotion(&mut self) {
+        self.record_recovery();
+
+        let earlier = std::mem::take(self);
+        *self = Self {
+            raft: earlier.raft,
+            expiry: earlier.expiry,
+            violation: earlier.violation,
+            ..Self::default()
+        };
     }
 
     /// Checks the current state of a replica.

@@ -28,6 +28,10 @@ pub(super) struct RaftChecker {
     logs_before_truncation: BTreeMap<(Voter, GroupId), Vec<BTreeMap<u64, u64>>>,
     /// The cluster was recovered from one node, which is a majority until the others have joined again.
     recovered: bool,
+    /// The last entry of each log at its first start after a recovery, which has appended entries while the node was down.
+    recovered_ends: BTreeMap<(Voter, GroupId), LogId>,
+    /// A node whose copies do not count for a majority.
+    pub(super) standby: Option<NodeId>,
 }
 
 /// An entry that some replica has applied, which implies that it is committed.
@@ -71,9 +75,9 @@ impl RaftChecker {
                     *log = restored;
                 }
                 drop(log.split_off(&last.map_or(0, |last| last.index + 1)));
-                if self.recovered {
-                    // The recovery has appended an entry while the node was down.
-                    log.extend(last.map(|last| (last.index, last.term)));
+                if let Some(last) = last.filter(|_| self.recovered) {
+                    log.insert(last.index, last.term);
+                    self.recovered_ends.entry((voter, group)).or_insert(last);
                 }
                 if let Some(purged) = purged {
                     *log = log.split_off(&purged.index);
@@ -94,6 +98,15 @@ impl RaftChecker {
     /// Forgets what was committed, because a recovery gives up the entries that the surviving node does not have.
     pub(super) fn record_recovery(&mut self) {
         *self = Self { logs: std::mem::take(&mut self.logs), recovered: true, ..Self::default() };
+    }
+
+    /// Checks that a leader has written the entry `id`. If the entry was committed, `state` must be the hash that it produced.
+    pub(super) fn check_produced(&self, group: GroupId, id: LogId, state: u64) -> Result<(), Violation> {
+        let applied = self.applied.get(&(group, id.index)).filter(|applied| applied.term == id.term);
+        if self.entries.contains_key(&(group, id)) && applied.is_none_or(|applied| applied.state == state) {
+            return Ok(());
+        }
+        Err(violation(format!("the log of group {group} never produced the state {state:x} at entry {id}")))
     }
 
     fn check_append(
@@ -127,12 +140,13 @@ impl RaftChecker {
                 known.term, id.index, known.state
             )));
         }
-        // With three nodes, every possible majority includes two nodes, even in a joint configuration.
+        // With three or more voters, every possible majority includes two nodes, even in a joint configuration.
         let nodes: BTreeSet<NodeId> = self
             .logs
             .keys()
             .filter(|(replica, in_group)| *in_group == group && self.has_entry(*replica, group, id))
             .map(|(replica, _)| replica.node)
+            .filter(|node| Some(*node) != self.standby)
             .collect();
         if first && nodes.len() < 2 && !self.recovered {
             return Err(violation(format!(
@@ -146,7 +160,12 @@ impl RaftChecker {
     fn has_entry(&self, voter: Voter, group: GroupId, id: LogId) -> bool {
         let Some(log) = self.logs.get(&(voter, group)) else { return false };
         let purged = log.first_key_value().is_some_and(|(first, _)| *first > id.index);
-        purged || log.get(&id.index) == Some(&id.term)
+        let is_appended_by_recovery = self
+            .recovered_ends
+            .get(&(voter, group))
+            .is_some_and(|end| end.term == id.term && id.index <= end.index);
+
+        purged || is_appended_by_recovery || log.get(&id.index) == Some(&id.term)
     }
 
     fn check_vote(
@@ -180,7 +199,7 @@ impl RaftChecker {
         let committed = self.applied.range((group, first.unwrap_or(0))..=(group, u64::MAX));
         for ((_, index), entry) in committed.filter(|(_, entry)| entry.committed_by < term) {
             let entry_term = entry.term;
-            if log.and_then(|log| log.get(index)) != Some(&entry_term) {
+            if !self.has_entry(voter, group, LogId { term: entry_term, index: *index }) {
                 return Err(violation(format!(
                     "leader completeness: {voter} leads group {group} in term {term} without entry {entry_term}:{index}; its log begins at {first:?} and has term {:?} there",
                     log.and_then(|log| log.get(index))

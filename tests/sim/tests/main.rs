@@ -15,12 +15,14 @@ mod pressure;
 mod rare_faults;
 mod reconnects;
 mod regressions;
+mod replicas;
 mod restores;
 mod routing;
 mod runner;
 mod seeds;
 mod shards;
 mod sick_nodes;
+mod standby;
 
 use quorate_fuzz::is_full_run;
 use quorate_sim::{Pool, Report};

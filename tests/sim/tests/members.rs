@@ -13,20 +13,20 @@ use std::time::Duration;
 /// A drain duration that is longer than any scenario.
 const DRAIN_DURATION: Duration = Duration::from_secs(600);
 
-async fn prepare(client: Client) -> Result<(), CallError> {
+pub(crate) async fn prepare(client: Client) -> Result<(), CallError> {
     client.create_topic("t", v1::TopicConfig::default()).await?;
     client.create_queue("s", Default::default(), &[("t", "#")]).await?;
     client.create_namespace("n", 3).await.map(drop)
 }
 
 /// A call can time out, because a simulated client waits no longer for a node than that node waits for the lost one.
-fn remove_lost_node(scenario: &mut Scenario, node: u64) {
+pub(crate) fn remove_lost_node(scenario: &mut Scenario, node: u64) {
     let mut remove = || scenario.run_client(async move |client: Client| client.remove_node(node).await);
     assert!((0..10).any(|_| remove().is_ok()));
 }
 
 /// Publishes `count` messages, one every 5 ms, and fails unless all are confirmed.
-async fn publish_steadily(client: Client, count: u64) -> Result<(), PublishError> {
+pub(crate) async fn publish_steadily(client: Client, count: u64) -> Result<(), PublishError> {
     let publisher = client.publisher(PublisherOptions::default());
     let mut confirmations = Vec::new();
     for at in 0..count {
@@ -40,7 +40,7 @@ async fn publish_steadily(client: Client, count: u64) -> Result<(), PublishError
 }
 
 /// Consumes `count` distinct messages and returns their numbers in order of first delivery.
-async fn consume(client: Client, count: u64) -> Vec<u64> {
+pub(crate) async fn consume(client: Client, count: u64) -> Vec<u64> {
     let mut consumer = client.consume("s", ConsumerOptions::default()).await.unwrap();
     let (mut seen, mut order) = (BTreeSet::new(), Vec::new());
     while (order.len() as u64) < count {
@@ -64,7 +64,7 @@ fn is_placed_on(scenario: &Scenario, seen_by: u64, nodes: &[u64]) -> bool {
     is_placed == Some(true)
 }
 
-fn is_member(scenario: &Scenario, seen_by: u64, node: u64) -> bool {
+pub(crate) fn is_member(scenario: &Scenario, seen_by: u64, node: u64) -> bool {
     scenario.system(seen_by, |system| system.node(NodeId::new(node)).is_some()) == Some(true)
 }
 

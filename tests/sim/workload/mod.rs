@@ -130,8 +130,8 @@ impl Shared {
 
     /// Creates a client that knows all nodes, or only the given one.
     pub(crate) fn client(&self, rng: &mut Rng, only: Option<u64>) -> Option<Client> {
-        let nodes: Vec<String> = (1..=NODES)
-            .filter(|n| only.is_none_or(|only| only == *n))
+        let nodes: Vec<String> = only
+            .map_or(1..=NODES, |only| only..=only)
             .map(|n| format!("{}:{CLIENT_PORT}", host(NodeId::new(n))))
             .collect();
         let options = ClientOptions {

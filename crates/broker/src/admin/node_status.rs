@@ -14,7 +14,7 @@ use crate::observe::queue_report::{QueueReport, QueueSelection};
 use crate::observe::sessions::is_mqtt_session;
 use crate::observe::stats::{GroupStats, NodeStats};
 use parking_lot::Mutex;
-use quorate_consensus::{Group, Registry};
+use quorate_consensus::{Group, Lag, Registry};
 use quorate_machine::{Machine, NodeRecord, Shard, System};
 use quorate_storage::Storage;
 use quorate_types::{GroupId, LAG_MAX, Millis, NodeId};
@@ -222,8 +222,39 @@ impl NodeStatus {
             pending_bytes,
             pending_bytes_max,
             storage: self.storage.stats(),
+            standby_lags: self.standby_lags(),
             groups,
         }
+    }
+
+    /// The age of the oldest operation that a standby lacks in a group. `None` if this node does not lead the group, or does not
+    /// know the lag.
+    pub(crate) fn lag_of(&self, standby: &NodeRecord, group: &Group) -> Option<Duration> {
+        match group.lag_of(standby.voter()) {
+            Lag::None => Some(Duration::ZERO),
+            Lag::Since(written_at) => {
+                let now = self.wall_clock().max(group.estimated_time());
+                Some(Duration::from_millis(now.get().saturating_sub(written_at.get())))
+            }
+            Lag::Unknown => None,
+        }
+    }
+
+    fn standby_lags(&self) -> BTreeMap<NodeId, Option<Duration>> {
+        let mut groups = self.registry.groups();
+        groups.retain(|group| group.leading_term().is_some());
+        // Otherwise a standby would report no lag for itself after its cluster is lost.
+        if groups.is_empty() {
+            return BTreeMap::new();
+        }
+
+        let longest_lag = |standby: &NodeRecord| {
+            groups
+                .iter()
+                .try_fold(Duration::ZERO, |longest, group| Some(longest.max(self.lag_of(standby, group)?)))
+        };
+        let standbys = self.state.read(System::standbys).unwrap_or_default();
+        standbys.iter().map(|standby| (standby.node, longest_lag(standby))).collect()
     }
 
     pub(crate) fn namespaces_over_share(&self) -> Vec<String> {
@@ -270,7 +301,7 @@ impl NodeStatus {
 /// other nodes are learners. A node to which a group is moving is a learner too.
 fn should_vote(system: &System, group: &Group, node: NodeId) -> bool {
     match group.id() {
-        GroupId::SYSTEM => system.system_voters(&group.members().voting_nodes()).contains(&node),
+        GroupId::SYSTEM => system.system_voters(&group.voting_nodes()).contains(&node),
         id => system.placement(id).is_some_and(|placement| placement.nodes.contains(&node)),
     }
 }

@@ -30,7 +30,7 @@ pub(crate) async fn renew_token(
     let mut headers = HeaderMap::new();
     headers.insert(CALLER_HEADER, identity);
 
-    let mut others = local.state.read(|system| system.nodes()).unwrap_or_default();
+    let mut others = local.state.read(|system| system.serving_nodes()).unwrap_or_default();
     others.retain(|record| record.node != local.me());
     let calls =
         others.iter().map(|record| renew_on(&local.gateway, record, &request.renewal_id, headers.clone()));

@@ -158,6 +158,11 @@ impl Broker {
         }
     }
 
+    /// Whether the node is a standby, which serves no applications even when it is ready.
+    pub fn is_standby(&self) -> bool {
+        self.0.services.get().is_some_and(|services| services.cluster.local.gateway.is_standby())
+    }
+
     /// When a periodic task should run next. The tasks of an idle node wake up together, which saves CPU time.
     pub fn next_tick(&self, interval: Duration) -> Instant {
         match self.0.services.get() {

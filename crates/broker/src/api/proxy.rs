@@ -35,9 +35,9 @@ impl Proxy {
     /// Returns the channel for the calls of `user` to the node at `address`.
     ///
     /// # Errors
-    /// `UNAVAILABLE` while this node is draining.
+    /// `UNAVAILABLE` while this node serves no clients.
     pub fn channel(&self, user: &str, address: &str) -> Result<Channel, Refusal> {
-        self.gateway.check_draining()?;
+        self.gateway.check_serving()?;
 
         let mut pools = self.pools.lock();
         if pools.len() >= USERS_MAX && !pools.contains_key(user) {
@@ -67,7 +67,10 @@ impl Proxy {
     /// Keeps `has_all_groups` up to date with the placement of groups, until the node stops.
     pub(crate) async fn follow_placement(self: Arc<Self>) {
         let me = self.gateway.me().node;
-        let has_all = move |system: &System| system.groups().iter().all(|placed| placed.nodes.contains(&me));
+        let has_all = move |system: &System| {
+            // A standby answers or refuses each call itself.
+            system.is_standby(me) || system.groups().iter().all(|placed| placed.nodes.contains(&me))
+        };
         let state = self.state.clone();
         state.follow(has_all, |has_all| self.has_all_groups.store(has_all, Ordering::Relaxed)).await;
     }

@@ -76,7 +76,7 @@ impl Broker {
         let namespace = self.namespace(client, namespace).await?;
         let location = namespace.shards().given_or_only(None)?;
         let gateway = &namespace.gateway;
-        gateway.check_draining()?;
+        gateway.check_serving()?;
 
         let targets = gateway.nodes_with_replicas(&[location.group]);
         let Some((Handover { protocol, state }, (last, preferred))) = handover.zip(targets.split_last())

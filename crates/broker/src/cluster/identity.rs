@@ -19,7 +19,7 @@ use thiserror::Error;
 /// the second only after the first is durable. So the first readable copy is never the older one.
 pub(crate) const COPY_PATHS: [&str; 2] = ["identity", "identity.copy"];
 /// Also changes with the set of files in a data directory, so that an older directory is not mistaken for a damaged one.
-const VERSION: u32 = 2;
+const VERSION: u32 = 3;
 
 /// The content of the files: JSON inside a checksummed envelope, so that an operator can read it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +41,10 @@ pub(crate) struct Identity {
     pub(crate) first: Vec<NodeRecord>,
     /// The last known nodes of the cluster. This node contacts them when it cannot read the replicated state.
     pub(crate) nodes: Vec<NodeRecord>,
+    /// The last known nodes that were removed from the cluster. The configuration may still list them as peers.
+    pub(crate) removed_nodes: Vec<NodeId>,
+    /// Whether `quorate cluster recover` has begun and not finished.
+    pub(crate) is_recovering: bool,
     /// The directory into which damaged data of the former incarnation is being moved. `None` when no move is in
     /// progress.
     pub(crate) moving_aside: Option<String>,
@@ -77,6 +81,9 @@ pub enum IdentityError {
         /// The error from reading the first unreadable copy.
         reason: String,
     },
+    /// The node would stop the other nodes with its new cluster ID, and could not serve in their place.
+    #[error("the recovery of this data directory was interrupted: run `quorate cluster recover` again")]
+    UnfinishedRecovery,
     /// The identity file is not valid JSON of the expected shape.
     #[error("cannot parse the identity file: {0}")]
     Format(#[from] serde_json::Error),
@@ -90,8 +97,8 @@ impl Identity {
     /// return.
     ///
     /// # Errors
-    /// [`IdentityError`] when the directory belongs to another node, when it holds data and no identity, or when the
-    /// disk fails.
+    /// [`IdentityError`] when the directory belongs to another node, when it holds data and no identity, when its
+    /// recovery was interrupted, or when the disk fails.
     pub(crate) async fn open(
         disk: &dyn Disk,
         node: NodeId,
@@ -102,6 +109,7 @@ impl Identity {
             Some(found) if found.node != node => {
                 return Err(IdentityError::WrongNode { found: found.node, expected: node });
             }
+            Some(found) if found.is_recovering => return Err(IdentityError::UnfinishedRecovery),
             Some(found) => found,
             None => Self::new(node, entropy),
         };
@@ -125,6 +133,8 @@ impl Identity {
             former_clusters: Vec::new(),
             first: Vec::new(),
             nodes: Vec::new(),
+            removed_nodes: Vec::new(),
+            is_recovering: false,
             moving_aside: None,
             has_log: false,
         }

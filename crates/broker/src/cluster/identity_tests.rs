@@ -68,7 +68,7 @@ async fn power_cut_at_any_moment_leaves_an_intact_copy() {
 
 #[tokio::test]
 async fn older_or_newer_format_is_not_reported_as_damage() {
-    for version in [1, 3] {
+    for version in [VERSION - 1, VERSION + 1] {
         let disk = SimDisk::new(1);
         let content = format!(r#"{{"version": {version}, "name": "one"}}"#);
         for path in COPY_PATHS {
@@ -78,4 +78,14 @@ async fn older_or_newer_format_is_not_reported_as_damage() {
         let error = open(&disk).await.unwrap_err();
         assert!(matches!(error, IdentityError::Version { found } if found == version), "{error}");
     }
+}
+
+#[tokio::test]
+async fn interrupted_recovery_keeps_the_node_from_starting_but_can_be_repeated() {
+    let disk = SimDisk::new(1);
+    let identity = Identity { is_recovering: true, ..formed(&disk).await };
+    identity.save(&*disk.mount()).await.unwrap();
+
+    assert!(matches!(open(&disk).await, Err(IdentityError::UnfinishedRecovery)));
+    assert_eq!(Identity::read(&*disk.mount()).await.unwrap(), Some(identity));
 }

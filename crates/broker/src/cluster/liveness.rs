@@ -201,7 +201,7 @@ impl Liveness {
 pub(crate) fn quorum_age(group: &Group) -> Option<Duration> {
     group.leading_term()?;
 
-    let is_only_voter = group.members().voters.len() == 1;
+    let is_only_voter = group.voting_nodes().len() == 1;
     if is_only_voter { Some(Duration::ZERO) } else { group.quorum_ack_age() }
 }
 

@@ -1,15 +1,25 @@
 //! `quorate cluster recover`: restarts a cluster from the data of one node, after a majority of its disks was lost.
+//! The recovery of a standby is its *promotion*.
 
 use crate::cluster::identity::{Identity, IdentityError};
 use crate::environment::Environment;
+use bytes::Bytes;
+use futures::future::join_all;
 use quorate_consensus::StartError;
-use quorate_consensus::recovery::GroupRecovery;
-use quorate_machine::{NamespaceView, System};
+use quorate_consensus::recovery::{GroupRecovery, start_empty};
+use quorate_machine::{
+    Envelope, LinkChange, NodeRecord, Op, Origin, Shard, ShardOp, System, SystemOp, entry,
+};
 use quorate_storage::{OpenError, Storage, StorageError};
-use quorate_types::{ClusterId, GroupId, Millis, NodeId};
+use quorate_types::{ClusterId, GroupId, Millis, NodeId, ShardPlace, Shards};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 use thiserror::Error;
+use tokio::time::timeout;
+
+/// A node counts as lost if it accepts no connection within this time, which allows for one lost packet.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The opened data directory of a stopped node, from which a cluster can be recovered. Until [`Recovery::run`] is
 /// called, the directory is changed no more than by a normal start of the node.
@@ -17,9 +27,19 @@ pub struct Recovery {
     environment: Environment,
     identity: Identity,
     storage: Storage,
-    plans: Vec<GroupRecovery>,
+    /// The newest state of the system group on this disk.
+    system: System,
+    plans: BTreeMap<GroupId, GroupRecovery>,
     groups: Vec<RecoverableGroup>,
-    missing_groups: Vec<(GroupId, String)>,
+}
+
+/// The choices of an operator for a recovery.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RecoveryOptions {
+    /// Removes all other nodes from the cluster, and pauses all links. A promotion always does so.
+    pub forget_others: bool,
+    /// Lets the [missing groups](Recovery::missing) start without data when the other nodes are removed.
+    pub start_empty: bool,
 }
 
 /// A group that can be recovered.
@@ -61,6 +81,24 @@ pub enum RecoveryError {
         "the data directory has no replica of the system group, without which no cluster can run: recover from another node"
     )]
     NoSystemGroup,
+    /// A standby is not promoted while its cluster may still run.
+    #[error(
+        "node {node} accepts connections at {address}, so the cluster may still run and confirm messages. Stop all its nodes and standbys, or block this machine's access to them, and repeat the command"
+    )]
+    NodeAnswers {
+        /// The node that has answered.
+        node: NodeId,
+        /// Its peer address.
+        address: String,
+    },
+    /// Groups would lose all their data, and the operator has not agreed.
+    #[error(
+        "{count} group(s) have no replica on this node. Add --start-empty to continue without their queues and messages"
+    )]
+    MissingGroups {
+        /// The number of these groups.
+        count: usize,
+    },
     /// The data cannot be opened.
     #[error("the data directory cannot be opened: {0}")]
     Open(#[from] OpenError),
@@ -85,31 +123,56 @@ impl Recovery {
         if identity.cluster.is_none() {
             return Err(RecoveryError::Empty);
         }
+
         let (disk, store) = (Arc::clone(&environment.disk), Arc::clone(&environment.store));
         let (storage, cuts_by_group) = Storage::salvage(disk, store).await?;
-        let (mut plans, mut groups, mut names) = (Vec::new(), Vec::new(), BTreeMap::new());
-        // The system group comes first. It has the names of the namespaces, which the later groups need.
-        for (id, cut) in cuts_by_group {
-            let Some(plan) = GroupRecovery::plan(&storage, id, cut).await? else { continue };
-            let state = plan.newest_state().await?;
-            names.extend(state.system().into_iter().flat_map(namespaces));
-            let damaged_entries =
-                state.live_blocks().iter().filter(|index| plan.lost_blocks.contains(index)).count();
-            groups.push(RecoverableGroup {
-                id,
-                namespace: names.remove(&id).unwrap_or_default(),
-                last_index: plan.last_index,
-                written: Some(state.now()).filter(|time| time.get() > 0),
-                damaged_entries,
-                cut_entries: plan.cut_entries,
-            });
-            plans.push(plan);
+        let mut recovery = Self {
+            environment,
+            identity,
+            storage,
+            system: System::default(),
+            plans: BTreeMap::new(),
+            groups: Vec::new(),
+        };
+
+        // The system group comes first. It has the namespaces, which the later groups need.
+        for (id, cut_entries) in cuts_by_group {
+            recovery.plan_group(id, cut_entries).await?;
         }
-        if !groups.iter().any(|group| group.id == GroupId::SYSTEM) {
+        if recovery.system.nodes().is_empty() {
             return Err(RecoveryError::NoSystemGroup);
         }
-        let missing_groups = names.into_iter().collect();
-        Ok(Self { environment, identity, storage, plans, groups, missing_groups })
+        Ok(recovery)
+    }
+
+    async fn plan_group(&mut self, id: GroupId, cut_entries: u64) -> Result<(), RecoveryError> {
+        let Some(plan) = GroupRecovery::plan(&self.storage, id, cut_entries).await? else { return Ok(()) };
+        let state = plan.newest_state().await?;
+        if let Some(system) = state.system() {
+            self.system = system.clone();
+        }
+
+        // The end of a restore has reached the system group but not the shard, which could never be opened.
+        let namespace = self.system.namespace_of(id);
+        let is_open = namespace.is_some_and(|namespace| !self.system.is_restoring(namespace.id));
+        if is_open && state.shard().is_some_and(Shard::is_restoring) {
+            return Ok(());
+        }
+
+        self.groups.push(RecoverableGroup {
+            id,
+            namespace: namespace.map(|namespace| namespace.name.to_string()).unwrap_or_default(),
+            last_index: plan.last_index,
+            written: Some(state.now()).filter(|time| time.get() > 0),
+            damaged_entries: state
+                .live_blocks()
+                .iter()
+                .filter(|index| plan.lost_blocks.contains(index))
+                .count(),
+            cut_entries: plan.cut_entries,
+        });
+        self.plans.insert(id, plan);
+        Ok(())
     }
 
     /// The ID of the node that owns this directory.
@@ -122,49 +185,134 @@ impl Recovery {
         self.identity.cluster
     }
 
+    /// Whether the recovery promotes a standby. A node whose log ends before it has joined counts as one.
+    pub fn is_promotion(&self) -> bool {
+        self.system.is_standby(self.node()) || self.system.node(self.node()).is_none()
+    }
+
     /// The groups that have a replica on this disk, ordered by ID.
     pub fn groups(&self) -> &[RecoverableGroup] {
         &self.groups
     }
 
-    /// Groups without a replica on this disk, with their namespaces. They stay lost.
-    pub fn missing(&self) -> &[(GroupId, String)] {
-        &self.missing_groups
+    /// Groups without a usable replica on this disk, with their namespaces. They stay lost, unless they
+    /// [start empty](RecoveryOptions::start_empty).
+    pub fn missing(&self) -> Vec<(GroupId, String)> {
+        let groups = self.system.groups().into_iter().map(|placement| placement.group);
+        let missing = groups.filter(|id| self.groups.iter().all(|present| present.id != *id));
+
+        missing.filter_map(|id| Some((id, self.system.namespace_of(id)?.name.to_string()))).collect()
+    }
+
+    /// Checks that [`Self::run`] may proceed. For a promotion, this tries for a few seconds to connect to the other nodes.
+    ///
+    /// # Errors
+    /// [`RecoveryError::NodeAnswers`] or [`RecoveryError::MissingGroups`].
+    pub async fn check(&self, options: RecoveryOptions) -> Result<(), RecoveryError> {
+        if self.is_promotion()
+            && let Some(NodeRecord { node, peer_address, .. }) = self.answering_node().await
+        {
+            return Err(RecoveryError::NodeAnswers { node, address: peer_address });
+        }
+
+        let count = self.missing().len();
+        if self.forgets_others(options) && count > 0 && !options.start_empty {
+            return Err(RecoveryError::MissingGroups { count });
+        }
+        Ok(())
+    }
+
+    /// Whether a recovery with these options removes all other nodes from the cluster.
+    pub fn forgets_others(&self, options: RecoveryOptions) -> bool {
+        let is_repetition = !self.identity.former_clusters.is_empty() && self.system.nodes().len() == 1;
+
+        options.forget_others || self.is_promotion() || is_repetition
+    }
+
+    /// An accepted connection is enough. A node that is frozen, or refuses this node's certificate, may still serve again.
+    /// Another standby counts too, because it may have been promoted already.
+    async fn answering_node(&self) -> Option<NodeRecord> {
+        let others = self.system.nodes().into_iter().filter(|record| record.node != self.node());
+        let probes = others.map(|record| async move {
+            let connected =
+                timeout(PROBE_TIMEOUT, self.environment.connect.probe(&record.peer_address)).await;
+            matches!(connected, Ok(Ok(()))).then_some(record)
+        });
+
+        join_all(probes).await.into_iter().flatten().next()
     }
 
     /// Makes this node the only voter of all its groups, under a new cluster ID. Durable on return. An interrupted
     /// recovery can be repeated.
     ///
     /// # Errors
-    /// If writing to the disk fails.
-    pub async fn run(mut self) -> Result<ClusterId, RecoveryError> {
+    /// As [`Self::check`], in which case nothing is changed, or if writing to the disk fails.
+    pub async fn run(mut self, options: RecoveryOptions) -> Result<ClusterId, RecoveryError> {
+        if let Err(error) = self.check(options).await {
+            self.close().await;
+            return Err(error);
+        }
+
+        let me = self.identity.voter();
+        let forgets_others = self.forgets_others(options);
+        if forgets_others {
+            let others =
+                self.system.nodes().into_iter().map(|record| record.node).filter(|node| *node != me.node);
+            self.identity.removed_nodes = others.chain(self.system.removed_nodes()).collect();
+        }
+
         let (disk, entropy) = (&*self.environment.disk, &*self.environment.entropy);
         let number = u128::from(entropy.next_u64()) << 64 | u128::from(entropy.next_u64());
         let cluster = ClusterId::new(number);
         self.identity.former_clusters.extend(self.identity.cluster.replace(cluster));
         self.identity.first.clear();
+        self.identity.is_recovering = true;
         // Save the new cluster ID before changing the voters. From then on the former voters are ignored, so it is safe
         // for this node to decide alone.
         self.identity.save(disk).await?;
         self.storage.accept_salvage().await?;
-        for plan in self.plans {
-            plan.run(self.identity.voter()).await?;
+
+        if forgets_others {
+            for (id, _) in self.missing() {
+                start_empty(&self.storage, id, me, self.batch_for_only_node(id)).await?;
+            }
         }
+        // The system group comes last, so that the repetition of an interrupted promotion is a promotion too.
+        while let Some((id, plan)) = self.plans.pop_last() {
+            plan.run(me, forgets_others.then(|| self.batch_for_only_node(id)).flatten()).await?;
+        }
+
+        self.identity.is_recovering = false;
+        self.identity.save(disk).await?;
         self.storage.close().await;
         Ok(cluster)
+    }
+
+    /// The operations with which a group continues without the other nodes. They are part of the log before the node starts, so no
+    /// link can run first. `None` for a group that is deleted or being restored.
+    fn batch_for_only_node(&self, id: GroupId) -> Option<Bytes> {
+        let ops: Vec<Op> = if id == GroupId::SYSTEM {
+            vec![SystemOp::KeepOnlyNode { survivor: self.identity.voter() }.into()]
+        } else {
+            let namespace =
+                self.system.namespace_of(id).filter(|namespace| !self.system.is_restoring(namespace.id))?;
+            let shards = Shards::new(u32::try_from(namespace.groups.len()).ok()?).ok()?;
+            let (shard, _) = shards.numbers().zip(&namespace.groups).find(|(_, group)| **group == id)?;
+
+            // The log may end before the shard was opened.
+            let open =
+                ShardOp::OpenShard { revision: namespace.revision, place: ShardPlace { shard, shards } };
+            vec![open.into(), ShardOp::ChangeLink(LinkChange::PauseAll).into()]
+        };
+
+        // This timestamp leaves the log time as it is.
+        let envelopes: Vec<Envelope> =
+            ops.into_iter().map(|op| Envelope { origin: Origin::Unnumbered, op }).collect();
+        Some(entry::encode_parts(Millis::new(0), &envelopes, &[]))
     }
 
     /// Closes the directory without recovering.
     pub async fn close(self) {
         self.storage.close().await;
     }
-}
-
-/// The namespace of each shard.
-fn namespaces(system: &System) -> Vec<(GroupId, String)> {
-    let shards = |namespace: &NamespaceView| {
-        let name = namespace.name.to_string();
-        namespace.groups.clone().into_iter().map(move |group| (group, name.clone()))
-    };
-    system.namespaces().iter().flat_map(shards).collect()
 }

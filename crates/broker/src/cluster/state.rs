@@ -45,6 +45,16 @@ impl ClusterState {
         }
     }
 
+    /// Whether a node is a standby.
+    pub(crate) fn is_standby(&self, node: NodeId) -> bool {
+        self.read(|system| system.is_standby(node)) == Some(true)
+    }
+
+    /// Whether neither node is a standby. Only such nodes judge each other's health, because a distant network says little about it.
+    pub(crate) fn is_within_region(&self, one: NodeId, other: NodeId) -> bool {
+        !self.is_standby(one) && !self.is_standby(other)
+    }
+
     /// Whether a node is being drained.
     pub(crate) fn is_draining(&self, node: NodeId) -> bool {
         self.read(|system| system.drain().is_some_and(|drain| drain.node == node)) == Some(true)

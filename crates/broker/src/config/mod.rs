@@ -59,6 +59,9 @@ pub struct Config {
     /// Allows this node to be added to an existing cluster that does not know its ID. If the node is not in `peers`, it
     /// never forms a cluster. Default: off.
     pub join: bool,
+    /// Makes a node that joins a [standby](quorate_machine::NodeStatus::standby). It has no effect once the cluster knows the
+    /// node. Default: off.
+    pub standby: bool,
     /// The node's failure domain, such as a rack or a data centre. The replicas of a group are spread over as many
     /// zones as possible. Empty means no zone.
     pub zone: String,
@@ -66,7 +69,7 @@ pub struct Config {
     pub auto_create_topics: bool,
     /// A leader detaches a node's consumers after this long without a heartbeat from the node. Default 10 s.
     pub session_timeout: Duration,
-    /// How long a client's operation may wait for a majority before it fails with `NO_QUORUM`. Default 10 s.
+    /// How long a client's operation waits for a shard that answers nothing, before it fails with `NO_QUORUM`. Default 10 s.
     pub operation_timeout: Duration,
     /// Maximum bytes of in-flight publishes per publish stream. Default 16 MiB.
     pub connection_bytes_max: usize,
@@ -163,6 +166,9 @@ pub enum ConfigError {
         /// This node's ID.
         node: NodeId,
     },
+    /// `standby` is set for a node that could form a cluster.
+    #[error("a standby joins an existing cluster: set join, and list only other nodes in peers")]
+    StandbyMustJoin,
     /// `join` is set, but the peer list is empty.
     #[error("join is set but peers is empty: list the nodes of the cluster to join")]
     JoinWithoutPeers,
@@ -238,6 +244,7 @@ impl Default for Config {
             definitions_file: None,
             insecure: false,
             join: false,
+            standby: false,
             zone: String::new(),
             auto_create_topics: false,
             session_timeout: Duration::from_secs(10),
@@ -277,6 +284,9 @@ impl Config {
     pub fn validate(&self) -> Result<(), ConfigError> {
         if self.node.get() == 0 {
             return Err(ConfigError::NodeIdZero);
+        }
+        if self.standby && self.may_form_cluster() {
+            return Err(ConfigError::StandbyMustJoin);
         }
         if self.join && self.peers.is_empty() {
             return Err(ConfigError::JoinWithoutPeers);
@@ -392,6 +402,11 @@ mod tests {
         assert_eq!(unlisted.validate(), Err(ConfigError::NotAPeer { node: NodeId::new(1) }));
         let joins = Config { join: true, ..unlisted };
         assert_eq!((joins.validate(), joins.may_form_cluster()), (Ok(()), false));
+        assert_eq!(Config { standby: true, ..joins }.validate(), Ok(()));
+        assert_eq!(
+            Config { standby: true, ..Config::default() }.validate(),
+            Err(ConfigError::StandbyMustJoin)
+        );
         let alone = Config { join: true, ..Config::default() };
         assert_eq!(alone.validate(), Err(ConfigError::JoinWithoutPeers));
         let mut bad = Config::default();

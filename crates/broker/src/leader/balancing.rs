@@ -77,7 +77,7 @@ pub(crate) fn preferred_leader(system: &System, group: GroupId) -> Option<NodeId
     let voters: Option<Vec<_>> = namespace.groups.iter().map(|group| system.voters_of(*group)).collect();
     let namespace_id = usize::try_from(namespace.id.get()).ok()?;
 
-    spread_leaders(namespace_id, &voters?, system.nodes().len())?.get(shard).copied()
+    spread_leaders(namespace_id, &voters?, system.serving_nodes().len())?.get(shard).copied()
 }
 
 /// Chooses for each shard of a namespace the voter that leads the fewest of the shards before it. Other namespaces do not

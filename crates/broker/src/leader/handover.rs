@@ -31,6 +31,11 @@ impl Handover {
         node != self.me && self.liveness.silence_of(node) >= self.liveness.session_timeout()
     }
 
+    /// Whether another node has sent no recent heartbeat.
+    pub(super) fn is_silent(&self, node: NodeId) -> bool {
+        node != self.me && !self.liveness.heard_within(node, self.liveness.silence_max())
+    }
+
     /// Of the other voters that pass the filter, asks the one with the most entries to take over. A silent or draining
     /// node is chosen only if there is no other. Does not wait for the handover to finish.
     pub(crate) async fn to_matching(&self, group: &Group, is_eligible: impl Fn(&Voter) -> bool) {

@@ -56,6 +56,12 @@ pub(super) async fn run(term: &LeaderTerm, run_links: &RunLinks) {
             continue;
         }
 
+        // An entry of an earlier term may pause a link, as the last one of a promotion does.
+        if term.gateway.caught_up_replica(group, term.gateway.deadline()).await.is_err() {
+            sleep(CHECK_INTERVAL).await;
+            continue;
+        }
+
         let ended = term.gateway.stopping().child_token();
         let _ends_tasks = ended.clone().drop_guard();
         let own = Term {

@@ -64,9 +64,10 @@ fn pending_change(group: &Group, handover: &Handover) -> Option<Change> {
     let members = group.members();
     let mut desired = desired_members(&handover.state, group.id(), &members.voting_nodes())?;
     desired.postpone_lost_nodes(&members.voting_nodes(), |node| handover.is_lost(node));
-    let status = group.status();
+    desired.has_silent_voter = desired.voters.iter().any(|record| handover.is_silent(record.node));
+
     let change = next_change(&members.voters, &members.learners, members.is_changing, &desired, |v| {
-        is_caught_up(&status, v)
+        is_caught_up(&group.status(), v)
     });
     let has_moved = |record: &NodeRecord| {
         members.addresses.get(&record.voter()).is_some_and(|address| *address != record.peer_address)
@@ -77,15 +78,17 @@ fn pending_change(group: &Group, handover: &Handover) -> Option<Change> {
 }
 
 /// Returns a group's desired membership. Every node has a replica of group 0, so that it knows all placements, but only
-/// a few vote in it.
+/// a few vote in it. The standbys are learners of every group.
 fn desired_members(state: &ClusterState, group: GroupId, voting: &[NodeId]) -> Option<DesiredMembers> {
     state.read(|system| {
         let is_system = group == GroupId::SYSTEM;
         let voters = if is_system { system.system_voters(voting) } else { system.voters_of(group)?.to_vec() };
         let is_voter = |r: &NodeRecord| voters.contains(&r.node);
-        let (voters, others): (Vec<_>, Vec<_>) = system.nodes().into_iter().partition(is_voter);
-        let learners = if is_system { others } else { Vec::new() };
-        Some(DesiredMembers { voters, learners })
+        let (voters, mut learners): (Vec<_>, Vec<_>) = system.nodes().into_iter().partition(is_voter);
+        learners.retain(|other| {
+            is_system || (system.is_standby(other.node) && system.has_replica_on(group, other.node))
+        });
+        Some(DesiredMembers { voters, learners, has_silent_voter: false })
     })?
 }
 
@@ -110,6 +113,8 @@ struct DesiredMembers {
     voters: Vec<NodeRecord>,
     /// The nodes that should receive the log without voting.
     learners: Vec<NodeRecord>,
+    /// Whether one of the `voters` has sent no recent heartbeat.
+    has_silent_voter: bool,
 }
 
 impl DesiredMembers {
@@ -150,7 +155,9 @@ fn next_change(
     }
     let target: BTreeSet<Voter> = desired.voters.iter().map(NodeRecord::voter).collect();
     let is_ready = |v: &Voter| voters.contains(v) || (learners.contains(v) && has_caught_up(*v));
-    if !target.is_empty() && target.iter().all(is_ready) && (is_changing || target != *voters) {
+    // Five voters with two silent ones have a majority, but three of them might not.
+    let may_begin = target != *voters && !(target.len() < voters.len() && desired.has_silent_voter);
+    if !target.is_empty() && target.iter().all(is_ready) && (is_changing || may_begin) {
         return Some(Change::SetVoters(target));
     }
     let is_new_incarnation =
@@ -192,7 +199,7 @@ mod tests {
     }
 
     fn wanted(voters: &[NodeRecord]) -> DesiredMembers {
-        DesiredMembers { voters: voters.to_vec(), learners: Vec::new() }
+        DesiredMembers { voters: voters.to_vec(), ..DesiredMembers::default() }
     }
 
     fn set(voters: &[Voter]) -> BTreeSet<Voter> {
@@ -288,11 +295,28 @@ mod tests {
     }
 
     #[test]
+    fn five_voters_become_three_only_while_all_three_answer() {
+        let five = (1..=5).map(|node| voter(node, 1)).collect();
+        let three = set(&[voter(1, 1), voter(2, 1), voter(3, 1)]);
+        let mut desired = wanted(&[record(1, 1), record(2, 1), record(3, 1)]);
+        desired.learners.push(record(9, 1));
+        assert_eq!(next_change(&five, &set(&[]), false, &desired, |_| true), Some(Change::SetVoters(three)));
+
+        // Other changes do not wait.
+        desired.has_silent_voter = true;
+        assert_eq!(
+            next_change(&five, &set(&[]), false, &desired, |_| true),
+            Some(Change::AddLearner(record(9, 1)))
+        );
+    }
+
+    #[test]
     fn missing_learners_are_added_and_unknown_ones_removed() {
         let voters = set(&[voter(1, 1), voter(2, 1), voter(3, 1)]);
         let desired = DesiredMembers {
             voters: vec![record(1, 1), record(2, 1), record(3, 1)],
             learners: vec![record(4, 4), record(5, 5)],
+            has_silent_voter: false,
         };
         let next = |learners: &[Voter]| next_change(&voters, &set(learners), false, &desired, |_| false);
         assert_eq!(next(&[voter(4, 4)]), Some(Change::AddLearner(record(5, 5))));

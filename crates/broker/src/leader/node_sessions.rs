@@ -109,7 +109,7 @@ impl SessionWatch<'_> {
 
         Some(NodeFailure {
             last_index: failure.map_or_else(|| self.last_index_of(node), |failure| failure.last_index),
-            has_exited: health.is_exit_confirmed(node, &self.term.group.members().voting_nodes())
+            has_exited: health.is_exit_confirmed(node, &self.term.group.voting_nodes())
                 && !simulation::bug_enabled("an exited node keeps its clients"),
         })
     }

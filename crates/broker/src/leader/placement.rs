@@ -61,7 +61,7 @@ impl LeaderTasks {
         let Some((from, to)) = planned.flatten() else { return };
 
         // A lost node that was in the placement before, and has no vote, is not part of this move.
-        let voting = group.members().voting_nodes();
+        let voting = group.voting_nodes();
         let mut voters = to.clone();
         voters.retain(|node| voting.contains(node) || !from.contains(node) || !self.handover.is_lost(*node));
         if !has_exact_voters(group, &voters) {

@@ -139,7 +139,7 @@ impl LeaderTasks {
         let group = &term.group;
         let (due, now) = group.read(|m| (m.next_due(), m.now()));
         let due = due?;
-        let (clock, voters) = (self.gateway.leader_clock(), group.members().voting_nodes());
+        let (clock, voters) = (self.gateway.leader_clock(), group.voting_nodes());
         let timestamp = clock.timestamp_at_least(group.id(), term.number, &voters, self.handover.me, now);
         if due > timestamp {
             return Some(Duration::from_millis(due.get() - timestamp.get()));
@@ -151,7 +151,7 @@ impl LeaderTasks {
     /// Hands over if this node's clock is far from the median of the voters' clocks, and another voter is fit to lead.
     async fn hand_over_if_skewed(&self, group: &Group) {
         let me = self.handover.me;
-        let voters = group.members().voting_nodes();
+        let voters = group.voting_nodes();
         let is_better = |node| node != me && self.can_lead(group, node);
 
         if self.gateway.leader_clock().skew(&voters, me) > SKEW_MAX && voters.into_iter().any(is_better) {

@@ -78,7 +78,7 @@ impl LeaderTasks {
 
         if !shortage.is_any()
             || simulation::bug_enabled("a leader short of disk or memory keeps leading")
-            || !group.members().voting_nodes().into_iter().any(can_lead)
+            || !group.voting_nodes().into_iter().any(can_lead)
         {
             return false;
         }

@@ -54,7 +54,7 @@ pub(super) async fn open(
     identity.incarnation = Incarnation::new(entropy.next_u64());
     if let Some(cluster) = identity.cluster {
         tracing::error!(%damage, "the data of this node is damaged: asking the other nodes to rebuild it");
-        let request = register_request(cluster, &own_record(config, &identity, ports), &config.zone, false);
+        let request = register_request(cluster, &own_record(config, &identity, ports), &config.zone);
         let request = RegisterRequest { rebuild: true, ..request };
         let pool = PeerPool::new(Arc::clone(&environment.connect));
         if let Err(reason) = register_for_rebuild(request, peers(config, &identity), pool).await {
@@ -211,13 +211,18 @@ pub(super) async fn join_recovered(
 /// Keeps the list of nodes in the identity file current, until the node stops.
 pub(super) async fn persist_node_list(mut identity: Identity, disk: Arc<dyn Disk>, mut state: ClusterState) {
     loop {
-        let nodes = state.read(quorate_machine::System::nodes).unwrap_or_default();
+        let (nodes, removed_nodes) =
+            state.read(|system| (system.nodes(), system.removed_nodes())).unwrap_or_default();
+
         if !nodes.is_empty() && nodes != identity.nodes {
-            let old_nodes = std::mem::replace(&mut identity.nodes, nodes);
-            if let Err(error) = identity.save(&*disk).await {
+            let mut current = identity.clone();
+            current.nodes = nodes;
+            current.removed_nodes = removed_nodes;
+
+            match current.save(&*disk).await {
+                Ok(()) => identity = current,
                 // The file still has the previous list. The next change triggers another attempt.
-                tracing::warn!(%error, "cannot update the list of nodes in the identity file");
-                identity.nodes = old_nodes;
+                Err(error) => tracing::warn!(%error, "cannot update the list of nodes in the identity file"),
             }
         }
         if !state.wait_for_change().await {

@@ -35,7 +35,7 @@ pub enum Failure {
     },
     /// The cluster was recovered without this node, which has data of the former cluster.
     #[error(
-        "cluster {ours} was recovered as {theirs} on node {node} without this node, so data that only this node has is not part of it. Move the data directory away and start this node with an empty one to let it join"
+        "cluster {ours} was recovered as {theirs} on node {node} without this node, so data that only this node has is not part of it. Stop this node for good if node {node} was a standby, and add new nodes as docs/operations/standby.md explains. Otherwise move the data directory away and start this node with an empty one to let it join"
     )]
     LeftBehind {
         /// The cluster of this node's data directory.

@@ -47,8 +47,11 @@ impl HealthCheck {
 
             let mut symptoms =
                 Symptoms { task_delay: due.elapsed(), storage: self.storage.stats(), ..Symptoms::default() };
-            waits = self.check_groups(&waits, &mut symptoms);
-            self.check_lag(&mut leader_indexes, &mut symptoms);
+            // A standby has no clients or leaderships to give up, and the leaders measure its lag.
+            if !self.gateway.is_standby() {
+                waits = self.check_groups(&waits, &mut symptoms);
+                self.check_lag(&mut leader_indexes, &mut symptoms);
+            }
             self.gateway.health().diagnose(symptoms);
 
             if self.gateway.health().is_reported(|report| report.doubts_disk) {
@@ -115,7 +118,7 @@ impl HealthCheck {
 
     /// Whether the followers alone are a majority that answers and syncs quickly.
     fn has_healthy_followers(&self, group: &Group) -> bool {
-        let voters = group.members().voting_nodes();
+        let voters = group.voting_nodes();
         let reports = voters.iter().filter_map(|voter| self.gateway.health().report_of(*voter));
         let quick = reports.filter(|report| Duration::from_micros(report.sync_us) < CHECK_INTERVAL);
 

@@ -14,7 +14,7 @@ use crate::data::pressure::Shortage;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use quorate_consensus::{Group, Registry};
-use quorate_machine::{Machine, NodeRecord};
+use quorate_machine::{Machine, NodeRecord, System};
 use quorate_types::{GroupId, Millis, Reason, SessionId};
 use quorate_wire::peer::{HeartbeatGroup, HeartbeatRequest};
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,7 +58,7 @@ impl Heartbeats {
             groups.iter().for_each(|g| self.update_permission(g));
             let is_suspected = groups.iter().any(|g| self.is_suspected_for(Duration::ZERO, g));
 
-            for peer in self.state.read(|system| system.nodes()).unwrap_or_default() {
+            for peer in self.state.read(System::nodes).unwrap_or_default() {
                 if peer.node != self.gateway.me().node && awaited.insert(peer.node) {
                     let groups = Arc::clone(&groups);
                     in_flight.push(async move {
@@ -107,7 +107,7 @@ impl Heartbeats {
     }
 
     fn is_suspected_for(&self, time: Duration, group: &Group) -> bool {
-        self.gateway.health().is_suspected_for(time, || group.members().voting_nodes())
+        self.gateway.health().is_suspected_for(time, || group.voting_nodes())
     }
 
     async fn send_heartbeat(&self, peer: &NodeRecord, groups: &[Group]) {
@@ -116,12 +116,8 @@ impl Heartbeats {
         let led_by_peer: Vec<GroupId> =
             groups.iter().filter(|group| group.leader_node() == Some(peer.node)).map(Group::id).collect();
         // Read before the request is sent, so that the response cannot end a session that was opened after the request.
-        let session_of = |id| {
-            let session = *gateway.local_group(id).ok()?.forwarder.session().borrow();
-            Some((id, session?))
-        };
         let sessions: BTreeMap<GroupId, SessionId> =
-            led_by_peer.iter().copied().filter_map(session_of).collect();
+            led_by_peer.iter().filter_map(|id| Some((*id, gateway.own_session_in(*id)?))).collect();
         let shortage = pressure.own();
         let health = gateway.health();
         let stalled: BTreeSet<GroupId> =
@@ -147,7 +143,9 @@ impl Heartbeats {
             Ok(Err(_)) | Err(_) => return,
         };
         gateway.leader_clock().record_peer_time(peer.node, sent_at, Millis::new(answer.clock_ms));
-        health.record_answer(peer.node, answer.health.unwrap_or_default());
+        if self.state.is_within_region(gateway.me().node, peer.node) {
+            health.record_answer(peer.node, answer.health.unwrap_or_default());
+        }
 
         for led_group in answer.led {
             let id = GroupId::new(led_group.group);

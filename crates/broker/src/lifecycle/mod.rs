@@ -161,7 +161,7 @@ async fn hand_over_all(serving: &ClusterService, deadline: Instant) {
     }
     let is_leading = || {
         let groups = serving.local.registry.groups();
-        groups.iter().any(|g| g.leadership().borrow().is_leader && g.members().voters.len() > 1)
+        groups.iter().any(|g| g.leadership().borrow().is_leader && g.voting_nodes().len() > 1)
     };
     while is_leading() && Instant::now() < deadline {
         sleep(Duration::from_millis(20)).await;

@@ -1,4 +1,5 @@
 //! The checks of each other node that heartbeats cannot make: for its exit, for large packets, and for the ends of relays.
+//! Standbys take no part in them.
 
 use super::health_check::CHECK_INTERVAL;
 use crate::cluster::exit_watch;
@@ -73,8 +74,13 @@ impl PeerChecks {
     }
 
     fn peers(&self) -> Vec<NodeRecord> {
-        let mut nodes = self.state.read(System::nodes).unwrap_or_default();
-        nodes.retain(|record| record.node != self.gateway.me().node);
+        let me = self.gateway.me().node;
+        if self.state.is_standby(me) {
+            return Vec::new();
+        }
+
+        let mut nodes = self.state.read(System::serving_nodes).unwrap_or_default();
+        nodes.retain(|record| record.node != me);
         nodes
     }
 

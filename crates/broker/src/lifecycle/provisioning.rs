@@ -122,6 +122,11 @@ impl Provisioning {
     /// After a restart, a conflict with the existing queues is only logged. Otherwise a file that once worked could keep all
     /// nodes from serving after a power cut.
     async fn import(&self, file: &Path) -> Result<(), Refusal> {
+        // The definitions reach a standby through the log.
+        if self.status.gateway.is_standby() {
+            return Ok(());
+        }
+
         let unreadable = |error| Refusal::invalid(format!("cannot read {}: {error}", file.display()));
         let text = tokio::fs::read(file).await.map_err(unreadable)?;
         let request = v1::ImportDefinitionsRequest { file: text.into(), ..Default::default() };

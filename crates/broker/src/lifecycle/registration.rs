@@ -23,6 +23,8 @@ pub(super) struct Registration {
     pub(super) zone: String,
     /// [`crate::Config::join`].
     pub(super) join: bool,
+    /// [`crate::Config::standby`].
+    pub(super) standby: bool,
     /// True if this node was present when the cluster formed, and so knows the founding nodes.
     pub(super) knows_founders: bool,
     /// Peer addresses from the configuration.
@@ -62,7 +64,8 @@ impl Registration {
         // This node itself comes last: group 0 may be led here if it is the only node, or if all others are down.
         for address in addresses.into_values().chain([self.me.peer_address.clone()]) {
             let Ok(mut client) = self.gateway.peer(&address) else { continue };
-            let request = register_request(self.gateway.cluster(), &self.me, &self.zone, self.join);
+            let request = register_request(self.gateway.cluster(), &self.me, &self.zone);
+            let request = RegisterRequest { join: self.join, standby: self.standby, ..request };
             match timeout_at(self.gateway.deadline(), client.register(request)).await {
                 Ok(Ok(_)) => return,
                 Ok(Err(status)) if is_removed(&status) => return self.failure.fail(Failure::Removed),
@@ -73,13 +76,13 @@ impl Registration {
     }
 }
 
-/// Builds the request that registers `me`. `join` is [`crate::Config::join`].
-pub(super) fn register_request(
-    cluster: ClusterId,
-    me: &NodeRecord,
-    zone: &str,
-    join: bool,
-) -> RegisterRequest {
+/// Builds the request that registers `me` as a node that the cluster already knows.
+pub(super) fn register_request(cluster: ClusterId, me: &NodeRecord, zone: &str) -> RegisterRequest {
     let node = Some(record_to_proto(me));
-    RegisterRequest { cluster_id: cluster.to_string(), node, zone: zone.to_owned(), join, rebuild: false }
+    RegisterRequest {
+        cluster_id: cluster.to_string(),
+        node,
+        zone: zone.to_owned(),
+        ..RegisterRequest::default()
+    }
 }

@@ -96,6 +96,7 @@ impl Replicas {
         loop {
             diverged.mark_unchanged();
             self.stop_diverged().await?;
+            self.gateway.set_standby(self.state.is_standby(me.node));
 
             let view = self.state.read(|s| {
                 let placements =

@@ -21,7 +21,9 @@ use crate::admin::rabbitmq_reporter::RabbitMqReporter;
 use crate::api::{Broker, Proxy, Services};
 use crate::auth::{AccessControl, Passwords};
 use crate::cluster::drain_wait::DrainWait;
-use crate::cluster::formation::{Candidates, ForeignPeer, PeerList, find_cluster, wait_for_foreign_peer};
+use crate::cluster::formation::{
+    Candidates, ForeignPeer, PeerList, find_cluster, wait_for_foreign_peer, wait_for_promotion,
+};
 use crate::cluster::identity::{BootCounter, Identity};
 use crate::cluster::leader_clock::LeaderClock;
 use crate::cluster::liveness::Liveness;
@@ -44,7 +46,7 @@ use crate::web::monitoring::{self, Endpoints};
 use futures::FutureExt;
 use parking_lot::Mutex;
 use quorate_consensus::{Registry, StartError as GroupStartError, spawn_supervised};
-use quorate_machine::NodeRecord;
+use quorate_machine::{NodeRecord, System};
 use quorate_storage::Storage;
 use quorate_types::ClusterId;
 use std::sync::Arc;
@@ -211,7 +213,8 @@ impl Startup {
         let ForeignPeer { node, cluster: theirs, is_recovered } = tokio::select! {
             biased;
             () = self.stop.cancelled() => return,
-            peer = wait_for_foreign_peer(&self.me, &self.peer_list, &pool, own_ids) => peer,
+            peer = wait_for_foreign_peer(&self.me, || self.remaining_peers(), &pool, own_ids) => peer,
+            peer = wait_for_promotion(&self.me, || self.standbys(), &pool, ours) => peer,
         };
         self.failure.fail(if !is_recovered {
             Failure::WrongCluster { ours, node, theirs }
@@ -221,6 +224,26 @@ impl Startup {
         } else {
             Failure::LeftBehind { ours, node, theirs }
         });
+    }
+
+    /// The configured peers, without those that the cluster has removed. These may have formed a cluster of their own, as the nodes
+    /// of a lost region do when they return with empty disks.
+    fn remaining_peers(&self) -> PeerList {
+        let removed = self.read_system(System::removed_nodes).unwrap_or_default();
+
+        let mut peers = self.peer_list.clone();
+        peers.retain(|node, _| !removed.contains(node) && !self.identity.removed_nodes.contains(node));
+        peers
+    }
+
+    /// The addresses of the standbys. Empty until the node serves.
+    fn standbys(&self) -> PeerList {
+        let standbys = self.read_system(System::standbys).unwrap_or_default();
+        standbys.into_iter().map(|record| (record.node, record.peer_address)).collect()
+    }
+
+    fn read_system<T>(&self, query: fn(&System) -> T) -> Option<T> {
+        self.broker.services().ok()?.cluster.local.state.read(query)
     }
 
     /// Builds the data plane, starts all services and tasks, and follows the placement until the node stops.
@@ -412,6 +435,7 @@ impl Startup {
             me: self.me.clone(),
             zone: self.config.zone.clone(),
             join: self.config.join,
+            standby: self.config.standby,
             callers: self.peers.callers.clone(),
             knows_founders: !self.identity.first.is_empty(),
             peers: self.peer_list.clone(),

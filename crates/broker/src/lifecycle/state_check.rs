@@ -41,7 +41,7 @@ pub(super) async fn run(gateway: Gateway, registry: Registry) {
         let answers = ask_voters(&gateway, &own).await;
 
         for (group, states) in own {
-            let voter_count = group.members().voters.len();
+            let voter_count = group.voting_nodes().len();
             for StateHash { index, hash } in states {
                 let others = answers.get(&(group.id(), index)).map_or(&[][..], Vec::as_slice);
                 match verdict(hash, others, voter_count) {

@@ -2,7 +2,7 @@
 //!
 //! The *row store* is the key-value store that holds the state machines' checkpoints.
 
-use crate::admin::cluster::reports::{Reports, collect_reports};
+use crate::admin::cluster::reports::{Reports, collect_reports_with_standbys};
 use crate::admin::node_status::NodeStatus;
 use quorate_storage::OpenStore;
 use quorate_types::{GroupId, NodeId};
@@ -30,7 +30,7 @@ pub(super) async fn clean_up_stores(
         if stop.run_until_cancelled(sleep(COMPARE_INTERVAL)).await.is_none() {
             return;
         }
-        let reports = collect_reports(&local).await;
+        let reports = collect_reports_with_standbys(&local).await;
         let groups = storage.groups();
         verified_groups.extend(groups.iter().filter(|group| matches_another_replica(&reports, me, **group)));
         if groups.iter().all(|group| verified_groups.contains(group)) {

@@ -4,7 +4,8 @@ use super::queue_report::QueueReport;
 use quorate_consensus::{GroupStatus, Role};
 use quorate_machine::{MqttStats, ShardStats};
 use quorate_storage::StorageStats;
-use quorate_types::MemoryUse;
+use quorate_types::{MemoryUse, NodeId};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The maximum number of topics, and of queues, with individual stats on one node. It keeps the metrics page
@@ -31,6 +32,8 @@ pub(crate) struct NodeStats {
     pub(crate) pending_bytes: u64,
     pub(crate) pending_bytes_max: u64,
     pub(crate) storage: StorageStats,
+    /// The longest lag of each standby in the groups that this node leads. `None` if it is unknown for one of them.
+    pub(crate) standby_lags: BTreeMap<NodeId, Option<Duration>>,
     /// The stats of each local replica, ordered by group ID.
     pub(crate) groups: Vec<GroupStats>,
 }

@@ -172,7 +172,12 @@ impl Peers for PeersService {
         let deadline = local.gateway.deadline();
         let zone_changed = local.state.read(|s| s.zone(node.node) != request.zone).unwrap_or_default();
         let op = if request.join || zone_changed {
-            Op::System(SystemOp::JoinNode { node, zone: request.zone, allow_new: request.join })
+            Op::System(SystemOp::JoinNode {
+                node,
+                zone: request.zone,
+                allow_new: request.join,
+                standby: request.standby,
+            })
         } else {
             Op::System(SystemOp::RegisterNode { node })
         };
@@ -195,7 +200,9 @@ impl Peers for PeersService {
         let (local, from) =
             self.admit(request.link.as_ref()).inspect_err(|_| self.record_caller(&request))?;
         local.gateway.liveness().record_heartbeat(from, request.machine_version);
-        local.gateway.health().record_heartbeat(from, request.health.unwrap_or_default());
+        if local.state.is_within_region(local.me(), from) {
+            local.gateway.health().record_heartbeat(from, request.health.unwrap_or_default());
+        }
         let shortage = Shortage {
             disk: request.disk_low,
             memory: request.memory_high,
@@ -350,9 +357,8 @@ fn renew_session(local: &NodeStatus, request: &peer::HeartbeatGroup, node: NodeI
 /// The heartbeat response for one group. `None` if this node is not its leader, or cannot be sure that it still is,
 /// or if `from` is not a member of the group.
 fn led_group(local: &NodeStatus, group: &Group, from: NodeId) -> Option<peer::LedGroup> {
-    let members = group.members();
     // A node that is no longer a member receives no entries, so it would deliver from stale state.
-    if !members.voters.iter().chain(&members.learners).any(|member| member.node == from) {
+    if !group.has_member(from) {
         return None;
     }
     let shortage = local.gateway.pressure().shortage_as_leader(local.gateway.me().node, group);

@@ -23,10 +23,16 @@ pub(crate) struct Invocation {
     pub(crate) command: String,
     /// The connection options, if the command has the common ones.
     pub(crate) client: Option<ClientArgs>,
+    is_namespace_typed: bool,
     arguments: ArgMatches,
 }
 
 impl Invocation {
+    /// The namespace that the command line names. `None` if it comes from a profile, the environment or the default.
+    pub(crate) fn typed_namespace(&self) -> Option<&str> {
+        self.client.as_ref().filter(|_| self.is_namespace_typed).map(ClientArgs::namespace)
+    }
+
     /// Returns the values of an argument as they were typed, or none if the command has no such argument.
     pub(crate) fn values(&self, id: &str) -> impl Iterator<Item = &str> {
         self.arguments.try_get_raw(id).ok().flatten().into_iter().flatten().filter_map(OsStr::to_str)
@@ -39,8 +45,10 @@ pub(crate) fn parse(arguments: Vec<OsString>) -> Result<(Cli, Invocation), Exit>
     let mut arguments = move_options_behind_command(&command, arguments);
     let profile_command = without_connection_variables(command.clone());
     // Errors are ignored here, because the profile may supply an option that another option requires.
-    if let Ok(first) = profile_command.clone().ignore_errors(true).try_get_matches_from(&arguments)
-        && let (_, typed) = innermost_subcommand(&first)
+    let first = profile_command.clone().ignore_errors(true).try_get_matches_from(&arguments);
+    let is_namespace_typed = first.as_ref().is_ok_and(names_namespace);
+    if let Ok(first) = &first
+        && let (_, typed) = innermost_subcommand(first)
         && let Some(name) = profile_name(typed)
     {
         let output = Output::new(first.get_one("output").copied().unwrap_or(Format::Text));
@@ -53,7 +61,7 @@ pub(crate) fn parse(arguments: Vec<OsString>) -> Result<(Cli, Invocation), Exit>
     let cli = Cli::from_arg_matches(&matches).map_err(print_clap_error)?;
     let (command, typed) = innermost_subcommand(&matches);
     let client = has_client_args(typed).then(|| ClientArgs::from_arg_matches(typed).ok()).flatten();
-    Ok((cli, Invocation { command, client, arguments: typed.clone() }))
+    Ok((cli, Invocation { command, client, is_namespace_typed, arguments: typed.clone() }))
 }
 
 /// Lets the connection options precede the command, as in `quorate -p shop queue list`. They are not global options, because
@@ -117,6 +125,11 @@ fn has_client_args(matches: &ArgMatches) -> bool {
 
 fn is_on_command_line(matches: &ArgMatches, id: &str) -> bool {
     matches.try_contains_id(id).unwrap_or(false) && matches.value_source(id) == Some(ValueSource::CommandLine)
+}
+
+fn names_namespace(matches: &ArgMatches) -> bool {
+    let (_, typed) = innermost_subcommand(matches);
+    is_on_command_line(typed, "namespace") || is_on_command_line(typed, "vhost")
 }
 
 /// Returns the name of the profile to apply.
@@ -197,4 +210,21 @@ fn without_connection_variables(command: Command) -> Command {
         if is_connection_option { argument.env(None::<&str>) } else { argument }
     });
     command.mut_subcommands(without_connection_variables)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn default_namespace_counts_as_typed_only_on_the_command_line() {
+        let typed_namespace = |line: &str| {
+            let (_, invocation) = parse(line.split(' ').map(OsString::from).collect()).unwrap();
+            invocation.typed_namespace().map(str::to_owned)
+        };
+
+        assert_eq!(typed_namespace("quorate cluster replicas 5"), None);
+        assert_eq!(typed_namespace("quorate cluster replicas 5 --namespace default").unwrap(), "default");
+        assert_eq!(typed_namespace("quorate -p shop cluster replicas 5").unwrap(), "shop");
+    }
 }

@@ -62,7 +62,7 @@ fn run(cli: Cli, invocation: &Invocation, output: Output) -> Result<(), Failure>
         Command::Webhook(args) => Box::pin(commands::webhook::run(args, client()?, output)),
         Command::Permission(args) => Box::pin(commands::permission::run(args, client()?, output)),
         Command::Search(args) => Box::pin(commands::search::run(args, output)),
-        Command::Status(args) => Box::pin(commands::cluster::run(ClusterCommand::Status(args), output)),
+        Command::Status(args) => Box::pin(commands::cluster::run(ClusterCommand::Status(args), None, output)),
         Command::Quota(args) => Box::pin(commands::quota::run(args, client()?, output)),
         Command::Producer(args) => Box::pin(commands::producer::run(args, client()?, output)),
         Command::Connection(args) => Box::pin(commands::connection::run(args, client()?, output)),
@@ -75,7 +75,9 @@ fn run(cli: Cli, invocation: &Invocation, output: Output) -> Result<(), Failure>
         Command::Discard(args) => Box::pin(commands::dead_letters::discard(args, output)),
         Command::Move(args) => move_messages::run(args, output),
         Command::Read(args) => read::run(args, output),
-        Command::Cluster(args) => Box::pin(commands::cluster::run(args, output)),
+        Command::Cluster(args) => {
+            Box::pin(commands::cluster::run(args, invocation.typed_namespace(), output))
+        }
         Command::Backup(args) => Box::pin(commands::backup::run(args, output)),
         Command::Restore(args) => Box::pin(commands::restore::run(args, output)),
         Command::Definitions(args) => Box::pin(commands::definitions::run(args, client()?, output)),

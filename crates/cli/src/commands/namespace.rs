@@ -34,6 +34,8 @@ pub(crate) enum NamespaceCommand {
         shards: u32,
     },
     /// List all namespaces.
+    ///
+    /// A namespace whose REPLICAS is `default` has the count of the cluster, which `quorate cluster replicas` shows.
     List,
     /// Delete a namespace that is empty or whose restore failed.
     Delete {
@@ -61,13 +63,25 @@ fn state_name(namespace: &v1::Namespace) -> &'static str {
     if namespace.restoring { "restoring" } else { "open" }
 }
 
+/// `None` if the namespace has the replica count of the cluster.
+fn own_replicas(namespace: &v1::Namespace) -> Option<u32> {
+    Some(namespace.replicas).filter(|count| *count > 0)
+}
+
 const COLUMNS: &[Column<v1::Namespace>] = &[
     ("NAMESPACE", |namespace| namespace.name.clone()),
     ("SHARDS", |namespace| namespace.groups.len().to_string()),
     ("GROUPS", |namespace| namespace.groups.iter().map(u64::to_string).collect::<Vec<_>>().join(",")),
+    ("REPLICAS", |namespace| own_replicas(namespace).map_or("default".to_owned(), |count| count.to_string())),
     ("STATE", |namespace| state_name(namespace).to_owned()),
 ];
 
 fn document(namespace: &v1::Namespace) -> Value {
-    json!({ "namespace": namespace.name, "id": namespace.id, "groups": namespace.groups, "state": state_name(namespace) })
+    json!({
+        "namespace": namespace.name,
+        "id": namespace.id,
+        "groups": namespace.groups,
+        "replicas": own_replicas(namespace),
+        "state": state_name(namespace),
+    })
 }

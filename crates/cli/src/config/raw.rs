@@ -58,6 +58,11 @@ section! {
         /// A node that is in the list itself may still form a new cluster.
         #[arg(long, value_name = "BOOL", env = "QUORATE_JOIN", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         join: bool,
+        /// Join as a standby, which copies all data but never votes.
+        ///
+        /// Needs --join. It has no effect on a node that the cluster already knows, or that was promoted.
+        #[arg(long, value_name = "BOOL", env = "QUORATE_STANDBY", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        standby: bool,
         /// Zone of this node, such as a rack or data centre.
         ///
         /// Replicas are spread over as many zones as possible.
@@ -291,7 +296,7 @@ section! {
         /// Detach a node's consumers when it is silent for this long.
         #[arg(long, value_name = "DURATION", env = "QUORATE_SESSION_TIMEOUT_MS")]
         session_timeout_ms: Milliseconds,
-        /// Time to wait for a majority before failing with NO_QUORUM.
+        /// Time without progress after which an operation fails with NO_QUORUM.
         #[arg(long, value_name = "DURATION", env = "QUORATE_OPERATION_TIMEOUT_MS")]
         operation_timeout_ms: Milliseconds,
         /// Maximum bytes of unanswered publishes per publish stream.

@@ -82,6 +82,7 @@ fn node_config(raw: &mut RawSettings) -> Result<Config, ConfigFailure> {
     config.peers = peer_map(peers.clone())?;
     peers.sort_by_key(|peer| peer.node);
     apply(&mut raw.join, &mut config.join);
+    apply(&mut raw.standby, &mut config.standby);
     apply(&mut raw.zone, &mut config.zone);
     apply(&mut raw.auto_create_topics, &mut config.auto_create_topics);
     apply(&mut raw.insecure, &mut config.insecure);

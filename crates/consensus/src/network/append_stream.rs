@@ -3,13 +3,21 @@
 //! It starts with one gRPC call for each request, on the channel that all groups share. Many streams have only one
 //! request, because a new leader searches for the end of the follower's log. A longer stream opens an
 //! [`AppendConnection`] during these calls, and continues on it as a [`Pipeline`].
+//!
+//! openraft purges no entry that a running stream has yet to send. A follower on a slow network could therefore fill the leader's
+//! disk. So a stream fails when its follower is too far behind, and that follower receives a snapshot instead.
 
 use super::append_connection::AppendConnection;
-use super::client::{Client, RpcError};
+use super::client::{Client, RpcError, unreachable};
 use super::pipeline::Pipeline;
 use crate::codec::{AppendRequest, AppendResponse};
+use crate::replica::{LogRetentionGuard, Replica};
 use futures::future::BoxFuture;
 use futures::{Stream, StreamExt, stream};
+use openraft::AnyError;
+use quorate_types::simulation;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// Sends `first` and then the requests of `input`. After an error, the caller must stop polling or end `input`.
 pub(super) fn responses(
@@ -24,7 +32,33 @@ pub(super) fn responses(
     let rest = stream::try_unfold(state, |mut state| async move {
         Ok(state.next_response().await?.map(|response| (response, state)))
     });
-    stream::once(Box::pin(async move { client.append(first).await })).chain(rest)
+    let mut progress = FollowerProgress { replica: Arc::clone(&client.replica), log_guard: None };
+
+    let responses = stream::once(Box::pin(async move { client.append(first).await })).chain(rest);
+    responses.map(move |response| progress.record(response?))
+}
+
+/// Retains the entries that the follower of a stream needs next.
+struct FollowerProgress {
+    replica: Arc<Replica>,
+    log_guard: Option<Arc<LogRetentionGuard>>,
+}
+
+impl FollowerProgress {
+    /// Fails if the log is to be purged beyond the follower's last entry.
+    fn record(&mut self, response: AppendResponse) -> Result<AppendResponse, RpcError> {
+        let Ok(Some(matched)) = &response else { return Ok(response) };
+
+        if matched.index < self.replica.purge_target.load(Ordering::Relaxed) {
+            simulation::reached("replication to a slow follower stopped");
+            return Err(unreachable(AnyError::error("the peer is too far behind: it needs a snapshot")));
+        }
+
+        self.log_guard
+            .get_or_insert_with(|| self.replica.retain_log_after(matched.index))
+            .advance_to(matched.index);
+        Ok(response)
+    }
 }
 
 struct AppendStream<S> {

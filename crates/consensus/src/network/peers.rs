@@ -8,7 +8,7 @@ use super::client::stub;
 use crate::options::ConsensusOptions;
 use crate::tick_schedule::TickSchedule;
 use parking_lot::Mutex;
-use quorate_types::{ClusterId, Reason, Refusal, Voter};
+use quorate_types::{ClusterId, NodeId, Reason, Refusal, Voter};
 use quorate_wire::peer::{IdleGroup, IdleGroups, Link};
 use quorate_wire::{Connect, LogLimit, Traffic, member, status_of, voter};
 use std::collections::BTreeMap;
@@ -19,6 +19,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tonic::Status;
 use tonic::transport::Channel;
+
+/// The most snapshots that this node sends to one learner at a time. More would share a slow network, until none of them arrived
+/// before the log had moved on.
+const TRANSFERS_PER_LEARNER_MAX: usize = 2;
 
 /// This node's identity and its channels to each peer, shared by all groups.
 pub(crate) struct Peers {
@@ -35,6 +39,7 @@ pub(crate) struct Peers {
     /// Limits the warnings about requests that cannot be decoded, because their sender retries at once.
     pub(super) malformed_requests: LogLimit,
     channels: Mutex<BTreeMap<(String, Traffic), Channel>>,
+    transfers: Mutex<BTreeMap<NodeId, Arc<Semaphore>>>,
 }
 
 impl Peers {
@@ -55,6 +60,7 @@ impl Peers {
             options: Arc::new(options),
             tick_schedule: TickSchedule::start(),
             channels: Mutex::default(),
+            transfers: Mutex::default(),
         }
     }
 
@@ -70,6 +76,15 @@ impl Peers {
             });
             io::Error::other("this node has reached its limit on append connections")
         })
+    }
+
+    /// Waits until a snapshot may be sent to a learner. The transfer counts until the result is dropped.
+    pub(super) async fn reserve_transfer(&self, learner: NodeId) -> Option<OwnedSemaphorePermit> {
+        let new = || Arc::new(Semaphore::new(TRANSFERS_PER_LEARNER_MAX));
+        let transfers = Arc::clone(self.transfers.lock().entry(learner).or_insert_with(new));
+
+        // The semaphore is never closed.
+        transfers.acquire_owned().await.ok()
     }
 
     /// Returns the channel to an address, creating it on first use. It reconnects automatically.

@@ -15,6 +15,7 @@ use quorate_wire::peer::{
 };
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::mpsc;
@@ -44,6 +45,8 @@ pub(super) enum SendError {
     Stalled(#[from] Elapsed),
     #[error("the transfer took too long")]
     Deadline,
+    #[error("the disk is low on space: the transfer continues with a newer state")]
+    DiskLow,
     #[error("the receiver ended the transfer early")]
     Ended,
     #[error("the receiver sent an unexpected reply")]
@@ -70,6 +73,11 @@ impl Client {
         // Retain the log after `last` from now on, because reading the image may take a while.
         let index = last.map_or(0, |last| last.index);
         let _log_guard = replica.retain_log_after(index);
+
+        // A voter does not wait, because the group may need it for a majority.
+        let is_voter = replica.applied_state().1.membership().voter_ids().any(|voter| voter == self.target);
+        let _permit = if is_voter { None } else { self.peers.reserve_transfer(self.target.node).await };
+
         let (meta, image) = replica.image_to_send(last).await.map_err(SendError::Unreadable)?;
         let header = SnapshotHeader {
             link: Some(self.link.clone()),
@@ -173,15 +181,27 @@ impl FrameSender<'_> {
     }
 
     /// Sends the live blocks that the receiver lacks or holds with a different checksum. Returns the number sent.
+    ///
+    /// The image retains its blocks even after their messages are consumed. So while the disk is low on space, a long transfer
+    /// ends early. The receiver keeps its blocks for the next one.
     async fn send_blocks(&self, image: &Image, peer_blocks: &BTreeMap<u64, u32>) -> Result<u64, SendError> {
         let storage = &self.replica.storage;
         let local_blocks: BTreeMap<u64, u32> = storage.held_blocks(u64::MAX).into_iter().collect();
+        let started_at = Instant::now();
+
         let mut sent = 0;
         for &index in &image.live_blocks {
             let crc = local_blocks.get(&index);
             if crc.is_some() && crc == peer_blocks.get(&index) {
                 continue;
             }
+
+            let is_long = started_at.elapsed() > self.replica.options.transfer_idle_timeout;
+            if is_long && self.replica.is_disk_low.load(Ordering::Relaxed) {
+                self.replica.forget_transfer_image();
+                return Err(SendError::DiskLow);
+            }
+
             let released_error = || SendError::BlockReleased { group: self.replica.group, index };
             let record = storage.entry_record(index).await?.ok_or_else(released_error)?;
             let block = SnapshotBlock { term: record.id.term, index, data: record.bytes };

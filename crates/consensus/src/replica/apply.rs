@@ -54,6 +54,7 @@ impl Replica {
                 }
                 let applied = state.machine.apply(at, &batch);
                 state.applied_at = Instant::now();
+                state.entry_times.record(at.index, batch.timestamp);
                 report_offsets(&batch, &applied.replies);
                 applied
             }

@@ -141,7 +141,8 @@ impl State {
             return None;
         }
         let applied = self.machine.applied()?;
-        self.dirty_since = None;
+        // A later checkpoint must release the retained blocks, even if no further entry arrives.
+        self.dirty_since = self.dirty_since.filter(|_| !self.pending_drops.is_empty()).map(|_| now);
         self.bytes_since_checkpoint = 0;
         self.last_changed_rows = 0;
         let meta = codec::encode_snapshot_meta(&self.meta());

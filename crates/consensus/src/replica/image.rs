@@ -15,6 +15,7 @@ use quorate_machine::{LoadError, Machine, entries_in_row, is_page_row};
 use quorate_storage::{Recovered, Row};
 use quorate_types::{GroupId, LogId, simulation};
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -84,13 +85,22 @@ impl Image {
 
     fn is_fresh(&self, now: Instant) -> bool {
         self.read_at.is_some_and(|read| now.saturating_duration_since(read) < IMAGE_REUSE_WINDOW)
+            && self.pinned_until.is_some_and(|until| now < until)
     }
 }
 
-/// Retains the log entries after index `last` while it is alive, unless they exceed `transfer_log_bytes`.
+/// Retains the log entries after index `last` for a follower while it is alive, unless they exceed
+/// [`Replica::catch_up_bytes`].
 pub(crate) struct LogRetentionGuard {
-    last: u64,
+    last: AtomicU64,
     log_released: Arc<Notify>,
+}
+
+impl LogRetentionGuard {
+    /// Records that the follower has the log up to `last`.
+    pub(crate) fn advance_to(&self, last: u64) {
+        self.last.fetch_max(last, Ordering::Relaxed);
+    }
 }
 
 impl Drop for LogRetentionGuard {
@@ -193,6 +203,11 @@ impl Replica {
         Ok(current)
     }
 
+    /// Makes the next transfer read a new image.
+    pub(crate) fn forget_transfer_image(&self) {
+        self.lock().transfer_image = None;
+    }
+
     /// Captures the state for a backup.
     ///
     /// # Errors
@@ -202,18 +217,21 @@ impl Replica {
         Ok(FrozenState { group: self.group, image })
     }
 
-    /// Returns a guard that retains the log after index `last` for a follower that is receiving a snapshot.
+    /// Returns a guard that retains the log after index `last` for a follower that is receiving entries or a snapshot.
     pub(crate) fn retain_log_after(&self, last: u64) -> Arc<LogRetentionGuard> {
-        let guard = Arc::new(LogRetentionGuard { last, log_released: Arc::clone(&self.log_released) });
-        self.lock().log_guards.push(Arc::downgrade(&guard));
+        let log_released = Arc::clone(&self.log_released);
+        let guard = Arc::new(LogRetentionGuard { last: AtomicU64::new(last), log_released });
+
+        let mut guards = self.log_guards.lock();
+        guards.retain(|guard| guard.strong_count() > 0);
+        guards.push(Arc::downgrade(&guard));
         guard
     }
 
-    /// Returns the indexes after which the log is retained for snapshot transfers.
+    /// Returns the indexes after which the log is retained for followers.
     pub(crate) fn log_retention_points(&self) -> Vec<u64> {
-        let mut state = self.lock();
-        state.log_guards.retain(|guard| guard.strong_count() > 0);
-        state.log_guards.iter().filter_map(Weak::upgrade).map(|guard| guard.last).collect()
+        let guards = self.log_guards.lock();
+        guards.iter().filter_map(Weak::upgrade).map(|guard| guard.last.load(Ordering::Relaxed)).collect()
     }
 
     /// Returns whether openraft has finished starting.

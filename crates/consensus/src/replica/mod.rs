@@ -11,12 +11,14 @@
 mod apply;
 mod blocks;
 mod checkpoint;
+mod entry_times;
 mod hash_history;
 mod image;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use checkpoint::BlockDropGuard;
+pub use entry_times::Lag;
 pub use hash_history::StateHash;
 pub use image::FrozenState;
 pub(crate) use image::{Image, LogRetentionGuard, live_blocks_of};
@@ -27,6 +29,7 @@ use crate::effects::{EffectSink, GroupEvent};
 use crate::error::StartError;
 use crate::options::ConsensusOptions;
 use crate::type_config::{SnapshotMeta, StoredMembership, raft_log_id};
+use entry_times::EntryTimes;
 use hash_history::HashHistory;
 use parking_lot::{Mutex, MutexGuard};
 use quorate_machine::{History, Machine, Shard};
@@ -34,7 +37,7 @@ use quorate_storage::{GroupStorage, Row, StorageError};
 use quorate_types::simulation::{self, Fact};
 use quorate_types::{GroupId, LogId, Millis, Voter};
 use std::ops::{Deref, DerefMut};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
@@ -68,6 +71,14 @@ pub(crate) struct Replica {
     pub(crate) log_released: Arc<Notify>,
     /// This replica's share of [`ConsensusOptions::tail_bytes`].
     pub(crate) tail_bytes: AtomicU64,
+    /// The most log that is retained for a follower that is catching up. At most [`ConsensusOptions::catch_up_bytes`].
+    pub(crate) catch_up_bytes: AtomicU64,
+    /// Whether the node refuses publishes for lack of disk space.
+    pub(crate) is_disk_low: AtomicBool,
+    /// The guards that retain the log for followers.
+    log_guards: Mutex<Vec<Weak<LogRetentionGuard>>>,
+    /// The highest index up to which openraft was asked to purge the log, or 0.
+    pub(crate) purge_target: AtomicU64,
     /// See [`Shard::bindings_added`].
     pub(crate) bindings_added: AtomicU64,
 }
@@ -80,6 +91,7 @@ struct State {
     /// Outcomes of recent messages, recorded since the replay after startup finished.
     history: History,
     hashes: HashHistory,
+    entry_times: EntryTimes,
     membership: StoredMembership,
     /// Blocks that the state machine has dropped. The next checkpoint releases them unless a transfer or a backup needs
     /// them.
@@ -107,8 +119,6 @@ struct State {
     transfer_image: Option<(SnapshotMeta, Arc<Image>)>,
     /// Number of live [`BlockDropGuard`]s. While it is not 0, no block is released.
     drop_guards: usize,
-    /// The guards that retain the log for followers that are receiving a snapshot.
-    log_guards: Vec<Weak<LogRetentionGuard>>,
     /// The newest snapshot on disk, or the checkpoint if no readable snapshot covers the purged log. openraft needs it
     /// only during startup, after which it is cleared.
     stored_snapshot: Option<(SnapshotMeta, Arc<Image>)>,
@@ -177,6 +187,10 @@ impl Replica {
             storage,
             effects,
             tail_bytes: AtomicU64::new(options.tail_bytes),
+            catch_up_bytes: AtomicU64::new(options.catch_up_bytes),
+            is_disk_low: AtomicBool::new(false),
+            log_guards: Mutex::default(),
+            purge_target: AtomicU64::new(0),
             bindings_added: AtomicU64::new(0),
             options,
             state: Mutex::new(state),
@@ -237,6 +251,11 @@ impl Replica {
     pub(crate) fn estimated_time(&self) -> Millis {
         let state = blocking::lock(&self.state);
         state.machine.now().after(state.applied_at.elapsed())
+    }
+
+    /// The lag of a follower that has the log up to index `matched`.
+    pub(crate) fn lag_after(&self, matched: u64) -> Lag {
+        self.lock().entry_times.lag_after(matched)
     }
 
     /// Calls `query` with the state hashes after earlier entries.
@@ -321,6 +340,7 @@ impl State {
 
         Self {
             hashes,
+            entry_times: EntryTimes::new(machine.applied().map_or(0, |id| id.index)),
             history: History::new(machine.now()),
             machine,
             applied_at: Instant::now(),
@@ -338,7 +358,6 @@ impl State {
             pinned_images: Vec::new(),
             transfer_image: None,
             drop_guards: 0,
-            log_guards: Vec::new(),
             stored_snapshot: None,
             is_running: false,
             is_poisoned: false,

@@ -415,7 +415,7 @@ async fn log_is_retained_up_to_a_limit_during_a_snapshot_transfer() {
     assert_eq!(point(&options), last - 2);
     let sent = [5, 7].map(|last| fixture.replica.retain_log_after(last));
     assert_eq!(point(&options), 5);
-    let little = ConsensusOptions { transfer_log_bytes: 10, ..options.clone() };
+    let little = ConsensusOptions { catch_up_bytes: 10, ..options.clone() };
     assert_eq!(point(&little), last - 2, "a follower that takes too long must not fill the disk");
     let [first, second] = sent;
     drop(first);

@@ -2,6 +2,7 @@
 
 mod refusals;
 mod repairs;
+mod slow_learner;
 mod support;
 
 use quorate_consensus::{GroupEvent, ProposeError, Role};
@@ -152,8 +153,7 @@ async fn lagging_follower_receives_a_snapshot_with_live_blocks() {
     cluster.converge().await;
     let group = cluster.group(away);
     until("the follower reports the installed snapshot", || async {
-        let events = cluster.nodes[&away].events().all();
-        events.iter().any(|event| matches!(event, GroupEvent::Installed)).then_some(())
+        cluster.nodes[&away].events().has_installed().then_some(())
     })
     .await;
     assert_eq!(batch::body(&group, early.index).await.unwrap(), b"before".as_slice());

@@ -3,7 +3,7 @@
 //! A node cannot tell a stopped node from a broken network, and cannot see the disks of a node that does not answer. The
 //! sentences therefore state only the observations of this node and their consequences.
 
-use super::safety::blocked_groups;
+use super::safety::{failures_tolerated, serving_nodes};
 use crate::view::{Count, Level, Sentence, join_with_and};
 use quorate_client::stats::{has_majority, running_voters, voters};
 use quorate_client::v1;
@@ -23,12 +23,10 @@ pub(crate) struct Outage {
 }
 
 impl Outage {
-    /// `None` if all nodes answer and all groups have a majority.
+    /// `None` if all nodes except the standbys answer, and all groups have a majority.
     pub(crate) fn of(status: &v1::StatusResponse) -> Option<Self> {
         // A node that has lost its data counts as unreachable, but it runs, and needs other advice.
-        let silent: Vec<u64> = status
-            .nodes
-            .iter()
+        let silent: Vec<u64> = serving_nodes(status)
             .filter(|node| !node.reachable && !node.data_lost)
             .map(|node| node.id)
             .collect();
@@ -55,16 +53,16 @@ impl Outage {
 
     fn with_majority(status: &v1::StatusResponse, silent: &[u64]) -> Self {
         let is_electing = status.problems.iter().any(|problem| problem.code == "NO_LEADER");
-        let refuses_publishes = status.nodes.iter().any(|node| node.disk_low || node.memory_high);
+        let refuses_publishes = serving_nodes(status).any(|node| node.disk_low || node.memory_high);
         let work =
             if refuses_publishes { "consuming continues" } else { "publishing and consuming continue" };
         let when = if is_electing { " after an election of a few seconds" } else { "" };
         let mut effect = format!("The other nodes have a majority, so {work}{when}.");
 
-        if !status.nodes.iter().any(|node| node.data_lost || node.damaged_entries > 0) {
+        if !serving_nodes(status).any(|node| node.data_lost || node.damaged_entries > 0) {
             effect += " Confirmed messages are safe.";
         }
-        if status.nodes.iter().any(|node| !blocked_groups(status, node.id).is_empty()) {
+        if failures_tolerated(status) == 0 {
             effect += " One more failure can cause an outage.";
         }
 
@@ -101,7 +99,7 @@ impl Outage {
             running_voters(group).count() + returning > voters(group).len() / 2
         });
         if !would_restart_help {
-            let has_lost_data = status.nodes.iter().any(|node| node.data_lost);
+            let has_lost_data = serving_nodes(status).any(|node| node.data_lost);
             let cause =
                 if has_lost_data { "nodes have lost their data" } else { "too few replicas are running" };
             return Self {
@@ -143,7 +141,7 @@ fn describe_silence(ids: &[u64]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::diagnosis::safety::tests::cluster;
+    use crate::diagnosis::safety::tests::{cluster, with_failing_standby};
 
     #[test]
     fn headline_names_the_nodes_that_do_not_answer() {
@@ -154,6 +152,15 @@ mod tests {
 
         let two = Outage::of(&cluster(&[2, 3], &[])).unwrap();
         assert_eq!((two.level, two.headline.as_str()), (Level::Bad, "Outage: nodes 2 and 3 do not answer."));
+    }
+
+    #[test]
+    fn standby_is_no_part_of_an_outage() {
+        assert!(Outage::of(&with_failing_standby(cluster(&[], &[]))).is_none());
+
+        let outage = Outage::of(&with_failing_standby(cluster(&[2], &[]))).unwrap();
+        assert_eq!(outage.headline, "Node 2 does not answer.");
+        assert!(outage.effect.contains("publishing and consuming continue"));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Decides whether the messages are safe, and whether the cluster can lose a node.
 
 use super::Outage;
-use crate::view::{Level, Sentence, shorten};
+use crate::view::{Level, Sentence, format_rough_duration, shorten};
 use quorate_client::stats::{running_voters, voters};
 use quorate_client::v1::{self, Severity};
 use quorate_types::LAG_MAX;
@@ -42,13 +42,12 @@ impl Safety {
                 "Its clients wait for the election, which usually takes a few seconds.",
             )
         } else if status.problems.iter().any(|problem| problem.severity() == Severity::Warning) {
-            Self {
-                is_safe: true,
-                ..Self::new(
-                    "The cluster needs attention.",
-                    "All nodes answer, and confirmed messages are safe.",
-                )
-            }
+            let evidence = if fewest_copies(status) > 1 {
+                "All nodes that serve clients answer, and confirmed messages are safe."
+            } else {
+                "All nodes that serve clients answer, but some messages are confirmed by one disk only."
+            };
+            Self { is_safe: true, ..Self::new("The cluster needs attention.", evidence) }
         } else {
             Self { is_safe: true, ..Self::healthy(status) }
         })
@@ -59,9 +58,12 @@ impl Safety {
     }
 
     fn healthy(status: &v1::StatusResponse) -> Self {
-        let copies =
-            status.groups.iter().map(|group| running_voters(group).count()).min().unwrap_or_default();
-        let (answer, evidence) = match (status.nodes.len(), copies) {
+        let copies = fewest_copies(status);
+        let (answer, evidence) = match (serving_nodes(status).count(), copies) {
+            (_, ..=1) if status.nodes.iter().any(|node| node.standby) => (
+                "The nodes are up.",
+                "Some messages are confirmed by one disk only, and reach the standby later.".to_owned(),
+            ),
             (1, _) => {
                 ("The node is up.", "Every confirmed message is on its disk, and nowhere else.".to_owned())
             }
@@ -77,18 +79,42 @@ impl Safety {
     }
 }
 
+/// The smallest number of running voters in any group.
+fn fewest_copies(status: &v1::StatusResponse) -> usize {
+    status.groups.iter().map(|group| running_voters(group).count()).min().unwrap_or_default()
+}
+
+/// All nodes except the standbys, on which no client depends.
+pub(crate) fn serving_nodes(status: &v1::StatusResponse) -> impl Iterator<Item = &v1::Node> {
+    status.nodes.iter().filter(|node| !node.standby)
+}
+
 /// The groups that would have no majority of healthy replicas if `lost` failed now.
 pub(crate) fn blocked_groups(status: &v1::StatusResponse, lost: u64) -> Vec<&v1::Group> {
-    let is_healthy = |replica: &&v1::Replica| {
-        let is_impaired =
-            status.nodes.iter().any(|node| node.id == replica.node && impairment(node).is_some());
-        replica.node != lost && replica.lag <= LAG_MAX && !is_impaired
+    let is_blocked = |group: &&v1::Group| {
+        healthy_voters(status, group).filter(|node| *node != lost).count() < majority(group)
     };
-    status
-        .groups
-        .iter()
-        .filter(|group| running_voters(group).filter(is_healthy).count() <= voters(group).len() / 2)
-        .collect()
+    status.groups.iter().filter(is_blocked).collect()
+}
+
+/// How many nodes can fail before a group has no majority of healthy replicas. The status reports a higher number if a voter
+/// runs but is impaired.
+pub(crate) fn failures_tolerated(status: &v1::StatusResponse) -> usize {
+    let spare_voters =
+        |group: &v1::Group| healthy_voters(status, group).count().saturating_sub(majority(group));
+    status.groups.iter().map(spare_voters).min().unwrap_or_default()
+}
+
+fn majority(group: &v1::Group) -> usize {
+    voters(group).len() / 2 + 1
+}
+
+/// The IDs of the voters that run, have caught up and have no impairment.
+fn healthy_voters(status: &v1::StatusResponse, group: &v1::Group) -> impl Iterator<Item = u64> {
+    running_voters(group)
+        .filter(|replica| replica.lag <= LAG_MAX)
+        .map(|replica| replica.node)
+        .filter(move |id| !status.nodes.iter().any(|node| node.id == *id && impairment(node).is_some()))
 }
 
 /// Why the cluster cannot rely on a node, as the rest of a sentence that starts with the node.
@@ -109,10 +135,12 @@ pub(crate) fn group_name(group: &v1::Group) -> String {
     if group.namespace.is_empty() { "the system group".to_owned() } else { shorten(&group.namespace) }
 }
 
-/// The state of a node in one or two words.
-#[derive(Clone, Copy, Debug)]
+/// The state of a node in a few words.
+#[derive(Debug)]
 pub(crate) struct NodeState {
-    pub(crate) text: &'static str,
+    pub(crate) text: String,
+    /// How far a standby is behind. `None` for other nodes.
+    pub(crate) lag: Option<String>,
     pub(crate) level: Level,
 }
 
@@ -129,7 +157,16 @@ impl NodeState {
         ];
         let (_, text, level) =
             states.into_iter().find(|(applies, ..)| *applies).unwrap_or((true, "up", Level::Fine));
-        Self { text, level }
+        if !node.standby {
+            return Self { text: text.to_owned(), lag: None, level };
+        }
+
+        let lag = match node.standby_lag_ms {
+            None => "unknown".to_owned(),
+            Some(..1_000) => "under 1 second".to_owned(),
+            Some(ms) => format_rough_duration(ms),
+        };
+        Self { text: format!("standby, {text}"), lag: Some(lag), level: level.min(Level::Warning) }
     }
 }
 
@@ -161,6 +198,38 @@ pub(super) mod tests {
             problems: problems.iter().map(problem).collect(),
             ..Default::default()
         }
+    }
+
+    /// Adds node 9, a standby that does not answer and is low on disk space.
+    pub(crate) fn with_failing_standby(mut status: v1::StatusResponse) -> v1::StatusResponse {
+        status.nodes.push(v1::Node { id: 9, standby: true, disk_low: true, ..Default::default() });
+        status.groups[0].replicas.push(v1::Replica { node: 9, ..Default::default() });
+        status
+    }
+
+    #[test]
+    fn failing_standby_is_only_a_warning() {
+        let status = with_failing_standby(cluster(&[], &[("STANDBY_DOWN", Severity::Warning)]));
+        let state = NodeState::of(&status.nodes[3]);
+
+        assert!(Safety::of(&status).unwrap().is_safe);
+        assert_eq!(failures_tolerated(&status), 1);
+        assert_eq!((state.text.as_str(), state.level), ("standby, no answer", Level::Warning));
+        assert_eq!(state.lag.unwrap(), "unknown");
+    }
+
+    #[test]
+    fn five_healthy_voters_tolerate_two_failures() {
+        let mut status = cluster(&[], &[]);
+        for node in [4, 5] {
+            let group = &mut status.groups[0];
+            group.target_voters.push(node);
+            group.replicas.push(v1::Replica { node, role: Role::Follower.into(), ..Default::default() });
+        }
+        assert_eq!(failures_tolerated(&status), 2);
+
+        status.nodes[0].draining = true;
+        assert_eq!(failures_tolerated(&status), 1);
     }
 
     #[test]

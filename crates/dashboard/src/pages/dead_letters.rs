@@ -152,7 +152,7 @@ fn verdict(visit: &Visit, counts: &[(u64, &str)], queues: u64) -> Verdict {
     };
     let evidence = if counts.iter().any(|(_, name)| visit.may(Configure, name)) {
         "Repair the consumer first, then retry. A retried message goes only to the queue where it failed."
-    } else if visit.viewer.is_on_drained_node {
+    } else if visit.viewer.is_node_out_of_service {
         "To retry or discard them, open the dashboard of another node."
     } else {
         "To retry or discard them, you need the permission configure."
@@ -312,7 +312,7 @@ impl Source<'_> {
             Sentence::from("Only some of them are listed below, and the others may have other causes. ")
                 .link("Group all by cause", url)
                 .text(".")
-        } else if self.visit.viewer.is_on_drained_node {
+        } else if self.visit.viewer.is_node_out_of_service {
             Sentence::default()
         } else {
             Sentence::from("To see them, you need the permission consume.")

@@ -1,6 +1,6 @@
 //! The frame that all pages share: navigation, notices, the headline ([`Verdict`]) and the footer.
 
-use crate::diagnosis::Outage;
+use crate::diagnosis::{Outage, serving_nodes};
 use crate::view::{
     Button, Count, Level, Params, Sentence, TOKEN_FIELD, Url, Verdict, escape_invisible, shorten,
 };
@@ -163,13 +163,13 @@ impl Layout<'_> {
             .with("page", self.visit.url.path())
     }
 
-    /// The ID and dashboard URL of the other nodes. A URL that equals this node's own is left out, because it would not
+    /// The ID and dashboard URL of the other nodes that serve clients. A URL that equals this node's own is left out, because it would not
     /// lead to the other node.
     fn other_dashboards(&self) -> impl Iterator<Item = (u64, &str)> {
         let status = &self.visit.sample.status;
         let own =
             status.nodes.iter().find(|node| node.id == status.node).map(|node| node.dashboard_url.as_str());
-        let urls = status.nodes.iter().map(|node| (node.id, node.dashboard_url.as_str()));
+        let urls = serving_nodes(status).map(|node| (node.id, node.dashboard_url.as_str()));
         urls.filter(move |(_, url)| url.starts_with("http") && Some(*url) != own)
     }
 

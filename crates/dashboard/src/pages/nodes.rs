@@ -1,7 +1,9 @@
 //! The nodes and their groups: "Can I lose a node now?"
 
 use super::{Page, problems};
-use crate::diagnosis::{NodeState, blocked_groups, group_name, impairment};
+use crate::diagnosis::{
+    NodeState, blocked_groups, failures_tolerated, group_name, impairment, serving_nodes,
+};
 use crate::view::{
     Advice, Button, Count, Level, Pager, UNKNOWN, Verdict, format_rough_duration, join_with_and,
 };
@@ -32,13 +34,6 @@ struct Nodes<'a> {
 
 pub(super) fn page(visit: &Visit) -> Result<Page, Failure> {
     let status = &visit.sample.status;
-    let zones: BTreeSet<&str> =
-        status.nodes.iter().map(|node| node.zone.as_str()).filter(|zone| !zone.is_empty()).collect();
-    let in_zones = if zones.is_empty() {
-        String::new()
-    } else {
-        format!(" in {}", (zones.len() as u64).counted("zone"))
-    };
     let after = visit.params.number::<u64>("after");
     let skipped = status.groups.iter().take_while(|group| Some(group.id) <= after).count();
     let groups: Vec<_> = status.groups.iter().skip(skipped).take(Pager::ROWS as usize).collect();
@@ -47,7 +42,7 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Failure> {
         visit,
         status,
         problems: problems::of_cluster(status, &visit.viewer),
-        heading: (status.nodes.len() as u64).counted("node") + &in_zones,
+        heading: heading(status),
         groups,
         pager: Pager::new(
             visit.url.clone(),
@@ -63,29 +58,49 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Failure> {
     Page::new(Verdict::new("Can I lose a node now?", answer, evidence), &body)
 }
 
+/// Such as "3 nodes in 3 zones, and 1 standby".
+fn heading(status: &v1::StatusResponse) -> String {
+    let zones: BTreeSet<&str> =
+        serving_nodes(status).map(|node| node.zone.as_str()).filter(|zone| !zone.is_empty()).collect();
+    let serving = serving_nodes(status).count() as u64;
+    let standbys = status.nodes.len() as u64 - serving;
+
+    let mut heading = serving.counted("node");
+    if !zones.is_empty() {
+        heading += &format!(" in {}", (zones.len() as u64).counted("zone"));
+    }
+    if standbys > 0 {
+        heading += &format!(", and {standbys} {}", standbys.choose("standby", "standbys"));
+    }
+    heading
+}
+
 /// The answer and the evidence.
 fn answer(status: &v1::StatusResponse) -> (String, String) {
     if status.nodes.is_empty() || !status.groups.iter().all(has_majority) {
         return ("No. Keep the remaining nodes running.".to_owned(), String::new());
     }
 
-    let needed: Vec<u64> = status
-        .nodes
-        .iter()
-        .map(|node| node.id)
-        .filter(|node| !blocked_groups(status, *node).is_empty())
-        .collect();
-    if needed.is_empty() {
-        let up = status.nodes.iter().filter(|node| node.reachable).count();
-        let evidence = "Publishing and consuming would continue, and no message would be lost. If a second node failed too, they could stop until one of the two is back.";
-        return (format!("Yes. You can lose any one of the {up} nodes now."), evidence.to_owned());
+    if let tolerated @ 1.. = failures_tolerated(status) {
+        let up = serving_nodes(status).filter(|node| node.reachable).count();
+        let (count, next) = if tolerated == 1 { ("one", "second") } else { ("two", "third") };
+        let evidence = format!(
+            "Publishing and consuming would continue, and no message would be lost. If a {next} node failed too, they could stop until one of the failed nodes is back."
+        );
+        return (format!("Yes. You can lose any {count} of the {up} nodes now."), evidence);
     }
-    let cause = match status.nodes.iter().find_map(|node| Some((node.id, impairment(node)?))) {
-        _ if status.nodes.len() < 3 => "A cluster needs three nodes to survive the loss of one.".to_owned(),
+
+    let cause = match serving_nodes(status).find_map(|node| Some((node.id, impairment(node)?))) {
+        _ if serving_nodes(status).count() < 3 => {
+            "A cluster needs three nodes to survive the loss of one.".to_owned()
+        }
         Some((node, impairment)) => format!("Node {node} {impairment}."),
         None => "A replica is still catching up.".to_owned(),
     };
-    let needed: Vec<String> = needed.iter().map(u64::to_string).collect();
+    let needed: Vec<String> = serving_nodes(status)
+        .filter(|node| !blocked_groups(status, node.id).is_empty())
+        .map(|node| node.id.to_string())
+        .collect();
     let evidence = format!(
         "If node {} failed now, publishing and consuming could stop until it is back.",
         needed.join(" or ")
@@ -114,6 +129,7 @@ impl Nodes<'_> {
         ];
         match effects.into_iter().flatten().collect::<Vec<_>>() {
             _ if !node.reachable || !self.can_change() => (Level::Fine, UNKNOWN.to_owned()),
+            _ if node.standby => (Level::Fine, "clients are not affected".to_owned()),
             _ if !blocked.is_empty() => (Level::Warning, format!("{} would stop", name_groups(&blocked))),
             effects if effects.is_empty() => (Level::Fine, "no election is needed".to_owned()),
             effects => (Level::Fine, effects.join(", ")),
@@ -142,9 +158,10 @@ impl Nodes<'_> {
         self.status.groups.iter().filter(|group| group.namespace.is_empty()).all(has_majority)
     }
 
-    /// Whether a drain could succeed. Only one node can be drained at a time.
+    /// Whether a drain could succeed. Only one node can be drained at a time, and a standby has nothing to drain.
     fn can_drain(&self, node: &v1::Node) -> bool {
         node.reachable
+            && !node.standby
             && !self.status.nodes.iter().any(|other| other.draining)
             && blocked_groups(self.status, node.id).is_empty()
     }
@@ -177,6 +194,7 @@ impl Nodes<'_> {
             Role::Follower => ("state off", "follower", replica.lag),
             Role::Learner => ("state off", "learner", replica.lag),
             Role::Candidate => ("warn state", "candidate", replica.lag),
+            Role::Unknown if node.standby => ("warn state", "no answer", 0),
             Role::Unknown => ("bad state", "no answer", 0),
         }
     }

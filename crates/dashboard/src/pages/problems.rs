@@ -1,7 +1,7 @@
 //! The problems of the cluster and of its namespaces, each with its remedy.
 
 use super::remedies;
-use crate::diagnosis::{Explain, Outage};
+use crate::diagnosis::{Explain, Outage, serving_nodes};
 use crate::view::{Advice, Button, Count, Level, Sentence, join_with_and, shorten};
 use crate::visit::{ProblemCounts, Viewer, Visit};
 use quorate_client::stats::Backlog;
@@ -56,7 +56,7 @@ pub(super) fn of_cluster(status: &v1::StatusResponse, viewer: &Viewer) -> Vec<Ad
 /// The namespaces that have used up their share of a node's memory. A viewer learns only of its own.
 fn over_share(status: &v1::StatusResponse, viewer: &Viewer) -> Vec<Advice> {
     let mut nodes_by_namespace: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
-    for node in &status.nodes {
+    for node in serving_nodes(status) {
         for namespace in node.namespaces_over_share.iter().filter(|name| viewer.sees_namespace(name)) {
             nodes_by_namespace.entry(namespace).or_default().push(node.id);
         }

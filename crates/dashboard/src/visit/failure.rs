@@ -17,9 +17,9 @@ pub(crate) enum Failure {
     /// The namespace cannot answer, because one of its shards has no leader.
     #[error("its group has no leader")]
     NoLeader,
-    /// The node that serves the page is drained.
-    #[error("this node is drained, so it cannot read messages or make changes")]
-    Drained,
+    /// The node that serves the page is drained, or is a standby.
+    #[error("this node is drained or a standby, so it cannot read messages or make changes")]
+    OutOfService,
     /// A dangerous action was submitted before its confirmation was shown.
     #[error("the action needs a confirmation")]
     Unconfirmed,
@@ -57,7 +57,7 @@ impl Failure {
                 reason if reason.kind() == Kind::Refused => StatusCode::UNPROCESSABLE_ENTITY,
                 _ => StatusCode::SERVICE_UNAVAILABLE,
             },
-            Self::TimedOut(_) | Self::NoLeader | Self::Drained => StatusCode::SERVICE_UNAVAILABLE,
+            Self::TimedOut(_) | Self::NoLeader | Self::OutOfService => StatusCode::SERVICE_UNAVAILABLE,
             Self::Unconfirmed => StatusCode::OK,
             Self::Template(_) => StatusCode::INTERNAL_SERVER_ERROR,
         }

@@ -48,8 +48,11 @@ impl Visit {
         sample: Arc<ClusterSample>,
         (path, query): (&str, Params),
     ) -> Self {
-        viewer.is_on_drained_node =
-            sample.status.nodes.iter().any(|node| node.id == sample.status.node && node.draining);
+        viewer.is_node_out_of_service = sample
+            .status
+            .nodes
+            .iter()
+            .any(|node| node.id == sample.status.node && (node.draining || node.standby));
 
         // A confirmation counts only if the viewer has typed it into a form. Anybody can put one into a link.
         let query = query.without("confirm");
@@ -102,10 +105,16 @@ impl Visit {
         at_ms.map(|at| format!(", the oldest from {}", self.now().time(at))).unwrap_or_default()
     }
 
+    /// Whether a standby serves the page.
+    pub(crate) fn is_on_standby(&self) -> bool {
+        let status = &self.sample.status;
+        status.nodes.iter().any(|node| node.id == status.node && node.standby)
+    }
+
     /// The sentence that tells a viewer why a page has no buttons. Empty if the viewer may make changes.
     pub(crate) fn read_only_note(&self, may_configure: bool) -> &'static str {
-        // The layout already explains a drained node.
-        if may_configure || self.viewer.is_on_drained_node {
+        // The layout already explains why the node is out of service.
+        if may_configure || self.viewer.is_node_out_of_service {
             ""
         } else {
             " To make changes, you need the permission configure."
@@ -236,8 +245,8 @@ impl Visit {
             || format!("user {} may not do this: it needs the permission {permission}", self.viewer.user);
         if is_permitted {
             Ok(())
-        } else if self.viewer.is_on_drained_node {
-            Err(Failure::Drained)
+        } else if self.viewer.is_node_out_of_service {
+            Err(Failure::OutOfService)
         } else {
             Err(Failure::Refused(Refusal::new(Reason::PermissionDenied, text())))
         }

@@ -14,8 +14,8 @@ pub(crate) struct Viewer {
     pub(crate) user: String,
     pub(crate) roles: Vec<String>,
     grants: Vec<(v1::Grant, NameMatcher)>,
-    /// A drained node serves no clients, so the user may neither publish, consume nor configure there.
-    pub(crate) is_on_drained_node: bool,
+    /// A drained node or a standby serves no clients, so the user may neither publish, consume nor configure there.
+    pub(crate) is_node_out_of_service: bool,
 }
 
 impl Viewer {
@@ -25,7 +25,7 @@ impl Viewer {
             user: identity.user,
             roles: identity.roles,
             grants: identity.grants.into_iter().filter_map(parse).collect(),
-            is_on_drained_node: false,
+            is_node_out_of_service: false,
         }
     }
 
@@ -84,7 +84,7 @@ impl Viewer {
         permission: Option<Permission>,
         namespace: &str,
     ) -> impl Iterator<Item = &NameMatcher> {
-        let is_suspended = self.is_on_drained_node
+        let is_suspended = self.is_node_out_of_service
             && matches!(permission, Some(Permission::Publish | Permission::Consume | Permission::Configure));
 
         let applies = move |grant: &v1::Grant| {

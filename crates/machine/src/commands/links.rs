@@ -51,11 +51,16 @@ impl Shard {
                 }
             }
             LinkChange::Forget(id) => self.remove_link_row(Link::hash_when_deleted(id), ctx),
+            LinkChange::PauseAll => {
+                self.links.0.keys().for_each(|hash| ctx.touch(RowKey::Link(*hash)));
+                self.pause_links();
+            }
         }
         Ok(Answer::Done)
     }
 
-    /// Prepares the shard for a backup. A restore that is only a test must not take messages from another broker, or delete its queues.
+    /// Prepares a copy of the shard, such as a backup or a promoted standby. The original may still run, so the copy must not take
+    /// messages from another broker, or delete its queues.
     pub(crate) fn pause_links(&mut self) {
         let links = &mut Arc::make_mut(&mut self.links).0;
         links.retain(|_, link| !link.is_deleted);

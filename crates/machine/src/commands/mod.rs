@@ -26,6 +26,7 @@ mod queues;
 mod quotas;
 mod raise_version;
 mod recover_group;
+mod replicas;
 mod restore_namespace;
 mod rewrite;
 mod seek;

@@ -11,7 +11,7 @@ use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
 use crate::shard::{Closing, Shard};
-use crate::system::{NamespaceView, Placement, System};
+use crate::system::{NamespaceView, Placement, ReplicaCount, System};
 use quorate_types::{GroupId, NamespaceId, NamespaceName, ShardPlace, Shards};
 
 /// The most namespaces in a cluster.
@@ -21,8 +21,14 @@ const FIRST_REVISION: u64 = 1;
 
 impl System {
     /// Creates a namespace and places its shards on nodes. If it exists with the same number of shards, only its
-    /// revision is raised.
-    pub(crate) fn create_namespace(&mut self, name: &NamespaceName, shards: u32, ctx: &mut Context) -> Reply {
+    /// revision is raised. Without `replicas`, a new namespace has the replica count of the cluster.
+    pub(crate) fn create_namespace(
+        &mut self,
+        name: &NamespaceName,
+        shards: u32,
+        replicas: Option<ReplicaCount>,
+        ctx: &mut Context,
+    ) -> Reply {
         self.check_not_restoring(name)?;
         if let Some(existing) = self.names.get(name).and_then(|id| self.namespaces.get_mut(id)) {
             let (namespace, count) = (name.clone(), existing.groups.len());
@@ -34,17 +40,29 @@ impl System {
         refuse_if!(self.namespaces.len() >= NAMESPACES_MAX, Limit::Namespaces { max: NAMESPACES_MAX });
         self.last_namespace += 1;
         let id = NamespaceId::new(self.last_namespace);
-        let groups: Vec<GroupId> = (0..shards).map(|_| self.place_new_group(id, ctx)).collect();
+        let wanted = replicas.unwrap_or(self.default_replicas());
+        let groups: Vec<GroupId> = (0..shards).map(|_| self.place_new_group(id, wanted, ctx)).collect();
         self.names.insert(name.clone(), id);
-        let view = NamespaceView { id, name: name.clone(), groups: groups.clone(), revision: FIRST_REVISION };
+        let view = NamespaceView {
+            id,
+            name: name.clone(),
+            groups: groups.clone(),
+            revision: FIRST_REVISION,
+            replicas,
+        };
         self.namespaces.insert(id, view);
         ctx.touch_and_notify(RowKey::Namespace(id));
         Ok(Answer::NamespaceCreated { id, groups, revision: FIRST_REVISION })
     }
 
     /// Creates a group on nodes in as many zones as possible, preferring the nodes with the fewest replicas.
-    fn place_new_group(&mut self, namespace: NamespaceId, ctx: &mut Context) -> GroupId {
-        let nodes = self.choose_nodes(self.new_group_replica_count());
+    fn place_new_group(
+        &mut self,
+        namespace: NamespaceId,
+        wanted: ReplicaCount,
+        ctx: &mut Context,
+    ) -> GroupId {
+        let nodes = self.choose_nodes(self.new_group_replica_count(wanted));
         self.last_group += 1;
         let group = GroupId::new(self.last_group);
         let initial_voters =

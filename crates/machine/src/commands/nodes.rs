@@ -5,8 +5,8 @@ use crate::op::NodeRecord;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
-use crate::system::{REPLICAS, System};
-use quorate_types::{NamespaceName, NodeId};
+use crate::system::{Placement, System};
+use quorate_types::{NamespaceName, NodeId, Voter};
 use std::collections::BTreeMap;
 
 /// The maximum length of an address: a DNS name of up to 253 bytes, a colon and a port.
@@ -37,7 +37,7 @@ impl System {
         records.keys().for_each(|id| ctx.touch(RowKey::Node(*id)));
         self.nodes = records;
         if let Ok(default) = NamespaceName::parse(NamespaceName::DEFAULT) {
-            self.create_namespace(&default, 1, ctx)?;
+            self.create_namespace(&default, 1, None, ctx)?;
         }
         Ok(Answer::Done)
     }
@@ -61,12 +61,13 @@ impl System {
     }
 
     /// Records the addresses and the zone of a node, and adds an unknown node to the cluster if `allow_new` is set. A
-    /// removed node can join again only with a new incarnation.
+    /// removed node can join again only with a new incarnation. `standby` applies only to a node that is added.
     pub(crate) fn join_node(
         &mut self,
         record: &NodeRecord,
         zone: &str,
         allow_new: bool,
+        standby: bool,
         ctx: &mut Context,
     ) -> Reply {
         check_record(record)?;
@@ -78,10 +79,16 @@ impl System {
             && allow_new
             && self.removed_incarnation(record.node) != Some(record.incarnation)
         {
+            // With a node, the cluster would count as formed, and its founders would never be recorded.
+            refuse_if!(self.nodes.is_empty(), Invalid::NoNodes);
             refuse_if!(self.nodes.len() >= NODES_MAX, Limit::Nodes { max: NODES_MAX });
 
             self.nodes.insert(record.node, record.clone());
             ctx.touch_and_notify(RowKey::Node(record.node));
+            if standby {
+                self.node_statuses.entry(record.node).or_default().standby = true;
+                ctx.touch(RowKey::NodeStatus(record.node));
+            }
         }
         self.register_node(record, ctx)?;
         if self.zone(record.node) != zone {
@@ -101,28 +108,85 @@ impl System {
         if self.is_leaving(node) {
             return Ok(Answer::Done);
         }
-        let remaining = self.staying_nodes().len() - 1;
-        // If a move gets new target nodes, the placement also lists the former targets and can exceed `REPLICAS`.
-        let replicas =
-            self.placements.values().map(|p| p.nodes.len().min(REPLICAS)).max().unwrap_or(1).max(1);
-        refuse_if!(remaining < replicas, OpError::TooFewNodes { node, remaining, replicas });
+        if !self.is_standby(node) {
+            let remaining = self.staying_nodes().len() - 1;
+            let replicas = self.placements.values().map(|placement| self.replicas_to_keep(placement)).max();
+            let replicas = replicas.unwrap_or(1).max(1);
+            refuse_if!(remaining < replicas, OpError::TooFewNodes { node, remaining, replicas });
+        }
+
         self.node_statuses.entry(node).or_default().leaving = true;
         ctx.touch_and_notify(RowKey::NodeStatus(node));
         Ok(Answer::Done)
     }
 
+    /// The number of replicas that the removal of a node must leave possible.
+    fn replicas_to_keep(&self, placement: &Placement) -> usize {
+        // The placement is larger while the group shrinks, and if its move has got new target nodes.
+        let wanted = self.wanted_replicas(placement.group);
+        let placed = placement.nodes.len().min(wanted.get().into());
+
+        // A group that is still growing counts as complete.
+        match self.required_replicas(placement.group) {
+            Some(required) => placed.max(required.limited_to(self.staying_nodes().len())),
+            None => placed,
+        }
+    }
+
     /// Completes the removal of a leaving node. Refuses while the node has a replica. Does nothing for other nodes.
     pub(crate) fn forget_node(&mut self, node: NodeId, ctx: &mut Context) -> Reply {
-        let Some(record) = self.nodes.get(&node).filter(|_| self.is_leaving(node)) else {
+        if !self.is_leaving(node) {
             return Ok(Answer::Done);
-        };
+        }
         if let Some(group) = self.placements.keys().find(|group| self.has_replica_on(**group, node)) {
             return Err(OpError::NodeHasReplica { node, group: *group });
         }
+
+        self.remove_record(node, ctx);
+        Ok(Answer::Done)
+    }
+
+    /// Makes `survivor` the only node of the cluster, and the only node of every group.
+    pub(crate) fn keep_only_node(&mut self, survivor: Voter, ctx: &mut Context) -> Reply {
+        let Voter { node, incarnation } = survivor;
+        refuse_if!(node == NodeId::new(0), Invalid::ZeroNodeId);
+        refuse_if!(self.nodes.is_empty(), Invalid::NoNodes);
+
+        let others: Vec<NodeId> = self.nodes.keys().copied().filter(|other| *other != node).collect();
+        if !others.is_empty() {
+            // From now on, the status asks for the replicas that were lost.
+            self.replicas.get_or_insert_default();
+            ctx.touch(RowKey::Replicas);
+        }
+        others.into_iter().for_each(|other| self.remove_record(other, ctx));
+        self.release_drain_slot(ctx);
+
+        // The log may end before the node has joined. The node then records its addresses when it starts.
+        let unknown =
+            NodeRecord { node, incarnation, peer_address: String::new(), client_address: String::new() };
+        self.nodes.entry(node).or_insert(unknown).incarnation = incarnation;
+        ctx.touch(RowKey::Node(node));
+        if let Some(status) = self.node_statuses.get_mut(&node) {
+            status.standby = false;
+            status.leaving = false;
+            ctx.touch(RowKey::NodeStatus(node));
+        }
+
+        std::mem::take(&mut self.moves).into_keys().for_each(|group| ctx.touch(RowKey::GroupMove(group)));
+        for placement in self.placements.values_mut() {
+            placement.nodes = vec![node];
+            placement.initial_voters.clear();
+            ctx.touch(RowKey::Placement(placement.group));
+        }
+        Ok(Answer::Done)
+    }
+
+    /// Removes a node, and keeps its current incarnation from joining again.
+    fn remove_record(&mut self, node: NodeId, ctx: &mut Context) {
+        let Some(record) = self.nodes.remove(&node) else { return };
+        ctx.touch(RowKey::Node(node));
         self.removed.insert(node, record.incarnation);
         ctx.touch_and_notify(RowKey::RemovedNode(node));
-        self.nodes.remove(&node);
-        ctx.touch(RowKey::Node(node));
         self.node_statuses.remove(&node);
         ctx.touch(RowKey::NodeStatus(node));
         if self.removed.len() > REMOVED_MAX
@@ -130,7 +194,9 @@ impl System {
         {
             ctx.touch(RowKey::RemovedNode(lowest));
         }
-        self.end_drain(node, ctx)
+        if self.drain.is_some_and(|drain| drain.node == node) {
+            self.release_drain_slot(ctx);
+        }
     }
 }
 

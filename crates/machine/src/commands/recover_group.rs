@@ -19,7 +19,7 @@ impl System {
         let node = source.survivor.node;
         refuse_if!(self.node(node).is_none(), OpError::NodeNotFound(node));
 
-        let has_replica = self.has_replica_on(source.group, node);
+        let has_replica = self.has_replica_on(source.group, node) && !self.is_standby(node);
         let namespace = self.placement(source.group).filter(|_| has_replica).map(|former| former.namespace);
         let namespace = namespace.ok_or(Invalid::NoReplica { group: source.group, node })?;
 

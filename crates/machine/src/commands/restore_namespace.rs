@@ -33,6 +33,7 @@ impl System {
         if name.as_str() == NamespaceName::DEFAULT && shards != 1 {
             return Err(Invalid::DefaultNamespaceShards(shards).into());
         }
+        let replicas = self.namespace(name).and_then(|existing| existing.replicas);
         if let Some(existing) = self.namespace(name) {
             if self.restoring.get(&existing.id) == Some(&token) && existing.groups.len() == shards as usize {
                 let (id, groups, revision) = (existing.id, existing.groups, existing.revision);
@@ -47,7 +48,7 @@ impl System {
             Shards::new(shards).map_err(|_| Invalid::ShardCount(shards))?;
             self.remove_namespace(existing.id, ctx);
         }
-        let answer = self.create_namespace(name, shards, ctx)?;
+        let answer = self.create_namespace(name, shards, replicas, ctx)?;
         if let Answer::NamespaceCreated { id, .. } = answer {
             self.restoring.insert(id, token);
             ctx.touch(RowKey::RestoredNamespace(id));
@@ -79,7 +80,7 @@ impl System {
             simulation::reached("restore given up");
             // The default namespace must always exist.
             if let Some(default) = aborted.filter(|view| view.name.as_str() == NamespaceName::DEFAULT) {
-                self.create_namespace(&default.name, 1, ctx)?;
+                self.create_namespace(&default.name, 1, default.replicas, ctx)?;
             }
             return Ok(Answer::Done);
         }

@@ -23,7 +23,7 @@ pub struct Link {
     pub owner: Option<UserName>,
     /// Whether the link is stopped, and why.
     pub pause: LinkPause,
-    /// Whether the link comes from a backup, and has not been resumed since. Its original may still run, and use the same queues.
+    /// Whether the link comes from a backup or a promoted standby, and has not been resumed since. Its original may still run, and use the same queues.
     pub is_restored: bool,
     /// Whether the row only remains until the leader has deleted the queues of the link. Its key is free for another link.
     pub is_deleted: bool,
@@ -123,6 +123,8 @@ pub enum LinkChange {
     Finish(Arc<Link>),
     /// Removes the row of a deleted link, after the leader has deleted its queues. Does nothing if there is no such row.
     Forget(LinkId),
+    /// Pauses all links as a restore does, because the shard's original may still run them.
+    PauseAll,
 }
 
 /// The links of a shard. A copy shares the rows.

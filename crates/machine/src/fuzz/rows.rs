@@ -62,6 +62,7 @@ macro_rules! with_row_type {
             RowKey::NodeStatus(_) => $function::<crate::NodeStatus>($($argument),*),
             RowKey::GroupMove(_) => $function::<Vec<quorate_types::NodeId>>($($argument),*),
             RowKey::RemovedNode(_) => $function::<quorate_types::Incarnation>($($argument),*),
+            RowKey::Replicas => $function::<crate::ReplicaCount>($($argument),*),
             RowKey::Drain => $function::<crate::Drain>($($argument),*),
         }
     };
@@ -69,7 +70,7 @@ macro_rules! with_row_type {
 
 /// Generates a key of any kind, with ids that are likely to exist.
 pub(super) fn any_key(source: &mut Source<'_>) -> Option<RowKey> {
-    let kind = source.byte() % 48;
+    let kind = source.byte() % 49;
     (0..4_usize).find_map(|ids| {
         let mut bytes = vec![kind];
         (0..ids).for_each(|_| bytes.extend(source.number().to_be_bytes()));

@@ -23,7 +23,7 @@ use crate::system::users::{
     AccessChange, Grant, PasswordHash, RoleRecord, TopicPermission, TopicPermissionChange, UserChange,
     UserRecord,
 };
-use crate::system::{Drain, NodeStatus};
+use crate::system::{Drain, NodeStatus, ReplicaCount};
 use quorate_types::{
     Filter, GroupId, Incarnation, Millis, NamePattern, NamespaceId, NodeId, Permission, RoleName, ShardPlace,
     Shards, UserName,
@@ -143,12 +143,13 @@ fn ops() -> Vec<SystemOp> {
     let [create, ..] = access_changes();
     let [of_namespace, of_user] = quota_targets();
     let (node, group) = (NodeId::new(300), GroupId::new(301));
+    let survivor = quorate_types::Voter { node, incarnation: Incarnation::new(300) };
     vec![
         SystemOp::RestoreNamespace(Box::new(begin)),
         SystemOp::Access(create),
         SystemOp::PutQuota { target: of_namespace, quota: quota() },
         SystemOp::DeleteQuota { target: of_user },
-        SystemOp::JoinNode { node: node_record(), zone: "west".to_owned(), allow_new: true },
+        SystemOp::JoinNode { node: node_record(), zone: "west".to_owned(), allow_new: true, standby: false },
         SystemOp::RemoveNode { node },
         SystemOp::ForgetNode { node },
         SystemOp::MoveGroup {
@@ -157,10 +158,9 @@ fn ops() -> Vec<SystemOp> {
             to: vec![NodeId::new(1), NodeId::new(4)],
         },
         SystemOp::GroupMoved { group, to: vec![NodeId::new(1), NodeId::new(4)] },
-        SystemOp::RecoverGroup(crate::RecoverySource {
-            group,
-            survivor: quorate_types::Voter { node, incarnation: Incarnation::new(300) },
-        }),
+        SystemOp::RecoverGroup(crate::RecoverySource { group, survivor }),
+        SystemOp::KeepOnlyNode { survivor },
+        SystemOp::SetReplicas { namespace: Some(namespace()), count: Some(ReplicaCount::Three) },
         SystemOp::BeginDrain { node, duration: Duration::from_millis(300_500) },
         SystemOp::EndDrain { node },
     ]
@@ -189,7 +189,7 @@ fn rows() -> Vec<Example> {
         all.extend(Example::plain_row((RowKey::Quota(300), name), quota));
     }
     let node = NodeId::new(300);
-    let status = NodeStatus { zone: "west".to_owned(), leaving: true };
+    let status = NodeStatus { zone: "west".to_owned(), leaving: true, standby: false };
     all.extend(Example::plain_row((RowKey::NodeStatus(node), ""), status));
     let to = vec![NodeId::new(1), node];
     all.extend(Example::plain_row((RowKey::GroupMove(GroupId::new(301)), ""), to));
@@ -197,6 +197,7 @@ fn rows() -> Vec<Example> {
     all.extend(Example::plain_row((RowKey::RemovedNode(node), ""), incarnation));
     let drain = Drain { node, until: Millis::new(1 << 41) };
     all.extend(Example::plain_row((RowKey::Drain, ""), drain));
+    all.extend(Example::plain_row((RowKey::Replicas, ""), ReplicaCount::Five));
     all
 }
 
@@ -243,7 +244,7 @@ pub(super) fn link() -> Link {
 pub(super) const LINK_PAUSES: [LinkPause; 3] =
     [LinkPause::None, LinkPause::Requested, LinkPause::DestinationGone];
 
-pub(super) fn link_changes() -> [LinkChange; 6] {
+pub(super) fn link_changes() -> [LinkChange; 7] {
     [
         LinkChange::Put(link().into()),
         LinkChange::Delete(link().key),
@@ -251,6 +252,7 @@ pub(super) fn link_changes() -> [LinkChange; 6] {
         LinkChange::Restart(link().key),
         LinkChange::Finish(link().into()),
         LinkChange::Forget(link().id),
+        LinkChange::PauseAll,
     ]
 }
 

@@ -347,6 +347,7 @@ fn system_rows() -> Vec<Example> {
         name: namespace(),
         groups: vec![GroupId::new(3), GroupId::new(300)],
         revision: 301,
+        replicas: Some(crate::ReplicaCount::Five),
     };
     all.extend(Example::plain_row((RowKey::Namespace(view.id), ""), view));
     let placement = Placement {

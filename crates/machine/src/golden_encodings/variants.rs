@@ -62,8 +62,8 @@ variants! {
         ConfigureNamespace Measure ChangeLink Mqtt
     }
     "system_op" SystemOp {
-        FormCluster RegisterNode JoinNode RemoveNode ForgetNode BeginDrain EndDrain MoveGroup GroupMoved
-        RecoverGroup CreateNamespace
+        FormCluster RegisterNode JoinNode RemoveNode ForgetNode KeepOnlyNode BeginDrain EndDrain SetReplicas
+        MoveGroup GroupMoved RecoverGroup CreateNamespace
         CancelNamespaceDeletion DeleteNamespace RestoreNamespace Access PutQuota DeleteQuota
     }
     "answer" Answer {
@@ -75,7 +75,7 @@ variants! {
         ExpiredProducers TopicBinding MessageIds KeyIndex BlockPage Restore RestoredNamespace User Role Quota NodeStatus GroupMove RemovedNode Drain
         FencedProducers Superseded DeadLetters TopicAnnotations QueueAnnotations Cancelled
         ReadyPage DelayedPage EntryPage
-        QueueMessageIds NamespaceProperties Policy Link MqttFilter Will Retained
+        QueueMessageIds NamespaceProperties Policy Link MqttFilter Will Retained Replicas
     }
     "mqtt_op" MqttOp {
         Connect Configure Subscribe Unsubscribe Publish Handshake PublishWill DeleteRetained
@@ -92,7 +92,7 @@ variants! {
     "consumer_mode" ConsumerMode { Normal Exclusive Passive Mover Link }
     "link_kind" LinkKind { Shovel FederationUpstream FederationUpstreamSet Move }
     "link_pause" LinkPause { None Requested DestinationGone }
-    "link_change" LinkChange { Put Delete SetPaused Restart Finish Forget }
+    "link_change" LinkChange { Put Delete SetPaused Restart Finish Forget PauseAll }
     "abandonment" Abandonment { LastConsumerLeft OwnerEnded }
     "run_place" RunLocation { Queued Dead }
     "configure_mode" ConfigureMode { KeepMessages AllowDeletion DryRun }

@@ -240,15 +240,24 @@ impl Machine {
         match op {
             SystemOp::FormCluster { nodes } => system.form_cluster(nodes, ctx),
             SystemOp::RegisterNode { node } => system.register_node(node, ctx),
-            SystemOp::JoinNode { node, zone, allow_new } => system.join_node(node, zone, *allow_new, ctx),
+            SystemOp::JoinNode { node, zone, allow_new, standby } => {
+                system.join_node(node, zone, *allow_new, *standby, ctx)
+            }
             SystemOp::RemoveNode { node } => system.remove_node(*node, ctx),
             SystemOp::ForgetNode { node } => {
                 require_leader(origin)?;
                 system.forget_node(*node, ctx)
             }
+            SystemOp::KeepOnlyNode { survivor } => {
+                require_leader(origin)?;
+                system.keep_only_node(*survivor, ctx)
+            }
             SystemOp::BeginDrain { node, duration } => system.begin_drain(*node, *duration, ctx),
             SystemOp::EndDrain { node } => system.end_drain(*node, ctx),
 
+            SystemOp::SetReplicas { namespace, count } => {
+                system.set_replicas(namespace.as_ref(), *count, ctx)
+            }
             SystemOp::MoveGroup { group, from, to } => {
                 require_leader(origin)?;
                 system.move_group(*group, from, to, ctx)
@@ -257,7 +266,7 @@ impl Machine {
 
             SystemOp::RecoverGroup(source) => system.recover_group(*source, ctx),
             SystemOp::CreateNamespace { namespace, shards } => {
-                system.create_namespace(namespace, *shards, ctx)
+                system.create_namespace(namespace, *shards, None, ctx)
             }
             SystemOp::CancelNamespaceDeletion { namespace, id } => {
                 system.cancel_namespace_deletion(namespace, *id, ctx)

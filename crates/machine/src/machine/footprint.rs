@@ -111,6 +111,8 @@ impl Machine {
                 | SystemOp::JoinNode { .. }
                 | SystemOp::RemoveNode { .. }
                 | SystemOp::ForgetNode { .. }
+                | SystemOp::KeepOnlyNode { .. }
+                | SystemOp::SetReplicas { .. }
                 | SystemOp::BeginDrain { .. }
                 | SystemOp::EndDrain { .. }
                 | SystemOp::MoveGroup { .. }

@@ -2,10 +2,10 @@
 
 use super::{NodeRecord, Op};
 use crate::op::restore::NamespaceRestore;
-use crate::system::RecoverySource;
 use crate::system::quota::{Quota, QuotaTarget};
 use crate::system::users::AccessChange;
-use quorate_types::{GroupId, NamespaceId, NamespaceName, NodeId};
+use crate::system::{RecoverySource, ReplicaCount};
+use quorate_types::{GroupId, NamespaceId, NamespaceName, NodeId, Voter};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -32,6 +32,8 @@ pub enum SystemOp {
         zone: String,
         /// Whether the node may be added if the cluster does not know it.
         allow_new: bool,
+        /// Whether the node is added as a [standby](crate::NodeStatus::standby). A known node keeps its role.
+        standby: bool,
     },
     /// Starts to remove a node: its replicas are moved to other nodes, and then the node is forgotten. Refused
     /// (`QUORUM_AT_RISK`) if too few nodes would remain.
@@ -44,6 +46,12 @@ pub enum SystemOp {
     ForgetNode {
         /// The node to forget.
         node: NodeId,
+    },
+    /// Removes all other nodes at once, and places every group on this one, which is no longer a standby. Only a recovery
+    /// writes it to the log, after it has made the node the only voter of all groups.
+    KeepOnlyNode {
+        /// The node that has survived.
+        survivor: Voter,
     },
     /// Acquires or extends the cluster's single drain slot for a node that is about to stop. Refused (`DRAIN_BUSY`)
     /// while another node holds the slot.
@@ -61,6 +69,13 @@ pub enum SystemOp {
     },
 
     // Placement.
+    /// Sets a replica count. Groups then move until they have it. Five replicas are refused if fewer nodes can vote.
+    SetReplicas {
+        /// The namespace whose count is set. `None` sets that of the cluster.
+        namespace: Option<NamespaceName>,
+        /// `None` gives a namespace the count of the cluster, and the cluster the default.
+        count: Option<ReplicaCount>,
+    },
     /// Starts to move the replicas of a group to other nodes. Changes nothing if the group's placement is not `from`,
     /// or if the group is already moving and none of its target nodes is being removed.
     MoveGroup {

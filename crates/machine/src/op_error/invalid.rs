@@ -22,9 +22,6 @@ pub enum Invalid {
     NeedsSession,
     #[error("only the leader of the group may propose this operation")]
     NeedsLeader,
-    // Never returned. It keeps the positions of the later variants.
-    #[error("the state machine has no handler for this operation")]
-    UnhandledOperation,
     #[error("version {version} of the state machine is unknown: the newest version is {newest}")]
     UnknownVersion { version: u32, newest: u32 },
 
@@ -43,7 +40,7 @@ pub enum Invalid {
     ShardCount(u32),
     #[error("the default namespace has one shard, but the backup has {0}: restore it under another name")]
     DefaultNamespaceShards(u32),
-    #[error("the cluster has no nodes for the namespace: form the cluster first")]
+    #[error("the cluster has no nodes yet: wait until it has formed")]
     NoNodes,
     #[error("the topic name is invalid: use 1 to 255 bytes without control characters")]
     TopicName,
@@ -140,6 +137,10 @@ pub enum Invalid {
         "node {node} has no replica of group {group}: see `quorate cluster status` for the groups and their nodes"
     )]
     NoReplica { group: GroupId, node: NodeId },
+    #[error(
+        "{replicas} replicas need as many nodes, but the cluster has {nodes} that can vote: add nodes first (`quorate serve --join`)"
+    )]
+    TooManyReplicas { replicas: u8, nodes: usize },
 
     // Users, roles and quotas.
     #[error("the password hash has an unknown form")]

@@ -123,7 +123,7 @@ pub(crate) enum RowKey {
     Role(u64),
     /// A quota, by its row number.
     Quota(u64),
-    /// The zone of a node, and whether the node is being removed.
+    /// The zone and the role of a node, and whether the node is being removed.
     NodeStatus(NodeId),
     /// The target nodes of a group that is being moved.
     GroupMove(GroupId),
@@ -164,6 +164,8 @@ pub(crate) enum RowKey {
     Will(u64),
     /// The topic name of a retained message, by its offset.
     Retained(u64),
+    /// The replica count of the cluster. Absent if none was chosen.
+    Replicas,
 }
 
 /// Decodes the value of a row that needs no conversion.

@@ -4,11 +4,12 @@
 mod access;
 mod moves;
 pub(crate) mod quota;
+mod replica_count;
 mod replica_selection;
 pub(crate) mod users;
 
 pub use moves::Move;
-pub(crate) use replica_selection::REPLICAS;
+pub use replica_count::ReplicaCount;
 
 use crate::codec::encode_row;
 use crate::context::Context;
@@ -38,6 +39,8 @@ pub struct NamespaceView {
     /// Incremented by each request to create the namespace while it exists, and when a deletion is cancelled. A delete
     /// must name the current revision.
     pub revision: u64,
+    /// The replica count of its shards. `None` if it is [that of the cluster](System::default_replicas).
+    pub replicas: Option<ReplicaCount>,
 }
 
 /// The nodes that host a group's replicas.
@@ -65,13 +68,15 @@ pub struct RecoverySource {
     pub survivor: Voter,
 }
 
-/// A node's zone, and whether the node is being removed.
+/// A node's zone and role, and whether the node is being removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeStatus {
     /// A group's replicas are spread over as many zones as possible. If empty, the node counts as a zone of its own.
     pub zone: String,
     /// The node is being removed, and all its replicas are moved to other nodes.
     pub leaving: bool,
+    /// The node is a *standby*: it has a replica of every group, never votes, and serves no applications.
+    pub standby: bool,
 }
 
 /// The drain slot, held by a node that is about to stop. Only one node can drain at a time.
@@ -92,13 +97,15 @@ pub struct System {
     pub(crate) placements: BTreeMap<GroupId, Placement>,
     /// Namespaces that are closed until their restore ends.
     pub(crate) restoring: BTreeMap<NamespaceId, RestoreToken>,
-    /// Has an entry for each node that has reported a zone or is being removed.
+    /// Has an entry for each node that has reported a zone, is a standby or is being removed.
     pub(crate) node_statuses: BTreeMap<NodeId, NodeStatus>,
     /// Target nodes of each group that is moving.
     pub(crate) moves: BTreeMap<GroupId, Vec<NodeId>>,
     /// The last incarnation of each node that has been removed.
     pub(crate) removed: BTreeMap<NodeId, Incarnation>,
     pub(crate) drain: Option<Drain>,
+    /// See [`Self::required_replicas`].
+    pub(crate) replicas: Option<ReplicaCount>,
     pub(crate) last_namespace: u64,
     pub(crate) last_group: u64,
     pub(crate) users: NamedRows<UserName, Arc<UserRecord>>,
@@ -111,6 +118,26 @@ impl System {
     /// The cluster's nodes, ordered by ID.
     pub fn nodes(&self) -> Vec<NodeRecord> {
         self.nodes.values().cloned().collect()
+    }
+
+    /// The nodes that serve applications, which are all except the standbys. Ordered by ID.
+    pub fn serving_nodes(&self) -> Vec<NodeRecord> {
+        self.nodes.values().filter(|record| !self.is_standby(record.node)).cloned().collect()
+    }
+
+    /// The [standbys](NodeStatus::standby), ordered by ID.
+    pub fn standbys(&self) -> Vec<NodeRecord> {
+        self.nodes.values().filter(|record| self.is_standby(record.node)).cloned().collect()
+    }
+
+    /// The nodes that were removed and have not joined again, ordered by ID.
+    pub fn removed_nodes(&self) -> Vec<NodeId> {
+        self.removed.keys().copied().filter(|node| !self.nodes.contains_key(node)).collect()
+    }
+
+    /// Whether a node is a [standby](NodeStatus::standby).
+    pub fn is_standby(&self, node: NodeId) -> bool {
+        self.node_statuses.get(&node).is_some_and(|status| status.standby)
     }
 
     /// Looks up a namespace by name.
@@ -199,10 +226,14 @@ impl System {
         Some(self.moves.get(&group).unwrap_or(current_nodes))
     }
 
-    /// Whether a node should host a replica of a group. During a move, both the old and the new nodes do.
+    /// Whether a node should host a replica of a group. During a move, both the old and the new nodes do. A standby hosts
+    /// all groups until it is removed.
     pub fn has_replica_on(&self, group: GroupId, node: NodeId) -> bool {
-        let is_placed = self.placements.get(&group).is_some_and(|placement| placement.nodes.contains(&node));
-        is_placed || self.moves.get(&group).is_some_and(|to| to.contains(&node))
+        let Some(placement) = self.placements.get(&group) else { return false };
+
+        placement.nodes.contains(&node)
+            || self.moves.get(&group).is_some_and(|to| to.contains(&node))
+            || (self.is_standby(node) && !self.is_leaving(node))
     }
 
     /// When [`Self::tick`] next has work: the time at which the drain slot expires.
@@ -229,6 +260,7 @@ impl System {
             RowKey::GroupMove(id) => self.moves.get(&id).map(encode_row),
             RowKey::RemovedNode(id) => self.removed.get(&id).map(encode_row),
             RowKey::Drain => self.drain.as_ref().map(encode_row),
+            RowKey::Replicas => self.replicas.as_ref().map(encode_row),
             _ => None,
         }
     }
@@ -246,6 +278,7 @@ impl System {
         keys.extend(self.moves.keys().copied().map(RowKey::GroupMove));
         keys.extend(self.removed.keys().copied().map(RowKey::RemovedNode));
         keys.extend(self.drain.map(|_| RowKey::Drain));
+        keys.extend(self.replicas.map(|_| RowKey::Replicas));
         keys
     }
 
@@ -277,6 +310,7 @@ impl System {
             RowKey::GroupMove(id) => _ = self.moves.insert(id, rows::decode(key, bytes)?),
             RowKey::RemovedNode(id) => _ = self.removed.insert(id, rows::decode(key, bytes)?),
             RowKey::Drain => self.drain = Some(rows::decode(key, bytes)?),
+            RowKey::Replicas => self.replicas = Some(rows::decode(key, bytes)?),
             _ => return Err(LoadError::Key(key.encode())),
         }
         Ok(())

@@ -2,11 +2,12 @@
 //!
 //! A move copies a whole replica and changes the group's voters, so it replaces at most one replica, and only a few
 //! groups move at a time. Rebalancing terminates because every move is an improvement: it takes a replica off a node
-//! that is being removed, adds replicas or zones to a group, or evens out the load of two nodes.
+//! that is being removed, gives a group its replica count, adds a zone to a group, or evens out the load of two nodes.
 
-use super::System;
-use super::replica_selection::{Load, target_replica_count};
+use super::replica_selection::Load;
+use super::{Placement, System};
 use quorate_types::{GroupId, NodeId};
+use std::collections::BTreeSet;
 
 /// The most groups that move at the same time. Small, because each move copies a whole replica.
 const MOVES_MAX: usize = 2;
@@ -33,14 +34,24 @@ impl System {
         if self.moves.len() >= MOVES_MAX {
             return None;
         }
-        let first_move = |plan: &dyn Fn(&[NodeId]) -> Option<Vec<NodeId>>| {
-            let mut not_moving = self.placements.values().filter(|p| !self.moves.contains_key(&p.group));
-            not_moving.find_map(|p| Some(Move { group: p.group, to: plan(&p.nodes)?, from: p.nodes.clone() }))
+
+        // A thousand groups have only a few different placements, and the first group of each stands for the others.
+        let mut seen = BTreeSet::new();
+        let candidates: Vec<&Placement> = self
+            .placements
+            .values()
+            .filter(|placement| !self.moves.contains_key(&placement.group))
+            .filter(|placement| seen.insert((&placement.nodes, self.wanted_replicas(placement.group))))
+            .collect();
+
+        let first_move = |plan: &dyn Fn(&Placement) -> Option<Vec<NodeId>>| {
+            candidates.iter().find_map(|p| Some(Move { group: p.group, to: plan(p)?, from: p.nodes.clone() }))
         };
-        first_move(&|nodes| planner.move_off_leaving_node(nodes))
-            .or_else(|| first_move(&|nodes| planner.add_replicas(nodes)))
-            .or_else(|| first_move(&|nodes| planner.spread_over_zones(nodes)))
-            .or_else(|| first_move(&|nodes| planner.even_out_load(nodes)))
+        first_move(&|placement| planner.remove_replicas(placement))
+            .or_else(|| first_move(&|placement| planner.move_off_leaving_node(&placement.nodes)))
+            .or_else(|| first_move(&|placement| planner.add_replicas(placement)))
+            .or_else(|| first_move(&|placement| planner.spread_over_zones(&placement.nodes)))
+            .or_else(|| first_move(&|placement| planner.even_out_load(&placement.nodes)))
     }
 
     /// Whether a move to these nodes needs a new target, because one of them is being removed.
@@ -78,11 +89,22 @@ impl Planner<'_> {
         })
     }
 
-    /// Adds replicas to a group that has fewer than the target number.
-    fn add_replicas(&self, nodes: &[NodeId]) -> Option<Vec<NodeId>> {
-        let count = target_replica_count(self.system.staying_nodes().len());
-        let to = self.system.fill_up(nodes.to_vec(), count, &self.hosts, &self.load);
+    /// Adds replicas to a group that has fewer than it should.
+    fn add_replicas(&self, Placement { group, nodes, .. }: &Placement) -> Option<Vec<NodeId>> {
+        let count = self.system.wanted_replicas(*group).limited_to(self.system.staying_nodes().len());
+        let to = self.system.fill_up(nodes.clone(), count, &self.hosts, &self.load);
         (nodes.len() < count && to.len() == count).then_some(to)
+    }
+
+    /// Removes replicas from a group that has more than it should. Only usable nodes keep theirs.
+    fn remove_replicas(&self, Placement { group, nodes, .. }: &Placement) -> Option<Vec<NodeId>> {
+        let count = usize::from(self.system.wanted_replicas(*group).get());
+        if nodes.len() <= count {
+            return None;
+        }
+
+        let usable: Vec<NodeId> = nodes.iter().copied().filter(|node| self.hosts.contains(node)).collect();
+        Some(self.system.fill_up(Vec::new(), count, &usable, &self.load)).filter(|to| to.len() == count)
     }
 
     /// Moves a replica if that spreads the group over more zones.

@@ -1,11 +1,8 @@
 //! Chooses nodes for new replicas: prefers zones in which the group has no replica, then nodes with few replicas.
 
-use super::System;
-use quorate_types::NodeId;
+use super::{ReplicaCount, System};
+use quorate_types::{GroupId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Replicas per shard if the cluster has enough nodes. With three, a majority survives the loss of one.
-pub(crate) const REPLICAS: usize = 3;
 
 /// Number of replicas on each node.
 pub(super) type Load = BTreeMap<NodeId, usize>;
@@ -25,13 +22,14 @@ impl System {
 
     /// Number of replicas that a new group should have. In a cluster of two nodes it is that of the existing groups: one if the
     /// cluster is growing from a single node, and two if it was formed with both.
-    pub(crate) fn new_group_replica_count(&self) -> usize {
-        if self.staying_nodes().len() >= REPLICAS {
-            return REPLICAS;
+    pub(crate) fn new_group_replica_count(&self, wanted: ReplicaCount) -> usize {
+        let nodes = self.staying_nodes().len();
+        if nodes != 2 {
+            return wanted.limited_to(nodes);
         }
 
         // The group of the first namespace. A group that is moving lists its old nodes until it has arrived.
-        self.placements.values().next().map_or(REPLICAS, |placement| placement.nodes.len())
+        self.placements.values().next().map_or(nodes, |placement| placement.nodes.len())
     }
 
     /// Chooses nodes for `count` replicas of a new group, sorted by ID. Skips nodes that are being removed.
@@ -39,9 +37,9 @@ impl System {
         self.fill_up(Vec::new(), count, &self.staying_nodes(), &self.replica_counts())
     }
 
-    /// The nodes that are not being removed, ordered by ID.
+    /// The nodes that may get a vote, because they are neither standbys nor being removed. Ordered by ID.
     pub(crate) fn staying_nodes(&self) -> Vec<NodeId> {
-        self.nodes.keys().copied().filter(|n| !self.is_leaving(*n)).collect()
+        self.nodes.keys().copied().filter(|n| !self.is_leaving(*n) && !self.is_standby(*n)).collect()
     }
 
     /// Adds the best of `hosts` to `chosen` until it has `count` nodes or no host is left. Sorts the result by ID.
@@ -89,16 +87,14 @@ impl System {
     }
 
     /// The nodes that should be voters of the system group: the `current_voters` that are not being removed, plus
-    /// others up to the target count. All other nodes are learners.
+    /// others up to its replica count. All other nodes are learners.
+    ///
+    /// A lower count takes no vote away. Every node has a replica of this group, so fewer voters would save nothing.
     pub fn system_voters(&self, current_voters: &[NodeId]) -> Vec<NodeId> {
         let staying = self.staying_nodes();
+        let count = self.wanted_replicas(GroupId::SYSTEM).limited_to(staying.len());
         let voters = current_voters.iter().copied().filter(|n| staying.contains(n)).collect();
-        self.fill_up(voters, target_replica_count(staying.len()), &staying, &Load::new())
-    }
-}
 
-/// Number of replicas to which an existing group grows in a cluster of `nodes` nodes. Never two: two replicas tolerate
-/// no more failures than one, and both must be up.
-pub(super) fn target_replica_count(nodes: usize) -> usize {
-    if nodes < REPLICAS { nodes.min(1) } else { REPLICAS }
+        self.fill_up(voters, count, &staying, &Load::new())
+    }
 }

@@ -4,6 +4,8 @@
 # target and renames the Quorate namespace in queue metrics to `exported_namespace`. A group belongs to one Quorate namespace.
 #
 # A node names at most 1,000 queues. It combines the others of each group in series without the label `queue`.
+#
+# A standby is a learner of every group, and its state can be old. Rules that an old state would trigger leave learners out.
 groups:
   - name: quorate
     rules:
@@ -41,7 +43,7 @@ groups:
 
       - alert: QuorateGroupWithoutLeader
         expr: |
-          sum by (namespace, job, group) (quorate_group_leader) == 0
+          sum by (namespace, job, group) (quorate_group_leader unless on (job, instance, group) quorate_group_role{role="learner"}) == 0
           or min by (namespace, job, group) (quorate_group_quorum_age_seconds) > 15
         for: 1m
         labels: { severity: critical }
@@ -51,8 +53,8 @@ groups:
 
       - alert: QuorateGroupUnderReplicated
         expr: |
-          max by (namespace, job, group) (quorate_group_voters)
-          > count by (namespace, job, group) (quorate_group_applied_index)
+          max by (namespace, job, group) (quorate_group_voters unless on (job, instance, group) quorate_group_role{role="learner"})
+          > count by (namespace, job, group) (quorate_group_applied_index unless on (job, instance, group) quorate_group_role{role="learner"})
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -60,12 +62,22 @@ groups:
           description: "The group has {{ $value }} voters, but fewer nodes report metrics for it. One more failure could make it unavailable."
 
       - alert: QuorateReplicationLagging
-        expr: quorate_group_replication_lag_entries > 10000
+        expr: |
+          quorate_group_replication_lag_entries > 10000
+          unless on (job, instance, node) label_replace(quorate_standby_lag_seconds, "node", "$1", "standby", "(.+)")
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "Node {{ $labels.node }} is behind in group {{ $labels.group }} of {{ $labels.job }}"
           description: "The node is {{ $value }} log entries behind the leader. Its disk or network may be too slow for the load."
+
+      - alert: QuorateStandbyBehind
+        expr: max by (namespace, job, standby) (quorate_standby_lag_seconds) > 60
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Standby {{ $labels.standby }} of {{ $labels.job }} is behind"
+          description: "Its lag is {{ $value | humanizeDuration }}. A promotion would lose the messages of this period."
 
       - alert: QuorateFrequentLeaderChanges
         expr: max by (namespace, job, group) (delta(quorate_group_term[15m])) > 5
@@ -169,7 +181,9 @@ groups:
 
       - alert: QuorateDeadLettersExpiring
         expr: |
-          min by (namespace, exported_namespace, job, group, queue) (quorate_queue_dead_letters_expiry_timestamp_seconds) - time() < 86400
+          min by (namespace, exported_namespace, job, group, queue) (
+            quorate_queue_dead_letters_expiry_timestamp_seconds unless on (job, instance, group) quorate_group_role{role="learner"}
+          ) - time() < 86400
         for: 10m
         labels: { severity: warning }
         annotations:
@@ -178,7 +192,9 @@ groups:
 
       - alert: QuorateDeadLettersFull
         expr: |
-          max by (namespace, exported_namespace, job, group, queue) (quorate_queue_dead_letters_full) > 0
+          max by (namespace, exported_namespace, job, group, queue) (
+            quorate_queue_dead_letters_full unless on (job, instance, group) quorate_group_role{role="learner"}
+          ) > 0
         for: 10m
         labels: { severity: warning }
         annotations:
@@ -187,7 +203,9 @@ groups:
 
       - alert: QuorateQueueBehind
         expr: |
-          time() - min by (namespace, exported_namespace, job, group, queue) (quorate_queue_oldest_due_timestamp_seconds) > 60
+          time() - min by (namespace, exported_namespace, job, group, queue) (
+            quorate_queue_oldest_due_timestamp_seconds unless on (job, instance, group) quorate_group_role{role="learner"}
+          ) > 60
         for: 1h
         labels: { severity: warning }
         annotations:

@@ -31,12 +31,30 @@ labels:
 {{ include "quorate.name" . }}-peers.$(POD_NAMESPACE).svc.{{ .Values.clusterDomain }}
 {{- end -}}
 
-{{/* The nodes that form the cluster: pod 0 is node 1. */}}
+{{/* The number of the first pod. Pod 0 is node 1. */}}
+{{- define "quorate.firstOrdinal" -}}
+{{ sub .Values.firstNodeId 1 }}
+{{- end -}}
+
+{{- define "quorate.firstPod" -}}
+{{ include "quorate.name" . }}-{{ include "quorate.firstOrdinal" . }}
+{{- end -}}
+
+{{/*
+The nodes through which a pod finds its cluster. A cluster forms only if all of them have this same list, so a release that
+joins another region never forms one. A standby must not list itself.
+*/}}
 {{- define "quorate.peers" -}}
 {{- $peers := list -}}
-{{- range $ordinal := until (int .Values.firstNodes) -}}
+{{- range $offset := until (ternary 0 (int .Values.firstNodes) .Values.standby) -}}
+{{- $ordinal := add (include "quorate.firstOrdinal" $) $offset -}}
 {{- $pod := printf "%s-%d" (include "quorate.name" $) $ordinal -}}
 {{- $peers = append $peers (printf "%d=%s.%s:7421" (add1 $ordinal) $pod (include "quorate.peerDomain" $)) -}}
+{{- end -}}
+{{- $domain := .Values.otherRegion.domain -}}
+{{- range $id := .Values.otherRegion.join -}}
+{{- $pod := printf "%s-%d" (splitList "." $domain | first | trimSuffix "-peers") (sub $id 1) -}}
+{{- $peers = append $peers (printf "%d=%s.%s:7421" (int $id) $pod $domain) -}}
 {{- end -}}
 {{- join "," $peers -}}
 {{- end -}}
@@ -52,7 +70,8 @@ labels:
 {{- $hosts := .Values.tls.certManager.clientNames -}}
 {{- with regexReplaceAll ":[^:]*$" .Values.advertisedAddress "" -}}
 {{- $host := . -}}
-{{- range $index := until (int $.Values.replicas) -}}
+{{- range $offset := until (int $.Values.replicas) -}}
+{{- $index := add (include "quorate.firstOrdinal" $) $offset -}}
 {{- $pod := printf "%s-%d" (include "quorate.name" $) $index -}}
 {{- $hosts = append $hosts ($host | replace "{pod}" $pod | replace "{index}" (toString $index)) -}}
 {{- end -}}
@@ -112,7 +131,7 @@ loadBalancerSourceRanges: {{ toJson .loadBalancerSourceRanges }}
 {{- if not (has $first (list 1 3 5)) -}}
 {{- fail "firstNodes must be 1, 3 or 5: an even number of nodes tolerates no more failures than one node fewer" -}}
 {{- end -}}
-{{- if lt (int .Values.replicas) $first -}}
+{{- if and (lt (int .Values.replicas) $first) (not .Values.standby) -}}
 {{- fail (printf "replicas (%d) is less than firstNodes (%d): the cluster forms when all of its first nodes are up" (int .Values.replicas) $first) -}}
 {{- end -}}
 {{- if and .Values.auth.enabled (not .Values.tls.enabled) -}}
@@ -147,8 +166,34 @@ loadBalancerSourceRanges: {{ toJson .loadBalancerSourceRanges }}
 {{- if and (contains "{index}" .Values.advertisedAddress) (semverCompare "<1.28.0-0" .Capabilities.KubeVersion.Version) -}}
 {{- fail "{index} in advertisedAddress needs Kubernetes 1.28 or newer: use {pod}" -}}
 {{- end -}}
-{{- if and (regexMatch ":[0-9]*[{]index[}]$" .Values.advertisedAddress) (gt (int .Values.replicas) 10) -}}
-{{- fail "{index} as the last digit of a port works for at most 10 replicas: use {pod} in the host name" -}}
+{{- if and (regexMatch ":[0-9]*[{]index[}]$" .Values.advertisedAddress) (gt (add (include "quorate.firstOrdinal" .) .Values.replicas) 10) -}}
+{{- fail "{index} as the last digit of a port works only up to pod 9: use {pod} in the host name" -}}
+{{- end -}}
+{{- include "quorate.checkRegions" . -}}
+{{- end -}}
+
+{{- define "quorate.checkRegions" -}}
+{{- $other := .Values.otherRegion -}}
+{{- if and (or $other.join $other.networks) (not $other.domain) -}}
+{{- fail "otherRegion needs a domain, such as quorate-peers.quorate-west.svc.cluster.local" -}}
+{{- end -}}
+{{- if and $other.domain (not .Values.tls.enabled) -}}
+{{- fail "otherRegion needs tls.enabled: only certificates tell the nodes of the other region from its other pods" -}}
+{{- end -}}
+{{- if eq $other.domain (include "quorate.peerDomain" . | replace "$(POD_NAMESPACE)" .Release.Namespace) -}}
+{{- fail "otherRegion.domain is the domain of this release: install the two releases in namespaces with different names" -}}
+{{- end -}}
+{{- if and $other.domain .Values.networkPolicy.enabled (not $other.networks) -}}
+{{- fail "the network policy would block the other region: list the address ranges of its pods in otherRegion.networks" -}}
+{{- end -}}
+{{- range $other.join }}{{ if and (ge (int .) (int $.Values.firstNodeId)) (lt (int .) (add $.Values.firstNodeId $.Values.replicas)) -}}
+{{- fail (printf "node %d is in both regions: set firstNodeId to an ID that the cluster has never used" (int .)) -}}
+{{- end }}{{ end -}}
+{{- if and .Values.standby (or (ne (int .Values.replicas) 1) (not $other.join)) -}}
+{{- fail "standby needs replicas: 1, and the IDs of the voters in otherRegion.join" -}}
+{{- end -}}
+{{- if and .Values.promotion (not .Values.standby) -}}
+{{- fail "promotion applies only to a standby: after the promotion, remove both values" -}}
 {{- end -}}
 {{- end -}}
 

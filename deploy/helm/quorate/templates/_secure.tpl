@@ -16,7 +16,7 @@
   value: /etc/quorate-tls/peer/ca.crt
 # The same authority signs clients' certificates, so only certificates with this name count as nodes.
 - name: QUORATE_TLS_PEER_NAMES
-  value: "*.{{ include "quorate.peerDomain" $ }}"
+  value: "*.{{ include "quorate.peerDomain" $ }}{{ with $.Values.otherRegion.domain }},*.{{ . }}{{ end }}"
 # For commands that run with `kubectl exec`.
 - name: QUORATE_CA
   value: /etc/quorate-tls/client/ca.crt

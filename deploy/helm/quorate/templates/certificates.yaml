@@ -3,6 +3,7 @@
 {{- $peers := printf "%s-peers.%s.svc.%s" $name .Release.Namespace .Values.clusterDomain }}
 {{- $external := include "quorate.externalNames" . | fromJson }}
 {{- with .Values.tls.certManager }}
+{{- if not $.Values.otherRegion.join }}
 # An authority for this cluster only. Any certificate that it signs for a node's name counts as a node.
 apiVersion: cert-manager.io/v1
 kind: Issuer
@@ -26,6 +27,7 @@ spec:
   privateKey: { algorithm: ECDSA, size: 256 }
   issuerRef: { kind: Issuer, name: {{ $name }}-self-signed }
 ---
+{{- end }}
 apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata:

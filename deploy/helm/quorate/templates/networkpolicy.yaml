@@ -44,6 +44,9 @@ spec:
         - podSelector:
             matchLabels:
               {{- include "quorate.selector" $ | nindent 14 }}
+        {{- range $.Values.otherRegion.networks }}
+        - ipBlock: { cidr: {{ . | quote }} }
+        {{- end }}
       ports:
         - { protocol: TCP, port: peer }
         - { protocol: TCP, port: client }
@@ -55,6 +58,16 @@ spec:
       ports:
         - { protocol: TCP, port: peer }
         - { protocol: TCP, port: client }
+    {{- with $.Values.otherRegion.networks }}
+    # Kubernetes knows the names of ports only for its own pods.
+    - to:
+        {{- range . }}
+        - ipBlock: { cidr: {{ . | quote }} }
+        {{- end }}
+      ports:
+        - { protocol: TCP, port: 7421 }
+        - { protocol: TCP, port: 7411 }
+    {{- end }}
     - ports:
         - { protocol: UDP, port: 53 }
         - { protocol: TCP, port: 53 }

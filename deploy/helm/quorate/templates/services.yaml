@@ -71,7 +71,8 @@ spec:
     {{- end }}
 {{- end }}
 {{- if .Values.podServices.enabled }}
-{{- range $index := until (int .Values.replicas) }}
+{{- range $offset := until (int .Values.replicas) }}
+{{- $index := add (include "quorate.firstOrdinal" $) $offset }}
 {{- $pod := printf "%s-%d" (include "quorate.name" $) $index }}
 ---
 # For clients that connect to one particular node.
@@ -96,7 +97,7 @@ spec:
       port: {{ .port }}
       targetPort: {{ .name }}
       {{- with get $.Values.podServices.firstNodePorts .name }}
-      nodePort: {{ add . $index }}
+      nodePort: {{ add . $offset }}
       {{- end }}
     {{- end }}
     {{- if $.Values.dashboard.expose }}

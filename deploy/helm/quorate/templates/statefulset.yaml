@@ -4,7 +4,10 @@ metadata:
   name: {{ include "quorate.name" . }}
   {{- include "quorate.metadata" . | nindent 2 }}
 spec:
-  replicas: {{ .Values.replicas }}
+  replicas: {{ if .Values.promotion }}0{{ else }}{{ .Values.replicas }}{{ end }}
+  {{- if gt (int .Values.firstNodeId) 1 }}
+  ordinals: { start: {{ include "quorate.firstOrdinal" . }} }
+  {{- end }}
   serviceName: {{ include "quorate.name" . }}-peers
   # The nodes must run at the same time to form the cluster or to recover from a power cut. With this policy a rollout
   # continues while a pod is down, so the preStop hook has to hold it back.
@@ -30,26 +33,9 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
-      serviceAccountName: {{ include "quorate.name" . }}
-      automountServiceAccountToken: false
-      enableServiceLinks: false
+      {{- include "quorate.podSettings" . | nindent 6 }}
       # Time for the drain plus the shutdown of the process.
       terminationGracePeriodSeconds: {{ add .Values.drain.timeoutSeconds .Values.drain.stopSeconds }}
-      {{- with .Values.priorityClassName }}
-      priorityClassName: {{ . }}
-      {{- end }}
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.nodeSelector }}
-      nodeSelector:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
       affinity:
         podAntiAffinity:
           {{- if eq .Values.antiAffinity "required" }}
@@ -74,18 +60,9 @@ spec:
           labelSelector:
             matchLabels:
               {{- include "quorate.selector" . | nindent 14 }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
-        fsGroup: 10001
-        # Avoids changing the owner of every file in the volume at each start.
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: { type: RuntimeDefault }
       containers:
         - name: quorate
-          image: {{ include "quorate.image" . }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- include "quorate.containerSettings" . | nindent 10 }}
           args: [serve, --config, /etc/quorate/quorate.toml]
           env:
             - name: QUORATE_POD
@@ -100,6 +77,10 @@ spec:
             # Pods that are not in QUORATE_PEERS join the cluster. The others ignore this setting.
             - name: QUORATE_JOIN
               value: "true"
+            {{- if .Values.standby }}
+            - name: QUORATE_STANDBY
+              value: "true"
+            {{- end }}
             {{- if contains "{index}" .Values.advertisedAddress }}
             - name: POD_INDEX
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" } }
@@ -149,13 +130,6 @@ spec:
               exec:
                 command:
                   {{- include "quorate.drain" . | nindent 18 }}
-          resources:
-            {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            runAsNonRoot: true
-            capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: data, mountPath: /var/lib/quorate }
             - { name: config, mountPath: /etc/quorate, readOnly: true }

@@ -853,7 +853,7 @@ spec:
             description: The node has started {{ $value }} times in 30 minutes. Check the end of the previous run's log.
         - alert: QuorateGroupWithoutLeader
           expr: |
-            sum by (namespace, job, group) (quorate_group_leader) == 0
+            sum by (namespace, job, group) (quorate_group_leader unless on (job, instance, group) quorate_group_role{role="learner"}) == 0
             or min by (namespace, job, group) (quorate_group_quorum_age_seconds) > 15
           for: 1m
           labels:
@@ -863,8 +863,8 @@ spec:
             description: Publishes and deliveries have stopped in the namespace that this group serves.
         - alert: QuorateGroupUnderReplicated
           expr: |
-            max by (namespace, job, group) (quorate_group_voters)
-            > count by (namespace, job, group) (quorate_group_applied_index)
+            max by (namespace, job, group) (quorate_group_voters unless on (job, instance, group) quorate_group_role{role="learner"})
+            > count by (namespace, job, group) (quorate_group_applied_index unless on (job, instance, group) quorate_group_role{role="learner"})
           for: 5m
           labels:
             severity: warning
@@ -873,7 +873,9 @@ spec:
             description: The group has {{ $value }} voters, but fewer nodes report metrics for it. One more failure could
               make it unavailable.
         - alert: QuorateReplicationLagging
-          expr: quorate_group_replication_lag_entries > 10000
+          expr: |
+            quorate_group_replication_lag_entries > 10000
+            unless on (job, instance, node) label_replace(quorate_standby_lag_seconds, "node", "$1", "standby", "(.+)")
           for: 10m
           labels:
             severity: warning
@@ -881,6 +883,14 @@ spec:
             summary: Node {{ $labels.node }} is behind in group {{ $labels.group }} of {{ $labels.job }}
             description: The node is {{ $value }} log entries behind the leader. Its disk or network may be too slow for the
               load.
+        - alert: QuorateStandbyBehind
+          expr: max by (namespace, job, standby) (quorate_standby_lag_seconds) > 60
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: Standby {{ $labels.standby }} of {{ $labels.job }} is behind
+            description: Its lag is {{ $value | humanizeDuration }}. A promotion would lose the messages of this period.
         - alert: QuorateFrequentLeaderChanges
           expr: max by (namespace, job, group) (delta(quorate_group_term[15m])) > 5
           for: 1m
@@ -989,7 +999,9 @@ spec:
               fit.
         - alert: QuorateDeadLettersExpiring
           expr: |
-            min by (namespace, exported_namespace, job, group, queue) (quorate_queue_dead_letters_expiry_timestamp_seconds) - time() < 86400
+            min by (namespace, exported_namespace, job, group, queue) (
+              quorate_queue_dead_letters_expiry_timestamp_seconds unless on (job, instance, group) quorate_group_role{role="learner"}
+            ) - time() < 86400
           for: 10m
           labels:
             severity: warning
@@ -998,7 +1010,9 @@ spec:
             description: The oldest dead letter will be deleted in {{ $value | humanizeDuration }} unless it is redriven.
         - alert: QuorateDeadLettersFull
           expr: |
-            max by (namespace, exported_namespace, job, group, queue) (quorate_queue_dead_letters_full) > 0
+            max by (namespace, exported_namespace, job, group, queue) (
+              quorate_queue_dead_letters_full unless on (job, instance, group) quorate_group_role{role="learner"}
+            ) > 0
           for: 10m
           labels:
             severity: warning
@@ -1007,7 +1021,9 @@ spec:
             description: Publishes that reach the queue are refused.
         - alert: QuorateQueueBehind
           expr: |
-            time() - min by (namespace, exported_namespace, job, group, queue) (quorate_queue_oldest_due_timestamp_seconds) > 60
+            time() - min by (namespace, exported_namespace, job, group, queue) (
+              quorate_queue_oldest_due_timestamp_seconds unless on (job, instance, group) quorate_group_role{role="learner"}
+            ) > 60
           for: 1h
           labels:
             severity: warning

@@ -18,12 +18,6 @@
             app.kubernetes.io/name: quorate
             app.kubernetes.io/instance: quorate
 - op: replace
-  path: /spec/template/spec/containers/0/lifecycle/preStop/exec/command/5
-  value: --timeout=30s
-- op: replace
-  path: /spec/template/spec/containers/0/lifecycle/preStop/exec/command/6
-  value: --expires-after=960s
-- op: replace
   path: /spec/template/spec/containers/0/resources/limits/cpu
   value: '1'
 - op: replace
@@ -35,6 +29,12 @@
 - op: replace
   path: /spec/template/spec/containers/0/resources/requests/memory
   value: 512Mi
+- op: replace
+  path: /spec/template/spec/containers/0/lifecycle/preStop/exec/command/5
+  value: --timeout=30s
+- op: replace
+  path: /spec/template/spec/containers/0/lifecycle/preStop/exec/command/6
+  value: --expires-after=960s
 - op: replace
   path: /spec/volumeClaimTemplates/0/spec/resources/requests/storage
   value: 2Gi

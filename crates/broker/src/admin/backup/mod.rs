@@ -35,7 +35,10 @@ pub(crate) async fn export(
     request: &v1::ExportShardRequest,
 ) -> Result<Responses<v1::BackupPart>, Refusal> {
     let location = gateway.shard(&request.namespace, Some(request.shard)).await?;
-    let local_group = gateway.serving_group(location.group)?;
+    let local_group = gateway.local_group(location.group)?;
+    if !(request.from_replica && gateway.is_standby()) {
+        gateway.check_serving()?;
+    }
     if !request.from_replica {
         gateway.caught_up_replica(location.group, gateway.deadline()).await?;
     }

@@ -40,6 +40,11 @@ impl ClusterService {
         if ![0, me.get()].contains(&request.node) {
             return remote_result(self.client_for(NodeId::new(request.node))?.drain(*request).await);
         }
+        // No client and no majority needs a standby, so it can stop at any time.
+        if self.local.gateway.is_standby() {
+            return Ok(v1::DrainResponse { node: me.get(), handed_over: 0 });
+        }
+
         let ms_or_default = |ms, default| if ms == 0 { default } else { Duration::from_millis(ms) };
         let timeout = ms_or_default(request.timeout_ms, DRAIN_TIMEOUT_DEFAULT);
         let duration = ms_or_default(request.duration_ms, DRAIN_DURATION_DEFAULT);
@@ -124,7 +129,7 @@ impl ClusterService {
     fn check_other_voters(&self) -> Result<(), Refusal> {
         let me = self.local.me();
         let is_only_voter = |group: &Group| {
-            let voters = group.members().voting_nodes();
+            let voters = group.voting_nodes();
             voters.contains(&me) && voters.iter().all(|node| *node == me)
         };
         let Some(group) = self.local.registry.groups().into_iter().find(is_only_voter) else { return Ok(()) };

@@ -6,6 +6,7 @@ pub(crate) mod drain;
 mod problems;
 mod recover;
 pub(crate) mod reports;
+mod standby_problems;
 pub(crate) mod stats;
 mod status;
 mod transfer;
@@ -14,7 +15,7 @@ use crate::admin::node_status::NodeStatus;
 use crate::admin::remote_result;
 use crate::auth::AsNode;
 use crate::leader::Handover;
-use quorate_machine::{OpError, SystemOp};
+use quorate_machine::{OpError, ReplicaCount, SystemOp};
 use quorate_types::{GroupId, NodeId, Reason, Refusal};
 use quorate_wire::v1::cluster_client::ClusterClient;
 use quorate_wire::{PEER_BYTES_MAX, v1};
@@ -59,6 +60,7 @@ impl ClusterService {
         let reports = collect_reports(&self.local).await;
         // Removing a running node while another is down could lose the majority. An unreachable node does not vote
         // anyway, so its removal is not blocked here. Otherwise two lost nodes would block each other's removal.
+        // A standby has no report here, for the same reason.
         let is_lost = reports.get(node).is_none();
         let blocks_removal = |other: &NodeId| {
             let is_staying = self.local.state.read(|system| !system.is_leaving(*other)) == Some(true);
@@ -73,6 +75,26 @@ impl ClusterService {
         let gateway = &self.local.gateway;
         gateway.call_as_node(GroupId::SYSTEM, SystemOp::RemoveNode { node }, gateway.deadline()).await?;
         Ok(v1::RemoveNodeResponse {})
+    }
+
+    pub(crate) async fn set_replicas(
+        &self,
+        request: &v1::SetReplicasRequest,
+    ) -> Result<v1::SetReplicasResponse, Refusal> {
+        let namespace = request.namespace.as_deref().map(quorate_wire::namespace).transpose()?;
+        let count = ReplicaCount::new(request.replicas);
+        if count.is_none() && request.replicas != 0 {
+            return Err(Refusal::invalid(format!(
+                "a group cannot have {} replicas: choose 3 or 5",
+                request.replicas
+            )));
+        }
+
+        let gateway = &self.local.gateway;
+        gateway
+            .call_as_node(GroupId::SYSTEM, SystemOp::SetReplicas { namespace, count }, gateway.deadline())
+            .await?;
+        Ok(v1::SetReplicasResponse {})
     }
 
     pub(crate) async fn transfer_leader(

@@ -1,5 +1,6 @@
 //! Derives the problems that `Cluster.Status` reports, with advice for each, from the status of nodes and groups.
 
+use super::standby_problems::standby_problems;
 use crate::cluster::drain_wait::WAITING_TO_DRAIN;
 use crate::cluster::health::Fault;
 use crate::cluster::leader_clock::SLOWDOWN_DIVISOR;
@@ -24,19 +25,48 @@ pub(crate) fn problems(status: &StatusResponse, now: Millis) -> Vec<Problem> {
         let advice = "query the other nodes with `quorate cluster status --nodes ADDRESS`. A node that still has its data can give advice";
         return vec![problem(Severity::Critical, "NOT_JOINED", text, advice)];
     }
-    let mut problems: Vec<Problem> = status.nodes.iter().flat_map(node_problems).collect();
+    let of_node = |node: &Node| if node.standby { standby_problems(node) } else { node_problems(node) };
+    let mut problems: Vec<Problem> = status.nodes.iter().flat_map(of_node).collect();
     problems.extend(status.nodes.iter().flat_map(data_problems));
     problems.extend(status.nodes.iter().filter_map(|node| expiring_certificate(node, now)));
     problems.extend(status.nodes.iter().filter_map(refused_certificate));
     let nodes_by_id: BTreeMap<u64, &Node> = status.nodes.iter().map(|node| (node.id, node)).collect();
     problems.extend(status.groups.iter().flat_map(|group| group_problems(group, &nodes_by_id)));
+    problems.extend(too_few_replicas(status));
     problems.extend(mixed_versions(status));
     problems.extend(uneven_zones(status, &nodes_by_id));
     problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
     problems
 }
 
-fn problem(severity: Severity, code: &str, text: String, advice: impl Into<String>) -> Problem {
+/// How many more nodes can fail before a group loses its majority.
+pub(super) fn failures_tolerated(status: &StatusResponse) -> u32 {
+    let spare_voters = status.groups.iter().map(|group| Quorum::of(group).spare_voters());
+    u32::try_from(spare_voters.min().unwrap_or_default()).unwrap_or(u32::MAX)
+}
+
+/// The numbers of a group's current voters.
+struct Quorum {
+    voters: usize,
+    answering: usize,
+    majority: usize,
+}
+
+impl Quorum {
+    fn of(group: &Group) -> Self {
+        // After a recovery and during a move, the voters are not the target voters yet.
+        let voters = if group.voters.is_empty() { &group.target_voters } else { &group.voters };
+        let answering = voters.iter().filter(|node| has_voting_replica(group, **node)).count();
+
+        Self { voters: voters.len(), answering, majority: voters.len() / 2 + 1 }
+    }
+
+    fn spare_voters(&self) -> usize {
+        self.answering.saturating_sub(self.majority)
+    }
+}
+
+pub(super) fn problem(severity: Severity, code: &str, text: String, advice: impl Into<String>) -> Problem {
     Problem { severity: severity.into(), code: code.to_owned(), text, advice: advice.into() }
 }
 
@@ -168,16 +198,12 @@ fn group_problems(group: &Group, nodes: &BTreeMap<u64, &Node>) -> Vec<Problem> {
     let voting = group.replicas.iter().filter(is_target_voter).filter(is_voting).count();
     let replicas = group.target_voters.len();
 
-    // After a recovery and during a move, the voters are not the target voters yet.
-    let voters = if group.voters.is_empty() { &group.target_voters } else { &group.voters };
-    let answering = voters.iter().filter(|node| has_voting_replica(group, **node)).count();
-    let majority = voters.len() / 2 + 1;
+    let Quorum { voters, answering, majority } = Quorum::of(group);
 
     let mut problems = Vec::new();
     if answering < majority {
         let text = format!(
-            "{name} has no majority: {answering} of its {} voters answer, and {majority} are needed; its data is unavailable, but not lost",
-            voters.len()
+            "{name} has no majority: {answering} of its {voters} voters answer, and {majority} are needed; its data is unavailable, but not lost"
         );
         problems.push(problem(Severity::Critical, "NO_MAJORITY", text, no_majority_advice(group, nodes)));
     } else if !group.replicas.iter().any(|replica| replica.role() == Role::Leader) {
@@ -231,6 +257,32 @@ fn group_problems(group: &Group, nodes: &BTreeMap<u64, &Node>) -> Vec<Problem> {
     problems
 }
 
+/// Reports the groups that have fewer voters than an operator has chosen, or than they had before a recovery.
+fn too_few_replicas(status: &StatusResponse) -> Option<Problem> {
+    let is_short = |group: &&Group| {
+        // Otherwise the group has all its nodes, and `UNDER_REPLICATED` names those that do not vote.
+        let is_unplaced = group.moving || group.target_voters.len() < group.required_replicas as usize;
+        is_unplaced && Quorum::of(group).voters < group.required_replicas as usize
+    };
+    let groups: Vec<&Group> = status.groups.iter().filter(is_short).collect();
+    let fewest = groups.iter().map(|group| Quorum::of(group).voters).min()?;
+    let required = groups.iter().map(|group| group.required_replicas).max()?;
+
+    let disks = match fewest / 2 + 1 {
+        1 => "one disk".to_owned(),
+        count => format!("{count} disks"),
+    };
+    let text =
+        format!("{} group(s) have fewer replicas than they should: a confirm means {disks}", groups.len());
+    let eligible = status.nodes.iter().filter(|node| !node.standby && !node.leaving).count();
+    let advice = if eligible < required as usize {
+        format!("add nodes with `quorate serve --join` until {required} can vote")
+    } else {
+        "keep all nodes running, and wait until the new replicas have caught up".to_owned()
+    };
+    Some(problem(Severity::Warning, "TOO_FEW_REPLICAS", text, advice))
+}
+
 /// Advice for a group without a majority. If a majority of its nodes still have their data, they must be restarted.
 /// Recovery from a minority or from a backup is advised only if at least half of the voters have lost their data.
 fn no_majority_advice(group: &Group, nodes: &BTreeMap<u64, &Node>) -> String {
@@ -246,7 +298,12 @@ fn no_majority_advice(group: &Group, nodes: &BTreeMap<u64, &Node>) -> String {
     if intact_nodes.len() > group.target_voters.len() / 2 {
         let missing_nodes: Vec<u64> =
             intact_nodes.into_iter().filter(|node| !has_voting_replica(group, *node)).collect();
-        return format!("start its nodes {} again, with their data", join_ids(&missing_nodes));
+        let alternative = if nodes.values().any(|node| node.standby && node.reachable) {
+            ". If their region is lost, promote the standby: see docs/operations/standby.md"
+        } else {
+            ""
+        };
+        return format!("start its nodes {} again, with their data{alternative}", join_ids(&missing_nodes));
     }
     let last_resort = match intact_nodes.as_slice() {
         [] => "restore a backup".to_owned(),
@@ -302,7 +359,7 @@ fn mixed_versions(status: &StatusResponse) -> Option<Problem> {
 /// Reports groups that have several replicas in one zone while another zone has none.
 fn uneven_zones(status: &StatusResponse, nodes: &BTreeMap<u64, &Node>) -> Option<Problem> {
     let zone = |node: &u64| nodes.get(node).map(|n| n.zone.as_str()).filter(|zone| !zone.is_empty());
-    let staying = status.nodes.iter().filter(|node| !node.leaving);
+    let staying = status.nodes.iter().filter(|node| !node.leaving && !node.standby);
     let all_zones: BTreeSet<&str> =
         staying.map(|node| node.zone.as_str()).filter(|zone| !zone.is_empty()).collect();
     let is_uneven = |group: &&Group| {

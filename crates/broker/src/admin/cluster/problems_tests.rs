@@ -130,3 +130,53 @@ fn certificate_is_reported_a_week_before_it_expires() {
     let text = "a TLS certificate or CA of node 2 expired 5s ago".to_owned();
     assert_eq!(found(NOW.get() - 5_000), Some((Severity::Critical, text)));
 }
+
+#[test]
+fn standby_is_reported_only_with_warnings_of_its_own() {
+    let with_standby = |standby: Node| codes(|status| status.nodes.push(Node { standby: true, ..standby }));
+    let current = Node { standby_lag_ms: Some(200), ..node(9) };
+
+    assert!(with_standby(current.clone()).is_empty());
+    assert_eq!(with_standby(Node { reachable: false, ..current.clone() }), ["STANDBY_DOWN"]);
+    assert_eq!(with_standby(Node { disk_low: true, ..current }), ["STANDBY_FULL"]);
+    assert_eq!(with_standby(Node { standby_lag_ms: Some(61_000), ..node(9) }), ["STANDBY_BEHIND"]);
+    assert_eq!(with_standby(node(9)), ["STANDBY_BEHIND"]);
+}
+
+#[test]
+fn promoted_node_warns_that_a_confirm_means_one_disk() {
+    let mut status = healthy();
+    status.groups[0].replicas.truncate(1);
+    status.groups[0].target_voters.truncate(1);
+    assert!(problems(&status, NOW).is_empty());
+
+    status.groups[0].required_replicas = 3;
+    let found = problems(&status, NOW);
+    assert!(matches!(&found[..], [only] if only.text.ends_with("a confirm means one disk")), "{found:?}");
+}
+
+#[test]
+fn weakest_group_decides_how_many_failures_are_tolerated() {
+    let mut status = healthy();
+    let three = status.groups[0].clone();
+    status.groups[0].replicas.extend([4, 5].map(|node| replica(node, Role::Follower)));
+    status.groups[0].replicas.push(replica(9, Role::Learner));
+    status.groups[0].target_voters.extend([4, 5]);
+    assert_eq!(failures_tolerated(&status), 2);
+
+    status.groups.push(three);
+    assert_eq!(failures_tolerated(&status), 1);
+
+    status.groups[1].replicas[2].set_role(Role::Unknown);
+    assert_eq!(failures_tolerated(&status), 0);
+}
+
+#[test]
+fn standby_that_reaches_no_voter_mentions_its_promotion() {
+    let mut status = healthy();
+    status.groups[0].replicas.iter_mut().for_each(|replica| replica.set_role(Role::Unknown));
+    assert!(!problems(&status, NOW)[0].advice.contains("promote"));
+
+    status.nodes.push(Node { standby: true, ..node(9) });
+    assert!(problems(&status, NOW)[0].advice.contains("promote the standby"));
+}

@@ -5,7 +5,7 @@ use crate::admin::node_status::NodeStatus;
 use crate::admin::{RpcResult, millis, remote_result};
 use futures::future::join_all;
 use quorate_consensus::Role;
-use quorate_machine::{Machine, NodeRecord};
+use quorate_machine::{Machine, NodeRecord, System};
 use quorate_types::{GroupId, NodeId, Reason};
 use quorate_wire::peer::peers_client::PeersClient;
 use quorate_wire::{peer, v1};
@@ -17,9 +17,25 @@ use tonic::transport::Channel;
 /// A node that takes longer to answer counts as unreachable.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Requests the reports of all nodes concurrently.
+/// Requests the reports of all nodes except the standbys, which no decision depends on.
 pub(crate) async fn collect_reports(local: &NodeStatus) -> Reports {
-    let records = local.state.read(|system| system.nodes()).unwrap_or_default();
+    collect_from(local, &local.state.read(System::serving_nodes).unwrap_or_default()).await
+}
+
+/// Like [`collect_reports`], but also asks the standbys that have sent a heartbeat recently.
+pub(crate) async fn collect_reports_with_standbys(local: &NodeStatus) -> Reports {
+    let liveness = local.gateway.liveness();
+    let mut records = local.state.read(System::nodes).unwrap_or_default();
+
+    records.retain(|record| {
+        record.node == local.me()
+            || !local.state.is_standby(record.node)
+            || liveness.heard_within(record.node, liveness.silence_max())
+    });
+    collect_from(local, &records).await
+}
+
+async fn collect_from(local: &NodeStatus, records: &[NodeRecord]) -> Reports {
     let pending = records.iter().map(|record| async move {
         if record.node == local.me() {
             return Ok(report(local));
@@ -52,7 +68,7 @@ pub(super) async fn call_peer<R, F: Future<Output = RpcResult<R>>>(
     remote_result(answer.map_err(|_| None)?).map_err(|refusal| Some(refusal.reason))
 }
 
-/// The reports of all nodes.
+/// The reports of the nodes that were asked.
 #[derive(Debug, Default)]
 pub(crate) struct Reports {
     /// `None` for a node that did not answer.
@@ -62,7 +78,7 @@ pub(crate) struct Reports {
 }
 
 impl Reports {
-    /// All nodes, whether they answered or not.
+    /// The nodes that were asked, whether they answered or not.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = &NodeId> {
         self.by_node.keys()
     }
@@ -98,6 +114,18 @@ impl Reports {
         };
         self.by_node.keys().filter_map(leads).max().map(|(_, node)| node)
     }
+
+    /// The longest lag of a standby in any of the groups, in milliseconds. `None` if it is unknown for one of them.
+    pub(super) fn standby_lag_ms(
+        &self,
+        standby: NodeId,
+        mut groups: impl Iterator<Item = GroupId>,
+    ) -> Option<u64> {
+        groups.try_fold(0, |longest: u64, group| {
+            let report = self.replica(self.leader(group)?, group)?;
+            Some(longest.max(*report.standby_lags_ms.get(&standby.get())?))
+        })
+    }
 }
 
 /// Maximum number of queues per group that a report lists as having reached their dead-letter limit.
@@ -107,8 +135,12 @@ const FULL_QUEUES_LISTED_MAX: usize = 10;
 pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
     let pressure = status.gateway.pressure();
     let (shortage, memory) = (pressure.own(), pressure.memory());
+    let standbys = status.state.read(System::standbys).unwrap_or_default();
     let replicas = status.registry.groups().into_iter().map(|group| {
         let replica = group.status();
+        let lag_ms =
+            |standby: &NodeRecord| Some((standby.node.get(), millis(status.lag_of(standby, &group)?)));
+
         peer::ReplicaReport {
             group: replica.group.get(),
             role: role(replica.role) as u32,
@@ -122,6 +154,7 @@ pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
             machine_version: replica.machine_version,
             time_ahead_ms: millis(status.time_ahead(&group)),
             voters: replica.members.voting_nodes().into_iter().map(NodeId::get).collect(),
+            standby_lags_ms: standbys.iter().filter_map(lag_ms).collect(),
             dead_letters_full: group.read(queues_full_of_dead_letters),
         }
     });

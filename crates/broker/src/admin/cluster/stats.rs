@@ -16,10 +16,10 @@ use quorate_wire::{peer, v1};
 use std::cmp::Reverse;
 
 impl ClusterService {
-    /// Requests the statistics of all nodes concurrently.
+    /// Requests the statistics of all nodes except the standbys, concurrently.
     pub(crate) async fn stats(&self, request: &v1::StatsRequest) -> Result<v1::StatsResponse, Refusal> {
         let (local, limit) = (&self.local, request.limit);
-        let records = local.state.read(|system| system.nodes()).unwrap_or_default();
+        let records = local.state.read(|system| system.serving_nodes()).unwrap_or_default();
         let pending = records.iter().map(|record| async move {
             if record.node == local.me() {
                 return stats_to_proto(local, limit);

@@ -1,6 +1,6 @@
 //! Builds the cluster status from the state of the system group (group 0) and the reports of all nodes.
 
-use super::reports::{Reports, collect_reports};
+use super::reports::{Reports, collect_reports_with_standbys};
 use super::{ClusterService, problems};
 use crate::admin::hidden_names::as_seen_by;
 use crate::admin::millis;
@@ -18,7 +18,7 @@ impl ClusterService {
         _: &v1::StatusRequest,
         caller: Caller,
     ) -> Result<v1::StatusResponse, Refusal> {
-        let reports = collect_reports(&self.local).await;
+        let reports = collect_reports_with_standbys(&self.local).await;
         let mut status =
             self.local.state.read(|system| self.build_status(system, &reports)).unwrap_or_default();
         status.cluster_id = self.local.gateway.cluster().to_string();
@@ -29,6 +29,7 @@ impl ClusterService {
             group.dead_letters_full = as_seen_by(names, &caller, &group.namespace)?;
         }
 
+        status.failures_tolerated = problems::failures_tolerated(&status);
         status.problems = problems::problems(&status, self.local.wall_clock());
         Ok(status)
     }
@@ -38,7 +39,7 @@ impl ClusterService {
         let namespaces = system.namespaces().into_iter();
         let names: BTreeMap<_, _> = namespaces.map(|n| (n.id, n.name.to_string())).collect();
         let all_nodes: Vec<NodeId> = records.iter().map(|record| record.node).collect();
-        let voters = self.local.registry.group(GroupId::SYSTEM).map(|group| group.members().voting_nodes());
+        let voters = self.local.registry.group(GroupId::SYSTEM).map(|group| group.voting_nodes());
         let target_voters = system.system_voters(&voters.unwrap_or_default());
         let mut groups =
             vec![group_to_proto(GroupId::SYSTEM, String::new(), &all_nodes, &target_voters, reports)];
@@ -53,9 +54,22 @@ impl ClusterService {
                 ..group_to_proto(group, name, &replica_nodes, target_voters, reports)
             });
         }
+        for group in &mut groups {
+            let required = system.required_replicas(GroupId::new(group.id));
+            group.required_replicas = required.map_or(0, |count| count.get().into());
+        }
+
+        let mut nodes: Vec<v1::Node> =
+            records.iter().map(|record| self.node_to_proto(system, record, reports)).collect();
+        for standby in nodes.iter_mut().filter(|node| node.standby) {
+            let groups = groups.iter().map(|group| GroupId::new(group.id));
+            standby.standby_lag_ms = reports.standby_lag_ms(NodeId::new(standby.id), groups);
+        }
+
         v1::StatusResponse {
-            nodes: records.iter().map(|record| self.node_to_proto(system, record, reports)).collect(),
+            nodes,
             groups,
+            replicas: system.default_replicas().get().into(),
             namespaces: u32::try_from(names.len()).unwrap_or(u32::MAX),
             ..v1::StatusResponse::default()
         }
@@ -97,6 +111,8 @@ impl ClusterService {
             machine_version: report.machine_version,
             zone: system.zone(record.node).to_owned(),
             leaving: system.is_leaving(record.node),
+            standby: system.is_standby(record.node),
+            standby_lag_ms: None,
             draining: drain.is_some(),
             drain_remaining_ms: remaining_ms.unwrap_or_default(),
             not_ready_reason: report.not_ready_reason,
@@ -154,6 +170,7 @@ fn group_to_proto(
         target_voters: target_voters.iter().map(|node| node.get()).collect(),
         voters: newest.map(|r| r.voters.clone()).unwrap_or_default(),
         moving: false,
+        required_replicas: 0,
         time_ahead_ms: lower_median(replica_reports.iter().map(|r| r.time_ahead_ms)),
         dead_letters_full: newest.map(|r| r.dead_letters_full.clone()).unwrap_or_default(),
     }

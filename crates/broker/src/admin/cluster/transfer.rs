@@ -51,7 +51,7 @@ impl ClusterService {
         if to == Some(me) {
             return Ok(me);
         }
-        let voters = led_group.members().voting_nodes();
+        let voters = led_group.voting_nodes();
         let others: Vec<NodeId> = voters.into_iter().filter(|node| *node != me).collect();
         if to.is_some_and(|to| !others.contains(&to)) || others.is_empty() {
             let names: Vec<String> = others.iter().map(ToString::to_string).collect();

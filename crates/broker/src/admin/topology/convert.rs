@@ -71,7 +71,7 @@ pub(crate) fn topic_binding_to_proto(
 
 pub(crate) fn namespace_to_proto(name: &str, id: NamespaceId, groups: &[GroupId]) -> v1::Namespace {
     let groups = groups.iter().map(|g| g.get()).collect();
-    v1::Namespace { name: name.to_owned(), id: id.get(), groups, restoring: false }
+    v1::Namespace { name: name.to_owned(), id: id.get(), groups, ..v1::Namespace::default() }
 }
 
 fn policy_names(annotations: &Annotations) -> Vec<String> {

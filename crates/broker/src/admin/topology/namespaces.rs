@@ -17,8 +17,12 @@ pub(crate) async fn fetch_namespace(
     request: &v1::DescribeNamespaceRequest,
 ) -> Result<v1::DescribeNamespaceResponse, Refusal> {
     let view = gateway.namespace(&request.namespace).await?;
-    let namespace = Some(namespace_to_proto(view.name.as_str(), view.id, &view.groups));
-    Ok(v1::DescribeNamespaceResponse { namespace })
+    Ok(v1::DescribeNamespaceResponse { namespace: Some(view_to_proto(&view)) })
+}
+
+fn view_to_proto(view: &NamespaceView) -> v1::Namespace {
+    let replicas = view.replicas.map_or(0, |count| count.get().into());
+    v1::Namespace { replicas, ..namespace_to_proto(view.name.as_str(), view.id, &view.groups) }
 }
 
 pub(crate) async fn fetch_namespaces(
@@ -27,7 +31,7 @@ pub(crate) async fn fetch_namespaces(
 ) -> Result<v1::ListNamespacesResponse, Refusal> {
     let to_proto = |system: &System, n: &NamespaceView| v1::Namespace {
         restoring: system.is_restoring(n.id),
-        ..namespace_to_proto(n.name.as_str(), n.id, &n.groups)
+        ..view_to_proto(n)
     };
     let list_all = |s: &System| s.namespaces().iter().map(|n| to_proto(s, n)).collect::<Vec<_>>();
     let messages = read_system(gateway, list_all).await?;

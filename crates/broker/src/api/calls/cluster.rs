@@ -52,6 +52,12 @@ calls! {
         handler: admin.cluster().remove_node(request),
     }
 
+    set_replicas(v1::SetReplicasRequest) -> v1::SetReplicasResponse {
+        needs: [Global(Administer)],
+        audit: Some(format!("{} in {}", request.replicas, request.namespace.as_deref().unwrap_or("the cluster"))),
+        handler: admin.cluster().set_replicas(request),
+    }
+
     recover_group(v1::RecoverGroupRequest) -> v1::RecoverGroupResponse {
         needs: [Global(Administer)],
         audit: Some(format!("group {}", request.group)),

@@ -116,18 +116,38 @@ pub(crate) struct ForeignPeer {
 /// recovery of this cluster left them out.
 pub(crate) async fn wait_for_foreign_peer(
     me: &NodeRecord,
-    peer_list: &PeerList,
+    peers: impl Fn() -> PeerList,
     pool: &PeerPool,
     (own_cluster, own_former_ids): (ClusterId, &[ClusterId]),
 ) -> ForeignPeer {
     loop {
-        let reports = identify_all(me, peer_list, pool).await;
+        let reports = identify_all(me, &peers(), pool).await;
         if let Some(peer) = find_foreign_peer(&reports, own_cluster, own_former_ids) {
             return peer;
         }
 
         let have_all_answered = reports.values().all(|s| *s != PeerState::Unreachable);
         sleep(if have_all_answered { RECOVERY_CHECK_INTERVAL } else { FOREIGN_CHECK_INTERVAL }).await;
+    }
+}
+
+/// Polls the standbys until one of them has been promoted. Without this, the nodes of a region that returns would go on confirming
+/// messages that the new cluster never gets.
+pub(crate) async fn wait_for_promotion(
+    me: &NodeRecord,
+    standbys: impl Fn() -> PeerList,
+    pool: &PeerPool,
+    own_cluster: ClusterId,
+) -> ForeignPeer {
+    loop {
+        for (node, state) in identify_all(me, &standbys(), pool).await {
+            if let PeerState::Formed { cluster, former_ids, .. } = state
+                && former_ids.contains(&own_cluster)
+            {
+                return ForeignPeer { node, cluster, is_recovered: true };
+            }
+        }
+        sleep(FOREIGN_CHECK_INTERVAL).await;
     }
 }
 

@@ -78,7 +78,7 @@ impl Proposer for GroupProposer {
 
     fn timestamp(&self) -> Millis {
         let term = self.group.leadership().borrow().term;
-        let voters = self.group.members().voting_nodes();
+        let voters = self.group.voting_nodes();
         self.clock.timestamp(self.group.id(), term, &voters, self.me)
     }
 

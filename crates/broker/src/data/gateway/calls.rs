@@ -40,7 +40,7 @@ impl Gateway {
         deadline: Instant,
     ) -> BoxFuture<'_, Result<Answer, Refusal>> {
         Box::pin(async move {
-            self.check_draining()?;
+            self.check_serving()?;
             match self.remote_node(group) {
                 Some(remote) => self.call_remote(remote, group, envelope, deadline).await,
                 None => self.call_local(group, envelope, deadline).await,

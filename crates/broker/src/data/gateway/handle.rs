@@ -19,7 +19,7 @@ use crate::observe::traces::Traces;
 use parking_lot::Mutex;
 use quorate_amqp::CLOSE_PAUSE;
 use quorate_consensus::Group;
-use quorate_types::{ClusterId, GroupId, Reason, Refusal, Voter};
+use quorate_types::{ClusterId, GroupId, Reason, Refusal, SessionId, Voter};
 use quorate_wire::peer::peers_client::PeersClient;
 use quorate_wire::{Traffic, peer};
 use std::collections::BTreeMap;
@@ -86,6 +86,8 @@ struct Inner {
     draining: Mutex<CancellationToken>,
     /// True once the node is shutting down, after which it never resumes.
     shutting_down: AtomicBool,
+    /// Follows the system group, and is cheaper to read for each operation.
+    is_standby: AtomicBool,
     quotas: Quotas,
     health: Health,
     relays: Relays,
@@ -103,6 +105,7 @@ impl Gateway {
             consumer_numbers: AtomicU64::new(1),
             draining: Mutex::new(CancellationToken::new()),
             shutting_down: AtomicBool::new(false),
+            is_standby: AtomicBool::new(false),
             quotas: Quotas::default(),
             health: Health::new(parts.me.node),
             relays: Relays::default(),
@@ -132,6 +135,12 @@ impl Gateway {
         groups.values().map(|local| local.forwarder.time_without_answer()).max().unwrap_or_default()
     }
 
+    /// This node's session with a group that runs on it.
+    pub(crate) fn own_session_in(&self, group: GroupId) -> Option<SessionId> {
+        let session = self.inner.groups.lock().get(&group)?.forwarder.session();
+        *session.borrow()
+    }
+
     /// Returns the data plane of a group that runs on this node.
     ///
     /// # Errors
@@ -144,22 +153,34 @@ impl Gateway {
         })
     }
 
-    /// Like [`Self::local_group`], for serving clients: fails while the node is draining or stopping.
+    /// Like [`Self::local_group`], for serving clients: fails while the node serves none.
     ///
     /// # Errors
-    /// `UNAVAILABLE` if the node is draining or stopping; otherwise as `local_group`.
+    /// As [`Self::check_serving`], otherwise as `local_group`.
     pub(crate) fn serving_group(&self, group: GroupId) -> Result<LocalGroup, Refusal> {
-        self.check_draining()?;
+        self.check_serving()?;
         self.local_group(group)
     }
 
     /// # Errors
-    /// `UNAVAILABLE` if the node is draining or stopping.
-    pub(crate) fn check_draining(&self) -> Result<(), Refusal> {
+    /// `UNAVAILABLE` if the node is draining or stopping, or is a standby.
+    pub(crate) fn check_serving(&self) -> Result<(), Refusal> {
         if self.is_draining() {
             return Err(self.unavailable("use another node"));
         }
+        if self.is_standby() {
+            let text = "the node is a standby, which serves no applications: use another node";
+            return Err(Refusal::new(Reason::Unavailable, text));
+        }
         Ok(())
+    }
+
+    pub(crate) fn is_standby(&self) -> bool {
+        self.inner.is_standby.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_standby(&self, is_standby: bool) {
+        self.inner.is_standby.store(is_standby, Ordering::Relaxed);
     }
 
     /// Returns the client address of a group's leader, if this node knows it.

@@ -243,6 +243,7 @@ mod tests {
             name: wire::namespace("shop").unwrap(),
             groups: groups.iter().copied().map(GroupId::new).collect(),
             revision: 1,
+            replicas: None,
         })
     }
 

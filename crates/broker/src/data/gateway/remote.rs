@@ -40,7 +40,7 @@ impl Gateway {
                 return Vec::new();
             }
 
-            let mut candidates = system.nodes();
+            let mut candidates = system.serving_nodes();
             candidates.retain(|record| has_all(record.node));
 
             // Prefer a live node that is not draining. Among equals, take the next ID after this node's, so that

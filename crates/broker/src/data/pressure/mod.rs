@@ -173,7 +173,8 @@ impl Pressure {
             let is_disk_low = self.own().disk;
             storage.log().set_scarce_free_bytes(is_disk_low.then(|| self.free_bytes()));
             if measurements % MEASUREMENTS_PER_LOG_BUDGET == 0 {
-                registry.divide_log_budget(is_disk_low);
+                let spare_bytes = self.free_bytes().saturating_sub(self.watermarks.disk_free_bytes_min);
+                registry.divide_log_budget(if is_disk_low { 0 } else { spare_bytes });
             }
 
             measurements = (measurements + 1) % MEASUREMENTS_PER_TRIM;
@@ -208,7 +209,7 @@ impl Pressure {
         if self.state.lock().nodes.is_empty() {
             return Shortage::default();
         }
-        self.blocking_shortage(me, group.members().voters.iter().map(|v| v.node))
+        self.blocking_shortage(me, group.voting_nodes())
     }
 
     /// Returns the disk and memory shortages that block publishes. A shortage does so if it affects the leader `me`

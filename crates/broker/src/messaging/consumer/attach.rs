@@ -43,7 +43,7 @@ impl ShardClient {
     ///
     /// # Errors
     /// `PERMISSION_DENIED`; the shard's refusal; `QUOTA_EXCEEDED` at the limit on streams; `UNAVAILABLE` if the node is draining;
-    /// `OVERLOADED` or `NO_QUORUM` after the operation timeout.
+    /// `OVERLOADED` if there is no room within the operation timeout; `NO_QUORUM` if the shard is silent for that long.
     pub fn attach(self: &Arc<Self>, request: AttachRequest) -> BoxFuture<'static, Result<Consumer, Refusal>> {
         let shard = Arc::clone(self);
 
@@ -131,7 +131,7 @@ impl ShardClient {
         let group = self.local_group.forwarder.group();
         let deadline = self.gateway.deadline();
 
-        self.gateway.check_draining()?;
+        self.gateway.check_serving()?;
 
         let open_stream = self.gateway.quotas().open_stream(self.quota_keys.clone())?;
 

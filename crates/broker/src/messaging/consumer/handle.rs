@@ -370,7 +370,8 @@ impl Consumer {
     /// From then on, [`Self::release_unsent`] covers all grants under the former credit.
     ///
     /// # Errors
-    /// A retryable refusal, from this call or from the future, if the operation timeout passes.
+    /// A retryable refusal if there is no room within the operation timeout. The future fails if the shard is silent for that
+    /// long, or if the local replica then does not catch up within that time.
     pub async fn change_credit(
         &mut self,
         credit: u32,
@@ -451,7 +452,7 @@ impl Consumer {
     /// has applied the detach. The consumer is detached even if that future is dropped.
     ///
     /// # Errors
-    /// A retryable refusal if the detach is not answered within the operation timeout.
+    /// A retryable refusal if there is no room within the operation timeout, or if the shard is silent for that long.
     pub fn detach(self) -> impl Future<Output = Result<(), Refusal>> + Send + 'static {
         let consumer = self.id();
         let written = self.sent();

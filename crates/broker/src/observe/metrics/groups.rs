@@ -1,7 +1,7 @@
 //! Writes the metrics of each Raft group that has a replica on this node to the `/metrics` page.
 
 use super::page::{Label, Page};
-use crate::observe::stats::GroupStats;
+use crate::observe::stats::{GroupStats, NodeStats};
 use quorate_consensus::Role;
 use quorate_machine::MqttStats;
 use std::fmt;
@@ -106,4 +106,14 @@ fn leader_metrics(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
     let age = led_groups().filter_map(|g| g.status.quorum_ack_age.map(|age| ([label(g)], age.as_secs_f64())));
     let help = "Seconds since a majority of the group last acknowledged the leader; reported by the leader";
     page.gauges("quorate_group_quorum_age_seconds", help, age)
+}
+
+pub(super) fn write_standby_lags(page: &mut Page<'_>, stats: &NodeStats) -> fmt::Result {
+    let lags = stats.standby_lags.iter().map(|(standby, lag)| {
+        let label: Label<'static> = ("standby", standby.to_string().into());
+        ([label], lag.map_or(f64::INFINITY, |lag| lag.as_secs_f64()))
+    });
+
+    let help = "Age of the oldest operation that a standby lacks in the groups that this node leads; infinite if unknown";
+    page.gauges("quorate_standby_lag_seconds", help, lags)
 }

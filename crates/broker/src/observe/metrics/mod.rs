@@ -59,6 +59,7 @@ impl Collector for Scrape {
         let Some(stats) = &self.stats else { return Ok(()) };
         node::write(&mut page, stats)?;
         groups::write(&mut page, &stats.groups)?;
+        groups::write_standby_lags(&mut page, stats)?;
         links::write(&mut page, &self.links)?;
         topics_and_queues::write(&mut page, &stats.groups)
     }

@@ -77,6 +77,7 @@ fn full() -> NodeStats {
         pending_bytes: 4,
         pending_bytes_max: 5,
         storage,
+        standby_lags: [(NodeId::new(9), Some(Duration::from_millis(250)))].into(),
         groups: vec![group],
     }
 }

@@ -146,9 +146,9 @@ async fn wait_until_all_stop(cluster: &Client, node: u64) {
     }
 }
 
-/// Whether every node except `node` is down or waiting to be drained.
+/// Whether every node except `node` is down or waiting to be drained. A standby cannot help with a drain.
 fn all_others_are_stopping(nodes: &[v1::Node], node: u64) -> bool {
-    let mut others = nodes.iter().filter(|other| other.id != node);
+    let mut others = nodes.iter().filter(|other| other.id != node && !other.standby);
     others.all(|other| !other.reachable || other.not_ready_reason.starts_with(WAITING_TO_DRAIN))
 }
 
@@ -167,6 +167,7 @@ mod tests {
         let with_third = |third| all_others_are_stopping(&[node(1, true, ""), node(2, false, ""), third], 1);
         assert!(with_third(node(3, false, "")));
         assert!(with_third(node(3, true, WAITING_TO_DRAIN)));
+        assert!(with_third(v1::Node { standby: true, ..node(9, true, "") }));
         assert!(!with_third(node(3, true, "")));
         assert!(!with_third(node(3, true, "this node is not a voter of group 1 yet")));
     }

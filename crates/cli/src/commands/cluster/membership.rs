@@ -13,7 +13,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Polls `check` until it returns `Ok(Ok(_))` or the time limit expires. `Ok(Err(text))` describes what is still
 /// pending.
-async fn poll_until<T>(
+pub(super) async fn poll_until<T>(
     time_limit: Duration,
     mut check: impl AsyncFnMut() -> Result<Result<T, String>, Failure>,
 ) -> Result<T, Failure> {
@@ -29,15 +29,25 @@ async fn poll_until<T>(
     }
 }
 
-/// Waits until the node is a member of the cluster and is ready.
+/// Waits until the node is a member of the cluster and is ready. A standby must also have everything that was confirmed before
+/// the wait began.
 pub(super) async fn wait_until_joined(client: &Client, id: u64, time_limit: Duration) -> Result<(), Failure> {
+    let started_at = Instant::now();
+
     poll_until(time_limit, async || {
+        let waited = started_at.elapsed();
         let status = client.status().await?;
         Ok(match status.nodes.iter().find(|node| node.id == id) {
             None => Err(format!(
                 "node {id} has not joined; start it with `quorate serve --node {id} --join --peers …`"
             )),
             Some(node) if !node.reachable => Err(format!("node {id} is unreachable")),
+            Some(node)
+                if node.standby
+                    && node.standby_lag_ms.is_none_or(|lag| Duration::from_millis(lag) > waited) =>
+            {
+                Err(format!("standby {id} is still copying the groups"))
+            }
             Some(node) if node.not_ready_reason.is_empty() => Ok(()),
             Some(node) => Err(format!("node {id}: {}", node.not_ready_reason)),
         })

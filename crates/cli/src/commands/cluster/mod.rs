@@ -4,6 +4,7 @@ mod drain;
 mod membership;
 mod rebuild;
 mod recover;
+mod replicas;
 mod setup;
 mod status;
 
@@ -24,6 +25,7 @@ Examples:
   quorate cluster status --nodes 127.0.0.1:7412 --output json
   quorate cluster join 4                     wait for a node started with `quorate serve --join`
   quorate cluster replace 3 4                replace the lost node 3 with the new node 4
+  quorate cluster replicas 5                 survive the failure of two nodes
   quorate cluster drain --local              prepare this machine's node to be stopped";
 
 #[derive(Debug, Subcommand)]
@@ -45,6 +47,8 @@ pub(crate) enum ClusterCommand {
     /// Changes only the directory that `cluster init` wrote. Install the files on the nodes afterwards.
     RenewCertificates(setup::DirectoryArgs),
     /// Wait until a node started with `serve --join` is serving.
+    ///
+    /// For a standby, waits until it has a copy of every group.
     Join {
         /// Id of the new node.
         node: u64,
@@ -69,7 +73,13 @@ pub(crate) enum ClusterCommand {
         #[command(flatten)]
         args: WaitArgs,
     },
-    /// Recover a cluster or shard that lost most of its disks.
+    /// Show or set the number of replicas, which is 3 or 5.
+    ///
+    /// Sets the count of the cluster, which applies to all namespaces without their own. With --namespace or --vhost on the
+    /// command line, it sets the count of that namespace; a profile or QUORATE_NAMESPACE does not select one. Waits until the
+    /// groups have their new voters. They keep serving during the change.
+    Replicas(replicas::ReplicasArgs),
+    /// Recover from the loss of most disks, or promote a standby.
     Recover(recover::RecoverArgs),
     /// Replace a stopped node's data with that of the other nodes.
     Rebuild(rebuild::RebuildArgs),
@@ -111,7 +121,12 @@ pub(crate) struct WaitArgs {
     client: ClientArgs,
 }
 
-pub(crate) async fn run(command: ClusterCommand, output: Output) -> Result<(), Failure> {
+/// `typed_namespace` is the namespace that the command line itself names.
+pub(crate) async fn run(
+    command: ClusterCommand,
+    typed_namespace: Option<&str>,
+    output: Output,
+) -> Result<(), Failure> {
     match command {
         ClusterCommand::Status(client) => {
             let status = client.connect().await?.status().await?;
@@ -136,6 +151,7 @@ pub(crate) async fn run(command: ClusterCommand, output: Output) -> Result<(), F
             let document = json!({ "removed": lost, "node": new });
             output.result(format!("replaced node {lost} with node {new}"), &document)
         }
+        ClusterCommand::Replicas(args) => replicas::run(args, typed_namespace, output).await,
         ClusterCommand::Init(args) => setup::init(&args, output),
         ClusterCommand::InitNode(args) => setup::init_node(&args, output),
         ClusterCommand::RenewCertificates(args) => setup::renew_certificates(&args, output),

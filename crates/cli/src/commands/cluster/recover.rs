@@ -1,5 +1,5 @@
 //! `quorate cluster recover`: rebuilds a cluster that has lost its majority from the data directory of one stopped
-//! node, or recovers one shard of a running cluster.
+//! node, promotes a standby, or recovers one shard of a running cluster.
 //!
 //! Group 0 is the system group, which holds the cluster's metadata and has no namespace.
 
@@ -9,7 +9,9 @@ use quorate_cli_core::connect::clients::ClientArgs;
 use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::output::{Output, table};
 use quorate_client::v1;
-use quorate_node::{Config, Environment, EnvironmentError, Mirror, RecoverableGroup, Recovery};
+use quorate_node::{
+    Config, Environment, EnvironmentError, Mirror, RecoverableGroup, Recovery, RecoveryOptions,
+};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
@@ -20,6 +22,9 @@ empty data directories.
 
 Confirmed messages that did not reach this disk are lost. Messages whose acks did not reach this disk are delivered
 again. If a majority of the disks still exists, start those nodes instead, which loses no data.
+
+On a stopped standby, the command promotes it: it becomes the only node of the cluster, and all links are paused. The
+command refuses while another node of the cluster accepts connections.
 
 If the cluster still runs and only one shard has lost its majority, use --group instead. All other shards keep running.
 
@@ -34,6 +39,17 @@ pub(crate) struct RecoverArgs {
     /// Recover only this group, in a running cluster.
     #[arg(long, value_name = "ID")]
     group: Option<u64>,
+    /// Remove all other nodes from the cluster, and pause all links.
+    ///
+    /// Use this if the other machines are lost too. The cluster then grows again like a single node. The promotion of a
+    /// standby always does this.
+    #[arg(long, conflicts_with = "group")]
+    forget_others: bool,
+    /// Let groups without a replica on this node start empty.
+    ///
+    /// Applies to a promotion and to --forget-others. Their queues and messages are lost.
+    #[arg(long, conflicts_with = "group")]
+    start_empty: bool,
     /// Recover instead of only showing the plan.
     #[arg(long)]
     yes: bool,
@@ -42,13 +58,15 @@ pub(crate) struct RecoverArgs {
 }
 
 pub(super) async fn run(args: RecoverArgs, output: Output) -> Result<(), Failure> {
+    let options = RecoveryOptions { forget_others: args.forget_others, start_empty: args.start_empty };
+
     match (args.group, &args.data_dir) {
         (Some(group), _) => recover_group(group, args, output).await,
         (None, Some(data_dir)) if !data_dir.is_dir() => {
             Err(Failure::Usage(format!("{} is not a directory", data_dir.display())))
         }
-        (None, Some(data_dir)) if args.yes => recover_cluster(data_dir, output).await,
-        (None, Some(data_dir)) => show_plan(data_dir, output).await,
+        (None, Some(data_dir)) if args.yes => recover_cluster(data_dir, options, output).await,
+        (None, Some(data_dir)) => show_plan(data_dir, options, output).await,
         (None, None) => Err(Failure::Usage("pass --data-dir or --group".to_owned())),
     }
 }
@@ -78,30 +96,45 @@ async fn recover_group(group: u64, args: RecoverArgs, output: Output) -> Result<
 }
 
 /// Plans the recovery in a mirror of the data directory, because opening a directory changes it.
-async fn show_plan(data_dir: &Path, output: Output) -> Result<(), Failure> {
+async fn show_plan(data_dir: &Path, options: RecoveryOptions, output: Output) -> Result<(), Failure> {
     let scratch =
         tempfile::tempdir().map_err(|source| Failure::Directory { path: std::env::temp_dir(), source })?;
     let _mirror = Mirror::create(data_dir, scratch.path()).map_err(EnvironmentError::Disk)?;
 
     let recovery = Recovery::open(Environment::production(scratch.path(), &Config::default())?).await?;
-    let printed = output.result(format_plan(&recovery), &document(&recovery));
+    let printed = output.result(format_plan(&recovery, options), &document(&recovery));
+    let checked = recovery.check(options).await;
     recovery.close().await;
+
     printed?;
+    checked?;
     Err(Failure::Usage("nothing was changed: add --yes to recover the cluster".to_owned()))
 }
 
-async fn recover_cluster(data_dir: &Path, output: Output) -> Result<(), Failure> {
+async fn recover_cluster(data_dir: &Path, options: RecoveryOptions, output: Output) -> Result<(), Failure> {
     let recovery = Recovery::open(Environment::production(data_dir, &Config::default())?).await?;
     let (node, groups) = (recovery.node(), recovery.groups().len());
-    let cluster = recovery.run().await?;
-    let text = format!(
-        "node {node} is now the only voter in {groups} groups. The new cluster id is {cluster}.\n\
-         Start node {node}. Then start the other nodes with --join and empty data directories, and watch `quorate cluster status`."
-    );
+    let forgets_others = recovery.forgets_others(options);
+    let plan = format_plan(&recovery, options);
+
+    let cluster = recovery.run(options).await?;
+
+    let text = if forgets_others {
+        format!(
+            "{plan}\n\n\
+             node {node} is now the only node of the cluster, whose new id is {cluster}.\n\
+             Start node {node}, and add two nodes: until they have caught up, a confirm means one disk."
+        )
+    } else {
+        format!(
+            "node {node} is now the only voter in {groups} groups. The new cluster id is {cluster}.\n\
+             Start node {node}. Then start the other nodes with --join and empty data directories, and watch `quorate cluster status`."
+        )
+    };
     output.result(text, &json!({ "node": node.get(), "groups": groups, "cluster_id": cluster.to_string() }))
 }
 
-fn format_plan(recovery: &Recovery) -> String {
+fn format_plan(recovery: &Recovery, options: RecoveryOptions) -> String {
     let rows = recovery.groups().iter().map(|group| {
         vec![
             group.id.to_string(),
@@ -112,12 +145,21 @@ fn format_plan(recovery: &Recovery) -> String {
     });
     let groups = table(&["GROUP", "NAMESPACE", "LAST ENTRY", "WRITTEN"], rows.collect());
     let (node, cluster) = (recovery.node(), recovery.cluster().map(|id| id.to_string()).unwrap_or_default());
+    let role = if recovery.is_promotion() { "standby" } else { "node" };
+    let forgets_others = recovery.forgets_others(options);
+    let other_nodes = if forgets_others {
+        "All other nodes are removed from the cluster. Keep clients away from them.\n\
+         - All links are paused, until you resume them with `quorate link resume`."
+    } else {
+        "The other nodes must start with empty data directories. Data that exists only on their disks is lost."
+    };
+
     let mut text = format!(
-        "node {node} of cluster {cluster} has these groups:\n\n{groups}\n\n\
-         With --yes, node {node} becomes the only voter in these groups, and the cluster gets a new id.\n\
+        "{role} {node} of cluster {cluster} has these groups:\n\n{groups}\n\n\
+         The recovery makes node {node} the only voter in these groups, and gives the cluster a new id.\n\
          - Messages confirmed after the times above are lost if they did not reach this disk.\n\
          - Messages whose ack did not reach this disk are delivered again.\n\
-         - The other nodes must start with empty data directories. Data that exists only on their disks is lost."
+         - {other_nodes}"
     );
     for RecoverableGroup { id, namespace, damaged_entries, cut_entries, .. } in recovery.groups() {
         if id.get() != 0 && namespace.is_empty() {
@@ -137,10 +179,10 @@ fn format_plan(recovery: &Recovery) -> String {
             );
         }
     }
+    let fate = if forgets_others { "starts empty" } else { "cannot be recovered" };
     for (group, namespace) in recovery.missing() {
-        text += &format!(
-            "\n- Group {group} of namespace {namespace} has no replica on this node and cannot be recovered."
-        );
+        text +=
+            &format!("\n- Group {group} of namespace {namespace} has no replica on this node and {fate}.");
     }
     text
 }
@@ -158,6 +200,7 @@ fn document(recovery: &Recovery) -> Value {
     };
     json!({
         "node": recovery.node().get(),
+        "standby": recovery.is_promotion(),
         "cluster_id": recovery.cluster().map(|id| id.to_string()),
         "groups": recovery.groups().iter().map(group).collect::<Vec<_>>(),
         "missing_groups": recovery.missing().iter().map(|(id, _)| id.get()).collect::<Vec<_>>(),

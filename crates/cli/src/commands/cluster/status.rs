@@ -3,10 +3,13 @@
 //! Group 0 is the system group, which holds the cluster's metadata and has no namespace.
 
 use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::output::table;
+use quorate_cli_core::output::{counted, table};
 use quorate_client::syntax::{format_rounded_ms, format_rounded_size};
 use quorate_client::v1;
 use serde_json::{Value, json};
+
+/// A shorter lag is shown in milliseconds. Rounded to seconds, the usual lag of a standby would appear as none.
+const PRECISE_LAG_MS_MAX: u64 = 10_000;
 
 pub(super) fn text(status: &v1::StatusResponse) -> String {
     let id = if status.cluster_id.is_empty() { "not formed yet" } else { &status.cluster_id };
@@ -45,8 +48,26 @@ pub(super) fn text(status: &v1::StatusResponse) -> String {
         })
     });
     let header = ["GROUP", "NAMESPACE", "NODE", "ROLE", "TERM", "APPLIED", "LAG", "STATE HASH"];
-    let (replicas, problems) = (table(&header, replicas.collect()), problems_text(status));
-    format!("cluster {id}, as seen by node {}\n\n{nodes}\n\n{replicas}\n\n{problems}", status.node)
+    let replicas = table(&header, replicas.collect());
+
+    let title = format!("cluster {id}, as seen by node {}", status.node);
+    [title, nodes, replicas, redundancy_text(status), problems_text(status)].join("\n\n")
+}
+
+/// Says how many nodes can fail, and how far each standby is behind.
+fn redundancy_text(status: &v1::StatusResponse) -> String {
+    let mut lines =
+        vec![format!("the cluster tolerates {} now", counted(status.failures_tolerated, "node failure"))];
+
+    for standby in status.nodes.iter().filter(|node| node.standby) {
+        let lag = match standby.standby_lag_ms {
+            None => "unknown".to_owned(),
+            Some(ms @ ..PRECISE_LAG_MS_MAX) => format!("{ms}ms"),
+            Some(ms) => format_rounded_ms(ms),
+        };
+        lines.push(format!("the lag of standby {} is {lag}", standby.id));
+    }
+    lines.join("\n")
 }
 
 /// Formats each problem with its advice.
@@ -80,6 +101,7 @@ fn state_name(node: &v1::Node) -> &'static str {
             "waiting to drain"
         }
         v1::Node { not_ready_reason, .. } if !not_ready_reason.is_empty() => "not ready",
+        v1::Node { standby: true, .. } => "standby",
         _ => "up",
     }
 }
@@ -122,6 +144,8 @@ pub(super) fn document(status: &v1::StatusResponse) -> Value {
         "cluster_id": status.cluster_id,
         "node": status.node,
         "namespaces": status.namespaces,
+        "replicas": status.replicas,
+        "failures_tolerated": status.failures_tolerated,
         "nodes": status.nodes.iter().map(node_document).collect::<Value>(),
         "groups": status.groups.iter().map(group_document).collect::<Value>(),
         "problems": status.problems.iter().map(problem).collect::<Value>(),
@@ -144,6 +168,8 @@ fn node_document(node: &v1::Node) -> Value {
         "memory_high": node.memory_high,
         "machine_version": node.machine_version,
         "zone": node.zone,
+        "standby": node.standby,
+        "standby_lag_ms": node.standby_lag_ms,
         "leaving": node.leaving,
         "draining": node.draining,
         "unready": node.not_ready_reason,
@@ -163,6 +189,8 @@ fn group_document(group: &v1::Group) -> Value {
         "term": group.term,
         "commit_index": group.commit_index,
         "machine_version": group.machine_version,
+        "required_replicas": Some(group.required_replicas).filter(|count| *count > 0),
+        "voters": group.voters,
         "target_voters": group.target_voters,
         "moving": group.moving,
         "time_ahead_ms": group.time_ahead_ms,
@@ -201,6 +229,35 @@ mod tests {
         let text = text(&status);
         assert!(text.contains("not formed yet") && text.contains("UNREACHABLE"), "{text}");
         assert_eq!(document(&status)["groups"][0]["replicas"][0]["role"], "unknown");
+    }
+
+    #[test]
+    fn status_shows_tolerated_failures_and_the_lag_of_standbys() {
+        let standby =
+            |id, standby_lag_ms| v1::Node { id, standby: true, standby_lag_ms, ..Default::default() };
+        let status = v1::StatusResponse {
+            nodes: vec![
+                v1::Node::default(),
+                standby(7, Some(250)),
+                standby(8, Some(12_345)),
+                standby(9, None),
+            ],
+            failures_tolerated: 2,
+            ..Default::default()
+        };
+
+        assert_eq!(
+            redundancy_text(&status),
+            "the cluster tolerates 2 node failures now\n\
+             the lag of standby 7 is 250ms\n\
+             the lag of standby 8 is 12s\n\
+             the lag of standby 9 is unknown"
+        );
+
+        let document = document(&status);
+        assert_eq!(document["failures_tolerated"], 2);
+        assert_eq!(document["nodes"][1]["standby_lag_ms"], 250);
+        assert!(document["nodes"][3]["standby_lag_ms"].is_null());
     }
 
     #[test]

@@ -35,7 +35,7 @@ Examples:
   quorate queue create packing orders '*.paid'              create, and bind to orders where *.paid matches
   quorate queue create archive orders                       all messages of orders
   quorate queue create careful orders --max-attempts 5 --backoff exponential:1s:10m --dead-letter-topic failed
-  quorate queue create ledger orders --kind failover        one consumer at a time, others stand by
+  quorate queue create ledger orders --kind failover        one consumer at a time, others wait
   quorate queue create billing orders --kind key-shared     many consumers, ordered per key
   quorate queue create latest orders --backlog-messages-max 1000 --when-full drop-oldest
   quorate queue create audit orders --start earliest        including retained messages
@@ -169,7 +169,7 @@ pub(crate) enum QueueCommand {
 const KINDS: Choices<v1::QueueKind> = &[
     ("shared", v1::QueueKind::Shared, "Each message goes to any one consumer"),
     ("exclusive", v1::QueueKind::Exclusive, "Only one consumer may attach"),
-    ("failover", v1::QueueKind::Failover, "One consumer receives all messages; the others stand by"),
+    ("failover", v1::QueueKind::Failover, "One consumer receives all messages; the others wait"),
     ("key-shared", v1::QueueKind::KeyShared, "Messages with the same key go to the same consumer"),
 ];
 

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use quorate_consensus::{Group, ProposeError};
 use quorate_machine::block;
 use quorate_machine::{
-    Annotations, Answer, Batch, Envelope, KeyHash, MessageOptions, Op, Origin, Publish, PublishRun,
-    QueueConfig, Reply, SessionOp, SessionOwner, ShardOp, Start, TopicConfig, entry,
+    Annotations, Answer, Batch, DeleteConditions, Envelope, KeyHash, MessageOptions, Op, Origin, Publish,
+    PublishRun, QueueConfig, Reply, SessionOp, SessionOwner, ShardOp, Start, TopicConfig, entry,
 };
 use quorate_types::{Filter, LogId, Millis, QueueName, SessionId, Subject, TopicName};
 use std::time::Duration;
@@ -111,6 +111,13 @@ impl Publisher {
             )
             .await;
         publisher
+    }
+
+    /// Deletes the queue, so that no block stays live.
+    pub async fn delete_queue(&mut self, cluster: &Cluster) {
+        let op = ShardOp::DeleteQueue { queue: queue(), conditions: DeleteConditions::default() };
+        let bytes = entry::encode(&batch(vec![self.envelope(op.into())], Bytes::new()));
+        retry(cluster, bytes, false).await.1.unwrap();
     }
 
     fn envelope(&mut self, op: Op) -> Envelope {

@@ -12,7 +12,7 @@ pub mod batch;
 pub mod net;
 pub mod node;
 
-use quorate_consensus::Group;
+use quorate_consensus::{ConsensusOptions, Group};
 use quorate_types::{ClusterId, GroupId, Incarnation, NodeId, Voter};
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -61,10 +61,15 @@ impl Cluster {
     }
 
     pub async fn start_on(hub: MemoryNetwork) -> Self {
+        Self::start_with(hub, node::options()).await
+    }
+
+    pub async fn start_with(hub: MemoryNetwork, options: ConsensusOptions) -> Self {
         let initial_voters: Vec<_> = (1..=3).map(|node| (voter(node, 1), address(node))).collect();
         let mut nodes = BTreeMap::new();
         for (me, address) in &initial_voters {
-            let node = TestNode::new(*me, address.clone(), hub.clone(), me.node.get());
+            let mut node = TestNode::new(*me, address.clone(), hub.clone(), me.node.get());
+            node.options = options.clone();
             nodes.insert(me.node.get(), node);
         }
         let mut cluster = Self { hub, nodes, initial_voters };

@@ -22,6 +22,8 @@ const BUFFER_BYTES: usize = 256 << 10;
 pub struct MemoryNetwork {
     listeners: Arc<Mutex<BTreeMap<String, UnboundedSender<io::Result<Connection>>>>>,
     is_slow: bool,
+    /// Connections to this address are slow, even in a fast network.
+    slow_address: Option<String>,
     swallows_appends: bool,
 }
 
@@ -29,6 +31,11 @@ impl MemoryNetwork {
     /// A network in which each connection carries 1 MB/s to its listener.
     pub fn slow() -> Self {
         Self { is_slow: true, ..Self::default() }
+    }
+
+    /// A network in which only the connections to `address` are slow.
+    pub fn slow_towards(address: String) -> Self {
+        Self { slow_address: Some(address), ..Self::default() }
     }
 
     /// A network in which an append connection completes its handshake, and then never answers.
@@ -57,7 +64,8 @@ impl MemoryNetwork {
         let (near, far) = tokio::io::duplex(BUFFER_BYTES);
         let from = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
         listener.send(Ok(Connection::new(far, from))).map_err(|_| refused())?;
-        Ok(if self.is_slow { throttle(near) } else { near })
+        let is_slow = self.is_slow || self.slow_address.as_deref() == Some(address);
+        Ok(if is_slow { throttle(near) } else { near })
     }
 }
 

@@ -27,6 +27,10 @@ impl Events {
     pub fn all(&self) -> Vec<GroupEvent> {
         self.0.lock().clone()
     }
+
+    pub fn has_installed(&self) -> bool {
+        self.0.lock().iter().any(|event| matches!(event, GroupEvent::Installed))
+    }
 }
 
 pub struct TestNode {

@@ -104,3 +104,17 @@ fn restored_link_is_paused() {
     assert_eq!(restored.state().links().get(&key("a")), Some(&Arc::new(expected)));
     assert!(!format!("{:?}", restored.state().links()).contains("secret"));
 }
+
+#[test]
+fn pausing_all_links_also_gives_up_the_queues_of_deleted_ones() {
+    let (mut driver, _) = Driver::shard();
+    change(&mut driver, LinkChange::Put(link("a", 1, "kept"))).unwrap();
+    change(&mut driver, LinkChange::Put(link("b", 2, "deleted"))).unwrap();
+    change(&mut driver, LinkChange::Delete(key("b"))).unwrap();
+
+    change(&mut driver, LinkChange::PauseAll).unwrap();
+
+    assert!(driver.state().links().get(&key("a")).unwrap().is_paused());
+    assert_eq!(driver.state().links().deleted().count(), 0);
+    driver.check();
+}

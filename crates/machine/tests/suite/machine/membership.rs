@@ -10,29 +10,30 @@ use std::time::Duration;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-fn id(node: u64) -> NodeId {
+pub(super) fn id(node: u64) -> NodeId {
     NodeId::new(node)
 }
 
-fn ids(nodes: &[u64]) -> Vec<NodeId> {
+pub(super) fn ids(nodes: &[u64]) -> Vec<NodeId> {
     nodes.iter().copied().map(NodeId::new).collect()
 }
 
-fn system(driver: &Driver) -> &System {
+pub(super) fn system(driver: &Driver) -> &System {
     driver.machine.system().unwrap()
 }
 
-fn join(driver: &mut Driver, node: u64, incarnation: u64, zone: &str) -> Reply {
+pub(super) fn join(driver: &mut Driver, node: u64, incarnation: u64, zone: &str) -> Reply {
     driver
         .run_leader(SystemOp::JoinNode {
             node: node_record(node, incarnation),
             zone: zone.to_owned(),
             allow_new: true,
+            standby: false,
         })
         .0
 }
 
-fn create_namespace(driver: &mut Driver, name: &str, shards: u32) {
+pub(super) fn create_namespace(driver: &mut Driver, name: &str, shards: u32) {
     let namespace = NamespaceName::parse(name).unwrap();
     driver.run_leader(SystemOp::CreateNamespace { namespace, shards }).0.unwrap();
 }
@@ -42,7 +43,7 @@ fn reason(reply: Reply) -> Option<Reason> {
 }
 
 /// Starts and completes replica moves until the system group plans no more. Returns the number of moves.
-fn rebalance(driver: &mut Driver, usable: &[u64]) -> usize {
+pub(super) fn rebalance(driver: &mut Driver, usable: &[u64]) -> usize {
     for moves in 0..1_000 {
         let Some(Move { group, from, to }) = system(driver).next_move(|n| usable.contains(&n.get())) else {
             return moves;
@@ -61,8 +62,12 @@ fn rebalance(driver: &mut Driver, usable: &[u64]) -> usize {
 fn node_must_join_as_new_and_then_gets_its_share_of_replicas() {
     let mut driver = Driver::formed_cluster(3);
     create_namespace(&mut driver, "orders", 9);
-    let unknown =
-        Op::System(SystemOp::JoinNode { node: node_record(4, 4), zone: "a".to_owned(), allow_new: false });
+    let unknown = Op::System(SystemOp::JoinNode {
+        node: node_record(4, 4),
+        zone: "a".to_owned(),
+        allow_new: false,
+        standby: false,
+    });
     assert_eq!(reason(driver.run_leader(unknown).0), Some(Reason::InvalidArgument));
     join(&mut driver, 4, 4, "").unwrap();
     join(&mut driver, 5, 5, "").unwrap();
@@ -251,4 +256,14 @@ fn new_namespace_on_two_nodes_has_as_many_replicas_as_the_others() {
     let mut pair = Driver::formed_cluster(2);
     create_namespace(&mut pair, "orders", 1);
     assert_eq!(replicas(&pair), [2, 2]);
+}
+
+#[test]
+fn node_cannot_join_before_the_founders_are_recorded() {
+    let mut driver = Driver::new(GroupId::SYSTEM);
+    assert!(join(&mut driver, 4, 4, "").is_err());
+
+    driver.run_leader(SystemOp::FormCluster { nodes: vec![node_record(1, 1)] }).0.unwrap();
+    join(&mut driver, 4, 4, "").unwrap();
+    assert_eq!(system(&driver).nodes().len(), 2);
 }

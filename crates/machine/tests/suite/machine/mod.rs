@@ -24,6 +24,7 @@ mod namespaces;
 mod quotas;
 mod random_topologies;
 mod replays;
+mod replicas;
 mod restore;
 mod rules;
 mod scenarios;

@@ -26,7 +26,7 @@ impl ClusterService {
         request: &v1::ListConnectionsRequest,
     ) -> Result<v1::ListConnectionsResponse, Refusal> {
         let query = Query::new(request)?;
-        let mut records = self.local.state.read(|system| system.nodes()).unwrap_or_default();
+        let mut records = self.local.state.read(|system| system.serving_nodes()).unwrap_or_default();
         records.retain(|record| query.id.is_none_or(|id| id.node == record.node));
         records.sort_by_key(|record| record.node);
         let pages = join_all(records.iter().map(|record| self.connections_of(record, request))).await;

@@ -1,7 +1,7 @@
 //! The directory that holds a cluster's certificate authority, and one subdirectory for each node.
 
 use super::host::Host;
-use super::node::{DIRECTORY_PREFIX, Node};
+use super::node::{DIRECTORY_PREFIX, Node, Role};
 use crate::commands::authority::{Authority, CertifiedKey};
 use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::process::secrets::{self, PRIVATE, write_new};
@@ -58,8 +58,9 @@ impl ClusterDirectory {
         Ok(Self { path: path.to_owned(), authority, nodes })
     }
 
-    /// Writes the files of a node that joins the cluster.
-    pub(super) fn add(&self, node: &Node) -> Result<(), Failure> {
+    /// Writes the files of a node that joins the cluster. Its peers include the standbys, because after a promotion only a
+    /// former standby is left.
+    pub(super) fn add(&self, node: &Node, role: Role) -> Result<(), Failure> {
         if self.nodes.iter().any(|other| other.id == node.id) {
             return Err(Failure::Usage(format!("node {} already exists; choose a new id", node.id)));
         }
@@ -73,7 +74,7 @@ impl ClusterDirectory {
         }
 
         let path = self.path.join(node.directory_name());
-        create_atomically(&path, |dir| write_node(dir, node, &self.nodes, &self.authority))
+        create_atomically(&path, |dir| write_node(dir, node, role, &self.nodes, &self.authority))
             .map_err(Failure::cannot_use(&path))
     }
 
@@ -113,19 +114,19 @@ fn write_cluster(dir: &Path, nodes: &[Node]) -> io::Result<()> {
 
     for node in nodes {
         create_atomically(&dir.join(node.directory_name()), |dir| {
-            write_node(dir, node, nodes, &authority)?;
+            write_node(dir, node, Role::Founder, nodes, &authority)?;
             write_new(&dir.join("admin-password"), &password, PRIVATE)
         })?;
     }
     Ok(())
 }
 
-fn write_node(dir: &Path, node: &Node, peers: &[Node], authority: &Authority) -> io::Result<()> {
+fn write_node(dir: &Path, node: &Node, role: Role, peers: &[Node], authority: &Authority) -> io::Result<()> {
     write_new(&dir.join("install"), INSTALL_SCRIPT, PRIVATE_EXECUTABLE)?;
     write_new(&dir.join("quorate.service"), UNIT, PUBLIC)?;
     write_new(&dir.join("90-quorate.conf"), KERNEL_SETTINGS, PUBLIC)?;
 
-    write_new(&dir.join("quorate.toml"), &node.configuration(peers), PUBLIC)?;
+    write_new(&dir.join("quorate.toml"), &node.configuration(role, peers), PUBLIC)?;
     write_new(&dir.join(NAMES_FILE), &(node.names().join("\n") + "\n"), PUBLIC)?;
     write_certificates(dir, node, authority)
 }

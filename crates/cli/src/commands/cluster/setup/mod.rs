@@ -8,7 +8,7 @@ use crate::commands::authority::NODE_VALIDITY_DAYS;
 use clap::Args;
 use directory::ClusterDirectory;
 use host::Host;
-use node::{CLIENT_PORT, Node};
+use node::{CLIENT_PORT, Node, Role};
 use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::output::{Output, counted};
 use serde_json::{Value, json};
@@ -33,6 +33,9 @@ pub(crate) struct InitNodeArgs {
     node: u64,
     /// Host name or IP address of the node.
     host: Host,
+    /// Create a standby, which copies all data but never votes.
+    #[arg(long)]
+    standby: bool,
     /// Another name for the certificate, such as a load balancer's; repeatable.
     #[arg(long = "alias", value_name = "HOST")]
     aliases: Vec<Host>,
@@ -76,8 +79,9 @@ pub(super) fn init(args: &InitArgs, output: Output) -> Result<(), Failure> {
 pub(super) fn init_node(args: &InitNodeArgs, output: Output) -> Result<(), Failure> {
     let dir = &args.directory.dir;
     let node = Node { id: args.node, host: args.host.clone(), aliases: args.aliases.clone() };
+    let role = if args.standby { Role::Standby } else { Role::Member };
 
-    ClusterDirectory::open(dir)?.add(&node)?;
+    ClusterDirectory::open(dir)?.add(&node, role)?;
 
     let nodes = [node];
     let commands = install_commands(dir, &nodes, Install::Everything);

@@ -9,7 +9,18 @@ const PEER_PORT: u16 = 7421;
 /// The name of a node's directory, without the id.
 pub(super) const DIRECTORY_PREFIX: &str = "node-";
 
-#[derive(Debug, PartialEq, Eq)]
+/// How a node enters the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    /// It forms the cluster together with its peers.
+    Founder,
+    /// It joins the cluster through its peers.
+    Member,
+    /// It joins through its peers, and never votes.
+    Standby,
+}
+
+#[derive(Debug)]
 pub(super) struct Node {
     pub(super) id: u64,
     /// The host at which clients and other nodes reach the node.
@@ -28,9 +39,9 @@ impl Node {
         std::iter::once(&self.host).chain(&self.aliases).map(Host::to_string).collect()
     }
 
-    /// Returns the text of `quorate.toml`. A node that is one of `peers` forms the cluster, and any other joins it.
-    pub(super) fn configuration(&self, peers: &[Self]) -> String {
-        let is_founder = peers.contains(self);
+    /// Returns the text of `quorate.toml`.
+    pub(super) fn configuration(&self, role: Role, peers: &[Self]) -> String {
+        let is_founder = role == Role::Founder;
         let peers: Vec<String> = peers
             .iter()
             .map(|peer| format!("    \"{}={}\",", peer.id, peer.host.with_port(PEER_PORT)))
@@ -41,6 +52,7 @@ impl Node {
             node = self.id,
             peers = peers.join("\n"),
             join = !is_founder,
+            standby = if role == Role::Standby { "standby = true\n" } else { "" },
             any = if self.host.is_ipv6() { "[::]" } else { "0.0.0.0" },
             host = self.host.bracketed(),
             client_port = CLIENT_PORT,

@@ -1,0 +1,221 @@
+//! `quorate cluster replicas`: shows or sets the replica count of the cluster or of a namespace.
+
+use super::WaitArgs;
+use super::membership::poll_until;
+use clap::{Args, ValueEnum};
+use quorate_cli_core::output::failure::Failure;
+use quorate_cli_core::output::{Output, counted, table};
+use quorate_client::stats::voters;
+use quorate_client::{Client, Reason, Refusal, v1};
+use serde_json::{Value, json};
+
+/// The replica count of a cluster for which none was chosen.
+const REPLICAS_DEFAULT: u32 = 3;
+
+#[derive(Args, Debug)]
+pub(crate) struct ReplicasArgs {
+    /// The new count. Without it, the command shows the counts.
+    count: Option<Count>,
+    #[command(flatten)]
+    waiting: WaitArgs,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Count {
+    /// Survive the failure of one node.
+    #[value(name = "3")]
+    Three,
+    /// Survive the failure of two nodes. Needs five nodes.
+    #[value(name = "5")]
+    Five,
+    /// For a namespace, the cluster's count. For the cluster, 3.
+    Default,
+}
+
+impl Count {
+    fn number(self) -> Option<u32> {
+        match self {
+            Self::Three => Some(3),
+            Self::Five => Some(5),
+            Self::Default => None,
+        }
+    }
+}
+
+/// `namespace` is `None` for the whole cluster.
+pub(super) async fn run(args: ReplicasArgs, namespace: Option<&str>, output: Output) -> Result<(), Failure> {
+    let client = args.waiting.client.connect().await?;
+    let Some(count) = args.count else { return show(&client, namespace, output).await };
+
+    client.set_replicas(namespace, count.number().unwrap_or_default()).await?;
+
+    let change = Change { namespace, count };
+    let status = poll_until(args.waiting.wait, async || {
+        let status = client.status().await?;
+        Ok(change.pending(&status).map_or(Ok(status), Err))
+    })
+    .await?;
+
+    let replicas = change.replicas(&status);
+    let owner = namespace.map_or_else(|| "the cluster".to_owned(), |name| format!("namespace {name}"));
+    let nodes = eligible_nodes(&status);
+    let shortage = if nodes < replicas as usize {
+        format!(", but only {} can vote; add nodes to reach it", counted(nodes as u64, "node"))
+    } else {
+        String::new()
+    };
+
+    let text = format!("the replica count of {owner} is {replicas}{shortage}");
+    output.result(text, &json!({ "namespace": namespace, "replicas": replicas }))
+}
+
+async fn show(client: &Client, only: Option<&str>, output: Output) -> Result<(), Failure> {
+    let mut namespaces = client.namespaces().await?;
+    if let Some(name) = only {
+        namespaces.retain(|namespace| namespace.name == name);
+        if namespaces.is_empty() {
+            let text = format!("namespace {name} does not exist");
+            return Err(Failure::Refused(Refusal::new(Reason::NamespaceNotFound, text)));
+        }
+    }
+    let status = client.status().await?;
+
+    let mut rows = Vec::new();
+    let mut documents: Vec<Value> = Vec::new();
+    for namespace in namespaces {
+        let is_inherited = namespace.replicas == 0;
+        let replicas = if is_inherited { status.replicas } else { namespace.replicas };
+        let source = if is_inherited { "cluster" } else { "namespace" };
+        let shards = status.groups.iter().filter(|group| namespace.groups.contains(&group.id));
+        let fewest = shards.map(|group| voters(group).len()).min().unwrap_or_default();
+
+        documents.push(
+            json!({ "namespace": namespace.name, "replicas": replicas, "source": source, "voters": fewest }),
+        );
+        rows.push(vec![namespace.name, replicas.to_string(), source.to_owned(), fewest.to_string()]);
+    }
+
+    let rows = table(&["NAMESPACE", "REPLICAS", "SOURCE", "VOTERS"], rows);
+    let text = format!("the replica count of the cluster is {}\n\n{rows}", status.replicas);
+    output.result(text, &json!({ "replicas": status.replicas, "namespaces": documents }))
+}
+
+/// A replica count that the cluster has stored.
+struct Change<'a> {
+    namespace: Option<&'a str>,
+    count: Count,
+}
+
+impl Change<'_> {
+    /// The count that results from the change.
+    fn replicas(&self, status: &v1::StatusResponse) -> u32 {
+        let inherited = if self.namespace.is_some() { status.replicas } else { REPLICAS_DEFAULT };
+        self.count.number().unwrap_or(inherited)
+    }
+
+    /// Describes what has not happened yet. `None` if the affected groups and group 0 have their voters.
+    fn pending(&self, status: &v1::StatusResponse) -> Option<String> {
+        let replicas = self.replicas(status);
+        let is_known = match self.namespace {
+            Some(name) => {
+                status.groups.iter().any(|group| group.namespace == name && wanted_voters(group) == replicas)
+            }
+            None => status.replicas == replicas,
+        };
+        if !is_known {
+            return Some(format!("node {} does not know the new count yet", status.node));
+        }
+
+        let nodes = eligible_nodes(status);
+        let unsettled: Vec<u64> = status
+            .groups
+            .iter()
+            .filter(|group| group.id == 0 || self.namespace.is_none_or(|name| group.namespace == name))
+            .filter(|group| !is_settled(group, nodes))
+            .map(|group| group.id)
+            .collect();
+
+        (!unsettled.is_empty()).then(|| {
+            format!(
+                "groups {unsettled:?} do not have their voters yet; they continue to change in the background while their nodes are up"
+            )
+        })
+    }
+}
+
+/// The number of nodes that can get a vote.
+fn eligible_nodes(status: &v1::StatusResponse) -> usize {
+    status.nodes.iter().filter(|node| !node.standby && !node.leaving).count()
+}
+
+fn wanted_voters(group: &v1::Group) -> u32 {
+    group.required_replicas.max(REPLICAS_DEFAULT)
+}
+
+/// Whether a group has as many voters as it should, or cannot get them from `nodes` eligible nodes.
+fn is_settled(group: &v1::Group, nodes: usize) -> bool {
+    let wanted = wanted_voters(group) as usize;
+    let actual = group.voters.len();
+    let is_changing = group.moving || actual != group.target_voters.len();
+
+    // Group 0 keeps its surplus voters.
+    let has_count = actual == wanted || (actual > wanted && group.id == 0);
+
+    !is_changing && (has_count || (actual < wanted && nodes < wanted))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SHOP_TO_FIVE: Change<'_> = Change { namespace: Some("shop"), count: Count::Five };
+    const CLUSTER_TO_THREE: Change<'_> = Change { namespace: None, count: Count::Three };
+
+    /// Group 0 and the shard of `shop` both have `voters` voters, and should have `required_replicas`.
+    fn cluster(nodes: u64, voters: u64, required_replicas: u32) -> v1::StatusResponse {
+        let group = |id, namespace: &str| v1::Group {
+            id,
+            namespace: namespace.to_owned(),
+            voters: (1..=voters).collect(),
+            target_voters: (1..=voters).collect(),
+            required_replicas,
+            ..Default::default()
+        };
+
+        v1::StatusResponse {
+            nodes: (1..=nodes).map(|id| v1::Node { id, ..Default::default() }).collect(),
+            groups: vec![group(0, ""), group(1, "shop")],
+            replicas: 3,
+            ..Default::default()
+        }
+    }
+
+    #[test]
+    fn change_waits_for_the_shards_and_for_group_0() {
+        assert!(SHOP_TO_FIVE.pending(&cluster(5, 3, 5)).unwrap().contains("[0, 1]"));
+        assert!(CLUSTER_TO_THREE.pending(&cluster(5, 5, 3)).unwrap().contains("[1]"));
+
+        let mut status = cluster(5, 5, 5);
+        assert_eq!(SHOP_TO_FIVE.pending(&status), None);
+
+        status.groups[0].voters.pop();
+        assert!(SHOP_TO_FIVE.pending(&status).unwrap().contains("[0]"));
+    }
+
+    #[test]
+    fn status_from_before_the_change_does_not_end_the_wait() {
+        let stale = cluster(5, 3, 0);
+
+        assert!(SHOP_TO_FIVE.pending(&stale).is_some());
+        assert!(Change { namespace: None, count: Count::Five }.pending(&stale).is_some());
+    }
+
+    #[test]
+    fn change_does_not_wait_for_voters_that_the_cluster_lacks() {
+        let mut status = cluster(3, 1, 3);
+        assert!(CLUSTER_TO_THREE.pending(&status).is_some());
+
+        status.nodes[2].standby = true;
+        assert_eq!(CLUSTER_TO_THREE.pending(&status), None);
+    }
+}

@@ -1,0 +1,225 @@
+//! Promotes a standby with the data that it had at a random moment, and checks the result.
+//!
+//! The standby loses power during the faults, and stays down. The voters finish the run without it, so all other invariants are
+//! checked as usual. Then they are killed, and the standby is promoted.
+
+use crate::cluster::{ProcessState, SimNode};
+use crate::faults::Undo;
+use crate::oracle::{Violation, conservation};
+use crate::rng::Rng;
+use crate::run::{advance, wait_for};
+use crate::trace;
+use crate::workload::HOSTS;
+use crate::world::World;
+use quorate_client::{Client, ConsumerOptions, Message, PublisherOptions, v1};
+use quorate_consensus::Group;
+use quorate_consensus::recovery::GroupRecovery;
+use quorate_machine::Machine;
+use quorate_node::{Environment, Recovery, RecoveryError, RecoveryOptions};
+use quorate_storage::Storage;
+use quorate_types::{GroupId, Voter, simulation};
+use std::error::Error;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// The promoted node must confirm and deliver a message within this time after its start.
+const SERVING_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time limit for each step that works on the stopped standby.
+const STEP_TIMEOUT: Duration = Duration::from_secs(30);
+const OPTIONS: RecoveryOptions = RecoveryOptions { forget_others: false, start_empty: true };
+
+/// The moments that decide which data the standby has, counted from the start of the faults.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Promotion {
+    /// The standby starts again with an empty disk, so that it may be stopped while it receives snapshots.
+    wipe_at: Option<Duration>,
+    stop_at: Duration,
+}
+
+/// What the leaders knew about the standby when it was stopped.
+pub(crate) struct StoppedStandby {
+    /// The committed entries that a leader counted as copied, when it reported the lag.
+    copied: Vec<(Voter, GroupId, u64)>,
+}
+
+impl Promotion {
+    pub(crate) fn choose(rng: &mut Rng, fault_duration: Duration) -> Self {
+        let stop_at = rng.ms(0, u64::try_from(fault_duration.as_millis()).unwrap_or_default());
+        let wipe_at = rng.percent(40).then(|| stop_at.saturating_sub(rng.ms(300, 2_500)));
+
+        Self { wipe_at, stop_at }
+    }
+
+    /// Wipes or stops the standby if that is due. `start` is the start of the faults.
+    pub(crate) fn prepare(&mut self, world: &mut World<'_>, start: Duration) -> Option<StoppedStandby> {
+        let elapsed = world.now() - start;
+        let standby = world.cluster.standby()?.clone();
+
+        if self.wipe_at.take_if(|at| *at <= elapsed).is_some() {
+            trace::line(format_args!("the disk of the standby is wiped"));
+            standby.cut_power(&mut world.sim);
+            standby.wipe();
+            world.is_standby_damaged = true;
+            world.undo_after(Duration::ZERO, Undo::Start(world.cluster.nodes.len() - 1));
+        }
+        if elapsed < self.stop_at {
+            return None;
+        }
+
+        trace::line(format_args!("the standby is stopped until its promotion"));
+        standby.retired.set(true);
+        standby.cut_power(&mut world.sim);
+
+        let replicas = world.cluster.nodes.iter().flat_map(SimNode::groups).map(|group| group.status());
+        let copied = replicas.flat_map(|status| {
+            let applied = status.applied.map_or(0, |id| id.index);
+            let of_standby = status.matched.into_iter().filter(|(voter, _)| voter.node == standby.id);
+            of_standby.filter_map(move |(voter, index)| Some((voter, status.group, index?.min(applied))))
+        });
+        Some(StoppedStandby { copied: copied.collect() })
+    }
+}
+
+/// Kills all voters, promotes the standby, and reports a violation to the oracle if the result is wrong.
+pub(crate) fn check(world: &mut World<'_>, stopped: &StoppedStandby) {
+    if let Err(detail) = promote_and_check(world, stopped) {
+        world.shared.oracle.borrow_mut().report(Violation::new("promotion", detail));
+    }
+}
+
+fn promote_and_check(world: &mut World<'_>, stopped: &StoppedStandby) -> Result<(), String> {
+    let standby = world.cluster.standby().ok_or("there is no standby")?.clone();
+    HOSTS.iter().for_each(|host| world.sim.crash(*host));
+
+    let states = match finish(world, "inspector", newest_states(standby.environment()))? {
+        Ok(states) => states,
+        // A standby that has lost data may have too little for a promotion.
+        Err(_) if world.is_standby_damaged => return Ok(()),
+        Err(error) => return Err(format!("the standby cannot be promoted: {error}")),
+    };
+    states.iter().for_each(|machine| world.shared.oracle.borrow_mut().check_recoverable(machine));
+
+    let too_early = finish(world, "hasty", promote(standby.environment()))?;
+    if !matches!(too_early, Err(RecoveryError::NodeAnswers { .. })) {
+        return Err(format!("the promotion was not refused while the voters ran: {too_early:?}"));
+    }
+
+    for voter in world.cluster.nodes.iter().filter(|node| !node.is_standby) {
+        voter.retired.set(true);
+        voter.kill(&mut world.sim);
+    }
+    world.shared.oracle.borrow_mut().record_promotion();
+
+    trace::line(format_args!("the standby is promoted"));
+    finish(world, "promoter", promote(standby.environment()))?
+        .map_err(|error| format!("it failed: {error}"))?;
+    standby.retired.set(false);
+    standby.start(&mut world.sim);
+
+    check_serves(world, &standby)?;
+    check_groups(world, &standby)?;
+    if world.corrupted().is_none_or(|index| !world.cluster.node(index).is_standby) {
+        check_has_copied(&standby, stopped, &states)?;
+    }
+    simulation::reached("standby promoted");
+    Ok(())
+}
+
+/// Runs `work` on a new host, and returns its result.
+fn finish<T: 'static>(
+    world: &mut World<'_>,
+    host: &str,
+    work: impl Future<Output = T> + 'static,
+) -> Result<T, String> {
+    let task = world.spawn_client(host, work);
+    wait_for(world, STEP_TIMEOUT, "the promotion did not end", |_| {
+        (!task.is_done()).then(|| host.to_owned())
+    });
+
+    task.take_result().ok_or_else(|| format!("{host} did not finish"))
+}
+
+/// The state of each group that a promotion would keep.
+async fn newest_states(environment: Environment) -> Result<Vec<Machine>, RecoveryError> {
+    Recovery::open(environment.clone()).await?.close().await;
+
+    let (storage, cuts) = Storage::salvage(environment.disk, environment.store).await?;
+    let mut states = Vec::new();
+    for (id, cut) in cuts {
+        if let Some(plan) = GroupRecovery::plan(&storage, id, cut).await? {
+            states.push(plan.newest_state().await?);
+        }
+    }
+
+    storage.close().await;
+    Ok(states)
+}
+
+async fn promote(environment: Environment) -> Result<(), RecoveryError> {
+    let recovery = Recovery::open(environment).await?;
+    if !recovery.missing().is_empty() {
+        simulation::reached("standby promoted with an empty group");
+    }
+
+    recovery.run(OPTIONS).await.map(drop)
+}
+
+fn check_serves(world: &mut World<'_>, standby: &SimNode) -> Result<(), String> {
+    let shared = Rc::clone(&world.shared);
+    let node = standby.id.get();
+
+    let served = finish(world, "newcomer", async move {
+        let client = shared.client(&mut shared.rng("newcomer"), Some(node)).ok_or("no client")?;
+        tokio::time::timeout(SERVING_TIMEOUT, round_trip(client)).await?
+    });
+    served?.map_err(|error| format!("the promoted node does not serve: {error}"))
+}
+
+async fn round_trip(client: Client) -> Result<(), Box<dyn Error>> {
+    client.create_topic("after", v1::TopicConfig::default()).await?;
+    client.create_queue("after", v1::QueueConfig::default(), &[("after", "#")]).await?;
+    client.publisher(PublisherOptions::default()).publish("after", Message::new("x")).await?;
+
+    let mut consumer = client.consume("after", ConsumerOptions::default()).await?;
+    consumer.next().await.ok_or("the consumer has ended")??;
+    Ok(())
+}
+
+/// Checks that the node runs every group alone, with a consistent state and without a running link.
+fn check_groups(world: &mut World<'_>, standby: &SimNode) -> Result<(), String> {
+    // The leader expires the sessions of the lost nodes in this time.
+    let session_timeout = world.plan.session_timeout();
+    if !advance(world, 2 * session_timeout) || standby.process() != ProcessState::Up {
+        return Err("the promoted node has stopped".to_owned());
+    }
+    if let Some(reason) = standby.unready_reason() {
+        return Err(format!("the promoted node is not ready: {reason}"));
+    }
+
+    for group in standby.groups() {
+        world.shared.oracle.borrow_mut().check(conservation::check_replica(&standby.host, &group));
+
+        let members = group.members();
+        let runs_link = group.read(|machine| {
+            machine.shard().is_some_and(|shard| shard.links().iter().any(|link| !link.is_paused()))
+        });
+        if members.addresses.len() != 1 || runs_link {
+            return Err(format!("group {} runs a link, or has other members: {members:?}", group.id()));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the promotion has lost only entries within the reported lag.
+fn check_has_copied(standby: &SimNode, stopped: &StoppedStandby, states: &[Machine]) -> Result<(), String> {
+    let members: Vec<Voter> =
+        standby.groups().iter().map(Group::members).flat_map(|members| members.voters).collect();
+
+    for (_, group, index) in stopped.copied.iter().filter(|(voter, ..)| members.contains(voter)) {
+        let kept = states.iter().find(|machine| machine.group() == *group).and_then(Machine::applied);
+        if kept.is_none_or(|kept| kept.index < *index) {
+            return Err(format!("group {group} was copied up to entry {index}, but {kept:?} is kept"));
+        }
+    }
+    Ok(())
+}
