@@ -127,16 +127,25 @@ class Cluster:
 
     def run(self, words, via=None, stdin=None):
         """Runs a `quorate` command as the administrator, and returns its output."""
+        result = self._execute(words, via, stdin)
+        if result.returncode != 0:
+            raise Failure(f"`quorate {words}` failed: {result.stderr}{result.stdout}")
+        return result.stdout
+
+    def status(self):
+        """Returns the status of the cluster, also if it lists problems."""
+        result = self._execute("cluster status")
+        if not result.stdout:
+            raise Failure(f"`quorate cluster status` failed: {result.stderr}")
+        return json.loads(result.stdout)
+
+    def _execute(self, words, via=None, stdin=None):
         addresses = ",".join(node.addresses["client"] for node in via or self.nodes)
         options = [f"--nodes={addresses}", "--user=admin", f"--password-file={self.password_file}", "--output=json"]
         if self.has_tls:
             options.append(f"--ca={self.directory}/ca.crt")
         command = [self.binary, *words.split(), *options]
-        result = subprocess.run(command, input=stdin, env=ENVIRONMENT, capture_output=True, text=True)
-
-        if result.returncode != 0:
-            raise Failure(f"`quorate {words}` failed: {result.stderr}{result.stdout}")
-        return result.stdout
+        return subprocess.run(command, input=stdin, env=ENVIRONMENT, capture_output=True, text=True)
 
     def run_offline(self, words):
         """Runs a `quorate` command that needs no node in the cluster's directory, and returns its output."""
@@ -172,11 +181,14 @@ class Node:
     def __init__(self, cluster, number, ports):
         self.cluster = cluster
         self.number = number
+        self.data_directory = cluster.directory / f"node-{number}"
         names = ["client", "peer", "http", "dashboard", "amqp", "mqtt", "management"]
         if cluster.has_tls:
             names += ["amqps", "mqtts"]
         self.addresses = {name: f"127.0.0.1:{next(ports)}" for name in names}
         self.url = f"amqp://admin:{cluster.password}@{self.addresses['amqp']}"
+        # In addition to the options of the cluster.
+        self.options = []
         self._process = None
 
     def start(self):
@@ -188,7 +200,7 @@ class Node:
             "serve",
             f"--node={self.number}",
             f"--peers={peers}",
-            f"--data-dir={directory}/node-{self.number}",
+            f"--data-dir={self.data_directory}",
             *(f"--listen-{name}={address}" for name, address in self.addresses.items()),
             "--auth",
             f"--auth-admin-password-file={self.cluster.password_file}",
@@ -196,6 +208,7 @@ class Node:
             f"--tls-peer-cert={directory}/node.crt",
             f"--tls-peer-key={directory}/node.key",
             *self.cluster.options,
+            *self.options,
             "--exit-with-parent",
         ]
         if self.cluster.has_tls:

@@ -11,6 +11,7 @@ from frameworks.driver import FRAMEWORKS, check_framework
 from frameworks.tutorials import check_tutorials
 from guide import check_getting_started, check_guides
 from reference import rabbitmq
+from standby import check_standby
 
 HERE = Path(__file__).resolve().parent
 NEIGHBOURS_MEMORY_MB = 400
@@ -35,6 +36,7 @@ def parse_arguments():
     checks.add_parser("haproxy")
     checks.add_parser("idle-hosts")
     checks.add_parser("prometheus")
+    checks.add_parser("standby").add_argument("backlog_mb", nargs="?", type=int, default=2_000)
 
     neighbours = checks.add_parser("neighbours")
     neighbours.add_argument("--untimed", action="store_true", help="do not judge waiting times, as for a debug build")
@@ -109,6 +111,8 @@ def check_with_cluster(options, directory):
         elif options.check == "idle-hosts":
             from neighbours.idle_hosts import check_idle_hosts
             check_idle_hosts(cluster)
+        elif options.check == "standby":
+            check_standby(cluster, options.backlog_mb)
         else:
             check_failover(cluster, options.languages)
 
