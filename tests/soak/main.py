@@ -1,0 +1,257 @@
+"""Runs all protocols and a shovel together against three nodes, while one node at a time is killed or frozen.
+
+- After each fault, every stream must continue, and all its earlier messages must arrive before the next fault.
+- At the end, every confirmed message has arrived unchanged, and the queues are empty.
+- The shovel stores each message exactly once and in order.
+- Memory and disk use stay level, as usage.py defines it.
+"""
+
+import argparse
+import contextlib
+import itertools
+import json
+import logging
+import sys
+import time
+
+import clients
+from clients import TOPIC, Client
+from cluster import Cluster, Failure, eventually, run_in_new_directory
+from management.harness import EVERYTHING, User
+from stream import Stream
+from usage import DISK_TOLERANCE_BYTES, MEMORY_TOLERANCE_BYTES, MIB, WARM_UP_BYTES, Sample, Usage, disk_bytes, mebibytes
+
+# The name of the shovel, of its stream, and of the queues at both of its ends.
+SHOVEL = "shovel"
+# The namespace at the shovel's destination.
+ARCHIVE = "archive"
+
+# The publisher and the consumer of each stream. Only HTTP and gRPC can tell the shovel's duplicates from their own.
+ROUTES = {
+    "amqp-to-amqp": (clients.publish_amqp, clients.consume_amqp),
+    "amqp-to-mqtt": (clients.publish_amqp, clients.consume_mqtt),
+    "mqtt-to-grpc": (clients.publish_mqtt, clients.consume_grpc),
+    "grpc-to-http": (clients.publish_grpc, clients.consume_http),
+    SHOVEL: (clients.publish_http, clients.consume_grpc),
+}
+# An MQTT consumer has a session instead of a queue.
+QUEUES = [name for name, (_publish, consume) in ROUTES.items() if consume is not clients.consume_mqtt]
+
+# Longer than the timeouts of all clients and of the nodes' sessions.
+OUTAGE_S_MAX = 30
+# Longer than an outage, after which a frozen node can still store an old request. The IDs stop growing within the warm-up.
+MESSAGE_ID_WINDOW = "3m"
+SAMPLE_INTERVAL_S = 1
+
+
+class Soak:
+    def __init__(self, cluster, options):
+        self.cluster = cluster
+        self.options = options
+        self.streams = {name: Stream(name, options.payload_bytes, ARCHIVE if name == SHOVEL else "default") for name in ROUTES}
+        self.publishers = []
+        self.consumers = []
+        self.memory = Usage("memory", MEMORY_TOLERANCE_BYTES)
+        self.disk = Usage("disk use", DISK_TOLERANCE_BYTES)
+        self.warm_up_bytes = 0
+        self.started_at = None
+
+    def run(self):
+        create_topology(self.cluster)
+        self.start_clients()
+        self.started_at = time.monotonic()
+
+        interval_s = self.options.fault_interval
+        for due_s, fault in zip(range(interval_s, self.options.duration, interval_s), faults(self.cluster)):
+            counts = self.next_counts()
+            self.watch(until_s=due_s)
+            self.check_progress(counts)
+            self.inject(*fault)
+
+        counts = self.next_counts()
+        self.watch(until_s=self.options.duration)
+        self.check_progress(counts)
+
+        self.check_messages()
+        self.check_usage()
+
+    def start_clients(self):
+        """Starts the consumer and the publisher of each stream on different nodes."""
+        nodes = self.cluster.nodes
+
+        for index, (name, (publish, consume)) in enumerate(ROUTES.items()):
+            stream = self.streams[name]
+            self.consumers.append(Client(consume, stream, rotated(nodes, index)))
+            self.consumers[-1].start()
+            if consume is clients.consume_mqtt:
+                eventually(stream.check_subscribed)
+
+            self.publishers.append(Client(publish, stream, rotated(nodes, index + 1)))
+            self.publishers[-1].start()
+
+    def elapsed_s(self):
+        return time.monotonic() - self.started_at
+
+    def watch(self, until_s, absent=None):
+        """Lets the clients work, and measures all nodes except the absent one."""
+        while (now_s := self.elapsed_s()) < min(until_s, self.options.duration):
+            self.check_clients()
+
+            third = int(3 * now_s / self.options.duration)
+            if third == 0:
+                self.warm_up_bytes = sum(stream.confirmed for stream in self.streams.values()) * self.options.payload_bytes
+
+            for node in self.cluster.nodes:
+                if node is not absent:
+                    self.memory.samples.append(Sample(third, node.number, node.memory_bytes()))
+                    self.disk.samples.append(Sample(third, node.number, disk_bytes(node.data_directory)))
+            time.sleep(SAMPLE_INTERVAL_S)
+
+    def inject(self, outage, node, namespace):
+        if namespace:
+            eventually(lambda: self.cluster.make_leader(node, namespace))
+        role = f", the leader of {namespace}," if namespace else ""
+        print(f"{self.elapsed_s():5.0f} s: node {node.number}{role} is {outage.__name__}")
+
+        with outage(node):
+            self.watch(self.elapsed_s() + min(OUTAGE_S_MAX, self.options.fault_interval / 2), absent=node)
+
+    def next_counts(self):
+        """Returns a number of messages for each stream that includes one which is not published yet."""
+        return {stream: stream.confirmed + 2 for stream in self.streams.values()}
+
+    def check_progress(self, counts):
+        self.cluster.wait_until_healthy()
+        for stream, count in counts.items():
+            self.wait_for(lambda: stream.check_arrived(count))
+
+        nodes = self.cluster.nodes
+        confirmed = sum(stream.confirmed for stream in counts)
+        memory = mebibytes(node.memory_bytes() for node in nodes)
+        disk = mebibytes(disk_bytes(node.data_directory) for node in nodes)
+        print(f"{self.elapsed_s():5.0f} s: {confirmed} messages, memory {memory}, disk {disk}")
+
+    def check_clients(self):
+        for client in self.publishers + self.consumers:
+            client.check()
+
+    def wait_for(self, check):
+        """Like `eventually`, but prefers to report the failure of a client, which is the likely cause."""
+        try:
+            eventually(check)
+        finally:
+            self.check_clients()
+
+    def check_messages(self):
+        for stream in self.streams.values():
+            stream.is_publishing = False
+        for publisher in self.publishers:
+            publisher.wait()
+
+        for stream in self.streams.values():
+            self.wait_for(lambda: stream.check_arrived(stream.confirmed))
+            print(stream.summary())
+
+        # A late duplicate from the shovel would still be in a queue.
+        self.wait_for(lambda: check_settled(self.cluster))
+        self.streams[SHOVEL].check_stored_once_in_order()
+        print("the shovel stored each message once and in order")
+
+    def check_usage(self):
+        print(self.memory.summary())
+        print(self.disk.summary())
+
+        if self.warm_up_bytes < WARM_UP_BYTES:
+            print(
+                f"SKIPPED: the first third published {self.warm_up_bytes // MIB} MiB, and the warm-up needs "
+                f"{WARM_UP_BYTES // MIB} MiB; memory and disk use were not judged"
+            )
+            return
+
+        self.memory.check_level()
+        self.disk.check_level()
+        print("memory and disk use stayed level")
+
+
+def create_topology(cluster):
+    admin = User(cluster)
+    admin.put(f"vhosts/{ARCHIVE}")
+    admin.put(f"permissions/{ARCHIVE}/admin", EVERYTHING)
+
+    for name in QUEUES:
+        cluster.run(f"queue create {name} {TOPIC} {name}")
+    cluster.run(f"topic configure {TOPIC} --message-id-window {MESSAGE_ID_WINDOW}")
+    admin.put(f"queues/{ARCHIVE}/{SHOVEL}", {"durable": True})
+
+    # The shovel connects to its destination over the network, as it would to another cluster.
+    destinations = [f"{node.url}/{ARCHIVE}" for node in cluster.nodes]
+    shovel = {"src-uri": "amqp://", "src-queue": SHOVEL, "dest-uri": destinations, "dest-queue": SHOVEL}
+    admin.put(f"parameters/shovel/%2F/{SHOVEL}", {"value": shovel})
+
+
+def check_settled(cluster):
+    """Checks that the consumers have acked all messages, and that the cluster reports no problem."""
+    queues = [("default", name) for name in QUEUES]
+
+    for namespace, name in [*queues, (ARCHIVE, SHOVEL)]:
+        queue = json.loads(cluster.run(f"queue describe {name} --namespace {namespace}"))
+        if backlog := queue["ready"] + queue["unacked"] + queue["delayed"]:
+            raise Failure(f"the queue {name} in {namespace} still has {backlog} messages")
+
+    if problems := json.loads(cluster.run("cluster status"))["problems"]:
+        raise Failure(f"the cluster reports problems: {problems}")
+
+
+def faults(cluster):
+    """Yields an outage, its node, and the namespace that the node must lead at that moment, if any."""
+    first, second, third = cluster.nodes
+    # The third node is never killed, because a restart would hide a leak of memory.
+    return itertools.cycle([
+        (killed, first, "default"),
+        (frozen, third, "default"),
+        (killed, second, ARCHIVE),
+        (frozen, first, ARCHIVE),
+        (killed, second, "default"),
+        (frozen, third, None),
+        (killed, first, None),
+        (frozen, second, "default"),
+    ])
+
+
+@contextlib.contextmanager
+def killed(node):
+    node.kill()
+    yield
+    node.start()
+
+
+def frozen(node):
+    return node.frozen()
+
+
+def rotated(nodes, steps):
+    steps %= len(nodes)
+    return nodes[steps:] + nodes[:steps]
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("binary")
+    parser.add_argument("--duration", type=int, default=1800, metavar="SECONDS")
+    parser.add_argument("--fault-interval", type=int, default=180, metavar="SECONDS")
+    parser.add_argument("--payload-bytes", type=int, default=48 << 10, help="larger payloads shorten the warm-up")
+    options = parser.parse_args()
+
+    def check(directory):
+        logging.basicConfig(filename=directory / "clients.log", format="%(asctime)s %(message)s")
+        logging.getLogger("pika").setLevel(logging.CRITICAL)
+
+        node_options = ("--worker-threads=1", "--links-allow=127.0.0.1:*")
+        with Cluster(options.binary, directory, has_tls=True, options=node_options) as cluster:
+            Soak(cluster, options).run()
+
+    return run_in_new_directory("quorate-soak-", check)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
