@@ -92,6 +92,11 @@ fn files_have_at_most_600_lines() {
 }
 
 #[test]
+fn readme_has_at_most_130_lines() {
+    enforce(|workspace| sizes::check_readme(workspace.document("README.md").expect("README.md exists")));
+}
+
+#[test]
 fn no_explicit_panics_outside_tests() {
     enforce_in_every_source(bans::no_explicit_panics);
 }
