@@ -1,5 +1,5 @@
 //! Tests that a cluster survives the loss of two nodes with five replicas, and the loss of its region with a standby. The
-//! commands are those of docs/operations/standby.md.
+//! commands come from docs/operations/standby.md.
 
 use crate::harness::{Cluster, consume, numbered_payloads, publish, run, wait_until};
 use anyhow::{Context, Result, ensure};

@@ -36,7 +36,7 @@ pub(crate) struct Promotion {
     stop_at: Duration,
 }
 
-/// What the leaders knew about the standby when it was stopped.
+/// The progress of the standby according to the leaders, when it was stopped.
 pub(crate) struct StoppedStandby {
     /// The committed entries that a leader counted as copied, when it reported the lag.
     copied: Vec<(Voter, GroupId, u64)>,

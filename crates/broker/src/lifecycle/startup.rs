@@ -226,7 +226,7 @@ impl Startup {
         });
     }
 
-    /// The configured peers, without those that the cluster has removed. These may have formed a cluster of their own, as the nodes
+    /// The configured peers that the cluster has not removed. Removed nodes may have formed a cluster of their own, as the nodes
     /// of a lost region do when they return with empty disks.
     fn remaining_peers(&self) -> PeerList {
         let removed = self.read_system(System::removed_nodes).unwrap_or_default();

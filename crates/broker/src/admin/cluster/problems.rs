@@ -260,7 +260,7 @@ fn group_problems(group: &Group, nodes: &BTreeMap<u64, &Node>) -> Vec<Problem> {
 /// Reports the groups that have fewer voters than an operator has chosen, or than they had before a recovery.
 fn too_few_replicas(status: &StatusResponse) -> Option<Problem> {
     let is_short = |group: &&Group| {
-        // Otherwise the group has all its nodes, and `UNDER_REPLICATED` names those that do not vote.
+        // Otherwise the group has all its nodes, and `UNDER_REPLICATED` names each node that does not vote.
         let is_unplaced = group.moving || group.target_voters.len() < group.required_replicas as usize;
         is_unplaced && Quorum::of(group).voters < group.required_replicas as usize
     };
