@@ -177,21 +177,33 @@ class Node {
   }
 }
 
-// Below the range of outgoing connections, which could take a port while its node is down.
-let nextPort = randomInt(20_000, 30_000);
+const PORT_NAMES = ["client", "peer", "http", "dashboard", "amqp", "mqtt"];
+const PORTS_PER_BLOCK = 10;
 
+/** Reserves a block of ports. This process keeps listening on the first, so that no other test takes the block while its node is down. */
 async function freePorts() {
-  const ports = {};
-  for (const name of ["client", "peer", "http", "dashboard", "amqp", "mqtt"]) {
-    do ports[name] = nextPort++;
-    while (!(await isFree(ports[name])));
+  for (;;) {
+    // Below the range of outgoing connections.
+    const first = randomInt(2_000, 3_000) * PORTS_PER_BLOCK;
+    const reservation = await listen(first);
+    if (!reservation) continue;
+    reservation.unref();
+
+    const ports = Object.fromEntries(PORT_NAMES.map((name, index) => [name, first + 1 + index]));
+    if ((await Promise.all(Object.values(ports).map(isFree))).every(Boolean)) return ports;
   }
-  return ports;
 }
 
-function isFree(port) {
+async function isFree(port) {
+  const server = await listen(port);
+  if (server) await once(server.close(), "close");
+  return server !== null;
+}
+
+/** Returns null if the port is taken. */
+function listen(port) {
   return new Promise((resolve) => {
-    const server = net.createServer().once("error", () => resolve(false));
-    server.listen(port, "127.0.0.1", () => server.close(() => resolve(true)));
+    const server = net.createServer().once("error", () => resolve(null));
+    server.listen(port, "127.0.0.1", () => resolve(server));
   });
 }
