@@ -53,11 +53,31 @@ impl System {
             refuse_if!(removed.is_some(), OpError::NodeRemoved(record.node));
             return Err(Invalid::NotAMember(record.node).into());
         };
+
+        let has_lost_data = stored_record.incarnation != record.incarnation;
         if stored_record != record {
             stored_record.clone_from(record);
             ctx.touch_and_notify(RowKey::Node(record.node));
         }
+        if has_lost_data {
+            self.place_arriving_groups(record.node, ctx);
+        }
         Ok(Answer::Done)
+    }
+
+    /// Adds a node to the placement of each group that is moving to it. Its former incarnation may have a vote there already,
+    /// so the node must not count as ready until it votes again.
+    fn place_arriving_groups(&mut self, node: NodeId, ctx: &mut Context) {
+        for (group, to) in &self.moves {
+            if let Some(placement) = self.placements.get_mut(group)
+                && to.contains(&node)
+                && !placement.nodes.contains(&node)
+            {
+                placement.nodes.push(node);
+                placement.nodes.sort_unstable();
+                ctx.touch_and_notify(RowKey::Placement(*group));
+            }
+        }
     }
 
     /// Records the addresses and the zone of a node, and adds an unknown node to the cluster if `allow_new` is set. A

@@ -267,3 +267,22 @@ fn node_cannot_join_before_the_founders_are_recorded() {
     join(&mut driver, 4, 4, "").unwrap();
     assert_eq!(system(&driver).nodes().len(), 2);
 }
+
+#[test]
+fn target_of_a_move_that_loses_its_disk_is_expected_to_vote() {
+    let mut driver = Driver::new(GroupId::SYSTEM);
+    driver.run_leader(SystemOp::FormCluster { nodes: vec![node_record(1, 1)] }).0.unwrap();
+    join(&mut driver, 2, 2, "").unwrap();
+    join(&mut driver, 3, 3, "").unwrap();
+    let Move { group, from, to } = system(&driver).next_move(|_| true).unwrap();
+    driver.run_leader(SystemOp::MoveGroup { group, from, to: to.clone() }).0.unwrap();
+
+    // Node 2 only restarts.
+    join(&mut driver, 2, 2, "").unwrap();
+    join(&mut driver, 3, 9, "").unwrap();
+    assert_eq!(system(&driver).placement(group).unwrap().nodes, ids(&[1, 3]));
+    assert_eq!(driver.reloaded().system(), driver.machine.system());
+
+    driver.run_leader(SystemOp::GroupMoved { group, to }).0.unwrap();
+    assert_eq!(system(&driver).placement(group).unwrap().nodes, ids(&[1, 2, 3]));
+}
