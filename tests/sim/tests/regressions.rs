@@ -9,6 +9,7 @@ use crate::{all_cores, assert_seeds_pass};
 const SEEDS: &[(u64, &str)] = &[
     (1005, "a node joined before the founders were recorded, so the cluster never formed"),
     (147, "a node that lost its disk at the end of a move was ready before it voted again"),
+    (265, "the leader copied its own copy of a small entry forever"),
     (27, "an error advised a producer to retry a message that exceeded the whole backlog limit"),
     (620, "a node stopped because the read of a segment failed while the segment was deleted"),
     (1004, "the row of a cancelled message outlived its block, so the state could not be loaded"),
