@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 /// The commit to upgrade from. It has the same disk formats and peer protocol as this tree. Until 1.0, a change that
 /// replaces a format must set this to a commit that already has the new format.
-pub(crate) const OLDER_COMMIT: &str = "4a503bce25fef88cb306ba0b3d6ec4179c2a49fe";
+pub(crate) const OLDER_COMMIT: &str = "977875b21965b05825bb21631fd368a092258cc4";
 
 /// The paths of both binaries.
 #[derive(Clone, Debug)]
