@@ -33,6 +33,7 @@ mod parse;
 mod peer_convert;
 mod ping;
 mod queue_health;
+mod quorum;
 mod scope;
 mod status;
 mod tcp;

@@ -11,4 +11,4 @@ mod sample;
 pub use backlog::{Backlog, Condition};
 pub use history::{Counter, History, Key, Rates, Series};
 pub use namespace::{NamespaceSample, stats_of};
-pub use sample::{ClusterSample, has_majority, running_voters, voters};
+pub use sample::ClusterSample;

@@ -66,7 +66,7 @@ impl ClusterSample {
 
         for group in &status.groups {
             // A leader that has lost its followers may still call itself the leader.
-            let (leader, report) = reports.remove(&group.id).filter(|_| has_majority(group)).unzip();
+            let (leader, report) = reports.remove(&group.id).filter(|_| group.has_majority()).unzip();
             leaders.extend(leader.map(|leader| (group.id, leader)));
             if group.namespace.is_empty() {
                 continue;
@@ -131,24 +131,6 @@ impl ClusterSample {
 
         counters
     }
-}
-
-/// The voters of a group. During a move and after a recovery, they differ from its target voters.
-pub fn voters(group: &v1::Group) -> &[u64] {
-    if group.voters.is_empty() { &group.target_voters } else { &group.voters }
-}
-
-/// The voters of a group that are running.
-pub fn running_voters(group: &v1::Group) -> impl Iterator<Item = &v1::Replica> {
-    group.replicas.iter().filter(|replica| {
-        voters(group).contains(&replica.node)
-            && matches!(replica.role(), v1::Role::Leader | v1::Role::Follower | v1::Role::Candidate)
-    })
-}
-
-/// Whether enough voters of a group are running to elect a leader and to commit.
-pub fn has_majority(group: &v1::Group) -> bool {
-    running_voters(group).count() > voters(group).len() / 2
 }
 
 /// The leading node and its report, by group. If two nodes claim to lead a group, the higher term wins.

@@ -8,6 +8,4 @@ mod safety;
 pub(crate) use backlog::Explain;
 pub(crate) use outage::Outage;
 pub(crate) use retention::describe_retention;
-pub(crate) use safety::{
-    NodeState, Safety, blocked_groups, failures_tolerated, group_name, impairment, serving_nodes,
-};
+pub(crate) use safety::{NodeState, Safety, blocked_groups, group_name, serving_nodes};

@@ -3,9 +3,8 @@
 //! A node cannot tell a stopped node from a broken network, and cannot see the disks of a node that does not answer. The
 //! sentences therefore state only the observations of this node and their consequences.
 
-use super::safety::{failures_tolerated, serving_nodes};
+use super::safety::serving_nodes;
 use crate::view::{Count, Level, Sentence, join_with_and};
-use quorate_client::stats::{has_majority, running_voters, voters};
 use quorate_client::v1;
 
 /// The banner at the top of every page while a node or a majority is missing.
@@ -33,7 +32,7 @@ impl Outage {
 
         if status.nodes.is_empty() {
             Some(Self::without_status())
-        } else if !status.groups.iter().all(has_majority) {
+        } else if !status.groups.iter().all(v1::Group::has_majority) {
             Some(Self::without_majority(status, &silent))
         } else {
             (!silent.is_empty()).then(|| Self::with_majority(status, &silent))
@@ -62,7 +61,7 @@ impl Outage {
         if !serving_nodes(status).any(|node| node.data_lost || node.damaged_entries > 0) {
             effect += " Confirmed messages are safe.";
         }
-        if failures_tolerated(status) == 0 {
+        if status.fewest_spare_voters() == 0 {
             effect += " One more failure can cause an outage.";
         }
 
@@ -85,7 +84,7 @@ impl Outage {
     fn without_majority(status: &v1::StatusResponse, silent: &[u64]) -> Self {
         let me = status.node;
         let shards: Vec<_> = status.groups.iter().filter(|group| !group.namespace.is_empty()).collect();
-        let stopped = match shards.iter().filter(|group| has_majority(group)).count() {
+        let stopped = match shards.iter().filter(|group| group.has_majority()).count() {
             0 => "accept or deliver messages",
             working if working < shards.len() => "accept or deliver messages in some namespaces",
             _ => "change namespaces, users or nodes",
@@ -95,8 +94,8 @@ impl Outage {
         );
 
         let would_restart_help = status.groups.iter().all(|group| {
-            let returning = voters(group).iter().filter(|voter| silent.contains(voter)).count();
-            running_voters(group).count() + returning > voters(group).len() / 2
+            let returning = group.current_voters().iter().filter(|voter| silent.contains(voter)).count();
+            group.running_voters().count() + returning >= group.majority()
         });
         if !would_restart_help {
             let has_lost_data = serving_nodes(status).any(|node| node.data_lost);

@@ -2,9 +2,7 @@
 
 use super::Outage;
 use crate::view::{Level, Sentence, format_rough_duration, shorten};
-use quorate_client::stats::{running_voters, voters};
 use quorate_client::v1::{self, Severity};
-use quorate_types::LAG_MAX;
 
 /// The answer to "Is everything safe?".
 #[derive(Debug)]
@@ -81,7 +79,7 @@ impl Safety {
 
 /// The smallest number of running voters in any group.
 fn fewest_copies(status: &v1::StatusResponse) -> usize {
-    status.groups.iter().map(|group| running_voters(group).count()).min().unwrap_or_default()
+    status.groups.iter().map(|group| group.running_voters().count()).min().unwrap_or_default()
 }
 
 /// All nodes except the standbys, on which no client depends.
@@ -92,42 +90,9 @@ pub(crate) fn serving_nodes(status: &v1::StatusResponse) -> impl Iterator<Item =
 /// The groups that would have no majority of healthy replicas if `lost` failed now.
 pub(crate) fn blocked_groups(status: &v1::StatusResponse, lost: u64) -> Vec<&v1::Group> {
     let is_blocked = |group: &&v1::Group| {
-        healthy_voters(status, group).filter(|node| *node != lost).count() < majority(group)
+        status.healthy_voters(group).filter(|node| *node != lost).count() < group.majority()
     };
     status.groups.iter().filter(is_blocked).collect()
-}
-
-/// How many nodes can fail before a group has no majority of healthy replicas. The status reports a higher number if a voter
-/// runs but is impaired.
-pub(crate) fn failures_tolerated(status: &v1::StatusResponse) -> usize {
-    let spare_voters =
-        |group: &v1::Group| healthy_voters(status, group).count().saturating_sub(majority(group));
-    status.groups.iter().map(spare_voters).min().unwrap_or_default()
-}
-
-fn majority(group: &v1::Group) -> usize {
-    voters(group).len() / 2 + 1
-}
-
-/// The IDs of the voters that run, have caught up and have no impairment.
-fn healthy_voters(status: &v1::StatusResponse, group: &v1::Group) -> impl Iterator<Item = u64> {
-    running_voters(group)
-        .filter(|replica| replica.lag <= LAG_MAX)
-        .map(|replica| replica.node)
-        .filter(move |id| !status.nodes.iter().any(|node| node.id == *id && impairment(node).is_some()))
-}
-
-/// Why the cluster cannot rely on a node, as the rest of a sentence that starts with the node.
-pub(crate) fn impairment(node: &v1::Node) -> Option<&'static str> {
-    let impairments = [
-        (node.draining, "is drained: restart it or undrain it first"),
-        (!node.reachable, "does not answer: bring it back first"),
-        (!node.fault.is_empty(), "has a fault of its disk or network: fix that first"),
-        (node.damaged_entries > 0, "has damaged entries: wait until they are repaired"),
-        (node.disk_low, "is low on disk space: free some first"),
-        (node.memory_high, "is low on memory: fix that first"),
-    ];
-    impairments.into_iter().find_map(|(applies, text)| applies.then_some(text))
 }
 
 /// The name of a group in a sentence.
@@ -174,6 +139,7 @@ impl NodeState {
 pub(super) mod tests {
     use super::*;
     use quorate_client::v1::Role;
+    use quorate_types::LAG_MAX;
 
     /// Three nodes with one shard. `problems` are the codes that the node would report.
     pub(crate) fn cluster(down: &[u64], problems: &[(&str, Severity)]) -> v1::StatusResponse {
@@ -213,23 +179,9 @@ pub(super) mod tests {
         let state = NodeState::of(&status.nodes[3]);
 
         assert!(Safety::of(&status).unwrap().is_safe);
-        assert_eq!(failures_tolerated(&status), 1);
+        assert_eq!(status.fewest_spare_voters(), 1);
         assert_eq!((state.text.as_str(), state.level), ("standby, no answer", Level::Warning));
         assert_eq!(state.lag.unwrap(), "unknown");
-    }
-
-    #[test]
-    fn five_healthy_voters_tolerate_two_failures() {
-        let mut status = cluster(&[], &[]);
-        for node in [4, 5] {
-            let group = &mut status.groups[0];
-            group.target_voters.push(node);
-            group.replicas.push(v1::Replica { node, role: Role::Follower.into(), ..Default::default() });
-        }
-        assert_eq!(failures_tolerated(&status), 2);
-
-        status.nodes[0].draining = true;
-        assert_eq!(failures_tolerated(&status), 1);
     }
 
     #[test]

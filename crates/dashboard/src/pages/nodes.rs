@@ -1,15 +1,12 @@
 //! The nodes and their groups: "Can I lose a node now?"
 
 use super::{Page, problems};
-use crate::diagnosis::{
-    NodeState, blocked_groups, failures_tolerated, group_name, impairment, serving_nodes,
-};
+use crate::diagnosis::{NodeState, blocked_groups, group_name, serving_nodes};
 use crate::view::{
     Advice, Button, Count, Level, Pager, UNKNOWN, Verdict, format_rough_duration, join_with_and,
 };
 use crate::visit::{Failure, Visit};
 use askama::Template;
-use quorate_client::stats::has_majority;
 use quorate_client::v1::{self, Role};
 use quorate_types::LAG_MAX;
 use std::collections::BTreeSet;
@@ -77,11 +74,11 @@ fn heading(status: &v1::StatusResponse) -> String {
 
 /// The answer and the evidence.
 fn answer(status: &v1::StatusResponse) -> (String, String) {
-    if status.nodes.is_empty() || !status.groups.iter().all(has_majority) {
+    if status.nodes.is_empty() || !status.groups.iter().all(v1::Group::has_majority) {
         return ("No. Keep the remaining nodes running.".to_owned(), String::new());
     }
 
-    if let tolerated @ 1.. = failures_tolerated(status) {
+    if let tolerated @ 1.. = status.fewest_spare_voters() {
         let up = serving_nodes(status).filter(|node| node.reachable).count();
         let (count, next) = if tolerated == 1 { ("one", "second") } else { ("two", "third") };
         let evidence = format!(
@@ -90,7 +87,7 @@ fn answer(status: &v1::StatusResponse) -> (String, String) {
         return (format!("Yes. You can lose any {count} of the {up} nodes now."), evidence);
     }
 
-    let cause = match serving_nodes(status).find_map(|node| Some((node.id, impairment(node)?))) {
+    let cause = match serving_nodes(status).find_map(|node| Some((node.id, node.impairment()?))) {
         _ if serving_nodes(status).count() < 3 => {
             "A cluster needs three nodes to survive the loss of one.".to_owned()
         }
@@ -155,7 +152,7 @@ impl Nodes<'_> {
 
     /// Drains and rebalancing need a majority in the system group.
     fn can_change(&self) -> bool {
-        self.status.groups.iter().filter(|group| group.namespace.is_empty()).all(has_majority)
+        self.status.groups.iter().filter(|group| group.namespace.is_empty()).all(v1::Group::has_majority)
     }
 
     /// Whether a drain could succeed. Only one node can be drained at a time, and a standby has nothing to drain.
@@ -186,7 +183,7 @@ impl Nodes<'_> {
             return ("soft", "no replica", 0);
         };
         match replica.role() {
-            Role::Leader | Role::Follower | Role::Candidate if !has_majority(group) => {
+            Role::Leader | Role::Follower | Role::Candidate if !group.has_majority() => {
                 ("warn state", "waiting", 0)
             }
             Role::Leader => ("lead state", "leader", 0),

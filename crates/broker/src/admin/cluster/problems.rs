@@ -31,39 +31,12 @@ pub(crate) fn problems(status: &StatusResponse, now: Millis) -> Vec<Problem> {
     problems.extend(status.nodes.iter().filter_map(|node| expiring_certificate(node, now)));
     problems.extend(status.nodes.iter().filter_map(refused_certificate));
     let nodes_by_id: BTreeMap<u64, &Node> = status.nodes.iter().map(|node| (node.id, node)).collect();
-    problems.extend(status.groups.iter().flat_map(|group| group_problems(group, &nodes_by_id)));
+    problems.extend(status.groups.iter().flat_map(|group| group_problems(status, group, &nodes_by_id)));
     problems.extend(too_few_replicas(status));
     problems.extend(mixed_versions(status));
     problems.extend(uneven_zones(status, &nodes_by_id));
     problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
     problems
-}
-
-/// How many more nodes can fail before a group loses its majority.
-pub(super) fn failures_tolerated(status: &StatusResponse) -> u32 {
-    let spare_voters = status.groups.iter().map(|group| Quorum::of(group).spare_voters());
-    u32::try_from(spare_voters.min().unwrap_or_default()).unwrap_or(u32::MAX)
-}
-
-/// The numbers of a group's current voters.
-struct Quorum {
-    voters: usize,
-    answering: usize,
-    majority: usize,
-}
-
-impl Quorum {
-    fn of(group: &Group) -> Self {
-        // After a recovery and during a move, the voters are not the target voters yet.
-        let voters = if group.voters.is_empty() { &group.target_voters } else { &group.voters };
-        let answering = voters.iter().filter(|node| has_voting_replica(group, **node)).count();
-
-        Self { voters: voters.len(), answering, majority: voters.len() / 2 + 1 }
-    }
-
-    fn spare_voters(&self) -> usize {
-        self.answering.saturating_sub(self.majority)
-    }
 }
 
 pub(super) fn problem(severity: Severity, code: &str, text: String, advice: impl Into<String>) -> Problem {
@@ -189,21 +162,23 @@ fn expiring_certificate(node: &Node, now: Millis) -> Option<Problem> {
     Some(problem(severity, "CERTIFICATE_EXPIRES", text, advice))
 }
 
-fn group_problems(group: &Group, nodes: &BTreeMap<u64, &Node>) -> Vec<Problem> {
+fn group_problems(status: &StatusResponse, group: &Group, nodes: &BTreeMap<u64, &Node>) -> Vec<Problem> {
     let name = match group.namespace.as_str() {
         "" => format!("group {} (the system group)", group.id),
         namespace => format!("group {} of namespace {namespace}", group.id),
     };
-    let is_target_voter = |replica: &&Replica| group.target_voters.contains(&replica.node);
-    let voting = group.replicas.iter().filter(is_target_voter).filter(is_voting).count();
+    let is_voting_target =
+        |replica: &&Replica| replica.is_voting() && group.target_voters.contains(&replica.node);
+    let voting = group.replicas.iter().filter(is_voting_target).count();
     let replicas = group.target_voters.len();
 
-    let Quorum { voters, answering, majority } = Quorum::of(group);
-
     let mut problems = Vec::new();
-    if answering < majority {
+    if !group.has_majority() {
         let text = format!(
-            "{name} has no majority: {answering} of its {voters} voters answer, and {majority} are needed; its data is unavailable, but not lost"
+            "{name} has no majority: {} of its {} voters answer, and {} are needed; its data is unavailable, but not lost",
+            group.running_voters().count(),
+            group.current_voters().len(),
+            group.majority()
         );
         problems.push(problem(Severity::Critical, "NO_MAJORITY", text, no_majority_advice(group, nodes)));
     } else if !group.replicas.iter().any(|replica| replica.role() == Role::Leader) {
@@ -217,7 +192,7 @@ fn group_problems(group: &Group, nodes: &BTreeMap<u64, &Node>) -> Vec<Problem> {
         let text = format!(
             "{name} has {voting} of {replicas} replicas (not on {}): it can tolerate {} more failures",
             join_ids(&missing),
-            answering - majority
+            status.spare_voters(group)
         );
         let is_restarting = missing.iter().all(|node| nodes.get(node).is_some_and(|n| n.draining));
         let severity = if is_restarting { Severity::Notice } else { Severity::Warning };
@@ -228,8 +203,7 @@ fn group_problems(group: &Group, nodes: &BTreeMap<u64, &Node>) -> Vec<Problem> {
         let text = format!("{name} is moving to nodes {}", join_ids(&group.target_voters));
         problems.push(problem(Severity::Notice, "MOVING", text, "no action is needed"));
     }
-    for replica in group.replicas.iter().filter(is_target_voter).filter(is_voting).filter(|r| r.lag > LAG_MAX)
-    {
+    for replica in group.replicas.iter().filter(is_voting_target).filter(|r| r.lag > LAG_MAX) {
         let text = format!("{name} on node {} is {} entries behind", replica.node, replica.lag);
         let advice = "wait if the replica is catching up; otherwise check that node's disk and network";
         problems.push(problem(Severity::Warning, "LAGGING", text, advice));
@@ -262,10 +236,10 @@ fn too_few_replicas(status: &StatusResponse) -> Option<Problem> {
     let is_short = |group: &&Group| {
         // Otherwise the group has all its nodes, and `UNDER_REPLICATED` names each node that does not vote.
         let is_unplaced = group.moving || group.target_voters.len() < group.required_replicas as usize;
-        is_unplaced && Quorum::of(group).voters < group.required_replicas as usize
+        is_unplaced && group.current_voters().len() < group.required_replicas as usize
     };
     let groups: Vec<&Group> = status.groups.iter().filter(is_short).collect();
-    let fewest = groups.iter().map(|group| Quorum::of(group).voters).min()?;
+    let fewest = groups.iter().map(|group| group.current_voters().len()).min()?;
     let required = groups.iter().map(|group| group.required_replicas).max()?;
 
     let disks = match fewest / 2 + 1 {
@@ -321,11 +295,7 @@ fn no_majority_advice(group: &Group, nodes: &BTreeMap<u64, &Node>) -> String {
 }
 
 fn has_voting_replica(group: &Group, node: u64) -> bool {
-    group.replicas.iter().filter(is_voting).any(|replica| replica.node == node)
-}
-
-fn is_voting(replica: &&Replica) -> bool {
-    matches!(replica.role(), Role::Leader | Role::Follower | Role::Candidate)
+    group.replicas.iter().any(|replica| replica.node == node && replica.is_voting())
 }
 
 /// Reports replicas that have applied the same entries but have different state hashes.

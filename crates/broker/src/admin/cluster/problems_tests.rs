@@ -156,22 +156,6 @@ fn promoted_node_warns_that_a_confirm_means_one_disk() {
 }
 
 #[test]
-fn weakest_group_decides_how_many_failures_are_tolerated() {
-    let mut status = healthy();
-    let three = status.groups[0].clone();
-    status.groups[0].replicas.extend([4, 5].map(|node| replica(node, Role::Follower)));
-    status.groups[0].replicas.push(replica(9, Role::Learner));
-    status.groups[0].target_voters.extend([4, 5]);
-    assert_eq!(failures_tolerated(&status), 2);
-
-    status.groups.push(three);
-    assert_eq!(failures_tolerated(&status), 1);
-
-    status.groups[1].replicas[2].set_role(Role::Unknown);
-    assert_eq!(failures_tolerated(&status), 0);
-}
-
-#[test]
 fn standby_that_reaches_no_voter_mentions_its_promotion() {
     let mut status = healthy();
     status.groups[0].replicas.iter_mut().for_each(|replica| replica.set_role(Role::Unknown));

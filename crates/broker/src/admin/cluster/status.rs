@@ -29,7 +29,7 @@ impl ClusterService {
             group.dead_letters_full = as_seen_by(names, &caller, &group.namespace)?;
         }
 
-        status.failures_tolerated = problems::failures_tolerated(&status);
+        status.failures_tolerated = u32::try_from(status.fewest_spare_voters()).unwrap_or(u32::MAX);
         status.problems = problems::problems(&status, self.local.wall_clock());
         Ok(status)
     }

@@ -5,7 +5,6 @@ use super::membership::poll_until;
 use clap::{Args, ValueEnum};
 use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::output::{Output, counted, table};
-use quorate_client::stats::voters;
 use quorate_client::{Client, Reason, Refusal, v1};
 use serde_json::{Value, json};
 
@@ -87,7 +86,7 @@ async fn show(client: &Client, only: Option<&str>, output: Output) -> Result<(),
         let replicas = if is_inherited { status.replicas } else { namespace.replicas };
         let source = if is_inherited { "cluster" } else { "namespace" };
         let shards = status.groups.iter().filter(|group| namespace.groups.contains(&group.id));
-        let fewest = shards.map(|group| voters(group).len()).min().unwrap_or_default();
+        let fewest = shards.map(|group| group.current_voters().len()).min().unwrap_or_default();
 
         documents.push(
             json!({ "namespace": namespace.name, "replicas": replicas, "source": source, "voters": fewest }),
