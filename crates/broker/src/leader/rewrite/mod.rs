@@ -128,10 +128,7 @@ impl Rewriter<'_> {
                 let find =
                     |m: &Machine| Some(m.shard()?.entries_to_move(from, STEP_BYTES_MAX, STEP_MOVES_MAX));
 
-                // The copy of a single entry would be just as small, and the next step would copy it again.
-                let entries = self.term.group.read(find).filter(|entries| entries.len() > 1);
-
-                for entry in entries.unwrap_or_default() {
+                for entry in self.term.group.read(find).unwrap_or_default() {
                     // An entry that cannot be read must not hold up the others.
                     self.next_small = entry.index() + 1;
                     batch.move_entry(entry).await?;

@@ -13,7 +13,8 @@ use quorate_types::simulation;
 
 impl Shard {
     /// The oldest log entries from index `from` on that are worth moving, with their blocks. Stops once they reach
-    /// `bytes_max` or `blocks_max`, but returns at least two entries if there are two.
+    /// `bytes_max` or `blocks_max`, but returns at least two entries, or none. The copy of a single entry would be just as
+    /// small, so the leader would copy it forever.
     pub fn entries_to_move(&self, from: u64, bytes_max: u64, blocks_max: u64) -> Vec<SourceEntry> {
         let mut indexes = Vec::new();
         let mut bytes = 0;
@@ -28,7 +29,8 @@ impl Shard {
             blocks += entry.blocks;
         }
 
-        self.source_entries(&indexes)
+        let entries = self.source_entries(&indexes);
+        if entries.len() >= 2 { entries } else { Vec::new() }
     }
 
     /// Finds the blocks in these log entries, whose indexes must be ascending. Leaves out entries without blocks.

@@ -294,7 +294,7 @@ fn build_compaction(driver: &Driver, compactable: Vec<CompactableBlock>) -> Opti
 /// two such entries.
 pub fn move_proposal(driver: &Driver, blocks_max: u64) -> Option<Step> {
     let entries =
-        Some(driver.state().entries_to_move(0, 1 << 20, blocks_max)).filter(|entries| entries.len() > 1)?;
+        Some(driver.state().entries_to_move(0, 1 << 20, blocks_max)).filter(|entries| !entries.is_empty())?;
     let mut fragments = BytesMut::new();
     let mut rewrites = Vec::new();
 

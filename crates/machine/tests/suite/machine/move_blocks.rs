@@ -188,4 +188,5 @@ fn search_starts_at_an_index_and_stops_at_its_limits() {
     assert_eq!(indexes(0, u64::MAX, u64::MAX), all);
     assert_eq!(indexes(all[10], u64::MAX, 5), all[10..15]);
     assert_eq!(indexes(0, 1, u64::MAX), all[..2], "moving one entry would gain nothing");
+    assert_eq!(indexes(all[all.len() - 1], u64::MAX, u64::MAX), [] as [u64; 0], "only one entry is left");
 }
