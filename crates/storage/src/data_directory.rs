@@ -25,7 +25,7 @@ const DATA_NAMES: [&str; 8] = [
 /// The content of the [`DAMAGED_MARKER`] that [`request_rebuild`] writes.
 pub(crate) const REBUILD_REQUEST: &[u8] = b"an operator asked for a rebuild";
 /// The directory of the row store. The implementation of [`crate::OpenStore`] must use this name.
-pub(crate) const STORE_DIR: &str = "store";
+pub const STORE_DIR: &str = "store";
 /// The name prefix of row stores that were moved aside.
 const STORE_ASIDE_PREFIX: &str = "store.aside-";
 /// The name prefix of the marker file of a replica whose state differs from the other replicas. The group's ID follows.

@@ -36,7 +36,7 @@ mod storage;
 mod store;
 
 pub use data_directory::{
-    cancel_rebuild, check_log_exists, has_data, request_rebuild, set_aside, unused_aside_name,
+    STORE_DIR, cancel_rebuild, check_log_exists, has_data, request_rebuild, set_aside, unused_aside_name,
 };
 pub use disk::{DeferredWrite, Disk, DiskFile, DiskFuture, DiskOpenError, Mirror, OsDisk, SimDisk};
 pub use envelope::Malformed;

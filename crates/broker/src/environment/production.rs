@@ -5,7 +5,7 @@ use super::memory::SystemMemory;
 use crate::auth::{TokenKeys, TokenKeysError};
 use crate::config::Config;
 use crate::environment::Environment;
-use quorate_storage::{DiskOpenError, OsDisk, SledStore};
+use quorate_storage::{DiskOpenError, OsDisk, STORE_DIR, SledStore};
 use quorate_types::{Clock, Entropy, Millis};
 use quorate_wire::{Connect, ServerTls, TcpNet, TlsError, TlsNet};
 use rand::RngExt;
@@ -13,9 +13,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 use thiserror::Error;
-
-/// The subdirectory of the data directory in which sled keeps its files.
-const STORE: &str = "store";
 
 /// The wall clock of this machine.
 #[derive(Clone, Copy, Debug)]
@@ -85,7 +82,7 @@ impl Environment {
         };
         Ok(Self {
             disk: Arc::new(OsDisk::open(data_dir)?),
-            store: SledStore::at(data_dir.join(STORE)),
+            store: SledStore::at(data_dir.join(STORE_DIR)),
             listen: Arc::new(TcpNet),
             port_connections_max: files::port_connections_max(files::raise_limit()),
             client_tls,
