@@ -35,15 +35,16 @@ pub(super) fn text(status: &v1::StatusResponse) -> String {
     let nodes = table(&header, nodes.collect());
     let replicas = status.groups.iter().flat_map(|group| {
         group.replicas.iter().map(|r| {
+            let if_known = |text: String| if r.role() == v1::Role::Unknown { String::new() } else { text };
             vec![
                 group.id.to_string(),
                 if group.id == 0 { "(system)" } else { &group.namespace }.to_owned(),
                 r.node.to_string(),
                 role_name(r.role()).to_owned(),
-                group.term.to_string(),
-                r.applied_index.to_string(),
-                r.lag.to_string(),
-                format!("{:016x}", r.state_hash),
+                if_known(group.term.to_string()),
+                if_known(r.applied_index.to_string()),
+                if_known(r.lag.to_string()),
+                if_known(format!("{:016x}", r.state_hash)),
             ]
         })
     });
@@ -228,6 +229,7 @@ mod tests {
         };
         let text = text(&status);
         assert!(text.contains("not formed yet") && text.contains("UNREACHABLE"), "{text}");
+        assert!(text.lines().any(|line| line.trim_end().ends_with("unknown")), "a lag is shown: {text}");
         assert_eq!(document(&status)["groups"][0]["replicas"][0]["role"], "unknown");
     }
 
