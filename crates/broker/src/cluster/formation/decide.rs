@@ -54,6 +54,8 @@ pub(crate) enum Decision {
     Join {
         /// The ID of the cluster.
         cluster: ClusterId,
+        /// The IDs that the cluster had before it was recovered. A peer that still uses one of them must not stop this node.
+        former_ids: BTreeSet<ClusterId>,
     },
 }
 
@@ -119,15 +121,20 @@ fn clusters(reports: &BTreeMap<NodeId, PeerState>) -> BTreeSet<ClusterId> {
 /// Decides how to enter an existing cluster: as a founder if it was formed with this incarnation, otherwise as a
 /// learner.
 fn enter_existing(me: &NodeRecord, cluster: ClusterId, reports: &BTreeMap<NodeId, PeerState>) -> Decision {
+    let mut former_ids = BTreeSet::new();
+
     for peer in reports.values() {
-        if let PeerState::Formed { founders, cluster: peer_cluster, .. } = peer
+        if let PeerState::Formed { founders, cluster: peer_cluster, former_ids: peer_former_ids } = peer
             && *peer_cluster == cluster
-            && founders.iter().any(|founder| founder.voter() == me.voter())
         {
-            return Decision::Adopt { cluster, founders: founders.clone() };
+            if founders.iter().any(|founder| founder.voter() == me.voter()) {
+                return Decision::Adopt { cluster, founders: founders.clone() };
+            }
+            former_ids.extend(peer_former_ids);
         }
     }
-    Decision::Join { cluster }
+
+    Decision::Join { cluster, former_ids }
 }
 
 #[cfg(test)]
@@ -194,7 +201,10 @@ mod tests {
         let formed = PeerState::Formed { cluster, founders: founders.clone(), former_ids: Vec::new() };
         let reports = BTreeMap::from([(NodeId::new(2), formed), empty(3)]);
         assert_eq!(decide(&record(1, 11), &list(), true, &reports), Decision::Adopt { cluster, founders });
-        assert_eq!(decide(&record(1, 99), &list(), true, &reports), Decision::Join { cluster });
+        assert_eq!(
+            decide(&record(1, 99), &list(), true, &reports),
+            Decision::Join { cluster, former_ids: BTreeSet::new() }
+        );
     }
 
     #[test]
@@ -211,7 +221,8 @@ mod tests {
     #[test]
     fn empty_node_joins_recovered_cluster_not_the_former_one() {
         let reports = BTreeMap::from([(NodeId::new(2), formed(1, &[])), (NodeId::new(3), formed(2, &[1]))]);
-        let joined = Decision::Join { cluster: ClusterId::new(2) };
+        let joined =
+            Decision::Join { cluster: ClusterId::new(2), former_ids: BTreeSet::from([ClusterId::new(1)]) };
         assert_eq!(decide(&record(1, 11), &list(), true, &reports), joined);
     }
 
@@ -221,6 +232,9 @@ mod tests {
         assert!(matches!(decide(&record(1, 11), &list(), false, &all), Decision::Wait(_)));
         let cluster = ClusterId::new(9);
         let reports = BTreeMap::from([(NodeId::new(2), formed(9, &[])), empty(3)]);
-        assert_eq!(decide(&record(4, 14), &list(), false, &reports), Decision::Join { cluster });
+        assert_eq!(
+            decide(&record(4, 14), &list(), false, &reports),
+            Decision::Join { cluster, former_ids: BTreeSet::new() }
+        );
     }
 }

@@ -80,8 +80,9 @@ pub(crate) async fn find_cluster(
                 identity.first = founders;
                 tracing::info!(node = %me.node, %cluster, "joining a new cluster as a founding member");
             }
-            Decision::Join { cluster } => {
+            Decision::Join { cluster, former_ids } => {
                 identity.cluster = Some(cluster);
+                identity.former_clusters = former_ids.into_iter().collect();
                 tracing::info!(node = %me.node, %cluster, "joining a cluster with an empty disk");
             }
         }
