@@ -172,6 +172,9 @@ async fn promotion_can_be_repeated_but_not_with_a_second_standby() -> Result<()>
     let second = cluster.nodes.remove(STANDBY + 1).directory.display().to_string();
     cluster.nodes.drain(..STANDBY);
 
+    let plan = run(&["cluster", "recover", "--data-dir", &second]).await?;
+    ensure!(plan.stdout.matches("Connection refused").count() == 4, "{plan:?}");
+
     promote(&mut cluster).await?;
     cluster.nodes[0].kill().await?;
     promote(&mut cluster).await.context("the repetition")?;

@@ -36,7 +36,7 @@ pub use auth::{
 };
 pub use cluster::drain_wait::WAITING_TO_DRAIN;
 pub use cluster::identity::IdentityError;
-pub use cluster::recovery::{RecoverableGroup, Recovery, RecoveryError, RecoveryOptions};
+pub use cluster::recovery::{NodeProbe, RecoverableGroup, Recovery, RecoveryError, RecoveryOptions};
 pub use config::address_range::AddressRange;
 pub use config::amqp::AmqpConfig;
 pub use config::auth::{AuthConfig, DefaultUser};

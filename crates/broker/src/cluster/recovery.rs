@@ -7,12 +7,11 @@ use bytes::Bytes;
 use futures::future::join_all;
 use quorate_consensus::StartError;
 use quorate_consensus::recovery::{GroupRecovery, start_empty};
-use quorate_machine::{
-    Envelope, LinkChange, NodeRecord, Op, Origin, Shard, ShardOp, System, SystemOp, entry,
-};
+use quorate_machine::{Envelope, LinkChange, Op, Origin, Shard, ShardOp, System, SystemOp, entry};
 use quorate_storage::{OpenError, Storage, StorageError};
 use quorate_types::{ClusterId, GroupId, Millis, NodeId, ShardPlace, Shards};
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
@@ -59,6 +58,17 @@ pub struct RecoverableGroup {
     pub damaged_entries: usize,
     /// Number of entries that are discarded from the end of the log, because an entry is missing or unreadable.
     pub cut_entries: u64,
+}
+
+/// An attempt to connect to another node of the cluster.
+#[derive(Debug)]
+pub struct NodeProbe {
+    /// The ID of the node.
+    pub node: NodeId,
+    /// Its peer address.
+    pub address: String,
+    /// Succeeds if the connection was accepted. An error does not prove that the node has stopped.
+    pub outcome: io::Result<()>,
 }
 
 /// Why a cluster cannot be recovered from a data directory.
@@ -209,10 +219,8 @@ impl Recovery {
     /// # Errors
     /// [`RecoveryError::NodeAnswers`] or [`RecoveryError::MissingGroups`].
     pub async fn check(&self, options: RecoveryOptions) -> Result<(), RecoveryError> {
-        if self.is_promotion()
-            && let Some(NodeRecord { node, peer_address, .. }) = self.answering_node().await
-        {
-            return Err(RecoveryError::NodeAnswers { node, address: peer_address });
+        if let Some(probe) = self.probe_other_nodes().await.into_iter().find(|probe| probe.outcome.is_ok()) {
+            return Err(RecoveryError::NodeAnswers { node: probe.node, address: probe.address });
         }
 
         let count = self.missing().len();
@@ -229,17 +237,24 @@ impl Recovery {
         options.forget_others || self.is_promotion() || is_repetition
     }
 
-    /// An accepted connection is enough. A node that is frozen, or refuses this node's certificate, may still serve again.
+    /// Tries for a few seconds to connect to each other node. Returns no probes unless the recovery is a promotion.
+    ///
+    /// An accepted connection is enough, because a node that is frozen, or refuses this node's certificate, may serve again.
     /// Another standby counts too, because it may have been promoted already.
-    async fn answering_node(&self) -> Option<NodeRecord> {
+    pub async fn probe_other_nodes(&self) -> Vec<NodeProbe> {
+        if !self.is_promotion() {
+            return Vec::new();
+        }
+
         let others = self.system.nodes().into_iter().filter(|record| record.node != self.node());
         let probes = others.map(|record| async move {
-            let connected =
-                timeout(PROBE_TIMEOUT, self.environment.connect.probe(&record.peer_address)).await;
-            matches!(connected, Ok(Ok(()))).then_some(record)
+            let outcome = timeout(PROBE_TIMEOUT, self.environment.connect.probe(&record.peer_address))
+                .await
+                .unwrap_or_else(|elapsed| Err(elapsed.into()));
+            NodeProbe { node: record.node, address: record.peer_address, outcome }
         });
 
-        join_all(probes).await.into_iter().flatten().next()
+        join_all(probes).await
     }
 
     /// Makes this node the only voter of all its groups, under a new cluster ID. Durable on return. An interrupted

@@ -10,7 +10,7 @@ use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::output::{Output, table};
 use quorate_client::v1;
 use quorate_node::{
-    Config, Environment, EnvironmentError, Mirror, RecoverableGroup, Recovery, RecoveryOptions,
+    Config, Environment, EnvironmentError, Mirror, NodeProbe, RecoverableGroup, Recovery, RecoveryOptions,
 };
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
@@ -102,7 +102,10 @@ async fn show_plan(data_dir: &Path, options: RecoveryOptions, output: Output) ->
     let _mirror = Mirror::create(data_dir, scratch.path()).map_err(EnvironmentError::Disk)?;
 
     let recovery = Recovery::open(Environment::production(scratch.path(), &Config::default())?).await?;
-    let printed = output.result(format_plan(&recovery, options), &document(&recovery));
+    let probes = recovery.probe_other_nodes().await;
+    let text = format_plan(&recovery, options) + &format_probes(&probes);
+
+    let printed = output.result(text, &document(&recovery, &probes));
     let checked = recovery.check(options).await;
     recovery.close().await;
 
@@ -187,7 +190,27 @@ fn format_plan(recovery: &Recovery, options: RecoveryOptions) -> String {
     text
 }
 
-fn document(recovery: &Recovery) -> Value {
+/// Shows why each node is unreachable, so that an operator can tell a lost region from a fault of the standby's DNS or firewall.
+fn format_probes(probes: &[NodeProbe]) -> String {
+    if probes.is_empty() {
+        return String::new();
+    }
+
+    let rows = probes
+        .iter()
+        .map(|probe| vec![probe.node.to_string(), probe.address.clone(), describe_outcome(probe)]);
+    format!(
+        "\n\n{}\n\nA node that this machine cannot reach or resolve may still be running.",
+        table(&["NODE", "ADDRESS", "CONNECTION"], rows.collect())
+    )
+}
+
+fn describe_outcome(probe: &NodeProbe) -> String {
+    probe.outcome.as_ref().map_or_else(ToString::to_string, |()| "accepted".to_owned())
+}
+
+fn document(recovery: &Recovery, probes: &[NodeProbe]) -> Value {
+    let other_nodes = probes.iter().map(|probe| json!({ "node": probe.node.get(), "address": probe.address, "connection": describe_outcome(probe) }));
     let group = |group: &RecoverableGroup| {
         json!({
             "id": group.id.get(),
@@ -204,5 +227,6 @@ fn document(recovery: &Recovery) -> Value {
         "cluster_id": recovery.cluster().map(|id| id.to_string()),
         "groups": recovery.groups().iter().map(group).collect::<Vec<_>>(),
         "missing_groups": recovery.missing().iter().map(|(id, _)| id.get()).collect::<Vec<_>>(),
+        "other_nodes": other_nodes.collect::<Value>(),
     })
 }
