@@ -48,13 +48,18 @@ pub(crate) fn versions(root: Option<&Path>) -> Vec<String> {
         let output = std::process::Command::new(program).arg("--version").output().ok()?;
         Some(String::from_utf8_lossy(&output.stdout).trim().replace(": v", " "))
     });
-    // Read the version from a directory name, because asking RabbitMQ would start an Erlang VM.
-    let rabbitmq = std::fs::read_dir(root.unwrap_or(Path::new("/")).join("usr/lib/rabbitmq/lib")).ok();
-    let rabbitmq = rabbitmq.into_iter().flatten().flatten().find_map(|entry| {
+    nats.into_iter().chain(rabbitmq_version(root)).collect()
+}
+
+/// Reads the version from the name of RabbitMQ's core plugin, because asking RabbitMQ would start an Erlang VM.
+fn rabbitmq_version(root: Option<&Path>) -> Option<String> {
+    let server = find_binary("rabbitmq-server", root).ok()?.canonicalize().ok()?;
+    let plugins = server.parent()?.with_file_name("plugins");
+
+    std::fs::read_dir(plugins).ok()?.flatten().find_map(|entry| {
         let name = entry.file_name().into_string().ok()?;
-        Some(format!("RabbitMQ {}", name.strip_prefix("rabbitmq_server-")?))
-    });
-    nats.into_iter().chain(rabbitmq).collect()
+        Some(format!("RabbitMQ {}", name.strip_prefix("rabbit-")?))
+    })
 }
 
 fn find_on_path(program: &str) -> Option<PathBuf> {
