@@ -353,8 +353,8 @@ def certificates(o):
             yield f"the Issuer {issuer['name']} of certificate {name} does not exist"
     for issuer in o.of("Issuer"):
         secret = issuer["spec"].get("ca", {}).get("secretName")
-        # A release that joins another region has a copy of that region's authority.
-        if secret and not created.get(secret, {}).get("isCA") and not o.joins_other_region():
+        # A release with later node IDs has a copy of the first release's authority.
+        if secret and not created.get(secret, {}).get("isCA") and o.ordinals.start == 0:
             yield f"the Secret {secret} of Issuer {issuer['metadata']['name']} is not a CA certificate"
     mounted = {v["name"]: v["secret"]["secretName"] for v in o.pod["volumes"] if "secret" in v}
     service = f"{o.name}.{o.namespace}.svc"

@@ -55,7 +55,7 @@ class Standby(unittest.TestCase):
         self.assertEqual([list(nodes) for nodes in [standby, grown, returned]], [[11], [11, 12, 13], [21, 22, 23]])
 
         self.assertEqual(set(standby[11]["peers"]), as_peers(main))
-        self.assertEqual(set(grown[12]["peers"]), as_peers(main | grown))
+        self.assertEqual(set(grown[12]["peers"]), as_peers(grown), "a new pod could join the lost region")
         self.assertEqual(set(returned[21]["peers"]), as_peers(grown | returned))
         self.assertEqual([node["standby"] for node in [main[1], standby[11], grown[12]]], [False, True, False])
 
@@ -73,6 +73,10 @@ class Standby(unittest.TestCase):
     def test_only_the_release_that_forms_the_cluster_creates_an_authority(self):
         created = [bool(o.named("Certificate", "quorate-ca")) for o in [east(), west(), west(GROWN), east(RETURNED)]]
         self.assertEqual(created, [True, False, False, False])
+
+    def test_standby_is_stopped_before_any_job_runs(self):
+        o = west({"promotion": "stop"})
+        self.assertEqual((o.set["spec"]["replicas"], list(o.of("Job"))), (0, []))
 
     def test_promotion_runs_on_the_volume_of_the_stopped_standby(self):
         for step, flags in {"plan": [], "apply": ["--yes"], "start-empty": ["--yes", "--start-empty"]}.items():
@@ -106,6 +110,7 @@ class Standby(unittest.TestCase):
             "domain of this release": {"otherRegion": MAIN["otherRegion"]},
             "would block the other region": {"otherRegion": {"networks": []}},
             "otherRegion needs tls": {"insecure": True, "tls": {"enabled": False}, "auth": {"enabled": False}},
+            "promoted needs standby: false": {"promoted": True},
             "only to a standby": GROWN | {"promotion": "apply"},
         }
         for reason, values in refused.items():

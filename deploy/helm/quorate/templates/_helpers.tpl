@@ -42,7 +42,7 @@ labels:
 
 {{/*
 The nodes through which a pod finds its cluster. A cluster forms only if all of them have this same list, so a release that
-joins another region never forms one. A standby must not list itself.
+joins another region never forms one. A standby must not list itself. A promoted release must not list the lost region.
 */}}
 {{- define "quorate.peers" -}}
 {{- $peers := list -}}
@@ -52,7 +52,7 @@ joins another region never forms one. A standby must not list itself.
 {{- $peers = append $peers (printf "%d=%s.%s:7421" (add1 $ordinal) $pod (include "quorate.peerDomain" $)) -}}
 {{- end -}}
 {{- $domain := .Values.otherRegion.domain -}}
-{{- range $id := .Values.otherRegion.join -}}
+{{- range $id := ternary (list) .Values.otherRegion.join .Values.promoted -}}
 {{- $pod := printf "%s-%d" (splitList "." $domain | first | trimSuffix "-peers") (sub $id 1) -}}
 {{- $peers = append $peers (printf "%d=%s.%s:7421" (int $id) $pod $domain) -}}
 {{- end -}}
@@ -189,11 +189,14 @@ loadBalancerSourceRanges: {{ toJson .loadBalancerSourceRanges }}
 {{- range $other.join }}{{ if and (ge (int .) (int $.Values.firstNodeId)) (lt (int .) (add $.Values.firstNodeId $.Values.replicas)) -}}
 {{- fail (printf "node %d is in both regions: set firstNodeId to an ID that the cluster has never used" (int .)) -}}
 {{- end }}{{ end -}}
+{{- if and .Values.promoted (or .Values.standby (not $other.join)) -}}
+{{- fail "promoted needs standby: false, and the same otherRegion.join as before" -}}
+{{- end -}}
 {{- if and .Values.standby (or (ne (int .Values.replicas) 1) (not $other.join)) -}}
 {{- fail "standby needs replicas: 1, and the IDs of the voters in otherRegion.join" -}}
 {{- end -}}
 {{- if and .Values.promotion (not .Values.standby) -}}
-{{- fail "promotion applies only to a standby: after the promotion, remove both values" -}}
+{{- fail "promotion applies only to a standby: after the promotion, replace both values with promoted: true" -}}
 {{- end -}}
 {{- end -}}
 

@@ -1,4 +1,4 @@
-{{- with .Values.promotion }}
+{{- with ternary "" .Values.promotion (eq .Values.promotion "stop") }}
 # The StatefulSet has no pod during a promotion. The command locks the volume, so it fails if the standby still runs.
 apiVersion: batch/v1
 kind: Job
