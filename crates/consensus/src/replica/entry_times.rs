@@ -3,10 +3,11 @@
 use quorate_types::Millis;
 use std::time::Duration;
 
-/// Recent entries share a span if they were written within this time. A lag is reported too long by at most that much.
+/// Recent entries share a span if they were written within this time. A short lag is reported too long by at most that much.
 const SPAN_DURATION: Duration = Duration::from_millis(50);
-/// At this number of spans, the older half is merged in pairs. The last three seconds always keep their precision.
-const SPANS_MAX: usize = 128;
+/// Older spans are merged while their age is this many times their duration. A long lag is therefore at most a tenth too long, and
+/// a year takes about 300 spans.
+const AGE_PER_DURATION_MIN: u64 = 10;
 
 /// The oldest operations that a follower lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +31,15 @@ pub(super) struct EntryTimes {
 #[derive(Clone, Copy)]
 struct Span {
     first_written_at: Millis,
+    last_written_at: Millis,
     last_index: u64,
+}
+
+impl Span {
+    fn extend(&mut self, next: Self) {
+        self.last_written_at = next.last_written_at;
+        self.last_index = next.last_index;
+    }
 }
 
 impl EntryTimes {
@@ -40,21 +49,28 @@ impl EntryTimes {
 
     /// Records the next applied batch.
     pub(super) fn record(&mut self, index: u64, written_at: Millis) {
-        match self.spans.last_mut() {
-            Some(span) if written_at < span.first_written_at.after(SPAN_DURATION) => span.last_index = index,
-            _ => self.spans.push(Span { first_written_at: written_at, last_index: index }),
-        }
+        let batch = Span { first_written_at: written_at, last_written_at: written_at, last_index: index };
 
-        if self.spans.len() == SPANS_MAX {
-            let newer = self.spans.split_off(SPANS_MAX / 2);
-            let merged = self
-                .spans
-                .as_chunks()
-                .0
-                .iter()
-                .map(|[first, second]| Span { last_index: second.last_index, ..*first });
-            self.spans = merged.chain(newer).collect();
+        match self.spans.last_mut() {
+            Some(span) if written_at < span.first_written_at.after(SPAN_DURATION) => span.extend(batch),
+            _ => {
+                self.merge_old_spans(written_at);
+                self.spans.push(batch);
+            }
         }
+    }
+
+    fn merge_old_spans(&mut self, now: Millis) {
+        self.spans.dedup_by(|newer, older| {
+            let duration_ms = newer.last_written_at.get().saturating_sub(older.first_written_at.get());
+            let age_ms = now.get().saturating_sub(newer.last_written_at.get());
+
+            let can_merge = duration_ms <= age_ms / AGE_PER_DURATION_MIN;
+            if can_merge {
+                older.extend(*newer);
+            }
+            can_merge
+        });
     }
 
     /// The lag of a follower that has the log up to index `matched`.
@@ -85,15 +101,16 @@ mod tests {
     }
 
     #[test]
-    fn lag_is_never_too_short_and_is_precise_for_recent_entries() {
+    fn lag_is_never_too_short_and_at_most_a_tenth_too_long() {
         let mut times = EntryTimes::new(0);
         (1..=100_000).for_each(|index| times.record(index, Millis::new(10 * index)));
-        assert!(times.spans.len() < SPANS_MAX);
+        assert!(times.spans.len() < 150);
 
         for matched in 0..100_000 {
             let Lag::Since(since) = times.lag_after(matched) else { panic!("no lag after {matched}") };
             let error_ms = (10 * (matched + 1)).checked_sub(since.get()).unwrap();
-            assert!(matched < 99_700 || error_ms < 50, "{error_ms} ms after {matched}");
+            let lag_ms = 10 * (100_000 - matched);
+            assert!(error_ms <= 50.max(lag_ms / 10), "{error_ms} ms after {matched}");
         }
     }
 }
