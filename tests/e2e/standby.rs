@@ -19,6 +19,8 @@ const STANDBY: usize = 3;
 const PROMOTION_TIME_MAX: Duration = Duration::from_secs(10);
 /// The lag at which the region is lost. It is long enough for the standby to miss many messages.
 const LAG_AT_DISASTER: Duration = Duration::from_secs(2);
+/// Longer than the session timeout, after which no node relies on an earlier answer of a leader.
+const LONG_SILENCE_MS: u64 = 11_000;
 /// Time allowed for a node to exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Number of confirms that show that the cluster makes progress.
@@ -106,6 +108,37 @@ async fn five_replicas_survive_the_loss_of_two_disks() -> Result<()> {
 
     let confirmed = traffic.finish().await?;
     assert_eq!(consume_numbers(&cluster).await?, confirmed);
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by `cargo e2e`"]
+async fn nodes_stay_ready_while_only_a_namespace_with_three_replicas_is_down() -> Result<()> {
+    let mut cluster = Cluster::start(5).await?;
+    run_at(&cluster.nodes[0].address(), &["namespace", "create", "logs"]).await?;
+    cluster.run_command(&["replicas", "5", "--namespace", "default"]).await?;
+    cluster.wait_ready().await?;
+
+    let status = cluster.status().await?;
+    let logs = status.groups.iter().find(|group| group.namespace == "logs").context("logs has no group")?;
+    let lost = &logs.current_voters()[..2];
+    for node in cluster.nodes.iter_mut().filter(|node| lost.contains(&node.id)) {
+        node.kill().await?;
+    }
+
+    wait_until("the last answer of the shard's leader to expire", async || {
+        let status = cluster.status().await?;
+        let silence_ms = status.nodes.iter().filter_map(|node| node.since_last_contact_ms).max();
+        ensure!(silence_ms > Some(LONG_SILENCE_MS), "the silence has lasted {silence_ms:?} ms");
+        Ok(())
+    })
+    .await?;
+    cluster.wait_ready().await?;
+
+    for node in cluster.nodes.iter_mut().filter(|node| lost.contains(&node.id)) {
+        node.start()?;
+    }
+    wait_for_tolerated_failures(&cluster, 1).await?;
     cluster.finish().await
 }
 

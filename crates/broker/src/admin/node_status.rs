@@ -165,6 +165,10 @@ impl NodeStatus {
         if self.gateway.health().is_stalled(id) {
             return Some(format!("this node makes no progress in group {id}"));
         }
+        // No other node could serve this shard either. A load balancer must keep this node for the other namespaces.
+        if id != GroupId::SYSTEM && !self.hears_majority_of(group) {
+            return None;
+        }
         if !liveness.may_deliver(id) {
             return Some(format!("the leader of group {id} does not answer this node"));
         }
@@ -176,6 +180,16 @@ impl NodeStatus {
 
         let lag = liveness.leader_index(id).saturating_sub(*group.applied().borrow());
         (lag > LAG_MAX).then(|| format!("this node is {lag} entries behind the leader of group {id}"))
+    }
+
+    fn hears_majority_of(&self, group: &Group) -> bool {
+        let liveness = self.gateway.liveness();
+        let voters = group.voting_nodes();
+        let heard = voters
+            .iter()
+            .filter(|node| **node == self.me() || liveness.silence_of(**node) < liveness.silence_max());
+
+        2 * heard.count() > voters.len()
     }
 
     /// The current statistics, with at most `shown_max` topics and as many queues.
