@@ -35,7 +35,7 @@ pub(crate) struct Identity {
     /// The cluster, once it is known. After that it changes only through `quorate cluster recover`: on the recovered
     /// node, and on nodes without data that switch to the recovered cluster.
     pub(crate) cluster: Option<ClusterId>,
-    /// The IDs that the cluster had before `quorate cluster recover` replaced them, oldest first.
+    /// The IDs that the cluster had before `quorate cluster recover` replaced them.
     pub(crate) former_clusters: Vec<ClusterId>,
     /// The founding nodes of the cluster. Empty if this node joined later, and after a recovery.
     pub(crate) first: Vec<NodeRecord>,

@@ -113,7 +113,10 @@ fn name_groups(groups: &[&v1::Group]) -> String {
 
 impl Nodes<'_> {
     fn if_it_fails(&self, node: &v1::Node) -> (Level, String) {
-        let blocked = blocked_groups(self.status, node.id);
+        let mut blocked = blocked_groups(self.status, node.id);
+        // A group without a majority has stopped already.
+        blocked.retain(|group| group.has_majority());
+
         let led: Vec<_> = self.status.groups.iter().filter(|group| group.leader == node.id).collect();
         let stats = self.visit.sample.nodes.iter().find(|stats| stats.node == node.id);
         let connections =

@@ -259,7 +259,8 @@ pub enum OpError {
     )]
     NodeRemoved(NodeId),
     #[error(
-        "node {node} cannot be removed, because only {remaining} nodes would remain for {replicas} replicas: add a node first (`quorate serve --join`)"
+        "node {node} cannot be removed, because only {remaining} nodes would remain for {replicas} replicas: add a node first (`quorate serve --join`){}",
+        if *.replicas > 3 { ", or run `quorate cluster replicas 3`" } else { "" }
     )]
     TooFewNodes { node: NodeId, remaining: usize, replicas: usize },
     #[error("node {node} still has a replica of group {group}: wait until the replica has moved")]

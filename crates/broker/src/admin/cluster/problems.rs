@@ -190,7 +190,7 @@ fn group_problems(status: &StatusResponse, group: &Group, nodes: &BTreeMap<u64, 
         let missing: Vec<u64> =
             group.target_voters.iter().copied().filter(|node| !has_voting_replica(group, *node)).collect();
         let text = format!(
-            "{name} has {voting} of {replicas} replicas (not on {}): it can tolerate {} more failures",
+            "{name} has {voting} of {replicas} replicas (not on {}): it can tolerate {} more failure(s)",
             join_ids(&missing),
             status.spare_voters(group)
         );

@@ -126,7 +126,7 @@ async fn recover_cluster(data_dir: &Path, options: RecoveryOptions, output: Outp
         format!(
             "{plan}\n\n\
              node {node} is now the only node of the cluster, whose new id is {cluster}.\n\
-             Start node {node}, and add two nodes: until they have caught up, a confirm means one disk."
+             Start node {node}, and add two nodes, or four for five replicas. Until they have caught up, a confirm means one disk."
         )
     } else {
         format!(
