@@ -111,3 +111,24 @@ async fn an_unfinished_sled_snapshot_does_not_keep_the_store_from_opening() {
     let store = opener.open().await.unwrap();
     assert_eq!(value(&store, "a").await, Some(b"1".to_vec()));
 }
+
+/// Like message IDs, old rows are deleted while new ones arrive. The file grows to about 40 MiB before sled reuses its segments.
+#[tokio::test]
+async fn sled_reuses_the_space_of_deleted_rows() {
+    const ROWS_PER_BATCH: u64 = 200;
+    const BATCHES: u64 = 600;
+
+    let directory = tempfile::tempdir().unwrap();
+    let store = quorate_storage::SledStore::at(directory.path()).open().await.unwrap();
+    let keys =
+        |batch: u64| (0..ROWS_PER_BATCH).map(move |row| (row * BATCHES + batch).to_be_bytes().to_vec());
+
+    for batch in 1..BATCHES {
+        let added = keys(batch).map(|key| (key, Some(vec![7; 1_000])));
+        let deleted = keys(batch - 1).map(|key| (key, None));
+        store.apply(added.chain(deleted).collect()).await.unwrap();
+    }
+
+    let bytes = std::fs::metadata(directory.path().join("db")).unwrap().len();
+    assert!(bytes < 80 << 20, "{bytes} bytes after 120 MB of rows were written and deleted");
+}
