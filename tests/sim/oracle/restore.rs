@@ -12,6 +12,8 @@ const ORIGINAL: &str = "default";
 /// A storage failure that was injected earlier can still stop a node, and with it one attempt.
 const ATTEMPTS: u32 = 3;
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// The copy can have another leader, whose clock has drifted ahead. A message then expires in the copy up to this much earlier.
+const CLOCK_DIFFERENCE_MAX: Duration = Duration::from_millis(500);
 
 /// A topic or a queue, without the fields that depend on its group or its consumers.
 #[derive(Debug, PartialEq)]
@@ -45,8 +47,16 @@ async fn missing_in_copy(client: &Client, copy: &str) -> Result<Option<String>, 
 
     // Messages and IDs expire even in an idle cluster, so only what has not changed can be compared.
     let after = entities(client, ORIGINAL).await?;
-    let missing = before.iter().find(|entity| after.contains(entity) && !restored.contains(entity));
-    Ok(missing.map(|entity| format!("{entity:?} is not in the copy, which has {restored:?}")))
+    let mut missing = before;
+    missing.retain(|entity| after.contains(entity) && !restored.contains(entity));
+
+    if !missing.is_empty() {
+        tokio::time::sleep(CLOCK_DIFFERENCE_MAX).await;
+        let later = entities(client, ORIGINAL).await?;
+        missing.retain(|entity| later.contains(entity));
+    }
+
+    Ok(missing.first().map(|entity| format!("{entity:?} is not in the copy, which has {restored:?}")))
 }
 
 async fn back_up_and_restore(client: &Client, copy: &str) -> Result<(), Box<dyn Error>> {
