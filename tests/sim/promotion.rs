@@ -17,7 +17,7 @@ use quorate_consensus::recovery::GroupRecovery;
 use quorate_machine::Machine;
 use quorate_node::{Environment, Recovery, RecoveryError, RecoveryOptions};
 use quorate_storage::Storage;
-use quorate_types::{GroupId, Voter, simulation};
+use quorate_types::{GroupId, LogId, Voter, simulation};
 use std::error::Error;
 use std::rc::Rc;
 use std::time::Duration;
@@ -40,6 +40,14 @@ pub(crate) struct Promotion {
 pub(crate) struct StoppedStandby {
     /// The committed entries that a leader counted as copied, when it reported the lag.
     copied: Vec<(Voter, GroupId, u64)>,
+}
+
+/// What a promotion would keep of one group.
+struct KeptState {
+    last_entry: Option<LogId>,
+    /// The state after the last entry. The hash of a state covers the payloads, so if the plan reports that the disk has destroyed
+    /// some, this is the state before the first of them.
+    intact: Machine,
 }
 
 impl Promotion {
@@ -97,7 +105,13 @@ fn promote_and_check(world: &mut World<'_>, stopped: &StoppedStandby) -> Result<
         Err(_) if world.is_standby_damaged => return Ok(()),
         Err(error) => return Err(format!("the standby cannot be promoted: {error}")),
     };
-    states.iter().for_each(|machine| world.shared.oracle.borrow_mut().check_recoverable(machine));
+    for KeptState { last_entry, intact } in &states {
+        world.shared.oracle.borrow_mut().check_recoverable(intact);
+
+        if intact.applied() != *last_entry && !world.is_standby_damaged {
+            return Err(format!("group {} has lost payloads, although its disk is intact", intact.group()));
+        }
+    }
 
     let too_early = finish(world, "hasty", promote(standby.environment()))?;
     if !matches!(too_early, Err(RecoveryError::NodeAnswers { .. })) {
@@ -140,15 +154,21 @@ fn finish<T: 'static>(
 }
 
 /// The state of each group that a promotion would keep.
-async fn newest_states(environment: Environment) -> Result<Vec<Machine>, RecoveryError> {
+async fn newest_states(environment: Environment) -> Result<Vec<KeptState>, RecoveryError> {
     Recovery::open(environment.clone()).await?.close().await;
 
     let (storage, cuts) = Storage::salvage(environment.disk, environment.store).await?;
     let mut states = Vec::new();
     for (id, cut) in cuts {
-        if let Some(plan) = GroupRecovery::plan(&storage, id, cut).await? {
-            states.push(plan.newest_state().await?);
+        let Some(mut plan) = GroupRecovery::plan(&storage, id, cut).await? else { continue };
+        let mut intact = plan.newest_state().await?;
+        let last_entry = intact.applied();
+
+        if let Some(damaged) = plan.lost_blocks.range(storage.group(id).first()..).next() {
+            plan.last_index = damaged - 1;
+            intact = plan.newest_state().await?;
         }
+        states.push(KeptState { last_entry, intact });
     }
 
     storage.close().await;
@@ -211,12 +231,13 @@ fn check_groups(world: &mut World<'_>, standby: &SimNode) -> Result<(), String> 
 }
 
 /// Checks that the promotion has lost only entries within the reported lag.
-fn check_has_copied(standby: &SimNode, stopped: &StoppedStandby, states: &[Machine]) -> Result<(), String> {
+fn check_has_copied(standby: &SimNode, stopped: &StoppedStandby, states: &[KeptState]) -> Result<(), String> {
     let members: Vec<Voter> =
         standby.groups().iter().map(Group::members).flat_map(|members| members.voters).collect();
 
     for (_, group, index) in stopped.copied.iter().filter(|(voter, ..)| members.contains(voter)) {
-        let kept = states.iter().find(|machine| machine.group() == *group).and_then(Machine::applied);
+        let kept =
+            states.iter().find(|state| state.intact.group() == *group).and_then(|state| state.last_entry);
         if kept.is_none_or(|kept| kept.index < *index) {
             return Err(format!("group {group} was copied up to entry {index}, but {kept:?} is kept"));
         }
