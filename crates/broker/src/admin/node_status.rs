@@ -108,7 +108,7 @@ impl NodeStatus {
 
     /// Why this node is not ready to serve. `None` if it is not draining, runs all its groups, votes where it should,
     /// has nearly caught up with the leaders, and both reaches them and is reached. A node without shards needs only group
-    /// 0: it forwards calls to other nodes.
+    /// 0: it forwards calls to other nodes. A shard that has lost its majority does not count.
     pub(crate) fn unready_reason(&self) -> Option<String> {
         if self.gateway.is_draining() {
             let why = if self.gateway.is_shutting_down() { "stopping" } else { "being drained" };
@@ -165,12 +165,11 @@ impl NodeStatus {
         if self.gateway.health().is_stalled(id) {
             return Some(format!("this node makes no progress in group {id}"));
         }
-        // No other node could serve this shard either. A load balancer must keep this node for the other namespaces.
-        if id != GroupId::SYSTEM && !self.hears_majority_of(group) {
-            return None;
-        }
         if !liveness.may_deliver(id) {
-            return Some(format!("the leader of group {id} does not answer this node"));
+            // No other node could serve such a shard either, and a load balancer must keep this node for the other namespaces.
+            let is_shard_down = id != GroupId::SYSTEM && !self.hears_majority_of(group);
+
+            return (!is_shard_down).then(|| format!("the leader of group {id} does not answer this node"));
         }
         // After a restart with a new address, this node reaches the leader long before the leader reaches this node.
         if !group.is_reached_by_leader(liveness.session_timeout() / 2) {
@@ -182,12 +181,15 @@ impl NodeStatus {
         (lag > LAG_MAX).then(|| format!("this node is {lag} entries behind the leader of group {id}"))
     }
 
+    /// Answers count as well as heartbeats, because the others may not know this node's new address yet.
     fn hears_majority_of(&self, group: &Group) -> bool {
         let liveness = self.gateway.liveness();
         let voters = group.voting_nodes();
-        let heard = voters
-            .iter()
-            .filter(|node| **node == self.me() || liveness.silence_of(**node) < liveness.silence_max());
+        let heard = voters.iter().copied().filter(|&node| {
+            node == self.me()
+                || liveness.silence_of(node) < liveness.silence_max()
+                || self.gateway.health().report_of(node).is_some()
+        });
 
         2 * heard.count() > voters.len()
     }
