@@ -22,6 +22,18 @@ enum Entity {
     Queue(Box<v1::Queue>),
 }
 
+impl Entity {
+    fn has_settings_of(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Topic(a), Self::Topic(b)) => a.name == b.name && a.config == b.config,
+            (Self::Queue(a), Self::Queue(b)) => {
+                a.name == b.name && a.config == b.config && a.pause == b.pause
+            }
+            _ => false,
+        }
+    }
+}
+
 /// Restores a backup of the idle cluster into a new namespace, and compares the two.
 pub(crate) async fn check(client: Client) -> Result<(), Violation> {
     let mut last_error = String::new();
@@ -52,8 +64,11 @@ async fn missing_in_copy(client: &Client, copy: &str) -> Result<Option<String>, 
 
     if !missing.is_empty() {
         tokio::time::sleep(CLOCK_DIFFERENCE_MAX).await;
-        let later = entities(client, ORIGINAL).await?;
-        missing.retain(|entity| later.contains(entity));
+        if let Ok(later) = entities(client, ORIGINAL).await {
+            missing.retain(|entity| {
+                later.contains(entity) || !restored.iter().any(|copy| copy.has_settings_of(entity))
+            });
+        }
     }
 
     Ok(missing.first().map(|entity| format!("{entity:?} is not in the copy, which has {restored:?}")))
