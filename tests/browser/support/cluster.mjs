@@ -183,8 +183,9 @@ const PORTS_PER_BLOCK = 10;
 /** Reserves a block of ports. This process keeps listening on the first, so that no other test takes the block while its node is down. */
 async function freePorts() {
   for (;;) {
-    // Below the range of outgoing connections.
-    const first = randomInt(2_000, 3_000) * PORTS_PER_BLOCK;
+    // Below the range of outgoing connections, and below the ports of the protocol tests, which may run at the same time.
+    // Browsers refuse port 10,080.
+    const first = randomInt(1_100, 2_000) * PORTS_PER_BLOCK;
     const reservation = await listen(first);
     if (!reservation) continue;
     reservation.unref();
