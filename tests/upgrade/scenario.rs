@@ -34,23 +34,25 @@ impl Scenario<'_> {
         let first = (leader + 1) % usize::from(NODES);
         self.restart_node(first, Version::Newer, false).await?;
         self.check_mixed("one newer").await?;
+
         // A downgrade is possible as long as at least one node still runs the older version.
         self.restart_node(first, Version::Older, false).await?;
         self.restart_node(first, Version::Newer, false).await?;
+
         // A wiped newer node receives all data from an older leader.
-        self.elect_leader_with(Version::Older).await?;
+        let second = self.elect_leader_with(Version::Older).await?;
         self.restart_node(first, Version::Newer, true).await?;
-        let second = self.cluster.leader().await?;
-        ensure!(second != first, "node {} leads although it runs the newer version", first + 1);
         self.restart_node(second, Version::Newer, false).await?;
         self.check_mixed("two newer").await?;
+
         let last = self.find_older_node()?;
         self.elect_leader_with(Version::Newer).await?;
         // The reverse: a wiped older node must read the rows and blocks that a newer leader sends.
         self.restart_node(last, Version::Older, true).await?;
         self.check_mixed("two newer, one of which leads").await?;
+
         // A newer leader is downgraded, so the older version must read the data that the newer one wrote.
-        let leader = self.cluster.leader().await?;
+        let leader = self.elect_leader_with(Version::Newer).await?;
         self.restart_node(leader, Version::Older, false).await?;
         self.check_mixed("one newer again").await?;
         self.restart_node(leader, Version::Newer, false).await?;
@@ -90,12 +92,13 @@ impl Scenario<'_> {
         Ok(())
     }
 
-    /// Restarts leaders, without changing their version, until a node with the given version leads.
-    async fn elect_leader_with(&mut self, version: Version) -> Result<()> {
+    /// Restarts leaders, without changing their version, until a node with the given version leads. Returns its index,
+    /// because the cluster may balance its leaders again at any time.
+    async fn elect_leader_with(&mut self, version: Version) -> Result<usize> {
         for _ in 0..2 * NODES {
             let leader = self.cluster.leader().await?;
             if self.cluster.node_versions()[leader] == version {
-                return Ok(());
+                return Ok(leader);
             }
             self.restart_node(leader, self.cluster.node_versions()[leader], false).await?;
         }
