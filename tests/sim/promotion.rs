@@ -42,7 +42,7 @@ pub(crate) struct StoppedStandby {
     copied: Vec<(Voter, GroupId, u64)>,
 }
 
-/// What a promotion would keep of one group.
+/// The state of one group that a promotion would keep.
 struct KeptState {
     last_entry: Option<LogId>,
     /// The state after the last entry. The hash of a state covers the payloads, so if the plan reports that the disk has destroyed
