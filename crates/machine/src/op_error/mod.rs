@@ -199,7 +199,7 @@ pub enum OpError {
     )]
     RedriveBacklogFull(QueueName),
     #[error(
-        "message {offset} of topic {topic} is not scheduled in any queue: it is already due or cancelled; if it was forwarded to another topic, cancel it there"
+        "message {offset} of topic {topic} is not scheduled in any queue: it is already due or cancelled, or no queue has received it; if it was forwarded to another topic, cancel it there"
     )]
     NotScheduled { topic: TopicName, offset: u64 },
     #[error(
