@@ -131,11 +131,17 @@ impl Shard {
 
         let mut routing = self.route_part(part, topic, runs, read, ctx)?;
 
-        // As in RabbitMQ, a message that could only continue a cycle does not wait for another destination.
-        let cycles = Some(&block).filter(|_| unrouted_state == Some(MoveState::Kept));
         if let Some(state) =
-            unrouted_state.filter(|_| self.retained_messages(&routing, runs, cycles).is_empty())
+            unrouted_state.filter(|_| self.retained_messages(&routing, runs, Some(&block)).is_empty())
         {
+            // As in RabbitMQ, a message that could only continue a cycle does not begin to wait for another destination.
+            let has_only_cycles = !routing.routed().is_empty();
+            let state = if has_only_cycles && part.dead_run.state == MoveState::Pending {
+                MoveState::Kept
+            } else {
+                state
+            };
+
             simulation::reached("dead-letter topic stores nothing");
             self.hold_part(part, state, ctx);
             return Ok(());

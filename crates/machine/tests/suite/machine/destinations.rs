@@ -124,6 +124,38 @@ fn dead_letter_waits_for_its_destinations_and_reaches_each_once() {
 }
 
 #[test]
+fn dead_letter_that_must_arrive_is_kept_if_it_could_only_continue_a_cycle() {
+    for messages_max in [0, 100] {
+        let mut config = QueueConfig { dead_letter_topic: Some(topic("t")), ..delay_queue() };
+        config.dead_letters.messages_max = messages_max;
+
+        let mut host = Host::new(TopicConfig::default());
+        host.queue("source", "t", config);
+        host.publish(2, MessageOptions::default(), BODY);
+        host.wait(10);
+
+        let source = host.driver.queue("source");
+        assert_eq!([source.counters.dead, source.dead_letters.unmoved], [2, 0]);
+    }
+}
+
+#[test]
+fn dead_letter_with_a_key_waits_for_a_queue_of_a_compacted_topic() {
+    let keyed = MessageOptions { key: KeyHash::of(b"k"), ..Default::default() };
+    let mut host = Host::new(TopicConfig::default());
+    host.run(common::create_topic("table", TopicConfig { compacted: true, ..Default::default() }));
+    host.queue("source", "t", QueueConfig { dead_letter_topic: Some(topic("table")), ..delay_queue() });
+    host.publish(1, keyed, BODY);
+
+    host.driver.time += 10;
+    host.driver.run_leader(Op::Tick).0.unwrap();
+    let op = common::move_dead_letters(host.driver.state(), 100, |_, _| ("s".into(), keyed)).unwrap();
+    host.driver.run_leader(op).0.unwrap();
+
+    assert_eq!(host.driver.queue("source").dead_letters.unmoved, 1);
+}
+
+#[test]
 fn redrive_leaves_no_message_in_a_delay_queue() {
     let mut host = Host::new(TopicConfig::default());
     host.queue("delay", "t", delay_queue());
