@@ -91,13 +91,18 @@ impl Shard {
         ctx: &mut Context,
     ) -> Result<Option<RoutingPlan>, OpError> {
         let Some(id) = self.topic_names.get(publish.topic) else { return Ok(None) };
+        let message_id = new_ids.as_ref().and_then(|_| id_of_single_message(publish));
+
         let block = std::mem::take(&mut ctx.block);
         let content = Content::Fragments(block.get(fragment as usize..).unwrap_or_default());
         let messages = Messages::new(publish.runs, content).deduplicated(new_ids, ctx.now);
-        let routing = ctx.with_steps_left(|steps_left| self.route_within(id, messages, steps_left));
+        let mut routing = ctx.with_steps_left(|steps_left| self.route_within(id, messages, steps_left));
         ctx.block = block;
         ctx.has_read_block |= routing.as_ref().is_none_or(RoutingPlan::has_read_messages);
 
+        if let Some((routing, message_id)) = routing.as_mut().zip(message_id) {
+            self.leave_out_receivers(routing, message_id, ctx.now);
+        }
         routing.map(Some).ok_or_else(|| {
             simulation::reached("publish refused for its work");
             Limit::PublishWork { topic: publish.topic.to_owned(), count: publish.count() }.into()
@@ -126,6 +131,7 @@ impl Shard {
         // The id of a discarded or refused message is not recorded, so that the message can be published again.
         if let Some(message_id) =
             checked.message_id.filter(|_| appended.discarded.is_empty() && appended.refused.is_empty())
+            && self.topics.get(&id).is_some_and(Topic::deduplicates)
         {
             let record = MessageIdRecord {
                 routed: appended.routed,
@@ -202,6 +208,13 @@ pub(super) struct ValidatedPublish {
     pub(super) message_id: Option<KeyHash>,
     /// Whether any message has its own time to live, delivery time or delay.
     has_timing: bool,
+}
+
+/// The ID of the message, if a publish has only one.
+fn id_of_single_message(publish: &PublishView<'_>) -> Option<KeyHash> {
+    let id = publish.runs.into_iter().next()?.options.message_id;
+
+    (id.is_some() && publish.count() == 1).then_some(id)
 }
 
 /// Checks that an operation has at least one publish, and not too many messages.

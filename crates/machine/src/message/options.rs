@@ -6,7 +6,7 @@ use crate::message::mqtt_options::MqttOptions;
 use crate::message::provenance::DeathReason;
 use crate::op_error::InvalidMessage;
 use bytes::{Buf, BufMut};
-use quorate_types::Millis;
+use quorate_types::{Millis, TopicId};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_128;
@@ -150,6 +150,11 @@ impl KeyHash {
         let (low, high) = (half(hash), half(hash >> 64));
         // A non-empty key must never hash to `NONE`.
         Self(low | u64::from(low == 0 && high == 0), high)
+    }
+
+    /// A hash of a message ID that differs for each topic, and from the ID's own hash.
+    pub(crate) fn in_topic(self, topic: TopicId) -> Self {
+        Self::of([self.0, self.1, topic.get()].map(u64::to_le_bytes).as_flattened())
     }
 
     /// The low 64 bits, which select the key's shard in a topic that is spread by key.

@@ -107,6 +107,7 @@ impl Shard {
         ctx: &mut Context,
     ) -> Vec<Discarded> {
         let mut refused = Vec::new();
+        let mut refusing = Vec::new();
 
         for &StoredRoute { route, topic, offset, ttl } in routes {
             let queue_id = route.queue;
@@ -128,7 +129,10 @@ impl Shard {
                 }
 
                 let admitted = self.admit(queue_id, run, due, admission, ctx);
-                refused.extend(MessageRange::between(messages.start + admitted, messages.end()));
+                if let Some(rest) = MessageRange::between(messages.start + admitted, messages.end()) {
+                    refused.push(rest);
+                    refusing.push(queue_id);
+                }
                 if id.is_some() && admitted > 0 {
                     self.remember_message_id(
                         Target::Queue(queue_id),
@@ -138,6 +142,8 @@ impl Shard {
                 }
             }
         }
+
+        self.remember_receivers(arrivals.routing, refusing, ctx);
         discarded_ranges(&union(refused))
     }
 }

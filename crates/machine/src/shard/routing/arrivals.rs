@@ -34,7 +34,7 @@ impl Arrival {
 /// Splits the routes of one publish.
 pub(super) struct Arrivals<'a> {
     runs: Runs<'a>,
-    routing: &'a RoutingPlan,
+    pub(super) routing: &'a RoutingPlan,
     now: Millis,
     /// Most publishes do not need this index, so it is built on first use.
     numbered: Option<NumberedRuns<'a>>,

@@ -89,8 +89,7 @@ impl Topic {
         let index = self.index.without_headers();
         let targets = index.matches_max() + self.index.header_count() + u64::from(self.routes_by_name());
         // The topic stores the run too. Each target is matched, compared with its other copies, and routed.
-        let routing =
-            (1 + targets + u64::from(self.config.message_id_window.is_some())) * (3 + STEPS_PER_ROUTE);
+        let routing = (1 + targets + u64::from(self.deduplicates())) * (3 + STEPS_PER_ROUTE);
 
         let buckets = if self.routes_by_hash() { self.bindings.len() + self.topic_bindings.len() } else { 0 };
         let content = if self.needs_content() { STEPS_PER_CONTENT + self.index.header_count() } else { 0 };

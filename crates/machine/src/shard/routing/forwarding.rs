@@ -66,7 +66,7 @@ impl Shard {
         let Some(state) = self.topics.get(&first.topic).expected() else { return Appended::default() };
         let arrivals = Arrivals::new(runs, routing, ctx.now);
 
-        if others.is_empty() {
+        if others.is_empty() && routing.duplicates.is_empty() {
             let (appended, routes) =
                 self.append_block(first.topic, runs, block, &first.routes, &first.forwarded, ctx);
             return Appended { refused: self.enqueue_routes(&routes, arrivals, admission, ctx), ..appended };
@@ -117,9 +117,7 @@ impl Shard {
         let mut numbered = None;
 
         for reached in topics {
-            let Some(topic) =
-                self.topics.get(&reached.topic).filter(|topic| topic.config.message_id_window.is_some())
-            else {
+            let Some(topic) = self.topics.get(&reached.topic).filter(|topic| topic.deduplicates()) else {
                 continue;
             };
             let runs = numbered.get_or_insert_with(|| NumberedRuns::new(runs));

@@ -22,6 +22,7 @@ mod forwarding;
 mod hash;
 pub(super) mod messages;
 pub(super) mod range_set;
+mod receivers;
 mod select;
 mod shapes;
 pub(super) mod subject_index;
@@ -36,6 +37,7 @@ use copies::SharedRoute;
 use messages::Messages;
 use quorate_types::{QueueId, TopicId, simulation};
 use range_set::{MessageRange, difference, run_starts, union, union_by_target};
+use receivers::Receivers;
 use select::Selection;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -70,6 +72,8 @@ pub(crate) struct TopicRouting {
     second_copies: Vec<Route>,
     /// The routes whose messages a backfill from another topic may route too.
     shared: Vec<SharedRoute>,
+    /// The last topic with a deduplication window on the way here, this one included. Meaningful only for a single message.
+    deduplicated_by: Option<TopicId>,
 }
 
 /// All topics that a publish reaches, starting with its own. The others are in the order of their creation.
@@ -83,6 +87,7 @@ pub(crate) struct RoutingPlan {
     delays: Vec<Duration>,
     /// The messages that a topic has skipped, because it knows their IDs.
     duplicates: Vec<MessageRange>,
+    receivers: Receivers,
     /// Whether queues take the messages even if they know their IDs.
     ignores_ids: bool,
     /// Whether a topic has read the headers or properties of the messages.
@@ -95,6 +100,7 @@ struct Visit {
     received: Vec<MessageRange>,
     selected: Selection,
     forwarded: Vec<MessageRange>,
+    deduplicated_by: Option<TopicId>,
 }
 
 impl Route {
@@ -119,7 +125,15 @@ impl TopicRouting {
             }
         }
 
-        Self { topic, received, routes, forwarded, second_copies: Vec::new(), shared: Vec::new() }
+        Self {
+            topic,
+            received,
+            routes,
+            forwarded,
+            second_copies: Vec::new(),
+            shared: Vec::new(),
+            deduplicated_by: None,
+        }
     }
 }
 
@@ -181,7 +195,8 @@ impl Shard {
             }
             Some(topic) => {
                 let selected = self.select(topic, &mut messages, &all_messages, steps_left)?;
-                vec![TopicRouting::new(source, all_messages, &selected, Vec::new())]
+                let only = TopicRouting::new(source, all_messages, &selected, Vec::new());
+                vec![TopicRouting { deduplicated_by: topic.deduplicates().then_some(source), ..only }]
             }
             None => Vec::new(),
         };
@@ -197,6 +212,7 @@ impl Shard {
             ignores_ids: messages.ignores_ids(),
             delays: messages.delays,
             duplicates: messages.duplicates,
+            receivers: Receivers::default(),
         };
 
         self.count_storage_steps(&routing, runs, steps_left)?;
@@ -213,6 +229,7 @@ impl Shard {
     ) -> Option<Vec<TopicRouting>> {
         let mut pending = BTreeMap::from([(source, all_messages)]);
         let mut visits: BTreeMap<TopicId, Visit> = BTreeMap::new();
+        let mut earlier_windows: BTreeMap<TopicId, TopicId> = BTreeMap::new();
 
         while let Some((id, arrived)) = pending.pop_first() {
             let Some(topic) = self.topics.get(&id).expected() else { continue };
@@ -223,10 +240,15 @@ impl Shard {
             let new = if is_repeated { arrived } else { difference(&union(arrived), &visit.received) };
             let new = if id == source { new } else { messages.without_duplicates(topic, new, steps_left)? };
             let selected = self.select(topic, messages, &new, steps_left)?;
+            if !new.is_empty() {
+                visit.deduplicated_by =
+                    if topic.deduplicates() { Some(id) } else { earlier_windows.get(&id).copied() };
+            }
 
             for (to, range) in self.forwarded_by(topic, &new, &selected) {
                 visit.forwarded.push(range);
                 pending.entry(to).or_default().push(range);
+                earlier_windows.extend(visit.deduplicated_by.map(|by| (to, by)));
             }
             visit.selected.extend(selected);
             visit.received.extend(new);
@@ -236,10 +258,11 @@ impl Shard {
         }
 
         let mut topics = Vec::with_capacity(visits.len());
-        for (id, Visit { received, selected, forwarded }) in
+        for (id, Visit { received, selected, forwarded, deduplicated_by }) in
             visits.remove_entry(&source).into_iter().chain(visits)
         {
-            topics.push(TopicRouting::new(id, received, &union_by_target(selected), union(forwarded)));
+            let reached = TopicRouting::new(id, received, &union_by_target(selected), union(forwarded));
+            topics.push(TopicRouting { deduplicated_by, ..reached });
         }
 
         self.remove_second_copies(&mut topics, steps_left)?;
@@ -294,6 +317,11 @@ impl Topic {
     /// Whether the subject of a message names the queue that receives it.
     pub(crate) fn routes_by_name(&self) -> bool {
         self.config.routing == Routing::Name
+    }
+
+    /// Whether the topic has a deduplication window.
+    pub(crate) fn deduplicates(&self) -> bool {
+        self.config.message_id_window.is_some()
     }
 
     /// Whether the topic needs the headers or properties of a message in order to route it.

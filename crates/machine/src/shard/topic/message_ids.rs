@@ -17,6 +17,11 @@ use serde::{Deserializer, Serializer};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+/// Without a window of its own, a queue or topic remembers only the messages that another queue has refused, until their retry.
+/// These two constants limit that.
+const RETRY_WINDOW: Duration = Duration::from_secs(3_600);
+const RETRY_IDS_MAX: u32 = 10_000;
+
 /// A message ID and the result of the publish that first stored the message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MessageIdRecord {
@@ -131,8 +136,8 @@ impl MessageIds {
     ) {
         match (old_window, new_window) {
             (Some(old_window), Some(_)) => self.valid_from = self.window_start(old_window, now),
-            (_, None) => self.invalidate_all(),
-            (None, Some(_)) => {}
+            (Some(_), None) => self.invalidate_all(),
+            (None, _) => {}
         }
     }
 
@@ -213,11 +218,19 @@ impl<'de> Deserialize<'de> for MessageIds {
 struct Window<'a> {
     owner: Target,
     ids: &'a mut MessageIds,
+    /// `None` for a deleted topic.
     duration: Option<Duration>,
     ids_max: Option<u32>,
 }
 
-impl Window<'_> {
+impl<'a> Window<'a> {
+    fn new(owner: Target, ids: &'a mut MessageIds, duration: Option<Duration>, ids_max: Option<u32>) -> Self {
+        match duration {
+            Some(_) => Self { owner, ids, duration, ids_max },
+            None => Self { owner, ids, duration: Some(RETRY_WINDOW), ids_max: Some(RETRY_IDS_MAX) },
+        }
+    }
+
     fn has_expired_id(&self, now: Millis) -> bool {
         self.ids.next_expiry(self.duration).is_some_and(|at| at <= now)
     }
@@ -237,9 +250,9 @@ impl Window<'_> {
 }
 
 impl Shard {
-    /// Records the ID of a stored message, if the topic or queue has a deduplication window.
+    /// Records the ID of a stored message.
     pub(crate) fn remember_message_id(&mut self, owner: Target, record: MessageIdRecord, ctx: &mut Context) {
-        let Some(mut window) = self.window_of(owner).filter(|window| window.duration.is_some()) else {
+        let Some(mut window) = self.window_of(owner) else {
             return;
         };
         let max = window.ids_max.unwrap_or(u32::MAX).min(ctx.limits.message_ids_max);
@@ -280,12 +293,13 @@ impl Shard {
     fn window_of(&mut self, owner: Target) -> Option<Window<'_>> {
         Some(match owner {
             Target::Topic(id) => {
-                let Topic { message_ids: ids, config, .. } = self.topics.get_mut(&id)?;
-                Window { owner, ids, duration: config.message_id_window, ids_max: config.message_ids_max }
+                let Topic { message_ids: ids, config, is_deleted, .. } = self.topics.get_mut(&id)?;
+                let window = Window::new(owner, ids, config.message_id_window, config.message_ids_max);
+                Window { duration: window.duration.filter(|_| !*is_deleted), ..window }
             }
             Target::Queue(id) => {
                 let Queue { message_ids: ids, config, .. } = self.queues.get_mut(&id)?;
-                Window { owner, ids, duration: config.message_id_window, ids_max: config.message_ids_max }
+                Window::new(owner, ids, config.message_id_window, config.message_ids_max)
             }
         })
     }

@@ -1,11 +1,12 @@
 //! Tests of what happens between routing and a queue: waiting dead letters, delays, duplicates, streams and quorum queues.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use proptest::prelude::*;
 use quorate_machine::{
-    BacklogLimit, DeadLetterRange, KeyHash, MessageOptions, NamespaceSetting, Op, QueueConfig, QueueType,
-    Routing, ShardOp, TopicConfig,
+    Appended, BacklogLimit, DeadLetterRange, KeyHash, MessageOptions, NamespaceSetting, NewMessage, Op,
+    PublishBatch, QueueConfig, QueueType, Routing, ShardOp, TopicConfig,
 };
 use quorate_types::{Reason, SessionId};
 
@@ -49,6 +50,23 @@ impl Host {
         let step = Step { fragment, ..self.driver.step(self.session, publish) };
 
         assert_eq!(common::appended(&self.driver.run_step(&step).0).discarded, []);
+    }
+
+    /// Publishes one message as AMQP does: each queue decides for itself.
+    fn offer(&mut self, topic_name: &str, id: u8) -> Appended {
+        let mut batch = PublishBatch::default();
+        batch.push(&NewMessage {
+            topic: &topic(topic_name),
+            stored: BODY,
+            subject: 0..0,
+            further_subjects: "",
+            options: with_id(&[id]),
+            may_share_outcome: true,
+        });
+
+        let (publishes, fragment) = batch.encode();
+        let step = Step { fragment, ..self.driver.step(self.session, ShardOp::Publish(publishes)) };
+        common::appended(&self.driver.run_step(&step).0).clone()
     }
 
     /// Restarts, lets time pass, and does the work of the leader.
@@ -153,6 +171,71 @@ fn dead_letter_with_a_key_waits_for_a_queue_of_a_compacted_topic() {
     host.driver.run_leader(op).0.unwrap();
 
     assert_eq!(host.driver.queue("source").dead_letters.unmoved, 1);
+}
+
+#[test]
+fn retry_of_a_refused_message_is_confirmed_when_the_full_queue_is_gone() {
+    let mut host = Host::new(TopicConfig { message_id_window: Some(HOUR), ..Default::default() });
+    host.queue("small", "t", limited(1));
+    host.queue("large", "t", limited(100));
+    host.offer("t", 1);
+    assert_ne!(host.offer("t", 2).refused, []);
+
+    host.run(common::delete_queue("small"));
+    let retry = host.offer("t", 2);
+
+    assert!(retry.refused.is_empty() && retry.discarded.is_empty(), "{retry:?}");
+    assert_eq!([host.routed("large"), host.driver.topic_view("t").unrouted], [2, 0]);
+}
+
+#[test]
+fn refused_messages_displace_no_id_and_are_forgotten_after_an_hour() {
+    let mut host = Host::new(TopicConfig {
+        message_id_window: Some(2 * HOUR),
+        message_ids_max: Some(1),
+        ..Default::default()
+    });
+    host.queue("small", "t", limited(1));
+    host.queue("large", "t", limited(100));
+
+    for id in [1, 2, 3, 1, 2, 3] {
+        host.offer("t", id);
+    }
+    assert_eq!(host.routed("large"), 3);
+
+    host.wait(3_600_000);
+    host.offer("t", 2);
+    assert_eq!(host.routed("large"), 4);
+}
+
+#[test]
+fn refusal_in_one_topic_hides_no_message_with_the_same_id_in_another() {
+    let config = TopicConfig { message_id_window: Some(HOUR), ..Default::default() };
+    let mut host = Host::new(config.clone());
+    host.run(common::create_topic("other", config));
+    host.queue("small", "t", limited(1));
+    host.queue("both", "t", limited(100));
+    host.run(common::bind("other", "both", "#"));
+
+    for (topic_name, id) in [("t", 1), ("t", 2), ("other", 2)] {
+        host.offer(topic_name, id);
+    }
+    assert_eq!(host.routed("both"), 3);
+}
+
+#[test]
+fn stream_with_a_new_reader_skips_a_retry() {
+    let mut host = host_with_window(&[(0, 1)], None);
+    host.offer("once", 1);
+    host.offer("once", 2);
+
+    host.queue(
+        "reader",
+        "amq.stream.s",
+        QueueConfig { queue_type: QueueType::StreamReader, ..Default::default() },
+    );
+    host.offer("once", 2);
+    assert_eq!(host.driver.topic_view("amq.stream.s").messages, 2);
 }
 
 #[test]
@@ -334,8 +417,67 @@ fn host_with_destinations(destinations: &[Destination]) -> Host {
     host
 }
 
+/// Has the topic `once`, which deduplicates, between `t` and the destinations. The queue `before` is not behind it.
+fn host_with_window(destinations: &[Destination], retention_age: Option<Duration>) -> Host {
+    let mut host = host_with_destinations(destinations);
+    host.run(common::delete_queue("source"));
+    host.queue("before", "t", QueueConfig::default());
+
+    let config = TopicConfig { message_id_window: Some(HOUR), retention_age, ..Default::default() };
+    host.run(common::create_topic("once", config));
+    host.run(common::create_topic(
+        "amq.stream.s",
+        TopicConfig { retention_age: Some(HOUR), ..Default::default() },
+    ));
+
+    for (from, to) in [("t", "once"), ("once", "dead"), ("dead", "amq.stream.s")] {
+        host.run(ShardOp::BindTopic {
+            from: topic(from),
+            to: topic(to),
+            selectors: vec![common::selector("#")],
+        });
+    }
+    host
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn each_queue_behind_a_window_takes_an_id_once_even_if_others_refuse_it(
+        destinations in prop::collection::vec((0..4usize, 1..4u64), 1..5),
+        retention_age in prop::option::of(Just(HOUR)),
+        steps in prop::collection::vec((any::<bool>(), 0..5u8, 0..8usize), 1..25),
+    ) {
+        let mut host = host_with_window(&destinations, retention_age);
+        let mut taken = vec![BTreeSet::new(); destinations.len()];
+        let mut published = BTreeSet::new();
+        let mut forwarded = 0;
+
+        for (is_forwarded, id, purged) in steps {
+            if purged < destinations.len() {
+                host.run(ShardOp::Purge { queue: queue_name(&format!("q{purged}")), before: None });
+            }
+            for (number, (_, max)) in destinations.iter().enumerate() {
+                if host.driver.queue(&format!("q{number}")).counters.ready < *max {
+                    taken[number].insert(id);
+                }
+            }
+            published.insert(id);
+            forwarded += u64::from(is_forwarded);
+
+            let appended = host.offer(if is_forwarded { "t" } else { "once" }, id);
+            host.wait(1);
+
+            prop_assert_eq!(appended.refused.is_empty(), taken.iter().all(|ids| ids.contains(&id)));
+            prop_assert_eq!(appended.discarded, []);
+            for (number, ids) in taken.iter().enumerate() {
+                prop_assert_eq!(host.routed(&format!("q{number}")), ids.len() as u64);
+            }
+            prop_assert_eq!(host.driver.topic_view("amq.stream.s").messages, published.len() as u64);
+            prop_assert_eq!(host.routed("before"), forwarded);
+        }
+    }
 
     #[test]
     fn retries_keep_all_limits_and_bring_each_dead_letter_everywhere_once(
