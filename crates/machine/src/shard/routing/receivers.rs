@@ -14,7 +14,7 @@ use crate::shard::{MessageIdRecord, MessageIds, Shard, Target};
 /// The destinations of one message behind topics that deduplicate.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Receivers {
-    /// Those that do not have the message yet, each with the ID that it would remember.
+    /// The destinations that lack the message, each with the ID that it would remember.
     new: Vec<(Target, KeyHash)>,
     /// Whether others already have it.
     is_retry: bool,
@@ -51,7 +51,7 @@ impl Shard {
         }
     }
 
-    /// Remembers who has taken a message, unless all have taken it at the first attempt.
+    /// Records the ID in each new receiver, unless all destinations have taken the message at the first attempt.
     pub(super) fn remember_receivers(
         &mut self,
         routing: &RoutingPlan,
