@@ -1,13 +1,12 @@
-#!/usr/bin/env python3
 """Runs random AMQP programs on a server and on RabbitMQ, and prints a minimal program for each difference."""
 
 import argparse
 import sys
 from concurrent.futures import ThreadPoolExecutor, as_completed
 
-from differential.compare import CAREFUL, FAST, compare, is_repeatable, shrink
-from differential.programs import FEATURES, Generator
-from differential.session import Server
+from .differential.compare import CAREFUL, FAST, compare, is_repeatable, shrink
+from .differential.programs import FEATURES, Generator
+from .differential.session import Server
 
 
 def seed_range(text):
@@ -29,14 +28,13 @@ def parse_arguments():
     return parser.parse_args()
 
 
-def check(arguments, seed):
-    """Returns a repeatable difference for this seed, or None."""
-    servers = Server(arguments.reference, arguments.reference_api), Server(arguments.url, arguments.api)
-    program = Generator(seed, arguments.without).program()
+def find_difference(seed, servers, without=(), shrinks=True):
+    """Returns a repeatable difference for this seed, or None. The first of the two servers is RabbitMQ."""
+    program = Generator(seed, without).program()
     difference = compare(program, *servers, FAST) and compare(program, *servers, CAREFUL)
     if not difference:
         return None
-    if not arguments.no_shrink and is_repeatable(minimal := shrink(difference, *servers), *servers):
+    if shrinks and is_repeatable(minimal := shrink(difference, *servers), *servers):
         return minimal
     if is_repeatable(difference, *servers):
         return difference
@@ -46,9 +44,12 @@ def check(arguments, seed):
 
 def main():
     arguments = parse_arguments()
+    servers = Server(arguments.reference, arguments.reference_api), Server(arguments.url, arguments.api)
+
     differing = 0
     with ThreadPoolExecutor(arguments.jobs) as pool:
-        seeds = {pool.submit(check, arguments, seed): seed for seed in arguments.seeds}
+        seeds = {pool.submit(find_difference, seed, servers, arguments.without, not arguments.no_shrink): seed
+                 for seed in arguments.seeds}
         for future in as_completed(seeds):
             if difference := future.result():
                 differing += 1

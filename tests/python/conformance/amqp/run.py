@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Runs AMQP 0-9-1 cases against a server and compares the results with those recorded from RabbitMQ."""
 
 import argparse
@@ -12,14 +11,14 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-sys.dont_write_bytecode = True
-
-from kit.cases import load
-from kit.client import Connection
+from .kit.cases import load
+from .kit.client import Connection
 
 PASSED = "passed"
 FAILED = "failed"
 KNOWN_FAILURE = "known failure"
+
+CASES_DIRECTORY = Path(__file__).parent / "cases"
 
 
 def parse_arguments():
@@ -27,7 +26,7 @@ def parse_arguments():
     parser.add_argument("--url", required=True, help="the server: amqp://USER:PASSWORD@HOST:PORT/VHOST")
     parser.add_argument("--url2", help="another node of the same cluster, for second connections")
     parser.add_argument("--api", help="the management API: http://HOST:PORT")
-    parser.add_argument("--cases", type=Path, default=Path(__file__).parent / "cases", metavar="DIR",
+    parser.add_argument("--cases", type=Path, default=CASES_DIRECTORY, metavar="DIR",
                         help="the directory with the case files")
     parser.add_argument("--known-failures", type=Path, metavar="FILE", help="a list of cases that must fail")
     parser.add_argument("--jobs", type=int, default=4, help="cases to run at the same time (default: 4)")

@@ -1,6 +1,6 @@
 """The protocol header, authentication, tuning, heartbeats and closing a connection."""
 
-from kit import HEARTBEAT, allow, case, encode_frame, encode_table_entries
+from conformance.amqp.kit import HEARTBEAT, allow, case, encode_frame, encode_table_entries
 
 
 @case()

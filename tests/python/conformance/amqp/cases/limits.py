@@ -2,7 +2,7 @@
 
 import time
 
-from kit import BOTH, Field, bodies, case, history
+from conformance.amqp.kit import BOTH, Field, bodies, case, history
 
 
 @case(BOTH)

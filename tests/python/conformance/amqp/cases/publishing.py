@@ -1,6 +1,6 @@
 """Publishing: bodies, properties, mandatory, and publisher confirms."""
 
-from kit import BOTH, Field, allow, bodies, case
+from conformance.amqp.kit import BOTH, Field, allow, bodies, case
 
 
 @case(BOTH)

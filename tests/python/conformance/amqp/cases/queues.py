@@ -1,6 +1,6 @@
 """Declaring, redeclaring, purging and deleting queues; exclusive and auto-delete queues."""
 
-from kit import BOTH, Field, allow, bodies, case, history
+from conformance.amqp.kit import BOTH, Field, allow, bodies, case, history
 
 
 @case()

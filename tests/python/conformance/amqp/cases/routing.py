@@ -1,6 +1,6 @@
 """Bindings and routing: direct, fanout, topic and headers exchanges, exchange bindings, alternates, CC and BCC."""
 
-from kit import BOTH, Field, bodies, case
+from conformance.amqp.kit import BOTH, Field, bodies, case
 
 
 def route_keys(t, exchange_type, binding_keys, routing_keys):

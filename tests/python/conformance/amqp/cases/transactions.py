@@ -1,6 +1,6 @@
 """tx.select, tx.commit and tx.rollback."""
 
-from kit import BOTH, allow, bodies, case, history
+from conformance.amqp.kit import BOTH, allow, bodies, case, history
 
 
 def transactional(t):

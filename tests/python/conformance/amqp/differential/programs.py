@@ -7,7 +7,7 @@ The generator avoids races in RabbitMQ, and situations in which Quorate differs 
 import random
 from typing import NamedTuple
 
-from kit import Field
+from ..kit import Field
 
 from .session import STREAM
 

@@ -5,9 +5,9 @@ import re
 import secrets
 from typing import NamedTuple
 
-from kit import Field
-from kit.api import Api
-from kit.client import Channel, Closed, Connection, ProtocolError
+from ..kit import Field
+from ..kit.api import Api
+from ..kit.client import Channel, Closed, Connection, ProtocolError
 
 SKIPPED = "skipped"  # The result of a step that had nothing to do.
 STREAM = "q8"

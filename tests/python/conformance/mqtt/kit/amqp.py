@@ -1,10 +1,7 @@
 """An AMQP client for the exchange `amq.topic`, built on the client of the AMQP conformance kit."""
 
-import importlib
-import sys
-from pathlib import Path
+from conformance.amqp.kit.client import Connection
 
-AMQP_KIT = Path(__file__).resolve().parents[3] / "amqp/conformance"
 EXCHANGE = "amq.topic"
 
 
@@ -13,7 +10,7 @@ class AmqpClient:
 
     def __init__(self, url, root):
         self.root = root
-        self.connection = _import_client().Connection(url).handshake()
+        self.connection = Connection(url).handshake()
         self.channel = self.connection.channel()
         self.channel.call("confirm.select")
 
@@ -32,10 +29,3 @@ class AmqpClient:
 
     def drop(self):
         self.connection.drop()
-
-
-def _import_client():
-    # Both kits name their package `kit`, so the other one is imported through its directory.
-    if str(AMQP_KIT.parent) not in sys.path:
-        sys.path.append(str(AMQP_KIT.parent))
-    return importlib.import_module(f"{AMQP_KIT.name}.kit.client")

@@ -1,0 +1,1 @@
+"""Conformance kits for any server. They need only Python's standard library."""

@@ -1,0 +1,1 @@
+"""Compares an MQTT server with the specifications and with Mosquitto."""
