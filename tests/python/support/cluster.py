@@ -3,78 +3,34 @@
 import contextlib
 import json
 import os
-import random
 import secrets
-import shutil
 import signal
-import socket
+import ssl
 import subprocess
-import tempfile
-import time
-from pathlib import Path
 
-# The time limit of every wait. It is long because only a failing test uses it up.
-DEADLINE_S = 60
-POLL_INTERVAL_S = 0.1
-LOG_LINES_SHOWN = 15
+from .environment import ENVIRONMENT, quorate_binary
+from .ports import free_ports
+from .waiting import DEADLINE_S, eventually
 
-# This process's environment, without the developer's own settings for Quorate.
-ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("QUORATE_")}
+# The option that lets links connect to this machine.
+ALLOW_LOCAL_LINKS = "--links-allow=127.0.0.1:*"
 
 
-class Failure(Exception):
-    """A check did not hold."""
-
-
-def eventually(check):
-    """Calls `check` until it raises no Failure, and returns its result. After the deadline, raises its last Failure."""
-    deadline = time.monotonic() + DEADLINE_S
-    while True:
-        try:
-            return check()
-        except Failure:
-            if time.monotonic() > deadline:
-                raise
-        time.sleep(POLL_INTERVAL_S)
-
-
-def wait_for_port(port):
-    """Waits until a program listens on a loopback port."""
-    def connect():
-        try:
-            socket.create_connection(("127.0.0.1", port)).close()
-        except OSError as error:
-            raise Failure(f"port {port} is closed: {error}") from None
-
-    eventually(connect)
-
-
-def run_in_new_directory(prefix, check):
-    """Calls `check` with a directory, and returns the exit status. After a Failure, shows the logs and keeps the directory."""
-    directory = Path(tempfile.mkdtemp(prefix=prefix))
-
-    try:
-        check(directory)
-    except Failure as failure:
-        for log in sorted(directory.glob("*.log")):
-            lines = log.read_text(errors="replace").splitlines()
-            print(f"\n-- {log.name}", *lines[-LOG_LINES_SHOWN:], sep="\n")
-
-        print(f"\nFAILED: {failure}\nThe logs and data are in {directory}")
-        return 1
-
-    shutil.rmtree(directory)
-    return 0
+class CommandFailed(AssertionError):
+    """A `quorate` command has failed. `eventually` tries it again."""
 
 
 class Cluster:
     """Three nodes with the administrator `admin`. They run inside a `with` block."""
 
-    def __init__(self, binary, directory, has_tls=False, options=("--worker-threads=1",)):
-        """With `has_tls`, clients need TLS, and can also log in with a certificate or a token."""
+    def __init__(self, directory, options=(), has_tls=False, worker_threads=1):
+        """The options are those of `quorate serve`. If `worker_threads` is None, the nodes choose the number.
+
+        With `has_tls`, clients need TLS, and can also log in with a certificate or a token.
+        """
         self.has_tls = has_tls
-        self.options = options
-        self.binary = binary
+        self.options = [*options, f"--worker-threads={worker_threads}"] if worker_threads else options
+        self.binary = quorate_binary()
         self.directory = directory
         self.password = secrets.token_hex(16)
         self.password_file = directory / "password"
@@ -89,9 +45,13 @@ class Cluster:
         if self.has_tls:
             self.run_offline("token keys --key-file issuer.pem --jwks-file jwks.json")
 
-        for node in self.nodes:
-            node.start()
-        self.wait_until_healthy()
+        with contextlib.ExitStack() as on_failure:
+            for node in self.nodes:
+                node.start()
+                on_failure.callback(node.kill)
+            self.wait_until_healthy()
+            on_failure.pop_all()
+
         return self
 
     def __exit__(self, *_error):
@@ -109,19 +69,22 @@ class Cluster:
         if group["leader"] != node.number:
             self.run(f"cluster transfer-leader {group['id']} --to {node.number}")
 
-        if self._group(namespace)["leader"] != node.number:
-            raise Failure(f"node {node.number} did not become the leader")
+        assert self._group(namespace)["leader"] == node.number, f"node {node.number} did not become the leader"
+
+    def kill_as_leader(self, node, namespace="default"):
+        eventually(lambda: self.make_leader(node, namespace))
+        node.kill()
 
     def balance_leaders(self):
         """Otherwise the nodes move the leader of a new virtual host some seconds later, which restarts its links."""
 
         def check():
             for group in json.loads(self.run("cluster status"))["groups"]:
-                if sum(replica["role"] in ("leader", "follower") for replica in group["replicas"]) != len(self.nodes):
-                    raise Failure(f"a replica is not ready: {group}")
+                ready = [replica for replica in group["replicas"] if replica["role"] in ("leader", "follower")]
+                assert len(ready) == len(self.nodes), f"a replica is not ready: {group}"
 
-            if moves := json.loads(self.run("cluster rebalance"))["leaders"]:
-                raise Failure(f"the leaders still move: {moves}")
+            moves = json.loads(self.run("cluster rebalance"))["leaders"]
+            assert not moves, f"the leaders still move: {moves}"
 
         eventually(check)
 
@@ -129,14 +92,14 @@ class Cluster:
         """Runs a `quorate` command as the administrator, and returns its output."""
         result = self._execute(words, via, stdin)
         if result.returncode != 0:
-            raise Failure(f"`quorate {words}` failed: {result.stderr}{result.stdout}")
+            raise CommandFailed(f"`quorate {words}` failed: {result.stderr}{result.stdout}")
         return result.stdout
 
     def status(self):
         """Returns the status of the cluster, also if it lists problems."""
         result = self._execute("cluster status")
         if not result.stdout:
-            raise Failure(f"`quorate cluster status` failed: {result.stderr}")
+            raise CommandFailed(f"`quorate cluster status` failed: {result.stderr}")
         return json.loads(result.stdout)
 
     def _execute(self, words, via=None, stdin=None):
@@ -151,6 +114,14 @@ class Cluster:
         """Runs a `quorate` command that needs no node in the cluster's directory, and returns its output."""
         command = [self.binary, *words.split()]
         return subprocess.run(command, env=ENVIRONMENT, cwd=self.directory, capture_output=True, text=True, check=True).stdout
+
+    def tls_context(self, certificate=None):
+        """Returns the TLS settings of a client, which presents the certificate with this name."""
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.load_verify_locations(self.directory / "ca.crt")
+        if certificate:
+            context.load_cert_chain(self.directory / f"{certificate}.crt", self.directory / f"{certificate}.key")
+        return context
 
     def _create_certificates(self):
         """Writes certificates and their keys. Nodes with authentication need TLS on the peer port."""
@@ -182,6 +153,7 @@ class Node:
         self.cluster = cluster
         self.number = number
         self.data_directory = cluster.directory / f"node-{number}"
+        self.log = cluster.directory / f"node-{number}.log"
         names = ["client", "peer", "http", "dashboard", "amqp", "mqtt", "management"]
         if cluster.has_tls:
             names += ["amqps", "mqtts"]
@@ -221,7 +193,7 @@ class Node:
                 "--auth-jwt-audience=quorate",
             ]
 
-        with open(directory / f"node-{self.number}.log", "a") as log:
+        with open(self.log, "a") as log:
             self._process = subprocess.Popen(command, env=ENVIRONMENT, stdin=subprocess.PIPE, stdout=log, stderr=log)
 
     def memory_bytes(self):
@@ -240,7 +212,7 @@ class Node:
         try:
             self._process.wait(DEADLINE_S)
         except subprocess.TimeoutExpired:
-            raise Failure(f"node {self.number} did not exit after SIGTERM") from None
+            raise AssertionError(f"node {self.number} did not exit after SIGTERM") from None
 
     @contextlib.contextmanager
     def frozen(self):
@@ -248,8 +220,7 @@ class Node:
         self._process.send_signal(signal.SIGSTOP)
         # On a busy host, the node's threads can run long enough after the signal to serve another request.
         _, status = os.waitpid(self._process.pid, os.WUNTRACED)
-        if not os.WIFSTOPPED(status):
-            raise Failure(f"node {self.number} has exited")
+        assert os.WIFSTOPPED(status), f"node {self.number} has exited"
 
         try:
             yield
@@ -261,11 +232,3 @@ class Node:
         self._process.kill()
         self._process.wait()
         self._process.stdin.close()
-
-
-def free_ports():
-    """Yields free ports below the range of outgoing connections, which could take a port while its node is down."""
-    for port in range(random.randrange(20_000, 30_000), 32_768):
-        with contextlib.suppress(OSError):
-            socket.create_server(("127.0.0.1", port)).close()
-            yield port

@@ -1,4 +1,4 @@
-# Rendered from deploy/helm/quorate by `deploy/checks/run --write`: change the chart, not this file.
+# Rendered from deploy/helm/quorate by `QUORATE_BLESS=1 cargo xtask check deploy`: change the chart, not this file.
 apiVersion: v1
 kind: ConfigMap
 metadata:

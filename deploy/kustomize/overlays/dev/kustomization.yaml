@@ -1,4 +1,4 @@
-# Rendered from deploy/helm/quorate by `deploy/checks/run --write`: change the chart, not this file.
+# Rendered from deploy/helm/quorate by `QUORATE_BLESS=1 cargo xtask check deploy`: change the chart, not this file.
 # Three small nodes that may share one machine.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization

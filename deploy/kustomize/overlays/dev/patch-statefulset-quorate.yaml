@@ -1,4 +1,4 @@
-# Rendered from deploy/helm/quorate by `deploy/checks/run --write`: change the chart, not this file.
+# Rendered from deploy/helm/quorate by `QUORATE_BLESS=1 cargo xtask check deploy`: change the chart, not this file.
 - op: replace
   path: /spec/template/metadata/annotations/checksum~1config
   value: 8a05fc23f1bd030a12e3b267068b0a6b34978c25b5f3e453a88458f2c25f6d28

@@ -1,4 +1,4 @@
-# Rendered from deploy/helm/quorate by `deploy/checks/run --write`: change the chart, not this file.
+# Rendered from deploy/helm/quorate by `QUORATE_BLESS=1 cargo xtask check deploy`: change the chart, not this file.
 - op: replace
   path: /spec/template/metadata/annotations/checksum~1config
   value: 03a67e65e3862f3fa113dd9a7ca096eac40d34053d39b7d9f87e6503fedffd1b

@@ -1,14 +1,11 @@
-"""Starts the RabbitMQ with which random programs are compared."""
+"""Starts the RabbitMQ that the tests compare with Quorate, or migrate to it."""
 
 import contextlib
 import os
-import shutil
-import signal
-import subprocess
-import time
 from typing import NamedTuple
 
-from cluster import Failure, free_ports
+from support.ports import free_ports
+from support.program import Program
 
 START_TIMEOUT_S = 120
 
@@ -21,9 +18,6 @@ class Reference(NamedTuple):
 @contextlib.contextmanager
 def rabbitmq(directory):
     """Runs `rabbitmq-server` from the PATH on the loopback interface, with its files in the directory."""
-    if not shutil.which("rabbitmq-server"):
-        raise Failure("rabbitmq-server 4.2 is not on the PATH; conda-forge has a package")
-
     ports = free_ports()
     amqp, api, distribution, epmd = (next(ports) for _ in range(4))
     (directory / "enabled_plugins").write_text("[rabbitmq_management].")
@@ -44,16 +38,10 @@ def rabbitmq(directory):
         "RABBITMQ_NODENAME": "reference@localhost",
     }
 
-    log = directory / "rabbitmq.log"
-    with contextlib.ExitStack() as stack, open(log, "w") as output:
-        # RabbitMQ would otherwise start epmd as a daemon, which outlives the test.
-        for program in ["epmd", "rabbitmq-server"]:
-            process = subprocess.Popen(program, env=environment, stdout=output, stderr=output, start_new_session=True)
-            stack.callback(os.killpg, process.pid, signal.SIGKILL)
-
-        deadline = time.monotonic() + START_TIMEOUT_S
-        while "completed with" not in log.read_text():
-            if time.monotonic() > deadline:
-                raise Failure("RabbitMQ did not start")
-            time.sleep(0.2)
+    # RabbitMQ would otherwise start epmd as a daemon, which outlives the test.
+    with (
+        Program(["epmd"], directory / "epmd", env=environment),
+        Program(["rabbitmq-server"], directory / "rabbitmq", env=environment) as server,
+    ):
+        server.wait_for_line("completed with", START_TIMEOUT_S)
         yield Reference(f"amqp://127.0.0.1:{amqp}/", f"http://127.0.0.1:{api}")

@@ -9,27 +9,27 @@ import re
 import shutil
 import signal
 import subprocess
-from pathlib import Path
 
-from cluster import DEADLINE_S, Failure
+import pytest
 
-ROOT = Path(__file__).resolve().parents[2]
+from support.environment import ROOT
+from support.text import code_blocks
+from support.waiting import DEADLINE_S
+
 DOCUMENTED_URL = "amqp://localhost"
+GUIDES = [page for page in sorted((ROOT / "docs/guides").glob("*.md")) if "python" in dict(code_blocks(page.read_text()))]
 
 
-def check_guides(cluster):
+@pytest.mark.parametrize("page", GUIDES, ids=lambda page: page.name)
+def test_guide_shows_real_output(cluster, page):
     """All guides share a virtual host, as they do for a reader, so each needs its own names."""
-    setup = blocks_of(ROOT / "docs/README.md", cluster)
-
-    for page in sorted((ROOT / "docs/guides").glob("*.md")):
-        blocks = blocks_of(page, cluster)
-        if any(language == "python" for language, _ in blocks):
-            run_guide(setup + blocks, cluster)
-            print(f"{page.name} shows real output")
+    run_guide(blocks_of(ROOT / "docs/README.md", cluster) + blocks_of(page, cluster), cluster)
 
 
-def check_getting_started(cluster):
+@pytest.mark.needs("go")
+def test_getting_started_shows_real_output(start_cluster, cleanup):
     """Builds the page's Go program with the dependencies of the Go example, and runs each `go run` command."""
+    cluster = cleanup.enter_context(start_cluster())
     blocks = blocks_of(ROOT / "docs/getting-started.md", cluster)
     directory = cluster.directory / "getting-started"
     directory.mkdir()
@@ -42,15 +42,11 @@ def check_getting_started(cluster):
     commands = re.findall(r"^go run \.(.*)$", "".join(text for _, text in blocks), re.MULTILINE)
     outputs = [text for language, text in blocks if language == "text"]
     for arguments, expected in zip(commands, outputs, strict=True):
-        compare(first_lines([directory / "program", *arguments.split()], expected.count("\n")), expected)
-
-    print("getting-started.md shows real output")
+        assert first_lines([directory / "program", *arguments.split()], expected.count("\n")) == expected
 
 
 def blocks_of(page, cluster):
-    """Returns the language and the text of each code block."""
-    text = page.read_text().replace(DOCUMENTED_URL, cluster.nodes[1].url)
-    return re.findall(r"^```(\S+)\n(.*?)^```$", text, re.DOTALL | re.MULTILINE)
+    return code_blocks(page.read_text().replace(DOCUMENTED_URL, cluster.nodes[1].url))
 
 
 def run_guide(blocks, cluster):
@@ -66,10 +62,10 @@ def run_guide(blocks, cluster):
             for words in re.findall(r"^quorate (.*)$", text, re.MULTILINE):
                 cluster.run(words)
         elif language == "text":
-            compare(printed, text)
+            assert printed == text
             printed = ""
 
-    compare(printed, "")
+    assert printed == ""
     variables["connection"].close()
 
 
@@ -83,15 +79,10 @@ def first_lines(command, count):
             process.kill()
 
 
-def compare(printed, expected):
-    if printed != expected:
-        raise Failure(f"an example printed:\n{printed}The page shows:\n{expected}")
-
-
 @contextlib.contextmanager
 def deadline(example):
     def give_up(*_signal):
-        raise Failure(f"this example did not finish:\n{example}")
+        pytest.fail(f"this example did not finish:\n{example}")
 
     signal.signal(signal.SIGALRM, give_up)
     signal.alarm(DEADLINE_S)

@@ -5,90 +5,94 @@ import contextlib
 import json
 import re
 import subprocess
+import sys
 import time
 import urllib.error
 import urllib.request
-from pathlib import Path
 
 import pika
+import pytest
 
-from cluster import DEADLINE_S, ENVIRONMENT, Failure, eventually, free_ports
-from failover import COMMANDS
-from logins import publish_as
+from support.environment import ENVIRONMENT, ROOT, quorate_binary
+from support.ports import free_ports
+from support.program import Program
+from support.text import assert_line_with
+from support.user import EVERYTHING
+from support.waiting import DEADLINE_S, eventually
 
-ROOT = Path(__file__).resolve().parents[2]
+from .clients import length, publish_as
+
 FINAL_STAGE = (ROOT / "deploy/docker/Dockerfile").read_text().rpartition("\nFROM ")[2].replace("\\\n", "")
 
 APP = {"RABBITMQ_DEFAULT_USER": "app", "RABBITMQ_DEFAULT_PASS": "short", "RABBITMQ_DEFAULT_VHOST": "shop"}
-ALL = {"configure": ".*", "write": ".*", "read": ".*"}
 START_S_MAX = 1
 # A busy machine delays some starts. A slow start in the code delays all.
 START_ATTEMPTS = 40
 
 
-def check_image(binary, directory):
-    check_ports(Container(binary, directory, "ports"))
-    check_closed_without_credentials(Container(binary, directory, "closed"))
-    check_default_user(Container(binary, directory, "user"))
-    check_definitions(Container(binary, directory, "definitions"))
-    check_guest_without_authentication(Container(binary, directory, "open"))
-    check_start_time(binary, directory)
+@pytest.fixture
+def container(tmp_path):
+    return Container(tmp_path, "node")
 
 
-def check_ports(container):
+def test_only_the_ports_for_clients_are_public(container):
     listen = json.loads(container.run([*container.command, "--print-config", "--output=json"]).stdout)["listen"]
-    expect("the public ports", (listen["amqp"], listen["management"]), ("0.0.0.0:5672", "0.0.0.0:15672"))
-    expect("the MQTT port", listen["mqtt"], "0.0.0.0:1883")
-    expect("the peer port", listen["peer"], "127.0.0.1:7421")
+    assert (listen["amqp"], listen["management"]) == ("0.0.0.0:5672", "0.0.0.0:15672"), "the public ports"
+    assert listen["mqtt"] == "0.0.0.0:1883", "the MQTT port"
+    assert listen["peer"] == "127.0.0.1:7421", "the peer port"
 
     # A node checks that its ports are protected before it opens the data directory, and binds them afterwards.
     stopped = container.run([*container.command, "--data-dir=/dev/null/data"])
-    expect_text(stopped.stderr, "DATA_DIR_UNUSABLE")
+    assert_line_with(stopped.stderr, "DATA_DIR_UNUSABLE")
 
 
-def check_closed_without_credentials(container):
-    with container.started({"RABBITMQ_DEFAULT_USER": "app", "RABBITMQ_DEFAULT_PASS": ""}) as process:
-        expect("the failure of a node without users", process.wait(DEADLINE_S) != 0, True)
-    expect_text(container.log.read_text(), "RABBITMQ_DEFAULT_USER and RABBITMQ_DEFAULT_PASS")
+def test_node_starts_only_with_a_password(container):
+    with container.started({"RABBITMQ_DEFAULT_USER": "app", "RABBITMQ_DEFAULT_PASS": ""}) as node:
+        assert node.wait() != 0, "the failure of a node without users"
+    assert_line_with(container.log.read_text(), "RABBITMQ_DEFAULT_USER and RABBITMQ_DEFAULT_PASS")
 
     with container.ready({"RABBITMQ_DEFAULT_PASS": "guest"}):
         container.connect("guest", "guest").close()
-        expect_text(container.log.read_text(), "WARN", 'RABBITMQ_DEFAULT_PASS is "guest"')
+        assert_line_with(container.log.read_text(), "WARN", 'RABBITMQ_DEFAULT_PASS is "guest"')
 
 
-def check_default_user(container):
+def test_default_user_is_created_once_and_keeps_its_messages(container):
     with container.ready(APP):
         publish_with_example(container)
-        expect_refused(lambda: container.connect("app", "wrong", "shop"))
-        expect_refused(lambda: container.connect("guest", "guest"))
+        with pytest.raises(pika.exceptions.AMQPConnectionError):
+            container.connect("app", "wrong", "shop")
+        with pytest.raises(pika.exceptions.AMQPConnectionError):
+            container.connect("guest", "guest")
 
-        expect("the API", container.http("/api/whoami", "app:short"), 200)
-        expect("the API with a wrong password", container.http("/api/whoami", "app:wrong"), 401)
-        expect("the dashboard", container.http("/"), 200)
-        expect("the health checks", container.health(), [0, 0])
-    expect("the health checks of a stopped node", 0 in container.health(), False)
+        assert container.http("/api/whoami", "app:short") == 200, "the API"
+        assert container.http("/api/whoami", "app:wrong") == 401, "the API with a wrong password"
+        assert container.http("/") == 200, "the dashboard"
+        assert container.health() == [0, 0], "the health checks"
+    assert 0 not in container.health(), "the health checks of a stopped node"
 
     for variables in [APP, {}, {**APP, "RABBITMQ_DEFAULT_PASS": "changed"}]:
         with container.ready(variables), container.connect("app", "short", "shop") as connection:
-            expect("the messages after a restart", message_count(connection, "jobs"), 1)
-            expect_refused(lambda: container.connect("app", "changed", "shop"))
+            assert length(connection.channel(), "jobs") == 1, "the messages after a restart"
+            with pytest.raises(pika.exceptions.AMQPConnectionError):
+                container.connect("app", "changed", "shop")
 
 
-def check_definitions(container):
+def test_definitions_are_imported_before_the_node_is_ready(container):
     file = container.log.with_suffix(".json")
     variables = {"QUORATE_DEFINITIONS_FILE": str(file), "RABBITMQ_DEFAULT_PASS": "guest"}
     definitions = {
         "vhosts": [{"name": "shop"}],
         "users": [{"name": "guest", "password": "guest", "tags": ["administrator"]}],
-        "permissions": [{"user": "guest", "vhost": "shop", **ALL}],
+        "permissions": [{"user": "guest", "vhost": "shop", **EVERYTHING}],
         "queues": [{"name": "jobs", "vhost": "shop", "durable": True}],
     }
 
     file.write_text(json.dumps({"queues": [{"name": "jobs", "vhost": "mistyped"}]}))
     with container.started(variables):
-        eventually(lambda: expect_text(container.log.read_text(), "the definitions have not been imported", "mistyped"))
-        expect("the health checks before the import", 0 in container.health(), False)
-        expect_refused(lambda: container.connect("guest", "guest"))
+        eventually(lambda: assert_line_with(container.log.read_text(), "the definitions have not been imported", "mistyped"))
+        assert 0 not in container.health(), "the health checks before the import"
+        with pytest.raises(pika.exceptions.AMQPConnectionError):
+            container.connect("guest", "guest")
 
         file.write_text(json.dumps(definitions))
         container.wait_until_ready()
@@ -101,20 +105,20 @@ def check_definitions(container):
     limit = {"vhost": "shop", "name": "limit", "pattern": "", "definition": {"max-length": 1}}
     file.write_text(json.dumps({**definitions, "policies": [limit]}))
     with container.ready(variables), container.connect("guest", "guest", "shop") as connection:
-        expect("the messages after a restart with a lower limit", message_count(connection, "jobs"), 2)
-        expect_text(container.log.read_text(), "kept the existing definitions")
+        assert length(connection.channel(), "jobs") == 2, "the messages after a restart with a lower limit"
+        assert_line_with(container.log.read_text(), "kept the existing definitions")
 
 
-def check_guest_without_authentication(container):
+def test_guest_manages_a_node_without_authentication(container):
     with container.ready({"QUORATE_AUTH": "false"}):
-        expect("a new virtual host", container.http("/api/vhosts/shop", "guest:guest", {}), 201)
-        expect("the permissions of guest", container.http("/api/permissions/shop/guest", "guest:guest", ALL), 201)
+        assert container.http("/api/vhosts/shop", "guest:guest", {}) == 201, "a new virtual host"
+        assert container.http("/api/permissions/shop/guest", "guest:guest", EVERYTHING) == 201, "the permissions of guest"
 
 
-def check_start_time(binary, directory):
+def test_first_confirm_arrives_within_a_second_of_the_start(tmp_path):
     """The client runs in this process, so that the time does not include the start of another Python."""
     for attempt in range(START_ATTEMPTS):
-        container = Container(binary, directory, f"start-{attempt}")
+        container = Container(tmp_path, f"start-{attempt}")
         started = time.monotonic()
         with container.ready(APP), container.connect("app", "short", "shop") as connection:
             publish_as("app", connection)
@@ -123,39 +127,20 @@ def check_start_time(binary, directory):
         if elapsed < START_S_MAX:
             print(f"the image's command replaces RabbitMQ: an application had its first confirm after {elapsed:.2f} s")
             return
-    raise Failure(f"an application had its first confirm only after {elapsed:.2f} s")
+    pytest.fail(f"an application had its first confirm only after {elapsed:.2f} s")
 
 
 def publish_with_example(container):
     url = f"amqp://app:short@127.0.0.1:{container.ports['amqp']}/shop"
-    result = container.run([*COMMANDS["python"], "publish", "jobs", "1", url])
-    expect("the application's output", result.stdout + result.stderr, "confirmed 1\n")
-
-
-def message_count(connection, queue):
-    return connection.channel().queue_declare(queue, passive=True).method.message_count
-
-
-def expect(what, actual, expected):
-    if actual != expected:
-        raise Failure(f"{what}: expected {expected!r}, got {actual!r}")
-
-
-def expect_text(text, *parts):
-    if not any(all(part in line for part in parts) for line in text.splitlines()):
-        raise Failure(f"no line has {parts}:\n{text}")
-
-
-def expect_refused(connect):
-    with contextlib.suppress(pika.exceptions.AMQPConnectionError):
-        connect().close()
-        raise Failure("a login was accepted")
+    result = container.run([sys.executable, ROOT / "examples/amqp/python/example.py", "publish", "jobs", "1", url])
+    assert result.stdout + result.stderr == "confirmed 1\n", "the application's output"
 
 
 class Container:
     """One node with the command and the environment of the image. Its data outlives each start."""
 
-    def __init__(self, binary, directory, name):
+    def __init__(self, directory, name):
+        binary = quorate_binary()
         files = {target: ROOT / source for source, target in re.findall(r"^COPY (\w\S+) (\S+)$", FINAL_STAGE, re.M)}
         files["/quorate"] = binary
 
@@ -174,21 +159,14 @@ class Container:
         self.directory.mkdir()
         (self.directory / "sh").symlink_to(binary)
         self.log = directory / f"{name}.log"
-        self.stdout = self.directory / "stdout"
+        self.stdout = directory / f"{name}.out"
 
-    @contextlib.contextmanager
     def started(self, variables):
         """Runs the node inside a `with` block, and then kills it."""
         local = {f"QUORATE_LISTEN_{name.upper()}": f"127.0.0.1:{port}" for name, port in self.ports.items()}
         environment = self.environment | local | {"QUORATE_DATA_DIR": str(self.directory / "data")} | variables
 
-        with open(self.log, "w") as log, open(self.stdout, "w") as stdout:
-            process = subprocess.Popen(self.command, env=environment, stdout=stdout, stderr=log)
-        try:
-            yield process
-        finally:
-            process.kill()
-            process.wait()
+        return Program(self.command, self.directory, env=environment)
 
     @contextlib.contextmanager
     def ready(self, variables):
@@ -198,7 +176,7 @@ class Container:
 
     def wait_until_ready(self):
         """Waits for the same line as Testcontainers."""
-        eventually(lambda: expect_text(self.stdout.read_text(), "Server startup complete"))
+        eventually(lambda: assert_line_with(self.stdout.read_text(), "Server startup complete"))
 
     def run(self, command, variables=None):
         environment = self.environment | (variables or {})

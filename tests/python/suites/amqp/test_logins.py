@@ -1,74 +1,26 @@
 """Logs in on the port with TLS: with a password, a client certificate and tokens."""
 
-import ssl
 import time
 
-import pika
+import pytest
 from pika.credentials import ExternalCredentials, PlainCredentials
+from pika.exceptions import AMQPConnectionError
 
-from cluster import DEADLINE_S, Failure, eventually
+from support.text import assert_line_with
+from support.waiting import DEADLINE_S, eventually
 
-
-def check_logins(cluster):
-    node = cluster.nodes[1]
-
-    publish_as("admin", connect(node, PlainCredentials("admin", cluster.password)))
-    publish_as("admin", connect(node, ExternalCredentials(), certificate="admin"))
-    expect_error("a wrong password", lambda: connect(node, PlainCredentials("admin", "wrong")))
-    expect_error("a certificate without a user", lambda: connect(node, ExternalCredentials(), certificate="stranger"))
-    expect_error("no certificate", lambda: connect(node, ExternalCredentials()))
-
-    check_tokens(cluster, node)
-    eventually(lambda: check_audit_log(cluster, node))
-    print("passwords, certificates and tokens work over TLS")
+from .clients import connect_with_tls, publish_as
 
 
-def check_tokens(cluster, node):
-    def token(user, valid, more_options=""):
-        options = f"--key-file issuer.pem --issuer ops --audience quorate --subject {user} --role admin --valid {valid}"
-        return cluster.run_offline(f"token create {options}{more_options}").strip()
-
-    short = token("ann", "5s")
-    renewed = connect(node, PlainCredentials("ignored", short))
-    renewed.update_secret(token("ann", "1h"), "renewal")
-    expiring = connect(node, PlainCredentials("ignored", short))
-
-    expect_error("a forged token", lambda: connect(node, PlainCredentials("ann", token("ann", "1h")[:-8] + "A" * 8)))
-    expect_error("an expired token", lambda: idle(expiring))
-
-    publish_as("ann", renewed)
-    expect_error("the token of another user", lambda: renewed.update_secret(token("bob", "1h"), "takeover"))
-
-    large = token("system:serviceaccount:shop:ann", "1h", f" --role {'r' * 235}" * 50)
-    revoked = connect(node, PlainCredentials("ignored", large))
-    (cluster.directory / "jwks.json").write_text("")
-    expect_error("a token whose key was removed", lambda: idle(revoked))
+@pytest.fixture(scope="module")
+def cluster(start_cluster):
+    with start_cluster(has_tls=True) as cluster:
+        yield cluster
 
 
-def check_audit_log(cluster, node):
-    lines = (cluster.directory / f"node-{node.number}.log").read_text().splitlines()
-    if not any("create_queue" in line and "default/from-ann" in line for line in lines):
-        raise Failure("the audit log lacks the declaration of a queue")
-
-
-def connect(node, credentials, certificate=None, virtual_host="/"):
-    directory = node.cluster.directory
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.load_verify_locations(directory / "ca.crt")
-    if certificate:
-        context.load_cert_chain(directory / f"{certificate}.crt", directory / f"{certificate}.key")
-
-    host, port = node.addresses["amqps"].split(":")
-    options = pika.SSLOptions(context, host)
-    return pika.BlockingConnection(pika.ConnectionParameters(host, int(port), virtual_host, credentials, ssl_options=options))
-
-
-def publish_as(user, connection):
-    """The node refuses the message unless the connection belongs to the user."""
-    channel = connection.channel()
-    channel.confirm_delivery()
-    channel.queue_declare(f"from-{user}")
-    channel.basic_publish("", f"from-{user}", b"hello", pika.BasicProperties(user_id=user), mandatory=True)
+@pytest.fixture
+def node(cluster):
+    return cluster.nodes[1]
 
 
 def idle(connection):
@@ -77,9 +29,58 @@ def idle(connection):
         connection.process_data_events(time_limit=1)
 
 
-def expect_error(what, action):
-    try:
-        action()
-    except pika.exceptions.AMQPConnectionError:
-        return
-    raise Failure(f"{what} was accepted")
+def token(cluster, user, valid, more_options=""):
+    options = f"--key-file issuer.pem --issuer ops --audience quorate --subject {user} --role admin --valid {valid}"
+    return cluster.run_offline(f"token create {options}{more_options}").strip()
+
+
+def test_password_is_accepted(cluster, node):
+    publish_as("admin", connect_with_tls(node, PlainCredentials("admin", cluster.password)))
+
+
+def test_certificate_is_accepted(node):
+    publish_as("admin", connect_with_tls(node, ExternalCredentials(), certificate="admin"))
+
+
+def test_wrong_password_is_refused(node):
+    with pytest.raises(AMQPConnectionError):
+        connect_with_tls(node, PlainCredentials("admin", "wrong"))
+
+
+@pytest.mark.parametrize("certificate", ["stranger", None])
+def test_external_login_needs_the_certificate_of_a_user(certificate, node):
+    with pytest.raises(AMQPConnectionError):
+        connect_with_tls(node, ExternalCredentials(), certificate)
+
+
+def test_forged_token_is_refused(cluster, node):
+    with pytest.raises(AMQPConnectionError):
+        connect_with_tls(node, PlainCredentials("ann", token(cluster, "ann", "1h")[:-8] + "A" * 8))
+
+
+def test_connection_ends_with_its_token_unless_the_same_user_renews_it(cluster, node):
+    short = token(cluster, "ann", "5s")
+    renewed = connect_with_tls(node, PlainCredentials("ignored", short))
+    renewed.update_secret(token(cluster, "ann", "1h"), "renewal")
+    expiring = connect_with_tls(node, PlainCredentials("ignored", short))
+
+    with pytest.raises(AMQPConnectionError):
+        idle(expiring)
+
+    publish_as("ann", renewed)
+    eventually(lambda: assert_line_with(node.log.read_text(), "create_queue", "default/from-ann"))
+
+    with pytest.raises(AMQPConnectionError):
+        renewed.update_secret(token(cluster, "bob", "1h"), "takeover")
+
+
+def test_large_token_works_until_its_key_is_removed(cluster, node, cleanup):
+    large = token(cluster, "system:serviceaccount:shop:ann", "1h", f" --role {'r' * 235}" * 50)
+    connection = connect_with_tls(node, PlainCredentials("ignored", large))
+
+    keys = cluster.directory / "jwks.json"
+    cleanup.callback(keys.write_text, keys.read_text())
+    keys.write_text("")
+
+    with pytest.raises(AMQPConnectionError):
+        idle(connection)

@@ -4,7 +4,6 @@ On the way, the command and two leaders are killed, and the links lose their con
 allow.
 """
 
-import base64
 import collections
 import contextlib
 import itertools
@@ -17,10 +16,14 @@ import urllib.parse
 import urllib.request
 
 import pika
+import pytest
 
-from cluster import DEADLINE_S, ENVIRONMENT, Failure, eventually
-from failover import kill_as_leader
-from reference import rabbitmq
+from support.cluster import ALLOW_LOCAL_LINKS
+from support.environment import ENVIRONMENT
+from support.user import basic_login
+from support.waiting import DEADLINE_S, eventually
+
+from .rabbitmq import rabbitmq
 
 ADMIN_PASSWORD = "not/for@the:log"
 APP = pika.PlainCredentials("webshop", "webshop-password")
@@ -50,8 +53,16 @@ POLICIES = {
     "operator-policies/shop/cap": {"pattern": "^full$", "definition": {"delivery-limit": 1, "message-ttl": 10**8}},
 }
 
+pytestmark = [pytest.mark.slow, pytest.mark.needs("rabbitmq-server")]
 
-def check_migration(cluster):
+
+@pytest.fixture(scope="module")
+def cluster(start_cluster):
+    with start_cluster(ALLOW_LOCAL_LINKS) as cluster:
+        yield cluster
+
+
+def test_migration_under_traffic_loses_no_message(cluster):
     with rabbitmq(cluster.directory) as reference, contextlib.ExitStack() as stack:
         source = Source(reference)
         ledger = Ledger()
@@ -93,8 +104,9 @@ def check_migration(cluster):
         publish_once(old, ledger, later=3)
         publisher.stop()
         command.wait_for("blocked")
-        if json.loads(cluster.run("queue describe later -p shop"))["ready"] > 0:
-            raise Failure("the command has moved delayed messages, whose delay then starts again")
+        assert json.loads(cluster.run("queue describe later -p shop"))["ready"] == 0, (
+            "the command has moved delayed messages, whose delay then starts again"
+        )
 
         step("Cutting the blocked links, and killing the leader")
         for _ in range(3):
@@ -109,10 +121,10 @@ def check_migration(cluster):
 
         start(consume, new, ["parked"])
         eventually(ledger.check)
-        if source.policies() != policies:
-            raise Failure(f"RabbitMQ's policies were not restored: {source.policies()}")
-        if "quorate-migrate" in cluster.run("link list -p shop") + cluster.run("policy list -p shop"):
-            raise Failure("the migration has left a link or a policy in Quorate")
+        assert source.policies() == policies, f"RabbitMQ's policies were not restored: {source.policies()}"
+        assert "quorate-migrate" not in cluster.run("link list -p shop") + cluster.run("policy list -p shop"), (
+            "the migration has left a link or a policy in Quorate"
+        )
         check_no_password(cluster)
         print(ledger.summary())
 
@@ -122,15 +134,16 @@ def step(text):
 
 
 def fail_over(cluster, node):
-    kill_as_leader(cluster, node, "shop")
+    cluster.kill_as_leader(node, "shop")
     node.start()
     cluster.wait_until_healthy()
 
 
 def check_no_password(cluster):
     for log in [*cluster.directory.glob("node-*.log"), cluster.directory / "migrate.log"]:
-        if any(form in log.read_text() for form in (ADMIN_PASSWORD, urllib.parse.quote(ADMIN_PASSWORD, safe=""))):
-            raise Failure(f"{log.name} contains RabbitMQ's password")
+        assert not any(form in log.read_text() for form in (ADMIN_PASSWORD, urllib.parse.quote(ADMIN_PASSWORD, safe=""))), (
+            f"{log.name} contains RabbitMQ's password"
+        )
 
 
 class Source:
@@ -141,7 +154,7 @@ class Source:
         self.address = urllib.parse.urlsplit(reference.url).netloc
 
     def call(self, method, path, body=None):
-        headers = {"Authorization": f"Basic {base64.b64encode(b'guest:guest').decode()}", "Content-Type": "application/json"}
+        headers = {"Authorization": basic_login("guest", "guest"), "Content-Type": "application/json"}
         request = urllib.request.Request(f"{self.api_url}/api/{path}", body and json.dumps(body).encode(), headers, method=method)
         with urllib.request.urlopen(request, timeout=DEADLINE_S) as response:
             return json.loads(response.read() or "null")
@@ -167,27 +180,26 @@ class Source:
         return self.call("GET", "policies") + self.call("GET", "operator-policies")
 
     def check_has_statistics(self):
-        if not all("messages" in queue for queue in self.call("GET", "queues")):
-            raise Failure("RabbitMQ has no statistics of some queues")
+        assert all("messages" in queue for queue in self.call("GET", "queues")), "RabbitMQ has no statistics of some queues"
 
     def check_limits_lifted(self):
         expected = {"delivery-limit": 10**9, "max-length-bytes": 10**9, "message-ttl": 10**8}
         found = self.call("GET", "queues/shop/full")["effective_policy_definition"]
-        if found != expected:
-            raise Failure(f"the queue 'full' has the policy {found}, and not {expected}")
+        assert found == expected, f"the queue 'full' has the policy {found}, and not {expected}"
 
     def check_limit_exceeded(self):
         """Without the migration's policies, the queue would have dropped a message by now."""
         redeliveries = self.call("GET", "queues/shop/full").get("message_stats", {}).get("redeliver", 0)
-        if redeliveries < 3:
-            raise Failure(f"the queue 'full' has redelivered only {redeliveries} messages")
+        assert redeliveries >= 3, f"the queue 'full' has redelivered only {redeliveries} messages"
 
     def close_link_of_full_queue(self):
         for consumer in self.call("GET", "consumers/shop"):
             if consumer["queue"]["name"] == "full" and consumer["channel_details"]:
                 with contextlib.suppress(urllib.error.HTTPError):
-                    return self.call("DELETE", f"connections/{urllib.parse.quote(consumer['channel_details']['connection_name'])}")
-        raise Failure("no link consumes the queue 'full'")
+                    return self.call(
+                        "DELETE", f"connections/{urllib.parse.quote(consumer['channel_details']['connection_name'])}"
+                    )
+        raise AssertionError("no link consumes the queue 'full'")
 
 
 class Command:
@@ -232,16 +244,14 @@ class Command:
 
     def wait_for(self, text):
         def check():
-            if text not in self.output():
-                raise Failure(f"the command has not printed {text!r}")
+            assert text in self.output(), f"the command has not printed {text!r}"
 
         eventually(check)
 
     def wait_for_success(self):
         with contextlib.suppress(subprocess.TimeoutExpired):
             self._process.wait(3 * DEADLINE_S)
-        if self._process.returncode != 0:
-            raise Failure(f"the command has the exit status {self._process.returncode}")
+        assert self._process.returncode == 0, f"the command has the exit status {self._process.returncode}"
 
 
 class Ledger:
@@ -277,15 +287,13 @@ class Ledger:
 
     def wait_for_arrivals(self, count):
         def check():
-            if sum(body.startswith("orders") for body in self.arrived) < count:
-                raise Failure(f"fewer than {count} orders have arrived")
+            assert sum(body.startswith("orders") for body in self.arrived) >= count, f"fewer than {count} orders have arrived"
 
         eventually(check)
 
     def check(self):
         missing = collections.Counter(body.split()[0] for body in set(self.confirmed) - set(self.arrived))
-        if missing or self.faults:
-            raise Failure(f"missing messages by queue: {dict(missing)}; wrong messages: {self.faults[:3]}")
+        assert not missing and not self.faults, f"missing messages by queue: {dict(missing)}; wrong messages: {self.faults[:3]}"
 
     def summary(self):
         twice = len(self.arrived) - len(set(self.arrived))

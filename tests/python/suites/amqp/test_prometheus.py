@@ -2,19 +2,20 @@
 
 import contextlib
 import json
-import os
 import re
-import subprocess
 import time
-from pathlib import Path
 from urllib.parse import urlencode
 from urllib.request import urlopen
 
 import pika
+import pytest
 
-from cluster import DEADLINE_S, Failure, eventually, free_ports
+from support.environment import ROOT
+from support.ports import free_ports
+from support.program import Program
+from support.waiting import DEADLINE_S, eventually
 
-ALERTS = Path(__file__).resolve().parents[2] / "deploy/helm/quorate/files/alerts.yaml"
+ALERTS = ROOT / "deploy/helm/quorate/files/alerts.yaml"
 JOBS = {
     "quorate": {},
     "per-object": {"metrics_path": "/metrics/per-object"},
@@ -22,7 +23,9 @@ JOBS = {
 }
 
 # RabbitMQ's dashboard joins each series with the identity of its node.
-IDENTITY = '* on(instance, job) group_left(rabbitmq_cluster, rabbitmq_node) rabbitmq_identity_info{rabbitmq_endpoint="aggregated"}'
+IDENTITY = (
+    '* on(instance, job) group_left(rabbitmq_cluster, rabbitmq_node) rabbitmq_identity_info{rabbitmq_endpoint="aggregated"}'
+)
 
 BODY = b"x" * 500
 BEHIND_AFTER_S = 60
@@ -71,6 +74,8 @@ NODE_CONDITIONS = [
     "histogram_quantile(0.99, quorate_fsync_seconds_bucket) > 0",
 ]
 
+pytestmark = [pytest.mark.slow, pytest.mark.needs("prometheus")]
+
 
 class Prometheus:
     """A server that runs inside a `with` block. It scrapes every second, and its alerts fire without their waiting times."""
@@ -91,14 +96,17 @@ class Prometheus:
         }
         (directory / "prometheus.yml").write_text(json.dumps(config))
 
-        command = ["prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=tsdb", f"--web.listen-address={self.address}"]
-        with open(directory / "prometheus.log", "w") as log:
-            self._process = subprocess.Popen(command, cwd=directory, stdout=log, stderr=log)
+        command = [
+            "prometheus",
+            "--config.file=prometheus.yml",
+            "--storage.tsdb.path=tsdb",
+            f"--web.listen-address={self.address}",
+        ]
+        self._server = Program(command, directory / "prometheus", cwd=directory)
         return self
 
     def __exit__(self, *_error):
-        self._process.kill()
-        self._process.wait()
+        self._server.stop()
 
     def query(self, expression):
         """Returns the labels and the value of each series."""
@@ -110,13 +118,13 @@ class Prometheus:
 
         def check():
             actual = {labels.get(label): value for labels, value in self.query(expression)}
-            if actual != (expected if label else {None: expected}):
-                raise Failure(f"{expression} is {actual}, but should be {expected}")
+            assert actual == (expected if label else {None: expected}), f"{expression} is {actual}, but should be {expected}"
 
         eventually(check)
 
 
-def check_prometheus(cluster):
+def test_series_and_alerts_stay_exact_while_leaders_change(cluster, pytestconfig):
+    """The steps form one test, because each depends on the counters that the earlier steps have left."""
     cluster.run("namespace create shop")
 
     with Prometheus(cluster) as prometheus:
@@ -127,7 +135,8 @@ def check_prometheus(cluster):
 
         check_totals(prometheus)
         check_queue_alerts(prometheus)
-        check_dashboard_file(prometheus)
+        if dashboard := pytestconfig.getoption("rabbitmq_dashboard"):
+            check_dashboard(prometheus, dashboard.read_text())
         check_rates_while_leaders_move(cluster, prometheus, channel)
         check_own_alerts(prometheus)
         check_failover(cluster, prometheus)
@@ -201,11 +210,8 @@ def check_queue_alerts(prometheus):
     print("prometheus: RabbitMQ's alerts find the right queues")
 
 
-def check_dashboard_file(prometheus):
-    """Runs every query of the dashboard in $RABBITMQ_DASHBOARD. Each must have a result."""
-    if "RABBITMQ_DASHBOARD" not in os.environ:
-        return
-
+def check_dashboard(prometheus, dashboard):
+    """Runs every query of RabbitMQ's dashboard. Each must have a result."""
     [(labels, _), *_] = prometheus.query("rabbitmq_identity_info")
     variables = {
         "rabbitmq_cluster": labels["rabbitmq_cluster"],
@@ -214,7 +220,6 @@ def check_dashboard_file(prometheus):
         "__rate_interval": "1m",
         "__range": "5m",
     }
-    dashboard = Path(os.environ["RABBITMQ_DASHBOARD"]).read_text()
 
     # Only Prometheus 3 stores the bounds of buckets in the dashboard's form, such as 1e+06.
     def in_both_forms(bound):
@@ -225,8 +230,8 @@ def check_dashboard_file(prometheus):
 
     def check():
         queries = [re.sub(r"\$(\w+)", lambda match: variables[match[1]], json.loads(text)) for text in expressions]
-        if empty := [query for query in queries if not prometheus.query(query)]:
-            raise Failure("these queries of the dashboard have no result:\n" + "\n".join(empty))
+        empty = [query for query in queries if not prometheus.query(query)]
+        assert not empty, "these queries of the dashboard have no result:\n" + "\n".join(empty)
 
     eventually(check)
     print(f"prometheus: all {len(expressions)} queries of the dashboard file have a result")
@@ -250,8 +255,9 @@ def check_rates_while_leaders_move(cluster, prometheus, channel):
 
     seconds = int(time.monotonic() - started_at) - 5
     [(_, peak)] = prometheus.query(f"max_over_time(sum(rate({received}[4s]) {IDENTITY})[{seconds}s:1s])")
-    if not STEADY_RATE / 4 < peak < STEADY_RATE * 1.2:
-        raise Failure(f"the highest rate is {peak}, but the publisher has sent up to {STEADY_RATE} messages per second")
+    assert STEADY_RATE / 4 < peak < STEADY_RATE * 1.2, (
+        f"the highest rate is {peak}, but the publisher has sent up to {STEADY_RATE} messages per second"
+    )
     print(f"prometheus: the highest rate during three changes of the leader is {peak:.1f}, with a limit of {STEADY_RATE}")
 
 
@@ -260,8 +266,8 @@ def check_own_alerts(prometheus):
     prometheus.expect(f'count(time() - rabbitmq_queue_head_message_timestamp{{queue="delay"}} > {BEHIND_AFTER_S + 3})', 1)
     prometheus.expect('count(ALERTS{alertname="QuorateQueueBehind"}) by (queue)', {"stalled": 1, "orphaned": 1}, "queue")
 
-    if wrong := prometheus.query('last_over_time(ALERTS{queue=~"delay|short-delay|work|audit"}[1h])'):
-        raise Failure(f"alerts have fired for healthy queues: {wrong}")
+    wrong = prometheus.query('last_over_time(ALERTS{queue=~"delay|short-delay|work|audit"}[1h])')
+    assert not wrong, f"alerts have fired for healthy queues: {wrong}"
     print("prometheus: Quorate's alerts fire for the stalled queues, and not for the delay queues")
 
 
@@ -271,13 +277,12 @@ def check_failover(cluster, prometheus):
     total = sum(MESSAGES.values())
 
     def check_others():
-        if (actual := sum(map(messages_on, others))) != total:
-            raise Failure(f"the remaining nodes report {actual} messages instead of {total}")
+        actual = sum(map(messages_on, others))
+        assert actual == total, f"the remaining nodes report {actual} messages instead of {total}"
 
     with old_leader.frozen():
         eventually(check_others)
-    if messages_on(old_leader) != 0:
-        raise Failure("the old leader and the new leader both report the queues")
+    assert messages_on(old_leader) == 0, "the old leader and the new leader both report the queues"
 
     cluster.wait_until_healthy()
     max(cluster.nodes, key=messages_on).kill()
@@ -302,4 +307,4 @@ def fetch(address, path):
         with urlopen(f"http://{address}{path}", timeout=DEADLINE_S) as response:
             return response.read().decode()
     except OSError as error:
-        raise Failure(f"cannot fetch {path} from {address}: {error}") from None
+        raise AssertionError(f"cannot fetch {path} from {address}: {error}") from None

@@ -10,8 +10,13 @@ import statistics
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from cluster import DEADLINE_S, Failure, Node, eventually, free_ports
-from slow_network import SlowNetwork
+import pytest
+
+from support.cluster import Node
+from support.ports import free_ports
+from support.waiting import DEADLINE_S, eventually
+
+from .slow_network import SlowNetwork
 
 ROUND_TRIP_S = 0.08
 BYTES_PER_SECOND = 100_000_000 / 8
@@ -34,24 +39,28 @@ BACKLOG_MESSAGE_BYTES = 4_000
 # The number of messages that one `quorate publish` sends, which this process holds in memory.
 BACKLOG_BATCH = 10_000
 
+pytestmark = pytest.mark.slow
 
-def check_standby(cluster, backlog_mb):
+
+@pytest.fixture(scope="module")
+def cluster(cluster):
     cluster.balance_leaders()
-    ratio = measure_frozen_standby(cluster)
+    return cluster
 
-    backlog_bytes = build_backlog(cluster, backlog_mb * 1_000_000)
+
+def test_frozen_standby_does_not_slow_confirms_down(cluster):
+    assert measure_frozen_standby(cluster) >= FROZEN_RATIO_MIN
+
+
+def test_standby_catches_up_and_follows_over_a_slow_network(cluster, pytestconfig):
+    backlog_bytes = build_backlog(cluster, pytestconfig.getoption("backlog_mb") * 1_000_000)
     standby = new_standby(cluster, len(cluster.nodes) + ROUNDS + 1)
     network = SlowNetwork(standby.addresses["peer"], ROUND_TRIP_S, BYTES_PER_SECOND)
     standby.options.append(f"--advertise-peer={network.address}")
 
     with joined(cluster, standby):
         catch_up(cluster, network, backlog_bytes)
-        lag_s = measure_lag(cluster)
-
-    if ratio < FROZEN_RATIO_MIN:
-        raise Failure("a frozen standby slows the confirms down")
-    if lag_s >= LAG_MAX_S:
-        raise Failure("the standby lags too much")
+        assert measure_lag(cluster) < LAG_MAX_S
 
 
 def measure_frozen_standby(cluster):
@@ -93,8 +102,9 @@ def catch_up(cluster, network, backlog_bytes):
     ideal_s = backlog_bytes / BYTES_PER_SECOND
 
     while standby_lag_s(cluster) >= LAG_MAX_S:
-        if time.monotonic() - started_at > CATCH_UP_FACTOR_MAX * ideal_s + DEADLINE_S:
-            raise Failure(f"the standby has not caught up after receiving {network.to_target.carried_bytes / 1e6:,.0f} MB")
+        assert time.monotonic() - started_at <= CATCH_UP_FACTOR_MAX * ideal_s + DEADLINE_S, (
+            f"the standby has not caught up after receiving {network.to_target.carried_bytes / 1e6:,.0f} MB"
+        )
         confirm_rate(cluster, ROUND_S, MESSAGES_PER_SECOND)
 
     carried_bytes = network.to_target.carried_bytes
@@ -103,8 +113,7 @@ def catch_up(cluster, network, backlog_bytes):
         f"and received {carried_bytes / 1e6:,.0f} MB; the network needs {ideal_s:.0f} s for the backlog alone",
         flush=True,
     )
-    if carried_bytes < backlog_bytes:
-        raise Failure("the backlog did not pass the slow network")
+    assert carried_bytes >= backlog_bytes, "the backlog did not pass the slow network"
 
 
 def measure_lag(cluster):
@@ -118,9 +127,11 @@ def measure_lag(cluster):
             time.sleep(SAMPLE_INTERVAL_S)
 
     rate = load.result()
-    print(f"at {rate:,.0f} messages/s, the median lag is {statistics.median(lags):.3f} s and the longest {max(lags):.3f} s", flush=True)
-    if rate < LOAD_RATIO_MIN * MESSAGES_PER_SECOND:
-        raise Failure(f"the cluster did not confirm {MESSAGES_PER_SECOND:,} messages/s")
+    print(
+        f"at {rate:,.0f} messages/s, the median lag is {statistics.median(lags):.3f} s and the longest {max(lags):.3f} s",
+        flush=True,
+    )
+    assert rate >= LOAD_RATIO_MIN * MESSAGES_PER_SECOND, f"the cluster did not confirm {MESSAGES_PER_SECOND:,} messages/s"
     return max(lags)
 
 
@@ -155,13 +166,11 @@ def confirm_rate(cluster, seconds, rate=None):
 def standby_lag_s(cluster):
     """The lag according to the status. Infinite if it is unknown."""
     standby = next((node for node in cluster.status()["nodes"] if node["standby"]), None)
-    if standby is None:
-        raise Failure("the standby has not joined")
+    assert standby is not None, "the standby has not joined"
 
     lag_ms = standby["standby_lag_ms"]
     return math.inf if lag_ms is None else lag_ms / 1000
 
 
 def require_caught_up(cluster):
-    if standby_lag_s(cluster) >= LAG_MAX_S:
-        raise Failure("the standby has not caught up")
+    assert standby_lag_s(cluster) < LAG_MAX_S, "the standby has not caught up"

@@ -1,5 +1,5 @@
 # Checks that each alert fires under its condition and not in a healthy cluster. Run with `promtool test rules alerts_test.yaml`.
-rule_files: [../helm/quorate/files/alerts.yaml]
+rule_files: [../../../../deploy/helm/quorate/files/alerts.yaml]
 evaluation_interval: 1m
 tests:
   # A healthy cluster, with the namespace label that Kubernetes adds.

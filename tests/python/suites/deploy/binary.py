@@ -1,40 +1,44 @@
-"""Runs the `quorate` binary under test: `$QUORATE_BIN`, or the one that cargo builds."""
+"""Runs commands of the `quorate` binary that need no cluster."""
 
 import functools
-import json
-import os
+import pathlib
 import re
 import subprocess
+import tempfile
+import tomllib
 
-import render
-
-ROOT = render.DEPLOY.parent
-
-
-@functools.cache
-def path():
-    configured = os.environ.get("QUORATE_BIN")
-    if configured:
-        return configured
-    build = ["cargo", "build", "--quiet", "--locked", "--package", "quorate-cli", "--message-format=json"]
-    built = subprocess.run(build, cwd=ROOT, capture_output=True, text=True)
-    if built.returncode:
-        raise RuntimeError(f"cargo build failed: {built.stderr}")
-    messages = [json.loads(line) for line in built.stdout.splitlines() if line.startswith("{")]
-    return [m["executable"] for m in messages if m.get("executable")][-1]
+from support.environment import ENVIRONMENT, quorate_binary
+from support.waiting import DEADLINE_S
 
 
 def run(*arguments, environment=None):
-    """Runs the binary without inherited QUORATE_* variables. Returns its exit status and its combined output."""
-    inherited = {n: v for n, v in os.environ.items() if not n.startswith("QUORATE_")}
-    process = subprocess.run(
-        [path(), *arguments], env=inherited | (environment or {}), capture_output=True, text=True, timeout=60
-    )
-    return process.returncode, process.stdout + process.stderr
+    variables = ENVIRONMENT | (environment or {})
+    return subprocess.run([quorate_binary(), *arguments], env=variables, capture_output=True, text=True, timeout=DEADLINE_S)
 
 
 @functools.cache
 def settings():
     """Returns the environment variables that `serve`, `health` and the client commands accept."""
-    texts = [run(*command)[1] for command in [("serve", "--help"), ("options",), ("health", "--help")]]
+    texts = [run(*command).stdout for command in [("serve", "--help"), ("options",), ("health", "--help")]]
     return set(re.findall(r"\[env:\s+(\w+)", "\n".join(texts)))
+
+
+def effective_config(environment, config=None, arguments=()):
+    """Runs `quorate serve --print-config`. Returns the exit status, the warnings and errors, and the effective configuration."""
+    with tempfile.TemporaryDirectory() as directory:
+        if config is not None:
+            file = pathlib.Path(directory, "quorate.toml")
+            file.write_text(config)
+            arguments = [*arguments, "--config", str(file)]
+        result = run("serve", "--print-config", *arguments, environment=environment)
+
+    status = result.returncode
+    output = result.stdout + result.stderr
+    errors = [line for line in output.splitlines() if line.startswith(("warning:", "error:"))]
+    return status, errors, tomllib.loads(result.stdout) if status == 0 and not errors else output
+
+
+def assert_command(words):
+    """Asserts that the binary accepts a command and its flags, by running it with --help."""
+    result = run(*words, "--help")
+    assert result.returncode == 0, f"quorate {' '.join(words)}: {result.stderr}"

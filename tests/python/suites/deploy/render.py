@@ -11,12 +11,14 @@ from dataclasses import dataclass, field
 import helm_python
 import yaml
 
-DEPLOY = pathlib.Path(__file__).resolve().parent.parent
+from support.environment import ROOT
+
+DEPLOY = ROOT / "deploy"
 CHART = DEPLOY / "helm" / "quorate"
 KUSTOMIZE = DEPLOY / "kustomize"
 RELEASE = "quorate"
 NAMESPACE = "quorate"
-HEADER = "# Rendered from deploy/helm/quorate by `deploy/checks/run --write`: change the chart, not this file.\n"
+HEADER = "# Rendered from deploy/helm/quorate by `QUORATE_BLESS=1 cargo xtask check deploy`: change the chart, not this file.\n"
 
 
 @dataclass

@@ -8,10 +8,12 @@ import pathlib
 import re
 import struct
 import subprocess
-import sys
-import unittest
 
-import render
+import pytest
+
+from support.environment import ROOT
+
+from . import render
 
 # The program header that names the dynamic loader (System V ABI, chapter 5).
 PT_INTERP = 3
@@ -32,22 +34,22 @@ def build_command(path):
     return command.split()
 
 
-class Static(unittest.TestCase):
-    def test_readme_and_dockerfile_use_the_same_build_command(self):
-        documented = build_command(render.DEPLOY / "README.md")
-        self.assertEqual(documented, build_command(render.DEPLOY / "docker" / "Dockerfile"))
-        self.assertIn("+crt-static", " ".join(documented))
-
-    @unittest.skipUnless(sys.platform == "linux", "this is not Linux: no ELF file was checked")
-    def test_dynamic_binary_is_recognized(self):
-        self.assertTrue(needs_loader("/bin/sh"))
-
-    @unittest.skipUnless(os.environ.get("QUORATE_STATIC_BIN"), "QUORATE_STATIC_BIN is not set: no static binary was checked")
-    def test_binary_is_static_and_runs(self):
-        path = render.DEPLOY.parent / os.environ["QUORATE_STATIC_BIN"]
-        self.assertFalse(needs_loader(path), f"{path} is linked dynamically; was RUSTFLAGS set?")
-        self.assertIn("quorate", subprocess.run([path, "--version"], capture_output=True, text=True).stdout)
+def test_readme_and_dockerfile_use_the_same_build_command():
+    documented = build_command(render.DEPLOY / "README.md")
+    assert documented == build_command(render.DEPLOY / "docker" / "Dockerfile")
+    assert "+crt-static" in " ".join(documented)
 
 
-if __name__ == "__main__":
-    unittest.main()
+@pytest.mark.needs("linux")
+def test_dynamic_binary_is_recognized():
+    assert needs_loader("/bin/sh")
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(
+    not os.environ.get("QUORATE_STATIC_BIN"), reason="QUORATE_STATIC_BIN is not set: no static binary was checked"
+)
+def test_binary_is_static_and_runs():
+    path = ROOT / os.environ["QUORATE_STATIC_BIN"]
+    assert not needs_loader(path), f"{path} is linked dynamically; was RUSTFLAGS set?"
+    assert "quorate" in subprocess.run([path, "--version"], capture_output=True, text=True).stdout

@@ -7,7 +7,7 @@ import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import NamedTuple
 
-from cluster import Failure, eventually
+from support.waiting import eventually
 
 
 class Request(NamedTuple):
@@ -62,8 +62,7 @@ class Receiver(ThreadingHTTPServer):
         """Returns the first `count` requests."""
 
         def check():
-            if len(self.requests) < count:
-                raise Failure(f"{len(self.requests)} of {count} requests have arrived")
+            assert len(self.requests) >= count, f"{len(self.requests)} of {count} requests have arrived"
             return self.requests[:count]
 
         return eventually(check)

@@ -7,12 +7,14 @@ import asyncio
 import base64
 import hashlib
 import json
-import resource
 import secrets
 import struct
 import time
 
-from cluster import DEADLINE_S, Failure, eventually
+import pytest
+
+from support.environment import raise_file_limit
+from support.waiting import DEADLINE_S, eventually
 
 CLIENT_BYTES_MAX = 48 << 10
 FAN_OUT_S_MAX = 2
@@ -26,27 +28,32 @@ RETRY_AFTER_S = 0.5
 
 CONNECT, CONNACK, PUBLISH, PUBACK, SUBSCRIBE, SUBACK = 0x10, 0x20, 0x32, 0x40, 0x82, 0x90
 
-
-def raise_file_limit():
-    """Call this before the nodes start, because they inherit the limit."""
-    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+pytestmark = [pytest.mark.slow, pytest.mark.needs("linux")]
 
 
-def check_crowd(cluster, count):
-    devices = [Device(cluster, number) for number in range(WARM_UP_CLIENTS + count)]
+@pytest.fixture(scope="module")
+def cluster(start_cluster):
+    raise_file_limit()
+    with start_cluster(worker_threads=None) as cluster:
+        yield cluster
+
+
+def test_crowd_stays_within_the_limits_of_memory_and_time(cluster, pytestconfig):
+    devices = [Device(cluster, number) for number in range(WARM_UP_CLIENTS + pytestconfig.getoption("devices"))]
     create_users(cluster, devices)
     eventually(lambda: cluster.make_leader(cluster.nodes[0]))
 
     results = asyncio.run(measure(cluster, devices))
     for name, value, limit in results:
         print(f"{name:<48}{value:>9.2f}  (at most {limit})")
-    if missed := [name for name, value, limit in results if value > limit]:
-        raise Failure("over the limit: " + "; ".join(missed))
+    missed = [name for name, value, limit in results if value > limit]
+    assert not missed, "over the limit: " + "; ".join(missed)
 
 
 def create_users(cluster, devices):
-    cluster.run(r"role put device publish,consume,configure --topic-permission amq.topic ^(all|up\.{client_id})$ ^(all|down\.{client_id})$")
+    cluster.run(
+        r"role put device publish,consume,configure --topic-permission amq.topic ^(all|up\.{client_id})$ ^(all|down\.{client_id})$"
+    )
 
     users = [{"name": device.name, "password_hash": device.password_hash(), "roles": ["device"]} for device in devices]
     cluster.run("definitions import -", stdin=json.dumps({"users": users}))
@@ -69,7 +76,9 @@ async def measure(cluster, devices):
     connections = sum(device.connections for device in others)
 
     victim.kill()
-    reconnect_s = await wait_for("the devices to return", lambda: all(device.is_ready and device.node is not victim for device in moved))
+    reconnect_s = await wait_for(
+        "the devices to return", lambda: all(device.is_ready and device.node is not victim for device in moved)
+    )
     await send_to_all(devices)
 
     return [
@@ -91,8 +100,7 @@ async def wait_for(what, condition):
     """Returns the seconds until the condition holds."""
     started = time.monotonic()
     while not condition():
-        if time.monotonic() - started > DEADLINE_S:
-            raise Failure(f"timed out waiting for {what}")
+        assert time.monotonic() - started <= DEADLINE_S, f"timed out waiting for {what}"
         await asyncio.sleep(0.01)
     return time.monotonic() - started
 

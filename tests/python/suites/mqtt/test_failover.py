@@ -4,15 +4,19 @@ Each client subscribes once, in a persistent session, and publishes numbers to i
 "received N". Every confirmed number must arrive.
 """
 
-import contextlib
+import signal
+import sys
 from pathlib import Path
 
-from cluster import Failure, eventually
-from dev import running
+import pytest
+
+from support import tools
+from support.program import Program
+from support.waiting import eventually
 
 HERE = Path(__file__).resolve().parent
 COMMANDS = {
-    "paho-mqtt": [HERE / "../../examples/mqtt/.venv/bin/python", "-u", HERE / "clients/client.py"],
+    "paho-mqtt": [sys.executable, "-u", HERE / "clients/client.py"],
     "paho-go": [HERE / "clients/client"],
     "mqtt.js": ["node", HERE / "clients/client.mjs"],
 }
@@ -20,46 +24,48 @@ COMMANDS = {
 # The messages that each client must publish after each kill.
 PROGRESS = 50
 
-
-def check_failover(cluster):
-    addresses = [node.addresses["mqtt"] for node in cluster.nodes]
-
-    with contextlib.ExitStack() as stack:
-        outputs = {name: cluster.directory / f"{name}.out" for name in COMMANDS}
-        for name, command in COMMANDS.items():
-            output = stack.enter_context(open(outputs[name], "w"))
-            stack.enter_context(running([*command, cluster.password, *addresses], cluster.directory / f"{name}.log", stdout=output))
-
-        wait_for_progress(outputs)
-        for node in cluster.nodes:
-            node.kill()
-            wait_for_progress(outputs)
-            node.start()
-            cluster.wait_until_healthy()
-
-        for name, output in outputs.items():
-            confirmed = numbers(output, "confirmed")
-            eventually(lambda: expect_received(name, confirmed, output))
-            print(f"{name} received all {len(confirmed)} confirmed messages while each node was killed")
+pytestmark = [pytest.mark.slow, pytest.mark.needs("go", "node-20", "chromium")]
 
 
-def numbers(output, word):
-    # The last line may be incomplete.
-    *lines, _ = output.read_text().split("\n")
-    return {int(line.split()[1]) for line in lines if line.startswith(word)}
+@pytest.fixture
+def clients(cluster, tmp_path, cleanup):
+    tools.build("go", HERE / "clients")
+    arguments = [cluster.password, *(node.addresses["mqtt"] for node in cluster.nodes)]
+
+    return [
+        cleanup.enter_context(Program([*command, *arguments], tmp_path / name, stop_signal=signal.SIGTERM))
+        for name, command in COMMANDS.items()
+    ]
 
 
-def wait_for_progress(outputs):
-    wanted = {name: len(numbers(output, "confirmed")) + PROGRESS for name, output in outputs.items()}
+def test_libraries_lose_no_message_while_each_node_is_killed(cluster, clients):
+    wait_for_progress(clients)
+    for node in cluster.nodes:
+        node.kill()
+        wait_for_progress(clients)
+        node.start()
+        cluster.wait_until_healthy()
+
+    for client in clients:
+        confirmed = confirmed_by(client)
+        eventually(lambda: check_received(client, confirmed))
+        print(f"{client.name} received all {len(confirmed)} confirmed messages")
+
+
+def confirmed_by(client):
+    return set(client.numbers("confirmed"))
+
+
+def wait_for_progress(clients):
+    targets = {client: len(confirmed_by(client)) + PROGRESS for client in clients}
 
     def check():
-        for name, output in outputs.items():
-            if len(numbers(output, "confirmed")) < wanted[name]:
-                raise Failure(f"{name} does not continue")
+        for client, target in targets.items():
+            assert len(confirmed_by(client)) >= target, f"{client.name} does not continue"
 
     eventually(check)
 
 
-def expect_received(name, confirmed, output):
-    if missing := confirmed - numbers(output, "received"):
-        raise Failure(f"{name} lost {len(missing)} confirmed messages; the first is {min(missing)}")
+def check_received(client, confirmed):
+    missing = confirmed - set(client.numbers("received"))
+    assert not missing, f"{client.name} lost {len(missing)} confirmed messages; the first is {min(missing)}"

@@ -4,10 +4,10 @@ import re
 import subprocess
 import sys
 
-from cluster import Failure, free_ports, wait_for_port
-from dev import dev_cluster, running
+import pytest
 
-TEST_TIMEOUT_S = 60
+from support.ports import free_ports, wait_for_port
+from support.program import Program
 
 # The scripts set these variables only when they run as programs, and then run all tests in one process.
 RUN_ONE_TEST = """
@@ -25,54 +25,52 @@ os._exit(not result.wasSuccessful())
 # The tests that Quorate fails, with the reason. Mosquitto 2.0 fails them too.
 EXPLAINED = {
     "client_test.test_subscribe_failure": "It needs a server that forbids test/nosubscribe, and `quorate dev` has no users",
-    "client_test5.test_subscribe_failure": "The same",
+    "client_test5.test_subscribe_failure": "It needs a server that forbids test/nosubscribe, and `quorate dev` has no users",
     "client_test5.test_server_topic_alias": "Aliases towards clients are optional, and Quorate sends none",
     "client_test5.test_server_keep_alive": "It needs a server that lowers the keep-alive to 60 s, and Quorate accepts any",
     "client_test5.test_flow_control2": "It exceeds the server's receive maximum, and Quorate sets none",
 }
 
+pytestmark = [pytest.mark.slow, pytest.mark.needs("mosquitto")]
 
-def check_interoperability(binary, checkout, directory):
-    tests = checkout / "interoperability"
+
+def pytest_generate_tests(metafunc):
+    if checkout := metafunc.config.getoption("paho_checkout"):
+        scripts = [checkout / "interoperability" / name for name in ("client_test.py", "client_test5.py")]
+        names = [f"{script.stem}.{test}" for script in scripts for test in re.findall(r"def (test\w+)", script.read_text())]
+    else:
+        names = [pytest.param("all", marks=pytest.mark.skip("Paho's tests did not run, because --paho-checkout is not given"))]
+
+    metafunc.parametrize("name", names)
+
+
+@pytest.fixture(scope="module")
+def mosquitto_port(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("mosquitto")
     port = next(free_ports())
     (directory / "mosquitto.conf").write_text(f"listener {port} 127.0.0.1\nallow_anonymous true\n")
-    unexplained = []
 
-    with running(["mosquitto", "-c", directory / "mosquitto.conf"], directory / "mosquitto.log"):
+    with Program(["mosquitto", "-c", directory / "mosquitto.conf"], directory / "mosquitto"):
         wait_for_port(port)
-
-        with dev_cluster(binary, directory) as addresses:
-            ports = [int(addresses["mqtt"][0].rpartition(":")[2]), port]
-            print(f"{'test':50}{'Quorate':9}Mosquitto")
-
-            for module in ("client_test", "client_test5"):
-                for test in re.findall(r"def (test\w+)", (tests / f"{module}.py").read_text()):
-                    name = f"{module}.{test}"
-                    ours, theirs = run_test(tests, module, test, ports, directory)
-                    print(f"{name:50}{ours:9}{theirs:11}{EXPLAINED.get(name, '')}", flush=True)
-
-                    if ours != "passed" and name not in EXPLAINED:
-                        unexplained.append(name)
-
-    if unexplained:
-        raise Failure(f"these tests failed without an explanation: {', '.join(unexplained)}")
+        yield port
 
 
-def run_test(tests, module, test, ports, directory):
-    """Runs the test against all servers at the same time, and returns their results."""
-    processes = []
-    for port in ports:
-        with open(directory / f"{module}.{test}.{port}.txt", "w") as log:
-            command = [sys.executable, "-B", "-c", RUN_ONE_TEST, module, test, str(port)]
-            processes.append(subprocess.Popen(command, cwd=tests, stdout=log, stderr=log))
+def test_paho_test_passes(dev_urls, mosquitto_port, name, tmp_path, pytestconfig):
+    def start(server, port):
+        command = [sys.executable, "-B", "-c", RUN_ONE_TEST, *name.split("."), str(port)]
+        return Program(command, tmp_path / server, cwd=pytestconfig.getoption("paho_checkout") / "interoperability")
 
-    return [result_of(process) for process in processes]
+    with start("quorate", dev_urls["mqtt"][0].rpartition(":")[2]) as ours, start("mosquitto", mosquitto_port) as theirs:
+        result = result_of(ours)
+        print(f"{name}: {result} with Quorate, {result_of(theirs)} with Mosquitto")
+
+    if result != "passed" and name in EXPLAINED:
+        pytest.xfail(EXPLAINED[name])
+    assert result == "passed"
 
 
-def result_of(process):
+def result_of(program):
     try:
-        return "failed" if process.wait(TEST_TIMEOUT_S) else "passed"
+        return "failed" if program.wait() else "passed"
     except subprocess.TimeoutExpired:
-        process.kill()
-        process.wait()
         return "hung"

@@ -1,51 +1,83 @@
 """Logs in on the port with TLS, directly and over WebSocket: with a password, a client certificate and a token."""
 
-import ssl
 from urllib.parse import quote
 
-from cluster import Failure, eventually
-from conformance.kit.client import Client, Closed, Refused, payloads
-from conformance.kit.transport import Options
-from conformance.kit.wire import MQTT_5
+import pytest
+
+from conformance.mqtt.kit.client import Client, Closed, Refused, payloads
+from conformance.mqtt.kit.transport import Options
+from conformance.mqtt.kit.wire import MQTT_5
+from support.waiting import eventually
 
 BAD_LOGIN = "CONNACK 0x86"
 NOT_AUTHORIZED = "CONNACK 0x87"
 
 
-def check_logins(cluster):
-    cluster.run("namespace create shop")
-    token = cluster.run_offline("token create --key-file issuer.pem --issuer ops --audience quorate --subject ann --role admin")
+@pytest.fixture(scope="module")
+def cluster(start_cluster):
+    with start_cluster(has_tls=True) as cluster:
+        cluster.run("namespace create shop")
+        yield cluster
 
-    for scheme in ("mqtts", "wss"):
-        def connect(user="", password="", certificate=None, origin=None):
-            return open_client(cluster, scheme, user, password, certificate, origin).connect()
 
-        exchange_message(connect("admin", cluster.password), connect(certificate="admin"))
-        exchange_message(eventually(lambda: retry(connect, "shop:admin", cluster.password)), connect("shop:", token.strip()))
+@pytest.fixture(scope="module")
+def token(cluster):
+    return cluster.run_offline(
+        "token create --key-file issuer.pem --issuer ops --audience quorate --subject ann --role admin"
+    ).strip()
 
-        expect_refusal("a wrong password", BAD_LOGIN, lambda: connect("admin", "wrong"))
-        expect_refusal("a forged token", BAD_LOGIN, lambda: connect("ann", token.strip()[:-8] + "A" * 8))
-        expect_refusal("a certificate without a user", BAD_LOGIN, lambda: connect(certificate="stranger"))
-        expect_refusal("no credentials", BAD_LOGIN, connect)
-        expect_refusal("a missing virtual host", NOT_AUTHORIZED, lambda: connect("missing:admin", cluster.password))
 
-    # A browser presents its certificate for any page.
+@pytest.fixture(params=["mqtts", "wss"])
+def connect(request, cluster):
+    def connect(user="", password="", certificate=None, origin=None):
+        login = f"{quote(user, safe='')}:{password}@" if user else ""
+        url = f"{request.param}://{login}{cluster.nodes[1].addresses['mqtts']}"
+        return Client(url, MQTT_5, "logins", "", Options(cluster.tls_context(certificate), origin)).connect()
+
+    return connect
+
+
+def test_password_and_certificate_are_accepted(cluster, connect):
+    exchange_message(connect("admin", cluster.password), connect(certificate="admin"))
+
+
+def test_password_and_token_are_accepted_for_another_virtual_host(cluster, token, connect):
+    exchange_message(eventually(lambda: retry(connect, "shop:admin", cluster.password)), connect("shop:", token))
+
+
+def test_wrong_password_is_refused(connect):
+    with raises_refusal(BAD_LOGIN):
+        connect("admin", "wrong")
+
+
+def test_forged_token_is_refused(token, connect):
+    with raises_refusal(BAD_LOGIN):
+        connect("ann", token[:-8] + "A" * 8)
+
+
+def test_certificate_without_a_user_is_refused(connect):
+    with raises_refusal(BAD_LOGIN):
+        connect(certificate="stranger")
+
+
+def test_client_without_credentials_is_refused(connect):
+    with raises_refusal(BAD_LOGIN):
+        connect()
+
+
+def test_missing_virtual_host_is_refused(cluster, connect):
+    with raises_refusal(NOT_AUTHORIZED):
+        connect("missing:admin", cluster.password)
+
+
+@pytest.mark.parametrize("connect", ["wss"], indirect=True)
+def test_foreign_page_can_use_a_password_but_no_certificate(cluster, connect):
+    """A browser presents its certificate for any page."""
     page = "https://other.example"
-    expect_refusal("the certificate for a foreign page", BAD_LOGIN, lambda: connect(certificate="admin", origin=page))
+
+    with raises_refusal(BAD_LOGIN):
+        connect(certificate="admin", origin=page)
     connect("admin", cluster.password, origin=page).disconnect()
-
-    print("passwords, certificates and tokens work over TLS and WebSocket")
-
-
-def open_client(cluster, scheme, user, password, certificate, origin):
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.load_verify_locations(cluster.directory / "ca.crt")
-    if certificate:
-        context.load_cert_chain(cluster.directory / f"{certificate}.crt", cluster.directory / f"{certificate}.key")
-
-    login = f"{quote(user, safe='')}:{password}@" if user else ""
-    url = f"{scheme}://{login}{cluster.nodes[1].addresses['mqtts']}"
-    return Client(url, MQTT_5, "logins", "", Options(context, origin))
 
 
 def retry(connect, *login):
@@ -53,7 +85,7 @@ def retry(connect, *login):
     try:
         return connect(*login)
     except Refused as refusal:
-        raise Failure(refusal) from None
+        raise AssertionError(refusal) from None
 
 
 def exchange_message(publisher, subscriber):
@@ -62,17 +94,10 @@ def exchange_message(publisher, subscriber):
     subscriber.subscribe("~/a")
     publisher.publish("~/a", payload)
 
-    if payloads([subscriber.message()]) != [payload]:
-        raise Failure("the message has changed")
+    assert payloads([subscriber.message()]) == [payload], "the message has changed"
     publisher.disconnect()
     subscriber.disconnect()
 
 
-def expect_refusal(what, expected, connect):
-    try:
-        connect()
-    except (Closed, Refused) as error:
-        if str(error) != expected:
-            raise Failure(f"{what} got {error} instead of {expected}") from None
-        return
-    raise Failure(f"{what} was accepted")
+def raises_refusal(answer):
+    return pytest.raises((Closed, Refused), match=f"^{answer}$")

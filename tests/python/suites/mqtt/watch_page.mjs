@@ -1,7 +1,7 @@
 // Opens a page in headless Chromium, and prints the rows of its table whenever they change.
 
 import { setTimeout as sleep } from "node:timers/promises";
-import { launchBrowser } from "../browser/support/browser.mjs";
+import { launchBrowser } from "../../../browser/support/browser.mjs";
 
 const POLL_INTERVAL_MS = 50;
 

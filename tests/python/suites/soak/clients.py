@@ -9,21 +9,21 @@ import http.client
 import itertools
 import json
 import logging
-import ssl
 import threading
 import time
 from queue import SimpleQueue
 from types import SimpleNamespace
 
 import grpc
+import grpc_tools.protoc  # noqa: F401 (makes Python generate the stubs of quorate.v1 when they are imported)
 import paho.mqtt.client as mqtt
 import pika
 from pika.adapters.utils.connection_workflow import AMQPConnectorException
 from quorate.v1 import common_pb2, consumer_pb2, consumer_pb2_grpc, publisher_pb2, publisher_pb2_grpc
-
-from cluster import DEADLINE_S, Failure
-from fixture import basic_login
 from worker import CHANNEL_OPTIONS, credentials_of
+
+from support.user import basic_login
+from support.waiting import DEADLINE_S
 
 # The only topic that all protocols can use.
 TOPIC = "amq.topic"
@@ -63,14 +63,12 @@ class Client(threading.Thread):
             time.sleep(RECONNECT_DELAY_S)
 
     def check(self):
-        if self._error:
-            raise Failure(f"{self.name} has failed: {self._error!r}")
+        assert not self._error, f"{self.name} has failed: {self._error!r}"
 
     def wait(self):
         self.join(DEADLINE_S)
         self.check()
-        if self.is_alive():
-            raise Failure(f"{self.name} does not finish")
+        assert not self.is_alive(), f"{self.name} does not finish"
 
 
 def publish_amqp(node, stream):
@@ -212,8 +210,7 @@ def consume_http(node, stream):
 @contextlib.contextmanager
 def http_connection(node):
     """Yields a function that sends a request to the namespace `default`, and returns the JSON of the answer."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.load_verify_locations(node.cluster.directory / "ca.crt")
+    context = node.cluster.tls_context()
     connection = http.client.HTTPSConnection(node.addresses["management"], context=context, timeout=TIMEOUT_S)
     login = {"Authorization": basic_login("admin", node.cluster.password)}
 

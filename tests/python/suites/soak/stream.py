@@ -5,8 +5,6 @@ import secrets
 import threading
 import time
 
-from cluster import Failure
-
 # Low enough that the nodes and the clients together need only a part of one core.
 MESSAGES_PER_S = 5
 NUMBER_DIGITS = 10
@@ -48,8 +46,9 @@ class Stream:
     def receive(self, payload, position=None):
         """Records a delivery. Only gRPC reports the position in the queue, which a redelivery keeps."""
         digits = payload[:NUMBER_DIGITS]
-        if not digits.isdigit() or int(digits) > self.confirmed or payload != self.payload(int(digits)):
-            raise Failure(f"{self.name} received {len(payload)} bytes that were not published: {payload[:40]!r}")
+        assert digits.isdigit() and int(digits) <= self.confirmed and payload == self.payload(int(digits)), (
+            f"{self.name} received {len(payload)} bytes that were not published: {payload[:40]!r}"
+        )
         number = int(digits)
 
         now = time.monotonic()
@@ -59,22 +58,20 @@ class Stream:
         with self._lock:
             self._deliveries += 1
             self._received.add(number)
-            if position is not None and self._numbers_by_position.setdefault(position, number) != number:
-                raise Failure(f"{self.name} received two different messages at position {position}")
+            if position is not None:
+                first = self._numbers_by_position.setdefault(position, number)
+                assert first == number, f"{self.name} received two different messages at position {position}"
 
     def check_subscribed(self):
-        if not self.is_subscribed:
-            raise Failure(f"the consumer of {self.name} has not subscribed")
+        assert self.is_subscribed, f"the consumer of {self.name} has not subscribed"
 
     def check_arrived(self, count):
         """Checks that the first `count` messages were confirmed and have arrived."""
-        if self.confirmed < count:
-            raise Failure(f"the publisher of {self.name} is stuck at message {self.confirmed}")
+        assert self.confirmed >= count, f"the publisher of {self.name} is stuck at message {self.confirmed}"
 
         with self._lock:
             missing = set(range(count)) - self._received
-        if missing:
-            raise Failure(f"{len(missing)} confirmed messages of {self.name} have not arrived; the first is {min(missing)}")
+        assert not missing, f"{len(missing)} confirmed messages of {self.name} have not arrived; the first is {min(missing)}"
 
     def check_stored_once_in_order(self):
         """Checks the content of the consumer's queue. A redelivery after a lost ack is not a second copy."""
@@ -82,8 +79,7 @@ class Stream:
             stored = [number for _, number in sorted(self._numbers_by_position.items())]
 
         for expected, number in itertools.zip_longest(range(max(self.confirmed, len(stored))), stored):
-            if number != expected:
-                raise Failure(f"the queue of {self.name} had message {number} in the place of message {expected}")
+            assert number == expected, f"the queue of {self.name} had message {number} in the place of message {expected}"
 
     def summary(self):
         repeated = self._deliveries - len(self._received)

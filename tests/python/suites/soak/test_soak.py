@@ -6,20 +6,22 @@
 - Memory and disk use stay level, as usage.py defines it.
 """
 
-import argparse
 import contextlib
 import itertools
 import json
 import logging
-import sys
 import time
 
-import clients
-from clients import TOPIC, Client
-from cluster import Cluster, Failure, eventually, run_in_new_directory
-from management.harness import EVERYTHING, User
-from stream import Stream
-from usage import DISK_TOLERANCE_BYTES, MEMORY_TOLERANCE_BYTES, MIB, WARM_UP_BYTES, Sample, Usage, disk_bytes, mebibytes
+import pytest
+
+from support.cluster import ALLOW_LOCAL_LINKS
+from support.user import EVERYTHING, User
+from support.waiting import eventually
+
+from . import clients
+from .clients import TOPIC, Client
+from .stream import Stream
+from .usage import DISK_TOLERANCE_BYTES, MEMORY_TOLERANCE_BYTES, MIB, WARM_UP_BYTES, Sample, Usage, disk_bytes, mebibytes
 
 # The name of the shovel, of its stream, and of the queues at both of its ends.
 SHOVEL = "shovel"
@@ -42,6 +44,55 @@ OUTAGE_S_MAX = 30
 # Longer than an outage, after which a frozen node can still store an old request. The IDs stop growing within the warm-up.
 MESSAGE_ID_WINDOW = "3m"
 SAMPLE_INTERVAL_S = 1
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("linux")]
+
+
+@pytest.fixture(scope="module")
+def cluster(start_cluster):
+    with start_cluster(ALLOW_LOCAL_LINKS, has_tls=True) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def soak(cluster, pytestconfig):
+    """A finished run, in which every stream has continued after each fault."""
+    handler = logging.FileHandler(cluster.directory / "clients.log")
+    handler.setFormatter(logging.Formatter("%(asctime)s %(message)s"))
+    clients.log.addHandler(handler)
+    logging.getLogger("pika").setLevel(logging.CRITICAL)
+
+    soak = Soak(cluster, pytestconfig.option)
+    soak.run()
+    return soak
+
+
+@pytest.mark.parametrize("name", ROUTES)
+def test_every_confirmed_message_arrives(soak, name):
+    stream = soak.streams[name]
+
+    soak.wait_for(lambda: stream.check_arrived(stream.confirmed))
+    print(stream.summary())
+
+
+def test_queues_drain_and_the_shovel_stores_each_message_once_and_in_order(cluster, soak):
+    # A late duplicate from the shovel would still be in a queue.
+    soak.wait_for(lambda: check_settled(cluster))
+    soak.streams[SHOVEL].check_stored_once_in_order()
+
+
+def test_memory_and_disk_use_stay_level(soak):
+    print(soak.memory.summary())
+    print(soak.disk.summary())
+
+    if soak.warm_up_bytes < WARM_UP_BYTES:
+        pytest.skip(
+            f"the first third published {soak.warm_up_bytes // MIB} MiB, and the warm-up needs "
+            f"{WARM_UP_BYTES // MIB} MiB; memory and disk use were not judged"
+        )
+
+    soak.memory.check_level()
+    soak.disk.check_level()
 
 
 class Soak:
@@ -72,8 +123,7 @@ class Soak:
         self.watch(until_s=self.options.duration)
         self.check_progress(counts)
 
-        self.check_messages()
-        self.check_usage()
+        self.stop_publishers()
 
     def start_clients(self):
         """Starts the consumer and the publisher of each stream on different nodes."""
@@ -142,35 +192,11 @@ class Soak:
         finally:
             self.check_clients()
 
-    def check_messages(self):
+    def stop_publishers(self):
         for stream in self.streams.values():
             stream.is_publishing = False
         for publisher in self.publishers:
             publisher.wait()
-
-        for stream in self.streams.values():
-            self.wait_for(lambda: stream.check_arrived(stream.confirmed))
-            print(stream.summary())
-
-        # A late duplicate from the shovel would still be in a queue.
-        self.wait_for(lambda: check_settled(self.cluster))
-        self.streams[SHOVEL].check_stored_once_in_order()
-        print("the shovel stored each message once and in order")
-
-    def check_usage(self):
-        print(self.memory.summary())
-        print(self.disk.summary())
-
-        if self.warm_up_bytes < WARM_UP_BYTES:
-            print(
-                f"SKIPPED: the first third published {self.warm_up_bytes // MIB} MiB, and the warm-up needs "
-                f"{WARM_UP_BYTES // MIB} MiB; memory and disk use were not judged"
-            )
-            return
-
-        self.memory.check_level()
-        self.disk.check_level()
-        print("memory and disk use stayed level")
 
 
 def create_topology(cluster):
@@ -195,27 +221,29 @@ def check_settled(cluster):
 
     for namespace, name in [*queues, (ARCHIVE, SHOVEL)]:
         queue = json.loads(cluster.run(f"queue describe {name} --namespace {namespace}"))
-        if backlog := queue["ready"] + queue["unacked"] + queue["delayed"]:
-            raise Failure(f"the queue {name} in {namespace} still has {backlog} messages")
+        backlog = queue["ready"] + queue["unacked"] + queue["delayed"]
+        assert not backlog, f"the queue {name} in {namespace} still has {backlog} messages"
 
-    if problems := json.loads(cluster.run("cluster status"))["problems"]:
-        raise Failure(f"the cluster reports problems: {problems}")
+    problems = json.loads(cluster.run("cluster status"))["problems"]
+    assert not problems, f"the cluster reports problems: {problems}"
 
 
 def faults(cluster):
     """Yields an outage, its node, and the namespace that the node must lead at that moment, if any."""
     first, second, third = cluster.nodes
     # The third node is never killed, because a restart would hide a leak of memory.
-    return itertools.cycle([
-        (killed, first, "default"),
-        (frozen, third, "default"),
-        (killed, second, ARCHIVE),
-        (frozen, first, ARCHIVE),
-        (killed, second, "default"),
-        (frozen, third, None),
-        (killed, first, None),
-        (frozen, second, "default"),
-    ])
+    return itertools.cycle(
+        [
+            (killed, first, "default"),
+            (frozen, third, "default"),
+            (killed, second, ARCHIVE),
+            (frozen, first, ARCHIVE),
+            (killed, second, "default"),
+            (frozen, third, None),
+            (killed, first, None),
+            (frozen, second, "default"),
+        ]
+    )
 
 
 @contextlib.contextmanager
@@ -232,26 +260,3 @@ def frozen(node):
 def rotated(nodes, steps):
     steps %= len(nodes)
     return nodes[steps:] + nodes[:steps]
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("binary")
-    parser.add_argument("--duration", type=int, default=1800, metavar="SECONDS")
-    parser.add_argument("--fault-interval", type=int, default=180, metavar="SECONDS")
-    parser.add_argument("--payload-bytes", type=int, default=48 << 10, help="larger payloads shorten the warm-up")
-    options = parser.parse_args()
-
-    def check(directory):
-        logging.basicConfig(filename=directory / "clients.log", format="%(asctime)s %(message)s")
-        logging.getLogger("pika").setLevel(logging.CRITICAL)
-
-        node_options = ("--worker-threads=1", "--links-allow=127.0.0.1:*")
-        with Cluster(options.binary, directory, has_tls=True, options=node_options) as cluster:
-            Soak(cluster, options).run()
-
-    return run_in_new_directory("quorate-soak-", check)
-
-
-if __name__ == "__main__":
-    sys.exit(main())

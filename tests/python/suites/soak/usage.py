@@ -9,8 +9,6 @@ import contextlib
 import statistics
 from typing import NamedTuple
 
-from cluster import Failure
-
 MIB = 1 << 20
 
 # A node keeps up to 128 MiB of consumed messages and a few segments of 64 MiB, so its disk use rises until about this much is stored.
@@ -45,11 +43,10 @@ class Usage:
         reference = max(self.means(1).values())
 
         for node, mean in self.means(2).items():
-            if mean > reference + self.tolerance_bytes:
-                raise Failure(
-                    f"the {self.name} of node {node} has grown to {mean / MIB:.0f} MiB; "
-                    f"no node had more than {reference / MIB:.0f} MiB in the middle third"
-                )
+            assert mean <= reference + self.tolerance_bytes, (
+                f"the {self.name} of node {node} has grown to {mean / MIB:.0f} MiB; "
+                f"no node had more than {reference / MIB:.0f} MiB in the middle third"
+            )
 
     def summary(self):
         thirds = (mebibytes(self.means(third).values()) for third in range(3))

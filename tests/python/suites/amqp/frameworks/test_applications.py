@@ -5,15 +5,16 @@ The worker prints "ready" when it consumes, and "ran N" for each task. The publi
 is killed. For each task it prints "confirmed N", or "failed N" if the framework reported an error.
 """
 
-import contextlib
-import os
-import signal
 import subprocess
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from cluster import ENVIRONMENT, Failure, eventually
-from failover import kill_as_leader
+import pytest
+
+from support import tools
+from support.environment import ENVIRONMENT
+from support.program import Program
+from support.waiting import eventually
 
 HERE = Path(__file__).resolve().parent
 
@@ -22,12 +23,15 @@ PROGRESS = 50
 # The time limit for all further checks of an application. They take about 20 seconds.
 CHECKS_DEADLINE_S = 180
 
+pytestmark = pytest.mark.slow
+
 
 @dataclass
 class Framework:
     """The commands of an application. They run in its directory."""
 
     directory: str
+    language: str
     worker: str
     publisher: str
     # Further checks, which run before and after the faults.
@@ -40,6 +44,7 @@ class Framework:
 FRAMEWORKS = {
     "celery": Framework(
         directory="celery",
+        language="python",
         worker=".venv/bin/celery --app=tasks worker --autoscale=4,1",
         publisher=".venv/bin/python publisher.py",
         checks=".venv/bin/python checks.py",
@@ -47,6 +52,7 @@ FRAMEWORKS = {
     ),
     "celery-quorum": Framework(
         directory="celery",
+        language="python",
         # Celery does not support --autoscale with quorum queues.
         worker=".venv/bin/celery --app=tasks worker --concurrency=2",
         publisher=".venv/bin/python publisher.py",
@@ -55,31 +61,53 @@ FRAMEWORKS = {
     ),
     "dramatiq": Framework(
         directory="dramatiq",
+        language="python",
         worker=".venv/bin/dramatiq app --processes=1 --threads=16",
         publisher=".venv/bin/python app.py",
     ),
     "spring": Framework(
         directory="spring",
+        language="java",
         worker="java -jar target/app.jar --spring.profiles.active=worker",
         publisher="java -jar target/app.jar --spring.profiles.active=publisher",
     ),
-    "nestjs": Framework(directory="nestjs", worker="node worker.mjs", publisher="node publisher.mjs"),
-    "watermill": Framework(directory="watermill", worker="./app worker", publisher="./app publisher", uses_one_address=True),
+    "nestjs": Framework(directory="nestjs", language="node", worker="node worker.mjs", publisher="node publisher.mjs"),
+    "watermill": Framework(
+        directory="watermill", language="go", worker="./app worker", publisher="./app publisher", uses_one_address=True
+    ),
 }
 
 
-def check_framework(cluster, name):
-    with contextlib.ExitStack() as stack:
-        application = Application(name, cluster, stack)
-        application.wait_for_progress()
-        application.run_checks()
+@pytest.fixture
+def cluster(start_cluster):
+    with start_cluster() as cluster:
+        yield cluster
 
-        kill_leaders(cluster, application)
-        restart_in_turn(cluster, application)
 
-        application.publisher.stop()
-        application.check_all_ran()
-        application.run_checks()
+@pytest.mark.parametrize("name", [pytest.param(name, marks=pytest.mark.needs(FRAMEWORKS[name].language)) for name in FRAMEWORKS])
+def test_every_confirmed_task_runs(cluster, name, cleanup):
+    tools.build(FRAMEWORKS[name].language, HERE / FRAMEWORKS[name].directory)
+
+    application = Application(name, cluster, cleanup)
+    application.wait_for_progress()
+    application.run_checks()
+
+    kill_leaders(cluster, application)
+    restart_in_turn(cluster, application)
+
+    application.publisher.stop()
+    application.check_all_ran()
+    application.run_checks()
+
+
+@pytest.mark.needs("go")
+def test_watermill_suite_passes(cluster):
+    """Runs the tests that are part of Watermill's Go module, in the version that the application uses."""
+    command = ["go", "test", "-short", "-count=1", "-parallel=8", "github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"]
+    environment = ENVIRONMENT | {"WATERMILL_TEST_AMQP_URI": cluster.nodes[0].url}
+
+    with open(cluster.directory / "watermill-suite.log", "w") as log:
+        subprocess.run(command, cwd=HERE / "watermill", env=environment, stdout=log, stderr=log, check=True)
 
 
 def kill_leaders(cluster, application):
@@ -87,12 +115,12 @@ def kill_leaders(cluster, application):
     own_node, other_node, _ = cluster.nodes
 
     application.report("killing the leader while the application is connected to another node")
-    kill_as_leader(cluster, other_node)
+    cluster.kill_as_leader(other_node)
     application.wait_for_progress()
     start_again(other_node)
 
     application.report("killing the leader while the application is connected to it")
-    kill_as_leader(cluster, own_node)
+    cluster.kill_as_leader(own_node)
     if not application.framework.uses_one_address:
         application.wait_for_progress()
     start_again(own_node)
@@ -139,12 +167,11 @@ class Application:
             return
 
         checks = self._start("checks", self.framework.checks)
-        has_passed = checks.succeeds_within(CHECKS_DEADLINE_S)
+        status = checks.wait(CHECKS_DEADLINE_S)
         for line in checks.lines():
             self.report(line)
 
-        if not has_passed:
-            raise Failure(f"the further checks of {self.name} did not pass")
+        assert status == 0, f"the further checks of {self.name} did not pass"
 
     def check_all_ran(self):
         confirmed = self.publisher.numbers("confirmed")
@@ -159,58 +186,19 @@ class Application:
         urls = ",".join(node.url for node in self._cluster.nodes)
         environment = {**ENVIRONMENT, **self.framework.variables, "AMQP_URLS": urls, "PYTHONDONTWRITEBYTECODE": "1"}
 
-        program = Program(command, HERE / self.framework.directory, environment, self._cluster.directory / role)
-        self._stack.callback(program.stop)
-        return program
+        program = Program(command.split(), self._cluster.directory / role, cwd=HERE / self.framework.directory, env=environment)
+        return self._stack.enter_context(program)
 
     def _check_ready(self):
-        if "ready" not in self.worker.lines():
-            raise Failure(f"the worker of {self.name} did not become ready")
+        assert "ready" in self.worker.lines(), f"the worker of {self.name} did not become ready"
 
     def _check_progress(self, newest):
         confirmed = {number for number in self.publisher.numbers("confirmed") if number > newest}
         ran = confirmed.intersection(self.worker.numbers("ran"))
-        if len(ran) < PROGRESS:
-            raise Failure(f"{self.name} is stuck after task {newest}: {len(confirmed)} more were confirmed, and {len(ran)} ran")
+        assert len(ran) >= PROGRESS, (
+            f"{self.name} is stuck after task {newest}: {len(confirmed)} more were confirmed, and {len(ran)} ran"
+        )
 
     def _check_ran(self, numbers):
         missing = set(numbers) - set(self.worker.numbers("ran"))
-        if missing:
-            raise Failure(f"{self.name} did not run {len(missing)} confirmed tasks; the first is {min(missing)}")
-
-
-class Program:
-    """A running command and its child processes. Their output goes to PATH.out, and their errors go to PATH.log."""
-
-    def __init__(self, command, directory, environment, path):
-        self._output = path.with_suffix(".out")
-        self._is_stopped = False
-
-        with open(self._output, "w") as output, open(path.with_suffix(".log"), "w") as log:
-            self._process = subprocess.Popen(
-                command.split(), cwd=directory, env=environment, stdout=output, stderr=log, start_new_session=True
-            )
-
-    def lines(self):
-        # The last line may be incomplete.
-        return self._output.read_text().split("\n")[:-1]
-
-    def numbers(self, word):
-        """Returns the numbers in lines such as "confirmed 7" that begin with `word`."""
-        return [int(line.split()[1]) for line in self.lines() if line.startswith(f"{word} ")]
-
-    def succeeds_within(self, seconds):
-        with contextlib.suppress(subprocess.TimeoutExpired):
-            self._process.wait(seconds)
-
-        self.stop()
-        return self._process.returncode == 0
-
-    def stop(self):
-        if self._is_stopped:
-            return
-        self._is_stopped = True
-
-        with contextlib.suppress(ProcessLookupError):
-            os.killpg(self._process.pid, signal.SIGKILL)
-        self._process.wait()
+        assert not missing, f"{self.name} did not run {len(missing)} confirmed tasks; the first is {min(missing)}"

@@ -1,15 +1,14 @@
 """Runs RabbitMQ's six Python tutorials unchanged against `quorate dev`. The user provides the checkout."""
 
-import contextlib
-import subprocess
+import sys
 from dataclasses import dataclass
-from pathlib import Path
 
-from cluster import DEADLINE_S, ENVIRONMENT, Failure, eventually
-from frameworks.driver import Program
+import pytest
 
-# The directory of a Python that has pika.
-PYTHON_DIRECTORY = Path(__file__).resolve().parents[3] / "examples/amqp/python/.venv/bin"
+from support.program import Program
+from support.waiting import eventually
+
+pytestmark = pytest.mark.slow
 
 
 @dataclass
@@ -30,54 +29,35 @@ TUTORIALS = {
 }
 
 
-def check_tutorials(binary, checkout, directory):
-    sources = checkout / "python"
-    if not (sources / "send.py").is_file():
-        raise Failure(f"{sources}/send.py does not exist; set RABBITMQ_TUTORIALS to a checkout of rabbitmq/rabbitmq-tutorials")
+@pytest.fixture(scope="module")
+def sources(pytestconfig):
+    checkout = pytestconfig.getoption("rabbitmq_tutorials")
+    if not checkout:
+        pytest.skip("RabbitMQ's tutorials did not run, because --rabbitmq-tutorials is not given")
 
-    with dev_cluster(binary, directory):
-        for name, tutorial in TUTORIALS.items():
-            check_tutorial(tutorial, sources, directory)
-            print(f"tutorials: {name} passed", flush=True)
+    assert (checkout / "python/send.py").is_file(), f"{checkout} is not a checkout of rabbitmq/rabbitmq-tutorials"
+    return checkout / "python"
 
 
-def check_tutorial(tutorial, sources, directory):
-    with running(tutorial.receiver, sources, directory / "receiver") as receiver:
+@pytest.fixture(scope="module")
+def dev_options():
+    """The tutorials connect to the default port."""
+    return []
+
+
+@pytest.mark.parametrize("tutorial", TUTORIALS.values(), ids=list(TUTORIALS))
+def test_tutorial_delivers_its_message(sources, dev_urls, tutorial, tmp_path):
+    # If another broker has the port, `quorate dev` chooses a different one, and the tutorials would test that broker.
+    assert dev_urls["amqp"][0].endswith(":5672"), "the tutorials need the ports 5672 to 5674"
+
+    with Program([sys.executable, "-u", *tutorial.receiver.split()], tmp_path / "receiver", cwd=sources) as receiver:
         # A receiver prints "Waiting" or "Awaiting" after it has bound its queue.
         eventually(lambda: check_printed("waiting", receiver.lines()))
 
-        with running(tutorial.sender, sources, directory / "sender") as sender:
-            if not sender.succeeds_within(DEADLINE_S):
-                raise Failure(f"`{tutorial.sender}` failed")
+        with Program([sys.executable, "-u", *tutorial.sender.split()], tmp_path / "sender", cwd=sources) as sender:
+            assert sender.wait() == 0
             eventually(lambda: check_printed(tutorial.result, receiver.lines() + sender.lines()))
 
 
 def check_printed(text, lines):
-    if not any(text.lower() in line.lower() for line in lines):
-        raise Failure(f"expected {text!r} in the output {lines}")
-
-
-@contextlib.contextmanager
-def running(command, sources, output_path):
-    program = Program(f"python -u {command}", sources, {**ENVIRONMENT, "PATH": str(PYTHON_DIRECTORY)}, output_path)
-    try:
-        yield program
-    finally:
-        program.stop()
-
-
-@contextlib.contextmanager
-def dev_cluster(binary, directory):
-    log_path = directory / "dev.log"
-    with open(log_path, "w") as log:
-        process = subprocess.Popen([binary, "dev", f"--dir={directory}/dev"], env=ENVIRONMENT, stdout=log, stderr=log)
-
-    try:
-        eventually(lambda: check_printed("amqp://", log_path.read_text().splitlines()))
-        # If another broker has the port, `quorate dev` chooses a different one, and the tutorials would test that broker.
-        if ":5672 " not in log_path.read_text():
-            raise Failure("`quorate dev` could not use port 5672, which the tutorials need; free the ports 5672 to 5674")
-        yield
-    finally:
-        process.terminate()
-        process.wait()
+    assert any(text.lower() in line.lower() for line in lines), f"expected {text!r} in the output {lines}"

@@ -1,1 +1,1 @@
-"""Tests of the management API, definitions and policies. `tests/amqp/run management` runs them."""
+"""Tests of the management API, definitions, policies and links."""

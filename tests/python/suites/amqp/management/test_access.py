@@ -1,10 +1,12 @@
 """Attacks a virtual host without credentials, as an observer, and as the administrator of another virtual host."""
 
 import json
-import re
-from urllib.parse import urlencode
 
-from .harness import EVERYTHING, ClusterTest, User
+import pytest
+
+from support.user import EVERYTHING, User
+
+from .helpers import assert_cannot_connect, assert_command_fails, open_page
 
 PAYLOAD = "secret-payload"
 POLICY = {"pattern": "gold", "definition": {"max-length": 9}}
@@ -49,105 +51,113 @@ FORBIDDEN_COMMANDS = [
 ]
 
 
-class Access(ClusterTest):
-    @classmethod
-    def setUpClass(cls):
-        super().setUpClass()
-        cls.admin.command("role put observer observe@*")
-        cls.admin.command("role put tenant administer,configure,publish,consume@next-door")
+@pytest.fixture(scope="module", autouse=True)
+def create_objects(admin):
+    admin.command("role put observer observe@*")
+    admin.command("role put tenant administer,configure,publish,consume@next-door")
 
-        definitions = {
-            "vhosts": [{"name": "vault"}, {"name": "next-door"}],
-            "queues": [{"vhost": "vault", "name": "gold"}, {"vhost": "vault", "name": "empty"}],
-            "policies": [{"vhost": "vault", "name": "cap", **POLICY}],
-            "users": [
-                {"name": "watcher", "password": "word", "roles": ["observer"]},
-                {"name": "monitor", "password": "word", "tags": ["monitoring"]},
-                {"name": "neighbour", "password": "word", "roles": ["tenant"]},
-            ],
-        }
-        cls.admin.call("POST", "definitions", definitions)
-        cls.admin.call("POST", "exchanges/vault/amq.default/publish", {"routing_key": "gold", "payload": PAYLOAD})
+    definitions = {
+        "vhosts": [{"name": "vault"}, {"name": "next-door"}],
+        "queues": [{"vhost": "vault", "name": "gold"}, {"vhost": "vault", "name": "empty"}],
+        "policies": [{"vhost": "vault", "name": "cap", **POLICY}],
+        "users": [
+            {"name": "watcher", "password": "word", "roles": ["observer"]},
+            {"name": "monitor", "password": "word", "tags": ["monitoring"]},
+            {"name": "neighbour", "password": "word", "roles": ["tenant"]},
+        ],
+    }
+    admin.call("POST", "definitions", definitions)
+    admin.call("POST", "exchanges/vault/amq.default/publish", {"routing_key": "gold", "payload": PAYLOAD})
 
-        cls.watcher = User(cls.cluster, "watcher", "word")
-        cls.monitor = User(cls.cluster, "monitor", "word")
-        cls.neighbour = User(cls.cluster, "neighbour", "word")
 
-    def setUp(self):
-        self.channel(self.admin, "vault").basic_consume("empty", print)
+@pytest.fixture
+def watcher(cluster):
+    return User(cluster, "watcher", "word")
 
-    def test_observer_sees_everything(self):
-        for user in (self.watcher, self.monitor):
-            for path in LISTS + OBJECTS:
-                self.assertIn("vault", json.dumps(user.get(path)), path)
 
-            self.assertEqual(len(user.get("nodes")), 3)
-            self.assertIn("gold", user.command("top --once --interval 100ms --rows 1000"))
+@pytest.fixture
+def monitor(cluster):
+    return User(cluster, "monitor", "word")
 
-    def test_observer_and_neighbour_cannot_change_or_read(self):
-        before = self.admin.get("definitions")
 
-        for user in (self.watcher, self.monitor, self.neighbour):
-            self.assert_cannot_connect(user, "vault", 530)
-            for method, path, body in FORBIDDEN_REQUESTS:
-                self.assertEqual(user.request(method, path, body).status, 401, f"{user.name}: {method} {path}")
+@pytest.fixture
+def neighbour(cluster):
+    return User(cluster, "neighbour", "word")
 
-        for words in FORBIDDEN_COMMANDS:
-            self.assert_command_fails(self.watcher.try_command(words, "--namespace=vault"), "PERMISSION_DENIED")
-        self.assertEqual(self.watcher.request("DELETE", "connections/username/admin").status, 401)
 
-        self.assertEqual(self.admin.get("definitions"), before)
-        self.assertEqual(self.admin.get("queues/vault/gold")["messages_ready"], 1)
+@pytest.fixture(autouse=True)
+def attach_consumer(admin, open_channel):
+    open_channel(admin, "vault").basic_consume("empty", print)
 
-    def test_dashboard_shows_the_observer_no_payload(self):
-        path = "/queue?namespace=vault&name=gold"
-        self.assertIn(PAYLOAD, open_page(self.admin, path).text)
 
-        page = open_page(self.watcher, path)
-        self.assertEqual(page.status, 200)
-        self.assertNotIn(PAYLOAD, page.text)
-
-    def test_neighbour_sees_no_foreign_names(self):
-        for path in LISTS:
-            self.assertNotIn("vault", json.dumps(self.neighbour.get(path)), path)
-        for path in [*OBJECTS, "vhosts/missing"]:
-            self.assertEqual(self.neighbour.request("GET", path).status, 401, path)
-
-    def test_import_of_the_neighbour_stays_in_its_virtual_host(self):
-        definitions = {
-            "vhosts": [{"name": "vault"}, {"name": "next-door"}],
-            "queues": [{"vhost": "vault", "name": "planted"}],
-            "users": [{"name": "planted", "password": "word", "tags": ["administrator"]}],
-        }
-        self.neighbour.call("POST", "definitions/next-door?allow_skipped=true", definitions)
-
-        self.assertNotIn("planted", json.dumps(self.admin.get("definitions")))
-
-    def test_request_without_valid_credentials_is_refused(self):
+def test_observer_sees_everything(watcher, monitor):
+    for user in (watcher, monitor):
         for path in LISTS + OBJECTS:
-            self.assertEqual(self.admin.fetch("GET", f"/api/{path}").status, 401, path)
-        for method, path, _ in FORBIDDEN_REQUESTS:
-            self.assertEqual(self.admin.fetch(method, f"/api/{path}").status, 401, path)
+            assert "vault" in json.dumps(user.get(path)), path
 
-        self.assertEqual(User(self.cluster, "admin", "wrong").request("GET", "overview").status, 401)
-
-    def test_request_of_a_web_page_is_refused(self):
-        self.assertEqual(self.admin.request("GET", "overview", Origin="https://example.com").status, 401)
-
-    def test_import_skips_guest_and_does_not_take_over_roles(self):
-        users = [{"name": "guest", "password": "guest"}, {"name": "neighbour", "password": "taken"}]
-        before = self.admin.get("users")
-
-        self.assertEqual(self.admin.call("POST", "definitions", {"users": users})["skipped"], 2)
-        self.assertEqual(self.admin.get("users"), before)
+        assert len(user.get("nodes")) == 3
+        assert "gold" in user.command("top --once --interval 100ms --rows 1000")
 
 
-def open_page(user, path):
-    """Signs in to the dashboard, and loads one page."""
-    token = re.search(r'name="token" value="([^"]+)"', user.fetch("GET", "/sign-in").text)[1]
-    form = urlencode({"user": user.name, "password": user.password, "token": token})
-    origin = f"https://{user.node.addresses['management']}"
+def test_observer_and_neighbour_cannot_change_or_read(admin, watcher, monitor, neighbour):
+    before = admin.get("definitions")
 
-    signed_in = user.fetch("POST", "/sign-in", form, {"Origin": origin})
-    cookie = signed_in.headers["Set-Cookie"].split(";")[0]
-    return user.fetch("GET", path, headers={"Cookie": cookie})
+    for user in (watcher, monitor, neighbour):
+        assert_cannot_connect(user, "vault", 530)
+        for method, path, body in FORBIDDEN_REQUESTS:
+            assert user.request(method, path, body).status == 401, f"{user.name}: {method} {path}"
+
+    for words in FORBIDDEN_COMMANDS:
+        assert_command_fails(watcher.try_command(words, "--namespace=vault"), "PERMISSION_DENIED")
+    assert watcher.request("DELETE", "connections/username/admin").status == 401
+
+    assert admin.get("definitions") == before
+    assert admin.get("queues/vault/gold")["messages_ready"] == 1
+
+
+def test_dashboard_shows_the_observer_no_payload(admin, watcher):
+    path = "/queue?namespace=vault&name=gold"
+    assert PAYLOAD in open_page(admin, path).text
+
+    page = open_page(watcher, path)
+    assert page.status == 200
+    assert PAYLOAD not in page.text
+
+
+def test_neighbour_sees_no_foreign_names(neighbour):
+    for path in LISTS:
+        assert "vault" not in json.dumps(neighbour.get(path)), path
+    for path in [*OBJECTS, "vhosts/missing"]:
+        assert neighbour.request("GET", path).status == 401, path
+
+
+def test_import_of_the_neighbour_stays_in_its_virtual_host(admin, neighbour):
+    definitions = {
+        "vhosts": [{"name": "vault"}, {"name": "next-door"}],
+        "queues": [{"vhost": "vault", "name": "planted"}],
+        "users": [{"name": "planted", "password": "word", "tags": ["administrator"]}],
+    }
+    neighbour.call("POST", "definitions/next-door?allow_skipped=true", definitions)
+
+    assert "planted" not in json.dumps(admin.get("definitions"))
+
+
+def test_request_without_valid_credentials_is_refused(cluster, admin):
+    for path in LISTS + OBJECTS:
+        assert admin.fetch("GET", f"/api/{path}").status == 401, path
+    for method, path, _ in FORBIDDEN_REQUESTS:
+        assert admin.fetch(method, f"/api/{path}").status == 401, path
+
+    assert User(cluster, "admin", "wrong").request("GET", "overview").status == 401
+
+
+def test_request_of_a_web_page_is_refused(admin):
+    assert admin.request("GET", "overview", Origin="https://example.com").status == 401
+
+
+def test_import_skips_guest_and_does_not_take_over_roles(admin):
+    users = [{"name": "guest", "password": "guest"}, {"name": "neighbour", "password": "taken"}]
+    before = admin.get("users")
+
+    assert admin.call("POST", "definitions", {"users": users})["skipped"] == 2
+    assert admin.get("users") == before

@@ -3,7 +3,12 @@
 import json
 import stat
 
-from .harness import OwnClusterTest, User, drain, new_cluster, publish_numbers, read_file, wait_for_lengths
+import pytest
+
+from suites.amqp.clients import drain, publish_numbers, wait_for_lengths
+from support.user import User
+
+from .helpers import read_file
 
 NATIVE_OBJECTS = [
     "namespace create wide --shards 2",
@@ -21,78 +26,88 @@ NATIVE_OBJECTS = [
 ]
 
 
-class Copies(OwnClusterTest):
-    @classmethod
-    def setUpClass(cls):
-        super().setUpClass()
-        cls.admin.import_text(read_file("3-tenants.json"))
-        cls.admin.import_text(read_file("4-policies.json"))
-        cls.admin.import_text(read_file("5-one-vhost.json"), "--vhost=/")
+@pytest.fixture(scope="module")
+def cluster(start_cluster):
+    with start_cluster(has_tls=True) as cluster:
+        yield cluster
 
-        for words in NATIVE_OBJECTS:
-            cls.admin.command(words)
-        cls.admin.command("user add ann --role clerk", stdin="password-of-ann")
 
-    def write_private_file(self, words, name):
-        path = self.cluster.directory / name
-        self.admin.command(words, "--file", path)
+@pytest.fixture(scope="module", autouse=True)
+def create_objects(admin):
+    admin.import_text(read_file("3-tenants.json"))
+    admin.import_text(read_file("4-policies.json"))
+    admin.import_text(read_file("5-one-vhost.json"), "--vhost=/")
 
-        self.assertEqual(stat.S_IMODE(path.stat().st_mode), 0o600)
-        return path
+    for words in NATIVE_OBJECTS:
+        admin.command(words)
+    admin.command("user add ann --role clerk", stdin="password-of-ann")
 
-    def test_confirmed_message_has_passed_the_header_filters(self):
-        channel = self.channel(self.admin)
 
-        for _ in range(30):
-            channel.basic_publish("orders", "eu.paid", "order")
-            self.assertEqual(drain(channel, "packing"), ["order"])
+def write_private_file(admin, words, name):
+    path = admin.cluster.directory / name
+    admin.command(words, "--file", path)
 
-    def test_export_of_messages_is_private(self):
-        self.write_private_file("export failed", "failed.jsonl")
+    assert stat.S_IMODE(path.stat().st_mode) == 0o600
+    return path
 
-    def test_export_of_an_imported_export_is_identical(self):
-        first = self.write_private_file("definitions export", "definitions.json").read_text()
-        lists = ["namespaces", "topics", "queues", "queue_bindings", "topic_bindings", "roles", "quotas"]
-        self.assertCountEqual(json.loads(first)["quorate"], ["format", *lists])
 
-        with new_cluster() as copy:
-            report = User(copy).import_text(first)
-            self.assertEqual([line for line in report["objects"] if line["action"] == "skip"], [])
+def test_confirmed_message_has_passed_the_header_filters(admin, open_channel):
+    channel = open_channel(admin)
 
-            # The import has replaced the administrator's password.
-            admin = User(copy, password=self.cluster.password)
-            self.assertEqual(admin.command("definitions export"), first)
-            self.assertEqual(admin.import_text(first)["objects"], [])
+    for _ in range(30):
+        channel.basic_publish("orders", "eu.paid", "order")
+        assert drain(channel, "packing") == ["order"]
 
-    def test_applications_continue_after_a_restore(self):
-        channel = self.channel(self.admin, "garden")
-        publish_numbers(channel, "", "bed.beans", 2)
-        backup = self.write_private_file("backup --all", "all.backup")
 
-        with new_cluster() as copy:
-            admin = User(copy)
-            admin.put("users/tug", {"password": "newer", "tags": "monitoring"})
-            existing_users = admin.get("users")
-            admin.command("restore --file", backup)
+def test_export_of_messages_is_private(admin):
+    write_private_file(admin, "export failed", "failed.jsonl")
 
-            self.assertEqual([admin.get("users/admin"), admin.get("users/tug")], existing_users)
-            self.assertEqual(admin.get("users/tug/permissions"), [])
-            self.assertEqual(admin.get("definitions")["quorate"], self.admin.get("definitions")["quorate"])
 
-            ann = self.channel(User(copy, "ann", "password-of-ann"))
-            ann.basic_publish("orders", "eu.paid", "order")
-            self.assertEqual(drain(ann, "packing"), ["order"])
+def test_export_of_an_imported_export_is_identical(start_cluster, cluster, admin):
+    first = write_private_file(admin, "definitions export", "definitions.json").read_text()
+    lists = ["namespaces", "topics", "queues", "queue_bindings", "topic_bindings", "roles", "quotas"]
+    assert sorted(json.loads(first)["quorate"]) == sorted(["format", *lists])
 
-            gardener = self.channel(User(copy, "gardener", "compost-heap"), "garden")
-            self.assertEqual(drain(gardener, "bed.beans"), ["0", "1"])
-            self.check_restored_policy(admin, gardener)
+    with start_cluster(has_tls=True) as copy:
+        report = User(copy).import_text(first)
+        assert [line for line in report["objects"] if line["action"] == "skip"] == []
 
-    def check_restored_policy(self, admin, channel):
-        channel.queue_declare("bed.new", durable=True)
-        publish_numbers(channel, "", "bed.beans", 6)
-        publish_numbers(channel, "", "bed.new", 6)
-        wait_for_lengths(channel, {"bed.beans": 5, "bed.new": 5, "heap": 2})
+        # The import has replaced the administrator's password.
+        copy_admin = User(copy, password=cluster.password)
+        assert copy_admin.command("definitions export") == first
+        assert copy_admin.import_text(first)["objects"] == []
 
-        admin.call("DELETE", "policies/garden/beds")
-        publish_numbers(channel, "", "bed.beans", 1)
-        wait_for_lengths(channel, {"bed.beans": 6})
+
+def test_applications_continue_after_a_restore(start_cluster, admin, open_channel):
+    channel = open_channel(admin, "garden")
+    publish_numbers(channel, "", "bed.beans", 2)
+    backup = write_private_file(admin, "backup --all", "all.backup")
+
+    with start_cluster(has_tls=True) as copy:
+        copy_admin = User(copy)
+        copy_admin.put("users/tug", {"password": "newer", "tags": "monitoring"})
+        existing_users = copy_admin.get("users")
+        copy_admin.command("restore --file", backup)
+
+        assert [copy_admin.get("users/admin"), copy_admin.get("users/tug")] == existing_users
+        assert copy_admin.get("users/tug/permissions") == []
+        assert copy_admin.get("definitions")["quorate"] == admin.get("definitions")["quorate"]
+
+        ann = open_channel(User(copy, "ann", "password-of-ann"))
+        ann.basic_publish("orders", "eu.paid", "order")
+        assert drain(ann, "packing") == ["order"]
+
+        gardener = open_channel(User(copy, "gardener", "compost-heap"), "garden")
+        assert drain(gardener, "bed.beans") == ["0", "1"]
+        check_restored_policy(copy_admin, gardener)
+
+
+def check_restored_policy(copy_admin, channel):
+    channel.queue_declare("bed.new", durable=True)
+    publish_numbers(channel, "", "bed.beans", 6)
+    publish_numbers(channel, "", "bed.new", 6)
+    wait_for_lengths(channel, {"bed.beans": 5, "bed.new": 5, "heap": 2})
+
+    copy_admin.call("DELETE", "policies/garden/beds")
+    publish_numbers(channel, "", "bed.beans", 1)
+    wait_for_lengths(channel, {"bed.beans": 6})

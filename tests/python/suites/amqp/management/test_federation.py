@@ -1,176 +1,206 @@
 """Federated queues and exchanges. The upstream is another virtual host of the same cluster, which the links reach over TCP."""
 
 import uuid
+from types import SimpleNamespace
 
+import pytest
 from pika import BasicProperties
 
-from cluster import Failure, eventually
-
-from .harness import EVERYTHING, ClusterTest, drain, length, linking_cluster, next_message, publish_numbers, wait_for_lengths
+from suites.amqp.clients import drain, length, next_message, publish_numbers, wait_for_lengths
+from support.user import EVERYTHING
+from support.waiting import eventually
 
 PASSWORD = "not-for-logs"
 
 
-class Federation(ClusterTest):
-    start_cluster = staticmethod(linking_cluster)
+@pytest.fixture(scope="module")
+def cluster(linking_cluster):
+    return linking_cluster
 
-    def setUp(self):
-        self.near, self.far = (f"{side}-{uuid.uuid4().hex[:8]}" for side in ("near", "far"))
 
-        self.admin.put("users/federator", {"password": PASSWORD, "tags": ""})
-        for host in (self.near, self.far):
-            self.admin.put(f"vhosts/{host}")
-            self.admin.put(f"permissions/{host}/federator", EVERYTHING)
-            self.addCleanup(self.admin.call, "DELETE", f"vhosts/{host}")
-        self.cluster.balance_leaders()
+@pytest.fixture
+def hosts(cluster, admin, cleanup):
+    """Creates the downstream and the upstream virtual host."""
+    names = {side: f"{side}-{uuid.uuid4().hex[:8]}" for side in ("near", "far")}
 
-        self.down = self.channel(self.admin, self.near)
-        self.up = self.channel(self.admin, self.far)
+    admin.put("users/federator", {"password": PASSWORD, "tags": ""})
+    for host in names.values():
+        admin.put(f"vhosts/{host}")
+        admin.put(f"permissions/{host}/federator", EVERYTHING)
+        cleanup.callback(admin.call, "DELETE", f"vhosts/{host}")
+    cluster.balance_leaders()
 
-    def uri(self, host):
-        return f"amqp://federator:{PASSWORD}@{self.admin.node.addresses['amqp']}/{host}"
+    return SimpleNamespace(**names)
 
-    def federate(self, host, upstream, apply_to, **options):
-        self.admin.put(f"parameters/federation-upstream/{host}/other", {"value": {"uri": self.uri(upstream), **options}})
-        self.admin.put(f"policies/{host}/all", {"pattern": "^shared", "apply-to": apply_to, "definition": {"federation-upstream-set": "all"}})
 
-    def wait_for_links(self, host, *statuses):
-        def check():
-            links = self.admin.get(f"federation-links/{host}")
-            if tuple(link["status"] for link in links) != statuses:
-                raise Failure(f"expected links that are {statuses}, but found {links}")
-            return links
+@pytest.fixture
+def down(admin, open_channel, hosts):
+    return open_channel(admin, hosts.near)
 
-        return eventually(check)
 
-    def wait_for_upstream_keys(self, host, *keys):
-        def check():
-            bindings = self.admin.get(f"exchanges/{host}/shared/bindings/source")
-            found = sorted(binding["routing_key"] for binding in bindings if binding["destination_type"] == "exchange")
-            if found != sorted(keys):
-                raise Failure(f"expected the upstream bindings {keys}, but found {found}")
+@pytest.fixture
+def up(admin, open_channel, hosts):
+    return open_channel(admin, hosts.far)
 
-        eventually(check)
 
-    def subscribe(self, channel, *keys):
-        channel.exchange_declare("shared", "topic", durable=True)
-        channel.queue_declare("inbox", durable=True)
-        for key in keys:
-            channel.queue_bind("inbox", "shared", key)
+def uri_of(admin, host):
+    return f"amqp://federator:{PASSWORD}@{admin.node.addresses['amqp']}/{host}"
 
-    def test_queues_that_federate_each_other_move_messages_only_to_a_consumer(self):
-        for channel in (self.up, self.down):
-            channel.queue_declare("shared", durable=True)
-        self.up.queue_bind("shared", "amq.topic", "#")
-        publish_numbers(self.up, "amq.topic", "job.new", 50)
 
-        self.federate(self.near, self.far, "queues", **{"prefetch-count": 5})
-        self.federate(self.far, self.near, "queues")
-        [link] = self.wait_for_links(self.near, "running")
-        self.wait_for_links(self.far, "running")
-        self.assertEqual((link["type"], link["queue"], link["upstream"]), ("queue", "shared", "other"))
-        self.assertNotIn(PASSWORD, str(link))
-        self.assertEqual(length(self.up, "shared"), 50)
+def federate(admin, host, upstream, apply_to, **options):
+    admin.put(f"parameters/federation-upstream/{host}/other", {"value": {"uri": uri_of(admin, upstream), **options}})
+    admin.put(
+        f"policies/{host}/all", {"pattern": "^shared", "apply-to": apply_to, "definition": {"federation-upstream-set": "all"}}
+    )
 
-        deliveries = self.down.consume("shared", auto_ack=True, inactivity_timeout=30)
-        for number in range(50):
-            method, _, body = next(deliveries)
-            self.assertEqual((body, method.exchange, method.routing_key), (str(number).encode(), "amq.topic", "job.new"))
-        wait_for_lengths(self.up, {"shared": 0})
 
-    def test_exchange_receives_what_its_bindings_match(self):
-        self.subscribe(self.down, "a.*", "b.*")
-        self.federate(self.near, self.far, "exchanges")
-        self.wait_for_upstream_keys(self.far, "a.*", "b.*")
+def wait_for_links(admin, host, *statuses):
+    def check():
+        links = admin.get(f"federation-links/{host}")
+        assert tuple(link["status"] for link in links) == statuses, f"expected links that are {statuses}, but found {links}"
+        return links
 
-        self.up.basic_publish("shared", "c.1", "unwanted")
-        self.up.basic_publish("shared", "a.1", "wanted", BasicProperties(user_id="admin"))
-        method, properties, body = next_message(self.down, "inbox")
-        self.assertEqual((body, method.exchange, method.routing_key, properties.user_id), (b"wanted", "shared", "a.1", None))
-        self.assertEqual(properties.headers["x-received-from"][0]["exchange"], "shared")
-        self.assertNotIn(PASSWORD, str(properties))
+    return eventually(check)
 
-        self.down.queue_unbind("inbox", "shared", "a.*")
-        self.down.queue_bind("inbox", "shared", "c.*")
-        self.wait_for_upstream_keys(self.far, "b.*", "c.*")
 
-        self.admin.call("DELETE", f"policies/{self.near}/all")
-        self.wait_for_links(self.near)
-        self.wait_for_upstream_keys(self.far)
-        eventually(self.check_upstream_has_no_queue)
+def wait_for_upstream_keys(admin, host, *keys):
+    def check():
+        bindings = admin.get(f"exchanges/{host}/shared/bindings/source")
+        found = sorted(binding["routing_key"] for binding in bindings if binding["destination_type"] == "exchange")
+        assert found == sorted(keys), f"expected the upstream bindings {keys}, but found {found}"
 
-    def check_upstream_has_no_queue(self):
-        if queues := self.admin.names(f"queues/{self.far}"):
-            raise Failure(f"the upstream still has the queues {queues}")
+    eventually(check)
 
-    def test_exchange_catches_up_after_a_pause_and_a_change_of_leader(self):
-        self.subscribe(self.down, "old", "kept")
-        self.federate(self.near, self.far, "exchanges")
-        self.wait_for_upstream_keys(self.far, "kept", "old")
 
-        self.admin.command(f"link pause other --component federation-upstream -p {self.near}")
-        self.wait_for_links(self.near, "shutdown")
-        publish_numbers(self.up, "shared", "kept", 20)
-        self.down.queue_unbind("inbox", "shared", "old")
-        self.admin.command(f"link resume other --component federation-upstream -p {self.near}")
+def subscribe(channel, *keys):
+    channel.exchange_declare("shared", "topic", durable=True)
+    channel.queue_declare("inbox", durable=True)
+    for key in keys:
+        channel.queue_bind("inbox", "shared", key)
 
-        for node in self.cluster.nodes[:2]:
-            eventually(lambda: self.cluster.make_leader(node, self.near))
-        self.wait_for_upstream_keys(self.far, "kept")
-        wait_for_lengths(self.down, {"inbox": 20})
-        self.assertEqual(drain(self.down, "inbox"), [str(number) for number in range(20)])
 
-    def test_exchanges_that_federate_each_other_do_not_echo(self):
-        for channel in (self.up, self.down):
-            self.subscribe(channel, "#")
-        self.federate(self.near, self.far, "exchanges")
-        self.federate(self.far, self.near, "exchanges")
-        for host in (self.near, self.far):
-            self.wait_for_upstream_keys(host, "#")
+def test_queues_that_federate_each_other_move_messages_only_to_a_consumer(admin, hosts, down, up):
+    for channel in (up, down):
+        channel.queue_declare("shared", durable=True)
+    up.queue_bind("shared", "amq.topic", "#")
+    publish_numbers(up, "amq.topic", "job.new", 50)
 
-        # An echo of the first message would be ahead of the second on its way back.
-        self.up.basic_publish("shared", "k", "there")
-        wait_for_lengths(self.down, {"inbox": 1})
-        self.down.basic_publish("shared", "k", "back")
-        wait_for_lengths(self.up, {"inbox": 2})
-        self.assertEqual(drain(self.up, "inbox"), ["there", "back"])
+    federate(admin, hosts.near, hosts.far, "queues", **{"prefetch-count": 5})
+    federate(admin, hosts.far, hosts.near, "queues")
+    [link] = wait_for_links(admin, hosts.near, "running")
+    wait_for_links(admin, hosts.far, "running")
+    assert (link["type"], link["queue"], link["upstream"]) == ("queue", "shared", "other")
+    assert PASSWORD not in str(link)
+    assert length(up, "shared") == 50
 
-        # The binding of one link must not keep that of the other.
-        self.down.queue_unbind("inbox", "shared", "#")
-        self.wait_for_upstream_keys(self.far)
+    deliveries = down.consume("shared", auto_ack=True, inactivity_timeout=30)
+    for number in range(50):
+        method, _, body = next(deliveries)
+        assert (body, method.exchange, method.routing_key) == (str(number).encode(), "amq.topic", "job.new")
+    wait_for_lengths(up, {"shared": 0})
 
-    def test_standard_exchange_is_federated_before_a_client_connects(self):
-        host = f"{self.near}-unused"
-        self.admin.put(f"vhosts/{host}")
-        self.addCleanup(self.admin.call, "DELETE", f"vhosts/{host}")
 
-        self.admin.put(f"parameters/federation-upstream/{host}/other", {"value": {"uri": self.uri(self.far)}})
-        self.admin.put(f"policies/{host}/topic", {"pattern": "^amq.topic$", "definition": {"federation-upstream": "other"}})
-        self.wait_for_links(host, "running")
+def test_exchange_receives_what_its_bindings_match(admin, hosts, down, up):
+    subscribe(down, "a.*", "b.*")
+    federate(admin, hosts.near, hosts.far, "exchanges")
+    wait_for_upstream_keys(admin, hosts.far, "a.*", "b.*")
 
-    def test_upstream_of_an_exchange_cannot_leave_its_queue_behind(self):
-        self.subscribe(self.down, "#")
-        self.federate(self.near, self.far, "exchanges")
-        self.wait_for_links(self.near, "running")
+    up.basic_publish("shared", "c.1", "unwanted")
+    up.basic_publish("shared", "a.1", "wanted", BasicProperties(user_id="admin"))
+    method, properties, body = next_message(down, "inbox")
+    assert (body, method.exchange, method.routing_key, properties.user_id) == (b"wanted", "shared", "a.1", None)
+    assert properties.headers["x-received-from"][0]["exchange"] == "shared"
+    assert PASSWORD not in str(properties)
 
-        response = self.admin.request("PUT", f"parameters/federation-upstream/{self.near}/other", {"value": {"uri": self.uri("elsewhere")}})
+    down.queue_unbind("inbox", "shared", "a.*")
+    down.queue_bind("inbox", "shared", "c.*")
+    wait_for_upstream_keys(admin, hosts.far, "b.*", "c.*")
 
-        self.assertIn("leave behind", response.text)
+    admin.call("DELETE", f"policies/{hosts.near}/all")
+    wait_for_links(admin, hosts.near)
+    wait_for_upstream_keys(admin, hosts.far)
+    eventually(lambda: check_upstream_has_no_queue(admin, hosts))
 
-    def test_invalid_definitions_are_refused(self):
-        uri = self.uri(self.far)
-        both = {"federation-upstream": "a", "federation-upstream-set": "b"}
 
-        for path, body, reason in [
-            ("parameters/federation-upstream/{}/bad", {"value": {}}, "uri"),
-            ("parameters/federation-upstream/{}/bad", {"value": {"uri": uri, "max-hops": 2}}, "max-hops"),
-            ("parameters/federation-upstream/{}/bad", {"value": {"uri": "amqp://192.0.2.1"}}, "allow"),
-            ("parameters/federation-upstream-set/{}/bad", {"value": [{"upstream": "a", "uri": uri}]}, "uri"),
-            ("policies/{}/bad", {"pattern": "", "definition": both}, "together"),
-            ("operator-policies/{}/bad", {"pattern": "", "definition": {"federation-upstream": "a"}}, "operator"),
-        ]:
-            response = self.admin.request("PUT", path.format(self.near), body)
-            self.assertEqual(response.status, 400, body)
-            self.assertIn(reason, response.text)
-            self.assertNotIn(PASSWORD, response.text)
-        self.assertEqual(self.admin.get(f"parameters/federation-upstream/{self.near}"), [])
+def check_upstream_has_no_queue(admin, hosts):
+    queues = admin.names(f"queues/{hosts.far}")
+    assert not queues, f"the upstream still has the queues {queues}"
+
+
+def test_exchange_catches_up_after_a_pause_and_a_change_of_leader(cluster, admin, hosts, down, up):
+    subscribe(down, "old", "kept")
+    federate(admin, hosts.near, hosts.far, "exchanges")
+    wait_for_upstream_keys(admin, hosts.far, "kept", "old")
+
+    admin.command(f"link pause other --component federation-upstream -p {hosts.near}")
+    wait_for_links(admin, hosts.near, "shutdown")
+    publish_numbers(up, "shared", "kept", 20)
+    down.queue_unbind("inbox", "shared", "old")
+    admin.command(f"link resume other --component federation-upstream -p {hosts.near}")
+
+    for node in cluster.nodes[:2]:
+        eventually(lambda: cluster.make_leader(node, hosts.near))
+    wait_for_upstream_keys(admin, hosts.far, "kept")
+    wait_for_lengths(down, {"inbox": 20})
+    assert drain(down, "inbox") == [str(number) for number in range(20)]
+
+
+def test_exchanges_that_federate_each_other_do_not_echo(admin, hosts, down, up):
+    for channel in (up, down):
+        subscribe(channel, "#")
+    federate(admin, hosts.near, hosts.far, "exchanges")
+    federate(admin, hosts.far, hosts.near, "exchanges")
+    for host in (hosts.near, hosts.far):
+        wait_for_upstream_keys(admin, host, "#")
+
+    # An echo of the first message would be ahead of the second on its way back.
+    up.basic_publish("shared", "k", "there")
+    wait_for_lengths(down, {"inbox": 1})
+    down.basic_publish("shared", "k", "back")
+    wait_for_lengths(up, {"inbox": 2})
+    assert drain(up, "inbox") == ["there", "back"]
+
+    # The binding of one link must not keep that of the other.
+    down.queue_unbind("inbox", "shared", "#")
+    wait_for_upstream_keys(admin, hosts.far)
+
+
+def test_standard_exchange_is_federated_before_a_client_connects(admin, hosts, cleanup):
+    host = f"{hosts.near}-unused"
+    admin.put(f"vhosts/{host}")
+    cleanup.callback(admin.call, "DELETE", f"vhosts/{host}")
+
+    admin.put(f"parameters/federation-upstream/{host}/other", {"value": {"uri": uri_of(admin, hosts.far)}})
+    admin.put(f"policies/{host}/topic", {"pattern": "^amq.topic$", "definition": {"federation-upstream": "other"}})
+    wait_for_links(admin, host, "running")
+
+
+def test_upstream_of_an_exchange_cannot_leave_its_queue_behind(admin, hosts, down):
+    subscribe(down, "#")
+    federate(admin, hosts.near, hosts.far, "exchanges")
+    wait_for_links(admin, hosts.near, "running")
+
+    response = admin.request(
+        "PUT", f"parameters/federation-upstream/{hosts.near}/other", {"value": {"uri": uri_of(admin, "elsewhere")}}
+    )
+
+    assert "leave behind" in response.text
+
+
+def test_invalid_definitions_are_refused(admin, hosts):
+    uri = uri_of(admin, hosts.far)
+    both = {"federation-upstream": "a", "federation-upstream-set": "b"}
+
+    for path, body, reason in [
+        ("parameters/federation-upstream/{}/bad", {"value": {}}, "uri"),
+        ("parameters/federation-upstream/{}/bad", {"value": {"uri": uri, "max-hops": 2}}, "max-hops"),
+        ("parameters/federation-upstream/{}/bad", {"value": {"uri": "amqp://192.0.2.1"}}, "allow"),
+        ("parameters/federation-upstream-set/{}/bad", {"value": [{"upstream": "a", "uri": uri}]}, "uri"),
+        ("policies/{}/bad", {"pattern": "", "definition": both}, "together"),
+        ("operator-policies/{}/bad", {"pattern": "", "definition": {"federation-upstream": "a"}}, "operator"),
+    ]:
+        response = admin.request("PUT", path.format(hosts.near), body)
+        assert response.status == 400, body
+        assert reason in response.text
+        assert PASSWORD not in response.text
+    assert admin.get(f"parameters/federation-upstream/{hosts.near}") == []

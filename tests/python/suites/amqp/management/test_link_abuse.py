@@ -2,115 +2,131 @@
 
 from concurrent.futures import ThreadPoolExecutor
 
-from cluster import Failure, eventually
+import pytest
 
-from .harness import EVERYTHING, ClusterTest, User, length, linking_cluster, wait_for_lengths
+from suites.amqp.clients import length, wait_for_lengths
+from support.user import EVERYTHING, User
+from support.waiting import eventually
+
+from .helpers import assert_command_fails
 
 
-class LinkAbuseTest(ClusterTest):
-    start_cluster = staticmethod(linking_cluster)
+@pytest.fixture(scope="module")
+def cluster(linking_cluster):
+    return linking_cluster
 
-    def add_host(self, name):
-        self.admin.put(f"vhosts/{name}")
-        self.addCleanup(self.admin.request, "DELETE", f"vhosts/{name}")
-        self.admin.put(f"permissions/{name}/admin", EVERYTHING)
-        self.cluster.balance_leaders()
-        return self.channel(self.admin, name)
 
-    def add_user(self, name, tags=""):
-        self.admin.put(f"users/{name}", {"password": "word", "tags": tags})
-        return User(self.cluster, name, "word")
+@pytest.fixture
+def add_host(cluster, admin, open_channel, cleanup):
+    def add_host(name):
+        admin.put(f"vhosts/{name}")
+        cleanup.callback(admin.request, "DELETE", f"vhosts/{name}")
+        admin.put(f"permissions/{name}/admin", EVERYTHING)
+        cluster.balance_leaders()
+        return open_channel(admin, name)
 
-    def check_link(self, host, text):
-        links = self.admin.command(f"link list --vhost={host}")
-        if text not in links:
-            raise Failure(f"expected {text!r} in {links}")
+    return add_host
 
-    def test_move_stops_when_its_user_loses_a_permission(self):
-        channel = self.add_host("revoked")
-        leaver = self.add_user("leaver")
-        self.admin.put("permissions/revoked/leaver", EVERYTHING)
-        for queue in ("salaries", "inbox"):
-            channel.queue_declare(queue, durable=True)
-        self.admin.command("publish --queue salaries --vhost=revoked", stdin="secret\n" * 5_000)
 
-        def has_started():
-            if length(channel, "inbox") == 0:
-                raise Failure("no message was moved")
+def add_user(admin, name, tags=""):
+    admin.put(f"users/{name}", {"password": "word", "tags": tags})
+    return User(admin.cluster, name, "word")
 
-        with ThreadPoolExecutor() as pool:
-            moving = pool.submit(leaver.try_command, "move salaries inbox --yes --credit=1 --vhost=revoked")
-            eventually(has_started)
-            self.admin.put("permissions/revoked/leaver", {**EVERYTHING, "read": "^inbox$"})
-            self.assert_command_fails(moving.result(), "PERMISSION_DENIED.*no longer has consume")
 
-        self.assertLess(length(channel, "inbox"), 5_000)
+def check_link(admin, host, text):
+    links = admin.command(f"link list --vhost={host}")
+    assert text in links, f"expected {text!r} in {links}"
 
-    def test_largest_link_does_not_survive_the_deletion_of_its_owner(self):
-        self.add_host("padded")
-        owner = self.add_user("padder", "policymaker")
-        self.admin.put("permissions/padded/padder", EVERYTHING)
-        shovel = {"src-uri": "amqp:///padded", "src-queue": "a", "dest-uri": "amqp:///padded", "dest-queue": "b"}
 
-        for padding in range(16 << 10, 14 << 10, -8):
-            value = {**shovel, "src-consumer-args": {"padding": "x" * padding}}
-            if owner.request("PUT", "parameters/shovel/padded/large", {"value": value}).status == 201:
-                break
+def test_move_stops_when_its_user_loses_a_permission(admin, add_host):
+    channel = add_host("revoked")
+    leaver = add_user(admin, "leaver")
+    admin.put("permissions/revoked/leaver", EVERYTHING)
+    for queue in ("salaries", "inbox"):
+        channel.queue_declare(queue, durable=True)
+    admin.command("publish --queue salaries --vhost=revoked", stdin="secret\n" * 5_000)
 
-        self.admin.call("DELETE", "users/padder")
-        self.assertIn("padder (deleted)", self.admin.command("link describe large --vhost=padded"))
+    def has_started():
+        assert length(channel, "inbox") > 0, "no message was moved"
 
-    def test_administrator_of_one_namespace_restores_only_links_that_it_owns(self):
-        self.add_host("tenancy")
-        tenant = self.add_user("tenant", "management")
-        self.admin.command("role put tenant administer,consume@tenancy administer@tenancy-copy administer@tenancy-theft")
-        self.admin.command("user roles tenant tenant")
-        self.addCleanup(self.admin.request, "DELETE", "vhosts/tenancy-copy")
-        shovel = {"src-uri": "amqp:///tenancy", "src-queue": "a", "dest-uri": "amqp:///tenancy", "dest-queue": "b"}
+    with ThreadPoolExecutor() as pool:
+        moving = pool.submit(leaver.try_command, "move salaries inbox --yes --credit=1 --vhost=revoked")
+        eventually(has_started)
+        admin.put("permissions/revoked/leaver", {**EVERYTHING, "read": "^inbox$"})
+        assert_command_fails(moving.result(), "PERMISSION_DENIED.*no longer has consume")
 
-        tenant.put("parameters/shovel/tenancy/own", {"value": shovel, "paused": True})
-        self.admin.command("backup tenancy --file=own.backup")
-        tenant.command("restore tenancy=tenancy-copy --file=own.backup")
+    assert length(channel, "inbox") < 5_000
 
-        self.admin.put("parameters/shovel/tenancy/foreign", {"value": shovel, "paused": True})
-        self.admin.command("backup tenancy --file=foreign.backup")
-        self.assert_command_fails(tenant.try_command("restore tenancy=tenancy-theft --file=foreign.backup"), "PERMISSION_DENIED.*link")
 
-    def test_deleting_a_restored_copy_keeps_the_queue_of_the_original(self):
-        channel = self.add_host("original")
-        self.addCleanup(self.admin.request, "DELETE", "vhosts/rehearsal")
-        shovel = {"src-uri": "amqp:///original", "src-exchange": "amq.fanout", "dest-uri": "amqp:///original", "dest-queue": "copies"}
-        self.admin.put("parameters/shovel/original/copy", {"value": shovel})
+def test_largest_link_does_not_survive_the_deletion_of_its_owner(admin, add_host):
+    add_host("padded")
+    owner = add_user(admin, "padder", "policymaker")
+    admin.put("permissions/padded/padder", EVERYTHING)
+    shovel = {"src-uri": "amqp:///padded", "src-queue": "a", "dest-uri": "amqp:///padded", "dest-queue": "b"}
 
-        eventually(lambda: self.check_link("original", "running"))
-        self.admin.command("link pause copy --vhost=original")
-        eventually(lambda: self.check_link("original", "paused"))
-        channel.basic_publish("amq.fanout", "", "precious")
-        [own] = [name for name in self.admin.names("queues/original") if name.startswith("quorate.link.")]
+    for padding in range(16 << 10, 14 << 10, -8):
+        value = {**shovel, "src-consumer-args": {"padding": "x" * padding}}
+        if owner.request("PUT", "parameters/shovel/padded/large", {"value": value}).status == 201:
+            break
 
-        self.admin.command("backup original --file=original.backup")
-        self.admin.command("restore original=rehearsal --file=original.backup")
-        self.cluster.balance_leaders()
-        eventually(lambda: self.check_link("rehearsal", "paused"))
-        self.admin.command("link delete copy --yes --vhost=rehearsal")
+    admin.call("DELETE", "users/padder")
+    assert "padder (deleted)" in admin.command("link describe large --vhost=padded")
 
-        def check_warning():
-            if not any("may be a restored copy" in log.read_text() for log in self.cluster.directory.glob("*.log")):
-                raise Failure("no node has said that it keeps the queue")
 
-        eventually(check_warning)
-        wait_for_lengths(channel, {own: 1})
+def test_administrator_of_one_namespace_restores_only_links_that_it_owns(admin, add_host, cleanup):
+    add_host("tenancy")
+    tenant = add_user(admin, "tenant", "management")
+    admin.command("role put tenant administer,consume@tenancy administer@tenancy-copy administer@tenancy-theft")
+    admin.command("user roles tenant tenant")
+    cleanup.callback(admin.request, "DELETE", "vhosts/tenancy-copy")
+    shovel = {"src-uri": "amqp:///tenancy", "src-queue": "a", "dest-uri": "amqp:///tenancy", "dest-queue": "b"}
 
-    def test_only_a_user_that_may_publish_everywhere_keeps_the_address_of_a_message(self):
-        channel = self.add_host("forgery")
-        forger = self.add_user("forger", "policymaker")
-        self.admin.put("permissions/forgery/forger", {**EVERYTHING, "write": "^amq\\.default$"})
-        channel.queue_declare("from", durable=True)
-        channel.basic_publish("", "from", "message")
+    tenant.put("parameters/shovel/tenancy/own", {"value": shovel, "paused": True})
+    admin.command("backup tenancy --file=own.backup")
+    tenant.command("restore tenancy=tenancy-copy --file=own.backup")
 
-        shovel = {"src-uri": "amqp:///forgery", "src-queue": "from", "dest-uri": "amqp:///forgery", "dest-queue": "to"}
-        forger.put("parameters/shovel/forgery/keep", {"value": {**shovel, "dest-keep-address": True, "reconnect-delay": 1}})
-        eventually(lambda: self.check_link("forgery", "write access to all exchanges"))
+    admin.put("parameters/shovel/tenancy/foreign", {"value": shovel, "paused": True})
+    admin.command("backup tenancy --file=foreign.backup")
+    assert_command_fails(tenant.try_command("restore tenancy=tenancy-theft --file=foreign.backup"), "PERMISSION_DENIED.*link")
 
-        self.admin.put("permissions/forgery/forger", EVERYTHING)
-        wait_for_lengths(channel, {"from": 0, "to": 1})
+
+def test_deleting_a_restored_copy_keeps_the_queue_of_the_original(cluster, admin, add_host, cleanup):
+    channel = add_host("original")
+    cleanup.callback(admin.request, "DELETE", "vhosts/rehearsal")
+    shovel = {"src-uri": "amqp:///original", "src-exchange": "amq.fanout", "dest-uri": "amqp:///original", "dest-queue": "copies"}
+    admin.put("parameters/shovel/original/copy", {"value": shovel})
+
+    eventually(lambda: check_link(admin, "original", "running"))
+    admin.command("link pause copy --vhost=original")
+    eventually(lambda: check_link(admin, "original", "paused"))
+    channel.basic_publish("amq.fanout", "", "precious")
+    [own] = [name for name in admin.names("queues/original") if name.startswith("quorate.link.")]
+
+    admin.command("backup original --file=original.backup")
+    admin.command("restore original=rehearsal --file=original.backup")
+    cluster.balance_leaders()
+    eventually(lambda: check_link(admin, "rehearsal", "paused"))
+    admin.command("link delete copy --yes --vhost=rehearsal")
+
+    def check_warning():
+        assert any("may be a restored copy" in log.read_text() for log in cluster.directory.glob("*.log")), (
+            "no node has said that it keeps the queue"
+        )
+
+    eventually(check_warning)
+    wait_for_lengths(channel, {own: 1})
+
+
+def test_only_a_user_that_may_publish_everywhere_keeps_the_address_of_a_message(admin, add_host):
+    channel = add_host("forgery")
+    forger = add_user(admin, "forger", "policymaker")
+    admin.put("permissions/forgery/forger", {**EVERYTHING, "write": "^amq\\.default$"})
+    channel.queue_declare("from", durable=True)
+    channel.basic_publish("", "from", "message")
+
+    shovel = {"src-uri": "amqp:///forgery", "src-queue": "from", "dest-uri": "amqp:///forgery", "dest-queue": "to"}
+    forger.put("parameters/shovel/forgery/keep", {"value": {**shovel, "dest-keep-address": True, "reconnect-delay": 1}})
+    eventually(lambda: check_link(admin, "forgery", "write access to all exchanges"))
+
+    admin.put("permissions/forgery/forger", EVERYTHING)
+    wait_for_lengths(channel, {"from": 0, "to": 1})

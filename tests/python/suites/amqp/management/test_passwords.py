@@ -4,37 +4,48 @@ import base64
 import hashlib
 
 import pika
+import pytest
 
-from cluster import DEADLINE_S
+from support.user import EVERYTHING, User
+from support.waiting import DEADLINE_S
 
-from .harness import EVERYTHING, ClusterTest, User
+from .helpers import assert_cannot_connect
 
 
 def hashed(password, salt):
     return {"password_hash": base64.b64encode(salt + hashlib.sha256(salt + password.encode()).digest()).decode(), "tags": ""}
 
 
-class Passwords(ClusterTest):
-    def connect(self, name):
-        self.admin.put(f"users/{name}", hashed("first password", b"salt"))
-        self.admin.put(f"permissions/%2F/{name}", EVERYTHING)
-        return self.channel(User(self.cluster, name, "first password"))
+@pytest.fixture
+def connect_new_user(cluster, admin, open_channel):
+    def connect_new_user(name):
+        admin.put(f"users/{name}", hashed("first password", b"salt"))
+        admin.put(f"permissions/%2F/{name}", EVERYTHING)
+        return open_channel(User(cluster, name, "first password"))
 
-    def test_connection_stays_open_unless_the_password_is_known_to_differ(self):
-        channel = self.connect("steady")
+    return connect_new_user
 
-        self.admin.put("users/steady", hashed("first password", b"more"))
-        self.admin.put("users/steady", {"password": "first password", "tags": ""})
-        self.admin.command("user password steady", stdin="first password")
-        self.admin.put("users/steady", hashed("second password", b"salt"))
 
-        self.assert_cannot_connect(User(self.cluster, "steady", "first password"), "/", 403)
-        channel.queue_declare("", exclusive=True)
+def test_connection_stays_open_unless_the_password_is_known_to_differ(cluster, admin, connect_new_user):
+    channel = connect_new_user("steady")
 
-    def test_different_password_closes_the_connection(self):
-        for user in [{"password": "second password", "tags": ""}, hashed("second password", b"salt"), {"password_hash": "", "tags": ""}]:
-            channel = self.connect("robbed")
-            self.admin.put("users/robbed", user)
+    admin.put("users/steady", hashed("first password", b"more"))
+    admin.put("users/steady", {"password": "first password", "tags": ""})
+    admin.command("user password steady", stdin="first password")
+    admin.put("users/steady", hashed("second password", b"salt"))
 
-            with self.assertRaises(pika.exceptions.ConnectionClosedByBroker):
-                channel.connection.sleep(DEADLINE_S)
+    assert_cannot_connect(User(cluster, "steady", "first password"), "/", 403)
+    channel.queue_declare("", exclusive=True)
+
+
+def test_different_password_closes_the_connection(admin, connect_new_user):
+    for user in [
+        {"password": "second password", "tags": ""},
+        hashed("second password", b"salt"),
+        {"password_hash": "", "tags": ""},
+    ]:
+        channel = connect_new_user("robbed")
+        admin.put("users/robbed", user)
+
+        with pytest.raises(pika.exceptions.ConnectionClosedByBroker):
+            channel.connection.sleep(DEADLINE_S)

@@ -9,8 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pika
 from pika import spec
 
-from cluster import DEADLINE_S, Failure
-from management.harness import length, wait_for_lengths
+from suites.amqp.clients import length, wait_for_lengths
+from support.waiting import DEADLINE_S
 
 from .tenant import OPEN_OK, flood, message, methods, read_until
 
@@ -30,11 +30,6 @@ def abuse(function):
     return function
 
 
-def require(condition, text):
-    if not condition:
-        raise Failure(text)
-
-
 def fill(tenant, queue, count, body):
     channel = tenant.channel()
     channel.queue_declare(queue, durable=True)
@@ -45,7 +40,7 @@ def fill(tenant, queue, count, body):
 
 def receive(channel, queue, count, **options):
     for method, _, _ in itertools.islice(channel.consume(queue, inactivity_timeout=DEADLINE_S, **options), count):
-        require(method, "a message did not arrive")
+        assert method, "a message did not arrive"
 
 
 def bind_queues(channel, count, exchange, key="", arguments=None):
@@ -61,9 +56,9 @@ def count_until_refused(action, items):
         try:
             action(item)
         except pika.exceptions.ChannelClosedByBroker as error:
-            require(error.reply_code == 406, error)
+            assert error.reply_code == 406, error
             return count
-    raise Failure("nothing was refused")
+    raise AssertionError("nothing was refused")
 
 
 @abuse
@@ -74,7 +69,7 @@ def stuck_consumer(tenant):
     started_at = time.monotonic()
 
     receive(channel, "work", 2_000, auto_ack=True)
-    require(time.monotonic() - started_at < 20, "the stuck consumer has kept its messages")
+    assert time.monotonic() - started_at < 20, "the stuck consumer has kept its messages"
     receive(channel, "work", 1_000, auto_ack=True)
     return f"another consumer has most messages at once, and all after {time.monotonic() - started_at:.0f} s"
 
@@ -100,7 +95,7 @@ def many_leases(tenant):
     deadline = time.monotonic() + 2 * FLOOD_S
     with contextlib.suppress(TimeoutError):
         while time.monotonic() < deadline:
-            require(reader.recv(1 << 20), "the consumer was closed")
+            assert reader.recv(1 << 20), "the consumer was closed"
 
     receive(tenant.channel(), "other", 1_000, auto_ack=True)
     return f"without acks, {sum(length(channel, queue) for queue in queues):,} of 1,800,000 messages stay in their queues"
@@ -115,7 +110,7 @@ def full_buffers(tenant):
 
     read_until(tenant.raw_channel(spec.Basic.Consume(0, "work", "stuck")), b"stuck")
     time.sleep(5)
-    require(length(channel, "work") > 200, "the consumer has kept messages for which the node has no room")
+    assert length(channel, "work") > 200, "the consumer has kept messages for which the node has no room"
     return "a consumer that waits for buffers releases its messages"
 
 
@@ -123,12 +118,14 @@ def full_buffers(tenant):
 def large_fanout(tenant):
     channel = tenant.channel()
     channel.confirm_delivery()
-    consumers = [tenant.raw_channel(spec.Basic.Consume(0, queue, no_ack=True)) for queue in bind_queues(channel, 50, "amq.fanout")]
+    consumers = [
+        tenant.raw_channel(spec.Basic.Consume(0, queue, no_ack=True)) for queue in bind_queues(channel, 50, "amq.fanout")
+    ]
 
     channel.basic_publish("amq.fanout", "", bytes(15 << 20) + b"the end")
     time.sleep(2)
     with ThreadPoolExecutor(len(consumers)) as threads:
-        require(all(threads.map(lambda consumer: read_until(consumer, b"the end"), consumers)), "a consumer was closed")
+        assert all(threads.map(lambda consumer: read_until(consumer, b"the end"), consumers)), "a consumer was closed"
     return "50 busy consumers receive 15 MiB each"
 
 
@@ -172,7 +169,9 @@ def dead_letter_storm(tenant):
 def wildcards(tenant):
     channel = tenant.channel()
     channel.queue_declare("noise", durable=True)
-    count = count_until_refused(lambda key: channel.queue_bind("noise", "amq.topic", ".".join(key) + ".#.z"), itertools.product(*WILDCARD_WORDS))
+    count = count_until_refused(
+        lambda key: channel.queue_bind("noise", "amq.topic", ".".join(key) + ".#.z"), itertools.product(*WILDCARD_WORDS)
+    )
 
     channel = tenant.channel()
     bind_queues(channel, 1, "amq.topic", "#")
@@ -223,7 +222,7 @@ def slow_searches(tenant):
 def slow_policies(tenant):
     policy = {"pattern": SLOW_PATTERN, "definition": {"max-length": 1}}
     count = sum(tenant.request("PUT", f"policies/{tenant.name}/{n}", policy).status < 300 for n in range(100))
-    require(0 < count < 100, f"{count} policies were accepted")
+    assert 0 < count < 100, f"{count} policies were accepted"
 
     with ThreadPoolExecutor(8) as threads:
         list(threads.map(lambda n: tenant.channel().queue_declare(f"{n:0250}", durable=True), range(40)))
@@ -235,10 +234,10 @@ def login_storm(tenant):
     time.sleep(1)  # All nodes must know the new user.
     started_at = time.monotonic()
     clients = [tenant.start_login(f"127.1.{n // 250}.{1 + n % 250}", node=n % 3) for n in range(5_000)]
-    require(all(read_until(client, OPEN_OK) for client in clients), "a login has failed")
+    assert all(read_until(client, OPEN_OK) for client in clients), "a login has failed"
 
     seconds = time.monotonic() - started_at
-    require(seconds < 10 or not tenant.judges_time, f"the logins took {seconds:.1f} s")
+    assert seconds < 10 or not tenant.judges_time, f"the logins took {seconds:.1f} s"
     return f"5,000 addresses log in within {seconds:.1f} s"
 
 
@@ -247,7 +246,7 @@ def old_passwords(tenant):
     for _ in range(5):
         old = [tenant.start_login(password="old") for _ in range(300)]
         tenant.raw_channel()
-        require(not any(read_until(client, OPEN_OK) for client in old), "a wrong password was accepted")
+        assert not any(read_until(client, OPEN_OK) for client in old), "a wrong password was accepted"
     return "the right password works among 1,500 wrong logins"
 
 
@@ -262,7 +261,9 @@ def large_publishes(tenant):
 def wide_backlog(tenant):
     channel = tenant.channel()
     bind_queues(channel, 500, "amq.fanout", arguments={"x-max-priority": 9})
-    flood([tenant.raw_channel() for _ in range(4)], b"".join(message("amq.fanout", "", priority=n % 9) for n in range(999)), FLOOD_S)
+    flood(
+        [tenant.raw_channel() for _ in range(4)], b"".join(message("amq.fanout", "", priority=n % 9) for n in range(999)), FLOOD_S
+    )
     return f"500 priority queues have {length(channel, 'q0'):,} messages each"
 
 

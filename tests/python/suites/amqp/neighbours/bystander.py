@@ -1,42 +1,12 @@
-"""Runs abuses in one virtual host while a bystander works in another, and prints what the bystander has noticed."""
+"""A well-behaved client, which measures how much other virtual hosts delay it."""
 
 import multiprocessing
-import resource
-import threading
 import time
-import warnings
 
-from cluster import DEADLINE_S, Failure
-
-from .abuses import ABUSES
-from .tenant import Tenant
+from support.waiting import DEADLINE_S
 
 BYSTANDER_RATE = 100
 WAIT_MAX_S = 1
-MEMORY_FACTOR_MAX = 1.25
-
-
-def check_neighbours(cluster, names, memory_limit_mb, judges_time):
-    """A debug build is too slow for `judges_time`."""
-    warnings.simplefilter("ignore", DeprecationWarning)
-    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
-
-    quiet = Tenant(cluster, "quiet")
-    failed = []
-    print("| abuse | longest wait, ms | memory of a node, MB | outcome |\n|---|---:|---:|---|")
-
-    for name in names or ABUSES:
-        with Bystander(quiet) as bystander, MemoryWatch(cluster) as memory:
-            with Tenant(cluster, name, judges_time) as tenant:
-                outcome = ABUSES[name](tenant)
-
-        print(f"| {name} | {bystander.longest_wait_s * 1000:.0f} | {memory.peak_mb:.0f} | {outcome} |", flush=True)
-        if (judges_time and bystander.longest_wait_s > WAIT_MAX_S) or memory.peak_mb > memory_limit_mb * MEMORY_FACTOR_MAX:
-            failed.append(name)
-
-    if failed:
-        raise Failure(f"the bystander waited too long, or a node used too much memory: {', '.join(failed)}")
 
 
 class Bystander:
@@ -55,8 +25,7 @@ class Bystander:
     def __exit__(self, *_error):
         self._stop.set()
         self._process.join(DEADLINE_S)
-        if self._process.exitcode != 0:
-            raise Failure("the bystander has lost a message or its connection")
+        assert self._process.exitcode == 0, "the bystander has lost a message or its connection"
         self.longest_wait_s = self._longest_wait_s.value
 
     def _work(self, tenant):
@@ -69,8 +38,7 @@ class Bystander:
             sent_at = time.monotonic()
             channel.basic_publish("", "work", str(sent_at))
             method, _, body = next(deliveries)
-            if body != str(sent_at).encode():
-                raise Failure(f"expected {sent_at}, but received {body}")
+            assert body == str(sent_at).encode(), f"expected {sent_at}, but received {body}"
             channel.basic_ack(method.delivery_tag)
 
             wait_s = time.monotonic() - sent_at
@@ -78,23 +46,3 @@ class Bystander:
             time.sleep(max(0, 1 / BYSTANDER_RATE - wait_s))
 
         channel.connection.close()
-
-
-class MemoryWatch(threading.Thread):
-    def __init__(self, cluster):
-        super().__init__(daemon=True)
-        self.peak_mb = 0
-        self._nodes = cluster.nodes
-        self._done = threading.Event()
-
-    def __enter__(self):
-        self.start()
-        return self
-
-    def __exit__(self, *_error):
-        self._done.set()
-        self.join()
-
-    def run(self):
-        while not self._done.wait(0.05):
-            self.peak_mb = max(self.peak_mb, *(node.memory_bytes() / 1e6 for node in self._nodes))

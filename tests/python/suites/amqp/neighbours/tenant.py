@@ -8,8 +8,8 @@ import time
 import pika
 from pika import frame, spec
 
-from cluster import DEADLINE_S, Failure, eventually
-from management.harness import EVERYTHING, User
+from support.user import EVERYTHING, User
+from support.waiting import DEADLINE_S, eventually
 
 OPEN_OK = frame.Method(0, spec.Connection.OpenOk()).marshal()
 BODY_FRAME_BYTES = 128_000
@@ -56,8 +56,7 @@ class Tenant(User):
     def raw_channel(self, *requests):
         """Returns a socket with the open channel 1. Only the caller reads from it."""
         connection = self.start_login()
-        if not read_until(connection, OPEN_OK):
-            raise Failure("the login has failed")
+        assert read_until(connection, OPEN_OK), "the login has failed"
 
         connection.sendall(methods([spec.Channel.Open(), *requests]))
         return connection
@@ -79,7 +78,7 @@ def read_until(connection, wanted):
     received = b""
     with contextlib.suppress(ConnectionError):
         while wanted not in received and (more := connection.recv(1 << 20)):
-            received = received[-len(wanted):] + more
+            received = received[-len(wanted) :] + more
     return wanted in received
 
 
@@ -94,5 +93,5 @@ def flood(connections, data, seconds):
         for connection in connections:
             with contextlib.suppress(BlockingIOError, ConnectionError):
                 rest = unsent[connection] or memoryview(data)
-                unsent[connection] = rest[connection.send(rest):]
+                unsent[connection] = rest[connection.send(rest) :]
         time.sleep(0.002)

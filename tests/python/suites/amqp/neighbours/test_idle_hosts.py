@@ -3,10 +3,11 @@
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from cluster import Failure, eventually
-from management.harness import User
+import pytest
 
-from .driver import WAIT_MAX_S, Bystander
+from support.user import User
+
+from .bystander import WAIT_MAX_S, Bystander
 from .tenant import Tenant
 
 HOST_COUNT = 1_000
@@ -16,8 +17,16 @@ CORES_MAX = 0.1
 SETTLE_S = 30
 MEASURE_S = 20
 
+pytestmark = [pytest.mark.slow, pytest.mark.needs("linux")]
 
-def check_idle_hosts(cluster):
+
+@pytest.fixture(scope="module")
+def cluster(start_cluster):
+    with start_cluster(has_tls=True) as cluster:
+        yield cluster
+
+
+def test_idle_hosts_cost_little_cpu_time_and_delay_no_failover(cluster):
     admin = User(cluster)
     quiet = Tenant(cluster, "quiet")
 
@@ -34,10 +43,9 @@ def check_idle_hosts(cluster):
 
     leader = cluster.nodes[1]
     with Bystander(quiet) as bystander:
-        eventually(lambda: cluster.make_leader(leader, quiet.name))
-        leader.kill()
+        cluster.kill_as_leader(leader, quiet.name)
         time.sleep(5)
     print(f"a client waits {bystander.longest_wait_s * 1000:.0f} ms when its leader is killed")
 
-    if cores > CORES_MAX or bystander.longest_wait_s > WAIT_MAX_S:
-        raise Failure("idle virtual hosts cost too much")
+    assert cores <= CORES_MAX
+    assert bystander.longest_wait_s <= WAIT_MAX_S

@@ -1,7 +1,7 @@
-// The client of failover.py in MQTT.js, in headless Chromium over WebSocket. Usage: client.mjs PASSWORD HOST:PORT...
+// The client of test_failover.py in MQTT.js, in headless Chromium over WebSocket. Usage: client.mjs PASSWORD HOST:PORT...
 
 import { fileURLToPath } from "node:url";
-import { launchBrowser } from "../../browser/support/browser.mjs";
+import { launchBrowser } from "../../../../browser/support/browser.mjs";
 
 const [password, ...addresses] = process.argv.slice(2);
 const servers = addresses.map((address) => ({ host: address.split(":")[0], port: Number(address.split(":")[1]) }));
@@ -10,7 +10,7 @@ const servers = addresses.map((address) => ({ host: address.split(":")[0], port:
 const page = await (await launchBrowser()).newPage();
 page.on("pageerror", console.error);
 await page.exposeFunction("report", console.log);
-await page.addScriptTag({ path: fileURLToPath(new URL("../../browser/node_modules/mqtt/dist/mqtt.min.js", import.meta.url)) });
+await page.addScriptTag({ path: fileURLToPath(new URL("../../../../browser/node_modules/mqtt/dist/mqtt.min.js", import.meta.url)) });
 
 await page.evaluate(
   async (options) => {

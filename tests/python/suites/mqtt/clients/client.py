@@ -1,4 +1,4 @@
-"""The client of failover.py in paho-mqtt, with MQTT 5. Usage: client.py PASSWORD HOST:PORT..."""
+"""The client of test_failover.py in paho-mqtt, with MQTT 5. Usage: client.py PASSWORD HOST:PORT..."""
 
 import itertools
 import sys

@@ -1,0 +1,1 @@
+"""Tests with applications on popular frameworks."""
