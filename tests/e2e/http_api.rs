@@ -1,4 +1,4 @@
-//! Tests the HTTP API on several nodes. `tests/http` has its other tests.
+//! Tests the HTTP API on several nodes. `tests/python/suites/http` has its other tests.
 
 use crate::access::{ADMIN_PASSWORD, CLERK_PASSWORD, no_extra_arguments, start_with_auth};
 use crate::harness::{Cluster, HttpClient, wait_until};

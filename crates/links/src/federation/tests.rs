@@ -1,4 +1,4 @@
-//! Tests of the derived plans. `tests/amqp/management/test_federation.py` runs the links.
+//! Tests of the derived plans. `tests/python/suites/amqp/management/test_federation.py` runs the links.
 
 use super::objects::{FederatedObject, Target};
 use super::plans::{LINKS_MAX, plans};

@@ -1,4 +1,4 @@
-//! Tests of the decisions of a migration, and of its client against hostile servers. `tests/amqp/migration.py` runs a whole one.
+//! Tests of the decisions of a migration, and of its client against hostile servers. `cargo xtask check migrate` runs a whole one.
 
 use super::address::{AmqpAddress, ApiAddress};
 use super::api::Api;
