@@ -164,6 +164,9 @@ def create_traffic(cluster):
     channel.queue_delete("deleted")
     channel.basic_get("work")
 
+    # A queue counts as a delay queue only after its destination has had a consumer.
+    channel.basic_cancel(channel.basic_consume("work", lambda *_delivery: None))
+
     for key, count in {"stalled": 30, "delay": 7, "audit": 4, "short-delay": 10, "nowhere": 3}.items():
         for _ in range(count):
             channel.basic_publish("", key, BODY)
