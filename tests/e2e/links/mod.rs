@@ -2,6 +2,7 @@
 
 mod changes;
 mod faults;
+mod mixed_sizes;
 mod proxy;
 mod two_clusters;
 

@@ -31,7 +31,7 @@ const SILENT_INTERVALS_MAX: u32 = 4;
 
 /// The limit for a body, and for the input that is kept while the link waits for something else. It has room for the largest checkpoint.
 const INPUT_BYTES_MAX: u64 = 2 << 20;
-/// The limit for that input at a source. It has room for the largest message, or for the largest prefetch of smaller ones.
+/// The limit for that input at a source. It has room for the largest message.
 const SOURCE_DEFERRED_BYTES_MAX: u64 = BODY_BYTES_MAX + INPUT_BYTES_MAX;
 /// The most output that the server has not read, apart from the current batch. It has room for an ack of each prefetched message.
 const UNWRITTEN_BYTES_MAX: usize = 1 << 20;

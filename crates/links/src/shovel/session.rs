@@ -97,15 +97,13 @@ impl Runner<'_> {
         source.check()?;
 
         let is_counted = self.progress.remaining == Some(0);
-        if is_counted {
-            source.confirm_acks().await?;
-        }
         source.take_acked().into_iter().for_each(|position| self.progress.stored.remove(position));
 
         // After a failover, the source may still deliver messages that are stored. They must not stay there.
         let stored = &self.progress.stored;
         if is_counted && source.held.front().map_or(stored.is_empty(), |held| !stored.contains(held.position))
         {
+            source.confirm_acks().await?;
             return Ok(true);
         }
 
@@ -166,7 +164,7 @@ impl Runner<'_> {
             source.measure(&batch);
 
             // Before the ack, which lets the source deliver more.
-            if source.is_consuming() && self.progress.remaining != Some(0) {
+            if source.is_consuming() {
                 self.adjust_consumer(source).await.map_err(Failure::Source)?;
             }
         }
@@ -227,6 +225,10 @@ impl Runner<'_> {
     }
 
     pub(super) async fn adjust_consumer(&self, source: &mut OpenSource) -> Result<(), Problem> {
+        if source.is_consuming() && self.progress.remaining == Some(0) {
+            return Ok(());
+        }
+
         let definition = &self.shovel.source;
         let is_wanted = !definition.on_demand || self.has_demand();
 

@@ -1,9 +1,11 @@
 //! The source of a shovel: its consumer, and the messages that it has delivered.
 //!
 //! A shovel never requeues a message in order to retry, because a quorum queue in RabbitMQ drops a message after some returns.
+//! For the same reason, it does not wait for the reply when it changes a running consumer. That reply follows the deliveries that
+//! are under way, which may not fit into memory, and a closed connection would return them all.
 
 use super::checkpoint;
-use super::peer::{Peer, READ_BUFFER_BYTES_MAX, is_reply_to};
+use super::peer::{Peer, READ_BUFFER_BYTES_MAX, REPLY_TIMEOUT, is_reply_to};
 use super::problem::Problem;
 use crate::context::{LinkContext, own_queue_name};
 use crate::definition::shovel::{Source, SourceKind};
@@ -18,6 +20,7 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
+use tokio::time::timeout;
 
 /// RabbitMQ's default.
 pub(super) const PREFETCH_DEFAULT: u16 = 1_000;
@@ -60,6 +63,8 @@ pub(super) struct OpenSource {
     consumer: Option<Consumer>,
     /// Number of consumers that were started.
     consumer_count: u64,
+    /// Number of methods from [`Self::request`] whose replies have not arrived.
+    unanswered: usize,
     /// The positions of the acks in each unanswered transaction.
     acking: VecDeque<Vec<u64>>,
     /// The positions that can no longer be delivered.
@@ -77,6 +82,13 @@ pub(super) struct OpenSource {
 struct Consumer {
     tag: String,
     prefetch: u16,
+}
+
+impl Consumer {
+    /// Whether the prefetch is within a factor of two of `wanted`.
+    fn is_near(&self, wanted: u16) -> bool {
+        self.prefetch / 2 < wanted && wanted / 2 < self.prefetch
+    }
 }
 
 /// The state of the source's queue.
@@ -130,25 +142,31 @@ pub(super) async fn start_consumer(
     tag: &str,
     source: &Source,
 ) -> Result<(), Problem> {
-    let mut arguments = TableBuilder::from_json(&source.consumer_arguments);
-    if !source.consumer_arguments.contains_key(PRIORITY) {
-        // On demand, the applications at the source come first. The default is 0.
-        arguments.push(PRIORITY, Value::Integer(if source.on_demand { -1 } else { 0 }));
-    }
-
-    let method = BasicConsume {
-        queue: queue.as_bytes(),
-        consumer_tag: tag.as_bytes(),
-        arguments: arguments.table(),
-        ..Default::default()
-    };
-    match peer.call(method).await {
+    match peer.call(consume_method(queue, tag, &consumer_arguments(source))).await {
         Err(Problem::Client(ClientError::ChannelClosed { reason, .. }))
             if reason.text.ends_with(STREAM_TYPE) =>
         {
             Err(Problem::Stream)
         }
         result => result.map(drop),
+    }
+}
+
+fn consumer_arguments(source: &Source) -> TableBuilder {
+    let mut arguments = TableBuilder::from_json(&source.consumer_arguments);
+    if !source.consumer_arguments.contains_key(PRIORITY) {
+        // On demand, the applications at the source come first. The default is 0.
+        arguments.push(PRIORITY, Value::Integer(if source.on_demand { -1 } else { 0 }));
+    }
+    arguments
+}
+
+fn consume_method<'a>(queue: &'a str, tag: &'a str, arguments: &'a TableBuilder) -> BasicConsume<'a> {
+    BasicConsume {
+        queue: queue.as_bytes(),
+        consumer_tag: tag.as_bytes(),
+        arguments: arguments.table(),
+        ..Default::default()
     }
 }
 
@@ -172,6 +190,7 @@ impl OpenSource {
             queue: queue_name(source, context),
             consumer: None,
             consumer_count: 0,
+            unanswered: 0,
             acking: VecDeque::new(),
             acked: Vec::new(),
             failure: None,
@@ -221,26 +240,35 @@ impl OpenSource {
         link: &str,
     ) -> Result<(), Problem> {
         let wanted = self.wanted_prefetch(source);
+        let qos = BasicQos { prefetch_count: wanted, ..Default::default() };
+        let is_idle = self.unanswered == 0 && self.acking.is_empty() && self.held.is_empty();
 
         match self.consumer.take() {
-            None if is_wanted && self.acking.is_empty() && self.held.is_empty() => {
-                self.consume(wanted, source, link).await?;
+            None if is_wanted && is_idle => {
+                let tag = self.add_consumer(wanted, source, link);
+                self.peer.call(qos).await?;
+                start_consumer(&mut self.peer, &self.queue, &tag, source).await?;
+
                 // A server reports the deletion of a queue only to its consumers.
                 self.inspect().await?;
             }
             None => {}
-            Some(consumer) if !is_wanted => self.cancel(&consumer).await?,
-            Some(consumer) if consumer.prefetch / 2 < wanted && wanted / 2 < consumer.prefetch => {
+            Some(consumer) if !is_wanted => self.cancel(&consumer),
+            Some(consumer) if self.unanswered > 0 || consumer.is_near(wanted) => {
                 self.consumer = Some(consumer)
             }
             Some(consumer) if self.peer.is_quorate() => {
-                self.peer.call(BasicQos { prefetch_count: wanted, ..Default::default() }).await?;
+                self.request(qos);
                 self.consumer = Some(Consumer { prefetch: wanted, ..consumer });
             }
             // RabbitMQ cannot change the prefetch of a consumer, and it deletes an auto-delete queue that has none.
             Some(consumer) => {
-                self.consume(wanted, source, link).await?;
-                self.cancel(&consumer).await?;
+                let queue = self.queue.clone();
+                let tag = self.add_consumer(wanted, source, link);
+
+                self.request(qos);
+                self.request(consume_method(&queue, &tag, &consumer_arguments(source)));
+                self.cancel(&consumer);
             }
         }
 
@@ -282,13 +310,20 @@ impl OpenSource {
         std::mem::take(&mut self.acked)
     }
 
-    /// Waits until the server has processed all acks.
+    /// Waits until the server has processed all acks. It skips further deliveries, so the source must then be closed.
     pub(super) async fn confirm_acks(&mut self) -> Result<(), Problem> {
         // The server answers methods in order, so any synchronous method is enough.
         let prefetch_count = self.consumer.as_ref().map_or(1, |consumer| consumer.prefetch);
-        self.peer.call(BasicQos { prefetch_count, ..Default::default() }).await?;
+        self.request(BasicQos { prefetch_count, ..Default::default() });
 
-        self.receive_deferred()
+        while self.unanswered > 0 {
+            match timeout(REPLY_TIMEOUT, self.peer.next()).await.map_err(|_| Problem::Timeout)? {
+                Ok(Input::Event(Event::Delivery(_))) => {}
+                input => self.handle(input),
+            }
+            self.check()?;
+        }
+        Ok(())
     }
 
     /// Fails if the queue was created again since the last call, because its positions have then started again.
@@ -343,22 +378,26 @@ impl OpenSource {
             .clamp(1, source.prefetch.unwrap_or(default).min(PREFETCH_MAX))
     }
 
-    async fn consume(&mut self, prefetch: u16, source: &Source, link: &str) -> Result<(), Problem> {
+    /// Records a consumer that the caller starts, and returns its tag.
+    fn add_consumer(&mut self, prefetch: u16, source: &Source, link: &str) -> String {
         self.has_consumed = true;
         self.consumer_count += 1;
         let name = source.consumer_name.as_deref().unwrap_or(link);
         let tag =
             format!("{}-{}", &name[..name.floor_char_boundary(CONSUMER_NAME_BYTES_MAX)], self.consumer_count);
 
-        self.peer.call(BasicQos { prefetch_count: prefetch, ..Default::default() }).await?;
-        start_consumer(&mut self.peer, &self.queue, &tag, source).await?;
-
-        self.consumer = Some(Consumer { tag, prefetch });
-        Ok(())
+        self.consumer = Some(Consumer { tag: tag.clone(), prefetch });
+        tag
     }
 
-    async fn cancel(&mut self, consumer: &Consumer) -> Result<(), Problem> {
-        self.peer.call(BasicCancel { consumer_tag: consumer.tag.as_bytes(), no_wait: false }).await.map(drop)
+    fn cancel(&mut self, consumer: &Consumer) {
+        self.request(BasicCancel { consumer_tag: consumer.tag.as_bytes(), no_wait: false });
+    }
+
+    /// Sends a synchronous method. Its reply is handled like any other input.
+    fn request<'a>(&mut self, method: impl Into<Method<'a>>) {
+        self.peer.send(method);
+        self.unanswered += 1;
     }
 
     fn receive_deferred(&mut self) -> Result<(), Problem> {
@@ -374,6 +413,10 @@ impl OpenSource {
             Ok(Input::Event(Event::Cancelled { .. })) => Err(Problem::Cancelled),
             Ok(input) if is_reply_to(TxCommit::ID, &input) => {
                 self.acked.extend(self.acking.pop_front().unwrap_or_default());
+                Ok(())
+            }
+            Ok(Input::Reply(_)) => {
+                self.unanswered = self.unanswered.saturating_sub(1);
                 Ok(())
             }
             Ok(_) => Ok(()),
