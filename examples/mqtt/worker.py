@@ -12,16 +12,15 @@ def main(url="amqp://localhost"):
     channel.queue_declare("thermostat", durable=True)
     channel.queue_bind("thermostat", "amq.topic", "rooms.*.temperature")
 
-    # A transaction makes the command and the ack one step. A persistent message has QoS 1.
+    # A transaction makes the command and the ack one step.
     channel.tx_select()
-    persistent = pika.BasicProperties(delivery_mode=pika.DeliveryMode.Persistent)
     print("waiting for readings", flush=True)
 
     for delivery, _properties, body in channel.consume("thermostat"):
         room = delivery.routing_key.split(".")[1]
         heating = "on" if float(body) < COLD_CELSIUS else "off"
 
-        channel.basic_publish("amq.topic", f"rooms.{room}.heating", heating, persistent)
+        channel.basic_publish("amq.topic", f"rooms.{room}.heating", heating)
         channel.basic_ack(delivery.delivery_tag)
         channel.tx_commit()
         print(f"{room}: {float(body)} °C, heating {heating}", flush=True)

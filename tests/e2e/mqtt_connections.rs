@@ -3,8 +3,10 @@
 use crate::access::{CLERK_PASSWORD, no_extra_arguments, start_with_auth};
 use crate::harness::{Cluster, WAIT_TIMEOUT, wait_until};
 use anyhow::{Context, Result, bail, ensure};
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use futures::future::try_join_all;
+use quorate_amqp as amqp;
+use quorate_amqp::codec::method::{BasicPublish, TxCommit, TxSelect};
 use quorate_client::{ConfigureMode, ConsumerOptions, Message, PublisherOptions, v1};
 use quorate_mqtt::client::{Client, ClientError, ConnectOptions, Event};
 use quorate_mqtt::codec::{Disconnect, Packet, Properties, Property, Publish, Qos, ReasonCode, Will};
@@ -273,6 +275,40 @@ async fn receipt_of_a_message_with_qos_2_is_shown_as_an_ack() -> Result<()> {
     let mut consumers = listed.iter().flat_map(|connection| &connection.consumers);
     ensure!(consumers.any(|consumer| consumer.last_ack_ms.is_some()), "{listed:?}");
 
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn amqp_message_with_any_delivery_mode_waits_for_the_ack_of_a_sleeping_device() -> Result<()> {
+    const DELIVERY_MODES: [Option<u8>; 3] = [None, Some(1), Some(2)];
+    let cluster = Cluster::start(1).await?;
+    let lamp =
+        ConnectOptions { client_id: "lamp", clean_start: false, session_expiry_s: 600, ..Default::default() };
+    connect(&cluster, 0, lamp.clone()).await?.subscribe("lamp/#", Qos::AtLeastOnce).await?;
+
+    let socket = TcpStream::connect(cluster.nodes[0].amqp_address()).await?;
+    let mut publisher = amqp::client::Client::connect(socket, Default::default()).await?;
+    publisher.open_channel(1).await?;
+    publisher.call(1, TxSelect {}).await?;
+
+    let method = BasicPublish { exchange: TOPIC.as_bytes(), routing_key: b"lamp.set", ..Default::default() };
+    for delivery_mode in DELIVERY_MODES {
+        let mut properties = BytesMut::new();
+        amqp::codec::Properties { delivery_mode, ..Default::default() }.encode(&mut properties);
+        publisher.publish(1, method, &properties, &format!("{delivery_mode:?}").into());
+    }
+    publisher.call(1, TxCommit {}).await?;
+
+    // The device acks nothing, so its second connection receives the messages again.
+    for _ in 0..2 {
+        let mut device = connect(&cluster, 0, lamp.clone()).await?;
+
+        for delivery_mode in DELIVERY_MODES {
+            let event = timeout(WAIT_TIMEOUT, device.next_event()).await??;
+            let expected = format!("{delivery_mode:?}");
+            ensure!(matches!(&event, Event::Message(message) if message.payload == expected), "{event:?}");
+        }
+    }
     cluster.finish().await
 }
 

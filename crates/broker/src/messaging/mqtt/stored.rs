@@ -1,7 +1,8 @@
 //! The stored form of an MQTT message, which is an encoded `quorate.v1.Message` like any other.
 //!
 //! Its field `mqtt` keeps the QoS and the properties for MQTT subscribers. `amqp_properties` has their translation for all other
-//! clients, and is translated back if one of those has published the message. Both translations follow RabbitMQ.
+//! clients, and is translated back if one of those has published the message. Both translations follow RabbitMQ, except that
+//! the delivery mode does not lower the QoS.
 
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
@@ -220,14 +221,12 @@ fn to_amqp(message: &Message) -> Bytes {
     encoded.freeze()
 }
 
-/// Translates a message of another protocol. It has QoS 1, unless AMQP has published it as transient.
+/// Translates a message of another protocol. It has QoS 1 whatever its delivery mode, because its publisher may have a confirm.
 fn from_amqp(bytes: &[u8], view: &MessageView<'_>) -> MqttField {
-    let amqp = AmqpProperties::decode(view.amqp_properties).ok();
-    let is_transient = amqp.is_some_and(|amqp| amqp.delivery_mode != Some(AmqpProperties::PERSISTENT));
-    let amqp = amqp.unwrap_or_default();
+    let amqp = AmqpProperties::decode(view.amqp_properties).unwrap_or_default();
 
     let mut field = MqttField {
-        qos: u32::from(!is_transient),
+        qos: Qos::AtLeastOnce.number().into(),
         content_type: amqp.content_type.and_then(printable),
         correlation_data: amqp.correlation_id.map(Bytes::copy_from_slice),
         ..MqttField::default()
