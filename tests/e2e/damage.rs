@@ -157,6 +157,36 @@ async fn single_node_with_a_destroyed_record_keeps_serving_and_can_be_recovered(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn recovery_is_refused_while_other_nodes_run_with_their_data() -> Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    cluster.create_subscribed_topic("orders").await?;
+    cluster.wait_converged().await?;
+    cluster.nodes[2].terminate(EXIT_TIMEOUT).await?;
+    let published =
+        publish(&cluster.client(0)?, "orders", numbered_payloads("p", 100), &Arc::default()).await?;
+
+    let directory = cluster.nodes[2].directory.display().to_string();
+    let expect_refusal = async |flags: &[&str]| {
+        let refused = run(&[&["cluster", "recover", "--data-dir", &directory], flags].concat()).await?;
+        ensure!(refused.code == CANNOT_START && refused.stderr.contains("with its data"), "{refused:?}");
+        Ok(())
+    };
+    expect_refusal(&["--yes"]).await?;
+    expect_refusal(&["--yes", "--forget-others"]).await?;
+    expect_refusal(&[]).await?;
+
+    // The second node is a majority together with the stopped one.
+    cluster.nodes[0].kill().await?;
+    expect_refusal(&["--yes"]).await?;
+
+    cluster.nodes[0].start()?;
+    cluster.nodes[2].start()?;
+    cluster.wait_ready().await?;
+    consume(&cluster.client(2)?, "orders", 100).await?.check(&[published])?;
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_that_lost_two_of_three_disks_is_recovered_from_the_third() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     cluster.create_subscribed_topic("orders").await?;

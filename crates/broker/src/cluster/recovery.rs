@@ -1,13 +1,17 @@
 //! `quorate cluster recover`: restarts a cluster from the data of one node, after a majority of its disks was lost.
 //! The recovery of a standby is its *promotion*.
 
+use crate::cluster::formation::{identify_peer, record_from_proto};
 use crate::cluster::identity::{Identity, IdentityError};
+use crate::cluster::peer_pool::PeerPool;
 use crate::environment::Environment;
 use bytes::Bytes;
 use futures::future::join_all;
 use quorate_consensus::StartError;
 use quorate_consensus::recovery::{GroupRecovery, start_empty};
-use quorate_machine::{Envelope, LinkChange, Op, Origin, Shard, ShardOp, System, SystemOp, entry};
+use quorate_machine::{
+    Envelope, LinkChange, NodeRecord, Op, Origin, Shard, ShardOp, System, SystemOp, entry,
+};
 use quorate_storage::{OpenError, Storage, StorageError};
 use quorate_types::{ClusterId, GroupId, Millis, NodeId, ShardPlace, Shards};
 use std::collections::BTreeMap;
@@ -97,6 +101,26 @@ pub enum RecoveryError {
     )]
     NodeAnswers {
         /// The node that has answered.
+        node: NodeId,
+        /// Its peer address.
+        address: String,
+    },
+    /// Another node runs with data that the recovery would discard.
+    #[error(
+        "node {node} still runs at {address} with its data, which a recovery would discard. If a majority of the disks exists, start this node again, or replace its data with `quorate cluster rebuild`. Otherwise, stop all nodes that have data, and recover the one with the newest entries"
+    )]
+    NodeHasData {
+        /// The node that has answered.
+        node: NodeId,
+        /// Its peer address.
+        address: String,
+    },
+    /// Another node accepts connections, but is frozen or requires a certificate.
+    #[error(
+        "node {node} accepts connections at {address}, but does not say whether it has data that a recovery would discard. If the nodes use TLS, add --config with the configuration file of this node. Otherwise, check node {node}, and stop it only if a majority of the disks is lost"
+    )]
+    NodeUnidentified {
+        /// The node that has accepted a connection.
         node: NodeId,
         /// Its peer address.
         address: String,
@@ -214,18 +238,42 @@ impl Recovery {
         missing.filter_map(|id| Some((id, self.system.namespace_of(id)?.name.to_string()))).collect()
     }
 
-    /// Checks that [`Self::run`] may proceed. For a promotion, this tries for a few seconds to connect to the other nodes.
+    /// Checks that [`Self::run`] may proceed. This tries for a few seconds to connect to the other nodes.
     ///
     /// # Errors
-    /// [`RecoveryError::NodeAnswers`] or [`RecoveryError::MissingGroups`].
+    /// [`RecoveryError::NodeAnswers`], [`RecoveryError::NodeHasData`], [`RecoveryError::NodeUnidentified`] or
+    /// [`RecoveryError::MissingGroups`].
     pub async fn check(&self, options: RecoveryOptions) -> Result<(), RecoveryError> {
-        if let Some(probe) = self.probe_other_nodes().await.into_iter().find(|probe| probe.outcome.is_ok()) {
-            return Err(RecoveryError::NodeAnswers { node: probe.node, address: probe.address });
+        for probe in self.probe_other_nodes().await.into_iter().filter(|probe| probe.outcome.is_ok()) {
+            self.check_running_node(probe.node, probe.address).await?;
         }
 
         let count = self.missing().len();
         if self.forgets_others(options) && count > 0 && !options.start_empty {
             return Err(RecoveryError::MissingGroups { count });
+        }
+        Ok(())
+    }
+
+    /// Accepts only a node that has lost its data. In a group of three, one other node with data is a majority with this one.
+    async fn check_running_node(&self, node: NodeId, address: String) -> Result<(), RecoveryError> {
+        // Another standby counts too, because it may have been promoted already.
+        if self.is_promotion() {
+            return Err(RecoveryError::NodeAnswers { node, address });
+        }
+
+        let pool = PeerPool::new(Arc::clone(&self.environment.connect));
+        let Some(answer) = identify_peer(&address, &pool).await else {
+            return Err(RecoveryError::NodeUnidentified { node, address });
+        };
+
+        // The first condition covers a node that is still starting, and the second one that was rebuilt after this node had stopped.
+        let voter = answer.self_.as_ref().and_then(record_from_proto).map(|record| record.voter());
+        let has_same_disk = voter == self.system.node(node).map(NodeRecord::voter);
+        let is_member = ClusterId::parse(&answer.cluster_id) == self.identity.cluster;
+
+        if has_same_disk || (is_member && answer.has_data) {
+            return Err(RecoveryError::NodeHasData { node, address });
         }
         Ok(())
     }
@@ -237,15 +285,10 @@ impl Recovery {
         options.forget_others || self.is_promotion() || is_repetition
     }
 
-    /// Tries for a few seconds to connect to each other node. Returns no probes unless the recovery is a promotion.
+    /// Tries for a few seconds to connect to each other node.
     ///
     /// An accepted connection is enough, because a node that is frozen, or refuses this node's certificate, may serve again.
-    /// Another standby counts too, because it may have been promoted already.
     pub async fn probe_other_nodes(&self) -> Vec<NodeProbe> {
-        if !self.is_promotion() {
-            return Vec::new();
-        }
-
         let others = self.system.nodes().into_iter().filter(|record| record.node != self.node());
         let probes = others.map(|record| async move {
             let outcome = timeout(PROBE_TIMEOUT, self.environment.connect.probe(&record.peer_address))

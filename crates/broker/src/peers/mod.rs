@@ -141,7 +141,11 @@ impl Peers for PeersService {
     type ForwardStream = BoxStream<'static, Result<peer::ForwardResponse, Status>>;
 
     async fn identify(&self, _: Request<peer::IdentifyRequest>) -> RpcResult<peer::IdentifyResponse> {
+        let state = self.serving.get().map(|serving| &serving.status.state);
+        let has_nodes = state.and_then(|state| state.read(|system| !system.nodes().is_empty()));
+
         let mut response = peer::IdentifyResponse {
+            has_data: has_nodes.unwrap_or(false),
             self_: Some(record_to_proto(&self.me)),
             configured_peers: format_peer_list(&self.peer_list),
             ..peer::IdentifyResponse::default()

@@ -127,7 +127,7 @@ fn data_problems(node: &Node) -> Vec<Problem> {
             "{} entries are damaged on the disk of node {id}, and no node has a copy: reads of their messages fail",
             node.lost_entries
         );
-        let advice = "check the disk. To give up the content of these messages and keep all others, stop the node and run `quorate cluster recover`: see docs/operations/recovery.md";
+        let advice = "check the disk. To give up the content of these messages and keep all others, stop all nodes and run `quorate cluster recover`: see docs/operations/recovery.md";
         problems.push(problem(Severity::Critical, "ENTRIES_LOST", text, advice));
     }
     if !node.diverged_groups.is_empty() {

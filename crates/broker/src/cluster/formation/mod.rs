@@ -181,16 +181,18 @@ fn find_foreign_peer(
 
 async fn identify_all(me: &NodeRecord, peer_list: &PeerList, pool: &PeerPool) -> BTreeMap<NodeId, PeerState> {
     let others = peer_list.iter().filter(|(node, _)| **node != me.node);
-    let requests = others.map(|(node, address)| async move { (*node, identify_peer(address, pool).await) });
+    let requests = others.map(|(node, address)| async move {
+        (*node, identify_peer(address, pool).await.map_or(PeerState::Unreachable, parse_peer_state))
+    });
     join_all(requests).await.into_iter().collect()
 }
 
-async fn identify_peer(address: &str, pool: &PeerPool) -> PeerState {
-    let Ok(mut client) = pool.client(address) else { return PeerState::Unreachable };
-    match timeout(IDENTIFY_TIMEOUT, client.identify(IdentifyRequest {})).await {
-        Ok(Ok(response)) => parse_peer_state(response.into_inner()),
-        Ok(Err(_)) | Err(_) => PeerState::Unreachable,
-    }
+/// Asks the node at a peer address who it is. `None` if it does not answer in time.
+pub(crate) async fn identify_peer(address: &str, pool: &PeerPool) -> Option<IdentifyResponse> {
+    let mut client = pool.client(address).ok()?;
+    let response = timeout(IDENTIFY_TIMEOUT, client.identify(IdentifyRequest {})).await.ok()?.ok()?;
+
+    Some(response.into_inner())
 }
 
 fn parse_peer_state(answer: IdentifyResponse) -> PeerState {

@@ -4,6 +4,7 @@
 //! Group 0 is the system group, which holds the cluster's metadata and has no namespace.
 
 use crate::commands::time;
+use crate::config::{RawSettings, Settings, read};
 use clap::Args;
 use quorate_cli_core::connect::clients::ClientArgs;
 use quorate_cli_core::output::failure::Failure;
@@ -21,7 +22,8 @@ newest data, and run the command on its machine. That node becomes the only vote
 empty data directories.
 
 Confirmed messages that did not reach this disk are lost. Messages whose acks did not reach this disk are delivered
-again. If a majority of the disks still exists, start those nodes instead, which loses no data.
+again. If a majority of the disks still exists, start those nodes instead, which loses no data. The command refuses
+while another node runs with its data.
 
 On a stopped standby, the command promotes it: it becomes the only node of the cluster, and all links are paused. The
 command refuses while another node of the cluster accepts connections.
@@ -36,6 +38,11 @@ pub(crate) struct RecoverArgs {
     /// Data directory of the surviving node, which must be stopped.
     #[arg(long, value_name = "PATH", env = "QUORATE_DATA_DIR", required_unless_present = "group")]
     data_dir: Option<PathBuf>,
+    /// Configuration file of the surviving node.
+    ///
+    /// If the nodes use TLS, the command needs its certificate to ask the running nodes whether they have data.
+    #[arg(long, value_name = "PATH", env = "QUORATE_CONFIG")]
+    config: Option<PathBuf>,
     /// Recover only this group, in a running cluster.
     #[arg(long, value_name = "ID")]
     group: Option<u64>,
@@ -65,10 +72,19 @@ pub(super) async fn run(args: RecoverArgs, output: Output) -> Result<(), Failure
         (None, Some(data_dir)) if !data_dir.is_dir() => {
             Err(Failure::Usage(format!("{} is not a directory", data_dir.display())))
         }
-        (None, Some(data_dir)) if args.yes => recover_cluster(data_dir, options, output).await,
-        (None, Some(data_dir)) => show_plan(data_dir, options, output).await,
+        (None, Some(data_dir)) if args.yes => {
+            recover_cluster(data_dir, &node_config(&args)?, options, output).await
+        }
+        (None, Some(data_dir)) => show_plan(data_dir, &node_config(&args)?, options, output).await,
         (None, None) => Err(Failure::Usage("pass --data-dir or --group".to_owned())),
     }
+}
+
+/// Reads only the settings for TLS. The others can be incomplete without the node's flags and variables.
+fn node_config(args: &RecoverArgs) -> Result<Config, Failure> {
+    let file = args.config.as_deref().map(read).transpose()?.unwrap_or_default();
+
+    Ok(Settings::resolve(RawSettings { tls: file.tls, ..RawSettings::default() })?.node)
 }
 
 async fn recover_group(group: u64, args: RecoverArgs, output: Output) -> Result<(), Failure> {
@@ -96,12 +112,17 @@ async fn recover_group(group: u64, args: RecoverArgs, output: Output) -> Result<
 }
 
 /// Plans the recovery in a mirror of the data directory, because opening a directory changes it.
-async fn show_plan(data_dir: &Path, options: RecoveryOptions, output: Output) -> Result<(), Failure> {
+async fn show_plan(
+    data_dir: &Path,
+    config: &Config,
+    options: RecoveryOptions,
+    output: Output,
+) -> Result<(), Failure> {
     let scratch =
         tempfile::tempdir().map_err(|source| Failure::Directory { path: std::env::temp_dir(), source })?;
     let _mirror = Mirror::create(data_dir, scratch.path()).map_err(EnvironmentError::Disk)?;
 
-    let recovery = Recovery::open(Environment::production(scratch.path(), &Config::default())?).await?;
+    let recovery = Recovery::open(Environment::production(scratch.path(), config)?).await?;
     let probes = recovery.probe_other_nodes().await;
     let text = format_plan(&recovery, options) + &format_probes(&probes);
 
@@ -114,8 +135,13 @@ async fn show_plan(data_dir: &Path, options: RecoveryOptions, output: Output) ->
     Err(Failure::Usage("nothing was changed: add --yes to recover the cluster".to_owned()))
 }
 
-async fn recover_cluster(data_dir: &Path, options: RecoveryOptions, output: Output) -> Result<(), Failure> {
-    let recovery = Recovery::open(Environment::production(data_dir, &Config::default())?).await?;
+async fn recover_cluster(
+    data_dir: &Path,
+    config: &Config,
+    options: RecoveryOptions,
+    output: Output,
+) -> Result<(), Failure> {
+    let recovery = Recovery::open(Environment::production(data_dir, config)?).await?;
     let (node, groups) = (recovery.node(), recovery.groups().len());
     let forgets_others = recovery.forgets_others(options);
     let plan = format_plan(&recovery, options);
@@ -190,7 +216,7 @@ fn format_plan(recovery: &Recovery, options: RecoveryOptions) -> String {
     text
 }
 
-/// Shows why each node is unreachable, so that an operator can tell a lost region from a fault of the standby's DNS or firewall.
+/// Shows why each node is unreachable, so that an operator can tell a lost node from a fault of this machine's DNS or firewall.
 fn format_probes(probes: &[NodeProbe]) -> String {
     if probes.is_empty() {
         return String::new();
