@@ -22,11 +22,13 @@ LABEL org.opencontainers.image.title="Quorate" \
 COPY --from=build /image/quorate /quorate
 COPY --from=build /image/bin /bin
 COPY deploy/docker/single-node.toml /etc/quorate/single-node.toml
+# A new volume gets the owner of the directory at which it is mounted.
 COPY --from=build --chown=10001:10001 /image/data /var/lib/quorate
 COPY --from=build --chown=10001:10001 /image/data /var/lib/rabbitmq
+COPY --from=build --chown=10001:10001 /image/data /var/lib/rabbitmq/mnesia
 USER 10001:10001
-# The default command keeps its data in the first volume, and the nodes of a cluster in the second.
-VOLUME /var/lib/rabbitmq /var/lib/quorate
+# Only one is declared, because the node could not tell a second anonymous volume from the user's.
+VOLUME /var/lib/rabbitmq
 EXPOSE 1883 5672 7431 15672
 STOPSIGNAL SIGTERM
 # The image has no shell or curl, so the binary itself queries the node's HTTP port.

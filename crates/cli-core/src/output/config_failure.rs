@@ -19,6 +19,12 @@ pub enum ConfigFailure {
     InvalidPodName { pod: String },
     #[error("pod {pod} is node {of_pod}, but the node id is set to {node}: set only one of --pod and --node")]
     PodNodeMismatch { pod: String, of_pod: u64, node: u64 },
+    #[error(
+        "the node would start empty in {chosen}, but {found} has its data: move that directory, or name one of them in QUORATE_DATA_DIR",
+        chosen = chosen.display(),
+        found = found.display()
+    )]
+    DataInOtherVolume { found: PathBuf, chosen: PathBuf },
     #[error(transparent)]
     Invalid(#[from] ConfigError),
 }

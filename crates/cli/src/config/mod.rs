@@ -10,6 +10,7 @@ pub(crate) mod logging;
 mod raw;
 mod settings;
 mod units;
+mod volumes;
 
 pub(crate) use file::read;
 pub(crate) use raw::RawSettings;

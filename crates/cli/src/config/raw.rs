@@ -48,6 +48,12 @@ section! {
         /// Data directory; created if it does not exist.
         #[arg(long, value_name = "PATH", env = "QUORATE_DATA_DIR")]
         data_dir: PathBuf,
+        /// Keep the data in the first of these paths that is mounted.
+        ///
+        /// For containers. The data directory is the subdirectory "quorate" of that volume, or of the last path if none is
+        /// mounted. --data-dir overrides this.
+        #[arg(long, value_name = "PATH,…", env = "QUORATE_DATA_VOLUMES", value_delimiter = ',')]
+        data_volumes: Vec<PathBuf>,
         /// Peer addresses of the cluster's first nodes [default: a single node].
         ///
         /// Give the same list to every node. A node that is added later is not in the list, and needs --join.

@@ -64,7 +64,12 @@ impl Settings {
     pub(crate) fn resolve(mut raw: RawSettings) -> Result<Self, ConfigFailure> {
         let node = node_config(&mut raw)?;
         node.validate()?;
+
+        if let (None, Some(paths)) = (&raw.data_dir, &raw.data_volumes) {
+            raw.data_dir = super::volumes::find_data_dir(paths)?;
+        }
         let data_dir = raw.data_dir.get_or_insert(DATA_DIR.into()).clone();
+
         let worker_threads = NonZeroUsize::new(usize::from(*raw.worker_threads.get_or_insert(0)));
         let filter = raw.log.filter.get_or_insert(LOG_FILTER.to_owned()).clone();
         let log = LogSettings { filter, format: *raw.log.format.get_or_insert(LogFormat::Text) };

@@ -1,4 +1,4 @@
-"""Runs a cluster of three containers with minimal privileges. Skipped if no Docker engine is available.
+"""Runs the image as one node, and as a cluster with minimal privileges. Skipped if no Docker engine is available.
 
 By default only the Dockerfile's final stage is built, from an existing binary. The build stage needs a registry and takes about
 15 minutes; pass `--build-image` to include it.
@@ -101,7 +101,8 @@ def start(image, network, name, node, peers):
     }
     environment = [word for name, value in environment_vars.items() for word in ("--env", f"{name}={value}")]
     limits = ["--read-only", "--cap-drop=ALL", "--security-opt=no-new-privileges:true", "--memory=512m"]
-    docker("run", "--detach", "--name", name, "--network", network, *limits, *environment, image, "serve")
+    volume = "--volume=/var/lib/quorate"
+    docker("run", "--detach", "--name", name, "--network", network, volume, *limits, *environment, image, "serve")
 
 
 def wait_until_healthy(name):
@@ -123,6 +124,8 @@ def test_containers_form_a_cluster_and_stop_on_sigterm(containers):
     nodes = ["--nodes", ",".join(f"{name}:7411" for name in containers.values())]
     created = quorate(containers[1], "topic", "create", "orders", *nodes)
     assert created.returncode == 0, created.stderr
+    bound = quorate(containers[1], "queue", "create", "packing", "orders", *nodes)
+    assert bound.returncode == 0, bound.stderr
     published = quorate(containers[2], "publish", "orders", "a book", *nodes)
     assert published.returncode == 0, published.stderr
 
@@ -140,3 +143,23 @@ def test_containers_form_a_cluster_and_stop_on_sigterm(containers):
     assert second_publish.returncode == 0, f"two of three are a majority: {second_publish.stderr}"
     docker("start", containers[1])
     wait_until_healthy(containers[1])
+
+
+@pytest.mark.parametrize("mount", ["/var/lib/rabbitmq", "/var/lib/rabbitmq/mnesia", "/var/lib/quorate"])
+def test_message_in_the_volume_of_the_user_outlives_its_container(image, cleanup, mount):
+    name = f"quorate-check-{uuid.uuid4().hex[:8]}"
+    options = ["--network=none", "--env=QUORATE_AUTH=false", "--env=QUORATE_INSECURE=true", f"--volume={name}:{mount}"]
+    cleanup.callback(docker, "volume", "rm", name, check=False)
+    cleanup.callback(docker, "rm", "--force", "--volumes", name, check=False)
+
+    docker("run", "--detach", "--name", name, *options, image)
+    wait_until_healthy(name)
+    for command in ["topic create orders", "queue create packing orders", "publish orders lamp"]:
+        docker("exec", name, "/quorate", *command.split())
+
+    # This also deletes the anonymous volumes.
+    docker("rm", "--force", "--volumes", name)
+    docker("run", "--detach", "--name", name, *options, image)
+    wait_until_healthy(name)
+
+    assert "lamp" in docker("exec", name, "/quorate", "queue", "peek", "packing", "--linearizable").stdout

@@ -1,0 +1,73 @@
+//! Finds the volume that the user of a container has mounted. Data in any other place is deleted with the container.
+
+use quorate_cli_core::output::config_failure::ConfigFailure;
+use std::path::{Path, PathBuf};
+
+/// The data directory within a volume, which may also hold the files of RabbitMQ.
+const SUBDIRECTORY: &str = "quorate";
+/// A file that every data directory has.
+const IDENTITY_FILE: &str = "identity";
+
+/// Returns the data directory for the setting `data_volumes`, or `None` if that list is empty.
+///
+/// # Errors
+/// [`ConfigFailure::DataInOtherVolume`] if the node would start empty although one of the paths has data.
+pub(super) fn find_data_dir(paths: &[PathBuf]) -> Result<Option<PathBuf>, ConfigFailure> {
+    // Only Linux has this file. The second field of each line is a mount point (proc_mounts(5)).
+    let table = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
+    let mounts = table.lines().filter_map(|line| line.split(' ').nth(1)).map(Path::new);
+
+    choose(paths, &Vec::from_iter(mounts.filter(|mount| mount.is_dir())))
+}
+
+fn choose(paths: &[PathBuf], mounts: &[&Path]) -> Result<Option<PathBuf>, ConfigFailure> {
+    let Some(fallback) = paths.last() else { return Ok(None) };
+
+    // Some users of RabbitMQ mount only the directory of one node, such as `mnesia/rabbit@host`.
+    let mounted = paths.iter().find_map(|path| mounts.iter().filter(|mount| mount.starts_with(path)).min());
+    let chosen = mounted.copied().unwrap_or(fallback).join(SUBDIRECTORY);
+
+    let mut places = paths.iter().flat_map(|path| [path.join(SUBDIRECTORY), path.clone()]);
+    match places.find(|place| has_data(place)) {
+        Some(found) if !has_data(&chosen) => Err(ConfigFailure::DataInOtherVolume { found, chosen }),
+        _ => Ok(Some(chosen)),
+    }
+}
+
+fn has_data(directory: &Path) -> bool {
+    directory.join(IDENTITY_FILE).exists()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn data_is_in_the_first_mounted_path() {
+        let paths = ["/own", "/broker/mnesia", "/broker"].map(PathBuf::from);
+        let cases = [
+            ("/", "/broker/quorate"),
+            ("/ /broker/log /broker", "/broker/quorate"),
+            ("/ /broker /own", "/own/quorate"),
+            ("/ /broker /broker/mnesia", "/broker/mnesia/quorate"),
+            ("/ /broker /broker/mnesia/node", "/broker/mnesia/node/quorate"),
+        ];
+
+        for (mounts, expected) in cases {
+            let mounts = Vec::from_iter(mounts.split(' ').map(Path::new));
+            assert_eq!(choose(&paths, &mounts).unwrap(), Some(expected.into()), "{mounts:?}");
+        }
+    }
+
+    #[test]
+    fn new_mount_does_not_hide_existing_data() {
+        let root = tempfile::tempdir().unwrap();
+        let paths = ["new", "old"].map(|name| root.path().join(name));
+        let data_dir = paths[1].join(SUBDIRECTORY);
+        std::fs::create_dir_all(&data_dir).unwrap();
+        std::fs::write(data_dir.join(IDENTITY_FILE), "").unwrap();
+
+        assert_eq!(choose(&paths, &[&paths[1]]).unwrap(), Some(data_dir));
+        assert!(choose(&paths, &[&paths[0], &paths[1]]).is_err());
+    }
+}
