@@ -5,6 +5,9 @@
 // A node that sends nothing for this long counts as gone. Loading a page can take it two seconds.
 const SILENCE_MS_MAX = 5000;
 
+// Updates leave these elements alone.
+const BROWSER_OWNED_IDS = ["notices", "updates"];
+
 const eventsUrl = document.body.dataset.events;
 const refreshLink = document.querySelector("#updates a");
 let source = null;
@@ -16,17 +19,75 @@ function mayUpdateAttribute(name, element) {
   return name === "value" ? element.type === "hidden" : !["open", "checked", "selected"].includes(name);
 }
 
+// Makes `node` equal to `wanted`. It stays in the document, so it keeps its typed text and its scroll position.
+function patch(node, wanted) {
+  if (BROWSER_OWNED_IDS.includes(idOf(node)) || node.isEqualNode(wanted)) return;
+
+  if (node instanceof Element) {
+    patchAttributes(node, wanted);
+    patchChildren(node, wanted);
+  } else {
+    node.data = wanted.data;
+  }
+}
+
+function patchAttributes(element, wanted) {
+  for (const name of [...element.getAttributeNames(), ...wanted.getAttributeNames()]) {
+    const value = wanted.getAttribute(name);
+    if (value === element.getAttribute(name) || !mayUpdateAttribute(name, wanted)) continue;
+
+    if (value === null) {
+      element.removeAttribute(name);
+    } else {
+      element.setAttribute(name, value);
+    }
+  }
+}
+
+// Each wanted child reuses the first present child with the same key.
+function patchChildren(parent, wantedParent) {
+  const unused = groupByKey(parent.childNodes);
+  const pairs = [...wantedParent.childNodes].map((wanted) => ({ wanted, node: unused.get(keyOf(wanted))?.shift() ?? wanted }));
+
+  for (const node of [...unused.values()].flat()) node.remove();
+
+  pairs.forEach(({ node, wanted }, index) => {
+    const present = parent.childNodes[index] ?? null;
+    if (node !== present) parent.insertBefore(node, present);
+    patch(node, wanted);
+  });
+}
+
+function groupByKey(nodes) {
+  const groups = new Map();
+  for (const node of nodes) {
+    const key = keyOf(node);
+    if (!groups.has(key)) groups.set(key, []);
+    groups.get(key).push(node);
+  }
+  return groups;
+}
+
+// The value is part of the key, so that a tick never moves to the checkbox of another message.
+function keyOf(node) {
+  const value = node.type === "checkbox" ? node.value : "";
+  return [node.nodeName, idOf(node), node.getAttribute?.("name"), value].join();
+}
+
+// In a form, the property `id` can be a field with that name.
+function idOf(node) {
+  return node.getAttribute?.("id");
+}
+
 function show(html) {
   const page = new DOMParser().parseFromString(html, "text/html");
+  const focused = document.activeElement;
+
   document.title = page.title;
-  Idiomorph.morph(document.body, [...page.body.childNodes], {
-    morphStyle: "innerHTML",
-    ignoreActiveValue: true,
-    callbacks: {
-      beforeNodeMorphed: (node) => !["notices", "updates"].includes(node.id),
-      beforeAttributeUpdated: mayUpdateAttribute,
-    },
-  });
+  patchChildren(document.body, page.body);
+
+  // An element loses the focus when it moves.
+  if (document.activeElement !== focused) focused?.focus({ preventScroll: true });
   if (!page.body.dataset.events) stopUpdates();
 }
 

@@ -28,12 +28,7 @@ pub(crate) const SCRIPT: Asset = Asset {
     content_type: JAVASCRIPT,
     content: include_str!("../../assets/live.js"),
 };
-pub(crate) const IDIOMORPH: Asset = Asset {
-    path: "/assets/idiomorph.js",
-    content_type: JAVASCRIPT,
-    content: include_str!("../../../../third_party/idiomorph/idiomorph.min.js"),
-};
-pub(crate) const ASSETS: [Asset; 4] = [STYLE, ICON, SCRIPT, IDIOMORPH];
+pub(crate) const ASSETS: [Asset; 3] = [STYLE, ICON, SCRIPT];
 
 static CONTENT_HASH: LazyLock<u64> = LazyLock::new(|| {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(ASSETS.map(|asset| asset.content))

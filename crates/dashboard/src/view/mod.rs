@@ -10,7 +10,7 @@ mod sentence;
 mod times;
 mod url;
 
-pub(crate) use assets::{ASSETS, Asset, ICON, IDIOMORPH, SCRIPT, STYLE};
+pub(crate) use assets::{ASSETS, Asset, ICON, SCRIPT, STYLE};
 pub(crate) use chart::{Sparkline, ThroughputChart};
 pub(crate) use escape::{escape_invisible, preview, printable, shorten};
 pub(crate) use json::indent_json;
