@@ -7,15 +7,16 @@
 //! - A *small page* ([`page_size`]) holds only a few records, so that a short run fills many rows.
 //! - A *fact* ([`record`]) reports an event to the simulator's invariant checks.
 //!
-//! Without the `simulation` feature the hooks compile to nothing. With it, their state is thread-local: each simulation
+//! Without debug assertions the hooks compile to nothing. With them, their state is thread-local: each simulation
 //! runs on one thread, so several can run in parallel.
 
 use crate::{ConsumerId, GroupId, LogId, NodeId, QueueId, TopicId, Voter};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
-/// Whether the hooks are active. A constant, so that the compiler removes them from a release.
-pub const ENABLED: bool = cfg!(feature = "simulation");
+/// Whether the hooks are active. A constant, so that the compiler removes them from a release. It is not a feature,
+/// because cargo would also enable that in a release that is built together with the simulator.
+pub const ENABLED: bool = cfg!(debug_assertions);
 
 /// Records in a small page.
 const SMALL_PAGE_SIZE: u64 = 4;
@@ -175,8 +176,7 @@ pub fn reached(point: &'static str) {
     }
 }
 
-/// Returns whether the named planted bug is enabled, and counts a hit if it is. Always false without the `simulation`
-/// feature.
+/// Returns whether the named planted bug is enabled, and counts a hit if it is. Always false in a release.
 #[inline(always)]
 pub fn bug_enabled(bug: &'static str) -> bool {
     let enabled = ENABLED && BUG.get() == Some(bug);
@@ -201,8 +201,13 @@ pub fn record(fact: impl FnOnce() -> Fact) {
 }
 
 /// Starts a simulation on this thread: resets the counters, starts recording facts, and enables `bug`.
-#[cfg(feature = "simulation")]
+///
+/// # Panics
+/// If the hooks are not [`ENABLED`], because most checks could then not fail.
+#[expect(clippy::assertions_on_constants, reason = "a release must still compile")]
 pub fn start(bug: Option<&'static str>) {
+    assert!(ENABLED, "a simulation needs debug assertions: use the profile `dev` or `sim`");
+
     BUG.set(bug);
     BUG_HITS.set(0);
     PROBE_HITS.take();
@@ -210,25 +215,21 @@ pub fn start(bug: Option<&'static str>) {
 }
 
 /// Makes all pages on this thread small. Call this before any state is written.
-#[cfg(feature = "simulation")]
 pub fn use_small_pages() {
     SMALL_PAGES.set(true);
 }
 
 /// Removes and returns the facts recorded since the last call.
-#[cfg(feature = "simulation")]
 pub fn take_facts() -> Vec<Fact> {
     FACTS.with_borrow_mut(|facts| facts.as_mut().map(std::mem::take)).unwrap_or_default()
 }
 
 /// Returns how often each probe was reached in this simulation.
-#[cfg(feature = "simulation")]
 pub fn probe_hits() -> BTreeMap<&'static str, u64> {
     PROBE_HITS.with_borrow(Clone::clone)
 }
 
 /// Returns how often the enabled bug was triggered in this simulation.
-#[cfg(feature = "simulation")]
 pub fn bug_hits() -> u64 {
     BUG_HITS.get()
 }
