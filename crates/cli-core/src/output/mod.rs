@@ -23,6 +23,13 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use std::io::{ErrorKind, IsTerminal, Write};
 
+/// The warning of the commands whose speed users measure. `None` in an optimised build.
+pub const SLOW_BUILD_WARNING: Option<&str> = if cfg!(debug_assertions) {
+    Some("this build is not optimised, and several times slower: to measure, use `cargo build --release`")
+} else {
+    None
+};
+
 /// The help heading of options that many commands share. `quorate help` lists these options in one place.
 pub const COMMON_OPTIONS: &str = "Common options";
 
@@ -110,6 +117,15 @@ impl Output {
     pub fn note(self, text: impl AsRef<str>) {
         if !self.is_json() {
             write_to_stderr(text.as_ref());
+        }
+    }
+
+    /// Writes the [`SLOW_BUILD_WARNING`] to standard error, in either format.
+    pub fn warn_of_slow_build(self) {
+        match SLOW_BUILD_WARNING {
+            Some(warning) if self.is_json() => write_to_stderr(&json!({ "warning": warning }).to_string()),
+            Some(warning) => write_to_stderr(&format!("warning: {warning}")),
+            None => {}
         }
     }
 

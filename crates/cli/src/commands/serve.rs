@@ -3,6 +3,7 @@
 use crate::config::{LogFormat, RawSettings, Settings, default_user, read};
 use clap::Args;
 use quorate_cli_core::output::Output;
+use quorate_cli_core::output::SLOW_BUILD_WARNING;
 use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::process::runtime::block_on;
 use quorate_cli_core::process::signals::Signals;
@@ -60,6 +61,9 @@ pub(crate) fn run(args: ServeArgs, output: Output) -> Result<(), Failure> {
     settings.node.check_exposure()?;
     crate::config::logging::install(&settings.log, settings.node.node.get())?;
     default_user::apply(&mut settings.node.auth);
+    if let Some(warning) = SLOW_BUILD_WARNING {
+        tracing::warn!("{warning}");
+    }
 
     block_on(settings.worker_threads, Box::pin(serve(settings, args.exit_with_parent, output)))
 }

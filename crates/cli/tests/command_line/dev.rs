@@ -144,3 +144,19 @@ fn dev_with_auth_requires_a_login_and_tls_between_nodes() {
     // A port with TLS refuses plain text with this status. A port without TLS would answer in HTTP/2.
     assert_eq!(&status, b"HTTP/1.1 400");
 }
+
+#[test]
+fn dev_serve_and_bench_warn_once_of_a_build_that_is_not_optimised() {
+    let dev = Dev::start(&["--nodes=1"]);
+    let dir = format!("--dir={}", dev.dir().display());
+
+    let outputs = [
+        stderr(&quorate(&["dev", "--nodes=1", &dir, &format!("--base-port={}", free_base_port())], &[])),
+        stderr(&quorate(&["serve", "--data-dir=/dev/null/data"], &[])),
+        stderr(&dev.command("bench --duration=100ms --output=json").output().unwrap()),
+    ];
+
+    for output in outputs {
+        assert_eq!(output.matches("not optimised").count(), usize::from(cfg!(debug_assertions)), "{output}");
+    }
+}

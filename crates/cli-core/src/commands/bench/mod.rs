@@ -97,6 +97,8 @@ pub fn run(args: BenchArgs, output: Output) -> Work<'static> {
 }
 
 async fn execute(args: BenchArgs, output: Output) -> Result<(), Failure> {
+    output.warn_of_slow_build();
+
     // Dropping the future kills the nodes of a temporary cluster.
     Signals::catch()?.cancel_on_signal(measure(&args, output)).await.unwrap_or(Err(Failure::Interrupted))
 }

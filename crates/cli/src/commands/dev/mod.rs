@@ -68,6 +68,8 @@ pub(crate) async fn run(args: DevArgs, output: Output) -> Result<(), Failure> {
     arguments.extend(auth.iter().flat_map(AuthFiles::node_arguments));
     let spec = ClusterSpec { binary: current_binary()?, directory: args.dir.clone(), ports, arguments };
     let mut processes = LocalCluster::new(&spec);
+
+    output.warn_of_slow_build();
     output.note(format!("starting {} in {}", counted(count, "node"), args.dir.display()));
     processes.start_all()?;
     let result = tokio::select! {
