@@ -1,7 +1,7 @@
 //! Tests that damaged entries are reported, and are rewritten when their bytes are supplied.
 
+use super::{cut_power, open, segment, ten_entries};
 use crate::support::{GROUP, append, block, body, entry, eventually, id, read_all, small_options};
-use crate::{cut_power, open, segment, ten_entries};
 use quorate_storage::{DamagedEntry, FoundEntry, SimDisk, SimStore, Storage, StorageOptions};
 use std::time::Duration;
 

@@ -1,24 +1,14 @@
 //! Tests of space reclamation. Segments without live entries are retired, live entries stay readable when
 //! they are relocated to a newer segment, and a power cut between the steps loses nothing.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::cast_possible_truncation,
-    reason = "tests fail by panicking"
-)]
-
-mod support;
-
+use crate::support::{
+    GROUP, Host, append, block, body, entry, eventually, id, read_all, small_options, start_append,
+};
 use bytes::Bytes;
 use quorate_storage::{Checkpoint, GroupStorage, SimDisk, SimStore, Storage, StorageOptions};
 use quorate_types::GroupId;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use support::{
-    GROUP, Host, append, block, body, entry, eventually, id, read_all, small_options, start_append,
-};
 
 async fn checkpoint(group: &GroupStorage, applied: u64, dropped: Vec<u64>) {
     let applied = id(1, applied);

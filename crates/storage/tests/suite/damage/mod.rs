@@ -1,26 +1,16 @@
 //! Tests of the response to disk faults: a torn write is discarded, damage is detected, a failed sync stops the
 //! storage, and a lost row store is rebuilt.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::cast_possible_truncation,
-    reason = "tests fail by panicking"
-)]
-
 mod aside;
 mod forged;
 mod log;
 mod repair;
 mod salvage;
 mod store;
-#[path = "../support/mod.rs"]
-mod support;
 mod syncs;
 
+use crate::support::{GROUP, append, block, entry, id, small_options};
 use quorate_storage::{Checkpoint, GroupStorage, OpenError, SimDisk, SimStore, Storage};
-use support::{GROUP, append, block, entry, id, small_options};
 
 /// The path of the log's segment with this number.
 fn segment(disk: &SimDisk, number: u64) -> String {

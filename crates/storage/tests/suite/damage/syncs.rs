@@ -1,7 +1,7 @@
 //! Tests with a failing, stalled or full disk. Confirmed data must be durable, and a failed sync must stop the storage.
 
+use super::{cut_power, open};
 use crate::support::{GROUP, append, entry, eventually, id, read_all, start_append};
-use crate::{cut_power, open};
 use quorate_storage::{Checkpoint, SimDisk, SimStore, StorageError};
 use std::io::ErrorKind;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Runs random operations on the storage. Each operation is added to the model before it starts, and is marked as
 //! confirmed when it completes.
 
-use crate::model::{LogState, Model, Rows};
+use super::model::{LogState, Model, Rows};
 use crate::support::{Rng, append, block, body, entry, id, start_append};
 use parking_lot::Mutex;
 use quorate_storage::{Checkpoint, GroupStorage, Row, Storage};

@@ -4,7 +4,7 @@ use crate::support::{GROUP, Host, append, block, body, entry, id, row, small_opt
 use quorate_storage::{Checkpoint, GroupStorage, Recovered, Row, StorageError};
 use quorate_types::LogId;
 
-crate::on_both!(
+super::on_both!(
     checkpoint_survives_restart,
     multi_part_row_survives_restart_and_shrinks_cleanly,
     unwanted_kinds_of_rows_are_skipped,

@@ -1,7 +1,7 @@
 //! Tests that a lost or damaged row store is rebuilt from a snapshot and the log.
 
+use super::{cut_power, fill, open};
 use crate::support::{GROUP, Host, Rng, append, block, body, id, read_all, row, small_options};
-use crate::{cut_power, fill, open};
 use quorate_storage::{
     Checkpoint, GroupStorage, OpenError, Recovered, SimDisk, SimStore, StorageError, set_aside,
 };

@@ -4,7 +4,7 @@ use crate::support::Host;
 use bytes::Bytes;
 use std::io::ErrorKind;
 
-crate::on_both!(
+super::on_both!(
     bytes_are_read_where_they_were_written,
     commit_with_many_parts_is_written_in_order,
     consecutive_commits_of_any_size_are_contiguous,

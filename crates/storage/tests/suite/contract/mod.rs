@@ -1,17 +1,6 @@
 //! Contract tests. Each runs against both the production and the simulated disk and store, so that the two behave
 //! alike.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::cast_possible_truncation,
-    reason = "tests fail by panicking"
-)]
-
-#[path = "../support/mod.rs"]
-mod support;
-
 mod disk;
 mod log;
 mod state;

@@ -1,8 +1,8 @@
 //! Tests of opening a damaged log. A torn last write is discarded, and an invalid record before it is treated as
 //! damage.
 
+use super::{cut_power, open, segment, ten_entries};
 use crate::support::{GROUP, append, entry, eventually, id, read_all};
-use crate::{cut_power, open, segment, ten_entries};
 use quorate_storage::{OpenError, Record, SimDisk, SimStore, StorageError};
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Tests that a salvage opens a damaged log and changes nothing until it is accepted.
 
+use super::{cut_power, open, segment};
 use crate::support::{GROUP, append, block, body, eventually, id, read_all};
-use crate::{cut_power, open, segment};
 use bytes::Bytes;
 use quorate_storage::{Checkpoint, SimDisk, SimStore, Storage};
 

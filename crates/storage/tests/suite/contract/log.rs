@@ -7,7 +7,7 @@ use quorate_storage::{Checkpoint, Record, StorageError};
 use quorate_types::GroupId;
 use std::sync::Arc;
 
-crate::on_both!(
+super::on_both!(
     entries_can_be_read_when_append_returns,
     small_entry_does_not_pin_its_source_buffer,
     confirmed_entries_survive_restart,

@@ -1,19 +1,10 @@
 //! Randomized crash test. It runs random operations on several groups, cuts the power at a random moment, restarts, and
 //! repeats. After each restart, all confirmed data must exist in order, and no data may exist that was never written.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::cast_possible_truncation,
-    reason = "tests fail by panicking"
-)]
-
 mod drive;
 mod model;
-#[path = "../support/mod.rs"]
-mod support;
 
+use crate::support::{Rng, small_options};
 use drive::{GROUPS, Shared, drive, observe};
 use model::Model;
 use parking_lot::Mutex;
@@ -22,7 +13,6 @@ use quorate_storage::{SimDisk, SimStore, Storage, StorageOptions};
 use quorate_types::GroupId;
 use std::ops::Range;
 use std::sync::Arc;
-use support::{Rng, small_options};
 
 /// Number of times that the storage is started and crashed for each seed.
 const CRASHES: usize = 8;
@@ -44,7 +34,7 @@ async fn crash_repeatedly(seed: u64, options: &StorageOptions) {
             let alive = models.lock()[number].live_blocks.clone();
             for (index, (term, len)) in alive {
                 let found = group.entry(index).await.unwrap();
-                let expected = support::body(term, index, len);
+                let expected = crate::support::body(term, index, len);
                 let dropping = models.lock()[number].dropping.contains(&index);
                 let exists = found == Some(expected);
                 assert!(

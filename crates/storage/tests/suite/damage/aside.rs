@@ -1,7 +1,7 @@
 //! Tests that `set_aside` moves all data of a node and no other files.
 
+use super::{cut_power, fill, open, ten_entries};
 use crate::support::{GROUP, Host, small_options};
-use crate::{cut_power, fill, open, ten_entries};
 use quorate_storage::{SimDisk, SimStore, has_data, set_aside, unused_aside_name};
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use crate::support::Host;
 use quorate_storage::{KEY_BYTES_MAX, Store, StoreError, VALUE_BYTES_MAX};
 use std::sync::Arc;
 
-crate::on_both!(
+super::on_both!(
     batch_survives_restart,
     later_changes_of_a_key_win,
     a_scan_is_ordered_and_bounded,
