@@ -3,69 +3,151 @@
 //!
 //! To add one, guard the mistake with [`quorate_types::simulation::bug_enabled`] and add its name here. A bug that random seeds
 //! rarely trigger gets a scenario in `tests/rare_faults.rs` instead.
+//!
+//! Any change to the code alters the run of every seed, so no seed is recorded here. Instead, a bug can name the faults and the
+//! workload that it needs, and the search skips the seeds whose plans lack them.
 
-/// Names of the planted bugs that random seeds must detect.
-pub const BUGS: &[&str] = &[
+use crate::faults::FaultKind::{BitRot, FailedSync, LostSector, PowerCutAll, SlowDisk, StalledDisk, Wipe};
+use crate::faults::Sickness;
+use crate::oracle::Violation;
+use crate::plan::Plan;
+use crate::pool::Pool;
+use crate::run::Report;
+use anyhow::{Result, bail, ensure};
+use std::fmt;
+
+/// A bug counts as undetected after this many runs.
+const RUNS_MAX: usize = 300;
+
+/// A deliberate mistake in production code.
+#[derive(Clone, Copy, Debug)]
+pub struct PlantedBug {
+    /// The argument of `bug_enabled`.
+    pub name: &'static str,
+    is_worth_running: fn(&Plan) -> bool,
+}
+
+/// The run that has detected a planted bug.
+#[derive(Debug)]
+pub struct Detection {
+    /// Number of runs up to and including this one.
+    pub runs: usize,
+    name: &'static str,
+    seed: u64,
+    violation: Violation,
+}
+
+/// The planted bugs that random seeds must detect.
+pub const BUGS: &[PlantedBug] = &[
     // Storage.
-    "skip the fsync",
-    "acknowledge before the fsync",
-    "continue after a failed fsync",
-    "ignore checksums",
-    "retire a segment that is still in use",
-    "an unreadable sector stops the node",
-    "write rows ahead of the log",
+    bug("skip the fsync").needs(|plan| plan.has_any(&[PowerCutAll])),
+    bug("acknowledge before the fsync").needs(|plan| plan.has_any(&[PowerCutAll])),
+    bug("continue after a failed fsync").needs(|plan| plan.has_any(&[FailedSync])),
+    bug("ignore checksums").needs(|plan| plan.has_any(&[BitRot])),
+    bug("retire a segment that is still in use"),
+    bug("an unreadable sector stops the node").needs(|plan| plan.has_any(&[LostSector])),
+    bug("write rows ahead of the log")
+        .needs(|plan| plan.has_any(&[PowerCutAll]) && plan.has_any(&[SlowDisk, StalledDisk])),
     // Consensus.
-    "forget the vote",
-    "vote with an empty disk",
-    "confirm before commit",
-    "purge one entry too many",
-    "apply an entry twice",
-    "a snapshot leaves out a row",
-    "read without a quorum check",
-    "connect by name only",
+    bug("forget the vote"),
+    bug("vote with an empty disk").needs(|plan| plan.has_any(&[Wipe])),
+    bug("confirm before commit"),
+    bug("purge one entry too many"),
+    bug("apply an entry twice"),
+    bug("a snapshot leaves out a row"),
+    bug("read without a quorum check"),
+    bug("connect by name only").needs(|plan| plan.dns_outage),
     // The state machine.
-    "ignore the attempt number of a settlement",
-    "treat a nack as an ack",
-    "an attempt is not counted",
-    "a commit with a stale lease still publishes",
-    "leases of a detached consumer are dropped",
-    "a dead letter is lost",
-    "a seek does not revoke leases",
-    "a paused queue delivers",
-    "ignore the identity of a reattaching consumer",
-    "two consumers are active",
-    "two consumers share a key",
-    "deliver expired messages",
-    "a full backlog does not evict",
-    "a full backlog accepts publishes",
-    "one publish in fifty is not routed",
-    "a message forwarded by two paths is stored twice",
-    "a snapshot loses session sequence numbers",
-    "accept a fenced producer",
-    "a refusal uses up a producer's number",
-    "a duplicate message ID is not detected",
-    "the identifier of a message with QoS 2 is forgotten",
+    bug("ignore the attempt number of a settlement"),
+    bug("treat a nack as an ack"),
+    bug("an attempt is not counted"),
+    bug("a commit with a stale lease still publishes"),
+    bug("leases of a detached consumer are dropped"),
+    bug("a dead letter is lost").needs(|plan| plan.workload.dead_letters),
+    bug("a seek does not revoke leases"),
+    bug("a paused queue delivers"),
+    bug("ignore the identity of a reattaching consumer"),
+    bug("two consumers are active").needs(|plan| plan.workload.queue_kinds),
+    bug("two consumers share a key").needs(|plan| plan.workload.queue_kinds),
+    bug("deliver expired messages").needs(|plan| plan.workload.delays_and_priorities),
+    bug("a full backlog does not evict").needs(|plan| plan.workload.backlog_limits),
+    bug("a full backlog accepts publishes").needs(|plan| plan.workload.backlog_limits),
+    bug("one publish in fifty is not routed"),
+    bug("a message forwarded by two paths is stored twice").needs(|plan| plan.workload.forwarding),
+    bug("a snapshot loses session sequence numbers"),
+    bug("accept a fenced producer").needs(|plan| plan.workload.producers > 0),
+    bug("a refusal uses up a producer's number")
+        .needs(|plan| plan.workload.producers > 0 && plan.workload.backlog_limits),
+    bug("a duplicate message ID is not detected").needs(|plan| plan.workload.message_id_retries),
+    bug("the identifier of a message with QoS 2 is forgotten").needs(|plan| plan.workload.mqtt),
     // Nodes and clients.
-    "a backfill misses a message",
-    "a header binding misses a message",
-    "forwarded messages lose their order",
-    "compaction copies the wrong message",
-    "compaction drops the newest value of a key",
-    "a dead letter is replaced by its neighbour",
-    "moving blocks mixes up messages",
-    "the summary of a page omits a message",
-    "a reply is matched to the wrong request",
-    "expire nodes too early",
-    "retry with a new sequence number",
-    "ignore the key when choosing a shard",
-    "a leader short of disk or memory keeps leading",
-    "a sick leader keeps leading",
-    "a link ignores its checkpoint",
-    "a connection does not wait for an earlier will",
+    bug("a backfill misses a message").needs(|plan| plan.workload.earliest_starts),
+    bug("a header binding misses a message").needs(|plan| plan.workload.headers),
+    bug("forwarded messages lose their order").needs(|plan| plan.workload.forwarding),
+    bug("compaction copies the wrong message"),
+    bug("compaction drops the newest value of a key").needs(|plan| plan.workload.compacted_topic),
+    bug("a dead letter is replaced by its neighbour").needs(|plan| plan.workload.dead_letters),
+    bug("moving blocks mixes up messages"),
+    bug("the summary of a page omits a message"),
+    bug("a reply is matched to the wrong request"),
+    bug("expire nodes too early"),
+    bug("retry with a new sequence number"),
+    bug("ignore the key when choosing a shard").needs(|plan| plan.workload.shards > 0),
+    bug("a leader short of disk or memory keeps leading").needs(|plan| plan.shortage.is_some()),
+    bug("a sick leader keeps leading").needs(|plan| {
+        matches!(plan.sickness, Some(Sickness::HangingDisk | Sickness::Loses(_))) && !plan.dns_outage
+    }),
+    bug("a link ignores its checkpoint").needs(|plan| plan.workload.links),
+    bug("a connection does not wait for an earlier will").needs(|plan| plan.workload.mqtt),
 ];
 
-/// Looks up a name in [`BUGS`] and returns it as a static string.
+/// Looks up a name in [`BUGS`].
 #[must_use]
-pub fn find_bug(name: &str) -> Option<&'static str> {
-    BUGS.iter().find(|bug| **bug == name).copied()
+pub fn find_bug(name: &str) -> Option<PlantedBug> {
+    BUGS.iter().find(|bug| bug.name == name).copied()
+}
+
+const fn bug(name: &'static str) -> PlantedBug {
+    PlantedBug { name, is_worth_running: |_| true }
+}
+
+impl PlantedBug {
+    /// Runs the suitable seeds from `first_seed` on with this bug, until one violates an invariant.
+    ///
+    /// # Errors
+    /// If no run detects the bug, or a run fails without reaching it.
+    pub fn search(self, pool: Pool, first_seed: u64) -> Result<Detection> {
+        let name = self.name;
+        let pool = Pool { bug: Some(name), ..pool };
+        let seeds = (first_seed..)
+            .filter(|seed| (self.is_worth_running)(&Plan::from_seed(*seed, pool.fault_duration)));
+
+        let mut runs = 0;
+        let mut last = None;
+        pool.run(seeds.take(RUNS_MAX), |report| {
+            runs += 1;
+            last.insert(report).violation.is_none()
+        });
+
+        let Some(Report { seed, bug_hits, violation: Some(violation), .. }) = last else {
+            bail!("{name}: not detected in {runs} runs");
+        };
+        // A run that has panicked reports no hits, so it must pass without the bug.
+        let is_cause = bug_hits > 0 || Pool { bug: None, ..pool }.run_one(seed).violation.is_none();
+        ensure!(is_cause, "{name}: seed {seed} fails for another reason: {violation}");
+
+        Ok(Detection { runs, name, seed, violation })
+    }
+
+    const fn needs(self, is_worth_running: fn(&Plan) -> bool) -> Self {
+        Self { is_worth_running, ..self }
+    }
+}
+
+impl fmt::Display for Detection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { runs, name, seed, violation } = self;
+
+        write!(f, "{runs:>4} runs: {name}: seed {seed} violated {:.100}", violation.to_string())
+    }
 }

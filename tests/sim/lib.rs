@@ -30,7 +30,7 @@ mod trace;
 mod workload;
 mod world;
 
-pub use bugs::{BUGS, find_bug};
+pub use bugs::{BUGS, Detection, PlantedBug, find_bug};
 pub use faults::{FaultKind, Sickness};
 pub use net::PeerLoss;
 pub use oracle::Violation;

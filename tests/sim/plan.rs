@@ -162,6 +162,11 @@ impl Plan {
         }
     }
 
+    /// Whether the run injects at least one of these kinds of fault.
+    pub(crate) fn has_any(&self, kinds: &[FaultKind]) -> bool {
+        kinds.iter().any(|kind| self.faults.contains_key(kind))
+    }
+
     /// The standby that the run starts with.
     pub(crate) fn standby(&self) -> Option<NodeId> {
         self.has_standby.then_some(NodeId::new(self.voters + 1))

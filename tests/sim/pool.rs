@@ -6,7 +6,7 @@
 use crate::run::Report;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::{Mutex, PoisonError, mpsc};
+use std::sync::Mutex;
 use std::thread;
 use std::time::Duration;
 
@@ -34,22 +34,27 @@ impl Pool {
     /// Runs the seeds and passes each report to `on_report`. Stops early if `on_report` returns `false`.
     ///
     /// # Panics
-    /// If a worker thread panics, because its seed then has no report.
-    pub fn run(&self, seeds: impl Iterator<Item = u64> + Send, mut on_report: impl FnMut(Report) -> bool) {
-        let seeds = Mutex::new(seeds);
-        let next_seed = || seeds.lock().unwrap_or_else(PoisonError::into_inner).next();
+    /// If `on_report` or a worker thread panics.
+    pub fn run(&self, seeds: impl Iterator<Item = u64> + Send, on_report: impl FnMut(Report) -> bool + Send) {
+        // A worker reports and takes its next seed in one step, so that no seed starts after the caller has had enough.
+        let shared = Mutex::new((Some(seeds), on_report));
+        let next_seed = |report: Option<Report>| {
+            let (seeds, on_report) = &mut *shared.lock().ok()?;
+            if seeds.is_some() && !report.is_none_or(on_report) {
+                *seeds = None;
+            }
+            seeds.as_mut()?.next()
+        };
+
         thread::scope(|scope| {
-            // The channel is bounded so that the workers cannot run far ahead of the caller.
-            let (reports, reported) = mpsc::sync_channel(self.jobs);
             for _ in 0..self.jobs {
-                let reports = reports.clone();
-                scope.spawn(move || {
-                    std::iter::from_fn(next_seed).all(|seed| reports.send(self.run_one(seed)).is_ok())
+                scope.spawn(|| {
+                    let mut report = None;
+                    while let Some(seed) = next_seed(report) {
+                        report = Some(self.run_one(seed));
+                    }
                 });
             }
-            drop(reports);
-            // Dropping the receiver stops the workers.
-            reported.into_iter().all(&mut on_report);
         });
     }
 

@@ -5,18 +5,15 @@
 mod progress;
 mod resume;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use clap::Parser;
 use progress::Progress;
-use quorate_sim::{BUGS, Plan, Pool, Report, RunOptions, find_bug, run};
+use quorate_sim::{BUGS, Plan, Pool, RunOptions, find_bug, run};
 use resume::Resume;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 use tokio::time::Instant;
-
-/// A planted bug counts as undetected after this many seeds.
-const SEEDS_PER_BUG: u64 = 300;
 
 /// Simulate whole clusters under random faults. The same seed always gives the same run.
 ///
@@ -29,7 +26,7 @@ struct Arguments {
     seed: Option<u64>,
 
     /// Inclusive range of seeds to run, such as 1..200.
-    #[arg(long, value_parser = parse_range, default_value = "1..200")]
+    #[arg(long, value_parser = parse_range, default_value = "1..1000")]
     seeds: (u64, u64),
 
     /// Run for this many minutes, starting at the first seed of --seeds.
@@ -48,7 +45,7 @@ struct Arguments {
     #[arg(long, value_parser = parse_bug)]
     bug: Option<&'static str>,
 
-    /// Enable each planted bug in turn and check that it is detected.
+    /// Check that each planted bug is detected, or only that of --bug. Starts at the first seed of --seeds.
     #[arg(long)]
     bugs: bool,
 
@@ -78,7 +75,9 @@ fn parse_range(text: &str) -> Result<(u64, u64), String> {
 }
 
 fn parse_bug(name: &str) -> Result<&'static str, String> {
-    find_bug(name).ok_or_else(|| format!("unknown planted bug; valid names: {}", BUGS.join(", ")))
+    let names = Vec::from_iter(BUGS.iter().map(|bug| bug.name)).join(", ");
+
+    find_bug(name).map(|bug| bug.name).ok_or(format!("unknown planted bug; valid names: {names}"))
 }
 
 fn main() -> Result<ExitCode> {
@@ -148,42 +147,16 @@ fn run_seeds(arguments: &Arguments) -> Result<bool> {
 
 /// Runs seeds for each planted bug until one detects it. Returns whether all bugs were detected.
 fn check_planted_bugs(arguments: &Arguments) -> Result<bool> {
-    let mut seeds_needed = Vec::new();
-    for name in BUGS {
-        let pool = Pool { bug: Some(name), ..pool(arguments)? };
-        let detected = first_detection(&pool, arguments.seeds.0);
-        match &detected {
-            Some((seeds, report)) => {
-                let detail = report.violation.as_ref().map(ToString::to_string).unwrap_or_default();
-                println!("{seeds:>4} seeds: {name}: {}", detail.chars().take(110).collect::<String>());
-                seeds_needed.push(*seeds);
-            }
-            None => println!("   never: {name}: not detected in {SEEDS_PER_BUG} seeds"),
-        }
-    }
-    seeds_needed.sort_unstable();
-    let median = seeds_needed.get(seeds_needed.len() / 2).copied().unwrap_or(u64::MAX);
-    println!(
-        "{} of {} planted bugs detected, after a median of {median} seeds",
-        seeds_needed.len(),
-        BUGS.len()
-    );
-    if seeds_needed.is_empty() {
-        bail!("no planted bug was detected: this build probably does not contain them");
-    }
-    Ok(seeds_needed.len() == BUGS.len())
-}
+    let mut are_all_detected = true;
 
-/// Returns the number of seeds needed to detect the pool's bug, and the report of the seed that detected it. Prefers
-/// the lowest seed, so that the result is repeatable.
-fn first_detection(pool: &Pool, from: u64) -> Option<(u64, Report)> {
-    let mut detected: Option<Report> = None;
-    pool.run(from..from + SEEDS_PER_BUG, |report| {
-        let first = detected.as_ref().is_none_or(|detected| report.seed < detected.seed);
-        if report.violation.is_some() && first {
-            detected = Some(report);
+    for bug in BUGS.iter().filter(|bug| arguments.bug.is_none_or(|name| name == bug.name)) {
+        match bug.search(pool(arguments)?, arguments.seeds.0) {
+            Ok(detection) => println!("{detection}"),
+            Err(error) => {
+                println!("   FAILED: {error}");
+                are_all_detected = false;
+            }
         }
-        detected.is_none()
-    });
-    detected.map(|report| (report.seed - from + 1, report))
+    }
+    Ok(are_all_detected)
 }

@@ -9,7 +9,7 @@ use crate::trace;
 use futures::future::LocalBoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use quorate_client::{Client, Consumer, ConsumerOptions, Delivery};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
@@ -149,6 +149,8 @@ async fn process_deliveries(
 ) {
     let attachment = consumer.attachment();
     let mut settling: FuturesUnordered<LocalBoxFuture<'_, ()>> = FuturesUnordered::new();
+    let mut forgotten = BTreeMap::new();
+
     loop {
         // After the fault phase, reattach so that the messages that were never settled are redelivered.
         let faults_ended = start_phase == Phase::Faults && shared.phase.get() != start_phase;
@@ -167,6 +169,10 @@ async fn process_deliveries(
         };
         let consumer_id = format!("{DEFAULT_GROUP}:{}", attachment.borrow().consumer);
         report_delivery(shared, queue, consumer_id, &delivery);
+        // A slow worker finishes after its lease has ended, while the next attempt is running.
+        if let Some(stale) = forgotten.remove(&delivery.position) {
+            settling.push(Box::pin(settle(shared, queue, &stale, Settle::Ack)));
+        }
         if let Some(reply) = requester::reply(shared, client, &delivery) {
             settling.push(Box::pin(reply));
         }
@@ -181,7 +187,7 @@ async fn process_deliveries(
                 settling.push(worker.commit(shared, queue, delivery).await);
             }
             (Some(how), _) => settling.push(Box::pin(settle(shared, queue, &delivery, how))),
-            (None, _) => {}
+            (None, _) => drop(forgotten.insert(delivery.position, delivery)),
         }
         if rng.percent(behavior.leave_percent) {
             // Dropping the consumer requeues its unsettled messages.
