@@ -7,8 +7,13 @@ use quorate_fuzz::is_full_run;
 fn the_same_seed_gives_the_same_trace_in_two_processes() {
     let _core = one_core();
     let seeds: &[u64] = if is_full_run() { &[1, 2, 3, 40, 500, 6_000] } else { &[1] };
+    let mut pool = pool();
+    pool.fault_duration /= if is_full_run() { 1 } else { 3 };
+
     for seed in seeds {
-        let (first, second) = (pool().run_one(*seed), pool().run_one(*seed));
+        let first = pool.run_one(*seed);
+        let second = pool.run_one(*seed);
+
         assert_ne!(first.trace_hash, 0);
         assert_eq!(first.trace_hash, second.trace_hash, "seed {seed}");
         assert_eq!(first.probe_hits, second.probe_hits, "seed {seed}");
@@ -16,7 +21,7 @@ fn the_same_seed_gives_the_same_trace_in_two_processes() {
 }
 
 #[test]
-#[ignore = "run by `cargo sim`"]
+#[ignore = "run by `cargo xtask check sim`"]
 fn another_seed_gives_another_trace() {
     let _core = one_core();
     assert_ne!(pool().run_one(1).trace_hash, pool().run_one(2).trace_hash);

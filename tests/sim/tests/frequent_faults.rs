@@ -5,6 +5,13 @@ use quorate_fuzz::is_full_run;
 use quorate_sim::{FaultKind, Plan, RunOptions, run};
 use std::time::Duration;
 
+/// Seeds that follow from the faults, so that the tests do not all repeat the workload of seed 1.
+fn seeds_for(faults: &[(FaultKind, Duration)], count: u64) -> impl Iterator<Item = u64> {
+    let offset = faults.iter().fold(1, |offset, (kind, _)| offset + *kind as u64) * count;
+
+    first_seeds(count).map(move |seed| offset + seed)
+}
+
 /// Runs five seeds in a full run, and one seed with a third of the time in the default run. Only the given faults happen, for
 /// `chaos_seconds` of simulated time. `faults` contains each kind with the mean number of milliseconds between two of its faults.
 /// The simulation runs on a thread of this process, because no traces are compared.
@@ -13,7 +20,7 @@ fn run_with_faults(faults: &[(FaultKind, u64)], chaos_seconds: u64) {
     let fault_duration = Duration::from_secs(chaos_seconds) / if is_full_run() { 1 } else { 3 };
     let faults: Vec<(FaultKind, Duration)> =
         faults.iter().map(|(kind, ms)| (*kind, Duration::from_millis(*ms))).collect();
-    for seed in first_seeds(5) {
+    for seed in seeds_for(&faults, 5) {
         let plan = Plan::from_seed(seed, fault_duration).with_faults(&faults);
         let report = run(RunOptions { plan, bug: None, print: false });
         assert!(report.violation.is_none(), "with {faults:?}: {}", report.explain(None));
@@ -43,7 +50,7 @@ fn survives_outages_longer_than_log_retention() {
 }
 
 #[test]
-#[ignore = "run by `cargo sim`"]
+#[ignore = "run by `cargo xtask check sim`"]
 fn survives_bridge_partitions() {
     run_with_faults(&[(FaultKind::BridgePartition, 500)], 15);
 }
@@ -54,7 +61,7 @@ fn survives_bit_rot_and_lost_sectors() {
 }
 
 #[test]
-#[ignore = "run by `cargo sim`"]
+#[ignore = "run by `cargo xtask check sim`"]
 fn survives_successive_disk_losses() {
     run_with_faults(&[(FaultKind::Wipe, 3_000)], 30);
 }
@@ -68,7 +75,7 @@ fn survives_voter_removals_during_leader_transfers() {
 }
 
 #[test]
-#[ignore = "run by `cargo sim`"]
+#[ignore = "run by `cargo xtask check sim`"]
 fn survives_clock_jumps_and_drift() {
     run_with_faults(
         &[(FaultKind::ClockJump, 300), (FaultKind::ClockDrift, 700), (FaultKind::Kill, 2_000)],
@@ -88,7 +95,7 @@ fn links_move_each_message_once_and_in_order_while_leaders_fail() {
         [(FaultKind::IsolateLeader, 2_000), (FaultKind::Kill, 2_000), (FaultKind::TransferLeader, 1_500)];
     let faults = faults.map(|(kind, ms)| (kind, Duration::from_millis(ms)));
 
-    for seed in first_seeds(5) {
+    for seed in seeds_for(&faults, 5) {
         let plan = Plan::from_seed(seed, Duration::from_secs(8)).with_faults(&faults).with_links();
         let report = run(RunOptions { plan, bug: None, print: false });
 
@@ -104,7 +111,7 @@ fn mqtt_sessions_keep_their_promises_while_leaders_fail() {
         [(FaultKind::IsolateLeader, 2_000), (FaultKind::Kill, 2_000), (FaultKind::TransferLeader, 1_500)];
     let faults = faults.map(|(kind, ms)| (kind, Duration::from_millis(ms)));
 
-    for seed in first_seeds(3) {
+    for seed in seeds_for(&faults, 3) {
         let plan = Plan::from_seed(seed, Duration::from_secs(8)).with_faults(&faults).with_mqtt();
         let report = run(RunOptions { plan, bug: None, print: false });
 

@@ -347,6 +347,9 @@ async fn one_message_to_many_queues_causes_no_early_checkpoint() {
 /// Checkpoints should be small: confirms wait for them, and the store's memory grows with the number of rows.
 #[tokio::test(start_paused = true)]
 async fn early_checkpoint_is_postponed_after_a_slow_one() {
+    // A row then fills after a few publishes instead of hundreds.
+    quorate_types::simulation::use_small_pages();
+
     let hour = Duration::from_secs(3_600);
     let options =
         ConsensusOptions { checkpoint_interval: hour, checkpoint_rows: 1_024, ..ConsensusOptions::default() };

@@ -278,6 +278,8 @@ fn actions() -> impl Strategy<Value = Action> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(quorate_fuzz::cases(1_000)))]
+
     #[test]
     fn sessions_wills_and_retained_messages_match_the_model(steps in vec((select(CLIENTS), actions()), 1..80)) {
         let mut pair = Pair { shard: Fixture::new(), model: Model::default(), connections: BTreeMap::new() };
