@@ -207,7 +207,7 @@ fn request_as<T>(credentials: &'static str, message: T) -> tonic::Request<T> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn unauthorised_user_cannot_use_up_sequence_numbers_of_a_session() -> Result<()> {
     let cluster = start_with_auth(1, no_extra_arguments).await?;
     cluster.client(0)?.create_namespace("shop", 1).await?;
@@ -245,7 +245,7 @@ async fn unauthorised_user_cannot_use_up_sequence_numbers_of_a_session() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn proxied_call_keeps_the_permissions_and_address_of_its_client() -> Result<()> {
     let mut cluster = start_with_auth(3, no_extra_arguments).await?;
     cluster.create_clerk(&[(&["configure"], "orders")]).await?;
@@ -436,7 +436,7 @@ async fn imported_administrator_can_be_demoted_and_cannot_promote_itself() -> Re
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn revoked_permissions_apply_to_open_streams() -> Result<()> {
     let cluster = start_with_auth(1, no_extra_arguments).await?;
     cluster.create_subscribed_topic("orders").await?;
@@ -470,7 +470,7 @@ async fn revoked_permissions_apply_to_open_streams() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn publisher_and_consumer_continue_with_replaced_credentials() -> Result<()> {
     const NEW_PASSWORD: &str = "another-password";
     let cluster = start_with_auth(1, no_extra_arguments).await?;
@@ -496,7 +496,7 @@ async fn publisher_and_consumer_continue_with_replaced_credentials() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn token_is_checked_for_signature_audience_and_expiry() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let path = |name: &str| directory.path().join(name).display().to_string();
@@ -563,7 +563,7 @@ async fn token_is_checked_for_signature_audience_and_expiry() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn client_certificate_identifies_the_user() -> Result<()> {
     let mut cluster = Cluster::new(1)?;
     let authority = Authority::new(cluster.directory()?, "clients-ca")?;
@@ -605,7 +605,7 @@ async fn client_certificate_identifies_the_user() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn unauthenticated_connections_use_little_memory() -> Result<()> {
     let cluster = start_with_auth(1, no_extra_arguments).await?;
     let port = cluster.nodes[0].ports.client;
@@ -633,7 +633,7 @@ async fn unauthenticated_connections_use_little_memory() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn cli_manages_users_and_roles_without_secrets_in_arguments() -> Result<()> {
     let cluster = start_with_auth(1, no_extra_arguments).await?;
     let directory = cluster.directory()?.to_owned();

@@ -100,7 +100,7 @@ async fn prepare(client: &Client) -> Result<BTreeSet<u64>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn backup_under_load_restores_unsettled_messages_in_another_cluster() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let file = directory.path().join("all.backup");

@@ -10,7 +10,7 @@ const KEYS: usize = 40;
 const VALUE_BYTES: usize = 600_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn read_returns_a_key_that_is_overwritten_during_the_read() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(0)?;

@@ -239,7 +239,7 @@ async fn cluster_that_lost_two_of_three_disks_is_recovered_from_the_third() -> R
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn emptied_nodes_rejoin_a_survivor_that_is_not_among_their_peers() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     cluster.create_subscribed_topic("orders").await?;

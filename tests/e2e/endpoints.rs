@@ -27,7 +27,7 @@ async fn metrics_healthz_startupz_and_readyz_answer() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn node_waiting_for_peers_is_started_but_not_ready() -> Result<()> {
     let mut cluster = Cluster::new(3)?;
     cluster.nodes[0].start()?;
@@ -92,7 +92,7 @@ async fn garbage_on_any_port_does_not_harm_a_node() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn clients_cannot_exhaust_file_descriptors_needed_by_the_log() -> Result<()> {
     let mut cluster = Cluster::new(1)?;
     let node = &mut cluster.nodes[0];

@@ -46,7 +46,7 @@ async fn later_starts_never_form_a_second_cluster() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn cluster_does_not_form_while_a_listed_node_is_missing() -> Result<()> {
     let mut cluster = Cluster::new(3)?;
     cluster.nodes[0].start()?;

@@ -1,7 +1,7 @@
 //! End-to-end tests with real processes, disks and clients, and `kill -9`.
 //!
 //! Each test starts its own cluster from the built binary. One test runs per core, except that tests which depend on
-//! the host's speed run alone ([`harness::TestLock`]). `cargo test` runs one test for each guarantee, and `cargo e2e`
+//! the host's speed run alone ([`harness::TestLock`]). `cargo test` runs one test for each guarantee, and `cargo xtask check e2e`
 //! runs all of them. A `rule_N_` prefix refers to a numbered rule in ARCHITECTURE.md.
 //!
 //! A test ends with [`harness::Cluster::finish`], which checks that no node panicked or exited unexpectedly, that all

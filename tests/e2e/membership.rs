@@ -14,7 +14,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(20);
 const ROUND_MESSAGES: usize = 200;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn growing_and_shrinking_under_load_loses_nothing() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     cluster.create_subscribed_topic("orders").await?;
@@ -109,7 +109,7 @@ async fn change_sharded_namespace(cluster: &Cluster) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn replaced_node_cannot_rejoin() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     cluster.create_subscribed_topic("orders").await?;
@@ -156,7 +156,7 @@ async fn forward_as_node_3(cluster: &Cluster, status: &v1::StatusResponse) -> Re
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn drain_preserves_the_majority_and_ends_at_restart() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     cluster.create_subscribed_topic("orders").await?;

@@ -67,7 +67,7 @@ async fn top_and_metrics_show_cluster_traffic() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn refusals_of_access_cluster_and_requests_are_counted() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let node = &cluster.nodes[0];
@@ -85,7 +85,7 @@ async fn refusals_of_access_cluster_and_requests_are_counted() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn bench_measures_a_short_overload() -> Result<()> {
     let arguments =
         ["bench", "--overload", "2s", "--message-bytes", "1024", "--window", "512", "--output", "json"];
@@ -103,7 +103,7 @@ async fn bench_measures_a_short_overload() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn proxied_consumer_is_listed_with_its_own_address() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     cluster.create_subscribed_topic("orders").await?;

@@ -106,25 +106,25 @@ async fn partition_leader(mut cluster: Cluster, direction: Partition) -> Result<
 }
 
 #[test]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 fn partitioned_leader_loses_no_confirmed_messages() -> Result<()> {
     run_scenario(3, async |cluster| partition_leader(cluster, Partition::Full).await)
 }
 
 #[test]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 fn leader_that_cannot_receive_is_replaced() -> Result<()> {
     run_scenario(3, async |cluster| partition_leader(cluster, Partition::Inbound).await)
 }
 
 #[test]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 fn leader_that_cannot_send_is_replaced() -> Result<()> {
     run_scenario(3, async |cluster| partition_leader(cluster, Partition::Outbound).await)
 }
 
 #[test]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 fn rolling_restart_under_load_preserves_the_majority() -> Result<()> {
     run_scenario(3, async |mut cluster| {
         start_nodes(&mut cluster).await?;
@@ -151,7 +151,7 @@ fn rolling_restart_under_load_preserves_the_majority() -> Result<()> {
 }
 
 #[test]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 fn dead_node_is_replaced_under_load() -> Result<()> {
     run_scenario(3, async |mut cluster| {
         start_nodes(&mut cluster).await?;
@@ -171,7 +171,7 @@ fn dead_node_is_replaced_under_load() -> Result<()> {
 }
 
 #[test]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 fn cluster_grows_to_five_nodes_and_shrinks_to_three_under_load() -> Result<()> {
     run_scenario(3, async |mut cluster| {
         start_nodes(&mut cluster).await?;
@@ -198,7 +198,7 @@ fn cluster_grows_to_five_nodes_and_shrinks_to_three_under_load() -> Result<()> {
 }
 
 #[test]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 fn node_with_full_disk_recovers_without_data_loss() -> Result<()> {
     run_scenario(3, async |mut cluster| {
         cluster.small_disk = Some(SmallDisk::mount(&cluster.nodes[1].directory, 256)?);
@@ -243,7 +243,7 @@ async fn check_others_continue_despite_full_disk(cluster: &Cluster, full: &Node)
 }
 
 #[test]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 fn certificate_rotation_under_load_preserves_delivery_guarantees() -> Result<()> {
     run_scenario(3, async |mut cluster| {
         let authority = Authority::new(cluster.directory()?, "ca")?;

@@ -36,7 +36,7 @@ impl Drop for ShellGuard {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn commands_in_operations_guide_work() -> Result<()> {
     let _lock = TestLock::shared()?;
     let guide = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operations");

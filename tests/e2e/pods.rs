@@ -11,7 +11,7 @@ const SHORT_TIMEOUT: Duration = Duration::from_secs(30);
 const HOOK: [&str; 4] = ["cluster", "drain", "--local", "--unless-all-stop"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn hooks_do_not_wait_for_each_other_when_all_nodes_stop() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     cluster.create_subscribed_topic("orders").await?;
@@ -34,7 +34,7 @@ async fn hooks_do_not_wait_for_each_other_when_all_nodes_stop() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn hook_protects_the_majority_while_another_node_stays() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let down = cluster.followers().await?[0];
@@ -73,7 +73,7 @@ async fn drain_fails_immediately_on_a_certificate_error() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn audit_needs_no_temporary_directory() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let mut audit = tokio::process::Command::new(quorate());
@@ -92,7 +92,7 @@ async fn audit_needs_no_temporary_directory() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn drain_stops_waiting_when_its_caller_disconnects() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     cluster.nodes[2].kill().await?;

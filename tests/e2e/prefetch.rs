@@ -17,7 +17,7 @@ const WORK: Duration = Duration::from_millis(100);
 const LEASE_TIMEOUT_MS: u64 = 5_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn slow_worker_prefetches_few_large_messages_and_uses_up_no_attempts() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(0)?;

@@ -70,7 +70,7 @@ async fn rate_quota_throttles_streams_and_refuses_calls_with_a_retry_delay() -> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn consumer_above_the_stream_quota_is_refused() -> Result<()> {
     let mut cluster = Cluster::start(1).await?;
     cluster.create_subscribed_topic("orders").await?;

@@ -63,7 +63,7 @@ async fn leaders(cluster: &Cluster, groups: &[u64]) -> Result<Vec<u64>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn rule_5_key_order_holds_across_shards_after_leader_crash() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let client = cluster.client(0)?.namespace("shop");
@@ -146,7 +146,7 @@ async fn check_stored_once(client: &Client) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn queue_spans_all_shards_and_sums_their_counters() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(0)?.namespace("shop");
@@ -238,7 +238,7 @@ async fn cross_shard_commit_is_refused_by_client_and_node() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn topic_determines_the_shard_although_no_node_has_all_shards() -> Result<()> {
     let cluster = Cluster::start(5).await?;
     let client = cluster.client(0)?.namespace("shop");

@@ -88,7 +88,7 @@ async fn terminate_pid_1(mut unshare: Child) -> Result<Option<i32>> {
 /// The kernel drops signals for which PID 1 has no handler. A node without a handler would be killed after the grace
 /// period.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn pid_1_handles_sigterm_while_waiting_and_while_serving() -> Result<()> {
     let Some(arguments) = pid_namespace_arguments() else {
         // The test harness would hide the output of `eprintln!`.

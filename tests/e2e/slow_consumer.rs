@@ -21,7 +21,7 @@ const IN_FLIGHT_MAX: usize = 20;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn rule_2_message_acked_elsewhere_is_not_sent_to_slow_consumer() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(0)?;

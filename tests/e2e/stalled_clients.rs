@@ -70,7 +70,7 @@ async fn wait_until_disconnected(cluster: &Cluster) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn queued_deliveries_count_against_the_memory_limit() -> Result<()> {
     // Each consumer has two responses in its queue and two in HTTP/2. The two in HTTP/2 alone are within the limit.
     let cluster = start(20 * 3 * MESSAGE_BYTES, false).await?;
@@ -80,7 +80,7 @@ async fn queued_deliveries_count_against_the_memory_limit() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn proxied_calls_count_against_the_memory_limit_of_the_serving_node() -> Result<()> {
     let cluster = start(16 << 20, true).await?;
     let _stalled = stall(&cluster, PROXY, 20).await?;
@@ -89,7 +89,7 @@ async fn proxied_calls_count_against_the_memory_limit_of_the_serving_node() -> R
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn stalled_proxied_calls_do_not_block_others() -> Result<()> {
     let cluster = start(512 << 20, true).await?;
     let _stalled = stall(&cluster, PROXY, 5).await?;

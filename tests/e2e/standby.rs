@@ -77,7 +77,7 @@ impl Traffic {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn five_replicas_survive_the_loss_of_two_disks() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     cluster.create_subscribed_topic(ORDERS).await?;
@@ -112,7 +112,7 @@ async fn five_replicas_survive_the_loss_of_two_disks() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn nodes_stay_ready_while_only_a_namespace_with_three_replicas_is_down() -> Result<()> {
     let mut cluster = Cluster::start(5).await?;
     run_at(&cluster.nodes[0].address(), &["namespace", "create", "logs"]).await?;
@@ -143,7 +143,7 @@ async fn nodes_stay_ready_while_only_a_namespace_with_three_replicas_is_down() -
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn promoted_standby_lacks_only_its_lag_and_moves_back() -> Result<()> {
     let mut cluster = start_with_standby().await?;
     let traffic = Traffic::start(cluster.client(0)?);
@@ -169,7 +169,7 @@ async fn promoted_standby_lacks_only_its_lag_and_moves_back() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn region_that_returns_with_empty_disks_does_not_stop_the_promoted_standby() -> Result<()> {
     let mut cluster = start_with_standby().await?;
     for node in &mut cluster.nodes {
@@ -194,7 +194,7 @@ async fn region_that_returns_with_empty_disks_does_not_stop_the_promoted_standby
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn promotion_can_be_repeated_but_not_with_a_second_standby() -> Result<()> {
     let mut cluster = start_with_standby().await?;
     cluster.add_node()?.arguments.push("--standby".to_owned());

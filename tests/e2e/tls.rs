@@ -65,7 +65,7 @@ impl TlsCluster {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn certificate_rotation_under_load_loses_nothing() -> Result<()> {
     let mut secured = TlsCluster::start(3, true).await?;
     secured.cluster.create_subscribed_topic("orders").await?;
@@ -174,7 +174,7 @@ async fn peer_without_trusted_certificate_is_rejected() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn unusable_renewal_and_expiry_of_the_ca_are_reported() -> Result<()> {
     /// 1 January 2100.
     const CA_EXPIRY_MS: u64 = 4_102_444_800_000;

@@ -83,7 +83,7 @@ async fn token_of_16_kib_with_colons_in_its_subject_is_accepted() -> Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn proxied_consumer_keeps_its_lease_with_a_new_token_and_ends_without_its_key() -> Result<()> {
     let old = Issuer::new().await?;
     let new = Issuer::new().await?;

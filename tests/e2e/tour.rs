@@ -9,7 +9,7 @@ use std::time::Duration;
 const PROVE_TIMEOUT: Duration = Duration::from_secs(180);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn prove_passes_while_killing_nodes() -> Result<()> {
     let _lock = TestLock::shared()?;
     let output = run_with_timeout(PROVE_TIMEOUT, &["prove", "--duration", "10s", "--seed", "1"]).await?;
@@ -18,7 +18,7 @@ async fn prove_passes_while_killing_nodes() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn rule_7_commits_move_messages_exactly_once_despite_crashes() -> Result<()> {
     let _lock = TestLock::exclusive()?;
     let arguments =
@@ -33,7 +33,7 @@ async fn rule_7_commits_move_messages_exactly_once_despite_crashes() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn amqp_transactions_move_messages_exactly_once_despite_crashes() -> Result<()> {
     let _lock = TestLock::exclusive()?;
     let arguments =

@@ -30,6 +30,7 @@ pub const ALL: &[&str] = &[
     "cli",
     "fuzz",
     "tests",
+    "xtask",
 ];
 
 /// Each crate with the workspace members that it may depend on. Test and build dependencies are not restricted.
@@ -78,6 +79,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     // Helpers shared by fuzz targets, independent of the formats under test.
     ("fuzz", &[]),
     ("tests", ALL),
+    ("xtask", &[]),
 ];
 
 /// Reports dependencies between workspace members that [`ALLOWED`] does not permit.

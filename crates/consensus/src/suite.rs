@@ -62,7 +62,7 @@ fn openraft_suite_passes_on_simulated_disks() {
 }
 
 #[test]
-#[ignore = "run by `cargo full`"]
+#[ignore = "run by `cargo xtask check crates`"]
 fn openraft_suite_passes_on_real_disks() {
     TokioRuntime::run(Suite::test_all(Real)).unwrap();
 }

@@ -1,9 +1,8 @@
 //! Decides how many cases the fuzz targets, property tests and simulations run.
 //!
-//! `cargo test` runs a sample, so that it ends within minutes. `cargo full` runs everything. CONTRIBUTING.md explains
-//! when to use each command.
+//! `cargo test` runs a sample, so that it ends within minutes. The checks before a release run everything.
 
-/// The environment variable that selects the full run. `cargo full` and `cargo sim` set it.
+/// The environment variable that selects the full run. The suites `crates`, `e2e` and `sim` set it.
 const FULL_RUN_VARIABLE: &str = "FULL_TESTS";
 
 /// Returns whether this is a full run instead of the default sample.

@@ -4,7 +4,7 @@ use crate::effort::is_full_run;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// How long one fuzz target runs: 100 ms in `cargo test`, a second in `cargo full`. Bolero ignores this value if
+/// How long one fuzz target runs: 100 ms in `cargo test`, a second in a full run. Bolero ignores this value if
 /// `BOLERO_RANDOM_TEST_TIME_MS` is set.
 pub fn target_time() -> Duration {
     Duration::from_millis(if is_full_run() { 1_000 } else { 100 })

@@ -18,7 +18,7 @@ async fn link_between_clusters_moves_each_message_once_and_in_order() -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo e2e`"]
+#[ignore = "run by `cargo xtask check e2e`"]
 async fn link_between_clusters_moves_a_million_messages_through_50_cuts_and_10_kills() -> Result<()> {
     move_through_faults(1_000_000, 50, 10).await
 }

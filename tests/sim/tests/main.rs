@@ -1,6 +1,6 @@
 //! Tests that use the simulator: random seeds, planted bugs and scripted scenarios.
 //!
-//! The *default run* (`cargo test`) uses few seeds. A *full run* (`cargo sim`) uses all of them and includes the
+//! The *default run* (`cargo test`) uses few seeds. A *full run* (`cargo xtask check sim`) uses all of them and includes the
 //! ignored tests.
 
 mod bugs;

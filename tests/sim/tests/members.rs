@@ -69,7 +69,7 @@ pub(crate) fn is_member(scenario: &Scenario, seen_by: u64, node: u64) -> bool {
 }
 
 #[test]
-#[ignore = "run by `cargo sim`"]
+#[ignore = "run by `cargo xtask check sim`"]
 fn growing_to_five_nodes_and_shrinking_to_three_loses_no_message() {
     let _core = one_core();
     let script = |scenario: &mut Scenario| {

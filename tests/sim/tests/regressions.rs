@@ -71,7 +71,7 @@ const SEEDS: &[(u64, &str)] = &[
 ];
 
 #[test]
-#[ignore = "run by `cargo sim`"]
+#[ignore = "run by `cargo xtask check sim`"]
 fn regression_seeds_pass() {
     let _cores = all_cores();
     let reports = assert_seeds_pass(SEEDS.iter().map(|(seed, _)| *seed));

@@ -36,7 +36,7 @@ fn sample_of_seeds_passes() {
 }
 
 #[test]
-#[ignore = "run by `cargo sim`"]
+#[ignore = "run by `cargo xtask check sim`"]
 fn three_hundred_seeds_pass_and_reach_every_probe() {
     let reached = run_and_count_probes(FULL);
     assert_eq!(missing_probes(&reached), Vec::<&str>::new(), "never reached: {reached:#?}");

@@ -251,7 +251,7 @@ async fn readded_replica_does_not_elect_a_leader_that_lacks_its_former_entries()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by `cargo full`"]
+#[ignore = "run by `cargo xtask check crates`"]
 async fn follower_with_a_slow_snapshot_install_catches_up_under_load() {
     let mut cluster = Cluster::start().await;
     let mut publisher = Publisher::open(&cluster).await;

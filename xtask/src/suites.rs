@@ -1,0 +1,348 @@
+//! The table of all checks.
+
+use crate::tools::*;
+use crate::workspace::Build;
+use Program::{Cargo, Clippy, Node, Pytest, Quorate};
+
+/// A check that has a name on the command line.
+pub(crate) struct Suite {
+    pub(crate) name: &'static str,
+    checks: &'static str,
+    pub(crate) due: Due,
+    /// Its time alone on two cores, without building Quorate.
+    minutes: u32,
+    pub(crate) tools: &'static [Tool],
+    pub(crate) program: Program,
+}
+
+/// When a suite must pass. The checks before a release include those before a merge.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd)]
+pub(crate) enum Due {
+    Merge,
+    Release,
+    /// The suite is part of another one, or needs an input from its user.
+    OnRequest,
+}
+
+/// A program with its arguments, which are split at spaces.
+#[derive(Clone, Copy)]
+pub(crate) enum Program {
+    /// A suite before a merge must select `--workspace`. With `--package`, cargo compiles everything again with other features.
+    Cargo(&'static str),
+    Clippy(&'static str),
+    /// Runs in `tests/python`.
+    Pytest(Build, &'static str),
+    /// Runs in `tests/browser`.
+    Node(&'static str),
+    /// The optimised binary.
+    Quorate(&'static str),
+}
+
+/// How a suite shares the machine.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Schedule {
+    Alone,
+    /// At the same time as its neighbours of this kind, because they spend much of their time waiting.
+    Together,
+    /// With the CPU time that the later suites leave.
+    Background,
+}
+
+/// In the order in which they start.
+pub(crate) const SUITES: &[Suite] = &[
+    Suite {
+        name: "format",
+        checks: "The formatting of all Rust code",
+        due: Due::Merge,
+        minutes: 1,
+        tools: &[],
+        program: Cargo("fmt --all --check"),
+    },
+    Suite {
+        name: "licences",
+        checks: "The licences, sources and versions of dependencies",
+        due: Due::Merge,
+        minutes: 1,
+        tools: &[CARGO_DENY],
+        program: Cargo("deny --locked check licenses bans sources"),
+    },
+    Suite {
+        name: "advisories",
+        checks: "No dependency has a known vulnerability",
+        due: Due::Merge,
+        minutes: 1,
+        tools: &[CARGO_DENY, ADVISORIES],
+        program: Cargo("deny --offline --locked check advisories"),
+    },
+    Suite {
+        name: "lint",
+        checks: "Clippy, with warnings as errors",
+        due: Due::Merge,
+        minutes: 4,
+        tools: &[],
+        program: Clippy("--workspace --all-targets --features quorate-bench/compare --locked -- -D warnings"),
+    },
+    Suite {
+        name: "test",
+        checks: "Every crate, and a sample of the simulator and of real processes",
+        due: Due::Merge,
+        minutes: 10,
+        tools: &[],
+        program: Cargo("test --workspace"),
+    },
+    Suite {
+        name: "amqp",
+        checks: "Conformance cases, examples in four languages, the management API",
+        due: Due::Merge,
+        minutes: 4,
+        tools: &[PYTHON, OPENSSL, GO, NODE, MAVEN, HAPROXY],
+        program: Pytest(Build::Test, "suites/amqp"),
+    },
+    Suite {
+        name: "mqtt",
+        checks: "Conformance cases, logins and the example of the guide",
+        due: Due::Merge,
+        minutes: 1,
+        tools: &[PYTHON, OPENSSL, NODE, CHROMIUM, MOSQUITTO_CLIENTS],
+        program: Pytest(Build::Test, "suites/mqtt"),
+    },
+    Suite {
+        name: "http",
+        checks: "The HTTP API and webhooks",
+        due: Due::Merge,
+        minutes: 2,
+        tools: &[PYTHON, OPENSSL, CURL],
+        program: Pytest(Build::Test, "suites/http"),
+    },
+    Suite {
+        name: "grpc",
+        checks: "The Python worker, while nodes fail",
+        due: Due::Merge,
+        minutes: 1,
+        tools: &[PYTHON, OPENSSL],
+        program: Pytest(Build::Test, "suites/grpc"),
+    },
+    Suite {
+        name: "deploy",
+        checks: "The chart, kustomize files, alerts, image and systemd unit",
+        due: Due::Merge,
+        minutes: 1,
+        tools: &[PYTHON, OPENSSL, KUBECTL, PROMETHEUS, DOCKER],
+        program: Pytest(Build::Test, "suites/deploy"),
+    },
+    Suite {
+        name: "browser",
+        checks: "The dashboard in a browser",
+        due: Due::Merge,
+        minutes: 2,
+        tools: &[NODE, CHROMIUM, OPENSSL],
+        program: Node("--test --test-concurrency=2 --test-reporter=spec"),
+    },
+    Suite {
+        name: "tidy",
+        checks: "The rules of the repository. Part of `test`",
+        due: Due::OnRequest,
+        minutes: 1,
+        tools: &[],
+        program: Cargo("test --workspace --test tidy"),
+    },
+    Suite {
+        name: "crates",
+        checks: "The tests of all crates, with all of their cases",
+        due: Due::Release,
+        minutes: 20,
+        tools: &[],
+        program: Cargo(
+            "test --workspace --lib --test suite --test cluster --test power_cut --config env.FULL_TESTS='1' -- --include-ignored",
+        ),
+    },
+    Suite {
+        name: "e2e",
+        checks: "All tests with real processes",
+        due: Due::Release,
+        minutes: 15,
+        tools: &[IPTABLES],
+        program: Cargo("test --workspace --test e2e --config env.FULL_TESTS='1' -- --include-ignored"),
+    },
+    Suite {
+        name: "sim",
+        checks: "All simulated scenarios, 300 seeds and the planted bugs",
+        due: Due::Release,
+        minutes: 30,
+        tools: &[],
+        program: Cargo(
+            "test --profile sim --package quorate-tests --test sim --config env.FULL_TESTS='1' -- --include-ignored",
+        ),
+    },
+    Suite {
+        name: "seeds",
+        checks: "A thousand simulated clusters with random faults",
+        due: Due::Release,
+        minutes: 30,
+        tools: &[],
+        program: Cargo("run --profile sim --package quorate-tests --bin sim --"),
+    },
+    Suite {
+        name: "upgrade",
+        checks: "A rolling upgrade from an older commit, and back",
+        due: Due::Release,
+        minutes: 20,
+        tools: &[],
+        program: Cargo("run --package quorate-tests --bin upgrade --"),
+    },
+    Suite {
+        name: "prove",
+        checks: "No confirmed message is lost while nodes are killed and paused",
+        due: Due::Release,
+        minutes: 10,
+        tools: &[],
+        program: Quorate("prove --duration 10m"),
+    },
+    Suite {
+        name: "soak",
+        checks: "All protocols under faults. Memory and disk use stay level",
+        due: Due::Release,
+        minutes: 31,
+        tools: &[PYTHON, OPENSSL],
+        program: Pytest(Build::Release, "suites/soak -m slow -s"),
+    },
+    Suite {
+        name: "differ",
+        checks: "Random AMQP programs, compared with RabbitMQ",
+        due: Due::Release,
+        minutes: 45,
+        tools: &[PYTHON, OPENSSL, RABBITMQ],
+        program: Pytest(Build::Release, "suites/amqp/test_random_programs.py -m slow -s --seeds=1..2000"),
+    },
+    Suite {
+        name: "migrate",
+        checks: "A migration from RabbitMQ under traffic and faults",
+        due: Due::Release,
+        minutes: 3,
+        tools: &[PYTHON, OPENSSL, RABBITMQ],
+        program: Pytest(Build::Test, "suites/amqp/test_migration.py -m slow -s"),
+    },
+    Suite {
+        name: "frameworks",
+        checks: "Celery, Dramatiq, Spring, NestJS and Watermill, while nodes fail",
+        due: Due::Release,
+        minutes: 7,
+        tools: &[PYTHON, OPENSSL, GO, NODE, MAVEN],
+        program: Pytest(Build::Release, "suites/amqp/frameworks -m slow -s"),
+    },
+    Suite {
+        name: "neighbours",
+        checks: "A client keeps working while another virtual host is abused",
+        due: Due::Release,
+        minutes: 4,
+        tools: &[PYTHON, OPENSSL],
+        program: Pytest(Build::Release, "suites/amqp/neighbours/test_abuses.py -m slow -s"),
+    },
+    Suite {
+        name: "idle-hosts",
+        checks: "The cost of 1,000 unused virtual hosts",
+        due: Due::Release,
+        minutes: 2,
+        tools: &[PYTHON, OPENSSL],
+        program: Pytest(Build::Release, "suites/amqp/neighbours/test_idle_hosts.py -m slow -s"),
+    },
+    Suite {
+        name: "standby",
+        checks: "A standby catches up over a slow network, and slows no confirm",
+        due: Due::Release,
+        minutes: 7,
+        tools: &[PYTHON, OPENSSL],
+        program: Pytest(Build::Release, "suites/amqp/test_standby.py -m slow -s"),
+    },
+    Suite {
+        name: "prometheus",
+        checks: "RabbitMQ's series and Quorate's alerts",
+        due: Due::Release,
+        minutes: 2,
+        tools: &[PYTHON, OPENSSL, PROMETHEUS],
+        program: Pytest(Build::Test, "suites/amqp/test_prometheus.py -m slow -s"),
+    },
+    Suite {
+        name: "mqtt-failover",
+        checks: "Three MQTT libraries, while nodes are killed",
+        due: Due::Release,
+        minutes: 1,
+        tools: &[PYTHON, OPENSSL, GO, NODE, CHROMIUM],
+        program: Pytest(Build::Test, "suites/mqtt/test_failover.py -m slow -s"),
+    },
+    Suite {
+        name: "mqtt-crowd",
+        checks: "The limits for 7,000 devices",
+        due: Due::Release,
+        minutes: 1,
+        tools: &[PYTHON, OPENSSL],
+        program: Pytest(Build::Release, "suites/mqtt/test_crowd.py -m slow -s"),
+    },
+    Suite {
+        name: "schemathesis",
+        checks: "Requests that are generated from the OpenAPI description",
+        due: Due::Release,
+        minutes: 2,
+        tools: &[PYTHON, OPENSSL],
+        program: Pytest(Build::Test, "suites/http/test_generated_requests.py -m slow -s"),
+    },
+    Suite {
+        name: "mqtt-paho",
+        checks: "Paho's own tests, from `--paho-checkout=PATH`",
+        due: Due::OnRequest,
+        minutes: 5,
+        tools: &[PYTHON, OPENSSL, MOSQUITTO],
+        program: Pytest(Build::Test, "suites/mqtt/test_interoperability.py -m slow -s"),
+    },
+    Suite {
+        name: "static",
+        checks: "The binary in QUORATE_STATIC_BIN needs no library",
+        due: Due::OnRequest,
+        minutes: 1,
+        tools: &[PYTHON, OPENSSL],
+        program: Pytest(Build::Test, "suites/deploy/test_static.py -m slow -s"),
+    },
+];
+
+impl Suite {
+    pub(crate) fn schedule(&self) -> Schedule {
+        match self.program {
+            Clippy(_) => Schedule::Background,
+            Pytest(..) | Node(_) if self.due == Due::Merge => Schedule::Together,
+            _ => Schedule::Alone,
+        }
+    }
+
+    /// The tools without which the suite cannot start. A test that needs another tool skips itself.
+    pub(crate) fn essential_tools(&self) -> &'static [Tool] {
+        match self.program {
+            Pytest(..) => &[PYTHON, OPENSSL],
+            Cargo(words) if words.starts_with("test ") => &[],
+            _ => self.tools,
+        }
+    }
+}
+
+/// The output of `--list`.
+pub(crate) fn format_table() -> String {
+    let sections = [
+        (Due::Merge, "Before a merge"),
+        (Due::Release, "Also before a release"),
+        (Due::OnRequest, "On request"),
+    ];
+    let mut table = String::new();
+
+    for (due, heading) in sections {
+        table += &format!("{heading}:\n");
+
+        for Suite { name, checks, minutes, tools, .. } in SUITES.iter().filter(|suite| suite.due == due) {
+            table += &format!("  {name:<14}{minutes:>3} min  {checks}\n");
+            if !tools.is_empty() {
+                let names = Vec::from_iter(tools.iter().map(|tool| tool.name));
+                table += &format!("{:25}Needs {}\n", "", names.join(", "));
+            }
+        }
+        table += "\n";
+    }
+    table + "Each time is for one suite alone on two cores, without building Quorate."
+}

@@ -1,0 +1,56 @@
+//! Runs the program of a suite, and reads its output.
+
+use std::collections::BTreeSet;
+use std::io::{self, BufRead, BufReader};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+/// A test prints this before the reason why it cannot run on this machine.
+const SKIP_MARKER: &str = "SKIPPED: ";
+
+/// The result of one suite.
+#[derive(Default)]
+pub(crate) struct Outcome {
+    pub(crate) has_failed: bool,
+    pub(crate) duration: Duration,
+    /// The reasons why checks did not run.
+    pub(crate) skips: BTreeSet<String>,
+}
+
+/// Runs a command to its end, and passes each line of its two output streams to `on_line`.
+#[expect(clippy::disallowed_methods, reason = "this program is not simulated")]
+pub(crate) fn record(mut command: Command, mut on_line: impl FnMut(&str)) -> io::Result<Outcome> {
+    let start = Instant::now();
+    let (reader, writer) = io::pipe()?;
+    let mut child = command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer).spawn()?;
+    // The command holds the pipe open.
+    drop(command);
+
+    let mut skips = BTreeSet::new();
+    for bytes in BufReader::new(reader).split(b'\n') {
+        let line = String::from_utf8_lossy(&bytes?).into_owned();
+
+        skips.extend(line.split_once(SKIP_MARKER).map(|(_, reason)| reason.to_owned()));
+        on_line(&line);
+    }
+
+    Ok(Outcome { has_failed: !child.wait()?.success(), duration: start.elapsed(), skips })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failure_and_skips_are_recorded() {
+        let mut command = Command::new("sh");
+        command.args(["-c", "echo one; echo 'two ... SKIPPED: no tool' >&2; exit 3"]);
+
+        let mut lines = 0;
+        let outcome = record(command, |_| lines += 1).unwrap();
+
+        assert!(outcome.has_failed);
+        assert_eq!(Vec::from_iter(outcome.skips), ["no tool"]);
+        assert_eq!(lines, 2);
+    }
+}
