@@ -27,17 +27,35 @@ async fn shovel_keeps_its_connection_to_another_broker_when_the_messages_become_
     let cluster = start_cluster(1).await?;
     let client = cluster.client(0)?;
 
-    for (name, count) in [("all", MESSAGES), ("some", 2)] {
+    for (name, count) in [("all", MESSAGES), ("some", 25)] {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let uri = format!("amqp://{}", listener.local_addr()?);
         let definition = json!({ "src-uri": uri, "src-queue": "documents", "dest-queue": name, "src-delete-after": count });
         put(&client, name, definition).await?;
 
-        let serving = async { OtherBroker::accept(&listener).await?.serve().await };
-        let acked = timeout(WAIT_TIMEOUT, serving).await?.context("the connection was lost")?;
-        ensure!(acked == count, "{acked} of {count} messages were acked");
+        let mut broker = OtherBroker::accept(&listener).await?;
+        broker.serve_until(|broker| broker.is_closed).await?;
+
+        ensure!(broker.acked == count, "{} of {count} messages were acked", broker.acked);
+        ensure!(broker.highest_prefetch <= count, "the shovel asked for {}", broker.highest_prefetch);
         wait_for_length(&cluster, name, count).await?;
     }
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn shovel_remembers_the_size_of_messages_when_it_connects_again() -> Result<()> {
+    let cluster = start_cluster(1).await?;
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let uri = format!("amqp://{}", listener.local_addr()?);
+    put(&cluster.client(0)?, "in", json!({ "src-uri": uri, "src-queue": "documents", "dest-queue": "out" }))
+        .await?;
+
+    OtherBroker::accept(&listener).await?.serve_until(|broker| broker.acked > 1).await?;
+    let mut second = OtherBroker::accept(&listener).await?;
+    second.serve_until(|broker| broker.acked > 0).await?;
+
+    ensure!(second.highest_prefetch < 32, "the shovel asked for {}", second.highest_prefetch);
     cluster.finish().await
 }
 
@@ -74,46 +92,57 @@ struct OtherBroker {
     socket: TcpStream,
     /// The tag of the last delivery.
     delivered: u64,
+    acked: u64,
+    prefetch: u64,
+    highest_prefetch: u64,
+    is_closed: bool,
 }
 
 impl OtherBroker {
     async fn accept(listener: &TcpListener) -> Result<Self> {
-        let (mut socket, _) = listener.accept().await?;
+        let (mut socket, _) = timeout(WAIT_TIMEOUT, listener.accept()).await??;
         let _protocol_header = socket.read_u64().await?;
 
-        let mut broker = Self { socket, delivered: 0 };
+        let mut broker =
+            Self { socket, delivered: 0, acked: 0, prefetch: 0, highest_prefetch: 0, is_closed: false };
         broker.send(0, ConnectionStart::default()).await?;
         Ok(broker)
     }
 
-    /// Returns the number of acked messages when the client closes the connection properly.
-    async fn serve(mut self) -> Result<u64> {
-        let mut prefetch = 0;
-        let mut acked = 0;
-
-        loop {
-            match Method::decode(&self.next_method().await?)? {
-                Method::ConnectionStartOk(_) => self.send(0, ConnectionTune::default()).await?,
-                Method::ConnectionOpen(_) => self.send(0, ConnectionOpenOk::default()).await?,
-                Method::ChannelOpen(_) => self.send(CHANNEL, ChannelOpenOk::default()).await?,
-                Method::QueueDeclare(_) => self.send(CHANNEL, QueueDeclareOk::default()).await?,
-                Method::BasicCancel(_) => self.send(CHANNEL, BasicCancelOk::default()).await?,
-                Method::BasicAck(ack) => acked = ack.delivery_tag,
-                Method::BasicQos(qos) => {
-                    prefetch = qos.prefetch_count;
-                    self.send(CHANNEL, BasicQosOk {}).await?;
-                }
-                Method::BasicConsume(_) => {
-                    self.send(CHANNEL, BasicConsumeOk::default()).await?;
-                    self.deliver(prefetch.into()).await?;
-                }
-                Method::ConnectionClose(_) => {
-                    self.send(0, ConnectionCloseOk {}).await?;
-                    return Ok(acked);
-                }
-                _ => {}
-            }
+    async fn serve_until(&mut self, is_done: impl Fn(&Self) -> bool) -> Result<()> {
+        while !is_done(self) {
+            timeout(WAIT_TIMEOUT, self.answer_method()).await?.context("the connection was lost")?;
         }
+        Ok(())
+    }
+
+    async fn answer_method(&mut self) -> Result<()> {
+        match Method::decode(&self.next_method().await?)? {
+            Method::ConnectionStartOk(_) => self.send(0, ConnectionTune::default()).await?,
+            Method::ConnectionOpen(_) => self.send(0, ConnectionOpenOk::default()).await?,
+            Method::ChannelOpen(_) => self.send(CHANNEL, ChannelOpenOk::default()).await?,
+            Method::QueueDeclare(_) => self.send(CHANNEL, QueueDeclareOk::default()).await?,
+            Method::BasicCancel(_) => self.send(CHANNEL, BasicCancelOk::default()).await?,
+            Method::BasicAck(ack) => {
+                self.acked = ack.delivery_tag;
+                self.deliver(self.prefetch.saturating_sub(self.delivered - self.acked)).await?;
+            }
+            Method::BasicQos(qos) => {
+                self.prefetch = qos.prefetch_count.into();
+                self.highest_prefetch = self.highest_prefetch.max(self.prefetch);
+                self.send(CHANNEL, BasicQosOk {}).await?;
+            }
+            Method::BasicConsume(_) => {
+                self.send(CHANNEL, BasicConsumeOk::default()).await?;
+                self.deliver(self.prefetch).await?;
+            }
+            Method::ConnectionClose(_) => {
+                self.is_closed = true;
+                self.send(0, ConnectionCloseOk {}).await?;
+            }
+            _ => {}
+        }
+        Ok(())
     }
 
     async fn deliver(&mut self, count: u64) -> Result<()> {

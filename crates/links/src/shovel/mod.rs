@@ -57,6 +57,9 @@ struct Runner<'a> {
     /// The last message that was sent to the checkpoint queue.
     stamp: Stamp,
     batch_limit: BatchLimit,
+    /// The average size of recent messages. RabbitMQ closes a connection whose prefetch stays unread, and the next connection must
+    /// not ask for too much again.
+    message_bytes: usize,
     /// Number of failures since the last success.
     failures: u32,
     /// Whether both ends were open at some time.
@@ -72,6 +75,7 @@ pub(crate) async fn run(shovel: &Shovel, context: &LinkContext) -> Ending {
         progress: Progress::default(),
         stamp: Stamp { writer: context.term.random(), sequence: 0 },
         batch_limit: BatchLimit::new(),
+        message_bytes: 0,
         failures: 0,
         has_started: false,
     };
@@ -84,8 +88,8 @@ pub(crate) async fn run(shovel: &Shovel, context: &LinkContext) -> Ending {
             Err(failure) if is_source_of_move_deleted(&failure, context) => break Ending::Finished,
             Err(failure) => failure,
         };
-        if matches!(failure, Failure::Source(_)) || shovel.is_atomic() {
-            source = None;
+        if let Some(lost) = source.take_if(|_| matches!(failure, Failure::Source(_)) || shovel.is_atomic()) {
+            runner.record_size(lost.average_bytes(&[]));
         }
 
         let pause = context.stop.run_until_cancelled(sleep(runner.record(&failure)));
@@ -116,6 +120,11 @@ impl Runner<'_> {
                 if let DeleteAfter::Count(count) = delete_after { Some(count) } else { None };
         }
         self.progress = progress;
+    }
+
+    /// The estimate falls slowly, so that messages of mixed sizes do not change the prefetch with each batch.
+    fn record_size(&mut self, average_bytes: usize) {
+        self.message_bytes = average_bytes.max(self.message_bytes - self.message_bytes / 8);
     }
 
     /// Reports a failure, and returns the pause before the next attempt.

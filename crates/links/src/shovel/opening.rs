@@ -35,7 +35,7 @@ impl Runner<'_> {
             self.select_mode(&mut peer).await.map_err(Failure::Destination)?;
             let transactions = self.open_transactions(&mut peer, true, false).await?;
 
-            let source = kept.insert(OpenSource::new(peer, &self.shovel.source, self.context));
+            let source = kept.insert(OpenSource::new(peer, self.shovel, self.context));
             self.start_source(source, true).await.map_err(Failure::Source)?;
             return Ok((source, OpenDestination::Atomic(transactions)));
         }
@@ -100,7 +100,7 @@ impl Runner<'_> {
         if peer.is_quorate() {
             peer.call(LinkSelect { id: &self.context.id, ..Default::default() }).await?;
         }
-        Ok(OpenSource::new(peer, definition, self.context))
+        Ok(OpenSource::new(peer, self.shovel, self.context))
     }
 
     /// Takes over the checkpoint, if the shovel needs one.

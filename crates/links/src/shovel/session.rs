@@ -161,7 +161,8 @@ impl Runner<'_> {
             simulation::reached("link moved a batch");
             self.failures = 0;
             self.batch_limit.record_success(Instant::now());
-            source.measure(&batch);
+            self.record_size(source.average_bytes(&batch));
+            source.expect_size(self.message_bytes);
 
             // Before the ack, which lets the source deliver more.
             if source.is_consuming() {

@@ -8,7 +8,7 @@ use super::checkpoint;
 use super::peer::{Peer, READ_BUFFER_BYTES_MAX, REPLY_TIMEOUT, is_reply_to};
 use super::problem::Problem;
 use crate::context::{LinkContext, own_queue_name};
-use crate::definition::shovel::{Source, SourceKind};
+use crate::definition::shovel::{DeleteAfter, Shovel, Source, SourceKind};
 use crate::memory::{Charge, LinkMemory};
 use futures::FutureExt;
 use quorate_amqp::client::{ClientError, Delivery, Event, Input, Message};
@@ -73,8 +73,10 @@ pub(super) struct OpenSource {
     memory: Arc<LinkMemory>,
     /// The number of received bytes at the last delivery.
     charged_until: u64,
-    /// The average size of recent messages. `None` before the first batch.
-    message_bytes: Option<usize>,
+    /// The highest prefetch that the definition allows.
+    prefetch_max: u16,
+    /// The prefetch that suits the size of the messages.
+    wanted_prefetch: u16,
     /// The queue to which all positions on this connection refer. Quorate reports it. For other servers it is a random number.
     origin: Option<[u8; 16]>,
 }
@@ -152,6 +154,21 @@ pub(super) async fn start_consumer(
     }
 }
 
+fn prefetch_max(shovel: &Shovel, peer: &Peer) -> u16 {
+    let default = if peer.is_quorate() && !shovel.source.on_demand {
+        QUORATE_PREFETCH_DEFAULT
+    } else {
+        PREFETCH_DEFAULT
+    };
+    let limit = shovel.source.prefetch.unwrap_or(default).min(PREFETCH_MAX);
+
+    match shovel.delete_after {
+        // The shovel returns its last prefetch when it ends. A series of such shovels must not return the same messages each time.
+        DeleteAfter::Count(count) => limit.min(u16::try_from(count).unwrap_or(u16::MAX)),
+        DeleteAfter::Never | DeleteAfter::QueueLength => limit,
+    }
+}
+
 fn consumer_arguments(source: &Source) -> TableBuilder {
     let mut arguments = TableBuilder::from_json(&source.consumer_arguments);
     if !source.consumer_arguments.contains_key(PRIORITY) {
@@ -179,7 +196,7 @@ pub(super) fn ack_in_transaction(peer: &mut Peer, messages: &[Held]) {
 
 impl OpenSource {
     /// On Quorate, the channel must be that of a link.
-    pub(super) fn new(mut peer: Peer, source: &Source, context: &LinkContext) -> Self {
+    pub(super) fn new(mut peer: Peer, shovel: &Shovel, context: &LinkContext) -> Self {
         peer.expect_messages();
         let random = u128::from(context.term.random()) << 64 | u128::from(context.term.random());
 
@@ -187,7 +204,7 @@ impl OpenSource {
             held: VecDeque::new(),
             obstacle: None,
             has_consumed: false,
-            queue: queue_name(source, context),
+            queue: queue_name(&shovel.source, context),
             consumer: None,
             consumer_count: 0,
             unanswered: 0,
@@ -196,7 +213,8 @@ impl OpenSource {
             failure: None,
             memory: LinkMemory::new(&context.memory),
             charged_until: peer.client.received_bytes(),
-            message_bytes: None,
+            prefetch_max: prefetch_max(shovel, &peer),
+            wanted_prefetch: 1,
             origin: (!peer.is_quorate()).then_some(random.to_be_bytes()),
             peer,
         }
@@ -239,7 +257,7 @@ impl OpenSource {
         source: &Source,
         link: &str,
     ) -> Result<(), Problem> {
-        let wanted = self.wanted_prefetch(source);
+        let wanted = self.wanted_prefetch;
         let qos = BasicQos { prefetch_count: wanted, ..Default::default() };
         let is_idle = self.unanswered == 0 && self.acking.is_empty() && self.held.is_empty();
 
@@ -275,13 +293,18 @@ impl OpenSource {
         self.receive_deferred()
     }
 
-    /// Records the size of the messages that the destination has just stored.
-    pub(super) fn measure(&mut self, messages: &[Held]) {
-        let bytes: usize = messages.iter().map(|held| size_of::<Held>() + held.bytes()).sum();
-        let Some(average) = bytes.checked_div(messages.len()) else { return };
+    /// The average size of the messages in `batch` and those that are held. 0 if there are none.
+    pub(super) fn average_bytes(&self, batch: &[Held]) -> usize {
+        let bytes: usize = batch.iter().chain(&self.held).map(|held| size_of::<Held>() + held.bytes()).sum();
 
-        // It falls slowly, so that messages of mixed sizes do not change the prefetch with each batch.
-        self.message_bytes = Some(self.message_bytes.map_or(average, |old| average.max(old - old / 8)));
+        bytes.checked_div(batch.len() + self.held.len()).unwrap_or(0)
+    }
+
+    /// Chooses the prefetch for messages of this size. [`Self::set_consuming`] applies it.
+    pub(super) fn expect_size(&mut self, message_bytes: usize) {
+        let fitting = self.memory.share() / message_bytes.max(1);
+
+        self.wanted_prefetch = u16::try_from(fitting).unwrap_or(u16::MAX).min(self.prefetch_max).max(1);
     }
 
     /// Acks the oldest messages. Only a transaction tells when an ack is durable.
@@ -363,19 +386,6 @@ impl OpenSource {
             Method::QueueDeclareOk(report) => Ok(report.message_count.into()),
             _ => Err(reply.unexpected().into()),
         }
-    }
-
-    fn wanted_prefetch(&self, source: &Source) -> u16 {
-        let default = if self.peer.is_quorate() && !source.on_demand {
-            QUORATE_PREFETCH_DEFAULT
-        } else {
-            PREFETCH_DEFAULT
-        };
-        let fitting = self.message_bytes.map_or(1, |bytes| self.memory.share() / bytes);
-
-        u16::try_from(fitting)
-            .unwrap_or(u16::MAX)
-            .clamp(1, source.prefetch.unwrap_or(default).min(PREFETCH_MAX))
     }
 
     /// Records a consumer that the caller starts, and returns its tag.
