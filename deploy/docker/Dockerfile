@@ -26,6 +26,7 @@ COPY deploy/docker/single-node.toml /etc/quorate/single-node.toml
 COPY --from=build --chown=10001:10001 /image/data /var/lib/quorate
 COPY --from=build --chown=10001:10001 /image/data /var/lib/rabbitmq
 COPY --from=build --chown=10001:10001 /image/data /var/lib/rabbitmq/mnesia
+COPY --from=build --chown=10001:10001 /image/data /var/lib/rabbitmq/data
 USER 10001:10001
 # Only one is declared, because the node could not tell a second anonymous volume from the user's.
 VOLUME /var/lib/rabbitmq

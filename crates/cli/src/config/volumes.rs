@@ -23,15 +23,22 @@ pub(super) fn find_data_dir(paths: &[PathBuf]) -> Result<Option<PathBuf>, Config
 fn choose(paths: &[PathBuf], mounts: &[&Path]) -> Result<Option<PathBuf>, ConfigFailure> {
     let Some(fallback) = paths.last() else { return Ok(None) };
 
-    // Some users of RabbitMQ mount only the directory of one node, such as `mnesia/rabbit@host`.
-    let mounted = paths.iter().find_map(|path| mounts.iter().filter(|mount| mount.starts_with(path)).min());
-    let chosen = mounted.copied().unwrap_or(fallback).join(SUBDIRECTORY);
+    let volumes = Vec::from_iter(
+        paths.iter().flat_map(|path| mounts.iter().copied().filter(|mount| is_volume(mount, path))),
+    );
+    let chosen = volumes.first().copied().unwrap_or(fallback).join(SUBDIRECTORY);
 
-    let mut places = paths.iter().flat_map(|path| [path.join(SUBDIRECTORY), path.clone()]);
+    let known = volumes.into_iter().chain(paths.iter().map(PathBuf::as_path));
+    let mut places = known.flat_map(|path| [path.join(SUBDIRECTORY), path.to_owned()]);
     match places.find(|place| has_data(place)) {
         Some(found) if !has_data(&chosen) => Err(ConfigFailure::DataInOtherVolume { found, chosen }),
         _ => Ok(Some(chosen)),
     }
+}
+
+/// Some users of RabbitMQ mount only the directory of one node, such as `mnesia/rabbit@host`.
+fn is_volume(mount: &Path, path: &Path) -> bool {
+    mount == path || (mount.parent() == Some(path) && mount.to_string_lossy().contains('@'))
 }
 
 fn has_data(directory: &Path) -> bool {
@@ -47,10 +54,10 @@ mod tests {
         let paths = ["/own", "/broker/mnesia", "/broker"].map(PathBuf::from);
         let cases = [
             ("/", "/broker/quorate"),
-            ("/ /broker/log /broker", "/broker/quorate"),
+            ("/ /broker/log /broker /own/tmp", "/broker/quorate"),
             ("/ /broker /own", "/own/quorate"),
             ("/ /broker /broker/mnesia", "/broker/mnesia/quorate"),
-            ("/ /broker /broker/mnesia/node", "/broker/mnesia/node/quorate"),
+            ("/ /broker /broker/mnesia/rabbit@a", "/broker/mnesia/rabbit@a/quorate"),
         ];
 
         for (mounts, expected) in cases {

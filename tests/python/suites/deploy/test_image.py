@@ -145,7 +145,7 @@ def test_containers_form_a_cluster_and_stop_on_sigterm(containers):
     wait_until_healthy(containers[1])
 
 
-@pytest.mark.parametrize("mount", ["/var/lib/rabbitmq", "/var/lib/rabbitmq/mnesia", "/var/lib/quorate"])
+@pytest.mark.parametrize("mount", ["/var/lib/rabbitmq", "/var/lib/rabbitmq/mnesia", "/var/lib/rabbitmq/data", "/var/lib/quorate"])
 def test_message_in_the_volume_of_the_user_outlives_its_container(image, cleanup, mount):
     name = f"quorate-check-{uuid.uuid4().hex[:8]}"
     options = ["--network=none", "--env=QUORATE_AUTH=false", "--env=QUORATE_INSECURE=true", f"--volume={name}:{mount}"]
