@@ -7,7 +7,7 @@
 //! Any change to the code alters the run of every seed, so no seed is recorded here. Instead, a bug can name the faults and the
 //! workload that it needs, and the search skips the seeds whose plans lack them.
 
-use crate::faults::FaultKind::{BitRot, FailedSync, LostSector, PowerCutAll, SlowDisk, StalledDisk, Wipe};
+use crate::faults::FaultKind::{BitRot, FailedSync, LostSector, PowerCutAll, Wipe};
 use crate::faults::Sickness;
 use crate::oracle::Violation;
 use crate::plan::Plan;
@@ -40,17 +40,15 @@ pub struct Detection {
 /// The planted bugs that random seeds must detect.
 pub const BUGS: &[PlantedBug] = &[
     // Storage.
-    bug("skip the fsync").needs(|plan| plan.has_any(&[PowerCutAll])),
-    bug("acknowledge before the fsync").needs(|plan| plan.has_any(&[PowerCutAll])),
-    bug("continue after a failed fsync").needs(|plan| plan.has_any(&[FailedSync])),
-    bug("ignore checksums").needs(|plan| plan.has_any(&[BitRot])),
+    bug("skip the fsync").needs(|plan| plan.injects(PowerCutAll)),
+    bug("acknowledge before the fsync").needs(|plan| plan.injects(PowerCutAll)),
+    bug("continue after a failed fsync").needs(|plan| plan.injects(FailedSync)),
+    bug("ignore checksums").needs(|plan| plan.injects(BitRot)),
     bug("retire a segment that is still in use"),
-    bug("an unreadable sector stops the node").needs(|plan| plan.has_any(&[LostSector])),
-    bug("write rows ahead of the log")
-        .needs(|plan| plan.has_any(&[PowerCutAll]) && plan.has_any(&[SlowDisk, StalledDisk])),
+    bug("an unreadable sector stops the node").needs(|plan| plan.injects(LostSector)),
     // Consensus.
     bug("forget the vote"),
-    bug("vote with an empty disk").needs(|plan| plan.has_any(&[Wipe])),
+    bug("vote with an empty disk").needs(|plan| plan.injects(Wipe)),
     bug("confirm before commit"),
     bug("purge one entry too many"),
     bug("apply an entry twice"),

@@ -162,9 +162,8 @@ impl Plan {
         }
     }
 
-    /// Whether the run injects at least one of these kinds of fault.
-    pub(crate) fn has_any(&self, kinds: &[FaultKind]) -> bool {
-        kinds.iter().any(|kind| self.faults.contains_key(kind))
+    pub(crate) fn injects(&self, kind: FaultKind) -> bool {
+        self.faults.contains_key(&kind)
     }
 
     /// The standby that the run starts with.

@@ -13,7 +13,7 @@ use quorate_amqp::client as amqp;
 use quorate_client::Client;
 use quorate_machine::{Shard, System};
 use quorate_node::{Config, Recovery, RecoveryOptions};
-use quorate_storage::{SimDisk, Storage};
+use quorate_storage::{OpenError, SimDisk, Storage};
 use quorate_types::{GroupId, NodeId, Voter, simulation};
 use quorate_wire::Socket;
 
@@ -402,23 +402,23 @@ impl Scenario {
     }
 
     /// Opens the storage of a node that is down, calls `inspect` with it, and closes it.
+    ///
+    /// # Errors
+    /// If the storage is damaged.
     pub fn with_storage<T: 'static>(
         &mut self,
         node: u64,
         inspect: impl AsyncFnOnce(&Storage) -> T + 'static,
-    ) -> T {
+    ) -> Result<T, OpenError> {
         let machine = &self.world.cluster.nodes[node_index(node)];
         let (disk, store) = (machine.disk.mount(), machine.store.mount());
         let options = self.world.plan.storage_options();
         let task = self.spawn_host(async move {
-            match Storage::open(disk, store, options).await {
-                Ok(storage) => {
-                    let result = inspect(&storage).await;
-                    storage.close().await;
-                    result
-                }
-                Err(error) => unreachable!("cannot open the undamaged storage: {error}"),
-            }
+            let storage = Storage::open(disk, store, options).await?;
+            let result = inspect(&storage).await;
+
+            storage.close().await;
+            Ok(result)
         });
         self.finish(&task)
     }

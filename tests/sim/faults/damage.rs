@@ -34,6 +34,7 @@ pub(super) fn inject(world: &mut World<'_>, kind: FaultKind, rng: &mut Rng) -> O
         FaultKind::Wipe => {
             node.cut_power(&mut world.sim);
             node.wipe();
+            world.shared.oracle.borrow_mut().record_wipe(node.id);
             "disk wiped".to_owned()
         }
         FaultKind::DamagedStore => {
@@ -75,6 +76,7 @@ fn wipe_another(world: &mut World<'_>, rng: &mut Rng) -> Option<String> {
     let node = world.cluster.node(node_index);
     node.cut_power(&mut world.sim);
     node.wipe();
+    world.shared.oracle.borrow_mut().record_wipe(node.id);
 
     let description = format!(", and that of {}", node.host);
     world.undo_after(rng.ms(20, 1_000), Undo::Start(node_index));

@@ -138,6 +138,12 @@ impl Oracle {
         self.raft.record_recovery();
     }
 
+    /// Tells the checks that a node has lost its disk.
+    pub(crate) fn record_wipe(&mut self, node: NodeId) {
+        self.check_new_facts();
+        self.raft.record_wipe(node);
+    }
+
     /// Tells the checks that a node's copies do not count for a majority.
     pub(crate) fn record_standby(&mut self, node: NodeId) {
         self.raft.standby = Some(node);

@@ -15,6 +15,8 @@ const NAME: &str = "raft";
 pub(super) struct RaftChecker {
     leaders: BTreeMap<(GroupId, u64), Voter>,
     votes: BTreeMap<(Voter, GroupId, u64), Voter>,
+    /// The voters whose disks were lost. Their nodes must return with new incarnations (rule 10).
+    wiped: BTreeSet<Voter>,
     /// For log matching: log ID → digest of the entry.
     entries: BTreeMap<(GroupId, LogId), u64>,
     /// For state machine safety: log index → the entry applied at that index.
@@ -93,6 +95,10 @@ impl RaftChecker {
             Fact::Voted { voter, group, term, candidate } => self.check_vote(voter, group, term, candidate),
             Fact::Leading { voter, group, term } => self.check_leader(voter, group, term),
         }
+    }
+
+    pub(super) fn record_wipe(&mut self, node: NodeId) {
+        self.wiped.extend(self.votes.keys().map(|(voter, ..)| *voter).filter(|voter| voter.node == node));
     }
 
     /// Forgets what was committed, because a recovery gives up the entries that the surviving node does not have.
@@ -175,6 +181,10 @@ impl RaftChecker {
         term: u64,
         candidate: Voter,
     ) -> Result<(), Violation> {
+        if self.wiped.contains(&voter) {
+            return Err(violation(format!("{voter} voted in group {group} after it had lost its disk")));
+        }
+
         let before = *self.votes.entry((voter, group, term)).or_insert(candidate);
         if before == candidate {
             return Ok(());

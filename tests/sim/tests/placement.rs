@@ -32,14 +32,15 @@ fn leftover_files_of_a_removed_group_are_deleted_on_start() {
             // Imitate a node that stored the group's removal but crashed before it deleted the group's files.
             scenario
                 .with_storage(3, async move |storage| storage.group(stray).save_vote(vec![1]).await)
+                .unwrap()
                 .unwrap();
-            let before = scenario.with_storage(3, async |storage| storage.groups());
+            let before = scenario.with_storage(3, async |storage| storage.groups()).unwrap();
             assert!(before.contains(&stray), "{before:?}");
             scenario.start(3);
             scenario.wait_until(|scenario| scenario.is_ready(3));
             scenario.advance(Duration::from_secs(2));
             scenario.kill(3);
-            let after = scenario.with_storage(3, async |storage| storage.groups());
+            let after = scenario.with_storage(3, async |storage| storage.groups()).unwrap();
             assert_eq!(after, [GroupId::SYSTEM, GroupId::new(1)]);
         },
     );
@@ -64,6 +65,7 @@ fn outdated_placement_does_not_delete_a_newer_group() {
         scenario.kill(3);
         let last_index = scenario
             .with_storage(3, async move |storage| storage.group(group).last())
+            .unwrap()
             .map(|last: LogId| last.index);
         assert!(last_index.is_some_and(|index| index > 0), "{last_index:?}");
         scenario.set_isolated(3, false);

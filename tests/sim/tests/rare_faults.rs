@@ -85,6 +85,33 @@ fn bit_rot_found_by_a_read_is_repaired_before_the_read_continues() {
     check("a damaged entry is skipped", small_segments, reads_everything_despite_rot);
 }
 
+/// The followers commit an entry that the leader cannot sync, and the leader then loses power. Returns whether its data is usable.
+fn survives_power_cut_with_a_stalled_log(scenario: &mut Scenario) -> bool {
+    scenario.run_client(async |client: Client| create_topic_with_retention(&client).await);
+    let leader = scenario.leader(GroupId::new(1)).unwrap();
+    let disk = scenario.disk(leader);
+
+    disk.stall(true);
+    scenario.spawn(Some(leader), async |client: Client| {
+        client.publisher(PublisherOptions::default()).publish("t", Message::new("unsynced")).await
+    });
+    scenario.advance(Duration::from_secs(1));
+
+    disk.crash();
+    scenario.kill(leader);
+    disk.stall(false);
+    scenario.with_storage(leader, async |_| ()).is_ok()
+}
+
+#[test]
+fn checkpoint_waits_for_the_log() {
+    check(
+        "write rows ahead of the log",
+        |config| config.consensus.checkpoint_interval = Duration::from_millis(100),
+        survives_power_cut_with_a_stalled_log,
+    );
+}
+
 #[test]
 fn restarted_node_catches_up_during_a_dns_outage() {
     check(
