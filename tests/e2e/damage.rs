@@ -220,6 +220,9 @@ async fn cluster_that_lost_two_of_three_disks_is_recovered_from_the_third() -> R
     cluster.nodes[survivor].kill().await?;
     let directory = cluster.nodes[survivor].directory.display().to_string();
     let recover = ["cluster", "recover", "--data-dir", &directory];
+    let old_disk = cluster.directory()?.join("old-disk").display().to_string();
+    ensure!(std::process::Command::new("cp").args(["-a", &directory, &old_disk]).status()?.success());
+
     let preview = run(&recover).await?;
     ensure!(preview.code == Some(2) && preview.stdout.contains("default"), "{preview:?}");
     let recovered = run(&[&recover[..], &["--yes"]].concat()).await?;
@@ -235,6 +238,10 @@ async fn cluster_that_lost_two_of_three_disks_is_recovered_from_the_third() -> R
     cluster.wait_ready().await?;
     assert_ne!(cluster.status().await?.cluster_id, cluster_id);
     consume(&cluster.client(lost[0])?, "orders", 1_000).await?.check(&[published])?;
+
+    // The old disk knows neither the new ID of the cluster nor the new disks of the other nodes.
+    let refused = run(&["cluster", "recover", "--data-dir", &old_disk, "--yes"]).await?;
+    ensure!(refused.stderr.contains("with its data"), "{refused:?}");
     cluster.finish().await
 }
 

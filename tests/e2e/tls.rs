@@ -251,7 +251,9 @@ async fn recovery_needs_the_certificate_of_its_node_to_ask_running_nodes_for_the
     wait_until("the emptied node to listen", async || get(cluster.nodes[1].ports.http, "/metrics").await)
         .await?;
 
-    let recovered = run(&with_config).await?;
+    let flags =
+        cluster.nodes[2].arguments.iter().map(String::as_str).filter(|flag| flag.starts_with("--tls-peer"));
+    let recovered = run(&Vec::from_iter(without_config.into_iter().chain(flags))).await?;
     ensure!(recovered.code == Some(0), "{recovered:?}");
     cluster.finish().await
 }

@@ -107,7 +107,7 @@ pub enum RecoveryError {
     },
     /// Another node runs with data that the recovery would discard.
     #[error(
-        "node {node} still runs at {address} with its data, which a recovery would discard. If a majority of the disks exists, start this node again, or replace its data with `quorate cluster rebuild`. Otherwise, stop all nodes that have data, and recover the one with the newest entries"
+        "node {node} still runs at {address} with its data, which a recovery would discard. If a majority of the disks exists, start this node again, or replace its data with `quorate cluster rebuild`. Otherwise, stop all nodes and standbys that have data, and recover the one with the newest entries"
     )]
     NodeHasData {
         /// The node that has answered.
@@ -270,7 +270,8 @@ impl Recovery {
         // The first condition covers a node that is still starting, and the second one that was rebuilt after this node had stopped.
         let voter = answer.self_.as_ref().and_then(record_from_proto).map(|record| record.voter());
         let has_same_disk = voter == self.system.node(node).map(NodeRecord::voter);
-        let is_member = ClusterId::parse(&answer.cluster_id) == self.identity.cluster;
+        let mut cluster_ids = answer.former_cluster_ids.iter().chain([&answer.cluster_id]);
+        let is_member = cluster_ids.any(|id| ClusterId::parse(id) == self.identity.cluster);
 
         if has_same_disk || (is_member && answer.has_data) {
             return Err(RecoveryError::NodeHasData { node, address });

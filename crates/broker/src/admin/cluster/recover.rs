@@ -15,7 +15,7 @@ impl ClusterService {
         let gateway = &self.local.gateway;
         if group == GroupId::SYSTEM {
             return Err(Refusal::invalid(
-                "group 0 cannot be recovered in a running cluster: stop a node, and run `quorate cluster recover --data-dir` there",
+                "group 0 cannot be recovered in a running cluster: stop all nodes, and run `quorate cluster recover --data-dir` on one",
             ));
         }
 

@@ -4,7 +4,7 @@
 //! Group 0 is the system group, which holds the cluster's metadata and has no namespace.
 
 use crate::commands::time;
-use crate::config::{RawSettings, Settings, read};
+use crate::config::{RawSettings, Settings, Tls, read};
 use clap::Args;
 use quorate_cli_core::connect::clients::ClientArgs;
 use quorate_cli_core::output::failure::Failure;
@@ -17,8 +17,8 @@ use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
 const DETAILS: &str = "\
-Use this command if the disks of most nodes are lost, or if all replicas are damaged. Stop the node that has the
-newest data, and run the command on its machine. That node becomes the only voter, and the other nodes join it with
+Use this command if the disks of most nodes are lost, or if all replicas are damaged. Stop all nodes and standbys that have
+data, and run the command on the machine with the newest data. That node becomes the only voter, and the other nodes join it with
 empty data directories.
 
 Confirmed messages that did not reach this disk are lost. Messages whose acks did not reach this disk are delivered
@@ -40,7 +40,7 @@ pub(crate) struct RecoverArgs {
     data_dir: Option<PathBuf>,
     /// Configuration file of the surviving node.
     ///
-    /// If the nodes use TLS, the command needs its certificate to ask the running nodes whether they have data.
+    /// If the nodes use TLS, the command needs this file or the options --tls-peer-* to ask running nodes whether they have data.
     #[arg(long, value_name = "PATH", env = "QUORATE_CONFIG")]
     config: Option<PathBuf>,
     /// Recover only this group, in a running cluster.
@@ -62,6 +62,8 @@ pub(crate) struct RecoverArgs {
     yes: bool,
     #[command(flatten)]
     client: ClientArgs,
+    #[command(flatten)]
+    node_tls: Tls,
 }
 
 pub(super) async fn run(args: RecoverArgs, output: Output) -> Result<(), Failure> {
@@ -84,7 +86,8 @@ pub(super) async fn run(args: RecoverArgs, output: Output) -> Result<(), Failure
 fn node_config(args: &RecoverArgs) -> Result<Config, Failure> {
     let file = args.config.as_deref().map(read).transpose()?.unwrap_or_default();
 
-    Ok(Settings::resolve(RawSettings { tls: file.tls, ..RawSettings::default() })?.node)
+    Ok(Settings::resolve(RawSettings { tls: args.node_tls.clone().or(file.tls), ..RawSettings::default() })?
+        .node)
 }
 
 async fn recover_group(group: u64, args: RecoverArgs, output: Output) -> Result<(), Failure> {
