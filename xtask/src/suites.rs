@@ -228,7 +228,7 @@ pub(crate) const SUITES: &[Suite] = &[
         due: Due::Release,
         minutes: 7,
         tools: &[PYTHON, OPENSSL, GO, NODE, MAVEN],
-        program: Pytest(Build::Release, "suites/amqp/frameworks -m slow -s"),
+        program: Pytest(Build::Release, "suites/amqp/frameworks/test_applications.py -m slow -s"),
     },
     Suite {
         name: "neighbours",
@@ -285,6 +285,14 @@ pub(crate) const SUITES: &[Suite] = &[
         minutes: 2,
         tools: &[PYTHON, OPENSSL],
         program: Pytest(Build::Test, "suites/http/test_generated_requests.py -m slow -s"),
+    },
+    Suite {
+        name: "tutorials",
+        checks: "RabbitMQ's tutorials, from `--rabbitmq-tutorials=PATH`",
+        due: Due::OnRequest,
+        minutes: 1,
+        tools: &[PYTHON, OPENSSL],
+        program: Pytest(Build::Test, "suites/amqp/frameworks/test_tutorials.py -m slow -s"),
     },
     Suite {
         name: "mqtt-paho",
