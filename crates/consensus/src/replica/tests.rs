@@ -359,7 +359,7 @@ async fn early_checkpoint_is_postponed_after_a_slow_one() {
         while fixture.replica.maintenance_wakeup.notified().now_or_never().is_none()
             || !fixture.replica.is_checkpoint_due(&options)
         {
-            fixture.publish(b"x").await;
+            fixture.publish(&[0; 1_024]).await;
         }
         let rows = fixture.replica.read(Machine::changed_row_count);
         assert!((due..due + 8).contains(&rows), "{rows}");
@@ -367,7 +367,7 @@ async fn early_checkpoint_is_postponed_after_a_slow_one() {
         fixture.replica.checkpoint().await.unwrap();
     }
     while fixture.replica.read(Machine::changed_row_count) < 512 {
-        fixture.publish(b"x").await;
+        fixture.publish(&[0; 1_024]).await;
     }
     assert!(!fixture.replica.is_checkpoint_due(&options));
     tokio::time::advance(Duration::from_secs(30 * 60)).await;

@@ -72,11 +72,12 @@ pub(crate) fn plain_queue_config() -> QueueConfig {
 
 /// Generates settings of which about a fifth are invalid.
 pub(crate) fn queue_config(names: &'static Names) -> impl Strategy<Value = QueueConfig> {
-    prop_oneof![valid_queue_config(names), unchecked_queue_config(names)]
+    prop_oneof![valid_queue_config(names), unchecked_queue_config(names)].boxed()
 }
 
+/// Boxed, because an unoptimised build would overflow its stack with copies of this strategy's large state.
 pub(crate) fn valid_queue_config(names: &'static Names) -> impl Strategy<Value = QueueConfig> {
-    unchecked_queue_config(names).prop_map(make_valid)
+    unchecked_queue_config(names).prop_map(make_valid).boxed()
 }
 
 prop_compose! {
