@@ -293,7 +293,7 @@ impl OpenSource {
         self.receive_deferred()
     }
 
-    /// The average size of the messages in `batch` and those that are held. 0 if there are none.
+    /// The average size of the held messages together with `batch`. 0 without any message.
     pub(super) fn average_bytes(&self, batch: &[Held]) -> usize {
         let bytes: usize = batch.iter().chain(&self.held).map(|held| size_of::<Held>() + held.bytes()).sum();
 
