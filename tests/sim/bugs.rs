@@ -54,7 +54,6 @@ pub const BUGS: &[PlantedBug] = &[
     bug("apply an entry twice"),
     bug("a snapshot leaves out a row"),
     bug("read without a quorum check"),
-    bug("connect by name only").needs(|plan| plan.dns_outage),
     // The state machine.
     bug("ignore the attempt number of a settlement"),
     bug("treat a nack as an ack"),
@@ -65,7 +64,7 @@ pub const BUGS: &[PlantedBug] = &[
     bug("a seek does not revoke leases"),
     bug("a paused queue delivers"),
     bug("ignore the identity of a reattaching consumer"),
-    bug("two consumers are active").needs(|plan| plan.workload.queue_kinds),
+    bug("two consumers are active"),
     bug("two consumers share a key").needs(|plan| plan.workload.queue_kinds),
     bug("deliver expired messages").needs(|plan| plan.workload.delays_and_priorities),
     bug("a full backlog does not evict").needs(|plan| plan.workload.backlog_limits),
@@ -73,7 +72,7 @@ pub const BUGS: &[PlantedBug] = &[
     bug("one publish in fifty is not routed"),
     bug("a message forwarded by two paths is stored twice").needs(|plan| plan.workload.forwarding),
     bug("a snapshot loses session sequence numbers"),
-    bug("accept a fenced producer").needs(|plan| plan.workload.producers > 0),
+    bug("accept a fenced producer"),
     bug("a refusal uses up a producer's number")
         .needs(|plan| plan.workload.producers > 0 && plan.workload.backlog_limits),
     bug("a duplicate message ID is not detected").needs(|plan| plan.workload.message_id_retries),

@@ -19,6 +19,7 @@ mod rounds;
 mod routes;
 mod seeker;
 mod sharded;
+mod takeovers;
 mod worker;
 
 use crate::determinism;
@@ -200,9 +201,11 @@ async fn run_host(shared: Rc<Shared>, host_index: u64) -> turmoil::Result {
     if host_index == 1 {
         tokio::task::spawn_local(seeker::run(Rc::clone(&shared)));
         tokio::task::spawn_local(rebinder::run(Rc::clone(&shared)));
+        tokio::task::spawn_local(takeovers::of_producers(Rc::clone(&shared)));
     } else {
         tokio::task::spawn_local(redriver::run(Rc::clone(&shared)));
         tokio::task::spawn_local(pauser::run(Rc::clone(&shared)));
+        tokio::task::spawn_local(takeovers::of_consumers(Rc::clone(&shared)));
     }
     for number in (0..shared.workload.producers).filter(mine) {
         tokio::task::spawn_local(producer::run(Rc::clone(&shared), number));
