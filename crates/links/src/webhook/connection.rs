@@ -11,9 +11,12 @@ use hyper_util::rt::TokioIo;
 use quorate_wire::Socket;
 use std::convert::Infallible;
 use std::future::pending;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, join, split};
 use tokio::time::timeout;
+use tokio_util::io::InspectReader;
 
 /// The largest head of a response.
 const HEAD_BYTES_MAX: usize = 32 << 10;
@@ -25,8 +28,8 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(1);
 /// A new connection also follows a change of the server's address.
 const REQUESTS_MAX: usize = 100;
 
-/// The most bytes that are read from one connection. Interim responses would otherwise use CPU time until the timeout.
-const INPUT_BYTES_MAX: usize = REQUESTS_MAX * (HEAD_BYTES_MAX + BODY_BYTES_MAX);
+/// The most bytes that are read from one connection. hyper parses a flood of interim responses without letting other tasks run.
+const INPUT_BYTES_MAX: usize = 4 * (HEAD_BYTES_MAX + BODY_BYTES_MAX);
 
 /// A connection that has no task of its own. Dropping it closes the socket.
 pub(super) struct Connection {
@@ -34,6 +37,7 @@ pub(super) struct Connection {
     /// Reads and writes the socket.
     driver: BoxFuture<'static, Infallible>,
     requests: usize,
+    input_bytes: Arc<AtomicUsize>,
 }
 
 /// The head of a response, and the connection on which its body is arriving.
@@ -45,6 +49,12 @@ pub(super) struct Exchange {
 impl Connection {
     pub(super) async fn new(socket: Socket) -> hyper::Result<Self> {
         let (reader, writer) = split(socket);
+        let input_bytes = Arc::<AtomicUsize>::default();
+        let counter = input_bytes.clone();
+        let reader = InspectReader::new(reader, move |bytes| {
+            counter.fetch_add(bytes.len(), Ordering::Relaxed);
+        });
+
         let limited = TokioIo::new(join(reader.take(INPUT_BYTES_MAX as u64), writer));
         let (sender, connection) = Builder::new().max_buf_size(HEAD_BYTES_MAX).handshake(limited).await?;
 
@@ -53,7 +63,14 @@ impl Connection {
             connection.await.ok();
             pending::<Infallible>().await
         });
-        Ok(Self { sender, driver, requests: 0 })
+        Ok(Self { sender, driver, requests: 0, input_bytes })
+    }
+
+    /// The other half of the input limit is room for the largest response.
+    fn can_take_request(&self) -> bool {
+        self.requests < REQUESTS_MAX
+            && self.input_bytes.load(Ordering::Relaxed) < INPUT_BYTES_MAX / 2
+            && !self.sender.is_closed()
     }
 
     /// Sends a request, and waits for the head of its response without a time limit.
@@ -79,7 +96,7 @@ impl Exchange {
         let reading = drive(&mut connection.driver, discard(body));
         let is_complete = timeout(BODY_TIMEOUT, reading).await.unwrap_or(false);
 
-        let is_usable = is_complete && connection.requests < REQUESTS_MAX && !connection.sender.is_closed();
+        let is_usable = is_complete && connection.can_take_request();
         (head, is_usable.then_some(connection))
     }
 }

@@ -363,3 +363,13 @@ def test_connection_that_the_server_has_closed_costs_no_attempt(api, start_recei
     publish_all(api, [{"payload": "a book"}] * 20)
 
     api.wait_for_counters(acked=20)
+
+
+def test_large_responses_cost_no_attempt(api, start_receiver, create_webhook):
+    api.create_queue("--max-attempts 1")
+    receiver = start_receiver(lambda handler, _: handler.reply(200, {"X-Padding": "x" * 30_000}))
+    create_webhook(receiver.url, "--parallel 1")
+
+    publish_all(api, [{"payload": "a book"}] * 20)
+
+    api.wait_for_counters(acked=20)
