@@ -12,7 +12,6 @@ const PUBLIC: &[&str] = &[
     "quorate/v1/consumer.proto",
     "quorate/v1/reader.proto",
     "quorate/v1/admin.proto",
-    "quorate/v1/requests.proto",
     "quorate/v1/quotas.proto",
     "quorate/v1/cluster.proto",
     "quorate/v1/backup.proto",

@@ -11,7 +11,6 @@ use quorate_client::v1::cluster_client::ClusterClient;
 use quorate_client::v1::publish_response::Outcome;
 use quorate_client::v1::publisher_client::PublisherClient;
 use quorate_client::v1::reader_client::ReaderClient;
-use quorate_client::v1::requests_client::RequestsClient;
 use quorate_client::v1::{self, backup_client::BackupClient};
 use quorate_client::{ConsumerOptions, Message, PublisherOptions, Reason};
 use std::pin::pin;
@@ -125,7 +124,7 @@ async fn administering_some_names_does_not_permit_namespace_operations() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn read_backup_and_inbox_streams_end_when_their_user_loses_access() -> Result<()> {
+async fn read_backup_and_reply_streams_end_when_their_user_loses_access() -> Result<()> {
     let cluster = start_with_auth(1, no_extra_arguments).await?;
     cluster.create_subscribed_topic("orders").await?;
     let clerk = cluster.create_clerk(&[(&["publish"], "orders")]).await?;
@@ -149,8 +148,7 @@ async fn read_backup_and_inbox_streams_end_when_their_user_loses_access() -> Res
     let read = ReaderClient::new(channel(&cluster)?).read(read).await?.into_inner();
     let mut backup = BackupClient::new(channel(&cluster)?).max_decoding_message_size(usize::MAX);
     let export = backup.export_shard(as_clerk(v1::ExportShardRequest::default())).await?.into_inner();
-    let inbox = as_clerk(v1::OpenInboxRequest { token: vec![7; 16].into() });
-    let inbox = RequestsClient::new(channel(&cluster)?).open_inbox(inbox).await?.into_inner();
+    let mut replies = clerk.consume(quorate_types::DIRECT_REPLY_TO, ConsumerOptions::default()).await?;
 
     admin.put_role("clerk", everything(&["publish"])).await?;
     wait_until("the role to change", async || {
@@ -160,7 +158,8 @@ async fn read_backup_and_inbox_streams_end_when_their_user_loses_access() -> Res
     ensure!(final_code(read).await? == Code::PermissionDenied);
     ensure!(final_code(export).await? == Code::PermissionDenied);
     admin.change_password("clerk", Some(&CLERK_PASSWORD.to_uppercase())).await?;
-    ensure!(final_code(inbox).await? == Code::Unauthenticated);
+    let end = timeout(Duration::from_secs(60), replies.next()).await?;
+    expect_refusal(Reason::Unauthenticated, end.transpose())?;
     cluster.finish().await
 }
 

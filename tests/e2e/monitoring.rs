@@ -4,7 +4,7 @@ use crate::harness::{Cluster, TestLock, consume, get, numbered_payloads, publish
 use anyhow::{Context, Result, ensure};
 use futures::{StreamExt, stream};
 use quorate_client::v1::{
-    self, access_client::AccessClient, cluster_client::ClusterClient, requests_client::RequestsClient,
+    self, access_client::AccessClient, cluster_client::ClusterClient, reader_client::ReaderClient,
 };
 use serde_json::Value;
 use std::sync::Arc;
@@ -68,15 +68,15 @@ async fn top_and_metrics_show_cluster_traffic() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by `cargo xtask check e2e`"]
-async fn refusals_of_access_cluster_and_requests_are_counted() -> Result<()> {
+async fn refusals_of_access_cluster_and_reader_are_counted() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let node = &cluster.nodes[0];
     let channel = Endpoint::from_shared(format!("http://{}", node.address()))?.connect().await?;
-    let (no_user, no_token) = (v1::DeleteUserRequest::default(), v1::OpenInboxRequest::default());
+    let no_user = v1::DeleteUserRequest::default();
     let unknown_group = v1::TransferLeaderRequest { group: 99, node: 0 };
     ensure!(AccessClient::new(channel.clone()).delete_user(no_user).await.is_err());
     ensure!(ClusterClient::new(channel.clone()).transfer_leader(unknown_group).await.is_err());
-    ensure!(RequestsClient::new(channel).open_inbox(no_token).await.is_err());
+    ensure!(ReaderClient::new(channel).read(v1::ReadRequest::default()).await.is_err());
 
     let (_, page) = get(node.ports.http, "/metrics").await?;
     let expected = r#"quorate_requests_refused_total{reason="INVALID_ARGUMENT"} 3"#;

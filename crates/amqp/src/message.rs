@@ -13,7 +13,7 @@ use crate::topology::{DEFAULT_EXCHANGE, STREAM_OFFSET, exchange_of_topic, parse_
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::encoding::{WireType, encode_key, encode_varint};
 use quorate_machine::Death;
-use quorate_types::message::{KEY_HEADER, is_death_header};
+use quorate_types::message::{CORRELATION_ID_HEADER, KEY_HEADER, REPLY_TO_HEADER, is_death_header};
 use quorate_wire::{MessageView, headers};
 use std::borrow::Cow;
 use std::fmt::Write;
@@ -275,7 +275,8 @@ impl Translator {
         self.headers.clear();
         let mut room = frame_max - OTHER_PROPERTIES_BYTES;
         for (name, value) in headers(message.bytes).chain(key_header) {
-            let bytes = HEADER_OVERHEAD_BYTES + name.len() + value.len();
+            let copies = if [REPLY_TO_HEADER, CORRELATION_ID_HEADER].contains(&name) { 2 } else { 1 };
+            let bytes = copies * (HEADER_OVERHEAD_BYTES + name.len() + value.len());
 
             if name.len() <= SHORT_STRING_BYTES_MAX && bytes <= room {
                 self.headers.push(name, Value::String(value));
@@ -294,13 +295,24 @@ impl Translator {
             priority: u8::try_from(priority).ok().filter(|priority| *priority > 0),
             expiration: has_expiration.then_some(self.expiration.as_bytes()),
             message_id: has_message_id.then_some(message_id.as_bytes()),
-            ..Properties::default()
+            ..reply_properties(self.headers.table())
         };
 
         self.encoded.clear();
         properties.encode(&mut self.encoded);
         &self.encoded
     }
+}
+
+/// The properties by which AMQP clients answer a request from gRPC, and recognize a reply from there. They repeat two headers.
+pub(crate) fn reply_properties(headers: Table<'_>) -> Properties<'_> {
+    let [reply_to, correlation_id] =
+        [REPLY_TO_HEADER, CORRELATION_ID_HEADER].map(|name| match headers.get(name) {
+            Some(Value::String(value)) if value.len() <= SHORT_STRING_BYTES_MAX => Some(value),
+            _ => None,
+        });
+
+    Properties { reply_to, correlation_id, ..Properties::default() }
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Turns the properties that were built for a gRPC message back into its fields, so that a link does not change the message.
 
 use crate::codec::{Properties, Value};
+use crate::message::reply_properties;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_types::message::KEY_HEADER;
@@ -14,9 +15,8 @@ const HEADERS_MAX: usize = 1_000;
 pub(crate) fn native_fields(properties: Properties<'_>) -> Option<Vec<u8>> {
     let Properties { headers, priority, expiration, message_id, .. } = properties;
     let delivery_mode = Some(Properties::PERSISTENT);
-    if properties
-        != (Properties { headers, delivery_mode, priority, expiration, message_id, ..Properties::default() })
-    {
+    let derived = reply_properties(headers.unwrap_or_default());
+    if properties != (Properties { headers, delivery_mode, priority, expiration, message_id, ..derived }) {
         return None;
     }
 

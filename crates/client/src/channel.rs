@@ -39,7 +39,6 @@ impl Channel {
         publisher -> v1::publisher_client::PublisherClient<Self>;
         quotas -> v1::quotas_client::QuotasClient<Self>;
         reader -> v1::reader_client::ReaderClient<Self>;
-        requests -> v1::requests_client::RequestsClient<Self>;
         virtual_hosts -> v1::virtual_hosts_client::VirtualHostsClient<Self>;
     }
 }

@@ -34,7 +34,7 @@ pub struct Client {
     pub(crate) options: Arc<ClientOptions>,
     /// The session that makes each change to a topic, queue or binding apply exactly once.
     pub(crate) changes: Arc<tokio::sync::Mutex<ChangeSession>>,
-    /// Started by the first call of [`Client::request`].
+    /// Started by the first call of [`Client::request`] or [`Client::reply`].
     pub(crate) requester: Arc<OnceLock<Requester>>,
     /// The shard selected with [`Client::on_shard`]. `None`: all shards.
     pub(crate) shard: Option<u32>,
@@ -113,7 +113,7 @@ impl Client {
         Self { nodes, options, changes, requester, shard: None, layout, shard_clients }
     }
 
-    /// Returns a client for the same namespace and shard that has its own sessions and its own inbox for replies.
+    /// Returns a client for the same namespace and shard that has its own sessions and its own queue for replies.
     pub(crate) fn with_own_sessions(&self) -> Self {
         let (nodes, options) = (Arc::clone(&self.nodes), Arc::clone(&self.options));
         Self { layout: Arc::clone(&self.layout), shard: self.shard, ..Self::from_nodes(nodes, options) }

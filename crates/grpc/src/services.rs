@@ -7,7 +7,6 @@ use quorate_wire::unbuffered_stream;
 use quorate_wire::v1::backup_server::{Backup, BackupServer};
 use quorate_wire::v1::publisher_server::{Publisher, PublisherServer};
 use quorate_wire::v1::reader_server::{Reader, ReaderServer};
-use quorate_wire::v1::requests_server::{Requests, RequestsServer};
 use quorate_wire::{CLIENT_BYTES_MAX, v1};
 use tonic::body::Body;
 use tonic::codegen::http;
@@ -26,7 +25,6 @@ pub(crate) fn add_to(routes: Routes, broker: &Broker) -> Routes {
         .add_service(PublisherServer::new(services.clone()).max_decoding_message_size(CLIENT_BYTES_MAX))
         .add_service(ConsumerService(broker.clone()))
         .add_service(ReaderServer::new(services.clone()).max_decoding_message_size(CLIENT_BYTES_MAX))
-        .add_service(RequestsServer::new(services.clone()).max_decoding_message_size(CLIENT_BYTES_MAX))
         .add_service(BackupServer::new(services.clone()).max_decoding_message_size(CLIENT_BYTES_MAX))
 }
 
@@ -102,22 +100,6 @@ service! {
 
     peek(PeekRequest) -> PeekResponse;
     trace(TraceRequest) -> TraceResponse;
-}
-
-service! {
-    impl Requests for Services {
-        type OpenInboxStream = Responses<v1::OpenInboxResponse>;
-
-        async fn open_inbox(
-            &self,
-            request: Request<v1::OpenInboxRequest>,
-        ) -> RpcResult<Self::OpenInboxStream> {
-            let admin = admin(&self.broker, &request)?;
-            respond_with_stream(admin.client(), admin.open_inbox(request.get_ref()).await)
-        }
-    }
-
-    reply(ReplyRequest) -> ReplyResponse;
 }
 
 service! {

@@ -40,8 +40,8 @@ pub use id::{
 pub use limits::{LAG_MAX, Limits};
 pub use memory::{Memory, MemoryUse};
 pub use name::{
-    DEFAULT_EXCHANGE, HIDDEN_NAME, MarkName, NAME_BYTES_MAX, NameError, NamespaceName, ProducerName,
-    QueueName, RoleName, STREAM_PREFIX, TopicName,
+    DEFAULT_EXCHANGE, DIRECT_REPLY_TO, HIDDEN_NAME, MarkName, NAME_BYTES_MAX, NameError, NamespaceName,
+    ProducerName, QueueName, RoleName, STREAM_PREFIX, TopicName,
 };
 pub use name_pattern::NamePattern;
 pub use parts::Parts;

@@ -57,6 +57,9 @@ pub const HIDDEN_NAME: &str = "(hidden)";
 /// The topic of AMQP's default exchange.
 pub const DEFAULT_EXCHANGE: &str = "amq.default";
 
+/// The pseudo-queue of direct reply-to (<https://www.rabbitmq.com/docs/direct-reply-to>). Each of its consumers gets its own queue.
+pub const DIRECT_REPLY_TO: &str = "amq.rabbitmq.reply-to";
+
 /// The start of the name of a stream's topic.
 pub const STREAM_PREFIX: &str = "amq.stream.";
 

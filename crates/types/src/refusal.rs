@@ -137,8 +137,6 @@ reasons! {
     ProducerFenced = "PRODUCER_FENCED", Refused;
     /// The session's producer was deleted or was idle for longer than its timeout. Its sequence numbers are forgotten.
     ProducerExpired = "PRODUCER_EXPIRED", Refused;
-    /// The inbox for this reply no longer exists.
-    NoInbox = "NO_INBOX", Refused;
     /// The operation was already applied, but its result is no longer in the reply cache. It is not applied again.
     Duplicate = "DUPLICATE", Refused;
     /// A node tried to open a session with an outdated [`crate::BootId`].

@@ -36,7 +36,6 @@ pub const fn code_of(reason: Reason) -> Code {
         | Reason::LinkNotFound
         | Reason::ProducerNotFound
         | Reason::OwnerNotFound
-        | Reason::NoInbox
         | Reason::NodeNotFound
         | Reason::ConnectionNotFound
         | Reason::UserNotFound

@@ -665,7 +665,7 @@ fn reply_is_routed_through_any_node_and_refused_after_the_requester_left() {
                     client.create_queue("s", v1::QueueConfig::default(), &[("t", "#")]).await
                 })
                 .unwrap();
-            // Vary the node that has the inbox and the node to which the reply is sent.
+            // Vary the node of the requester and the node to which the reply is sent.
             for (requester_node, replier_node) in [(1, 1), (1, 2), (2, 3), (3, 1)] {
                 let answering = scenario.spawn(Some(replier_node), |client| echo_requests(client, 20));
                 let asking = scenario.spawn(Some(requester_node), async |client: Client| {
@@ -687,13 +687,16 @@ fn reply_is_routed_through_any_node_and_refused_after_the_requester_left() {
                 client.request("t", Message::new("late"), Duration::from_secs(1)).await
             });
             assert!(matches!(late, Err(RequestError::TimedOut { stored: true, .. })), "{late:?}");
+            scenario.advance(Duration::from_secs(1));
             let refused = scenario.run_client(async |client: Client| {
                 let mut consumer = client.consume("s", ConsumerOptions::default()).await.unwrap();
                 let delivery = consumer.next().await.unwrap().unwrap();
                 drop(delivery.ack());
                 delivery.reply(Message::new("too late")).await
             });
-            assert_eq!(refused.map_err(|error| error.refusal().reason), Err(Reason::NoInbox));
+            assert!(
+                matches!(refused, Err(PublishError::Refused(refusal)) if refusal.reason == Reason::Unroutable)
+            );
         },
     );
 }

@@ -16,7 +16,7 @@ use std::time::Duration;
 const NAME: &str = "asks";
 /// Percentage of the runs that have requesters.
 const RUNS_PERCENT: u64 = 35;
-/// Requesters per host. Each has its own inbox, so some inboxes share a node.
+/// Requesters per host. Each has its own reply queue, so some of these share a node.
 const REQUESTERS: u64 = 2;
 /// Timeouts for a reply. The shortest one makes some replies arrive too late.
 const REPLY_TIMEOUTS: [Duration; 3] =
@@ -92,6 +92,7 @@ async fn send_requests(shared: Rc<Shared>, client: Client, host: u64, mut rng: R
 fn report_reply(shared: &Shared, uid: MessageUid, answer: Result<Message, RequestError>) {
     let outcome = match answer {
         Ok(reply) => {
+            quorate_types::simulation::reached("request answered");
             let mut oracle = shared.oracle.borrow_mut();
             let checked = oracle.replies.check_received(uid, &reply.payload);
             oracle.check(checked);

@@ -33,8 +33,7 @@ pub use names::{
     virtual_host_of,
 };
 pub(crate) use names::{
-    DIRECT_REPLY_TO, exchange_of_topic, generate_name, generate_reply_address, parse_exchange_name,
-    parse_queue_name,
+    DIRECT_REPLY_TO, exchange_of_topic, generate_name, parse_exchange_name, parse_queue_name,
 };
 pub use policy::{ObjectType, check_policy_values, definition_json, problem_with_key};
 pub use policy_effect::{EffectivePolicy, PolicyChange};

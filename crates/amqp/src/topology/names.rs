@@ -3,12 +3,10 @@
 use crate::exception::{Exception, ReplyCode};
 pub use quorate_machine::DEFAULT_EXCHANGE;
 use quorate_machine::Link;
+pub(crate) use quorate_types::DIRECT_REPLY_TO;
 use quorate_types::{Entropy, NameError, QueueName, TopicName};
 
-/// The pseudo-queue of direct reply-to (<https://www.rabbitmq.com/docs/direct-reply-to>).
-pub(crate) const DIRECT_REPLY_TO: &str = "amq.rabbitmq.reply-to";
-
-/// The start of a *reply address*: the name of the exclusive queue that stands for the pseudo-queue on one channel.
+/// The start of a *reply address*: the name of the exclusive queue that stands for the pseudo-queue for one consumer.
 const REPLY_ADDRESS_PREFIX: &str = "amq.rabbitmq.reply-to.";
 
 /// The start of the name of a queue in which a link keeps its checkpoint.
@@ -47,7 +45,7 @@ pub fn is_link_queue(name: &str) -> bool {
     name.starts_with(LINK_QUEUE_PREFIX)
 }
 
-pub(crate) fn generate_reply_address(entropy: &dyn Entropy) -> Result<QueueName, Exception> {
+pub(super) fn generate_reply_address(entropy: &dyn Entropy) -> Result<QueueName, Exception> {
     parse_queue_name(generate_name(REPLY_ADDRESS_PREFIX, entropy).as_bytes())
 }
 

@@ -2,17 +2,21 @@
 
 use super::argument_reader::ArgumentReader;
 use super::arguments::{Arguments, DURABLE_KEY, flag_annotation, is_durable};
+use super::names::generate_reply_address;
 use super::queue_arguments::{COMPARED, CONSUMER_TIMEOUT, QUEUE_TYPE};
 use super::{Resource, queue_arguments};
 use crate::codec::method::QueueDeclare;
 use crate::exception::Exception;
 use quorate_machine::QueueType;
 use quorate_machine::{Annotations, Owner, QueueConfig};
-use quorate_types::{QueueName, TopicName};
+use quorate_types::{Entropy, QueueName, TopicName};
 use std::time::Duration;
 
 /// RabbitMQ's default (<https://www.rabbitmq.com/docs/4.2/consumers#acknowledgement-timeout>).
 const ACK_TIMEOUT_DEFAULT: Duration = Duration::from_secs(30 * 60);
+
+/// A reply queue is deleted if its consumer has failed to attach within this time, which allows for several elections.
+const REPLY_ATTACH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A valid declaration of a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,8 +50,19 @@ impl QueueDeclaration {
         })
     }
 
+    /// The queue for a new consumer of direct replies.
+    ///
+    /// # Errors
+    /// None, unless the server has a fault.
+    pub fn for_replies(entropy: &dyn Entropy, virtual_host: &str) -> Result<Self, Exception> {
+        let mut queue = Self::internal(generate_reply_address(entropy)?, QueueType::Reply, virtual_host)?;
+
+        queue.config.lifetime.expires_after = Some(REPLY_ATTACH_TIMEOUT);
+        Ok(queue)
+    }
+
     /// An exclusive queue that the server creates for one consumer.
-    pub(crate) fn internal(
+    pub(super) fn internal(
         name: QueueName,
         queue_type: QueueType,
         virtual_host: &str,

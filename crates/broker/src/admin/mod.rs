@@ -17,7 +17,6 @@ pub(crate) mod outdated_links;
 pub(crate) mod quotas;
 pub(crate) mod rabbitmq_reporter;
 pub(crate) mod reader;
-pub(crate) mod requests;
 pub(crate) mod stopped_links;
 pub(crate) mod token_renewal;
 pub(crate) mod topology;

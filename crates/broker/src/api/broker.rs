@@ -6,7 +6,6 @@ use crate::admin::cluster::ClusterService;
 use crate::auth::{AccessControl, Caller, Login, LoginCredentials};
 use crate::config::Config;
 use crate::data::gateway::Gateway;
-use crate::data::inboxes::Inboxes;
 use crate::data::pressure::Watermarks;
 use crate::environment::Environment;
 use crate::messaging::Namespace;
@@ -36,7 +35,6 @@ pub(crate) struct Shared {
 /// The components that exist once the node belongs to a cluster.
 pub(crate) struct Services {
     pub(crate) gateway: Gateway,
-    pub(crate) inboxes: Inboxes,
     pub(crate) access: AccessService,
     pub(crate) cluster: ClusterService,
     pub(crate) proxy: Arc<Proxy>,

@@ -5,6 +5,7 @@ mod broker;
 mod calls;
 mod proxy;
 pub(crate) mod relay;
+mod replies;
 
 pub use as_node::{PeerPortError, connect_as_node};
 pub use broker::Broker;

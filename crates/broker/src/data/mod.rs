@@ -7,7 +7,6 @@ pub(crate) mod delivery;
 pub(crate) mod forwarder;
 pub(crate) mod gateway;
 pub mod host_settings;
-pub(crate) mod inboxes;
 pub(crate) mod links;
 pub(crate) mod message_options;
 pub(crate) mod pressure;

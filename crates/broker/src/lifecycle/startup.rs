@@ -32,7 +32,6 @@ use crate::cluster::state::ClusterState;
 use crate::config::Config;
 use crate::data::delivery::{BlockCache, EffectRouter};
 use crate::data::gateway::{Gateway, GatewayParts, RequestLimits};
-use crate::data::inboxes::Inboxes;
 use crate::data::links::{LinkServices, LinkSyntax};
 use crate::data::pressure::{Pressure, Watermarks};
 use crate::environment::Environment;
@@ -40,8 +39,8 @@ use crate::leader::{Cooldown, Handover, LeaderTasks, RunLinks};
 use crate::net::{BoundPort, ConnectionTable};
 use crate::observe::metrics::DataMetrics;
 use crate::observe::traces::Traces;
+use crate::peers::PeersService;
 use crate::peers::port::{self as peer_port, DeferredRaft, Protocols};
-use crate::peers::{PeersService, Serving};
 use crate::web::monitoring::{self, Endpoints};
 use futures::FutureExt;
 use parking_lot::Mutex;
@@ -358,8 +357,7 @@ impl Startup {
             open_files: self.environment.open_files,
             provisioning: Mutex::new(Provisioning::initial_status(&self.config)),
         });
-        let inboxes = Inboxes::new(self.pages.metrics.clone());
-        self.peers.serve(Serving { inboxes: inboxes.clone(), status: Arc::clone(&status) });
+        self.peers.serve(Arc::clone(&status));
         let proxy =
             Arc::new(Proxy::new(gateway.clone(), state.clone(), Arc::clone(&self.environment.connect)));
         spawn_supervised("proxy placement", Arc::clone(&proxy).follow_placement());
@@ -367,7 +365,7 @@ impl Startup {
         spawn_supervised("store cleanup", clean_up_stores(Arc::clone(&status), stores, self.stop.clone()));
         let cluster = ClusterService { local: Arc::clone(&status), handover };
         let access = AccessService { gateway: gateway.clone(), passwords: self.passwords() };
-        let services = Services { gateway: gateway.clone(), inboxes, access, cluster, proxy };
+        let services = Services { gateway: gateway.clone(), access, cluster, proxy };
 
         // Both are set only here, once.
         drop(self.pages.status.set(Arc::clone(&status)));

@@ -18,7 +18,6 @@ use crate::cluster::callers::Callers;
 use crate::cluster::formation::{PeerList, format_peer_list, record_from_proto, record_to_proto};
 use crate::cluster::identity::Identity;
 use crate::cluster::liveness::has_fresh_quorum;
-use crate::data::inboxes::Inboxes;
 use crate::data::pressure::Shortage;
 use forward::forward;
 use futures::stream::BoxStream;
@@ -39,14 +38,8 @@ pub(crate) struct PeersService {
     /// The node's identity. It is set as soon as it names a cluster, long before the node serves, so that a peer that
     /// asks in between does not mistake this node for an empty one.
     identity: Arc<OnceLock<Identity>>,
-    serving: Arc<OnceLock<Serving>>,
+    serving: Arc<OnceLock<Arc<NodeStatus>>>,
     pub(crate) callers: Callers,
-}
-
-/// The components that serve peer calls once this node belongs to a cluster.
-pub(crate) struct Serving {
-    pub(crate) inboxes: Inboxes,
-    pub(crate) status: Arc<NodeStatus>,
 }
 
 impl PeersService {
@@ -69,9 +62,9 @@ impl PeersService {
     }
 
     /// Starts serving all calls. Called during startup, after the node has found its cluster.
-    pub(crate) fn serve(&self, serving: Serving) {
+    pub(crate) fn serve(&self, local: Arc<NodeStatus>) {
         // A node joins a cluster only once.
-        drop(self.serving.set(serving));
+        drop(self.serving.set(local));
     }
 
     /// Remembers the sender of a refused heartbeat, if the heartbeat was meant for this node.
@@ -84,7 +77,7 @@ impl PeersService {
         }
     }
 
-    fn serving(&self) -> Result<&Serving, Status> {
+    fn serving(&self) -> Result<&Arc<NodeStatus>, Status> {
         let not_ready = || refuse(Reason::NotReady, "the node does not belong to a cluster yet");
         self.serving.get().ok_or_else(not_ready)
     }
@@ -92,7 +85,7 @@ impl PeersService {
     /// Checks that this node is serving, and runs [`check_link`]. Returns the components of this node, and the calling
     /// node.
     fn admit(&self, link: Option<&peer::Link>) -> Result<(&NodeStatus, NodeId), Status> {
-        let local = &self.serving()?.status;
+        let local = self.serving()?;
         Ok((local, check_link(local, link).map_err(|r| status_of(&r))?))
     }
 }
@@ -141,7 +134,7 @@ impl Peers for PeersService {
     type ForwardStream = BoxStream<'static, Result<peer::ForwardResponse, Status>>;
 
     async fn identify(&self, _: Request<peer::IdentifyRequest>) -> RpcResult<peer::IdentifyResponse> {
-        let state = self.serving.get().map(|serving| &serving.status.state);
+        let state = self.serving.get().map(|local| &local.state);
         let has_nodes = state.and_then(|state| state.read(|system| !system.nodes().is_empty()));
 
         let mut response = peer::IdentifyResponse {
@@ -160,7 +153,7 @@ impl Peers for PeersService {
 
     async fn register(&self, request: Request<peer::RegisterRequest>) -> RpcResult<peer::RegisterResponse> {
         let request = request.into_inner();
-        let local = &self.serving()?.status;
+        let local = self.serving()?;
         let cluster = local.gateway.cluster();
         if !request.cluster_id.is_empty() && request.cluster_id != cluster.to_string() {
             let text =
@@ -193,7 +186,7 @@ impl Peers for PeersService {
         &self,
         request: Request<Streaming<peer::ForwardRequest>>,
     ) -> RpcResult<Self::ForwardStream> {
-        Ok(Response::new(forward(Arc::clone(&self.serving()?.status), request.into_inner())))
+        Ok(Response::new(forward(Arc::clone(self.serving()?), request.into_inner())))
     }
 
     async fn heartbeat(
@@ -256,16 +249,6 @@ impl Peers for PeersService {
         let group = group.ok_or_else(|| refuse(Reason::NotReady, format!("group {id} does not run here")))?;
         let index = group.read_index().await.map_err(|e| refuse(Reason::NotLeader, e.to_string()))?;
         Ok(Response::new(peer::ReadIndexResponse { index }))
-    }
-
-    async fn reply(&self, request: Request<peer::ReplyRequest>) -> RpcResult<peer::ReplyResponse> {
-        let request = request.into_inner();
-        self.admit(request.link.as_ref())?;
-        let malformed = || refuse(Reason::InvalidArgument, "the reply is malformed");
-        let token = request.token[..].try_into().map_err(|_| malformed())?;
-        let reply = prost::Message::decode(request.reply).map_err(|_| malformed())?;
-        self.serving()?.inboxes.put(token, reply).map_err(|r| status_of(&r))?;
-        Ok(Response::new(peer::ReplyResponse {}))
     }
 
     async fn stats(&self, request: Request<peer::StatsRequest>) -> RpcResult<peer::StatsResponse> {

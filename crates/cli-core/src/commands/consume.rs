@@ -9,7 +9,7 @@ use crate::process::runtime::Work;
 use crate::process::signals::Signals;
 use clap::Args;
 use quorate_client::{
-    CallError, Consumer, ConsumerOptions, Delivery, Message, PeekOptions, SettleFuture, StoredMessage, v1,
+    Consumer, ConsumerOptions, Delivery, Message, PeekOptions, PublishError, SettleFuture, StoredMessage, v1,
 };
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -201,7 +201,7 @@ async fn consume_messages(
 /// Replies to a request. A refusal, for example because the requester has disconnected, is only reported as a note.
 async fn reply(delivery: &Delivery, content: &str, output: Output) -> Result<(), Failure> {
     match delivery.reply(Message::new(content.to_owned())).await {
-        Err(CallError::Refused(refusal)) => {
+        Err(PublishError::Refused(refusal)) => {
             output.note(format!("cannot reply to {}@{}: {refusal}", delivery.topic, delivery.offset));
             Ok(())
         }

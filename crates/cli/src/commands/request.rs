@@ -8,7 +8,7 @@ use quorate_cli_core::output::message_text::{content_document, raw_line};
 use quorate_client::Message;
 
 const EXAMPLES: &str = "\
-Publishes the request like any other message and prints the reply. Replies are not stored. If no reply
+Publishes the request like any other message and prints the reply. If no reply
 arrives within --timeout, the request may still have been processed.
 
 Examples:

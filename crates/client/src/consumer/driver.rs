@@ -195,7 +195,7 @@ impl Driver {
             Ok((responses.message().await?.and_then(|first| first.response), responses))
         };
         let (first, responses) = answer_within(limit, opening, &timed_out).await?;
-        let Some(Response::Attached(v1::Attached { consumer, node, credit, kept })) = first else {
+        let Some(Response::Attached(v1::Attached { consumer, node, credit, kept, queue })) = first else {
             return Err(unavailable(format!("{address} did not confirm the attach")));
         };
         if kept > 0 {
@@ -207,7 +207,7 @@ impl Driver {
         tracing::debug!(consumer, node, "consumer attached");
         let generation = self.attachment.borrow().generation + 1;
         let shard = self.shared.client.shard.unwrap_or_default();
-        let attachment = Attachment { generation, attached: true, consumer, node, credit, shard };
+        let attachment = Attachment { generation, attached: true, consumer, node, credit, shard, queue };
         self.attachment.send_replace(attachment);
         Ok(Stream { requests, responses, liveness: LivenessProbe::new(&self.shared.client, address) })
     }

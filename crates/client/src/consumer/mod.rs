@@ -12,7 +12,7 @@ mod settlements;
 mod sources;
 
 use crate::client::Client;
-use crate::error::{CallError, ConsumeError, SettleError};
+use crate::error::{ConsumeError, PublishError, SettleError};
 use crate::message::Message;
 use crate::options::millis;
 use bytes::Bytes;
@@ -23,6 +23,7 @@ use quorate_types::{FailureText, Limits, Millis, Refusal};
 use quorate_wire::v1;
 use settlements::{PendingSettlement, SettlementQueue};
 use sources::Source;
+pub(crate) use sources::attach;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -70,6 +71,8 @@ pub struct Attachment {
     pub credit: u32,
     /// The shard that this attachment consumes from.
     pub shard: u32,
+    /// The name of the queue. A consumer of replies gets a new queue with each attach.
+    pub queue: String,
 }
 
 /// State of one shard that the consumer, its deliveries and the background task share.
@@ -205,7 +208,7 @@ impl Delivery {
     ///
     /// # Errors
     /// See [`Client::reply`].
-    pub async fn reply(&self, reply: Message) -> Result<(), CallError> {
+    pub async fn reply(&self, reply: Message) -> Result<(), PublishError> {
         self.shared.client.reply(&self.message, reply).await
     }
 

@@ -71,7 +71,11 @@ fn consume_error(error: CallError) -> ConsumeError {
 
 /// Attaches to the shards one by one, in order. The fixed order keeps two consumers that compete for an exclusive
 /// queue from each getting only some of the shards.
-async fn attach(clients: Vec<Client>, queue: &str, options: &ConsumerOptions) -> Result<Consumer, CallError> {
+pub(crate) async fn attach(
+    clients: Vec<Client>,
+    queue: &str,
+    options: &ConsumerOptions,
+) -> Result<Consumer, CallError> {
     let shares = split_credit(options.credit, clients.len());
     let prefetch_bytes = options.prefetch_bytes / clients.len().max(1);
     let mut consumer = Consumer { next_source: 0, sources: Vec::new(), has_failed: false };

@@ -12,7 +12,6 @@ use quorate_wire::v1::consume_response::Response as Consumed;
 use quorate_wire::v1::consumer_server::{Consumer, ConsumerServer};
 use quorate_wire::v1::publisher_server::{Publisher, PublisherServer};
 use quorate_wire::v1::reader_server::ReaderServer;
-use quorate_wire::v1::requests_server::RequestsServer;
 use quorate_wire::v1::{publish_response::Outcome, topic_outcome};
 use quorate_wire::{CONCURRENT_STREAMS_MAX, Listen, TcpNet, error_of, server, status_of, v1};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -70,7 +69,6 @@ pub(crate) struct State {
     /// Deliveries to send in response to `SetCredit`, by credit.
     pub(crate) after_credit: BTreeMap<u32, v1::Deliveries>,
     pub(crate) refuse_attach: Option<Reason>,
-    pub(crate) refuse_inbox: Option<Reason>,
     /// The headers of all stored messages.
     pub(crate) headers: Vec<v1::Header>,
     /// The session and epoch of each producer.
@@ -120,7 +118,6 @@ impl FakeNode {
             .add_service(FakeAdmin(self.clone()))
             .add_service(ReaderServer::new(SpreadTopic))
             .add_service(BackupServer::new(TruncatedBackup))
-            .add_service(RequestsServer::new(self.clone()))
             .add_service(PublisherServer::new(self.clone()))
             .add_service(ConsumerServer::new(self.clone()));
         tokio::spawn(router.serve_with_incoming(bound.incoming));
@@ -336,7 +333,8 @@ async fn consume(
                     state.attaches.push(attach);
                     state.deliveries.pop_front()
                 };
-                let attached = v1::Attached { consumer: "1.1".into(), node: 1, credit, kept: 0 };
+                let attached =
+                    v1::Attached { consumer: "1.1".into(), node: 1, credit, kept: 0, queue: "s".into() };
                 send(Consumed::Attached(attached)).await;
                 if let Some(deliveries) = deliveries {
                     send(Consumed::Deliveries(deliveries)).await;

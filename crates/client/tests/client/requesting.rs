@@ -2,12 +2,8 @@
 
 use crate::consuming::TIMEOUT;
 use crate::fake::FakeNode;
-use futures::StreamExt;
-use futures::stream::{self, BoxStream};
-use quorate_client::{Client, ClientOptions, Message, PublishError, Reason, Refusal, RequestError, v1};
-use quorate_wire::status_of;
+use quorate_client::{Client, ClientOptions, Message, PublishError, Reason, RequestError};
 use std::time::Duration;
-use tonic::{Request, Response, Status};
 
 /// The timeout of a request that is expected to time out.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -23,33 +19,17 @@ async fn forwarded_request_has_only_the_new_reply_headers() {
 }
 
 #[tokio::test]
-async fn request_reports_why_the_inbox_was_refused() {
-    for (reason, timeout) in [(Reason::Unauthenticated, TIMEOUT), (Reason::LimitReached, SHORT_TIMEOUT)] {
-        let fake = FakeNode::default();
-        fake.state().refuse_inbox = Some(reason);
-        let client = Client::new(&[fake.serve().await], ClientOptions::default()).unwrap();
-        let error = client.request("questions", Message::new("x"), timeout).await.unwrap_err();
-        assert_eq!(error, RequestError::Publish(PublishError::Refused(Refusal::new(reason, "no inbox"))));
-    }
-}
+async fn request_reports_why_its_reply_queue_was_refused_and_the_next_one_tries_again() {
+    let fake = FakeNode::default();
+    fake.state().refuse_attach = Some(Reason::Unauthenticated);
+    let client = Client::new(&[fake.serve().await], ClientOptions::default()).unwrap();
 
-#[tonic::async_trait]
-impl v1::requests_server::Requests for FakeNode {
-    type OpenInboxStream = BoxStream<'static, Result<v1::OpenInboxResponse, Status>>;
+    let error = client.request("questions", Message::new("x"), TIMEOUT).await.unwrap_err();
+    assert!(
+        matches!(error, RequestError::Publish(PublishError::Refused(refusal)) if refusal.reason == Reason::Unauthenticated)
+    );
 
-    async fn open_inbox(
-        &self,
-        _: Request<v1::OpenInboxRequest>,
-    ) -> Result<Response<Self::OpenInboxStream>, Status> {
-        if let Some(reason) = self.state().refuse_inbox {
-            return Err(status_of(&Refusal::new(reason, "no inbox")));
-        }
-        let opened = v1::open_inbox_response::Response::Opened(v1::InboxOpened { address: "inbox".into() });
-        let opened = v1::OpenInboxResponse { response: Some(opened) };
-        Ok(Response::new(stream::iter([Ok(opened)]).chain(stream::pending()).boxed()))
-    }
-
-    async fn reply(&self, _: Request<v1::ReplyRequest>) -> Result<Response<v1::ReplyResponse>, Status> {
-        Err(Status::unimplemented("the fake does not pass on replies"))
-    }
+    fake.state().refuse_attach = None;
+    let error = client.request("questions", Message::new("x"), SHORT_TIMEOUT).await.unwrap_err();
+    assert_eq!(error, RequestError::TimedOut { after: SHORT_TIMEOUT, stored: true });
 }

@@ -5,9 +5,9 @@ use super::connection::Connection;
 use super::outbox::Outbox;
 use super::settle;
 use crate::call::{STREAM, refuse};
-use quorate_broker::{AttachRequest, Broker, CREDIT_DEFAULT, Client, Consumer, RequestLimits};
+use quorate_broker::{AttachRequest, Broker, CREDIT_DEFAULT, Client, Consumer, OpenOptions, RequestLimits};
 use quorate_machine::{ConsumerIdentity, ConsumerMode, ConsumerToken, LeaseRange};
-use quorate_types::{Reason, Refusal};
+use quorate_types::{DIRECT_REPLY_TO, QueueName, Reason, Refusal};
 use quorate_wire::v1::consume_request::Request;
 use quorate_wire::v1::consume_response::Response;
 use quorate_wire::{self as wire, v1};
@@ -39,13 +39,19 @@ pub(super) async fn serve(
         }
     };
 
-    let Attached { consumer, credit } = match attach(&broker, &client, &request).await {
+    let Attached { consumer, credit, queue } = match attach(&broker, &client, &request).await {
         Ok(attached) => attached,
         Err(refusal) => return outbox.end(refuse(&client, &refusal)),
     };
 
     let node = broker.config().node.get();
-    let attached = v1::Attached { consumer: consumer.id().to_string(), node, credit, kept: consumer.kept() };
+    let attached = v1::Attached {
+        consumer: consumer.id().to_string(),
+        node,
+        credit,
+        kept: consumer.kept(),
+        queue: queue.to_string(),
+    };
     outbox.send(Response::Attached(attached)).await;
 
     Connection::new(consumer, outbox, &request).serve(requests).await;
@@ -55,14 +61,18 @@ pub(super) async fn serve(
 struct Attached {
     consumer: Consumer,
     credit: u32,
+    queue: QueueName,
 }
 
 async fn attach(broker: &Broker, client: &Client, request: &v1::Attach) -> Result<Attached, Refusal> {
     let namespace = broker.namespace(client, &request.namespace).await?;
     let location = namespace.shards().given_or_only(request.shard)?;
-    let shard = namespace.open(location, STREAM).await?;
 
-    let queue = wire::queue(&request.queue)?;
+    // A reply queue belongs to its stream, so a retry cannot continue with it.
+    let wants_replies = request.queue == DIRECT_REPLY_TO;
+    let shard = namespace.open(location, OpenOptions { client_retries: !wants_replies, ..STREAM }).await?;
+
+    let named = wire::queue(&request.queue)?;
     let credit = validate_credit(request.credit, shard.limits())?;
     // Do not lease more messages than will be sent, so that other consumers can have the rest.
     let credit_cap = u32::try_from(request.messages_max).unwrap_or(u32::MAX);
@@ -70,16 +80,17 @@ async fn attach(broker: &Broker, client: &Client, request: &v1::Attach) -> Resul
     let identity = identity(request)?;
     let held = held_leases(request)?;
 
+    let queue = if wants_replies { broker.create_reply_queue(&shard).await? } else { named.clone() };
     let attach = AttachRequest {
-        permission_name: Some(queue.clone()),
-        queue,
+        permission_name: (!wants_replies).then_some(named),
+        queue: queue.clone(),
         credit,
         priority: request.priority,
         identity,
         mode: ConsumerMode::Normal,
         held,
     };
-    Ok(Attached { consumer: shard.attach(attach).await?, credit })
+    Ok(Attached { consumer: shard.attach(attach).await?, credit, queue })
 }
 
 /// Validates a requested credit. 0 selects the default.

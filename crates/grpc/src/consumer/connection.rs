@@ -229,7 +229,7 @@ impl Connection {
         let shard = self.consumer.shard();
         self.access_changed = shard.access_changed();
 
-        self.consumer.permission_name().map_or(Ok(()), |name| shard.check_consume(name))
+        self.consumer.permission_name().map_or_else(|| shard.check_access(), |name| shard.check_consume(name))
     }
 
     fn queue_answer(&mut self, response: Response) {

@@ -145,7 +145,6 @@ mod tests {
     fn calls_that_any_node_serves_have_no_parser() {
         for path in [
             "/quorate.v1.Cluster/Status",
-            "/quorate.v1.Requests/OpenInbox",
             "/quorate.v1.Admin/CreateNamespace",
             "/grpc.health.v1.Health/Check",
         ] {

@@ -329,6 +329,7 @@ fn check_settings(config: &QueueConfig, shards: Shards) -> Result<(), InvalidSet
         config.backlog.check(has_dead_letters)?;
     }
 
-    config.lifetime.check(shards)?;
+    // A reply queue exists on only one shard.
+    config.lifetime.check(if config.queue_type == QueueType::Reply { Shards::ONE } else { shards })?;
     config.backoff.check()
 }

@@ -16,7 +16,7 @@ pub enum QueueType {
     /// RabbitMQ's quorum queue. By default, it has two priorities and a limit on attempts
     /// (<https://www.rabbitmq.com/docs/4.2/quorum-queues>).
     Quorum,
-    /// Receives the direct replies of one AMQP channel.
+    /// Receives the direct replies of one AMQP channel or gRPC stream.
     Reply,
     /// The position of one consumer in a stream. It delivers each retained message once and in order, and skips the others.
     StreamReader,

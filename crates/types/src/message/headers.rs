@@ -21,6 +21,12 @@ pub const ID_HEADER: &str = "x-deduplication-header";
 /// The header with the key of an AMQP message, in both directions.
 pub const KEY_HEADER: &str = "x-key";
 
+/// The header of a gRPC message that stands for the AMQP property `reply_to`.
+pub const REPLY_TO_HEADER: &str = "reply-to";
+
+/// The header of a gRPC message that stands for the AMQP property `correlation_id`.
+pub const CORRELATION_ID_HEADER: &str = "correlation-id";
+
 /// The header that lists where and why an AMQP message was dead-lettered.
 pub const DEATH_HEADER: &str = "x-death";
 

@@ -9,8 +9,9 @@ pub mod protobuf;
 mod table;
 
 pub use headers::{
-    DEATH_HEADER, DELAY_HEADER, Header, HeaderValue, Headers, ID_HEADER, KEY_HEADER, amqp_properties,
-    is_death_header, message_id, own_headers, parse_delay_ms, payload_bytes,
+    CORRELATION_ID_HEADER, DEATH_HEADER, DELAY_HEADER, Header, HeaderValue, Headers, ID_HEADER, KEY_HEADER,
+    REPLY_TO_HEADER, amqp_properties, is_death_header, message_id, own_headers, parse_delay_ms,
+    payload_bytes,
 };
 pub use properties::Properties;
 pub use table::{Array, ArrayBuilder, Entry, Table, TableBuilder, Value};

@@ -7,9 +7,8 @@ use super::consumers::Consumers;
 use super::{Channel, Context};
 use crate::codec::Properties;
 use crate::exception::{Exception, ReplyCode};
-use crate::topology::{DIRECT_REPLY_TO, QueueDeclaration, generate_reply_address};
+use crate::topology::{DIRECT_REPLY_TO, QueueDeclaration};
 use bytes::BytesMut;
-use quorate_machine::QueueType;
 
 impl Channel {
     /// Returns the queue for a consumer of the pseudo-queue.
@@ -21,8 +20,7 @@ impl Channel {
             return Err(ReplyCode::PreconditionFailed.because("reply consumer cannot acknowledge"));
         }
 
-        let address = generate_reply_address(&*context.settings.entropy)?;
-        QueueDeclaration::internal(address, QueueType::Reply, &context.virtual_host)
+        QueueDeclaration::for_replies(&*context.settings.entropy, &context.virtual_host)
     }
 }
 

@@ -1,10 +1,10 @@
-//! The calls for sessions and inboxes, and for reading messages without consuming them.
+//! The calls for sessions, and for reading messages without consuming them.
 
 use super::stream::while_permitted;
 use super::{Admin, calls};
+use crate::admin::Responses;
 use crate::admin::reader::{self, inspect};
 use crate::admin::topology::changes::check_unowned;
-use crate::admin::{Responses, requests};
 use crate::auth::Requirement::{self, AllSubjects, MessagingIn, OnName, OnSomeName};
 use crate::messaging::sessions;
 use quorate_types::Permission::{Consume, Publish};
@@ -50,19 +50,6 @@ calls! {
         audit: None,
         handler: read_while_permitted(admin, request.clone()),
     }
-
-    open_inbox(v1::OpenInboxRequest) -> Responses<v1::OpenInboxResponse> {
-        needs: [],
-        audit: None,
-        handler: open_inbox_while_logged_in(admin, request),
-    }
-
-    // The address of an inbox cannot be guessed, so knowing it is the permission.
-    reply(v1::ReplyRequest) -> v1::ReplyResponse {
-        needs: [],
-        audit: None,
-        handler: requests::reply(&admin.cluster().local, &admin.services.inboxes, request.clone()),
-    }
 }
 
 /// Reading a topic shows the messages of all subjects.
@@ -78,14 +65,6 @@ async fn read_while_permitted(
     Ok(while_permitted(messages, admin.caller(), move |caller| {
         to_read(&request.namespace, &request.topic).into_iter().try_for_each(|need| caller.check(need))
     }))
-}
-
-async fn open_inbox_while_logged_in(
-    admin: &Admin,
-    request: &v1::OpenInboxRequest,
-) -> Result<Responses<v1::OpenInboxResponse>, Refusal> {
-    let replies = requests::open_inbox(admin.gateway(), &admin.services.inboxes, request)?;
-    Ok(while_permitted(replies, admin.caller(), |caller| caller.with_cache().check_authenticated()))
 }
 
 async fn peek_unless_owned(admin: &Admin, request: &v1::PeekRequest) -> Result<v1::PeekResponse, Refusal> {

@@ -36,7 +36,6 @@ pub(crate) struct DataMetrics {
     pub(crate) settled_messages: Counter,
     settle_stale: Counter,
     pub(crate) settle_refused: Counter,
-    pub(crate) replies_dropped: Counter,
     pub(crate) spans_dropped: Counter,
     /// The connections of the client port.
     pub(crate) client_connections: Connections,
@@ -132,8 +131,6 @@ impl DataMetrics {
         registry.register("quorate_settle_stale_messages", help, self.settle_stale);
         let help = "Refused settle requests of consumers connected to this node";
         registry.register("quorate_settle_refused", help, self.settle_refused);
-        let help = "Replies dropped because their inbox was full";
-        registry.register("quorate_replies_dropped", help, self.replies_dropped);
         let help = "Open client connections";
         registry.register("quorate_client_connections", help, self.client_connections.open);
         let help = "Accepted client connections";
