@@ -99,6 +99,7 @@ pub use shard::{
     QueueSummary, QueueView, Scan, Shard, ShardStats, SparseSearch, TopicBindingView, TopicStats, TopicView,
     TraceRoute, Unmeasured, Violation, entries_in_row,
 };
+pub use system::definitions::{AppliedDefinitions, Fingerprint};
 pub use system::quota::{Quota, QuotaTarget};
 pub use system::users::{
     AccessChange, Grant, PasswordHash, RoleRecord, TopicPermission, TopicPermissionChange, UserChange,

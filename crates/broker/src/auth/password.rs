@@ -108,7 +108,15 @@ impl Passwords {
 
     async fn hash_password(&self, password: &str) -> Result<PasswordHash, Refusal> {
         let [low, high] = [self.0.entropy.next_u64(), self.0.entropy.next_u64()].map(u128::from);
-        let salt = (low | (high << 64)).to_le_bytes();
+        self.hash_with_salt(password, (low | (high << 64)).to_le_bytes()).await
+    }
+
+    /// The same password and salt always give the same hash.
+    pub(crate) async fn hash_with_salt(
+        &self,
+        password: &str,
+        salt: [u8; 16],
+    ) -> Result<PasswordHash, Refusal> {
         let password = password.as_bytes().to_vec();
         let hashed =
             self.acquire_permit(None).await?.run(move |memory| hash(&password, salt, memory)).await?;

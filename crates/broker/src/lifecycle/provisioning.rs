@@ -1,14 +1,15 @@
-//! Creates the first user and imports the definitions file. The node is not ready until both steps are done.
+//! Creates the first user and imports the changes of the definitions file. The node is not ready until both steps are done.
 
 use super::failure::{Failure, FailureSignal};
 use super::first_user::create_first_user;
 use crate::admin::access::AccessService;
+use crate::admin::definitions::Entries;
 use crate::admin::node_status::NodeStatus;
 use crate::admin::{definitions, read_system};
 use crate::auth::Caller;
 use crate::config::Config;
-use quorate_machine::System;
-use quorate_types::{Reason, Refusal};
+use quorate_machine::{AppliedDefinitions, Fingerprint, Op, System, SystemOp};
+use quorate_types::{GroupId, Reason, Refusal};
 use quorate_wire::v1;
 use std::path::Path;
 use std::sync::Arc;
@@ -31,6 +32,8 @@ pub(super) struct Provisioning {
     pub(super) config: Config,
     /// Whether the data directory already belonged to a cluster when this process started.
     pub(super) is_restart: bool,
+    /// Whether the data directory is one of those with which the cluster was formed.
+    pub(super) is_founder: bool,
     pub(super) failure: FailureSignal,
 }
 
@@ -119,37 +122,78 @@ impl Provisioning {
         }
     }
 
-    /// After a restart, a conflict with the existing queues is only logged. Otherwise a file that once worked could keep all
-    /// nodes from serving after a power cut.
-    async fn import(&self, file: &Path) -> Result<(), Refusal> {
-        // The definitions reach a standby through the log.
-        if self.status.gateway.is_standby() {
+    /// Only the first file of a cluster must succeed. Otherwise a file that once worked could keep all nodes from serving after a
+    /// power cut.
+    async fn import(&self, path: &Path) -> Result<(), Refusal> {
+        if self.status.gateway.is_standby() || !(self.is_founder || self.is_restart) {
+            tracing::info!("this node receives its definitions from the cluster, and not from the file");
             return Ok(());
         }
 
-        let unreadable = |error| Refusal::invalid(format!("cannot read {}: {error}", file.display()));
-        let text = tokio::fs::read(file).await.map_err(unreadable)?;
-        let request = v1::ImportDefinitionsRequest { file: text.into(), ..Default::default() };
+        let applied = read_system(&self.service.gateway, |system| system.definitions().clone()).await?;
+        let is_first = self.is_founder && applied.is_empty();
+
+        match self.import_changes(path, &applied).await {
+            Err(refusal) if !is_first && !refusal.is_retryable() => {
+                tracing::error!(%refusal, "kept the existing definitions: correct the file, and restart a node");
+                Ok(())
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn import_changes(&self, path: &Path, applied: &AppliedDefinitions) -> Result<(), Refusal> {
+        let gateway = &self.service.gateway;
+        let unreadable = |error| Refusal::invalid(format!("cannot read {}: {error}", path.display()));
+        let text = tokio::fs::read(path).await.map_err(unreadable)?;
+        let entries = Entries::parse(&text, &self.service.passwords).await?;
+
+        let node = self.config.node;
+        let file = entries.fingerprint();
+        if applied.file_of(node) == Some(file) {
+            return Ok(());
+        }
+
+        let entries = if applied.is_change(node, file) {
+            self.import_entries(path, &entries, applied).await?
+        } else {
+            entries.fingerprints().filter(|entry| applied.contains(*entry)).collect()
+        };
+        let op = SystemOp::RecordDefinitions { node, file, entries };
+        gateway.call(GroupId::SYSTEM, Op::System(op), gateway.deadline()).await.map(drop)
+    }
+
+    /// Returns the entries that count as applied afterwards.
+    async fn import_entries(
+        &self,
+        path: &Path,
+        entries: &Entries,
+        applied: &AppliedDefinitions,
+    ) -> Result<Vec<Fingerprint>, Refusal> {
+        let request = v1::ImportDefinitionsRequest {
+            file: entries.changes_since(applied).into(),
+            ..Default::default()
+        };
 
         let report = match self.import_and_recheck(&request).await {
             Err(refusal) if self.is_restart && refusal.reason == Reason::WouldDeleteMessages => {
                 tracing::error!(%refusal, "kept the existing definitions: apply the file with `quorate definitions import --yes`");
-                return Ok(());
+                return Ok(entries.fingerprints().filter(|entry| applied.contains(*entry)).collect());
             }
             outcome => outcome?,
         };
 
-        let (skipped, applied): (Vec<_>, Vec<_>) =
+        let (skipped, changed): (Vec<_>, Vec<_>) =
             report.objects.iter().partition(|object| is_skipped(object));
         if report.missing_objects > 0 && !self.is_restart {
             return Err(incomplete(&skipped));
         }
 
-        for object in skipped {
+        for object in &skipped {
             tracing::warn!("the import skipped {}", describe(object));
         }
-        tracing::info!(target: "audit", file = %file.display(), changes = applied.len(), "imported the definitions");
-        Ok(())
+        tracing::info!(target: "audit", file = %path.display(), changes = changed.len(), "imported the definitions");
+        Ok(entries.applied_after(applied, &skipped))
     }
 
     /// Nodes that start together import at the same time, and each skips objects that another has just created. A second import

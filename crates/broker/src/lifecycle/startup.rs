@@ -387,6 +387,7 @@ impl Startup {
             status,
             config: self.config.clone(),
             is_restart,
+            is_founder: !self.identity.first.is_empty(),
             failure: self.failure.clone(),
         };
         let provisioned =

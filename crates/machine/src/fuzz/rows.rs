@@ -62,6 +62,8 @@ macro_rules! with_row_type {
             RowKey::NodeStatus(_) => $function::<crate::NodeStatus>($($argument),*),
             RowKey::GroupMove(_) => $function::<Vec<quorate_types::NodeId>>($($argument),*),
             RowKey::RemovedNode(_) => $function::<quorate_types::Incarnation>($($argument),*),
+            RowKey::DefinitionFiles => $function::<crate::system::definitions::KnownFiles>($($argument),*),
+            RowKey::DefinitionEntries(_) => $function::<Vec<crate::Fingerprint>>($($argument),*),
             RowKey::Replicas => $function::<crate::ReplicaCount>($($argument),*),
             RowKey::Drain => $function::<crate::Drain>($($argument),*),
         }

@@ -10,6 +10,7 @@ use crate::op::restore::RestoreEntry;
 use crate::op::restore::RestoreProgress;
 use crate::op::restore::RestoreStep;
 use crate::op::restore::ShardHeader;
+use crate::system::definitions::{Fingerprint, KnownFiles};
 use crate::{
     Link, LinkChange, LinkKey, LinkKind, LinkPause, NamespaceConfig, NamespaceProperties, NamespaceSetting,
     Policy, PolicyKind, PolicyValue, QueueType,
@@ -163,6 +164,7 @@ fn ops() -> Vec<SystemOp> {
         SystemOp::SetReplicas { namespace: Some(namespace()), count: Some(ReplicaCount::Three) },
         SystemOp::BeginDrain { node, duration: Duration::from_millis(300_500) },
         SystemOp::EndDrain { node },
+        SystemOp::RecordDefinitions { node, file: Fingerprint(1 << 60), entries: vec![Fingerprint(300)] },
     ]
 }
 
@@ -198,6 +200,9 @@ fn rows() -> Vec<Example> {
     let drain = Drain { node, until: Millis::new(1 << 41) };
     all.extend(Example::plain_row((RowKey::Drain, ""), drain));
     all.extend(Example::plain_row((RowKey::Replicas, ""), ReplicaCount::Five));
+    let files = KnownFiles { by_node: [(node, Fingerprint(7))].into(), history: vec![Fingerprint(1 << 60)] };
+    all.extend(Example::plain_row((RowKey::DefinitionFiles, ""), files));
+    all.extend(Example::plain_row((RowKey::DefinitionEntries(44), ""), vec![Fingerprint(300)]));
     all
 }
 

@@ -64,7 +64,7 @@ variants! {
     "system_op" SystemOp {
         FormCluster RegisterNode JoinNode RemoveNode ForgetNode KeepOnlyNode BeginDrain EndDrain SetReplicas
         MoveGroup GroupMoved RecoverGroup CreateNamespace
-        CancelNamespaceDeletion DeleteNamespace RestoreNamespace Access PutQuota DeleteQuota
+        CancelNamespaceDeletion DeleteNamespace RestoreNamespace Access PutQuota DeleteQuota RecordDefinitions
     }
     "answer" Answer {
         Done SessionOpened ProducerOpened Published Committed Settled Purged Cancelled NamespaceCreated Restored DeadLetters
@@ -75,7 +75,7 @@ variants! {
         ExpiredProducers TopicBinding MessageIds KeyIndex BlockPage Restore RestoredNamespace User Role Quota NodeStatus GroupMove RemovedNode Drain
         FencedProducers Superseded DeadLetters TopicAnnotations QueueAnnotations Cancelled
         ReadyPage DelayedPage EntryPage
-        QueueMessageIds NamespaceProperties Policy Link MqttFilter Will Retained Replicas
+        QueueMessageIds NamespaceProperties Policy Link MqttFilter Will Retained Replicas DefinitionFiles DefinitionEntries
     }
     "mqtt_op" MqttOp {
         Connect Configure Subscribe Unsubscribe Publish Handshake PublishWill DeleteRetained

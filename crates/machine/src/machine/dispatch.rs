@@ -279,6 +279,9 @@ impl Machine {
             SystemOp::Access(change) => system.change_access(change, ctx),
             SystemOp::PutQuota { target, quota } => system.put_quota(target, *quota, ctx),
             SystemOp::DeleteQuota { target } => system.delete_quota(target, ctx),
+            SystemOp::RecordDefinitions { node, file, entries } => {
+                system.definitions.record(*node, *file, entries, ctx)
+            }
         }
     }
 

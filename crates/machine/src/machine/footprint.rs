@@ -106,6 +106,7 @@ impl Machine {
                 SystemOp::Access(_)
                 | SystemOp::PutQuota { .. }
                 | SystemOp::DeleteQuota { .. }
+                | SystemOp::RecordDefinitions { .. }
                 | SystemOp::FormCluster { .. }
                 | SystemOp::RegisterNode { .. }
                 | SystemOp::JoinNode { .. }

@@ -2,6 +2,7 @@
 
 use super::{NodeRecord, Op};
 use crate::op::restore::NamespaceRestore;
+use crate::system::definitions::Fingerprint;
 use crate::system::quota::{Quota, QuotaTarget};
 use crate::system::users::AccessChange;
 use crate::system::{RecoverySource, ReplicaCount};
@@ -141,6 +142,16 @@ pub enum SystemOp {
     DeleteQuota {
         /// The namespace or user that the quota applies to.
         target: QuotaTarget,
+    },
+
+    /// Records the definitions file with which a node has started.
+    RecordDefinitions {
+        /// The node that has read the file.
+        node: NodeId,
+        /// The whole file.
+        file: Fingerprint,
+        /// The entries that need not be applied again. Ignored unless the file [is a change](crate::AppliedDefinitions::is_change).
+        entries: Vec<Fingerprint>,
     },
 }
 

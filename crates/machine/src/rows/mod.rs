@@ -166,6 +166,10 @@ pub(crate) enum RowKey {
     Retained(u64),
     /// The replica count of the cluster. Absent if none was chosen.
     Replicas,
+    /// The definitions files with which nodes have started. Absent if there were none.
+    DefinitionFiles,
+    /// A page of the applied entries of the newest definitions file.
+    DefinitionEntries(u8),
 }
 
 /// Decodes the value of a row that needs no conversion.

@@ -2,6 +2,7 @@
 //! replicas on nodes.
 
 mod access;
+pub(crate) mod definitions;
 mod moves;
 pub(crate) mod quota;
 mod replica_count;
@@ -18,6 +19,7 @@ use crate::op::applied::Effect;
 use crate::op::restore::RestoreToken;
 use crate::rows::{self, LoadError, RowKey};
 use access::NamedRows;
+use definitions::AppliedDefinitions;
 use quorate_types::{
     GroupId, Incarnation, Millis, NamespaceId, NamespaceName, NodeId, RoleName, UserName, Voter,
 };
@@ -112,6 +114,7 @@ pub struct System {
     pub(crate) roles: NamedRows<RoleName, Arc<RoleRecord>>,
     /// Quotas by row number.
     pub(crate) quotas: BTreeMap<u64, (QuotaTarget, Quota)>,
+    pub(crate) definitions: AppliedDefinitions,
 }
 
 impl System {
@@ -178,6 +181,11 @@ impl System {
     /// The row number of the quota for this namespace or user.
     pub(crate) fn quota_number(&self, target: &QuotaTarget) -> Option<u64> {
         self.quotas.iter().find(|(_, (scope, _))| scope == target).map(|(number, _)| *number)
+    }
+
+    /// The definitions files that were applied.
+    pub fn definitions(&self) -> &AppliedDefinitions {
+        &self.definitions
     }
 
     /// All quotas.
@@ -261,6 +269,10 @@ impl System {
             RowKey::RemovedNode(id) => self.removed.get(&id).map(encode_row),
             RowKey::Drain => self.drain.as_ref().map(encode_row),
             RowKey::Replicas => self.replicas.as_ref().map(encode_row),
+            RowKey::DefinitionFiles => {
+                (!self.definitions.is_empty()).then(|| encode_row(&self.definitions.files))
+            }
+            RowKey::DefinitionEntries(page) => self.definitions.entries.get(&page).map(encode_row),
             _ => None,
         }
     }
@@ -279,6 +291,7 @@ impl System {
         keys.extend(self.removed.keys().copied().map(RowKey::RemovedNode));
         keys.extend(self.drain.map(|_| RowKey::Drain));
         keys.extend(self.replicas.map(|_| RowKey::Replicas));
+        keys.extend(self.definitions.keys());
         keys
     }
 
@@ -311,6 +324,10 @@ impl System {
             RowKey::RemovedNode(id) => _ = self.removed.insert(id, rows::decode(key, bytes)?),
             RowKey::Drain => self.drain = Some(rows::decode(key, bytes)?),
             RowKey::Replicas => self.replicas = Some(rows::decode(key, bytes)?),
+            RowKey::DefinitionFiles => self.definitions.files = rows::decode(key, bytes)?,
+            RowKey::DefinitionEntries(page) => {
+                _ = self.definitions.entries.insert(page, rows::decode(key, bytes)?)
+            }
             _ => return Err(LoadError::Key(key.encode())),
         }
         Ok(())

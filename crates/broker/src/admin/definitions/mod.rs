@@ -5,6 +5,7 @@
 //! so a dry run ends there. The management API reads and writes single `objects` and `users` in the same form as the file.
 
 mod access_plan;
+mod entries;
 mod export;
 pub mod fields;
 mod file;
@@ -29,6 +30,7 @@ use quorate_types::{GroupId, Reason, Refusal};
 use quorate_wire::v1;
 use steps::Report;
 
+pub(crate) use entries::Entries;
 pub(crate) use steps::call_all;
 
 pub(crate) async fn export(

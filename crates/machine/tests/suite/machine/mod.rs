@@ -7,6 +7,7 @@ mod backlog_memory;
 mod compaction;
 mod costs;
 mod dead_letters;
+mod definitions;
 mod destinations;
 mod events;
 mod failed_nodes;

@@ -1,0 +1,97 @@
+"""Restarts nodes with definitions files, between changes that an operator makes by hand."""
+
+import json
+import shutil
+import urllib.request
+
+import pytest
+
+from support.waiting import eventually
+
+QUEUE = {"vhost": "/", "name": "mail", "durable": True}
+BINDING = {"vhost": "/", "source": "events", "destination": "mail", "destination_type": "queue", "routing_key": ""}
+
+
+def policies(**limits):
+    entries = [{"vhost": "/", "name": name, "pattern": name, "definition": {"max-length": limit}} for name, limit in limits.items()]
+    return {"policies": entries}
+
+
+FIRST = policies(one=1, two=2)
+
+
+@pytest.fixture
+def cluster(start_cluster):
+    cluster = start_cluster()
+    for node in cluster.nodes:
+        file_of(node).write_text(json.dumps(FIRST))
+        node.options = [f"--definitions-file={file_of(node)}"]
+
+    with cluster:
+        yield cluster
+
+
+def test_each_changed_entry_is_applied_once(cluster):
+    first, second, _ = cluster.nodes
+    changed = policies(one=1, two=20)
+
+    cluster.run("definitions import -", stdin=json.dumps(policies(one=100)))
+    restart(first, policies(two=2, one=1))
+    assert limits(cluster) == [100, 2], "after a restart with the same entries"
+
+    restart(first, changed)
+    assert limits(cluster) == [100, 20], "after a change of one entry"
+
+    cluster.run("definitions import -", stdin=json.dumps(policies(two=200)))
+    restart(second, FIRST)
+    restart(second, changed)
+    assert limits(cluster) == [100, 200], "after the rest of the rollout"
+
+    restart(second, FIRST)
+    assert limits(cluster) == [100, 2], "after the return to the first file"
+
+
+def test_mistakes_stop_no_node_and_their_correction_applies_what_was_skipped(cluster):
+    first, second, _ = cluster.nodes
+    exchange = {"vhost": "/", "name": "events", "type": "fanout", "durable": True}
+    correct = {"queues": [QUEUE], "exchanges": [exchange], "bindings": [BINDING]}
+    mistyped = {**correct, "exchanges": [{**exchange, "type": "funout"}]}
+
+    restart(first, "no object")
+    restart(first, mistyped)
+    restart(first, correct)
+    assert [binding["source"] for binding in export(cluster)["bindings"]] == ["events"]
+
+    restart(second, mistyped, loses_disk=True)
+
+
+def file_of(node):
+    return node.log.with_suffix(".json")
+
+
+def restart(node, definitions, loses_disk=False):
+    def check_ready():
+        try:
+            urllib.request.urlopen(f"http://{node.addresses['http']}/readyz").close()
+        except OSError as error:
+            raise AssertionError(f"node {node.number} is not ready") from error
+
+    node.kill()
+    if loses_disk:
+        shutil.rmtree(node.data_directory)
+
+    file_of(node).write_text(json.dumps(definitions))
+    node.start()
+    eventually(check_ready)
+
+
+def export(cluster):
+    path = cluster.directory / "export.json"
+    path.unlink(missing_ok=True)
+
+    cluster.run(f"definitions export --file {path}")
+    return json.loads(path.read_text())
+
+
+def limits(cluster):
+    return [policy["definition"]["max-length"] for policy in export(cluster)["policies"]]
