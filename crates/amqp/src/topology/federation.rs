@@ -7,10 +7,8 @@ use super::policy_effect::POLICY_KEY;
 use crate::exception::Exception;
 use quorate_machine::Annotations;
 
-const UPSTREAM: &str = "federation-upstream";
-const UPSTREAM_SET: &str = "federation-upstream-set";
-
-pub(super) const FEDERATION_KEYS: [&str; 2] = [UPSTREAM, UPSTREAM_SET];
+pub(super) const UPSTREAM: &str = "federation-upstream";
+pub(super) const UPSTREAM_SET: &str = "federation-upstream-set";
 
 /// The brokers from which a federated queue or exchange receives messages.
 #[derive(Clone, Debug, PartialEq, Eq)]

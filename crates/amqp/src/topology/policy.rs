@@ -2,7 +2,7 @@
 
 use super::argument_reader::ArgumentReader;
 use super::exchange::ALTERNATE_EXCHANGE;
-use super::federation::{self, FEDERATION_KEYS};
+use super::federation;
 use super::queue_arguments::DEAD_LETTER_EXCHANGE;
 use super::{Resource, exchange, queue_arguments, stream};
 use crate::codec::TableBuilder;
@@ -12,70 +12,119 @@ use quorate_machine::{Policy, PolicyKind, PolicyValue};
 use quorate_types::Limits;
 use serde_json::{Map, Value as Json};
 
-/// The keys of which the lowest value applies. An operator policy can set only these, and `overflow`.
-pub(super) const LIMIT_KEYS: [&str; 5] =
-    ["delivery-limit", "expires", "max-length", "max-length-bytes", "message-ttl"];
+/// Sets of [`ObjectType`]s.
+const NONE: u8 = 0;
+const EXCHANGE: u8 = ObjectType::Exchange as u8;
+const CLASSIC: u8 = ObjectType::ClassicQueue as u8;
+const QUORUM: u8 = ObjectType::QuorumQueue as u8;
+const STREAM: u8 = ObjectType::Stream as u8;
 
-const OTHER_QUEUE_KEYS: [&str; 11] = [
-    "consumer-timeout",
-    "dead-letter-exchange",
-    "dead-letter-routing-key",
-    "dead-letter-strategy",
-    "deduplication-window",
-    "delayed-retry-max",
-    "delayed-retry-min",
-    "delayed-retry-type",
-    "keep-dead-letters",
-    "key-ordered",
-    "overflow",
-];
-const EXCHANGE_KEYS: [&str; 3] = [ALTERNATE_EXCHANGE, "deduplication-window", "key-from-routing-key"];
-const STREAM_KEYS: [&str; 2] = ["max-age", "max-length-bytes"];
+/// A key of a policy.
+struct Key {
+    name: &'static str,
+    /// The types on which it has an effect.
+    affects: u8,
+    /// The types for which RabbitMQ skips the whole policy, and takes the next one that matches.
+    excludes: u8,
+    /// Whether the lowest of its values applies.
+    is_limit: bool,
+}
 
-/// Keys that tune how RabbitMQ stores and places a queue. They are stored and ignored, because no client can see their effect.
-const TUNING_KEYS: [&str; 10] = [
-    "initial-cluster-size",
-    "max-in-memory-bytes",
-    "max-in-memory-length",
-    "queue-leader-locator",
-    "queue-master-locator",
-    "queue-mode",
-    "queue-version",
-    "stream-filter-size-bytes",
-    "stream-max-segment-size-bytes",
-    "target-group-size",
+/// The exclusions are those of RabbitMQ 4.2.
+const KEYS: &[Key] = &[
+    limit("delivery-limit", QUORUM).excludes(CLASSIC | STREAM),
+    limit("expires", CLASSIC | QUORUM).excludes(STREAM),
+    limit("max-length", CLASSIC | QUORUM).excludes(STREAM),
+    limit("max-length-bytes", CLASSIC | QUORUM | STREAM),
+    limit("message-ttl", CLASSIC | QUORUM).excludes(STREAM),
+    key(ALTERNATE_EXCHANGE, EXCHANGE),
+    key("consumer-timeout", CLASSIC | QUORUM),
+    key("dead-letter-exchange", CLASSIC | QUORUM).excludes(STREAM),
+    key("dead-letter-routing-key", CLASSIC | QUORUM).excludes(STREAM),
+    key("dead-letter-strategy", QUORUM).excludes(CLASSIC | STREAM),
+    key("deduplication-window", EXCHANGE | CLASSIC | QUORUM),
+    key("delayed-retry-max", CLASSIC | QUORUM),
+    key("delayed-retry-min", CLASSIC | QUORUM),
+    key("delayed-retry-type", CLASSIC | QUORUM),
+    key(federation::UPSTREAM, EXCHANGE | CLASSIC | QUORUM),
+    key(federation::UPSTREAM_SET, EXCHANGE | CLASSIC | QUORUM),
+    key("keep-dead-letters", CLASSIC | QUORUM),
+    key("key-from-routing-key", EXCHANGE),
+    key("key-ordered", CLASSIC | QUORUM),
+    key("max-age", STREAM).excludes(CLASSIC | QUORUM),
+    key("overflow", CLASSIC | QUORUM).excludes(STREAM),
+    // These tune how RabbitMQ stores and replicates a queue.
+    key("consumer-disconnected-timeout", NONE),
+    key("initial-cluster-size", NONE).excludes(CLASSIC | QUORUM),
+    key("max-in-memory-bytes", NONE).excludes(CLASSIC | STREAM),
+    key("max-in-memory-length", NONE).excludes(CLASSIC | STREAM),
+    key("queue-leader-locator", NONE),
+    key("queue-master-locator", NONE).excludes(QUORUM | STREAM),
+    key("queue-mode", NONE).excludes(QUORUM | STREAM),
+    key("queue-version", NONE),
+    key("stream-filter-size-bytes", NONE),
+    key("stream-max-segment-size-bytes", NONE).excludes(CLASSIC | QUORUM),
+    key("target-group-size", NONE).excludes(CLASSIC | STREAM),
 ];
+
+const fn key(name: &'static str, affects: u8) -> Key {
+    Key { name, affects, excludes: NONE, is_limit: false }
+}
+
+const fn limit(name: &'static str, affects: u8) -> Key {
+    Key { is_limit: true, ..key(name, affects) }
+}
+
+impl Key {
+    const fn excludes(self, excludes: u8) -> Self {
+        Self { excludes, ..self }
+    }
+
+    fn named(name: &str) -> Option<&'static Self> {
+        KEYS.iter().find(|key| key.name == name)
+    }
+}
 
 /// Why a policy of this kind cannot have a key. `None` if it can.
-pub fn problem_with_key(kind: PolicyKind, key: &str) -> Option<&'static str> {
-    let is_known = ObjectType::ALL.iter().any(|object| object.has_key(key));
-
-    match key {
-        _ if TUNING_KEYS.contains(&key) || LIMIT_KEYS.contains(&key) || key == "overflow" => None,
-        _ if is_known => (kind == PolicyKind::Operator).then_some("an operator policy cannot have this key"),
-        _ if key.starts_with("ha-") => Some("every queue is replicated, so it needs no mirroring"),
-        _ => Some("Quorate does not know this key"),
+pub fn problem_with_key(kind: PolicyKind, name: &str) -> Option<&'static str> {
+    match Key::named(name) {
+        Some(key) if key.is_limit || key.affects == NONE || name == "overflow" => None,
+        Some(_) => (kind == PolicyKind::Operator).then_some("an operator policy cannot have this key"),
+        None if name.starts_with("ha-") => Some("every queue is replicated, so it needs no mirroring"),
+        None => Some("Quorate does not know this key"),
     }
+}
+
+/// Whether the lowest value of a key applies.
+pub(super) fn is_limit(name: &str) -> bool {
+    Key::named(name).is_some_and(|key| key.is_limit)
 }
 
 /// The types of object that a policy can select.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ObjectType {
     /// An exchange.
-    Exchange,
+    Exchange = 1,
     /// A queue of the type `classic`.
-    ClassicQueue,
+    ClassicQueue = 2,
     /// A queue of the type `quorum`.
-    QuorumQueue,
+    QuorumQueue = 4,
     /// A stream.
-    Stream,
+    Stream = 8,
 }
 
 impl ObjectType {
     const ALL: [Self; 4] = [Self::Exchange, Self::ClassicQueue, Self::QuorumQueue, Self::Stream];
 
+    /// Whether a policy can apply to objects of this type, if its pattern matches.
+    pub fn accepts(self, policy: &Policy) -> bool {
+        let mut keys = policy.definition.keys().filter_map(|name| Key::named(name));
+
+        self.is_selected_by(policy) && keys.all(|key| key.excludes & self as u8 == 0)
+    }
+
     /// Whether [`Policy::apply_to`] includes objects of this type.
-    pub fn is_selected_by(self, policy: &Policy) -> bool {
+    fn is_selected_by(self, policy: &Policy) -> bool {
         match policy.apply_to.as_str() {
             "all" => true,
             "exchanges" => self == Self::Exchange,
@@ -88,17 +137,8 @@ impl ObjectType {
     }
 
     /// Whether a key of a policy has an effect on such an object.
-    pub(super) fn has_key(self, key: &str) -> bool {
-        match self {
-            Self::Stream => STREAM_KEYS.contains(&key),
-            _ if FEDERATION_KEYS.contains(&key) => true,
-            Self::Exchange => EXCHANGE_KEYS.contains(&key),
-            // RabbitMQ ignores this key, so an imported policy must not begin to drop messages.
-            Self::ClassicQueue if key == "delivery-limit" => false,
-            Self::ClassicQueue | Self::QuorumQueue => {
-                LIMIT_KEYS.contains(&key) || OTHER_QUEUE_KEYS.contains(&key)
-            }
-        }
+    pub(super) fn has_key(self, name: &str) -> bool {
+        Key::named(name).is_some_and(|key| key.affects & self as u8 != 0)
     }
 }
 

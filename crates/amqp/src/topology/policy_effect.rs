@@ -5,7 +5,7 @@
 
 use super::argument_reader::ArgumentReader;
 use super::exchange::ALTERNATE_EXCHANGE;
-use super::policy::{LIMIT_KEYS, argument_of};
+use super::policy::{argument_of, is_limit};
 use super::policy::{arguments_of, definition_json};
 use super::queue_arguments::{DEAD_LETTER_EXCHANGE, DEAD_LETTER_ROUTING_KEY};
 use super::{Arguments, ObjectType, Resource, exchange, queue_arguments, stream};
@@ -183,7 +183,7 @@ fn parse_topic_policy(arguments: ArgumentReader<'_>) -> Result<TopicPolicy, Exce
 fn replaces(key: &str, value: &Json, current: Option<&Json>) -> bool {
     let limit = |value: &Json| value.as_u64().unwrap_or(u64::MAX);
 
-    current.is_none_or(|current| LIMIT_KEYS.contains(&key) && limit(value) < limit(current))
+    current.is_none_or(|current| is_limit(key) && limit(value) < limit(current))
 }
 
 #[cfg(test)]

@@ -65,7 +65,7 @@ impl RankedPolicies {
         let candidates = self
             .0
             .iter()
-            .filter(|(policy, pattern)| name.starts_with(&pattern.prefix) && object.is_selected_by(policy));
+            .filter(|(policy, pattern)| name.starts_with(&pattern.prefix) && object.accepts(policy));
         let has_regex = candidates.clone().any(|(_, pattern)| pattern.steps() > 0);
         let search =
             || candidates.into_iter().find(|(_, pattern)| pattern.matches(name)).map(|(policy, _)| &**policy);

@@ -26,6 +26,8 @@ PATTERNS = ["#", "*", "a.*", "a.#", "#.b", "*.#", "a", ""]
 TYPED_VALUES = [1, Field("l", 1), 1.0, True, "true", None]
 LIMITS = ["x_max_length", "x_max_length_bytes", "x_message_ttl", "x_delivery_limit"]
 DEAD_LETTER_TARGET = ["x_dead_letter_exchange", "x_dead_letter_routing_key"]
+FOREIGN_KEYS = [("x_queue_mode", "lazy"), ("x_max_age", "1h"), ("x_max_in_memory_bytes", 9), ("x_target_group_size", 1),
+                ("x_queue_version", 2), ("x_queue_leader_locator", "balanced"), ("x_initial_cluster_size", 1)]
 LONG_TTL_MS = 600_000  # A TTL is either 0 or longer than the program, so no result depends on the clock.
 
 
@@ -49,6 +51,7 @@ class Generator:
     def __init__(self, seed, without=()):
         self.random = random.Random(seed)
         self.pick = self.random.choice
+        self.foreign_keys = random.Random(f"keys {seed}")
         self.features = {name for name, share in FEATURES.items() if self.chance(share)} - set(without)
         if "tx" in self.features:  # These features show that RabbitMQ's commit is not atomic.
             self.features -= {"reject-publish", "reject-publish-dlx", "priority"}
@@ -149,7 +152,13 @@ class Generator:
             options["x_single_active_consumer"] = True
         if not quorum and "tx" not in self.features and self.uses("auto-delete", .3):
             options["auto_delete"] = True
-        return Step("queue", (name,), self.with_policies(options) if self.uses("policy", .7) else options)
+        return Step("queue", (name,), self.with_foreign_key(self.with_policies(options)) if self.uses("policy", .7) else options)
+
+    def with_foreign_key(self, options):
+        """Adds a key for which some types of queue skip the whole policy."""
+        if "policy" in options and self.foreign_keys.random() < .3:
+            options["policy"].update([self.foreign_keys.choice(FOREIGN_KEYS)])
+        return options
 
     def with_policies(self, options):
         """Moves some arguments into policies. A higher limit may stay behind, which must have no effect."""
