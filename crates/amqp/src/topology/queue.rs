@@ -159,9 +159,11 @@ impl QueueDeclaration {
         }
 
         // A missing type equals both types, because RabbitMQ would take it from the virtual host's settings.
-        if self.arguments.get(QUEUE_TYPE).is_some() && current.get(QUEUE_TYPE).is_some() {
-            self.arguments.check_equal(&current, &[QUEUE_TYPE], resource)?;
+        if let Some(received) = self.arguments.get(QUEUE_TYPE).and_then(|name| name.as_str()) {
+            let real = if config.queue_type == QueueType::Quorum { "quorum" } else { "classic" };
+            resource.check_equal(QUEUE_TYPE, received, real)?;
         }
+
         Ok(())
     }
 }

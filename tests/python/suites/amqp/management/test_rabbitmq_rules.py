@@ -42,3 +42,11 @@ def test_policy_with_a_key_of_another_type_gives_way_to_the_next(admin, channel,
 
     assert admin.get(f"queues/rules/{queue}")["policy"] == f"low-{queue}"
     assert length(channel, queue) == 3
+
+
+def test_declared_type_must_be_the_real_one(channel, queue):
+    channel.queue_declare(queue, durable=True)
+    channel.queue_declare(queue, durable=True, arguments={"x-queue-type": "classic"})
+
+    with raises_channel_error(406):
+        channel.queue_declare(queue, durable=True, arguments=QUORUM)
