@@ -331,7 +331,10 @@ impl ConnectionTask {
     fn open_virtual_host(&mut self, virtual_host: String, connection_name: Option<&str>) {
         if self.source != Source::Management {
             let relayed_for = (self.source == Source::Relay).then(|| self.socket.info().remote);
-            self.client.admission.details().set_virtual_host(&virtual_host, connection_name, relayed_for);
+            let details = self.client.admission.details();
+
+            details.client_properties.get_or_init(|| self.protocol.client_properties().clone());
+            details.set_virtual_host(&virtual_host, connection_name, relayed_for);
         }
 
         self.learn_name();

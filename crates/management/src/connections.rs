@@ -208,7 +208,7 @@ fn connection_json(connection: &ClientConnection) -> Json {
         "connected_at": connection.connected_at_ms,
         "channels": connection.channels.len(),
         "message_stats": message_stats(connection.published, &connection.channels),
-        "client_properties": {},
+        "client_properties": connection.client_properties,
     });
     if !connection.name.is_empty() {
         json["client_properties"]["connection_name"] = connection.name.as_str().into();

@@ -11,6 +11,7 @@ use crate::exception::{Exception, ReplyCode};
 use crate::request::{Credentials, Request, Secret};
 use quorate_types::Reason;
 use quorate_wire::peer::AmqpHandover;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long a client has for the whole handshake, as in RabbitMQ.
@@ -102,13 +103,35 @@ impl Mechanism {
     }
 }
 
+/// Enough for the product, version, platform and copyright of a library.
+const CLIENT_TEXT_BYTES_MAX: usize = 1 << 10;
+
+/// Bounds the memory for many tiny properties.
+const CLIENT_TEXTS_MAX: usize = 16;
+
 /// The client's name and capabilities, from `connection.start-ok`.
 #[derive(Debug, Default)]
 pub(super) struct ClientProperties {
     pub(super) connection_name: Option<String>,
+    /// The properties that are strings, such as `product` and `version`.
+    pub(super) texts: BTreeMap<String, String>,
     understands_login_failure: bool,
     pub(super) understands_blocked: bool,
     pub(super) understands_cancel: bool,
+}
+
+/// Leaves out the properties that exceed the limits.
+fn texts_of(properties: Table<'_>) -> BTreeMap<String, String> {
+    let mut room = CLIENT_TEXT_BYTES_MAX;
+
+    let texts = properties.entries().filter_map(|entry| {
+        let Value::String(text) = entry.value else { return None };
+        let [name, text] = [entry.name, text].map(String::from_utf8_lossy);
+
+        room = room.checked_sub(name.len() + text.len())?;
+        Some((name.into_owned(), text.into_owned()))
+    });
+    texts.take(CLIENT_TEXTS_MAX).collect()
 }
 
 impl ClientProperties {
@@ -121,6 +144,7 @@ impl ClientProperties {
 
         Self {
             connection_name: name.map(|name| String::from_utf8_lossy(name).into_owned()),
+            texts: texts_of(properties),
             understands_login_failure: is_true(capabilities, "authentication_failure_close"),
             understands_blocked: is_true(capabilities, "connection.blocked"),
             understands_cancel: is_true(capabilities, "consumer_cancel_notify"),
@@ -206,6 +230,7 @@ impl Connection {
         AmqpHandover {
             user: self.context.user.clone(),
             connection_name: self.context.client.connection_name.clone(),
+            client_properties: self.context.client.texts.clone(),
             virtual_host: self.context.virtual_host.clone(),
             frame_max: u32::try_from(self.context.frame_max).unwrap_or(OFFER.frame_max),
             channel_max: self.channel_max.into(),
@@ -226,6 +251,7 @@ impl Connection {
         self.context.user = handover.user;
         self.context.client = ClientProperties {
             connection_name: handover.connection_name,
+            texts: handover.client_properties,
             understands_login_failure: true,
             understands_blocked: handover.understands_blocked,
             understands_cancel: handover.understands_cancel,
@@ -253,11 +279,16 @@ impl Connection {
             self.state = State::Handshake(Step::StartOk);
         } else {
             self.context.output.inline().extend_from_slice(PROTOCOL_HEADER);
+            let received = match header {
+                [b'A', b'M', b'Q', b'P', _, 1, 0, 0] => {
+                    "that of AMQP 1.0: with Spring Boot, use spring-boot-starter-rabbitmq".to_owned()
+                }
+                _ => header.escape_ascii().to_string(),
+            };
+
             self.context.report(
-                &ReplyCode::FrameError.because(format_args!(
-                    "expected the header of AMQP 0-9-1, got {}",
-                    header.escape_ascii()
-                )),
+                &ReplyCode::FrameError
+                    .because(format_args!("expected the header of AMQP 0-9-1, got {received}")),
             );
             self.close_socket();
         }

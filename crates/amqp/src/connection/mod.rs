@@ -187,6 +187,11 @@ impl Connection {
         std::mem::take(&mut self.context.errors)
     }
 
+    /// The client properties that are strings, up to 1 KiB in total.
+    pub fn client_properties(&self) -> &BTreeMap<String, String> {
+        &self.context.client.texts
+    }
+
     /// The client property `connection_name`.
     pub fn name(&self) -> Option<&str> {
         self.context.client.connection_name.as_deref()

@@ -31,6 +31,8 @@ pub struct ConnectionDetails {
     pub number: u64,
     /// The address and protocol of the connection.
     pub origin: Origin,
+    /// How an AMQP client has described itself.
+    pub client_properties: OnceLock<BTreeMap<String, String>>,
     pub(crate) opened_at: Instant,
     /// Set when the connection is established, if clients authenticate.
     pub(super) user: OnceLock<String>,
@@ -56,6 +58,7 @@ impl ConnectionDetails {
         Self {
             number,
             origin,
+            client_properties: OnceLock::new(),
             opened_at: Instant::now(),
             user: OnceLock::new(),
             client_name: OnceLock::new(),

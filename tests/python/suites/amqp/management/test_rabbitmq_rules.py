@@ -50,3 +50,9 @@ def test_declared_type_must_be_the_real_one(channel, queue):
 
     with raises_channel_error(406):
         channel.queue_declare(queue, durable=True, arguments=QUORUM)
+
+
+def test_connection_shows_the_properties_of_its_client(admin, channel):
+    properties = admin.get("vhosts/rules/connections")[0]["client_properties"]
+
+    assert properties["product"] == "Pika Python Client Library"

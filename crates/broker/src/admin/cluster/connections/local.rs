@@ -259,6 +259,7 @@ fn connection_to_proto(
         tls: connection.origin.tls,
         virtual_host: host.map(|host| host.virtual_host.clone()).unwrap_or_default(),
         name: connection.client_name().to_owned(),
+        client_properties: connection.client_properties.get().cloned().unwrap_or_default(),
         relayed_for: host
             .and_then(|host| host.relayed_for)
             .map(|client| client.to_string())
