@@ -156,7 +156,7 @@ fn start_of(start: StreamStart, next_offset: u64, now: Millis) -> Start {
     match start {
         StreamStart::Next => Start::Latest,
         StreamStart::Last => Start::Offset(next_offset.saturating_sub(1)),
-        StreamStart::Offset(offset) => Start::Offset(offset.min(next_offset)),
+        StreamStart::Offset(offset) => Start::Offset(offset),
         StreamStart::Time(time) => Start::Time(time),
         StreamStart::Age(age) => {
             let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);

@@ -134,7 +134,7 @@ pub enum StreamStart {
     Next,
     /// The newest message.
     Last,
-    /// The message at this offset, or the nearest one.
+    /// The message at this offset, or the oldest one after it. It need not be published yet.
     Offset(u64),
     /// The first message that was stored at or after this time.
     Time(Millis),

@@ -3,6 +3,7 @@
 //! Each [`Selector`] (a subject filter with optional header conditions) becomes one binding of a queue. If its
 //! start is in the past, a *backfill* routes the messages that the topic has already stored.
 
+use crate::QueueType;
 use crate::config::TopicConfig;
 use crate::context::Context;
 use crate::expected::Expected;
@@ -60,7 +61,12 @@ impl Shard {
         if start != Start::Latest && existing.is_some() {
             return Err(OpError::AlreadyBound { queue: name.clone(), topic: topic.name.clone() });
         }
-        let from = start_offset(topic, start)?;
+        let from = match start {
+            Start::Offset(offset) if state.config.queue_type == QueueType::StreamReader => {
+                offset.max(topic.first_offset())
+            }
+            _ => start_offset(topic, start)?,
+        };
         for selector in new_selectors {
             self.last_binding += 1;
             let binding = Binding { number: self.last_binding, from };

@@ -3,6 +3,7 @@
 use super::Route;
 use super::arrivals::{Arrival, Arrivals};
 use super::range_set::{MessageRange, difference, union};
+use crate::QueueType;
 use crate::context::Context;
 use crate::expected::Expected;
 use crate::op::applied::{Appended, Discarded};
@@ -117,18 +118,32 @@ impl Shard {
                 ctx.touch_queue(queue_id);
             }
 
+            // A reader of a stream can start at an offset that is not published yet.
+            let stream = (queue.config.queue_type == QueueType::StreamReader)
+                .then(|| self.topics.get(&topic))
+                .flatten();
+            let start = stream
+                .and_then(|stream| stream.selections(queue_id).next())
+                .map_or(0, |(_, offsets)| offsets.start);
+
             for arrival in arrivals.of(route.messages, queue, ttl, &self.mqtt) {
                 let Arrival { messages, label, due, id, .. } = *arrival;
                 let offset = offset + (messages.start - route.messages.start);
                 let run = ReadyRun { topic, offset, count: messages.count, attempts: 0, label };
-                if arrival.may_be_skipped()
-                    && self.queues.get(&queue_id).is_some_and(|queue| queue.skips(arrival, ctx.now))
-                {
-                    self.release_unadmitted(run, ctx);
+                let is_unwanted = arrival.may_be_skipped()
+                    && self.queues.get(&queue_id).is_some_and(|queue| queue.skips(arrival, ctx.now));
+
+                let skipped =
+                    if is_unwanted { run.count } else { start.saturating_sub(offset).min(run.count) };
+                if skipped > 0 {
+                    self.release_unadmitted(run.part(0, skipped), ctx);
+                }
+                if skipped == run.count {
                     continue;
                 }
 
-                let admitted = self.admit(queue_id, run, due, admission, ctx);
+                let admitted = skipped
+                    + self.admit(queue_id, run.part(skipped, run.count - skipped), due, admission, ctx);
                 if let Some(rest) = MessageRange::between(messages.start + admitted, messages.end()) {
                     refused.push(rest);
                     refusing.push(queue_id);

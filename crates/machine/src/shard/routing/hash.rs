@@ -3,6 +3,7 @@
 //! Each binding owns as many consecutive *buckets* as its weight, in the order in which the bindings were created. Jump
 //! consistent hashing (Lamping and Veach, <https://arxiv.org/abs/1406.2294>) maps a subject to a bucket.
 
+use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
 use super::messages::{Message, Messages};
@@ -89,17 +90,31 @@ impl Buckets {
         let mut bindings = Vec::new();
         for (id, selectors) in &topic.bindings {
             for (selector, binding) in selectors {
-                bindings.push((binding.number, weight(&selector.filter), Target::Queue(*id)));
+                bindings.push((
+                    binding.number,
+                    weight(&selector.filter),
+                    Target::Queue(*id),
+                    selector.filter.kind() == FilterKind::Exact,
+                ));
             }
         }
         for (id, selectors) in &topic.topic_bindings {
             for (selector, number) in selectors {
-                bindings.push((*number, weight(&selector.filter), Target::Topic(*id)));
+                bindings.push((
+                    *number,
+                    weight(&selector.filter),
+                    Target::Topic(*id),
+                    selector.filter.kind() == FilterKind::Exact,
+                ));
             }
         }
         bindings.sort_unstable();
 
-        let ends = bindings.into_iter().scan(0, |end, (_, weight, target)| {
+        // As in RabbitMQ, only the first binding with a weight counts for its destination.
+        let mut weighted = BTreeSet::new();
+        bindings.retain(|(_, _, target, has_weight)| !has_weight || weighted.insert(*target));
+
+        let ends = bindings.into_iter().scan(0, |end, (_, weight, target, _)| {
             *end += u64::from(weight);
             Some((*end, target))
         });

@@ -357,7 +357,10 @@ impl Topic {
         if config.retention_bytes.is_some_and(|max| bytes_since > max) || !config.has_retention() {
             return Some(Millis::new(0));
         }
-        config.retention_age.map(|age| block.timestamp.after(age))
+
+        // As in RabbitMQ, a reader of an idle stream still finds its last message.
+        let is_last = self.is_stream() && bytes_since == 0;
+        config.retention_age.filter(|_| !is_last).map(|age| block.timestamp.after(age))
     }
 
     /// The oldest settled block, and when it can be removed; 0 means immediately. `None` if there is none, or if it

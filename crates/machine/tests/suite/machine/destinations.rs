@@ -317,7 +317,10 @@ fn stream_keeps_its_limits_and_its_newest_messages_despite_a_stalled_reader() {
     }
 
     host.wait(3_600_000);
-    assert_eq!(host.driver.topic_view("amq.stream.s").messages, 0);
+    assert_eq!(host.driver.topic_view("amq.stream.s").messages, 50);
+
+    host.publish(1, MessageOptions::default(), BODY);
+    assert_eq!(host.driver.topic_view("amq.stream.s").messages, 1);
 }
 
 #[test]

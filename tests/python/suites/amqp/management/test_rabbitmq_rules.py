@@ -56,3 +56,49 @@ def test_connection_shows_the_properties_of_its_client(admin, channel):
     properties = admin.get("vhosts/rules/connections")[0]["client_properties"]
 
     assert properties["product"] == "Pika Python Client Library"
+
+
+def read_stream(channel, queue, offset):
+    bodies = []
+    channel.basic_qos(prefetch_count=10)
+    channel.basic_consume(queue, lambda *delivery: bodies.append(delivery[-1]), arguments={"x-stream-offset": offset})
+    return bodies
+
+
+def wait_for_bodies(channel, bodies, expected):
+    def check():
+        channel.connection.process_data_events()
+        assert bodies == expected
+
+    eventually(check)
+
+
+def test_reader_waits_for_an_offset_that_is_not_published_yet(channel, queue):
+    channel.queue_declare(queue, durable=True, arguments={"x-queue-type": "stream"})
+    bodies = read_stream(channel, queue, 2)
+
+    together = channel.connection.channel()
+    together.tx_select()
+    publish_numbers(together, "", queue, 4)
+    together.tx_commit()
+
+    wait_for_bodies(channel, bodies, [b"2", b"3"])
+
+
+def test_idle_stream_keeps_its_last_message(channel, queue):
+    channel.queue_declare(queue, durable=True, arguments={"x-queue-type": "stream", "x-max-age": "1s"})
+    publish_numbers(channel, "", queue, 3)
+
+    channel.connection.sleep(2)
+    wait_for_bodies(channel, read_stream(channel, queue, "last"), [b"2"])
+
+
+def test_second_binding_to_a_hash_exchange_adds_no_weight(channel, queue):
+    channel.exchange_declare(queue, "x-consistent-hash")
+    for name, weight in [(queue, "1"), (f"{queue}-other", "1"), (queue, "10000")]:
+        channel.queue_declare(name)
+        channel.queue_bind(name, queue, weight)
+
+    for key in range(20):
+        channel.basic_publish(queue, str(key), b"")
+    assert length(channel, queue) < 20
