@@ -62,7 +62,8 @@ async fn names_without_a_permission_are_hidden() -> Result<()> {
 
     let moving_to =
         |topic: &str| v1::QueueConfig { dead_letter_topic: topic.to_owned(), ..Default::default() };
-    let dead_letters = Some(v1::DeadLetterLimits { messages_max: Some(1), ..Default::default() });
+    let dead_letters =
+        Some(v1::DeadLetterLimits { messages_max: Some(1), keeps_all: true, ..Default::default() });
     let limited = v1::QueueConfig { dead_letters, ..Default::default() };
     admin.create_queue("own.work", moving_to("secret.topic"), &[("secret.topic", "#")]).await?;
     admin.create_queue("secret.moving", moving_to("own.failed"), &[("own.topic", "#")]).await?;

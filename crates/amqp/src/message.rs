@@ -104,6 +104,7 @@ pub fn properties_with_deaths(stored: &Bytes, deaths: &[Death], frame_max: usize
 }
 
 const DELIVERY_COUNT: &str = "x-delivery-count";
+const ACQUIRED_COUNT: &str = "x-acquired-count";
 
 /// A header that the type of the queue adds: the offset in a stream, or the number of earlier deliveries by a quorum queue.
 #[derive(Clone, Copy)]
@@ -118,14 +119,14 @@ pub(crate) struct StoredMessage<'a> {
     view: MessageView<'a>,
     /// Newest first. Empty unless the message is a dead letter.
     deaths: &'a [Death],
-    counter: Option<Counter>,
+    counters: [Option<Counter>; 2],
 }
 
 impl<'a> StoredMessage<'a> {
     /// Fails only if the node has a fault, because messages are validated before they are stored.
     pub(crate) fn parse(bytes: &'a Bytes) -> Result<Self, Exception> {
         let view = MessageView::parse(bytes).map_err(|error| ReplyCode::InternalError.because(error))?;
-        Ok(Self { bytes, view, deaths: &[], counter: None })
+        Ok(Self { bytes, view, deaths: &[], counters: [None; 2] })
     }
 
     /// Parses the message with this index in `deliveries`.
@@ -135,9 +136,11 @@ impl<'a> StoredMessage<'a> {
             .map(|first| Counter { name: STREAM_OFFSET, value: first + index as u64 });
         let count =
             deliveries.delivery_count.map(|count| Counter { name: DELIVERY_COUNT, value: count.into() });
-        let counter = offset.or(count);
+        let acquired = count
+            .map(|_| Counter { name: ACQUIRED_COUNT, value: deliveries.attempt.saturating_sub(1).into() });
+        let counters = [offset.or(count), acquired];
 
-        Ok(Self { deaths: &deliveries.deaths, counter, ..Self::parse(&deliveries.messages[index])? })
+        Ok(Self { deaths: &deliveries.deaths, counters, ..Self::parse(&deliveries.messages[index])? })
     }
 
     /// Whether the properties are built only from the fields of a gRPC message.
@@ -192,16 +195,16 @@ impl<'a> StoredMessage<'a> {
 
         // Searching the bytes is faster than decoding the headers of every message.
         let may_have_bcc = published.windows(BCC.len()).any(|bytes| bytes == BCC.as_bytes());
-        if self.deaths.is_empty() && self.counter.is_none() && !may_have_bcc {
+        if self.deaths.is_empty() && self.counters.iter().all(Option::is_none) && !may_have_bcc {
             return published;
         }
         let Ok(properties) = Properties::decode(published) else { return published };
 
-        // A client would drop its connection after an oversized frame. So leave out the oldest deaths, and then the counter.
-        let additions = (0..=self.deaths.len()).rev().map(|count| (&self.deaths[..count], self.counter));
-        for (deaths, counter) in additions.chain([(&[][..], None)]) {
+        // A client would drop its connection after an oversized frame. So leave out the oldest deaths, and then the counters.
+        let additions = (0..=self.deaths.len()).rev().map(|count| (&self.deaths[..count], self.counters));
+        for (deaths, counters) in additions.chain([(&[][..], [None; 2])]) {
             amended.clear();
-            self.amend(properties, deaths, counter, amended);
+            self.amend(properties, deaths, counters, amended);
 
             if amended.len() + HEADER_FRAME_OVERHEAD_BYTES <= frame_max {
                 break;
@@ -216,14 +219,14 @@ impl<'a> StoredMessage<'a> {
         &self,
         published: Properties<'_>,
         deaths: &[Death],
-        counter: Option<Counter>,
+        counters: [Option<Counter>; 2],
         encoded: &mut BytesMut,
     ) {
         let is_dead_letter = !self.deaths.is_empty();
         let is_removed = |name: &[u8]| {
             name == BCC.as_bytes()
                 || (is_dead_letter && is_death_header(name))
-                || self.counter.is_some_and(|counter| name == counter.name.as_bytes())
+                || self.counters.iter().flatten().any(|counter| name == counter.name.as_bytes())
         };
 
         let mut headers = TableBuilder::default();
@@ -236,7 +239,7 @@ impl<'a> StoredMessage<'a> {
                 &mut headers,
             );
         }
-        if let Some(Counter { name, value }) = counter {
+        for Counter { name, value } in counters.into_iter().flatten() {
             headers.push(name, Value::Integer(value.cast_signed()));
         }
 

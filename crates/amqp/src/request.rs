@@ -268,6 +268,8 @@ pub struct AttachedConsumer {
     pub stream_reader: Option<QueueName>,
     /// Whether redelivered messages get a [count](Deliveries::delivery_count).
     pub counts_deliveries: bool,
+    /// Whether the queue has a [`quorate_machine::RetryType`].
+    pub has_retry_type: bool,
     /// The highest priority of a classic queue. 0 for all other queues.
     pub priority_max: u8,
 }

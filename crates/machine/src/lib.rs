@@ -47,7 +47,7 @@ pub use source_entry::SourceEntry;
 
 pub use config::annotations::{AnnotationChange, Annotations};
 pub use config::backlog::{BacklogLimit, WhenFull};
-pub use config::backoff::Backoff;
+pub use config::backoff::{Backoff, RetryType};
 pub use config::lifetime::{Lifetime, Owner};
 pub use config::link::{Link, LinkChange, LinkId, LinkKey, LinkKind, LinkPause, Links};
 pub use config::namespace::{

@@ -42,10 +42,9 @@ pub(crate) struct QueueTotals {
 
 impl QueueTotals {
     pub(crate) fn add(&mut self, request: &ApiRequest<'_>, host: &VirtualHost, queue: &Queue<'_>) {
-        let MessageCounters { routed, ready, leased, acked, redelivered, .. } = queue.counters;
-        let delivered = queue.counters.delivered();
+        let MessageCounters { routed, ready, leased, acked, delivered, redelivered, .. } = queue.counters;
         // The unacked messages of a stream are among its ready ones.
-        let held = if queue.entry.is_some() { queue.counters.held() } else { ready };
+        let held = queue.entry.map_or(ready, |entry| queue.counters.messages(entry.unmoved));
         let totals = [held, ready, leased, routed, delivered, delivered, acked, redelivered];
 
         let mut counters =
@@ -134,6 +133,7 @@ impl<'a> Queue<'a> {
         json["state"] =
             if self.entry.is_some_and(|entry| entry.is_paused) { "paused" } else { "running" }.into();
         json["messages_dlx"] = self.entry.map_or(0, |entry| entry.unmoved).into();
+        json["messages_dead"] = self.entry.map_or(0, |entry| self.counters.dead - entry.unmoved).into();
         json["exclusive"] = lifetime.owner.is_some().into();
         json["consumers"] = self.consumers.into();
         if let Some(attempts) = config.and_then(|config| config.effective().max_attempts) {

@@ -20,7 +20,7 @@ pub struct Limits {
     pub topics_max: u32,
     /// Maximum queues in a shard. Every shard has all queues of its namespace. Default 100,000.
     pub queues_max: u32,
-    /// Maximum bindings of a queue. Also limits the forwarding bindings from one topic, and those to one topic.
+    /// Maximum bindings that one operation adds. Also limits the filters of an MQTT session.
     /// Default 10,000.
     pub bindings_max: u32,
     /// Maximum marks (saved points to seek to) of a queue. Default 100.

@@ -228,6 +228,7 @@ impl VirtualHost {
                     .queue_annotations(queue.as_str())
                     .and_then(|annotations| QueueDeclaration::ack_timeout(config.queue_type, annotations)),
                 counts_deliveries: config.queue_type == QueueType::Quorum,
+                has_retry_type: config.retry_type.is_some(),
                 priority_max: if config.queue_type == QueueType::Classic { config.priority_max } else { 0 },
                 stream_reader: None,
             })

@@ -1,9 +1,12 @@
 //! Describes the annotations of an exchange or a queue for people.
 
+use super::argument_reader::ArgumentReader;
 use super::arguments::{ARGUMENTS_KEY, DURABLE_KEY};
 use super::exchange::TYPE_KEY;
 use super::policy_effect::POLICY_KEY;
-use super::{Arguments, EffectivePolicy};
+use super::queue_arguments::has_ineffective_strategy;
+use super::{Arguments, EffectivePolicy, Resource};
+use crate::codec::TableBuilder;
 use quorate_machine::Annotations;
 use serde_json::{Map, Value as Json};
 use std::collections::BTreeMap;
@@ -30,6 +33,16 @@ pub fn label_annotations(annotations: &BTreeMap<String, String>) -> Vec<(&'stati
         }
     }
 
+    let arguments = TableBuilder::from_json(&Arguments::in_effect(&stored).0);
+    if has_ineffective_strategy(ArgumentReader {
+        table: arguments.table(),
+        resource: Resource::queue("", ""),
+    }) {
+        lines.push((
+            "No effect",
+            "at-least-once needs a dead-letter exchange and the overflow reject-publish".to_owned(),
+        ));
+    }
     lines
 }
 

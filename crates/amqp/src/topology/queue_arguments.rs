@@ -6,7 +6,7 @@ use super::exchange::{DEDUPLICATION_WINDOW, parse_cache_size};
 use super::names::exchange_of_topic;
 use crate::exception::Exception;
 use quorate_machine::{BacklogLimit, Backoff, DeadLetterLimits, Lifetime, QueueConfig, QueueKind, WhenFull};
-use quorate_machine::{QueuePolicy, QueueType};
+use quorate_machine::{QueuePolicy, QueueType, RetryType};
 use quorate_types::Subject;
 use serde_json::{Value as Json, json};
 use std::time::Duration;
@@ -68,6 +68,7 @@ pub(super) fn parse(arguments: ArgumentReader<'_>) -> Result<QueueConfig, Except
         lifetime: Lifetime { expires_after: arguments.duration(EXPIRES)?, ..Lifetime::default() },
         max_attempts: parse_max_attempts(arguments)?,
         backoff: parse_backoff(arguments)?,
+        retry_type: parse_retry_type(arguments)?,
         ttl: parse_ttl(arguments)?,
         backlog: parse_backlog_limit(arguments, has_dead_letters)?,
         dead_letter_subject: parse_dead_letter_subject(arguments)?,
@@ -114,6 +115,12 @@ pub(super) fn update(arguments: &mut Arguments, config: &QueueConfig) {
     }
 }
 
+/// Whether the arguments ask for `at-least-once` without the other arguments that it needs.
+pub(super) fn has_ineffective_strategy(arguments: ArgumentReader<'_>) -> bool {
+    arguments.string(DEAD_LETTER_STRATEGY) == Ok(Some(b"at-least-once"))
+        && is_at_least_once(arguments) == Ok(false)
+}
+
 /// Whether [`parse`] turns the declared value into the current one, although they differ.
 fn is_synonym(name: &str, declared: &Json, current: &Json) -> bool {
     match name {
@@ -142,7 +149,8 @@ pub(super) fn parse_policy(
         dead_letter_topic: own.exchange(DEAD_LETTER_EXCHANGE)?,
         dead_letter_subject: parse_dead_letter_subject(combined)?.filter(|_| sets(DEAD_LETTER_ROUTING_KEY)),
         dead_letter_at_least_once: is_at_least_once(combined)?,
-        keeps_dead_letters: parse_dead_letter_limits(combined)?.messages_max > 0,
+        keeps_dead_letters: parse_dead_letter_limits(combined)?.keeps_all,
+        retry_type: parse_retry_type(own)?,
         backoff: Some(parse_backoff(combined)?).filter(|_| sets(RETRY_TYPE)),
         message_id_window: own.duration(DEDUPLICATION_WINDOW)?,
     })
@@ -199,12 +207,18 @@ fn parse_max_attempts(arguments: ArgumentReader<'_>) -> Result<Option<u32>, Exce
     }))
 }
 
+fn parse_retry_type(arguments: ArgumentReader<'_>) -> Result<Option<RetryType>, Exception> {
+    arguments
+        .string(RETRY_TYPE)?
+        .map(RetryType::parse)
+        .transpose()
+        .map_err(|problem| arguments.invalid(RETRY_TYPE, problem))
+}
+
 /// Without these arguments, applications expect a requeued message again at once.
 fn parse_backoff(arguments: ArgumentReader<'_>) -> Result<Backoff, Exception> {
-    match arguments.string(RETRY_TYPE)? {
-        None | Some(b"disabled") => return Ok(Backoff::None),
-        Some(b"all" | b"failed" | b"returned") => {}
-        Some(_) => return Err(arguments.invalid(RETRY_TYPE, "expected disabled, all, failed or returned")),
+    if matches!(parse_retry_type(arguments)?, None | Some(RetryType::Disabled)) {
+        return Ok(Backoff::None);
     }
 
     let Some(step) = arguments.duration(RETRY_MIN)? else {
@@ -241,20 +255,26 @@ fn parse_dead_letter_subject(arguments: ArgumentReader<'_>) -> Result<Option<Sub
     Subject::parse(key).map(Some).map_err(|error| arguments.invalid(DEAD_LETTER_ROUTING_KEY, error))
 }
 
+/// As in RabbitMQ, the strategy needs `reject-publish`, because dead letters that wait can make the queue refuse publishes.
 fn is_at_least_once(arguments: ArgumentReader<'_>) -> Result<bool, Exception> {
     match arguments.string(DEAD_LETTER_STRATEGY)? {
         None | Some(b"at-most-once") => Ok(false),
-        Some(b"at-least-once") => Ok(arguments.string(DEAD_LETTER_EXCHANGE)?.is_some()),
+        Some(b"at-least-once") => Ok(arguments.string(DEAD_LETTER_EXCHANGE)?.is_some()
+            && parse_overflow(arguments)? == Some(WhenFull::RejectPublish)),
         Some(_) => Err(arguments.invalid(DEAD_LETTER_STRATEGY, "invalid_dlx_strategy")),
     }
 }
 
 /// Without these arguments, applications expect that a dead letter without a destination is deleted.
 fn parse_dead_letter_limits(arguments: ArgumentReader<'_>) -> Result<DeadLetterLimits, Exception> {
-    let keeps_dead_letters = arguments.flag(KEEP_DEAD_LETTERS)? == Some(true) || is_at_least_once(arguments)?;
+    let keeps_all = arguments.flag(KEEP_DEAD_LETTERS)? == Some(true);
 
-    let limits = DeadLetterLimits::default();
-    Ok(if keeps_dead_letters { limits } else { DeadLetterLimits { messages_max: 0, ..limits } })
+    let limits = DeadLetterLimits { keeps_all, ..DeadLetterLimits::default() };
+    Ok(if keeps_all || is_at_least_once(arguments)? {
+        limits
+    } else {
+        DeadLetterLimits { messages_max: 0, ..limits }
+    })
 }
 
 #[cfg(test)]

@@ -136,9 +136,10 @@ impl QueueChurn {
 /// Adds the queues and streams that the management API lists.
 fn add_queues(table: &mut QueueTable, virtual_host: &Arc<str>, shard: &Shard, needs_ages: bool) {
     for queue in shard.queue_lengths() {
-        let has_age = needs_ages && queue.counters.held() > 0;
+        let messages = queue.counters.messages(queue.unmoved);
+        let has_age = needs_ages && messages > 0;
         let figures = QueueFigures {
-            messages: queue.counters.held(),
+            messages,
             ready: queue.counters.ready,
             unacked: queue.counters.leased,
             consumers: queue.consumers as u64,

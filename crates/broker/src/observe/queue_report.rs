@@ -56,7 +56,7 @@ impl AlertValues {
 /// Why a queue deserves its own series, the strongest reason first. These change rarely, so the series are stable.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Priority {
-    RefusesPublishes,
+    HasFullDeadLetters,
     HasDeadLetters,
     Behind,
     HasFailedMessages,
@@ -69,7 +69,7 @@ impl Priority {
         let values = AlertValues::of(queue);
 
         if values.has_full_dead_letters {
-            Self::RefusesPublishes
+            Self::HasFullDeadLetters
         } else if queue.health.dead_letters() > 0 {
             Self::HasDeadLetters
         } else if values.oldest_due.is_some_and(|due| due.after(BEHIND_AFTER) < now) {

@@ -68,6 +68,18 @@ impl QueueSettings {
         self.mark_changed("dead_letter_at_least_once")
     }
 
+    /// Sets whether the queue refuses publishes at its limit of dead letters, instead of dropping the oldest.
+    pub fn keep_dead_letters(&mut self, enabled: bool) -> &mut Self {
+        self.config.dead_letters.get_or_insert_default().keeps_all = enabled;
+        self.mark_changed("dead_letters.keeps_all")
+    }
+
+    /// Sets [`v1::QueueConfig::retry_type`].
+    pub fn retry_type(&mut self, name: Option<String>) -> &mut Self {
+        self.config.retry_type = name;
+        self.mark_changed("retry_type")
+    }
+
     /// Sets whether rejected messages are dropped instead of becoming dead letters.
     pub fn drop_rejected(&mut self, enabled: bool) -> &mut Self {
         self.config.drop_rejected = enabled;
@@ -265,6 +277,26 @@ const SETTINGS: &[Setting<QueueSettings>] = &[
         initial: "false",
         format: |config| Some(config.dead_letter_at_least_once.to_string()),
         parse: |settings, text| Ok(settings.dead_letter_at_least_once(parse_value(text)?)),
+    },
+    Setting {
+        option: "delayed-retry-type",
+        label: "Retry type",
+        summary: "Count and delay requeues as RabbitMQ 4.3 does",
+        details: "",
+        form: ValueForm::Choice(&["none", "disabled", "all", "failed", "returned"]),
+        initial: "none",
+        format: |config| config.retry_type.clone(),
+        parse: |settings, text| Ok(settings.retry_type(or_none(text, parse_value)?)),
+    },
+    Setting {
+        option: "keep-dead-letters",
+        label: "Keep all dead letters",
+        summary: "Refuse publishes instead of dropping the oldest dead letters",
+        details: "",
+        form: ValueForm::Boolean,
+        initial: "false",
+        format: |config| Some(config.dead_letters.unwrap_or_default().keeps_all.to_string()),
+        parse: |settings, text| Ok(settings.keep_dead_letters(parse_value(text)?)),
     },
     Setting {
         option: "drop-rejected",

@@ -110,6 +110,7 @@ mod tests {
                 age_ms: Some(1),
                 messages_max: Some(0),
                 bytes_max: Some(1 << 30),
+                keeps_all: true,
             }),
             backlog: Some(v1::BacklogLimit {
                 messages_max: Some(7),

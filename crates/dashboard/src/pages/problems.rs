@@ -80,7 +80,7 @@ fn text_for<'a>(viewer: &Viewer, problem: &'a v1::Problem, status: &v1::StatusRe
         |group: &v1::Group| group.dead_letters_full.iter().all(|name| viewer.sees(&group.namespace, name));
 
     if problem.code == "DEAD_LETTERS_FULL" && !status.groups.iter().all(is_visible) {
-        "the dead letters of a queue are at their limit, so publishes that reach it are refused"
+        "the dead letters of a queue are at their limit, so it drops the oldest or refuses publishes"
     } else {
         &problem.text
     }

@@ -11,9 +11,9 @@ use crate::op::Start;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Entity, Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
-use crate::shard::{Binding, Queue, RemovedBinding, STEPS_PER_BINDING, Shard, Topic};
+use crate::shard::{Binding, RemovedBinding, STEPS_PER_BINDING, Shard, Topic};
 use quorate_types::{QueueId, QueueName, Selector, TopicId, TopicName, simulation};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 impl Shard {
     /// Binds a queue to a topic, so that matching messages are routed to it, beginning at `start`. Skips
@@ -29,7 +29,7 @@ impl Shard {
         let id = self.queue_id(name)?;
         self.check_binding_cost(self.unbound_selectors(topic, name, selectors), ctx)?;
         if create_topic && self.find_topic(topic.as_str()).is_none() {
-            self.check_binding_to_new_topic(topic, id, selectors, start, ctx)?;
+            Self::check_binding_to_new_topic(topic, selectors, start, ctx)?;
         }
 
         let default = TopicConfig::default();
@@ -57,7 +57,7 @@ impl Shard {
             return Ok(Answer::Done);
         }
 
-        let count = check_binding_limit(state, new_selectors.len(), ctx)?;
+        let count = count_new_bindings(new_selectors.len(), ctx)?;
         if start != Start::Latest && existing.is_some() {
             return Err(OpError::AlreadyBound { queue: name.clone(), topic: topic.name.clone() });
         }
@@ -95,16 +95,12 @@ impl Shard {
 
     /// Makes the checks of [`Self::bind`] before the topic is created, so that a refused bind leaves no topic behind.
     fn check_binding_to_new_topic(
-        &self,
         topic: &TopicName,
-        id: QueueId,
         selectors: &[Selector],
         start: Start,
         ctx: &Context,
     ) -> Result<(), OpError> {
-        let Some(queue) = self.queues.get(&id).expected() else { return Ok(()) };
-
-        check_binding_limit(queue, selectors.iter().collect::<BTreeSet<_>>().len(), ctx)?;
+        count_new_bindings(selectors.iter().collect::<BTreeSet<_>>().len(), ctx)?;
 
         match start {
             Start::Offset(offset @ 1..) => {
@@ -196,13 +192,7 @@ impl Shard {
         );
 
         self.check_binding_cost(new_selectors.iter().copied(), ctx)?;
-        let max = ctx.limits.bindings_max;
-        let exceeds_limit = |count: usize| count + new_selectors.len() > max as usize;
-        let outgoing: usize = source.topic_bindings.values().map(BTreeMap::len).sum();
-        let incoming = self.count_bindings_to(target);
-        ctx.count_steps((outgoing + incoming) as u64);
-        refuse_if!(exceeds_limit(outgoing), Limit::BindingsFromTopic { topic: from.clone(), max });
-        refuse_if!(exceeds_limit(incoming), Limit::BindingsToTopic { topic: to.clone(), max });
+        count_new_bindings(new_selectors.len(), ctx)?;
 
         let Some(source) = self.topics.get_mut(&id).expected() else { return Ok(Answer::Done) };
         for selector in new_selectors {
@@ -213,13 +203,6 @@ impl Shard {
 
         self.update_sources(id, target);
         Ok(Answer::Done)
-    }
-
-    /// Counts the bindings from other topics to this one.
-    fn count_bindings_to(&self, target: TopicId) -> usize {
-        let sources = self.topics.get(&target).into_iter().flat_map(|topic| &topic.sources);
-        let selectors = sources.filter_map(|source| self.topics.get(source)?.topic_bindings.get(&target));
-        selectors.map(BTreeMap::len).sum()
     }
 
     /// Removes a binding between two topics. Messages that were already forwarded stay in the target.
@@ -274,16 +257,11 @@ fn compares_headers(selectors: &[Selector]) -> bool {
     selectors.iter().any(|selector| selector.headers.is_some())
 }
 
-/// Checks that a queue has room for `count` more bindings, and returns that number.
-fn check_binding_limit(queue: &Queue, count: usize, ctx: &Context) -> Result<u32, OpError> {
-    let count = u32::try_from(count).unwrap_or(u32::MAX);
+/// Limits the work of one operation. The total is limited by the namespace's share of memory.
+fn count_new_bindings(count: usize, ctx: &Context) -> Result<u32, Limit> {
     let max = ctx.limits.bindings_max;
 
-    refuse_if!(
-        count > max.saturating_sub(queue.binding_count),
-        Limit::Bindings { queue: queue.name.clone(), max }
-    );
-    Ok(count)
+    u32::try_from(count).ok().filter(|count| *count <= max).ok_or(Limit::Bindings { max })
 }
 
 /// The offset at which a new binding or a seek starts.

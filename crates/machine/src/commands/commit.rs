@@ -172,10 +172,7 @@ impl Shard {
                         let queue = pending.name.clone();
                         return Err(OpError::CommitOutOfKeyOrder { queue, position });
                     }
-                } else if verdict == Verdict::Release
-                    || (verdict.requeues_message()
-                        && !queue.config.is_last_attempt(lease.label.attempts_used(attempt)))
-                {
+                } else if queue.config.requeues(verdict, lease.label.attempts_used(attempt)) {
                     first_requeued.insert(key, position);
                 }
             }

@@ -162,8 +162,9 @@ impl Shard {
             return Err(OpError::WrongOwner(name.clone()));
         }
         let unmoved = if queue.must_move_dead_letters() { queue.dead_letters.unmoved() } else { 0 };
-        if conditions.if_empty && messages + unmoved > 0 {
-            let messages = messages + unmoved;
+        let dead_letters = unmoved + queue.counters.dead - queue.dead_letters.unmoved();
+        if conditions.if_empty && messages + dead_letters > 0 {
+            let messages = messages + dead_letters;
             return Err(OpError::QueueNotEmpty { queue: name.clone(), messages });
         }
         if conditions.if_unused && consumers > 0 {
@@ -176,8 +177,7 @@ impl Shard {
 
     /// Changes some settings of a queue while it is in use.
     ///
-    /// Existing leases and delays keep their deadlines. Dead letters that exceed a lowered message or byte limit are
-    /// retained.
+    /// Existing leases and delays keep their deadlines.
     pub(crate) fn configure_queue(
         &mut self,
         name: &QueueName,
@@ -199,15 +199,12 @@ impl Shard {
         ctx.count_steps(u64::from(queue.binding_count));
 
         let annotations = self.annotations.changed(Annotated::Queue(id), annotation_changes, &ctx.limits)?;
-        let mut deletion = self.beyond_backlog_limit(queue, &config.backlog, ctx)?;
-        if config.dead_letters.age < queue.config.dead_letters.age {
-            let (now, age) = (ctx.now, config.dead_letters.age);
-            let runs = queue.dead_letters.runs().map(|(_, dead_run)| dead_run);
-            for dead_run in runs.take_while(|dead_run| dead_run.dead_lettered_at.after(age) <= now) {
-                ctx.count_steps(1);
-                deletion.add(dead_run.run.count, dead_run.bytes);
-            }
+        let mut deletion = self.beyond_backlog_limit(queue, &config.backlog, ctx);
+        if config.dead_letters != queue.config.dead_letters {
+            ctx.count_steps(queue.dead_letters.run_count() as u64);
+            queue.dead_letters.count_beyond(&config.dead_letters, ctx.now, &mut deletion);
         }
+
         // A shorter expiry removes no message at once, but later deletes a queue that has no consumer.
         let expiry = |config: &QueueConfig| config.lifetime.expires_after.unwrap_or(Duration::MAX);
         if queue.consumers.is_empty() && expiry(&config) < expiry(&queue.config) {
@@ -225,39 +222,41 @@ impl Shard {
     /// Counts the oldest messages that a new backlog limit would remove from the queue. The stored size stands for the payload of
     /// a message that was not measured.
     ///
-    /// Refuses a limit if that is too much work for one entry.
-    fn beyond_backlog_limit(
-        &self,
-        queue: &Queue,
-        limit: &BacklogLimit,
-        ctx: &mut Context,
-    ) -> Result<Deletion, OpError> {
+    /// If that is too much work for one entry, the number of messages is an upper bound.
+    fn beyond_backlog_limit(&self, queue: &Queue, limit: &BacklogLimit, ctx: &mut Context) -> Deletion {
         let mut deletion = Deletion::default();
         if !limit.evicts_oldest() || *limit == queue.config.backlog {
-            return Ok(deletion);
+            return deletion;
         }
 
-        let mut count_block = || {
-            ctx.count_steps(STEPS_PER_BLOCK);
-            if ctx.steps_left() > 0 { Ok(()) } else { Err(Limit::BacklogChange(queue.name.clone())) }
-        };
         let mut messages = queue.backlog() - if limit.excludes_leased { queue.counters.leased } else { 0 };
+        let staying = limit.messages_max.filter(|_| !limit.tracks_bytes()).unwrap_or(0);
+        let upper_bound = messages.saturating_sub(staying);
+
         let mut bytes = 0;
         for (part, size) in self.counted_parts(queue, *limit).take_while(|_| limit.tracks_bytes()) {
-            count_block()?;
             bytes += part.count * size;
+
+            ctx.count_steps(STEPS_PER_BLOCK);
+            if ctx.steps_left() == 0 {
+                return Deletion { messages: upper_bound, bytes };
+            }
         }
 
         for (part, size) in self.counted_parts(queue, *limit) {
             let Some((excess_messages, excess_bytes)) = limit.exceeded_by(messages, bytes) else { break };
-            count_block()?;
+
+            ctx.count_steps(STEPS_PER_BLOCK);
+            if ctx.steps_left() == 0 {
+                return Deletion { messages: upper_bound, ..deletion };
+            }
 
             let count = part.count.min(excess_messages.max(messages_for_bytes(size, excess_bytes)));
             deletion.add(count, part.block.byte_share(part.skipped, count));
             messages -= count;
             bytes = bytes.saturating_sub(count * size);
         }
-        Ok(deletion)
+        deletion
     }
 
     /// Splits the messages that count towards a limit by block. Each part comes with the size of one of its messages.

@@ -165,7 +165,7 @@ impl Shard {
         match settlement.verdict {
             Verdict::Ack => self.finish_messages(queue_id, &lease, Outcome::Acked, ctx),
             // The messages stay in their stream, and the consumer reads on.
-            Verdict::Nack if self.is_stream_reader(queue_id) => {
+            Verdict::Nack | Verdict::Return if self.is_stream_reader(queue_id) => {
                 self.finish_messages(queue_id, &lease, Outcome::Acked, ctx)
             }
             Verdict::Nack if simulation::bug_enabled("treat a nack as an ack") => {
@@ -176,6 +176,9 @@ impl Shard {
             Verdict::Nack => {
                 let reason = LeaseEndReason::Nacked { delay: None, failure };
                 self.requeue(location, &lease, lease.count, reason, ctx);
+            }
+            Verdict::Return => {
+                self.requeue(location, &lease, lease.count, LeaseEndReason::Returned { failure }, ctx)
             }
             Verdict::NackAfter { delay_ms } => {
                 let delay = Some(Duration::from_millis(u64::from(delay_ms)));

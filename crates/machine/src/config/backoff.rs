@@ -31,6 +31,52 @@ pub enum Backoff {
     },
 }
 
+/// The requeues that wait for the backoff in RabbitMQ 4.3 (<https://www.rabbitmq.com/docs/4.3/quorum-queues#delayed-retry>).
+///
+/// A message has *failed* if it was nacked, or if its consumer has left. It was only *returned* after [`crate::Verdict::Return`],
+/// a timeout, or the failure of a node. A return does not count as an attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RetryType {
+    /// No message waits.
+    Disabled,
+    /// Every message waits.
+    All,
+    /// Only failed messages wait.
+    Failed,
+    /// Only returned messages wait.
+    Returned,
+}
+
+impl RetryType {
+    /// Every type.
+    pub const ALL: [Self; 4] = [Self::Disabled, Self::All, Self::Failed, Self::Returned];
+
+    /// The value of `delayed-retry-type`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Disabled => "disabled",
+            Self::All => "all",
+            Self::Failed => "failed",
+            Self::Returned => "returned",
+        }
+    }
+
+    /// The inverse of [`Self::name`].
+    ///
+    /// # Errors
+    /// A text that lists the names.
+    pub fn parse(name: &[u8]) -> Result<Self, &'static str> {
+        Self::ALL
+            .into_iter()
+            .find(|one| one.name().as_bytes() == name)
+            .ok_or("expected disabled, all, failed or returned")
+    }
+
+    pub(crate) fn delays(self, has_failed: bool) -> bool {
+        self == Self::All || self == if has_failed { Self::Failed } else { Self::Returned }
+    }
+}
+
 impl Default for Backoff {
     /// A short failure delays a message only briefly. A message that always fails is soon tried only once a minute.
     fn default() -> Self {

@@ -12,9 +12,9 @@ pub(crate) mod queue_type;
 pub(crate) mod settings;
 
 use crate::op_error::{InvalidSetting, refuse_if};
-use crate::{QueuePolicy, QueueType, TopicPolicy};
+use crate::{QueuePolicy, QueueType, TopicPolicy, Verdict};
 use backlog::BacklogLimit;
-use backoff::Backoff;
+use backoff::{Backoff, RetryType};
 pub use hash_input::{HashInput, InvalidHashInput};
 use lifetime::Lifetime;
 use quorate_types::{Millis, Subject, TopicName};
@@ -114,6 +114,8 @@ pub struct QueueConfig {
     pub isolate_last_attempt: bool,
     /// The delay before a message is redelivered after a lease timeout, or a nack without its own delay.
     pub backoff: Backoff,
+    /// If set, the rules of RabbitMQ 4.3 decide which requeues count as attempts, and which wait for the backoff.
+    pub retry_type: Option<RetryType>,
     /// The topic that receives dead letters: messages that were rejected or have used up their attempts, and if so
     /// configured, messages that expired or overflowed the backlog.
     ///
@@ -164,6 +166,7 @@ impl Default for QueueConfig {
             max_attempts: None,
             isolate_last_attempt: true,
             backoff: Backoff::default(),
+            retry_type: None,
             dead_letter_topic: None,
             dead_letter_subject: None,
             ttl: None,
@@ -185,8 +188,8 @@ impl Default for QueueConfig {
 
 /// How many dead letters stay in a queue, and for how long.
 ///
-/// Reaching a size limit drops nothing: the queue keeps further dead letters too, and refuses publishes. Dead letters
-/// that are on their way to the dead-letter topic do not count.
+/// Beyond a size limit, the oldest are dropped. A dead letter that awaits its move to the dead-letter topic is never dropped:
+/// if those alone reach a limit, the queue refuses publishes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLetterLimits {
     /// A dead letter is dropped after this time. At least 1 ms.
@@ -195,13 +198,20 @@ pub struct DeadLetterLimits {
     pub messages_max: u64,
     /// Maximum total size, at least 1. The message that reaches the limit is retained even if it exceeds the limit.
     pub bytes_max: u64,
+    /// Whether the queue refuses publishes at a size limit, and drops no dead letter before its age.
+    pub keeps_all: bool,
 }
 
 impl Default for DeadLetterLimits {
     /// A week gives an operator time to investigate. 100,000 dead letters that all died at different times need about
     /// 20 MB of memory on each node, and up to 30 MB more for their failure texts.
     fn default() -> Self {
-        Self { age: Duration::from_secs(7 * 24 * 60 * 60), messages_max: 100_000, bytes_max: 1 << 30 }
+        Self {
+            age: Duration::from_secs(7 * 24 * 60 * 60),
+            messages_max: 100_000,
+            bytes_max: 1 << 30,
+            keeps_all: false,
+        }
     }
 }
 
@@ -235,6 +245,23 @@ impl QueueConfig {
     /// Whether `attempt` is the last delivery attempt that a message is allowed.
     pub(crate) fn is_last_attempt(&self, attempt: u32) -> bool {
         self.max_attempts.is_some_and(|max| attempt >= max)
+    }
+
+    /// Whether a message stays in the queue after this verdict in this attempt.
+    pub(crate) fn requeues(&self, verdict: Verdict, attempt: u32) -> bool {
+        let is_free =
+            verdict == Verdict::Release || (verdict == Verdict::Return && self.retry_type.is_some());
+
+        is_free || (verdict.requeues_message() && !self.is_last_attempt(attempt))
+    }
+
+    /// Whether a nacked message goes to the end, as in a quorum queue of RabbitMQ 4.2 that has no delivery limit. It could
+    /// otherwise block the queue forever.
+    pub(crate) fn requeues_at_end(&self) -> bool {
+        self.queue_type == QueueType::Quorum
+            && self.max_attempts.is_none()
+            && self.retry_type.is_none()
+            && !self.kind.has_sticky_keys()
     }
 
     /// Whether a message that has had this many attempts must be delivered alone.

@@ -8,7 +8,9 @@ use std::time::Duration;
 use quorate_types::{Subject, TopicName};
 use serde::{Deserialize, Serialize};
 
-use crate::{BacklogLimit, Backoff, DeadLetterLimits, QueueConfig, QueueType, TopicConfig, WhenFull};
+use crate::{
+    BacklogLimit, Backoff, DeadLetterLimits, QueueConfig, QueueType, RetryType, TopicConfig, WhenFull,
+};
 
 /// The first delivery, and RabbitMQ's default limit of 20 redeliveries.
 const QUORUM_ATTEMPTS_DEFAULT: u32 = 21;
@@ -35,10 +37,12 @@ pub struct QueuePolicy {
     pub dead_letter_subject: Option<Subject>,
     /// See [`QueueConfig::dead_letter_at_least_once`].
     pub dead_letter_at_least_once: bool,
-    /// Whether the queue keeps dead letters, within the default limits.
+    /// See [`DeadLetterLimits::keeps_all`]. A queue without room for dead letters gets the default limits.
     pub keeps_dead_letters: bool,
     /// See [`QueueConfig::backoff`].
     pub backoff: Option<Backoff>,
+    /// See [`QueueConfig::retry_type`].
+    pub retry_type: Option<RetryType>,
     /// See [`QueueConfig::message_id_window`].
     pub message_id_window: Option<Duration>,
 }
@@ -85,6 +89,7 @@ impl QueueConfig {
             config.max_attempts = lower(config.max_attempts, policy.max_attempts);
             config.lifetime.expires_after = lower(config.lifetime.expires_after, policy.expires_after);
             config.ttl = lower(config.ttl, policy.ttl);
+            config.retry_type = config.retry_type.or(policy.retry_type);
             config.message_id_window = config.message_id_window.or(policy.message_id_window);
             if [Backoff::None, Backoff::default()].contains(&config.backoff) {
                 config.backoff = policy.backoff.unwrap_or(config.backoff);
@@ -117,7 +122,10 @@ impl QueueConfig {
         }
         self.dead_letter_at_least_once |= policy.dead_letter_at_least_once;
 
-        if policy.keeps_dead_letters && self.dead_letters.messages_max == 0 {
+        self.dead_letters.keeps_all |= policy.keeps_dead_letters;
+
+        let needs_room = policy.keeps_dead_letters || policy.dead_letter_at_least_once;
+        if needs_room && self.dead_letters.messages_max == 0 {
             self.dead_letters.messages_max = DeadLetterLimits::default().messages_max;
         }
         self.dead_letter_expired |= adds_topic || policy.keeps_dead_letters;

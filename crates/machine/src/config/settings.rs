@@ -3,7 +3,7 @@
 //! An operation names only the settings that change, so that concurrent changes of different settings do not undo each other.
 
 use super::backlog::WhenFull;
-use super::backoff::Backoff;
+use super::backoff::{Backoff, RetryType};
 use crate::config::{QueueConfig, TopicConfig};
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Entity, OpError};
@@ -124,6 +124,10 @@ settings! {
     MessageIdsMax(Option<u32>) => message_ids_max,
     /// Sets [`QueueConfig::policy`].
     Policy(Option<Box<QueuePolicy>>) => policy,
+    /// Sets [`crate::DeadLetterLimits::keeps_all`].
+    KeepDeadLetters(bool) => dead_letters.keeps_all,
+    /// Sets [`QueueConfig::retry_type`].
+    RetryType(Option<RetryType>) => retry_type,
 }
 
 /// How a change of settings treats messages that the new settings no longer retain.

@@ -238,6 +238,7 @@ fn queue_rows() -> Vec<Example> {
             dropped: 4,
             purged: 90,
             redelivered: 7,
+            delivered: 308,
             ..MessageCounters::default()
         };
         (queue.next_position, queue.deleting, queue.purge_below) = (1_000, true, 5);

@@ -103,7 +103,9 @@ pub(super) fn queue_config() -> QueueConfig {
             age: Duration::from_secs(86_400),
             messages_max: 1_000,
             bytes_max: 1 << 20,
+            keeps_all: true,
         },
+        retry_type: Some(crate::RetryType::Returned),
         dead_letter_expired: true,
         backlog: BacklogLimit {
             messages_max: Some(1_000),
@@ -441,6 +443,7 @@ fn nested_values() -> Vec<Example> {
         Verdict::NackAfter { delay_ms: 300 },
         Verdict::Extend,
         Verdict::Release,
+        Verdict::Return,
     ];
     let backoffs = [
         Backoff::None,

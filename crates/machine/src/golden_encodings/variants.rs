@@ -85,7 +85,7 @@ variants! {
     "origin" Origin { Session Unnumbered }
     "start" Start { Latest Offset Time }
     "seek" SeekTo { Start Mark }
-    "verdict" Verdict { Ack Nack Reject NackAfter Extend Release }
+    "verdict" Verdict { Ack Nack Reject NackAfter Extend Release Return }
     "dead_letter_source" DeadLetterSource { Retained Queued }
     "dead_letter_action" DeadLetterAction { Redrive Discard }
     "holding" Holding { One Isolated Several }
@@ -102,7 +102,7 @@ variants! {
     "queue_setting" QueueSetting {
         LeaseTimeout MaxAttempts IsolateLastAttempt Backoff DeadLetterTopic DeadLetterExpired DeadLetterAge DeadLetterMessagesMax DeadLetterBytesMax
         BacklogMessagesMax BacklogBytesMax WhenFull DeleteWhenUnused ExpiresAfter DeadLetterSubject Ttl BacklogExcludesLeased
-        DeadLetterAtLeastOnce DropRejected MessageIdWindow MessageIdsMax Policy
+        DeadLetterAtLeastOnce DropRejected MessageIdWindow MessageIdsMax Policy KeepDeadLetters RetryType
     }
     "backoff" Backoff { None Fixed Linear Exponential }
     "when_full" WhenFull { RejectPublish DropOldest DeadLetterOldest DeadLetterNewest }

@@ -23,27 +23,22 @@ pub struct MessageCounters {
     /// Messages that were moved to a dead-letter topic.
     pub dead_lettered: u64,
     /// Messages that failed or overflowed the backlog without becoming dead letters, and dead letters that exceeded
-    /// their maximum age.
+    /// their limits.
     pub dropped: u64,
     /// Messages that were removed by a purge, a seek or a cancel, discarded, or deleted with their topic.
     pub purged: u64,
     /// Deliveries that counted as an attempt and ended with the message being requeued. Not a state, so
     /// [`Self::is_conserved`] ignores it.
     pub redelivered: u64,
+    /// All messages that were ever leased, once for each lease. Not a state either.
+    pub delivered: u64,
 }
 
 impl MessageCounters {
-    /// Number of deliveries that are in progress, were acked, or led to a redelivery.
-    ///
-    /// It omits a delivery that ends in a dead letter, a release or a purge, because the counters cannot distinguish such
-    /// messages from messages that were never delivered. It therefore decreases when a lease ends in one of these ways.
-    pub fn delivered(&self) -> u64 {
-        self.leased + self.acked + self.redelivered
-    }
-
-    /// Number of messages that the queue still holds, including its dead letters.
-    pub fn held(&self) -> u64 {
-        self.ready + self.leased + self.delayed + self.dead
+    /// RabbitMQ's figure `messages`, for a queue with this many dead letters that await their move. The other dead letters are no
+    /// work for a consumer, and would keep an autoscaler from reaching zero.
+    pub fn messages(&self, unmoved: u64) -> u64 {
+        self.ready + self.leased + self.delayed + unmoved
     }
 
     /// Whether the counts of all states add up to `routed`.

@@ -65,6 +65,7 @@ enum EncodedVerdict {
     NackAfter { delay_ms: u32 },
     Extend,
     Release,
+    Return,
     WithFailure(Verdict, FailureText),
 }
 
@@ -77,6 +78,7 @@ impl From<Settlement> for EncodedSettlement {
             (Verdict::NackAfter { delay_ms }, None) => EncodedVerdict::NackAfter { delay_ms },
             (Verdict::Extend, None) => EncodedVerdict::Extend,
             (Verdict::Release, None) => EncodedVerdict::Release,
+            (Verdict::Return, None) => EncodedVerdict::Return,
             (verdict, Some(failure)) => EncodedVerdict::WithFailure(verdict, failure),
         };
 
@@ -93,6 +95,7 @@ impl From<EncodedSettlement> for Settlement {
             EncodedVerdict::NackAfter { delay_ms } => (Verdict::NackAfter { delay_ms }, None),
             EncodedVerdict::Extend => (Verdict::Extend, None),
             EncodedVerdict::Release => (Verdict::Release, None),
+            EncodedVerdict::Return => (Verdict::Return, None),
             EncodedVerdict::WithFailure(verdict, failure) => (verdict, Some(failure)),
         };
 
@@ -121,11 +124,13 @@ pub enum Verdict {
     /// No application has seen the message. It is ready again immediately, at its old position, and the attempt does
     /// not count.
     Release,
+    /// AMQP's `basic.nack`. Like `Nack`, but no failure in a queue that has a [`crate::RetryType`].
+    Return,
 }
 
 impl Verdict {
     /// Whether the consumer asks for the message to be delivered again.
     pub(crate) fn requeues_message(self) -> bool {
-        matches!(self, Self::Nack | Self::NackAfter { .. } | Self::Release)
+        matches!(self, Self::Nack | Self::NackAfter { .. } | Self::Release | Self::Return)
     }
 }

@@ -52,12 +52,8 @@ pub enum Limit {
     Consumers { queue: QueueName, max: u32 },
     #[error("queue {queue} has reached its limit of {max} marks: delete unused marks")]
     Marks { queue: QueueName, max: u32 },
-    #[error("queue {queue} would have more than {max} bindings: remove unused bindings")]
-    Bindings { queue: QueueName, max: u32 },
-    #[error("topic {topic} would have more than {max} bindings to other topics: remove unused bindings")]
-    BindingsFromTopic { topic: TopicName, max: u32 },
-    #[error("topic {topic} would have more than {max} bindings from other topics: remove unused bindings")]
-    BindingsToTopic { topic: TopicName, max: u32 },
+    #[error("one request can add at most {max} bindings: send several")]
+    Bindings { max: u32 },
 
     #[error(
         "topic {topic} has reached its limit of {max} message ids: publish more slowly, or choose a shorter message id window"
@@ -97,10 +93,6 @@ pub enum Limit {
     Settlements { ranges_max: usize, leases_max: u64 },
     #[error("the request selects {ranges} ranges of dead letters, and the limit is {max}: send it in parts")]
     DeadLetterRanges { ranges: usize, max: usize },
-    #[error(
-        "the backlog of queue {0} is too large to apply the new limit at once: reduce the backlog first, or lower the limit of messages in several steps"
-    )]
-    BacklogChange(QueueName),
     #[error(
         "nothing was purged, because queue {0} has too many messages to count in one request: purge before a lower position first, or purge all messages"
     )]

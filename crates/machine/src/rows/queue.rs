@@ -39,7 +39,7 @@ pub(crate) fn decode(id: QueueId, bytes: &[u8]) -> Result<Queue, DecodeError> {
         (row.counters, row.dead_letters.next_number);
     check_counters(&[row.next_position, row.last_rewind_position, next_dead_letter])?;
     check_counters(&[row.attach_count, row.message_ids.numbers().0, routed, redelivered])?;
-    check_counters(&[row.usage.pulled, row.usage.expired])?;
+    check_counters(&[row.usage.pulled, row.usage.expired, row.counters.delivered])?;
     check_counters(&[row.sent_below()])?;
     Ok(Queue { id, ready: PagedMap::new(id.get()), delayed: PagedMap::new(id.get()), ..row })
 }

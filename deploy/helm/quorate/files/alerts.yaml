@@ -199,7 +199,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Queue {{ or $labels.queue "(name omitted)" }} of {{ $labels.job }} has reached its dead-letter limit
-          description: "Publishes that reach the queue are refused."
+          description: "The queue drops its oldest dead letters, or refuses publishes."
 
       - alert: QuorateQueueBehind
         expr: |

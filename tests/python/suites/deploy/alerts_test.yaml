@@ -198,8 +198,8 @@ tests:
           - exp_labels: { severity: warning, job: q, group: "1" }
             exp_annotations:
               summary: Queue (name omitted) of q has reached its dead-letter limit
-              description: Publishes that reach the queue are refused.
+              description: The queue drops its oldest dead letters, or refuses publishes.
           - exp_labels: { severity: warning, job: q, group: "1", queue: s }
             exp_annotations:
               summary: Queue s of q has reached its dead-letter limit
-              description: Publishes that reach the queue are refused.
+              description: The queue drops its oldest dead letters, or refuses publishes.

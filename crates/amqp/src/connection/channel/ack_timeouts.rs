@@ -6,6 +6,7 @@
 use super::unacked::TagRun;
 use super::{Channel, Context};
 use crate::exception::{Exception, ReplyCode};
+use quorate_machine::Verdict;
 use std::time::Duration;
 
 /// Deadlines are rounded up to a multiple of this, so that consecutive deliveries share one, and checks are rare.
@@ -30,6 +31,7 @@ impl Channel {
             let Some((timeout, deadline)) = timeout.zip(run.ack_deadline) else { continue };
 
             if deadline <= context.now {
+                self.return_after_timeout(context);
                 return Err(ReplyCode::PreconditionFailed.because(format_args!(
                     "delivery acknowledgement on channel {} timed out. Timeout value used: {} ms. This timeout value can be \
                      configured, see consumers doc guide to learn more",
@@ -41,5 +43,14 @@ impl Channel {
         }
 
         Ok(())
+    }
+
+    /// In RabbitMQ 4.3, a timeout is no failure of a message, although the end of its channel would be one.
+    fn return_after_timeout(&self, context: &mut Context) {
+        for run in self.open.unacked.runs() {
+            if self.open.consumers.get(run.consumer).is_some_and(|consumer| consumer.has_retry_type) {
+                context.operations.settle(self.number, run.consumer, run.settlement(Verdict::Return));
+            }
+        }
     }
 }

@@ -31,6 +31,7 @@ pub(super) struct Consumer {
     pub(super) role: Role,
     may_lose_leases: bool,
     pub(super) ack_timeout: Option<Duration>,
+    pub(super) has_retry_type: bool,
     pub(super) priority_max: u8,
     /// Number of delivered messages whose settlement is not yet submitted.
     pub(super) unsettled: u64,
@@ -165,13 +166,30 @@ impl Consumers {
     }
 
     fn add(&mut self, attached: AttachedConsumer, queue: QueueName, role: Role) {
-        let AttachedConsumer { id, token, may_lose_leases, ack_timeout, priority_max, stream_reader, .. } =
-            attached;
+        let AttachedConsumer {
+            id,
+            token,
+            may_lose_leases,
+            ack_timeout,
+            has_retry_type,
+            priority_max,
+            stream_reader,
+            ..
+        } = attached;
         let queue = stream_reader.unwrap_or(queue);
 
         self.by_id.insert(
             id,
-            Consumer { queue, token, role, may_lose_leases, ack_timeout, priority_max, unsettled: 0 },
+            Consumer {
+                queue,
+                token,
+                role,
+                may_lose_leases,
+                ack_timeout,
+                has_retry_type,
+                priority_max,
+                unsettled: 0,
+            },
         );
     }
 }

@@ -18,10 +18,12 @@ impl Channel {
             Method::LinkNative(_) => self.link_mode()?.is_native = true,
             Method::BasicAck(ack) => self.settle(ack.delivery_tag, ack.multiple, Verdict::Ack, context)?,
             Method::BasicNack(nack) => {
-                self.settle(nack.delivery_tag, nack.multiple, refusal(nack.requeue), context)?
+                let verdict = if nack.requeue { Verdict::Return } else { Verdict::Reject };
+                self.settle(nack.delivery_tag, nack.multiple, verdict, context)?
             }
             Method::BasicReject(reject) => {
-                self.settle(reject.delivery_tag, false, refusal(reject.requeue), context)?
+                let verdict = if reject.requeue { Verdict::Nack } else { Verdict::Reject };
+                self.settle(reject.delivery_tag, false, verdict, context)?
             }
             Method::BasicRecoverAsync(recover) => self.recover(recover.requeue, context)?,
             _ if context.operations.is_awaited_by(self.number) => return Ok(Progress::Deferred),
@@ -83,9 +85,4 @@ impl Channel {
         }
         Ok(())
     }
-}
-
-/// The verdict for a nack or a reject. A requeue is never a release, which would hide that the message is redelivered.
-fn refusal(requeue: bool) -> Verdict {
-    if requeue { Verdict::Nack } else { Verdict::Reject }
 }

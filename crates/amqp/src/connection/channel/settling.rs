@@ -57,7 +57,7 @@ impl Channel {
         }
 
         while let Some(run) = self.open.unacked.remove_next(0, u64::MAX) {
-            self.submit_settlement(run, Verdict::Nack, context);
+            self.submit_settlement(run, Verdict::Return, context);
         }
         Ok(())
     }

@@ -35,8 +35,8 @@ fn settlements_of_one_read_are_merged_and_skip_settled_tags() {
     let expected = [
         range(100, 101, Verdict::Ack),
         range(103, 103, Verdict::Reject),
-        range(102, 102, Verdict::Nack),
-        range(104, 104, Verdict::Nack),
+        range(102, 102, Verdict::Return),
+        range(104, 104, Verdict::Return),
     ];
     assert_eq!(harness.settlements(), expected);
 }

@@ -217,6 +217,7 @@ pub(crate) fn consumer(number: u64) -> AttachedConsumer {
         priority_max: 0,
         stream_reader: None,
         counts_deliveries: false,
+        has_retry_type: false,
     }
 }
 

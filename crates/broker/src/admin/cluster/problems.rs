@@ -222,7 +222,7 @@ fn group_problems(status: &StatusResponse, group: &Group, nodes: &BTreeMap<u64, 
     if !group.dead_letters_full.is_empty() {
         let queues = group.dead_letters_full.join(", ");
         let text = format!(
-            "{name}: dead letters are at their limit in {queues}, so publishes that reach these queues are refused"
+            "{name}: dead letters are at their limit in {queues}, so these queues drop the oldest or refuse publishes"
         );
         let advice = "fix the consumers and run `quorate redrive QUEUE`, or delete the dead letters with `quorate discard QUEUE`";
         problems.push(problem(Severity::Warning, "DEAD_LETTERS_FULL", text, advice));

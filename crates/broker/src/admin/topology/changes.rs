@@ -25,7 +25,7 @@ pub(crate) async fn create_queue(
     let (count, max) = (request.bindings.len(), gateway.limits().machine.bindings_max);
     if count > max as usize {
         let name = &request.queue;
-        let text = format!("queue {name} would have {count} bindings; the limit is {max}");
+        let text = format!("queue {name} would get {count} bindings; the limit of one request is {max}");
         return Err(Refusal::new(Reason::LimitReached, text));
     }
     change(gateway, request, caller).await

@@ -107,7 +107,7 @@ fn alert_values(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
     page.gauges("quorate_queue_failed_messages", help, each(|values| Some(values.failed)))?;
 
     let full = each(|values| Some(values.has_full_dead_letters.into()));
-    let help = "1 while the queue's dead letters are at their limit, so that it refuses publishes";
+    let help = "1 while the queue's dead letters are at their limit, so that it drops the oldest or refuses publishes";
     page.gauges("quorate_queue_dead_letters_full", help, full)?;
 
     let expiries = each(|values| Some(values.dead_letter_expiry?.get() / 1_000));

@@ -61,7 +61,7 @@ impl TracedMessages {
 fn verdict_name(verdict: Verdict) -> &'static str {
     let verdict = match verdict {
         Verdict::Ack => v1::Verdict::Ack,
-        Verdict::Nack | Verdict::NackAfter { .. } => v1::Verdict::Nack,
+        Verdict::Nack | Verdict::Return | Verdict::NackAfter { .. } => v1::Verdict::Nack,
         Verdict::Reject => v1::Verdict::Reject,
         Verdict::Extend => v1::Verdict::Extend,
         Verdict::Release => v1::Verdict::Release,

@@ -181,7 +181,7 @@ fn dead_letters_text(dead_letters: &v1::DeadLetterStats) -> Option<String> {
         parts.push(format!("the oldest expires at {}", time::format_millis(expires_ms)));
     }
     if dead_letters.full {
-        parts.push("FULL: publishes are refused".to_owned());
+        parts.push("FULL: the oldest are dropped, or publishes are refused".to_owned());
     }
 
     (!parts.is_empty()).then(|| parts.join("; "))
@@ -272,6 +272,8 @@ pub(super) fn document(queue: &v1::Queue) -> Value {
         "backoff": config.backoff.as_ref().map(|backoff| syntax::format_backoff(Some(backoff))),
         "dead_letter_expired": config.dead_letter_expired,
         "dead_letter_at_least_once": config.dead_letter_at_least_once,
+        "delayed_retry_type": config.retry_type,
+        "keep_dead_letters": config.dead_letters.unwrap_or_default().keeps_all,
         "drop_rejected": config.drop_rejected,
         "message_id_window_ms": config.message_id_window_ms,
         "message_ids_max": config.message_ids_max,

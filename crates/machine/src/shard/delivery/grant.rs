@@ -327,9 +327,7 @@ pub(crate) fn lease_run(
     if consumer.available_credit() == 0 {
         queue.with_credit.remove(consumer);
     }
-    if queue.last_served.replace(consumer.id) != Some(consumer.id) {
-        ctx.touch(RowKey::Queue(queue.id));
-    }
+    queue.last_served = Some(consumer.id);
     run.count
 }
 
@@ -344,6 +342,8 @@ fn create_lease(
     let max = queue.take_turns(position, max, ctx).min(queue.free_packet_ids(position));
     let run = queue.take_from_run(position, (0, max), ctx)?;
     queue.mark_sent(position + run.count, ctx);
+    queue.counters.delivered += run.count;
+    ctx.touch(RowKey::Queue(queue.id));
 
     let lease = Lease {
         topic: run.topic,

@@ -1,6 +1,7 @@
 //! Requeuing: messages whose lease ended without an ack or a reject become ready again, wait for a backoff, or are
 //! dead-lettered after their last attempt.
 
+use crate::QueueConfig;
 use crate::context::Context;
 use crate::expected::Expected;
 use crate::message::provenance::{DeathCause, DeathReason};
@@ -15,6 +16,8 @@ use std::time::Duration;
 pub(crate) enum LeaseEndReason<'a> {
     /// The consumer nacked the message, which waits for `delay`, or else for the queue's backoff.
     Nacked { delay: Option<Duration>, failure: Option<&'a FailureText> },
+    /// See [`crate::Verdict::Return`].
+    Returned { failure: Option<&'a FailureText> },
     /// The lease expired. The message waits for the queue's backoff.
     TimedOut,
     /// The consumer detached or released the message, or its session ended. There is no backoff. A message that was
@@ -26,9 +29,35 @@ pub(crate) enum LeaseEndReason<'a> {
 }
 
 impl LeaseEndReason<'_> {
+    fn is_requested(self) -> bool {
+        matches!(self, Self::Nacked { .. } | Self::Returned { .. })
+    }
+
+    /// Whether the delivery counts towards the queue's limit on attempts.
+    fn is_counted(self, config: &QueueConfig, has_node_failed: bool) -> bool {
+        match self {
+            Self::Nacked { .. } => true,
+            Self::Returned { .. } | Self::TimedOut => config.retry_type.is_none(),
+            Self::Detached => config.retry_type.is_none() || !has_node_failed,
+            Self::Revoked => false,
+        }
+    }
+
+    /// The wait before the next delivery. `attempts` includes this delivery only if it is counted.
+    fn delay(self, config: &QueueConfig, is_counted: bool, attempts: u32) -> Duration {
+        let waits = match (self, config.retry_type) {
+            (Self::Nacked { delay: Some(delay), .. }, _) => return delay,
+            (Self::Revoked, _) | (Self::Detached, None) => false,
+            (_, None) => true,
+            (_, Some(retry_type)) => retry_type.delays(is_counted),
+        };
+
+        if waits { config.backoff.delay_after(attempts) } else { Duration::ZERO }
+    }
+
     fn failure(self) -> Option<FailureText> {
         match self {
-            Self::Nacked { failure, .. } => failure.cloned(),
+            Self::Nacked { failure, .. } | Self::Returned { failure } => failure.cloned(),
             Self::TimedOut | Self::Detached | Self::Revoked => None,
         }
     }
@@ -58,16 +87,16 @@ impl Shard {
         let Some(queue) = self.queues.get_mut(&id).expected() else { return };
         // Leases from before a seek are about to be purged and must not be dead-lettered.
         let will_be_purged = queue.leases_revoked;
-        let caused_failure = match reason {
-            LeaseEndReason::Nacked { .. } => true,
-            LeaseEndReason::TimedOut | LeaseEndReason::Detached => {
-                !queue.config.isolate_last_attempt
-                    || self.consumers.get(&lease.consumer).is_some_and(|c| c.holding != Holding::Several)
-            }
-            LeaseEndReason::Revoked => false,
-        };
+        let consumer = self.consumers.get(&lease.consumer);
+        let has_node_failed = consumer.is_some_and(|c| c.suspended_after.is_some())
+            || self.ending_sessions.contains(&lease.consumer.session);
+        let is_counted = reason.is_counted(&queue.config, has_node_failed);
+        let is_blamed = reason.is_requested()
+            || !queue.config.isolate_last_attempt
+            || consumer.is_some_and(|c| c.holding != Holding::Several);
+
         let attempts = lease.label.attempts_used(lease.attempt);
-        let is_last = queue.config.is_last_attempt(attempts) && caused_failure && !will_be_purged;
+        let is_last = queue.config.is_last_attempt(attempts) && is_counted && is_blamed && !will_be_purged;
         if queue.config.kind.has_sticky_keys() && (sent_count == 0 || !is_last) {
             queue.keys.record_requeue(lease.label.key, position);
         }
@@ -75,17 +104,15 @@ impl Shard {
             queue.counters.redelivered += sent_count;
             let uncounted = u32::from(simulation::bug_enabled("an attempt is not counted"));
             let mut run = failed.to_ready(lease.attempt.saturating_sub(uncounted));
-            if reason == LeaseEndReason::Revoked {
+            if !is_counted {
                 run.label.revocations = run.label.revocations.saturating_add(1);
             }
-            let delay = match reason {
-                LeaseEndReason::Nacked { delay: None, .. } | LeaseEndReason::TimedOut => {
-                    queue.config.backoff.delay_after(attempts)
-                }
-                LeaseEndReason::Nacked { delay: Some(delay), .. } => delay,
-                LeaseEndReason::Detached | LeaseEndReason::Revoked => Duration::ZERO,
-            };
+
+            let delay = reason.delay(&queue.config, is_counted, run.label.attempts_used(lease.attempt));
             if delay.is_zero() {
+                let goes_to_end =
+                    reason.is_requested() && queue.config.requeues_at_end() && position >= queue.purge_below;
+                let position = if goes_to_end { queue.positions_at_end(run.count) } else { position };
                 queue.put_back(position, run, ctx);
             } else {
                 simulation::reached("message delayed");

@@ -132,12 +132,6 @@ impl Queue {
     /// The position at which delayed messages become ready. In a session they move to the end, because the packet identifiers
     /// of their old positions may be in use.
     pub(crate) fn position_after_delay(&mut self, position: u64, count: u64) -> u64 {
-        if self.mqtt.is_none() {
-            return position;
-        }
-
-        self.next_position += count;
-        self.last_rewind_position = self.next_position;
-        self.next_position - count
+        if self.mqtt.is_some() { self.positions_at_end(count) } else { position }
     }
 }

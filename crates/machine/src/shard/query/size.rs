@@ -13,6 +13,8 @@ pub struct QueueLength<'a> {
     pub name: &'a QueueName,
     /// Message counts by state and outcome.
     pub counters: &'a MessageCounters,
+    /// See [`crate::DeadLettersView::unmoved`].
+    pub unmoved: u64,
     /// Number of attached consumers that are not passive.
     pub consumers: usize,
 }
@@ -39,6 +41,7 @@ impl Shard {
         queues.map(|queue| QueueLength {
             name: &queue.name,
             counters: &queue.counters,
+            unmoved: queue.dead_letters.unmoved(),
             consumers: queue.consumers.len(),
         })
     }

@@ -86,7 +86,7 @@ impl Shard {
         QueueSummary {
             name: queue.name.clone(),
             routed: counters.routed,
-            delivered: counters.delivered(),
+            delivered: counters.delivered,
             unleased: counters.ready + counters.delayed,
             leased: counters.leased,
             dead: counters.dead,

@@ -13,6 +13,7 @@
 
 use super::dead_letter_retry::Retry;
 use crate::config::DeadLetterLimits;
+use crate::config::settings::Deletion;
 use crate::context::Context;
 use crate::expected::Expected;
 use crate::message::finished::{FinishedRun, Outcome};
@@ -57,6 +58,17 @@ impl DeadRun {
         (self.run.topic, self.run.count.max(1).ilog2(), self.run.offset, number)
     }
 
+    /// How many of its messages exceed a size limit, if it is the oldest of so many dead letters with so many bytes.
+    fn excess(&self, messages: u64, bytes: u64, limits: &DeadLetterLimits) -> u64 {
+        if limits.keeps_all || limits.messages_max == 0 {
+            return 0;
+        }
+
+        let bytes_each = self.bytes.div_ceil(self.run.count.max(1)).max(1);
+        let by_bytes = bytes.saturating_sub(limits.bytes_max) / bytes_each;
+        messages.saturating_sub(limits.messages_max).max(by_bytes).min(self.run.count)
+    }
+
     fn is_continued_by(&self, next: &Self) -> bool {
         self.run.is_continued_by(&next.run)
             && self.state == next.state
@@ -89,9 +101,9 @@ pub(crate) struct DeadLetters {
     /// size class (the logarithm of the run's length) limits how far before an offset a run that contains it can start.
     #[serde(skip)]
     by_offset: BTreeSet<(TopicId, u32, u64, u64)>,
-    /// Total bytes of all runs. Rebuilt on load.
+    /// Rebuilt on load.
     #[serde(skip)]
-    bytes: u64,
+    kept: RunIndex,
     /// Rebuilt on load.
     #[serde(skip)]
     pending: RunIndex,
@@ -178,6 +190,35 @@ impl DeadLetters {
         (oldest.state == MoveState::Kept).then(|| oldest.dead_lettered_at.after(limits.age))
     }
 
+    /// The first number and the count of the oldest kept dead letters of one run that exceed a size limit.
+    pub(crate) fn excess(&self, limits: &DeadLetterLimits) -> Option<(u64, u64)> {
+        let number = *self.kept.first_numbers.first()?;
+        let count = self.runs.get(&number)?.excess(self.kept.messages, self.kept.bytes, limits);
+
+        (count > 0).then_some((number, count))
+    }
+
+    /// Adds the dead letters that new limits would drop to `deletion`.
+    pub(crate) fn count_beyond(&self, limits: &DeadLetterLimits, now: Millis, deletion: &mut Deletion) {
+        let RunIndex { mut messages, mut bytes, .. } = self.kept;
+
+        for oldest in self.runs.values().filter(|run| run.state == MoveState::Kept) {
+            let has_expired = oldest.dead_lettered_at.after(limits.age) <= now;
+            let count = if has_expired { oldest.run.count } else { oldest.excess(messages, bytes, limits) };
+
+            deletion.add(count, oldest.part(0, count).bytes);
+            if count < oldest.run.count {
+                return;
+            }
+            messages -= count;
+            bytes = bytes.saturating_sub(oldest.bytes);
+        }
+    }
+
+    fn bytes(&self) -> u64 {
+        self.kept.bytes.saturating_add(self.pending.bytes).saturating_add(self.waiting.bytes)
+    }
+
     /// The runs that the leader must try to move now, oldest first.
     pub(crate) fn pending_runs(&self) -> impl Iterator<Item = (u64, &DeadRun)> {
         self.numbers_to_retry()
@@ -208,26 +249,24 @@ impl DeadLetters {
         self.pending.payload_bytes.saturating_add(self.waiting.payload_bytes)
     }
 
-    fn index_of(&mut self, state: &MoveState) -> Option<&mut RunIndex> {
+    fn index_of(&mut self, state: &MoveState) -> &mut RunIndex {
         match state {
-            MoveState::Kept => None,
-            MoveState::Pending => Some(&mut self.pending),
-            MoveState::Waiting(_) => Some(&mut self.waiting),
+            MoveState::Kept => &mut self.kept,
+            MoveState::Pending => &mut self.pending,
+            MoveState::Waiting(_) => &mut self.waiting,
         }
     }
 
     /// Inserts a run and updates the indexes and the totals.
     pub(crate) fn insert(&mut self, number: u64, dead_run: DeadRun) {
         self.by_offset.insert(dead_run.index_key(number));
-        self.bytes = self.bytes.saturating_add(dead_run.bytes);
 
-        if let Some(index) = self.index_of(&dead_run.state) {
-            index.first_numbers.insert(number);
-            index.messages = index.messages.saturating_add(dead_run.run.count);
-            index.bytes = index.bytes.saturating_add(dead_run.bytes);
-            index.payload_bytes =
-                index.payload_bytes.saturating_add(dead_run.run.label.bytes_of(dead_run.run.count));
-        }
+        let index = self.index_of(&dead_run.state);
+        index.first_numbers.insert(number);
+        index.messages = index.messages.saturating_add(dead_run.run.count);
+        index.bytes = index.bytes.saturating_add(dead_run.bytes);
+        index.payload_bytes =
+            index.payload_bytes.saturating_add(dead_run.run.label.bytes_of(dead_run.run.count));
 
         self.runs.insert(number, dead_run);
     }
@@ -235,15 +274,13 @@ impl DeadLetters {
     fn remove(&mut self, number: u64) -> Option<DeadRun> {
         let dead_run = self.runs.remove(&number)?;
         self.by_offset.remove(&dead_run.index_key(number));
-        self.bytes = self.bytes.saturating_sub(dead_run.bytes);
 
-        if let Some(index) = self.index_of(&dead_run.state) {
-            index.first_numbers.remove(&number);
-            index.messages = index.messages.saturating_sub(dead_run.run.count);
-            index.bytes = index.bytes.saturating_sub(dead_run.bytes);
-            index.payload_bytes =
-                index.payload_bytes.saturating_sub(dead_run.run.label.bytes_of(dead_run.run.count));
-        }
+        let index = self.index_of(&dead_run.state);
+        index.first_numbers.remove(&number);
+        index.messages = index.messages.saturating_sub(dead_run.run.count);
+        index.bytes = index.bytes.saturating_sub(dead_run.bytes);
+        index.payload_bytes =
+            index.payload_bytes.saturating_sub(dead_run.run.label.bytes_of(dead_run.run.count));
 
         Some(dead_run)
     }
@@ -256,7 +293,7 @@ pub struct DeadLettersView {
     pub bytes: u64,
     /// Log time at which the oldest dead letter expires.
     pub next_expiry: Option<Millis>,
-    /// The dead letters are at their limit, so the queue refuses publishes.
+    /// The dead letters are at their limit, so the queue drops the oldest or refuses publishes.
     pub is_full: bool,
     /// Number of dead letters that are still on their way to the dead-letter topic.
     pub unmoved: u64,
@@ -265,7 +302,7 @@ pub struct DeadLettersView {
 impl Queue {
     pub(crate) fn view_dead_letters(&self) -> DeadLettersView {
         DeadLettersView {
-            bytes: self.dead_letters.bytes,
+            bytes: self.dead_letters.bytes(),
             next_expiry: self.dead_letters.next_expiry(&self.config.dead_letters),
             is_full: self.dead_letters_are_full(),
             unmoved: self.dead_letters.unmoved(),
@@ -279,13 +316,29 @@ impl Queue {
 
     /// Whether the queue retains dead letters, and they have reached their message or byte limit.
     pub(crate) fn dead_letters_are_full(&self) -> bool {
+        let DeadLetters { kept, waiting, .. } = &self.dead_letters;
+
+        self.is_at_dead_letter_limit(
+            kept.messages + waiting.messages,
+            kept.bytes.saturating_add(waiting.bytes),
+        )
+    }
+
+    /// Whether the dead letters that must not be dropped have reached a limit.
+    pub(crate) fn dead_letters_block_publishes(&self) -> bool {
+        let RunIndex { messages, bytes, .. } = self.dead_letters.waiting;
+
+        if self.config.dead_letters.keeps_all {
+            self.dead_letters_are_full()
+        } else {
+            self.is_at_dead_letter_limit(messages, bytes)
+        }
+    }
+
+    fn is_at_dead_letter_limit(&self, messages: u64, bytes: u64) -> bool {
         let limits = &self.config.dead_letters;
-        let DeadLetters { bytes, pending, .. } = &self.dead_letters;
 
-        let is_at_limit = self.counters.dead.saturating_sub(pending.messages) >= limits.messages_max
-            || bytes.saturating_sub(pending.bytes) >= limits.bytes_max;
-
-        is_at_limit && self.retains_dead_letters()
+        self.retains_dead_letters() && (messages >= limits.messages_max || bytes >= limits.bytes_max)
     }
 
     fn push_dead_letters(&mut self, mut dead_run: DeadRun, ctx: &mut Context) {
@@ -388,13 +441,17 @@ impl Shard {
         dropped
     }
 
-    /// Drops expired dead letters, within the entry's budget.
+    /// Drops the dead letters that exceed their age or a size limit, within the entry's budget.
     pub(crate) fn expire_dead_letters(&mut self, id: QueueId, ctx: &mut Context) {
-        while let Some(Queue { dead_letters, config, .. }) = self.queues.get(&id)
-            && dead_letters.next_expiry(&config.dead_letters).is_some_and(|at| at <= ctx.now)
-            && let Some((&number, oldest)) = dead_letters.runs.first_key_value()
-        {
-            let count = oldest.run.count;
+        while let Some(Queue { dead_letters, config, .. }) = self.queues.get(&id) {
+            let has_expired = dead_letters.next_expiry(&config.dead_letters).is_some_and(|at| at <= ctx.now);
+            let due = if has_expired {
+                dead_letters.runs().next().map(|(number, oldest)| (number, oldest.run.count))
+            } else {
+                dead_letters.excess(&config.dead_letters)
+            };
+
+            let Some((number, count)) = due else { return };
             if self.drop_dead_letters(id, (number, count), |reason| Outcome::Dropped { reason }, ctx) < count
             {
                 return;
@@ -430,10 +487,7 @@ impl Shard {
     ) {
         let Some(queue) = self.queues.get_mut(&id).expected() else { return };
         let Some(dead_run) = queue.take_dead_letters(number, run.count, ctx) else { return };
-        let position = queue.next_position;
-        queue.next_position += run.count;
-        // These messages now follow messages with later offsets.
-        queue.last_rewind_position = queue.next_position;
+        let position = queue.positions_at_end(run.count);
         queue.put_ready(position, run, ctx);
 
         ctx.record_finished(FinishedRun {
@@ -502,6 +556,6 @@ mod tests {
         assert_eq!([messages(0, 50), messages(0, 51)], [None, Some((10, 1))]);
         assert_eq!([messages(101, 200), messages(103, 200)], [Some((5, 2)), None]);
         assert_eq!(dead.next_from_topic(TopicId::new(2), (0, u64::MAX)), None);
-        assert_eq!(dead.bytes, 50);
+        assert_eq!(dead.bytes(), 50);
     }
 }

@@ -112,7 +112,7 @@ impl Shard {
     /// `dead_letter_expired` is set.
     ///
     /// Dead letters are retained even beyond their limit, because a message that returned to the queue would break the order
-    /// of its key. The queue then refuses publishes.
+    /// of its key. The queue then drops older ones, or refuses publishes.
     pub(crate) fn dead_letter_or_drop(
         &mut self,
         id: QueueId,

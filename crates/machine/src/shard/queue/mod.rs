@@ -224,9 +224,9 @@ impl Queue {
         self.next_expiry().is_some_and(|expiry| expiry.at <= now)
     }
 
-    /// The earliest time at which a lease, a delay, a TTL or a dead letter expires. 0 if grants are deferred.
+    /// The earliest time at which a lease, a delay, a TTL or a dead letter expires. 0 if work is left from an earlier entry.
     pub(crate) fn next_timeout(&self) -> Option<Millis> {
-        if self.has_deferred_grants {
+        if self.has_deferred_grants || self.dead_letters.excess(&self.config.dead_letters).is_some() {
             return Some(Millis::new(0));
         }
 
@@ -316,6 +316,13 @@ impl Queue {
     /// The highest-ranked consumer, if only one is active at a time. The others are on standby.
     pub(crate) fn active_consumer(&self) -> Option<ConsumerId> {
         self.standby_order.first().map(|rank| rank.consumer)
+    }
+
+    /// Reserves positions for messages that move behind messages with later offsets, and returns the first.
+    pub(crate) fn positions_at_end(&mut self, count: u64) -> u64 {
+        self.next_position += count;
+        self.last_rewind_position = self.next_position;
+        self.next_position - count
     }
 
     /// The key of the row that stores the lease that starts at `position`.

@@ -115,7 +115,7 @@ impl Shard {
         while let Some(queue) = self.queues.get_mut(&id).expected() {
             let rest = run.part(admitted, run.count - admitted);
             let limit = queue.config.backlog;
-            if admission == Admission::Partial && queue.dead_letters_are_full() {
+            if admission == Admission::Partial && queue.dead_letters_block_publishes() {
                 self.release_unadmitted(rest, ctx);
                 break;
             }
@@ -199,7 +199,7 @@ impl Shard {
 
         for route in routing.topics.iter().flat_map(|reached| &reached.routes) {
             let Some(queue) = self.queues.get(&route.queue).expected() else { continue };
-            refuse_if!(queue.dead_letters_are_full(), OpError::DeadLettersFull(queue.name.clone()));
+            refuse_if!(queue.dead_letters_block_publishes(), OpError::DeadLettersFull(queue.name.clone()));
             let limit = queue.config.backlog;
             let can_refuse = limit.rejects_publishes() || projection.forbids_eviction;
             if !can_refuse || simulation::bug_enabled("a full backlog accepts publishes") {
@@ -241,7 +241,9 @@ impl Shard {
         projection: &mut Projection,
     ) {
         let queue = self.consumers.get(&consumer).and_then(|c| self.queues.get(&c.queue));
-        let Some(queue) = queue.filter(|s| s.config.backlog.rejects_publishes()) else {
+        let Some(queue) =
+            queue.filter(|s| s.config.backlog.rejects_publishes() && settlement.verdict != Verdict::Extend)
+        else {
             return;
         };
         let room = projection.rooms.entry(queue.id).or_insert_with(|| Room::for_publishes(queue));
@@ -251,13 +253,8 @@ impl Shard {
             let end = settlement.last.saturating_add(1).min(position + lease.count);
             let count = end.saturating_sub(settlement.first.max(position));
 
-            let is_last_attempt = queue.config.is_last_attempt(lease.label.attempts_used(lease.attempt));
-            let is_requeued = match settlement.verdict {
-                Verdict::Extend => continue,
-                Verdict::Ack | Verdict::Reject => false,
-                Verdict::Nack | Verdict::NackAfter { .. } => !is_last_attempt,
-                Verdict::Release => true,
-            };
+            let is_requeued =
+                queue.config.requeues(settlement.verdict, lease.label.attempts_used(lease.attempt));
 
             let change = match (room.limit.excludes_leased, is_requeued) {
                 (true, true) => u64::saturating_add,

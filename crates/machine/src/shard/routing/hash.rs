@@ -90,32 +90,22 @@ impl Buckets {
         let mut bindings = Vec::new();
         for (id, selectors) in &topic.bindings {
             for (selector, binding) in selectors {
-                bindings.push((
-                    binding.number,
-                    weight(&selector.filter),
-                    Target::Queue(*id),
-                    selector.filter.kind() == FilterKind::Exact,
-                ));
+                bindings.push((binding.number, weight(&selector.filter), Target::Queue(*id)));
             }
         }
         for (id, selectors) in &topic.topic_bindings {
             for (selector, number) in selectors {
-                bindings.push((
-                    *number,
-                    weight(&selector.filter),
-                    Target::Topic(*id),
-                    selector.filter.kind() == FilterKind::Exact,
-                ));
+                bindings.push((*number, weight(&selector.filter), Target::Topic(*id)));
             }
         }
         bindings.sort_unstable();
 
         // As in RabbitMQ, only the first binding with a weight counts for its destination.
         let mut weighted = BTreeSet::new();
-        bindings.retain(|(_, _, target, has_weight)| !has_weight || weighted.insert(*target));
+        bindings.retain(|(_, weight, target)| weight.is_none() || weighted.insert(*target));
 
-        let ends = bindings.into_iter().scan(0, |end, (_, weight, target, _)| {
-            *end += u64::from(weight);
+        let ends = bindings.into_iter().scan(0, |end, (_, weight, target)| {
+            *end += u64::from(weight.unwrap_or(1));
             Some((*end, target))
         });
         Self { ends: ends.collect() }
@@ -131,9 +121,9 @@ impl Buckets {
     }
 }
 
-fn weight(filter: &Filter) -> u32 {
+fn weight(filter: &Filter) -> Option<u32> {
     let number = filter.as_str().parse().ok();
-    number.filter(|_| filter.kind() == FilterKind::Exact).unwrap_or(1)
+    number.filter(|_| filter.kind() == FilterKind::Exact)
 }
 
 /// Maps a hash to one of `bucket_count` buckets. Uses only integers, so that all replicas get the same result.

@@ -56,6 +56,7 @@ pub(crate) fn valid_verdict() -> impl Strategy<Value = Verdict> {
         3 => delay_ms.prop_map(|delay_ms| Verdict::NackAfter { delay_ms }),
         2 => Just(Verdict::Extend),
         2 => Just(Verdict::Release),
+        2 => Just(Verdict::Return),
     ]
 }
 

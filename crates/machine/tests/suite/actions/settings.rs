@@ -9,7 +9,7 @@ use proptest::sample::select;
 use quorate_machine::QueueType;
 use quorate_machine::{
     AnnotationChange, Annotations, BacklogLimit, Backoff, DeadLetterLimits, Lifetime, QueueConfig, QueueKind,
-    QueueSetting, Routing, TopicConfig, WhenFull,
+    QueueSetting, RetryType, Routing, TopicConfig, WhenFull,
 };
 use quorate_types::Subject;
 use std::ops::Range;
@@ -108,7 +108,7 @@ prop_compose! {
         lease_timeout in option::weighted(0.85, prop_oneof![Just(LEASE_TIMEOUT), duration(1_000..20_000)]),
         max_attempts in option::weighted(0.7, 0u32..4),
         isolate_last_attempt in prop::bool::weighted(0.7),
-        backoff in backoff(),
+        (backoff, retry_type) in (backoff(), option::weighted(0.3, select(&RetryType::ALL))).boxed(),
         (dead_letter_topic, dead_letter_subject, ttl) in (
             option::weighted(0.55, select(names.topics)),
             option::weighted(0.3, select(names.subjects)),
@@ -132,6 +132,7 @@ prop_compose! {
             max_attempts,
             isolate_last_attempt,
             backoff,
+            retry_type,
             dead_letter_topic: dead_letter_topic.map(topic),
             dead_letter_subject: dead_letter_subject.map(|subject| Subject::parse(subject).unwrap()),
             ttl,
@@ -187,10 +188,8 @@ fn dead_letter_limits() -> impl Strategy<Value = DeadLetterLimits> {
     let messages_max = prop_oneof![5 => Just(default.messages_max), 2 => 2u64..4, 1 => Just(1), 2 => Just(0)];
     let bytes_max = prop_oneof![2 => Just(default.bytes_max), 2 => Just(1_000), 1 => 45u64..90];
 
-    (age, messages_max, bytes_max).prop_map(|(age, messages_max, bytes_max)| DeadLetterLimits {
-        age,
-        messages_max,
-        bytes_max,
+    (age, messages_max, bytes_max, any::<bool>()).prop_map(|(age, messages_max, bytes_max, keeps_all)| {
+        DeadLetterLimits { age, messages_max, bytes_max, keeps_all }
     })
 }
 

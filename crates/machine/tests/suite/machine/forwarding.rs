@@ -125,21 +125,20 @@ fn message_reaches_each_topic_once_over_many_paths() {
 }
 
 #[test]
-fn binding_limit_applies_to_source_and_target_topics() {
-    let limits = Limits { bindings_max: 3, ..Limits::default() };
+fn binding_limit_applies_to_each_operation_and_not_to_the_total() {
+    let limits = Limits { bindings_max: 2, ..Limits::default() };
     let mut driver = Driver::with_limits(SHARD, limits);
     let session = driver.open_node_session(1, 1);
-    topics(&mut driver, session, 6);
-    driver.run_ok(session, bind_topic("t0", "t1", &["a", "b"]));
-    let refused = driver.run(session, bind_topic("t0", "t2", &["a", "b"])).0;
+    topics(&mut driver, session, 2);
+    driver.run_ok(session, common::create_queue("s", QueueConfig::default()));
+
+    let refused = driver.run(session, bind_topic("t0", "t1", &["a", "b", "c"])).0;
     assert_eq!(reason(&refused), Some(Reason::LimitReached));
-    driver.run_ok(session, bind_topic("t0", "t2", &["a", "a"]));
-    driver.run_ok(session, bind_topic("t0", "t2", &["a"]));
-    driver.run_ok(session, bind_topic("t3", "t1", &["a"]));
-    let refused = driver.run(session, bind_topic("t4", "t1", &["a"])).0;
-    assert_eq!(reason(&refused), Some(Reason::LimitReached));
-    driver.run_ok(session, ShardOp::DeleteTopic { topic: topic("t3"), if_unused: false });
-    driver.run_ok(session, bind_topic("t4", "t1", &["a"]));
+
+    for filter in ["a", "b", "c"] {
+        driver.run_ok(session, bind_topic("t0", "t1", &[filter]));
+        driver.run_ok(session, common::bind("t0", "s", filter));
+    }
     driver.check();
 }
 

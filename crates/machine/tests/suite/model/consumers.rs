@@ -156,6 +156,6 @@ impl Model {
         self.replies.remove(&session);
         let of_session: Vec<ConsumerId> =
             self.consumers.keys().filter(|c| c.session == session).copied().collect();
-        of_session.into_iter().for_each(|c| self.detach(c, u64::MAX));
+        of_session.into_iter().for_each(|c| self.detach_with(c, u64::MAX, true));
     }
 }

@@ -25,6 +25,17 @@ impl ModelQueue {
         dead < limits.messages_max && dead * MESSAGE_BYTES < limits.bytes_max
     }
 
+    /// The position of the oldest kept dead letter, if the newer ones alone reach a limit.
+    pub(crate) fn excess_dead_letter(&self) -> Option<usize> {
+        let limits = self.config.dead_letters;
+        let mut kept = self.dead_letters(&DeadLetterRange { first: 0, last: u64::MAX });
+        kept.retain(|(_, position)| !self.messages[*position].state.is_pending());
+
+        let newer = (kept.len() as u64).checked_sub(1)?;
+        let is_full = newer >= limits.messages_max || newer * MESSAGE_BYTES >= limits.bytes_max;
+        (is_full && !limits.keeps_all && limits.messages_max > 0).then(|| kept[0].1)
+    }
+
     /// The (number, position) of each dead letter in a range, ordered by number.
     fn dead_letters(&self, range: &DeadLetterRange) -> Vec<(u64, usize)> {
         let number = |(position, m): (usize, &Message)| match m.state {
@@ -78,7 +89,9 @@ impl Model {
     /// Refuses a publish for a queue that has no room for dead letters.
     pub(crate) fn check_dead_letter_limits(&self, publish: &PublishView<'_>) -> Result<(), Reason> {
         let refuses = |queue: &&ModelQueue| {
-            queue.config.dead_letters.messages_max > 0 && !queue.has_room_for_dead_letter()
+            queue.config.dead_letters.keeps_all
+                && queue.config.dead_letters.messages_max > 0
+                && !queue.has_room_for_dead_letter()
         };
         for run in publish.runs {
             for topic in self.reached(static_name(&TOPICS, publish.topic), run.subject) {
@@ -90,7 +103,7 @@ impl Model {
         Ok(())
     }
 
-    /// Drops the dead letters that have reached their maximum age, up to the first pending one.
+    /// Drops the dead letters that have reached their maximum age, up to the first pending one. Then enforces the size limits.
     pub(crate) fn expire_dead_letters(&mut self, queue: &'static str) {
         let queue = self.queues.get_mut(queue).unwrap();
         let age = queue.dead_letter_age();
@@ -100,6 +113,10 @@ impl Model {
             {
                 message.state = MessageState::Dropped;
             }
+        }
+
+        while let Some(position) = queue.excess_dead_letter() {
+            queue.messages[position].state = MessageState::Dropped;
         }
     }
 

@@ -20,7 +20,9 @@ impl Model {
         if conditions.owner.is_some_and(|owner| queue.config.lifetime.owner != Some(owner)) {
             return Err(Reason::WrongOwner);
         }
-        if conditions.if_empty && messages > 0 {
+        let has_kept =
+            queue.messages.iter().any(|message| message.state.is_dead() && !message.state.is_pending());
+        if conditions.if_empty && (messages > 0 || has_kept) {
             return Err(Reason::QueueNotEmpty);
         }
         if conditions.if_unused && self.active_consumers(name).next().is_some() {

@@ -5,7 +5,9 @@ use crate::model::backlog::can_dead_letter;
 use crate::model::dead_letter_moves::dropped;
 use crate::model::queue::{Message, MessageState, ModelQueue, is_held};
 use crate::model::shard::Model;
-use quorate_machine::{Backoff, DeathReason, QueueConfig, QueueKind, SettleResult, Settlement, Verdict};
+use quorate_machine::{
+    Backoff, DeathReason, QueueConfig, QueueKind, RetryType, SettleResult, Settlement, Verdict,
+};
 use quorate_types::{ConsumerId, FailureText, Reason, TopicId};
 use std::collections::BTreeSet;
 
@@ -66,6 +68,7 @@ impl Model {
                 let message = &messages[usize::try_from(position).unwrap()];
                 let key = message.options.key;
                 let is_last_attempt = s.verdict != Verdict::Release
+                    && !(s.verdict == Verdict::Return && config.retry_type.is_some())
                     && config.max_attempts.is_some_and(|max| s.attempt - message.revocations >= max);
                 if !completes(s.verdict) {
                     requeued.extend((key.is_some() && !is_last_attempt).then_some(((name, key), position)));
@@ -95,7 +98,10 @@ impl Model {
                 Verdict::Reject => {
                     self.dead_letter_or_drop(queue, position, s.attempt, DeathReason::Rejected)
                 }
-                Verdict::Nack => {
+                Verdict::Return if self.queues[queue].config.retry_type.is_some() => {
+                    self.give_back(queue, position, s.attempt)
+                }
+                Verdict::Nack | Verdict::Return => {
                     let delay = self.backoff_of(queue, position, s.attempt);
                     self.fail(queue, position, s.attempt, delay);
                 }
@@ -119,6 +125,10 @@ impl Model {
     }
 
     pub(crate) fn detach(&mut self, consumer: ConsumerId, written: u64) {
+        self.detach_with(consumer, written, false);
+    }
+
+    pub(crate) fn detach_with(&mut self, consumer: ConsumerId, written: u64, has_node_failed: bool) {
         let Some(holder) = self.consumers.remove(&consumer) else { return };
         if !holder.is_passive() {
             self.record_departure(holder.queue);
@@ -131,7 +141,14 @@ impl Model {
                     if by == consumer && nth < written =>
                 {
                     let end = if holder.held_several { Self::requeue } else { Self::fail };
-                    end(self, holder.queue, position, attempt, 0);
+                    let retry_type = self.queues[holder.queue].config.retry_type;
+                    if has_node_failed && retry_type.is_some() {
+                        self.give_back(holder.queue, position, attempt);
+                        continue;
+                    }
+
+                    let delay = retry_type.map_or(0, |_| self.backoff_of(holder.queue, position, attempt));
+                    end(self, holder.queue, position, attempt, delay);
                 }
                 MessageState::Leased { consumer: by, attempt, .. } if by == consumer => {
                     self.set_state(holder.queue, position, MessageState::Ready { attempts: attempt - 1 });
@@ -160,7 +177,7 @@ impl Model {
         let first = |name: &&'static str| {
             let queue = &self.queues[*name];
             let times = queue.messages.iter().flat_map(|m| [time(m), dead(queue, m)]);
-            times.flatten().min().filter(|at| *at <= now)
+            times.flatten().chain(queue.excess_dead_letter().map(|_| 0)).min().filter(|at| *at <= now)
         };
         let due =
             self.queues.keys().copied().filter_map(|name| Some((first(&name)?, self.queues[name].id, name)));
@@ -189,6 +206,10 @@ impl Model {
                 let MessageState::Leased { consumer, .. } = self.queues[name].messages[position].state else {
                     continue;
                 };
+                if self.queues[name].config.retry_type.is_some() {
+                    self.give_back(name, position, attempt);
+                    continue;
+                }
                 let end = if self.consumers[&consumer].held_several { Self::requeue } else { Self::fail };
                 end(self, name, position, attempt, delay);
             }
@@ -244,7 +265,24 @@ impl Model {
 
     fn backoff_of(&self, queue: &str, position: usize, deliveries: u32) -> u64 {
         let ModelQueue { config, messages, .. } = &self.queues[queue];
-        backoff(config, deliveries - messages[position].revocations)
+        match config.retry_type {
+            Some(RetryType::Disabled | RetryType::Returned) => 0,
+            _ => backoff(config, deliveries - messages[position].revocations),
+        }
+    }
+
+    /// Requeues a message that has not failed by the rules of RabbitMQ 4.3.
+    fn give_back(&mut self, queue: &'static str, position: usize, deliveries: u32) {
+        let ModelQueue { config, messages, .. } = self.queues.get_mut(queue).unwrap();
+        messages[position].revocations += 1;
+
+        let delay = match config.retry_type {
+            Some(RetryType::All | RetryType::Returned) => {
+                backoff(config, (deliveries - messages[position].revocations).max(1))
+            }
+            _ => 0,
+        };
+        self.requeue(queue, position, deliveries, delay);
     }
 
     fn fail(&mut self, queue: &'static str, position: usize, attempts: u32, delay: u64) {

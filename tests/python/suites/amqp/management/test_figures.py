@@ -86,7 +86,7 @@ def test_arguments_show_a_changed_limit(admin, amqp):
     assert get_queue(admin, "capped")["arguments"] == {"x-max-length": 9, "team": "a"}
 
 
-def test_message_at_the_default_delivery_limit_still_counts(admin, amqp):
+def test_message_at_the_default_delivery_limit_counts_as_dead(admin, amqp):
     amqp.queue_declare("poison", durable=True, arguments={"x-queue-type": "quorum"})
     publish_numbers(amqp, "", "poison", 1)
     for _ in range(21):
@@ -94,7 +94,7 @@ def test_message_at_the_default_delivery_limit_still_counts(admin, amqp):
 
     def check():
         queue = get_queue(admin, "poison")
-        assert [queue["messages"], queue["messages_ready"], queue["messages_unacknowledged"]] == [1, 0, 0], (
+        assert [queue["messages"], queue["messages_dead"]] == [0, 1], (
             f"the kept message is not counted: {queue}"
         )
 

@@ -2,10 +2,11 @@
 
 import uuid
 
+import pika
 import pytest
 
 from suites.amqp.clients import drain, length, next_message, publish_numbers
-from support.waiting import eventually
+from support.waiting import DEADLINE_S, eventually
 
 from .helpers import raises_channel_error
 
@@ -102,3 +103,71 @@ def test_second_binding_to_a_hash_exchange_adds_no_weight(channel, queue):
     for key in range(20):
         channel.basic_publish(queue, str(key), b"")
     assert length(channel, queue) < 20
+
+
+def wait_for_timeout(channel, _tag):
+    with pytest.raises(pika.exceptions.ChannelClosedByBroker, match="timed out"):
+        channel.connection.sleep(DEADLINE_S)
+
+
+# From https://www.rabbitmq.com/docs/4.3/quorum-queues#poison-message-handling
+REQUEUES = {
+    "reject": ("failed", lambda channel, tag: channel.basic_reject(tag)),
+    "close": ("failed", lambda channel, _: channel.close()),
+    "nack": ("returned", lambda channel, tag: channel.basic_nack(tag)),
+    "timeout": ("returned", wait_for_timeout),
+}
+
+
+@pytest.mark.parametrize("retry_type", ["disabled", "all", "failed", "returned"])
+@pytest.mark.parametrize("way", REQUEUES)
+def test_requeue_follows_the_rules_of_4_3(admin, channel, queue, retry_type, way):
+    kind, requeue = REQUEUES[way]
+    timeout = {"x-consumer-timeout": 100} if way == "timeout" else {}
+    retries = {"x-delayed-retry-type": retry_type, "x-delayed-retry-min": 600_000, "x-delivery-limit": int(kind == "failed")}
+    channel.queue_declare(queue, durable=True, arguments=QUORUM | retries | timeout)
+    channel.basic_publish("", queue, b"job")
+
+    worker = channel.connection.channel()
+    requeue(worker, next_message(worker, queue)[0].delivery_tag)
+    if worker.is_open:
+        worker.close()
+
+    assert admin.get(f"queues/rules/{queue}")["messages"] == 1
+    _, properties, _ = channel.basic_get(queue, auto_ack=True)
+    if retry_type in ("all", kind):
+        assert properties is None, "the message must wait"
+    else:
+        assert properties.headers == {"x-acquired-count": 1, "x-delivery-count": int(kind == "failed")}
+
+
+@pytest.mark.parametrize(("limit", "order"), [(-1, ["1", "2", "0"]), (5, ["0", "1", "2"])])
+def test_quorum_queue_requeues_at_the_end_only_without_a_limit(channel, queue, limit, order):
+    channel.queue_declare(queue, durable=True, arguments=QUORUM | {"x-delivery-limit": limit})
+    publish_numbers(channel, "", queue, 3)
+
+    channel.basic_nack(next_message(channel, queue)[0].delivery_tag)
+    assert drain(channel, queue) == order
+
+
+def test_at_least_once_needs_reject_publish(admin, channel, queue):
+    strategy = {"x-dead-letter-strategy": "at-least-once", "x-dead-letter-exchange": "amq.direct", "x-max-length": 1}
+    channel.queue_declare(queue, durable=True, arguments=QUORUM | strategy)
+    publish_numbers(channel, "", queue, 3)
+
+    def check():
+        assert admin.get(f"queues/rules/{queue}")["messages"] == 1
+
+    eventually(check)
+
+
+def test_kept_dead_letter_is_no_work_but_its_queue_is_not_empty(admin, channel, queue):
+    channel.queue_declare(queue, durable=True, arguments={"x-keep-dead-letters": True})
+    channel.basic_publish("", queue, b"job")
+    channel.basic_reject(next_message(channel, queue)[0].delivery_tag, requeue=False)
+
+    with raises_channel_error(406):
+        channel.queue_delete(queue, if_empty=True)
+
+    figures = admin.get(f"queues/rules/{queue}")
+    assert (figures["messages"], figures["messages_dead"], figures["message_stats"]["deliver_get"]) == (0, 1, 1)

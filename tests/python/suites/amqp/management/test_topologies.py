@@ -110,7 +110,7 @@ def test_default_delivery_limit_keeps_its_message(admin, open_channel):
 
     reject_next(channel, "poisoned")
     headers = [reject_next(channel, "poisoned", requeue=True).headers for _ in range(21)]
-    assert headers == [None, *({"x-delivery-count": count} for count in range(1, 21))]
+    assert headers == [None, *({"x-delivery-count": count, "x-acquired-count": count} for count in range(1, 21))]
     assert drain(channel, "poisoned") == []
 
     admin.command("redrive poisoned --yes")
@@ -170,7 +170,8 @@ def fill(channel):
     channel.exchange_bind("later", "sorter", arguments={"n": 1})
     channel.exchange_bind("sorter", "later", arguments={"note": True})
 
-    waits = QUORUM | dead_letters_to("target") | {"x-dead-letter-strategy": "at-least-once", "x-message-ttl": 0}
+    waits = QUORUM | dead_letters_to("target") | {"x-message-ttl": 0}
+    waits |= {"x-dead-letter-strategy": "at-least-once", "x-overflow": "reject-publish"}
     for queue, arguments in {"small": {}, "events": STREAM, "source": waits}.items():
         channel.queue_declare(queue, durable=True, arguments=arguments)
         publish_numbers(channel, "", queue, 2)

@@ -4,7 +4,8 @@ use super::{FixedSetting, Setting, Table, optional_topic, optional_topic_to_prot
 use crate::admin::millis;
 use quorate_machine::QueueType;
 use quorate_machine::{
-    BacklogLimit, Backoff, DeadLetterLimits, QueueConfig, QueueKind, QueueSetting as Change, WhenFull,
+    BacklogLimit, Backoff, DeadLetterLimits, QueueConfig, QueueKind, QueueSetting as Change, RetryType,
+    WhenFull,
 };
 use quorate_types::Refusal;
 use quorate_wire::v1::backoff::Kind;
@@ -180,6 +181,25 @@ const CHANGEABLE: &[Setting<v1::QueueConfig, QueueConfig, Change>] = &[
         is_set: |proto| proto.dead_letter_at_least_once,
         parse: |proto| Ok(Change::DeadLetterAtLeastOnce(proto.dead_letter_at_least_once)),
         write: |config, proto| proto.dead_letter_at_least_once = config.dead_letter_at_least_once,
+    },
+    Setting {
+        path: "dead_letters.keeps_all",
+        is_set: |proto| proto.dead_letters.unwrap_or_default().keeps_all,
+        parse: |proto| Ok(Change::KeepDeadLetters(proto.dead_letters.unwrap_or_default().keeps_all)),
+        write: |config, proto| {
+            proto.dead_letters.get_or_insert_default().keeps_all = config.dead_letters.keeps_all
+        },
+    },
+    Setting {
+        path: "retry_type",
+        is_set: |proto| proto.retry_type.is_some(),
+        parse: |proto| {
+            let parsed = proto.retry_type.as_ref().map(|name| RetryType::parse(name.as_bytes())).transpose();
+            parsed
+                .map(Change::RetryType)
+                .map_err(|problem| Refusal::invalid(format_args!("invalid retry type: {problem}")))
+        },
+        write: |config, proto| proto.retry_type = config.retry_type.map(|one| one.name().to_owned()),
     },
     Setting {
         path: "drop_rejected",
@@ -361,7 +381,13 @@ mod tests {
                 dead_letter_topic: Some(wire::topic("dead").unwrap()),
                 dead_letter_subject: Some(wire::subject("").unwrap()),
                 ttl: Some(ms(6)),
-                dead_letters: DeadLetterLimits { age: ms(8), messages_max: 0, bytes_max: 1 << 40 },
+                dead_letters: DeadLetterLimits {
+                    age: ms(8),
+                    messages_max: 0,
+                    bytes_max: 1 << 40,
+                    keeps_all: true,
+                },
+                retry_type: Some(RetryType::Failed),
                 dead_letter_expired: true,
                 backlog,
                 priority_max: 200,

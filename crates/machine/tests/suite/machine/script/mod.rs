@@ -595,6 +595,7 @@ fn queue_config(options: &[&str]) -> QueueConfig {
             messages_max: number_option(options, "dead-letters-max")
                 .unwrap_or(default.dead_letters.messages_max),
             bytes_max: number_option(options, "dead-letters-bytes").unwrap_or(default.dead_letters.bytes_max),
+            keeps_all: options.contains(&"keep-dead-letters"),
         },
         dead_letter_expired: options.contains(&"expired"),
         backlog: BacklogLimit {
