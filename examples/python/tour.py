@@ -16,7 +16,7 @@ with grpc.insecure_channel(sys.argv[1] if len(sys.argv) > 1 else "127.0.0.1:7411
     request = admin_pb2.CreateQueueRequest(queue=QUEUE, bindings=[binding])
     admin.CreateQueue(request, timeout=10)
 
-    messages = [common_pb2.Message(subject="greetings.py", payload=b"hello %d" % n) for n in range(3)]
+    messages = [common_pb2.Message(routing_key="greetings.py", payload=b"hello %d" % n) for n in range(3)]
     publish = publisher_pb2.PublishRequest(topic=TOPIC, messages=messages)
     receipt = publisher_pb2_grpc.PublisherStub(channel).Publish(publish, timeout=10).receipt
     print(f"stored on a majority at offset {receipt.first_offset}, entry {receipt.term}:{receipt.index}")
@@ -29,7 +29,7 @@ with grpc.insecure_channel(sys.argv[1] if len(sys.argv) > 1 else "127.0.0.1:7411
     for response in consumer_pb2_grpc.ConsumerStub(channel).Consume(iter(requests.get, None)):
         for delivery in response.deliveries.deliveries:
             first, count = delivery.first_position, len(delivery.run.messages)
-            print(*(f"{delivery.run.topic} {m.subject} {m.payload}" for m in delivery.run.messages), sep="\n")
+            print(*(f"{delivery.run.topic} {m.routing_key} {m.payload}" for m in delivery.run.messages), sep="\n")
             ack = consumer_pb2.Settlement(
                 first=first, last=first + count - 1, attempt=delivery.attempt, verdict="VERDICT_ACK"
             )

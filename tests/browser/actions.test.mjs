@@ -241,7 +241,7 @@ test("topic and queue are created and bound, and the queue is deleted", async (t
   await tab.press("Bind");
   await tab.fill({ "Its name": "packing", "Routing key": "*.free" });
   await tab.press("Bind");
-  for (const subject of ["7.paid", "8.open", "9.free"]) await shop.publish(`orders --routing-key ${subject}`, subject);
+  for (const routing_key of ["7.paid", "8.open", "9.free"]) await shop.publish(`orders --routing-key ${routing_key}`, routing_key);
   assert.deepEqual(await shop.peek("packing"), ["7.paid", "9.free"]);
 
   await tab.open("/queue?name=packing");

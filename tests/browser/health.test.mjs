@@ -78,7 +78,7 @@ test("lists and the drawing show types, policies, header conditions and streams"
   assert.match(await tab.text("#topic-notifications"), /fanout/);
   await tab.open("/topic?name=orders");
   assert.match(await tab.text("#bindings svg"), /topic exchange.*billing\s+quorum queue.*audit\s+stream/s);
-  assert.doesNotMatch(await tab.text("main"), /leased|subject/i);
+  assert.doesNotMatch(await tab.text("main"), /leased|routing_key/i);
 });
 
 test("page of a plain queue states only what applies to it", async (t) => {

@@ -29,7 +29,7 @@ async function cookieHeader(tab) {
 test("hostile message harms no page, and its copy command publishes an identical message", async (t) => {
   const markup = `"'></pre><script id=injected>alert(1)</script><img id=injected src=x onerror=alert(1)>\u202e`;
   const shell = `it's "$(touch harmed)" \`touch harmed\` \\'; touch harmed #`;
-  // A subject cannot contain control characters.
+  // A routing key cannot contain control characters.
   const controls = "\n\r\t\x07\x1b[2J\n\ndata: x\n";
   const hostile = markup + shell + controls;
   await createTopic(traffic, "hostile", "waiting", "failing");
@@ -50,7 +50,7 @@ test("hostile message harms no page, and its copy command publishes an identical
     await traffic.paste(await tab.text("#copy .cmd"));
   }
   const messages = await traffic.run("read hostile --linearizable");
-  const [original, ...copies] = messages.map(({ routing_key: subject, key, headers, payload }) => ({ subject, key, headers, payload }));
+  const [original, ...copies] = messages.map(({ routing_key, key, headers, payload }) => ({ routing_key, key, headers, payload }));
   assert.equal(original.key, hostile);
   assert.deepEqual(copies, [original, original]);
   assert.ok(!fs.existsSync(cluster.file("harmed")));

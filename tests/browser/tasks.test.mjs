@@ -45,8 +45,8 @@ for (const [name, variant] of Object.entries(VARIANTS)) {
     if (variant.javaScriptEnabled) assert.equal(reloads, 0);
     assert.deepEqual(other.errors, []);
 
-    const [{ payload, routing_key: subject, key, headers }] = await shop.run(`consume ${packing} --count 1`);
-    assert.deepEqual([payload, subject, key, headers], ["a book\nand a pen", "7.paid", "customer-7", [{ name: "region", value: "eu" }]]);
+    const [{ payload, routing_key, key, headers }] = await shop.run(`consume ${packing} --count 1`);
+    assert.deepEqual([payload, routing_key, key, headers], ["a book\nand a pen", "7.paid", "customer-7", [{ name: "region", value: "eu" }]]);
     await tab.waitFor("h1", new RegExp(`${packing} acknowledged it`));
   });
 

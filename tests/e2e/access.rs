@@ -521,7 +521,7 @@ async fn token_is_checked_for_signature_audience_and_expiry() -> Result<()> {
             "ops",
             "--audience",
             audience,
-            "--subject",
+            "--routing-key",
             "ann@example.com",
             "--role",
             role,

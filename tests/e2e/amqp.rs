@@ -56,7 +56,7 @@ async fn rule_4_amqp_connections_to_followers_survive_leader_crash() -> Result<(
     expect_orders(&mut consumer, 500..1_500).await?;
 
     let grpc = cluster.client_of(followers[0])?;
-    let message = Message::new("from gRPC").subject("order.paid").header("region", "us");
+    let message = Message::new("from gRPC").routing_key("order.paid").header("region", "us");
     grpc.publisher(PublisherOptions::default()).publish("shop", message).await?;
 
     let delivery = next_delivery(&mut consumer).await?;
@@ -74,7 +74,7 @@ async fn rule_4_amqp_connections_to_followers_survive_leader_crash() -> Result<(
     for number in 0..1_500 {
         let delivery = timeout(WAIT_TIMEOUT, audit.next()).await?.context("the consumer ended")??;
         assert_eq!(delivery.message.payload, number.to_string());
-        assert_eq!(delivery.message.subject, "order.new");
+        assert_eq!(delivery.message.routing_key, "order.new");
         assert!(delivery.message.headers.contains(&("region".to_owned(), Bytes::from("eu"))));
         drop(delivery.ack());
     }

@@ -171,8 +171,8 @@ async fn move_stops_at_a_message_that_its_topic_would_discard(cluster: &Cluster)
         client.create_queue(name, Default::default(), &[(name, filter)]).await?;
     }
     let publisher = client.publisher(PublisherOptions::default());
-    for subject in ["wanted", "other", "wanted", "other"] {
-        publisher.publish("mixed", Message::new("x").subject(subject)).await?;
+    for routing_key in ["wanted", "other", "wanted", "other"] {
+        publisher.publish("mixed", Message::new("x").routing_key(routing_key)).await?;
     }
     let (code, json) = run_json(cluster, &["move", "mixed", "--topic", "sorted", "--yes"]).await?;
     assert_eq!((code, &json[0]["error"]["code"]), (Some(1), &Value::from("UNROUTABLE")));
@@ -242,8 +242,8 @@ async fn queue_is_configured_while_a_consumer_is_attached(cluster: &Cluster) -> 
     configure("--dead-letter-age 1d --dead-letter-messages-max 5 --dead-letter-bytes-max 1MB").await?;
     configure("--backlog-messages-max 9 --backlog-bytes-max 1MB --when-full drop-oldest").await?;
     let publisher = client.publisher(PublisherOptions::default());
-    for subject in ["routine", "urgent"] {
-        publisher.publish("jobs", Message::new("x").subject(subject)).await?;
+    for routing_key in ["routine", "urgent"] {
+        publisher.publish("jobs", Message::new("x").routing_key(routing_key)).await?;
     }
     timeout(WAIT_TIMEOUT, consumer.next()).await?.context("the consumer ended")??.nack().await?;
     let counters = cluster.counters("jobs").await?;

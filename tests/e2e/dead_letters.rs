@@ -33,7 +33,7 @@ async fn dead_letters_are_readable_through_another_node() -> Result<()> {
 
     let publisher = client.publisher(PublisherOptions::default());
     for payload in ["fine", "broken", "difficult"] {
-        let message = Message::new(payload).subject("7.paid").header("own", "1");
+        let message = Message::new(payload).routing_key("7.paid").header("own", "1");
         publisher.publish("orders", message).await?;
     }
     ensure!(client.delete_empty_queue("packing").await.is_err(), "waiting messages were deleted");
@@ -67,7 +67,7 @@ async fn dead_letters_are_readable_through_another_node() -> Result<()> {
     {
         let stored = timeout(WAIT_TIMEOUT, reader.next()).await?.context("a dead letter is missing")??;
         ensure!(stored.message.payload == payload, "{stored:?}");
-        ensure!(stored.message.subject == "7.paid", "{stored:?}");
+        ensure!(stored.message.routing_key == "7.paid", "{stored:?}");
         let header = |name: &str| {
             let found = stored.message.headers.iter().find(|(n, _)| n == name);
             found.map(|(_, value)| String::from_utf8_lossy(value).into_owned())

@@ -207,8 +207,8 @@ async fn topic_permission_cannot_be_bypassed_over_grpc() -> Result<()> {
     let ann = grpc_client(&cluster, "ann")?;
 
     let publisher = ann.publisher(PublisherOptions::default());
-    publisher.publish(TOPIC, Message::new("").subject("up.ann.x")).await?;
-    let refused = publisher.publish(TOPIC, Message::new("").subject("up.bob.x")).await;
+    publisher.publish(TOPIC, Message::new("").routing_key("up.ann.x")).await?;
+    let refused = publisher.publish(TOPIC, Message::new("").routing_key("up.bob.x")).await;
     ensure!(refused.is_err_and(|error| error.to_string().contains("a topic permission excludes")));
 
     ann.create_queue("own", v1::QueueConfig::default(), &[(TOPIC, "down.ann.#")]).await?;
@@ -238,7 +238,7 @@ async fn sleeping_devices_do_not_bury_the_queues() -> Result<()> {
         futures::future::try_join_all((first..first + 100).map(&sleep)).await?;
     }
     admin.create_queue("work", v1::QueueConfig::default(), &[(TOPIC, "work")]).await?;
-    admin.publisher(PublisherOptions::default()).publish(TOPIC, Message::new("").subject("all")).await?;
+    admin.publisher(PublisherOptions::default()).publish(TOPIC, Message::new("").routing_key("all")).await?;
 
     assert_eq!(admin.queues().await?.len(), 1);
     assert_eq!(admin.describe_topic(TOPIC).await?.bindings.len(), 1);

@@ -63,7 +63,7 @@ async fn message_of_16_mib_passes_between_mqtt_and_grpc() -> Result<()> {
     device.subscribe("firmware/+", Qos::ExactlyOnce).await?;
     grpc.create_queue("photos", Default::default(), &[(TOPIC, "photos.*")]).await?;
 
-    let firmware = Message::new(payload.clone()).subject("firmware.hall").header("version", "2");
+    let firmware = Message::new(payload.clone()).routing_key("firmware.hall").header("version", "2");
     grpc.publisher(PublisherOptions::default()).publish(TOPIC, firmware).await?;
     let received = next_message(&mut device).await?;
     ensure!(
@@ -81,7 +81,7 @@ async fn message_of_16_mib_passes_between_mqtt_and_grpc() -> Result<()> {
     let mut consumer = grpc.consume("photos", ConsumerOptions::default()).await?;
     let message =
         timeout(WAIT_TIMEOUT, consumer.next()).await?.context("the consumer ended")??.message.clone();
-    ensure!(message.subject == "photos.hall" && message.payload == payload);
+    ensure!(message.routing_key == "photos.hall" && message.payload == payload);
     ensure!(message.headers == [("camera".to_owned(), Bytes::from("door"))], "{:?}", message.headers);
     consumer.close().await;
 

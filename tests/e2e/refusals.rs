@@ -111,8 +111,8 @@ async fn refusals_have_a_reason_code_and_name_the_offending_value() -> Result<()
     expect_refusal(Reason::InvalidArgument, "paid*", client.bind("orders", "orders", "paid*").await)?;
     expect_refusal(
         Reason::InvalidArgument,
-        "subject",
-        publisher.publish("orders", small().subject("x".repeat(256))).await,
+        "routing_key",
+        publisher.publish("orders", small().routing_key("x".repeat(256))).await,
     )?;
     let large = Message::new(vec![b'x'; TOO_LARGE]);
     expect_refusal(Reason::MessageTooLarge, "17825792", publisher.publish("orders", large).await)?;

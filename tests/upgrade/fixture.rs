@@ -55,13 +55,15 @@ impl Fixture {
         let publisher = shop.publisher(PublisherOptions::default());
         for number in 0..ORDERS {
             let id = format!("order {number}");
-            publisher.publish("orders", Message::new(id.clone()).subject("order.new").message_id(id)).await?;
+            publisher
+                .publish("orders", Message::new(id.clone()).routing_key("order.new").message_id(id))
+                .await?;
             let key = format!("k{}", number % KEYS);
             publisher.publish("newest", Message::new(number.to_string()).key(key)).await?;
         }
         let settled = Self::settle_some(&shop).await?;
         shop.mark_queue("packing", "noon").await?;
-        let later = Message::new("later").subject("order.later").delay(HOUR);
+        let later = Message::new("later").routing_key("order.later").delay(HOUR);
         let scheduled = publisher.publish("orders", later).await?.offset;
         let producer = shop.producer("ingest", ProducerOptions::default()).await?;
         let mut receipts = Vec::new();
@@ -99,7 +101,7 @@ impl Fixture {
             let (key, value) = (format!("k{key}"), (ORDERS - KEYS + key).to_string());
             ensure!(newest.get(&key) == Some(&value), "the latest value of {key} is {:?}", newest.get(&key));
         }
-        let retry = Message::new("order 7").subject("order.new").message_id("order 7");
+        let retry = Message::new("order 7").routing_key("order.new").message_id("order 7");
         let receipt = shop.publisher(PublisherOptions::default()).publish("orders", retry).await?;
         ensure!(receipt.duplicate && receipt.offset == 7, "a message id was forgotten: {receipt:?}");
         let cancelled = shop.cancel_scheduled("orders", self.scheduled).await?;

@@ -42,8 +42,8 @@ pub(crate) fn push_death_headers(
 
 fn death_entry(death: &Death, routing_key: &[u8], properties: &Properties<'_>) -> TableBuilder {
     let mut keys = ArrayBuilder::default();
-    if let Some(subject) = &death.first_address.subject {
-        keys.push(Value::String(subject.as_str().as_bytes()));
+    if let Some(routing_key) = &death.first_address.routing_key {
+        keys.push(Value::String(routing_key.as_str().as_bytes()));
     } else {
         keys.push(Value::String(routing_key));
         for key in keys_in(properties.headers.unwrap_or_default(), CC) {

@@ -1,6 +1,6 @@
 //! The stored form of a message, which is an encoded `quorate.v1.Message` whichever protocol published it.
 //!
-//! The routing key is the `subject`, and the properties are kept as they arrived in `amqp_properties`. The options that
+//! The properties are kept as they arrived in `amqp_properties`. The options that
 //! they set are repeated in their own fields, because a leader reads them there when it replays a topic.
 
 use crate::codec::{Properties, Table, TableBuilder, Value};
@@ -19,7 +19,7 @@ use std::borrow::Cow;
 use std::fmt::Write;
 
 /// The numbers of the fields of `quorate.v1.Message`.
-const SUBJECT: u32 = 1;
+const ROUTING_KEY: u32 = 1;
 const KEY: u32 = 2;
 const PAYLOAD: u32 = 4;
 const TTL_MS: u32 = 6;
@@ -41,7 +41,7 @@ const HEADER_FRAME_OVERHEAD_BYTES: usize = 20;
 
 /// Appends the first field of a message. Returns the position of the routing key in `stored`.
 pub(crate) fn store_routing_key(routing_key: &str, stored: &mut Vec<u8>) -> usize {
-    put_length(SUBJECT, routing_key.len() as u64, stored);
+    put_length(ROUTING_KEY, routing_key.len() as u64, stored);
 
     let position = stored.len();
     stored.put_slice(routing_key.as_bytes());
@@ -178,8 +178,8 @@ impl<'a> StoredMessage<'a> {
     }
 
     pub(crate) fn routing_key(&self) -> &'a [u8] {
-        let replaced = self.deaths.first().and_then(|death| death.next_address.subject.as_ref());
-        replaced.map_or(self.view.subject, |subject| subject.as_str()).as_bytes()
+        let replaced = self.deaths.first().and_then(|death| death.next_address.routing_key.as_ref());
+        replaced.map_or(self.view.routing_key, |routing_key| routing_key.as_str()).as_bytes()
     }
 
     pub(crate) fn body(&self) -> Bytes {
@@ -234,7 +234,7 @@ impl<'a> StoredMessage<'a> {
         if !deaths.is_empty() {
             push_death_headers(
                 &self.with_original_exchange(deaths),
-                self.view.subject.as_bytes(),
+                self.view.routing_key.as_bytes(),
                 &published,
                 &mut headers,
             );
@@ -336,7 +336,7 @@ mod tests {
         stored.extend_from_slice(b"body");
 
         let expected = v1::Message {
-            subject: "a.b".to_owned(),
+            routing_key: "a.b".to_owned(),
             payload: Bytes::from_static(b"body"),
             key: Bytes::from_static(b"k"),
             ttl_ms: 300,

@@ -5,7 +5,7 @@ use crate::exception::{Exception, ReplyCode};
 use crate::routing_keys::{BCC, CC, append_further_routing_keys};
 use crate::topology::PublishRules;
 use quorate_machine::{KeyHash, MessageOptions};
-use quorate_types::SUBJECT_LIST_BYTES_MAX;
+use quorate_types::ROUTING_KEY_LIST_BYTES_MAX;
 use quorate_types::message::{DELAY_HEADER, ID_HEADER, KEY_HEADER, parse_delay_ms};
 use std::borrow::Cow;
 
@@ -29,8 +29,8 @@ pub struct PublishOptions {
     pub options: MessageOptions,
     /// The key whose hash is in `options`. Empty if the message has none.
     pub key: Vec<u8>,
-    /// The keys in `CC` and `BCC`, as the rest of a [subject list](quorate_types::SUBJECT_SEPARATOR). Usually empty.
-    pub(crate) further_subjects: String,
+    /// The keys in `CC` and `BCC`, as the rest of a [routing key list](quorate_types::ROUTING_KEY_SEPARATOR). Usually empty.
+    pub(crate) further_routing_keys: String,
 }
 
 impl IncomingMessage<'_> {
@@ -81,21 +81,22 @@ impl IncomingMessage<'_> {
             priority: properties.priority.unwrap_or(0),
             ..MessageOptions::default()
         };
-        let further_subjects = if has_further_keys { self.further_subjects()? } else { String::new() };
+        let further_routing_keys =
+            if has_further_keys { self.further_routing_keys()? } else { String::new() };
 
-        Ok(PublishOptions { options, key, further_subjects })
+        Ok(PublishOptions { options, key, further_routing_keys })
     }
 
-    fn further_subjects(&self) -> Result<String, Exception> {
-        let mut subjects = String::new();
-        append_further_routing_keys(self.properties.headers.unwrap_or_default(), &mut subjects);
+    fn further_routing_keys(&self) -> Result<String, Exception> {
+        let mut routing_keys = String::new();
+        append_further_routing_keys(self.properties.headers.unwrap_or_default(), &mut routing_keys);
 
-        if self.routing_key.len() + subjects.len() > SUBJECT_LIST_BYTES_MAX {
+        if self.routing_key.len() + routing_keys.len() > ROUTING_KEY_LIST_BYTES_MAX {
             return Err(ReplyCode::PreconditionFailed.because(format_args!(
-                "the routing keys of a message exceed {SUBJECT_LIST_BYTES_MAX} bytes"
+                "the routing keys of a message exceed {ROUTING_KEY_LIST_BYTES_MAX} bytes"
             )));
         }
-        Ok(subjects)
+        Ok(routing_keys)
     }
 }
 

@@ -3,19 +3,19 @@
 //! Both headers are stored, because a dead letter is routed by them again. `BCC` is removed from each delivery.
 
 use crate::codec::{Table, Value};
-use quorate_types::{SUBJECT_SEPARATOR, Subject};
+use quorate_types::{ROUTING_KEY_SEPARATOR, RoutingKey};
 
 pub(crate) const CC: &str = "CC";
 pub(crate) const BCC: &str = "BCC";
 
-/// Appends the keys in `CC` and `BCC` to a [subject list](SUBJECT_SEPARATOR). Skips keys that no binding can have.
-pub fn append_further_routing_keys(headers: Table<'_>, subject_list: &mut String) {
+/// Appends the keys in `CC` and `BCC` to a [routing key list](ROUTING_KEY_SEPARATOR). Skips keys that no binding can have.
+pub fn append_further_routing_keys(headers: Table<'_>, routing_key_list: &mut String) {
     for key in keys_in(headers, CC).chain(keys_in(headers, BCC)) {
         if let Ok(key) = std::str::from_utf8(key)
-            && Subject::check(key).is_ok()
+            && RoutingKey::check(key).is_ok()
         {
-            subject_list.push(SUBJECT_SEPARATOR);
-            subject_list.push_str(key);
+            routing_key_list.push(ROUTING_KEY_SEPARATOR);
+            routing_key_list.push_str(key);
         }
     }
 }

@@ -43,7 +43,7 @@ impl<P: Producer> ProducerTask<P> {
         // One producer's share of the rate can be fractional.
         let rate = per_second.get() as f64 / f64::from(self.shared.load.producers);
         let mut payloads = PayloadBuilder::new(self.shared.load.message_bytes, self.index);
-        let subject = format!("{}.{}", self.shared.load.subject, self.index);
+        let routing_key = format!("{}.{}", self.shared.load.routing_key, self.index);
         let topics = &self.shared.layout.topics;
         // `next_index` counts the messages that were sent or skipped.
         let (mut next_index, mut sent, mut failed) = (0, 0, 0);
@@ -59,7 +59,8 @@ impl<P: Producer> ProducerTask<P> {
             let topic = topics.get(usize::try_from(next_index).unwrap_or_default() % topics.len().max(1));
             let payload = payloads.build(self.shared.started.elapsed());
             let sent_at = Instant::now();
-            let send_result = self.producer.send(topic.map_or("", String::as_str), &subject, payload).await;
+            let send_result =
+                self.producer.send(topic.map_or("", String::as_str), &routing_key, payload).await;
             next_index += 1;
             sent += 1;
             match send_result {

@@ -44,8 +44,8 @@ pub struct Load {
     pub topic: String,
     /// The number of topics. Each producer publishes to them round-robin.
     pub topics: u32,
-    /// The prefix of the subjects: producer N publishes with the subject `PREFIX.N`.
-    pub subject: String,
+    /// The prefix of the routing keys: producer N publishes with the routing key `PREFIX.N`.
+    pub routing_key: String,
     /// The number of producers.
     pub producers: u32,
     /// The maximum number of unconfirmed messages per producer. With 1, each message waits for the previous confirm.
@@ -72,7 +72,7 @@ impl Default for Load {
         Self {
             topic: "bench".to_owned(),
             topics: 1,
-            subject: "bench".to_owned(),
+            routing_key: "bench".to_owned(),
             producers: 1,
             window: 4096,
             message_bytes: 256,

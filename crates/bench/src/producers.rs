@@ -64,7 +64,7 @@ impl<P: Producer> ProducerTask<P> {
         let mut payloads = PayloadBuilder::new(self.shared.load.message_bytes, self.index);
         for topic in &self.shared.layout.topics {
             let payload = payloads.build(self.shared.started.elapsed());
-            let send_result = self.producer.send(topic, &self.shared.load.subject, payload).await;
+            let send_result = self.producer.send(topic, &self.shared.load.routing_key, payload).await;
             send_result.map_err(BenchError::Publish)?.await.map_err(BenchError::Publish)?;
             self.shared.confirmed.fetch_add(1, Ordering::Relaxed);
         }
@@ -77,7 +77,7 @@ impl<P: Producer> ProducerTask<P> {
         confirm_sender: ConfirmSender<P>,
     ) -> Result<(), BenchError<P::Error>> {
         let mut payloads = PayloadBuilder::new(self.shared.load.message_bytes, self.index);
-        let subject = format!("{}.{}", self.shared.load.subject, self.index);
+        let routing_key = format!("{}.{}", self.shared.load.routing_key, self.index);
         let mut schedule = self.start_schedule(started_at);
         for (count, topic) in (0..).zip(self.shared.layout.topics.iter().cycle()) {
             let send_time = match &mut schedule {
@@ -86,7 +86,8 @@ impl<P: Producer> ProducerTask<P> {
             };
             let Some(send_time) = send_time else { return Ok(()) };
             let payload = payloads.build(send_time.saturating_duration_since(self.shared.started));
-            let confirm = self.producer.send(topic, &subject, payload).await.map_err(BenchError::Publish)?;
+            let confirm =
+                self.producer.send(topic, &routing_key, payload).await.map_err(BenchError::Publish)?;
             // The window limits the length of this channel. If the channel is closed, a confirm has failed and the
             // confirm task returns that error.
             if confirm_sender.send((send_time, confirm)).is_err() {

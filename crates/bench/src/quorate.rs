@@ -114,8 +114,14 @@ impl Producer for Publisher {
     type Error = QuorateError;
     type Confirm = Confirm;
 
-    async fn send(&mut self, topic: &str, subject: &str, payload: Bytes) -> Result<Confirm, QuorateError> {
-        let confirmation = Publisher::send(self, topic, Message::new(payload).subject(subject)).await?;
+    async fn send(
+        &mut self,
+        topic: &str,
+        routing_key: &str,
+        payload: Bytes,
+    ) -> Result<Confirm, QuorateError> {
+        let confirmation =
+            Publisher::send(self, topic, Message::new(payload).routing_key(routing_key)).await?;
         Ok(confirmation.map(|receipt| Ok(receipt.map(drop)?)))
     }
 }

@@ -61,7 +61,7 @@ pub trait Producer: Send + 'static {
     fn send(
         &mut self,
         topic: &str,
-        subject: &str,
+        routing_key: &str,
         payload: Bytes,
     ) -> impl Future<Output = Result<Self::Confirm, Self::Error>> + Send;
 }

@@ -1,4 +1,4 @@
-//! Publishes a number every second to the topic `amq.topic` with the subject `ping`, and prints the messages it
+//! Publishes a number every second to the topic `amq.topic` with the routing key `ping`, and prints the messages it
 //! consumes.
 //!
 //! Run a cluster (`quorate dev`), then `cargo run -p quorate-client --example ping [-- host:port …]`.
@@ -27,7 +27,7 @@ async fn publish(client: &Client) -> anyhow::Result<()> {
     let mut every_second = tokio::time::interval(Duration::from_secs(1));
     for number in 0_u64.. {
         every_second.tick().await;
-        publisher.publish(TOPIC, Message::new(number.to_string()).subject("ping")).await?;
+        publisher.publish(TOPIC, Message::new(number.to_string()).routing_key("ping")).await?;
     }
     Ok(())
 }

@@ -19,7 +19,8 @@ async fn main() -> anyhow::Result<()> {
 
     let mut confirmations = FuturesUnordered::new();
     for number in 0..10_000_u32 {
-        let message = Message::new(number.to_be_bytes().to_vec()).subject(format!("sensor.{}", number % 10));
+        let message =
+            Message::new(number.to_be_bytes().to_vec()).routing_key(format!("sensor.{}", number % 10));
         // Waits only for room in the window. Messages are stored in the order of these calls.
         confirmations.push(publisher.send(TOPIC, message).await?);
     }

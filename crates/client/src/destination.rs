@@ -11,7 +11,7 @@ pub enum Destination {
     /// This topic, whose bindings select the queues.
     Topic(String),
     /// Only this queue or stream. As in RabbitMQ, messages reach it through the default exchange, with its name as their
-    /// subject. That needs the permission to publish to `amq.default`.
+    /// routing key. That needs the permission to publish to `amq.default`.
     Queue(String),
 }
 
@@ -32,12 +32,12 @@ impl Destination {
         }
     }
 
-    /// Gives a message the subject with which [`Self::topic`] routes it here.
+    /// Gives a message the routing key with which [`Self::topic`] routes it here.
     #[must_use]
     pub fn address(&self, message: Message) -> Message {
         match self {
             Self::Topic(_) => message,
-            Self::Queue(name) => message.subject(name),
+            Self::Queue(name) => message.routing_key(name),
         }
     }
 }

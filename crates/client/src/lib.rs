@@ -9,7 +9,7 @@
 //! client.create_queue("packing", Default::default(), &[("orders", "*.paid")]).await?;
 //!
 //! let publisher = client.publisher(PublisherOptions::default());
-//! let receipt = publisher.publish("orders", Message::new("hello").subject("7.paid")).await?;
+//! let receipt = publisher.publish("orders", Message::new("hello").routing_key("7.paid")).await?;
 //! println!("stored at offset {}", receipt.offset);
 //!
 //! let mut consumer = client.consume("packing", ConsumerOptions::default()).await?;

@@ -10,7 +10,7 @@ use std::time::Duration;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Message {
     /// Routing key: words separated by dots, at most 255 bytes.
-    pub subject: String,
+    pub routing_key: String,
     /// Key for per-key ordering and compaction.
     pub key: Bytes,
     /// Headers, in order. A name may occur more than once.
@@ -42,8 +42,8 @@ impl Message {
 
     /// Sets the routing key.
     #[must_use]
-    pub fn subject(self, subject: impl Into<String>) -> Self {
-        Self { subject: subject.into(), ..self }
+    pub fn routing_key(self, routing_key: impl Into<String>) -> Self {
+        Self { routing_key: routing_key.into(), ..self }
     }
 
     /// Sets the key for per-key ordering and compaction.
@@ -128,7 +128,7 @@ pub(crate) fn numbered(first: u64, messages: Vec<Bytes>) -> impl Iterator<Item =
 impl From<Message> for v1::Message {
     fn from(message: Message) -> Self {
         Self {
-            subject: message.subject,
+            routing_key: message.routing_key,
             key: message.key,
             headers: message.headers.into_iter().map(|(name, value)| v1::Header { name, value }).collect(),
             payload: message.payload,
@@ -146,7 +146,7 @@ impl From<Message> for v1::Message {
 impl From<v1::Message> for Message {
     fn from(message: v1::Message) -> Self {
         Self {
-            subject: message.subject,
+            routing_key: message.routing_key,
             key: message.key,
             headers: message.headers.into_iter().map(|header| (header.name, header.value)).collect(),
             payload: message.payload,
@@ -215,7 +215,7 @@ mod tests {
     #[test]
     fn message_round_trips_through_protobuf() {
         let message =
-            Message::new("p").subject("a.b").key("k").header("h", "1").header("h", "2").message_id("i");
+            Message::new("p").routing_key("a.b").key("k").header("h", "1").header("h", "2").message_id("i");
         let message = message.ttl(Duration::from_secs(9)).deliver_at(Millis::new(5)).priority(7);
         let message = message.delay(Duration::from_millis(3));
         let message = Message { amqp_properties: Bytes::from_static(b"\x10\x00\x02"), ..message };

@@ -46,12 +46,13 @@ impl Message {
         deaths.collect()
     }
 
-    /// Whether the text is part of the payload, subject, key or message ID, or of the value of a header or property.
+    /// Whether the text is part of the payload, routing key, key or message ID, or of the value of a header or property.
     #[must_use]
     pub fn contains_text(&self, text: &str) -> bool {
         // Binary formats contain text too. `str::contains` takes linear time, whatever the text.
         let is_in = |bytes: &[u8]| bytes.utf8_chunks().any(|chunk| chunk.valid().contains(text));
-        let fields = [&self.payload[..], &self.key[..], self.subject.as_bytes(), self.message_id.as_bytes()];
+        let fields =
+            [&self.payload[..], &self.key[..], self.routing_key.as_bytes(), self.message_id.as_bytes()];
         let mut properties = self.properties().unwrap_or_default().values();
 
         fields.into_iter().any(is_in)

@@ -98,7 +98,7 @@ impl Client {
             return Err(PublishError::Refused(Refusal::invalid(text)));
         };
 
-        let reply = with_reply_fields(reply.subject(queue), None, correlation_id);
+        let reply = with_reply_fields(reply.routing_key(queue), None, correlation_id);
         self.requester().replies.publish(DEFAULT_EXCHANGE, reply).await.map(drop)
     }
 

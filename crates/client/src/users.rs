@@ -123,7 +123,7 @@ impl Client {
         self.update_user(request).await
     }
 
-    /// Restricts the subjects that a user may use in one topic. Replaces the user's previous permission for that topic.
+    /// Restricts the routing keys that a user may use in one topic. Replaces the user's previous permission for that topic.
     ///
     /// # Errors
     /// As for [`Client::set_permissions`].
@@ -141,7 +141,7 @@ impl Client {
         .await
     }
 
-    /// Removes a user's topic permission, if it has one. The user's grants then apply to all subjects of the topic.
+    /// Removes a user's topic permission, if it has one. The user's grants then apply to all routing keys of the topic.
     ///
     /// # Errors
     /// As for [`Client::revoke_grants`].

@@ -52,7 +52,7 @@ pub(crate) async fn encode(
         publishes.push(&PublishView {
             topic,
             runs: Runs::Listed(&[RunView {
-                subject: message.subject.as_str(),
+                routing_key: message.routing_key.as_str(),
                 count: 1,
                 options: stored.options,
             }]),
@@ -106,11 +106,12 @@ fn rules_in(shard: &Shard, message: &Outgoing, may_create: bool) -> Result<Publi
     }
 
     // A key that is silently ignored would make the client's retries unsafe.
-    let queue = shard.queue_state(message.subject.as_str()).filter(|_| is_default);
+    let queue = shard.queue_state(message.routing_key.as_str()).filter(|_| is_default);
     let has_window = config.is_some_and(|config| config.message_id_window.is_some())
         || queue.is_some_and(|queue| queue.config.message_id_window.is_some());
     if message.idempotency_key.is_some() && !has_window {
-        let (kind, name) = if is_default { ("queue", message.subject.as_str()) } else { ("topic", topic) };
+        let (kind, name) =
+            if is_default { ("queue", message.routing_key.as_str()) } else { ("topic", topic) };
         return Err(Refusal::invalid(format_args!(
             "{kind} {name} does not remember idempotency keys: run `quorate {kind} configure {name} --message-id-window 10m`"
         )));

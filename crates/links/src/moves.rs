@@ -8,7 +8,7 @@ use crate::definition::shovel::{DestinationKind, Shovel, SourceKind};
 use crate::shovel::{self, alongside};
 use quorate_amqp::topology::DEFAULT_EXCHANGE;
 use quorate_broker::Caller;
-use quorate_broker::Requirement::{AllSubjects, OnName};
+use quorate_broker::Requirement::{AllRoutingKeys, OnName};
 use quorate_types::Permission::{Consume, Publish};
 use quorate_types::{NamespaceName, Reason, Refusal, UserName};
 use std::future::pending;
@@ -81,7 +81,7 @@ impl Move {
         let needs = [
             OnName(Consume, namespace, from),
             OnName(Publish, namespace, to),
-            AllSubjects(Publish, namespace, to),
+            AllRoutingKeys(Publish, namespace, to),
         ];
 
         needs.into_iter().try_for_each(|need| {

@@ -4,13 +4,13 @@
 mod support;
 
 use criterion::{BatchSize, BenchmarkId, Criterion, Throughput};
-use quorate_types::{Filter, Subject, TopicName};
+use quorate_types::{Filter, RoutingKey, TopicName};
 use std::cell::{LazyCell, RefCell};
 use std::hint::black_box;
 use support::{BenchShard, publish};
 
-/// Messages per log entry, each with its own subject. Enough to make the fixed cost of an entry negligible.
-const SUBJECTS: usize = 100;
+/// Messages per log entry, each with its own routing key. Enough to make the fixed cost of an entry negligible.
+const ROUTING_KEYS: usize = 100;
 const BODY: &[u8] = b"0123456789abcdef";
 /// Bindings per queue. Larger benchmarks add queues.
 const BINDINGS: usize = 100;
@@ -25,9 +25,9 @@ const PATTERNS: [(&str, Pattern); 3] = [
     ("hash", |number| format!("site.{number}.#")),
 ];
 
-/// A subject that matches only the binding with this number.
-fn subject(number: usize) -> Subject {
-    Subject::parse(&format!("site.{number}.sensor.temperature")).unwrap()
+/// A routing key that matches only the binding with this number.
+fn routing_key(number: usize) -> RoutingKey {
+    RoutingKey::parse(&format!("site.{number}.sensor.temperature")).unwrap()
 }
 
 fn world(bindings: usize, pattern: Pattern) -> BenchShard {
@@ -46,18 +46,19 @@ fn world(bindings: usize, pattern: Pattern) -> BenchShard {
 /// Routing, by number of bindings. Throughput counts messages, each of which matches one binding.
 fn bindings(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("routing");
-    group.throughput(Throughput::Elements(SUBJECTS as u64));
+    group.throughput(Throughput::Elements(ROUTING_KEYS as u64));
     let topic = TopicName::parse("t").unwrap();
     for (name, pattern) in PATTERNS {
         for bindings in [1, 100, 10_000] {
-            let subjects: Vec<Subject> = (0..SUBJECTS).map(|n| subject(n * bindings / SUBJECTS)).collect();
+            let routing_keys: Vec<RoutingKey> =
+                (0..ROUTING_KEYS).map(|n| routing_key(n * bindings / ROUTING_KEYS)).collect();
             let world = LazyCell::new(|| RefCell::new(world(bindings, pattern)));
             group.bench_function(BenchmarkId::new(name, bindings), |bencher| {
                 LazyCell::force(&world);
                 let next = || {
                     let mut world = world.borrow_mut();
                     world.settle();
-                    let (op, fragment) = publish(&topic, &subjects, BODY);
+                    let (op, fragment) = publish(&topic, &routing_keys, BODY);
                     world.batch(vec![op], &[fragment])
                 };
                 let apply = |batch: &mut _| world.borrow_mut().apply(batch);
@@ -81,7 +82,7 @@ fn one_match(criterion: &mut Criterion) {
                 let next = || {
                     let mut world = world.borrow_mut();
                     world.settle();
-                    let (op, fragment) = publish(&topic, &[subject(bindings / 2)], BODY);
+                    let (op, fragment) = publish(&topic, &[routing_key(bindings / 2)], BODY);
                     world.batch(vec![op], &[fragment])
                 };
                 let apply = |batch: &mut _| world.borrow_mut().apply(batch);
@@ -93,16 +94,16 @@ fn one_match(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// Compares one filter with a matching and a non-matching subject.
+/// Compares one filter with a matching and a non-matching routing key.
 fn filters(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("filter");
-    let subjects = [subject(1), subject(2)];
-    group.throughput(Throughput::Elements(subjects.len() as u64));
+    let routing_keys = [routing_key(1), routing_key(2)];
+    group.throughput(Throughput::Elements(routing_keys.len() as u64));
     for (name, pattern) in PATTERNS {
         let filter = Filter::parse(&pattern(1)).unwrap();
         group.bench_function(name, |bencher| {
             bencher.iter(|| {
-                black_box(&subjects).iter().filter(|s| black_box(&filter).matches(s.as_str())).count()
+                black_box(&routing_keys).iter().filter(|s| black_box(&filter).matches(s.as_str())).count()
             });
         });
     }

@@ -1,6 +1,6 @@
-//! Subjects, and the filters that select them.
+//! Routing keys, and the filters that select them.
 //!
-//! A subject is the routing key of a message: words separated by dots. A filter is usually a pattern over subjects, as
+//! A routing key consists of words separated by dots. A filter is usually a pattern over routing keys, as
 //! in the topic exchange of AMQP 0-9-1 §3.1.3.3: `*` matches exactly one word, and `#` matches zero or more words.
 //! [`FilterKind`] lists the other kinds.
 
@@ -10,16 +10,16 @@ use smol_str::SmolStr;
 use std::fmt;
 use thiserror::Error;
 
-/// Maximum length of a subject or filter. Equal to AMQP's short string, and short enough for a metric label.
+/// Maximum length of a routing key or filter. Equal to AMQP's short string, and short enough for a metric label.
 const BYTES_MAX: usize = 255;
 
-/// Why a subject or a filter was refused.
+/// Why a routing key or a filter was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum FilterError {
     /// The text is longer than the limit.
     #[error("the {kind} is {bytes} bytes long; the limit is {bytes_max}")]
     TooLong {
-        /// "subject" or "filter".
+        /// "routing key" or "filter".
         kind: &'static str,
         /// Length of the text in bytes.
         bytes: usize,
@@ -29,7 +29,7 @@ pub enum FilterError {
     /// The text contains a control character.
     #[error("the {kind} {text:?} contains a control character: use printable text")]
     ControlCharacter {
-        /// "subject" or "filter".
+        /// "routing key" or "filter".
         kind: &'static str,
         /// The invalid text.
         text: String,
@@ -68,72 +68,72 @@ fn check(kind: &'static str, text: &str) -> Result<(), FilterError> {
 
 /// A message's routing key: words separated by dots, at most 255 bytes, may be empty. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Subject(SmolStr);
+pub struct RoutingKey(SmolStr);
 
-impl Subject {
-    /// Checks and wraps a subject.
+impl RoutingKey {
+    /// Checks and wraps a routing key.
     ///
     /// # Errors
     /// [`FilterError`] when it is too long or has control characters.
-    pub fn parse(subject: &str) -> Result<Self, FilterError> {
-        Self::check(subject)?;
-        Ok(Self(subject.into()))
+    pub fn parse(routing_key: &str) -> Result<Self, FilterError> {
+        Self::check(routing_key)?;
+        Ok(Self(routing_key.into()))
     }
 
-    /// Validates a subject without copying it.
+    /// Validates a routing key without copying it.
     ///
     /// # Errors
     /// As [`Self::parse`].
-    pub fn check(subject: &str) -> Result<(), FilterError> {
-        check("subject", subject)
+    pub fn check(routing_key: &str) -> Result<(), FilterError> {
+        check("routing key", routing_key)
     }
 }
 
-text::checked!(Subject, FilterError);
+text::checked!(RoutingKey, FilterError);
 
-/// Separates the subjects in a *subject list*. No subject contains it, so a single subject is a valid list.
+/// Separates the routing keys in a *routing key list*. No routing key contains it, so a single routing key is a valid list.
 ///
-/// A message with several subjects reaches each binding that matches one of them, and each queue only once.
-pub const SUBJECT_SEPARATOR: char = '\n';
+/// A message with several routing keys reaches each binding that matches one of them, and each queue only once.
+pub const ROUTING_KEY_SEPARATOR: char = '\n';
 
-/// The longest subject list, in bytes.
-pub const SUBJECT_LIST_BYTES_MAX: usize = u16::MAX as usize;
+/// The longest routing key list, in bytes.
+pub const ROUTING_KEY_LIST_BYTES_MAX: usize = u16::MAX as usize;
 
-/// Iterates over the subjects of a [subject list](SUBJECT_SEPARATOR). There is at least one.
-pub fn subjects(list: &str) -> impl Iterator<Item = &str> {
-    list.split(SUBJECT_SEPARATOR)
+/// Iterates over the routing keys of a [routing key list](ROUTING_KEY_SEPARATOR). There is at least one.
+pub fn routing_keys(list: &str) -> impl Iterator<Item = &str> {
+    list.split(ROUTING_KEY_SEPARATOR)
 }
 
-/// How a [`Filter`] compares its text with a subject. Add new variants at the end, because the variant index is stored.
+/// How a [`Filter`] compares its text with a routing key. Add new variants at the end, because the variant index is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum FilterKind {
     /// The words `*` and `#` are wildcards, as in a topic exchange. Any other word, including `a*`, matches itself.
     Pattern,
-    /// The subject must equal the text, as in a direct exchange.
+    /// The routing key must equal the text, as in a direct exchange.
     Exact,
-    /// Every subject matches, as in a fanout exchange. The text only distinguishes bindings from each other.
+    /// Every routing key matches, as in a fanout exchange. The text only distinguishes bindings from each other.
     All,
 }
 
-/// A condition on subjects: a text of at most 255 bytes, and its [`FilterKind`]. Cheap to clone.
+/// A condition on routing keys: a text of at most 255 bytes, and its [`FilterKind`]. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Filter {
-    /// The same texts are valid in filters and in subjects.
-    text: Subject,
+    /// The same texts are valid in filters and in routing keys.
+    text: RoutingKey,
     kind: FilterKind,
 }
 
 impl Filter {
-    /// The pattern that matches every subject.
+    /// The pattern that matches every routing key.
     pub const ALL: &'static str = "#";
 
     /// Returns the pattern [`Self::ALL`].
     pub fn match_all() -> Self {
-        Self { text: Subject(Self::ALL.into()), kind: FilterKind::Pattern }
+        Self { text: RoutingKey(Self::ALL.into()), kind: FilterKind::Pattern }
     }
 
     /// Like [`Self::pattern`], for a text that was already checked.
-    pub(crate) fn from_pattern(text: Subject) -> Self {
+    pub(crate) fn from_pattern(text: RoutingKey) -> Self {
         Self { text, kind: FilterKind::Pattern }
     }
 
@@ -143,7 +143,7 @@ impl Filter {
     /// [`FilterError`] if the text is too long or has control characters.
     pub fn new(kind: FilterKind, text: &str) -> Result<Self, FilterError> {
         check("filter", text)?;
-        Ok(Self { text: Subject(text.into()), kind })
+        Ok(Self { text: RoutingKey(text.into()), kind })
     }
 
     /// Creates a filter of the kind [`FilterKind::Pattern`].
@@ -195,7 +195,7 @@ impl Filter {
         self.text.as_str()
     }
 
-    /// Returns how the text is compared with a subject.
+    /// Returns how the text is compared with a routing key.
     pub fn kind(&self) -> FilterKind {
         self.kind
     }
@@ -210,7 +210,7 @@ impl Filter {
         }
     }
 
-    /// Returns whether the filter matches only the subject that equals its text.
+    /// Returns whether the filter matches only the routing key that equals its text.
     pub fn is_literal(&self) -> bool {
         match self.kind {
             FilterKind::Pattern => !words(self.as_str()).any(|word| word == "*" || word == "#"),
@@ -219,29 +219,29 @@ impl Filter {
         }
     }
 
-    /// Returns whether the filter matches `subject`.
-    pub fn matches(&self, subject: &str) -> bool {
+    /// Returns whether the filter matches `routing_key`.
+    pub fn matches(&self, routing_key: &str) -> bool {
         match self.kind {
-            FilterKind::Pattern => self.matches_as_pattern(subject),
-            FilterKind::Exact => self.as_str() == subject,
+            FilterKind::Pattern => self.matches_as_pattern(routing_key),
+            FilterKind::Exact => self.as_str() == routing_key,
             FilterKind::All => true,
         }
     }
 
-    /// Takes O(words of filter × words of subject) and does not allocate. On a mismatch the search backtracks to the
+    /// Takes O(words of filter × words of routing key) and does not allocate. On a mismatch the search backtracks to the
     /// most recent `#`, which then consumes one more word.
-    fn matches_as_pattern(&self, subject: &str) -> bool {
+    fn matches_as_pattern(&self, routing_key: &str) -> bool {
         let mut filter_words = words(self.as_str());
-        let mut subject_words = words(subject);
-        // The filter after its most recent `#`, and the subject after the words that this `#` has consumed.
+        let mut routing_key_words = words(routing_key);
+        // The filter after its most recent `#`, and the routing key after the words that this `#` has consumed.
         let mut backtrack = None;
         loop {
             let pattern = filter_words.next();
             if pattern == Some("#") {
-                backtrack = Some((filter_words.clone(), subject_words.clone()));
+                backtrack = Some((filter_words.clone(), routing_key_words.clone()));
                 continue;
             }
-            match (pattern, subject_words.next()) {
+            match (pattern, routing_key_words.next()) {
                 (Some(pattern), Some(word)) if pattern == "*" || pattern == word => {}
                 (None, None) => return true,
                 _ => {
@@ -249,7 +249,7 @@ impl Filter {
                     if unconsumed.next().is_none() {
                         return false;
                     }
-                    (filter_words, subject_words) = (after_hash.clone(), unconsumed.clone());
+                    (filter_words, routing_key_words) = (after_hash.clone(), unconsumed.clone());
                 }
             }
         }
@@ -282,7 +282,7 @@ fn translate_foreign_wildcards(text: &str) -> Option<String> {
     Some(translated.collect::<Vec<_>>().join(".")).filter(|pattern| pattern != text)
 }
 
-/// The words of a subject or a filter, in order. The empty text has no words.
+/// The words of a routing key or a filter, in order. The empty text has no words.
 pub fn words(text: &str) -> impl Iterator<Item = &str> + Clone {
     text.split('.').filter(move |_| !text.is_empty())
 }
@@ -292,8 +292,8 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn matches(filter: &str, subject: &str) -> bool {
-        Filter::pattern(filter).unwrap().matches(Subject::parse(subject).unwrap().as_str())
+    fn matches(filter: &str, routing_key: &str) -> bool {
+        Filter::pattern(filter).unwrap().matches(RoutingKey::parse(routing_key).unwrap().as_str())
     }
 
     /// Recursive reference implementation of [`Filter::matches`].
@@ -324,7 +324,7 @@ mod tests {
 
     /// RabbitMQ splits a key at every dot, and only the empty key has no words.
     #[test]
-    fn empty_words_count_but_the_empty_subject_has_none() {
+    fn empty_words_count_but_the_empty_routing_key_has_none() {
         assert!(matches("a.*.b", "a..b"));
         assert!(matches("a.*", "a."));
         assert!(matches("*.*", "."));
@@ -351,11 +351,11 @@ mod tests {
     }
 
     #[test]
-    fn invalid_filters_and_subjects_are_refused() {
+    fn invalid_filters_and_routing_keys_are_refused() {
         assert!(matches!(Filter::parse("orders.a*"), Err(FilterError::PartialWildcard { .. })));
         assert!(matches!(Filter::parse("orders.##"), Err(FilterError::PartialWildcard { .. })));
         assert!(matches!(Filter::parse(&"x".repeat(256)), Err(FilterError::TooLong { .. })));
-        assert!(matches!(Subject::parse("a\n"), Err(FilterError::ControlCharacter { .. })));
+        assert!(matches!(RoutingKey::parse("a\n"), Err(FilterError::ControlCharacter { .. })));
     }
 
     #[test]

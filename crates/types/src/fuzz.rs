@@ -2,7 +2,8 @@
 
 use crate::{
     ClusterId, FailureText, Filter, FilterKind, HeaderMatch, MarkName, NamespaceName, Permission,
-    ProducerName, QueueName, Reason, RoleName, Selector, Shards, Subject, TopicName, TraceParent, UserName,
+    ProducerName, QueueName, Reason, RoleName, RoutingKey, Selector, Shards, TopicName, TraceParent,
+    UserName,
 };
 use quorate_fuzz::{InputStats, Source, run};
 use std::fmt::{Debug, Display};
@@ -37,7 +38,7 @@ fn fuzz_names() {
             4 => assert_round_trip(text, stats, ProducerName::parse),
             5 => assert_round_trip(text, stats, RoleName::parse),
             6 => assert_round_trip(text, stats, UserName::parse),
-            7 => assert_round_trip(text, stats, Subject::parse),
+            7 => assert_round_trip(text, stats, RoutingKey::parse),
             8 => assert_round_trip(text, stats, FailureText::parse),
             _ => assert_round_trip(text, stats, Filter::parse),
         }
@@ -64,7 +65,7 @@ fn fuzz_cluster_id() {
     });
 }
 
-/// A valid selector does not panic on any subject or headers. If `matches_all` is true, every subject matches.
+/// A valid selector does not panic on any routing key or headers. If `matches_all` is true, every routing key matches.
 #[test]
 fn fuzz_selector() {
     run!(|source, stats| {
@@ -74,18 +75,18 @@ fn fuzz_selector() {
                 (0..source.below(9)).filter_map(|_| source.choose(&words).copied()).collect();
             words.join(".")
         };
-        let (filter, subject) = (joined(source), joined(source));
+        let (filter, routing_key) = (joined(source), joined(source));
         let kind = source.choose(&[FilterKind::Pattern, FilterKind::Exact, FilterKind::All]).copied();
         let filter = kind.map_or_else(|| Filter::parse(&filter), |kind| Filter::new(kind, &filter));
         stats.count_damaged(filter.is_ok());
         let Ok(filter) = filter else { return };
         stats.count_valid();
-        assert!(filter.matches(&subject) || !filter.matches_all());
+        assert!(filter.matches(&routing_key) || !filter.matches_all());
         let pairs = (0..source.below(20)).map(|_| (source.text(), source.bytes(3))).collect::<Vec<_>>();
         let pairs = pairs.iter().map(|(name, value)| crate::message::Header::string(name, value));
         let headers = HeaderMatch::new(source.any().unwrap(), pairs.clone()).ok();
         let selector = Selector { filter, headers, arguments: Box::default() };
-        let _ = selector.matches(&subject, &pairs.collect());
+        let _ = selector.matches(&routing_key, &pairs.collect());
     });
 }
 
@@ -125,7 +126,7 @@ fn fuzz_mqtt_names() {
         }
 
         if let Ok(name) = TopicPath::parse(&text) {
-            assert_eq!(TopicPath::of_subject(name.subject().as_str()).as_ref(), Some(&name));
+            assert_eq!(TopicPath::of_routing_key(name.routing_key().as_str()).as_ref(), Some(&name));
             assert!(
                 text.starts_with(TopicFilter::SHARED) || filter.is_ok_and(|filter| filter.matches(&name))
             );

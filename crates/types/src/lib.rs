@@ -31,7 +31,8 @@ pub use access::{Permission, UserName, UserNameError};
 pub use failure_text::{FailureText, FailureTextError};
 pub use fair_shares::fair_shares;
 pub use filter::{
-    Filter, FilterError, FilterKind, SUBJECT_LIST_BYTES_MAX, SUBJECT_SEPARATOR, Subject, subjects, words,
+    Filter, FilterError, FilterKind, ROUTING_KEY_LIST_BYTES_MAX, ROUTING_KEY_SEPARATOR, RoutingKey,
+    routing_keys, words,
 };
 pub use id::{
     BootId, ClusterId, ConsumerId, GroupId, Incarnation, LogId, NamespaceId, NodeId, QueueId, SessionId,

@@ -11,7 +11,7 @@ pub const LAG_MAX: u64 = 1_000;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Limits {
-    /// Maximum encoded size of a message (subject, key, headers and payload). Default 17 MiB, so that a payload
+    /// Maximum encoded size of a message (routing key, key, headers and payload). Default 17 MiB, so that a payload
     /// can have 16 MiB, as in RabbitMQ.
     pub message_bytes_max: u32,
     /// Maximum messages in one publish operation. Default 10,000: more would stall the state machine.

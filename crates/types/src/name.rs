@@ -194,8 +194,8 @@ mod tests {
             assert_eq!(TopicName::check(name), Ok(()));
             assert_eq!(QueueName::check(name), Ok(()));
             assert_eq!(NamespaceName::check(name), Ok(()));
-            // Dead letters and the default exchange use the name of a queue as a subject.
-            assert_eq!(crate::Subject::check(name), Ok(()));
+            // Dead letters and the default exchange use the name of a queue as a routing key.
+            assert_eq!(crate::RoutingKey::check(name), Ok(()));
         }
     }
 }

@@ -1,17 +1,17 @@
-//! Selectors decide which messages a binding routes: by subject, and optionally by headers, like RabbitMQ's headers
+//! Selectors decide which messages a binding routes: by routing key, and optionally by headers, like RabbitMQ's headers
 //! exchange.
 
 use crate::message::{Header, Headers};
-use crate::{Filter, subjects};
+use crate::{Filter, routing_keys};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
 use thiserror::Error;
 
-/// The condition of a binding. A message must match both the subject filter and the header condition, if any.
+/// The condition of a binding. A message must match both the routing key filter and the header condition, if any.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Selector {
-    /// The filter that the subject must match.
+    /// The filter that the routing key must match.
     pub filter: Filter,
     /// The condition on headers; `None` accepts any headers.
     pub headers: Option<HeaderMatch>,
@@ -29,9 +29,9 @@ impl Selector {
         self.headers.is_none() && self.filter.matches_all()
     }
 
-    /// Returns whether a message with this [subject list](crate::SUBJECT_SEPARATOR) and these headers matches.
-    pub fn matches(&self, subject_list: &str, headers: &Headers<'_>) -> bool {
-        subjects(subject_list).any(|subject| self.filter.matches(subject))
+    /// Returns whether a message with this [routing key list](crate::ROUTING_KEY_SEPARATOR) and these headers matches.
+    pub fn matches(&self, routing_key_list: &str, headers: &Headers<'_>) -> bool {
+        routing_keys(routing_key_list).any(|routing_key| self.filter.matches(routing_key))
             && self.headers.as_ref().is_none_or(|condition| condition.matches(headers))
     }
 }
@@ -175,9 +175,9 @@ mod tests {
         Selector { filter: Filter::parse(filter).unwrap(), headers, arguments: Box::default() }
     }
 
-    fn matches(selector: &Selector, subject: &str, headers: &[(&str, &str)]) -> bool {
+    fn matches(selector: &Selector, routing_key: &str, headers: &[(&str, &str)]) -> bool {
         selector.matches(
-            subject,
+            routing_key,
             &headers.iter().map(|(name, value)| Header::string(name, value.as_bytes())).collect(),
         )
     }
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn subject_must_match_as_well_as_headers() {
+    fn routing_key_must_match_as_well_as_headers() {
         let wanted = selector("a.*", MatchRule::Any, &[("k", "")]);
         assert!(matches(&wanted, "a.b", &[("k", "")]));
         assert!(!matches(&wanted, "b", &[("k", "")]));
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn selector_matches_any_subject_of_a_list() {
+    fn selector_matches_any_routing_key_of_a_list() {
         let selector = Selector::from(Filter::pattern("a.*").unwrap());
 
         assert!(selector.matches("b\na.x", &Headers::default()));

@@ -1,4 +1,4 @@
-//! Trait implementations shared by the validated string types (names and subjects). They are serialized as
+//! Trait implementations shared by the validated string types (names and routing keys). They are serialized as
 //! plain strings and validated on deserialization, without an intermediate copy.
 
 use serde::Deserializer;

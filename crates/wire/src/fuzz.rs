@@ -15,7 +15,7 @@ fn header(source: &mut Source<'_>) -> v1::Header {
 
 fn message(source: &mut Source<'_>) -> v1::Message {
     v1::Message {
-        subject: source.text(),
+        routing_key: source.text(),
         key: source.bytes(9).into(),
         headers: (0..source.below(3)).map(|_| header(source)).collect(),
         payload: source.bytes(30).into(),
@@ -43,9 +43,9 @@ fn fuzz_message() {
         headers(&bytes).for_each(drop);
         let Ok(view) = view else { return };
         let decoded = v1::Message::decode(&bytes[..]).unwrap();
-        let from_view = (view.subject, view.key, view.payload, view.message_id, view.header_count);
+        let from_view = (view.routing_key, view.key, view.payload, view.message_id, view.header_count);
         let from_decoder = (
-            &*decoded.subject,
+            &*decoded.routing_key,
             &decoded.key[..],
             &decoded.payload[..],
             &*decoded.message_id,
@@ -149,7 +149,7 @@ fn fuzz_texts() {
             parse::mark(text).map(drop),
             parse::producer(text).map(drop),
             parse::filter(text, i32::from(source.byte() % 5)).map(drop),
-            parse::subject(text).map(drop),
+            parse::routing_key(text).map(drop),
             parse::message_view(&bytes).map(drop),
         ];
         assert!(all.iter().flat_map(|read| read.as_ref().err()).all(|r| r.reason == Reason::InvalidArgument));

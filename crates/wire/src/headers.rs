@@ -13,11 +13,11 @@ pub fn add_headers(message: &[u8], headers: Vec<v1::Header>) -> Bytes {
     [message, &added].concat().into()
 }
 
-/// Returns a copy of the encoded message with another subject, which may be empty.
-pub fn replace_subject(message: &[u8], subject: &str) -> Bytes {
+/// Returns a copy of the encoded message with another routing key, which may be empty.
+pub fn replace_routing_key(message: &[u8], routing_key: &str) -> Bytes {
     // The last occurrence of a field wins.
     let mut replaced = message.to_vec();
-    prost::encoding::string::encode(1, &subject.to_owned(), &mut replaced);
+    prost::encoding::string::encode(1, &routing_key.to_owned(), &mut replaced);
 
     replaced.into()
 }
@@ -62,7 +62,7 @@ mod tests {
     fn add_headers_appends_and_leaves_other_fields_unchanged() {
         let header = |name: &str| v1::Header { name: name.to_owned(), value: Bytes::from_static(b"value") };
         let with = |names: &[&str]| v1::Message {
-            subject: "a.b".to_owned(),
+            routing_key: "a.b".to_owned(),
             headers: names.iter().map(|name| header(name)).collect(),
             payload: Bytes::from_static(b"payload"),
             message_id: "7".to_owned(),

@@ -46,7 +46,7 @@ pub use buffered_socket::BufferedSocket;
 pub use change::{ChangeError, ChangeRequest, change_shards};
 pub use client_name::{CLIENT_NAME_BYTES_MAX, CLIENT_NAME_KEY, is_control, sanitize_client_name};
 pub use closed_port::closes_its_port;
-pub use headers::{add_headers, replace_subject};
+pub use headers::{add_headers, replace_routing_key};
 pub use in_process::InProcess;
 pub use known_addresses::KnownAddresses;
 pub use limits::{
@@ -60,7 +60,8 @@ pub use net::{
     Listen, Listener, PeerUse, RELAY_MARKER, ReadMeter, Socket, Traffic, channel, open, server,
 };
 pub use parse::{
-    check_subject, filter, mark, message_view, namespace, producer, queue, subject, topic, topic_of_bytes,
+    check_routing_key, filter, mark, message_view, namespace, producer, queue, routing_key, topic,
+    topic_of_bytes,
 };
 pub use peer_convert::{forward_error, member, refusal_of_forward, voter};
 pub use ping::ping;

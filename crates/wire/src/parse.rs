@@ -2,7 +2,9 @@
 
 use crate::v1;
 use crate::view::MessageView;
-use quorate_types::{Filter, MarkName, NamespaceName, ProducerName, QueueName, Refusal, Subject, TopicName};
+use quorate_types::{
+    Filter, MarkName, NamespaceName, ProducerName, QueueName, Refusal, RoutingKey, TopicName,
+};
 
 /// Parses a namespace name. Empty means `default`.
 ///
@@ -55,7 +57,7 @@ pub fn producer(name: &str) -> Result<ProducerName, Refusal> {
     ProducerName::parse(name).map_err(Refusal::invalid)
 }
 
-/// Parses the subject filter of a binding. `kind` is a [`v1::FilterKind`]. Without a kind, the text is a pattern that a
+/// Parses the routing key filter of a binding. `kind` is a [`v1::FilterKind`]. Without a kind, the text is a pattern that a
 /// person has typed: empty means `#`, and [`Filter::parse`] refuses mistaken wildcards.
 ///
 /// # Errors
@@ -76,20 +78,20 @@ pub fn filter(text: &str, kind: i32) -> Result<Filter, Refusal> {
     filter.map_err(Refusal::invalid)
 }
 
-/// Parses a message's subject.
+/// Parses a message's routing key.
 ///
 /// # Errors
 /// `INVALID_ARGUMENT`, stating the syntax rule that is violated.
-pub fn subject(text: &str) -> Result<Subject, Refusal> {
-    Subject::parse(text).map_err(Refusal::invalid)
+pub fn routing_key(text: &str) -> Result<RoutingKey, Refusal> {
+    RoutingKey::parse(text).map_err(Refusal::invalid)
 }
 
-/// Validates a message's subject without copying it.
+/// Validates a message's routing key without copying it.
 ///
 /// # Errors
 /// `INVALID_ARGUMENT`, stating the syntax rule that is violated.
-pub fn check_subject(text: &str) -> Result<(), Refusal> {
-    Subject::check(text).map_err(Refusal::invalid)
+pub fn check_routing_key(text: &str) -> Result<(), Refusal> {
+    RoutingKey::check(text).map_err(Refusal::invalid)
 }
 
 /// Validates an encoded message and returns a view of the fields that routing needs.
@@ -109,7 +111,7 @@ mod tests {
     fn empty_string_parses_as_default_if_there_is_one() {
         assert_eq!(namespace("").unwrap().as_str(), "default");
         assert_eq!(filter("", 0).unwrap().as_str(), "#");
-        assert_eq!(subject("").unwrap().as_str(), "");
+        assert_eq!(routing_key("").unwrap().as_str(), "");
         assert_eq!(topic("").unwrap_err().reason, Reason::InvalidArgument);
         assert_eq!(queue("a\tb").unwrap_err().reason, Reason::InvalidArgument);
     }

@@ -27,8 +27,8 @@ impl From<Malformed> for MessageError {
 /// A validated, encoded `quorate.v1.Message`. Every protobuf decoder will accept the bytes. The view does not allocate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MessageView<'a> {
-    /// The subject (routing key), not yet checked against the syntax of subjects.
-    pub subject: &'a str,
+    /// The routing key, not yet checked against the syntax of routing keys.
+    pub routing_key: &'a str,
     /// The message key.
     pub key: &'a [u8],
     /// The message body.
@@ -64,7 +64,7 @@ impl<'a> MessageView<'a> {
         for field in Fields::new(bytes) {
             let field = field?;
             match field.number {
-                1 => view.subject = text(field, "subject")?,
+                1 => view.routing_key = text(field, "routing_key")?,
                 2 => view.key = delimited(field)?,
                 3 => {
                     check_header(delimited(field)?)?;
@@ -119,7 +119,7 @@ mod tests {
 
     fn message() -> v1::Message {
         v1::Message {
-            subject: "orders.7.packed".into(),
+            routing_key: "orders.7.packed".into(),
             key: Bytes::from_static(b"7"),
             headers: vec![v1::Header { name: "trace".into(), value: Bytes::from_static(&[0, 255]) }],
             payload: Bytes::from_static(&[1; 300]),
@@ -137,7 +137,7 @@ mod tests {
     fn view_matches_decoded_message() {
         let encoded = message().encode_to_vec();
         let view = MessageView::parse(&encoded).unwrap();
-        assert_eq!((view.subject, view.key, view.message_id), ("orders.7.packed", &b"7"[..], "ü"));
+        assert_eq!((view.routing_key, view.key, view.message_id), ("orders.7.packed", &b"7"[..], "ü"));
         assert_eq!((view.payload, view.header_count), (&[1; 300][..], 1));
         assert_eq!(
             (view.ttl_ms, view.deliver_at_ms, view.delay_ms, view.priority),
@@ -164,7 +164,7 @@ mod tests {
     #[test]
     fn utf8_error_names_the_field() {
         let bytes = [0x0a, 1, 0xff];
-        assert_eq!(MessageView::parse(&bytes), Err(MessageError::NotText { field: "subject" }));
+        assert_eq!(MessageView::parse(&bytes), Err(MessageError::NotText { field: "routing_key" }));
         let header = [0x1a, 3, 0x0a, 1, 0xff];
         assert_eq!(MessageView::parse(&header), Err(MessageError::NotText { field: "header name" }));
     }

@@ -78,7 +78,7 @@ export class Cluster {
   }
 
   token(user, role) {
-    const options = `--key-file issuer.pem --issuer tests --audience quorate --valid 30d --subject ${user} --role ${role}`;
+    const options = `--key-file issuer.pem --issuer tests --audience quorate --valid 30d --routing-key ${user} --role ${role}`;
     return this.#run(BINARY, `token create ${options}`).trim();
   }
 

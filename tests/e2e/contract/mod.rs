@@ -84,7 +84,7 @@ macro_rules! contract {
             changes_are_audited,
             forbidden_actions_are_refused_and_audited,
             wrong_password_and_foreign_namespace_are_refused,
-            topic_permission_restricts_the_subjects_of_an_open_client,
+            topic_permission_restricts_the_routing_keys_of_an_open_client,
             revoked_permission_stops_an_open_client,
             only_an_impersonator_publishes_as_another_user,
             refusal_hides_a_name_that_the_user_may_not_see,

@@ -21,7 +21,7 @@ super::contract! {
     publishes_deliveries_and_acks_are_counted,
     message_is_traced_from_publish_to_ack,
     wrong_password_and_foreign_namespace_are_refused,
-    topic_permission_restricts_the_subjects_of_an_open_client,
+    topic_permission_restricts_the_routing_keys_of_an_open_client,
     revoked_permission_stops_an_open_client,
     rate_quota_slows_a_publisher_down,
     stream_quota_counts_publishers_and_consumers,

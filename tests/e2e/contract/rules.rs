@@ -145,7 +145,7 @@ pub async fn revoked_permission_stops_an_open_client<A: Adapter>(node: &mut Fixt
     Ok(())
 }
 
-pub async fn topic_permission_restricts_the_subjects_of_an_open_client<A: Adapter>(
+pub async fn topic_permission_restricts_the_routing_keys_of_an_open_client<A: Adapter>(
     node: &mut Fixture,
 ) -> Result<()> {
     let restrict = async |write: &str| {

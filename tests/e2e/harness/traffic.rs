@@ -35,7 +35,8 @@ pub async fn publish(
     let publisher = client.publisher(options);
     let mut confirmations = Vec::new();
     for payload in payloads {
-        let message = Message::new(payload.clone()).subject(payload.split(' ').next().unwrap_or_default());
+        let message =
+            Message::new(payload.clone()).routing_key(payload.split(' ').next().unwrap_or_default());
         let sent = publisher.send(topic, message).await.with_context(|| format!("sending {payload}"))?;
         let confirmed = Arc::clone(confirmed);
         confirmations.push(tokio::spawn(async move {

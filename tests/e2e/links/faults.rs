@@ -484,7 +484,7 @@ async fn message_from_grpc_keeps_its_fields() -> Result<()> {
     application.0.bind_queue(CHANNEL, "from", "amq.topic", "#").await?;
 
     let mut message =
-        Message::new("body").subject("a.b").key("7").header("CC", "boss").header("region", "eu");
+        Message::new("body").routing_key("a.b").key("7").header("CC", "boss").header("region", "eu");
     message.message_id = "id".to_owned();
     client.publisher(PublisherOptions::default()).publish("amq.topic", message.clone()).await?;
 

@@ -54,10 +54,10 @@ pub(super) fn check_delivery(history: &mut History, arrival: &ObservedDelivery) 
         forwarding::check_delivery(history, topic, arrival.offset, uid)?;
     }
     let sent = history.messages.get(&uid).map(|m| m.sent.clone());
-    let (subject, marked) = sent.map(|sent| (sent.subject, sent.marked)).unwrap_or_default();
+    let (routing_key, marked) = sent.map(|sent| (sent.routing_key, sent.marked)).unwrap_or_default();
     let Some(queue) = history.queues.get_mut(&arrival.queue) else { return Ok(()) };
-    if !queue.selects_message(topic, &subject, marked) {
-        return Err(violation(format!("subject {subject} matches no binding")));
+    if !queue.selects_message(topic, &routing_key, marked) {
+        return Err(violation(format!("routing key {routing_key} matches no binding")));
     }
     let location = (topic, arrival.offset);
     let before = *queue.delivered.entry(arrival.position).or_insert(location);

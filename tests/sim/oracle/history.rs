@@ -4,7 +4,7 @@
 //! counts as a different object. Each payload contains the [`MessageUid`] of its message.
 
 use super::leases::Lease;
-use quorate_types::{Filter, QueueId, Subject, TopicId};
+use quorate_types::{Filter, QueueId, RoutingKey, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64;
@@ -18,7 +18,7 @@ pub(crate) struct MessageUid(pub(crate) u64);
 pub(crate) struct SentMessage {
     pub(crate) topic: u64,
     pub(crate) publisher: u64,
-    pub(crate) subject: String,
+    pub(crate) routing_key: String,
     pub(crate) key: Option<u64>,
     /// The message has a delivery delay.
     pub(crate) scheduled: bool,
@@ -141,7 +141,7 @@ pub(crate) struct History {
     /// Names of the queues that use the dead-letter topic. A name is added before the queue is created,
     /// because evicted messages can be delivered before the creation is confirmed.
     pub(crate) dead_letter_sources: BTreeSet<String>,
-    /// Destination topic → its source topic and the subjects forwarded to it. Clients do not publish to destinations.
+    /// Destination topic → its source topic and the routing keys forwarded to it. Clients do not publish to destinations.
     pub(crate) forwarding: BTreeMap<u64, (String, &'static [&'static str])>,
     /// Messages (queue, topic, offset) that a replica evicted from a full queue.
     pub(super) evicted: BTreeSet<(QueueId, TopicId, u64)>,
@@ -164,8 +164,8 @@ const HEADER_BYTES: usize = 16;
 impl History {
     /// Whether the message should be forwarded to topic `to`.
     pub(super) fn is_forwarded_to(&self, sent: &SentMessage, to: u64) -> bool {
-        self.forwarding.get(&to).is_some_and(|(from, subjects)| {
-            self.topics.get(&sent.topic) == Some(from) && subjects.contains(&sent.subject.as_str())
+        self.forwarding.get(&to).is_some_and(|(from, routing_keys)| {
+            self.topics.get(&sent.topic) == Some(from) && routing_keys.contains(&sent.routing_key.as_str())
         })
     }
 
@@ -241,11 +241,11 @@ impl History {
 }
 
 impl Queue {
-    /// Whether the queue's bindings select a message with this topic, subject and marker.
-    pub(crate) fn selects_message(&self, topic: u64, subject: &str, marked: bool) -> bool {
-        let Ok(subject) = Subject::parse(subject) else { return false };
+    /// Whether the queue's bindings select a message with this topic, routing key and marker.
+    pub(crate) fn selects_message(&self, topic: u64, routing_key: &str, marked: bool) -> bool {
+        let Ok(routing_key) = RoutingKey::parse(routing_key) else { return false };
         let matches =
-            |filter: &str| Filter::parse(filter).is_ok_and(|filter| filter.matches(subject.as_str()));
+            |filter: &str| Filter::parse(filter).is_ok_and(|filter| filter.matches(routing_key.as_str()));
         let selects = |filter: &str| matches(filter) || (self.selects_marked && marked);
         self.bindings.iter().any(|(bound, filter)| *bound == topic && selects(filter))
     }

@@ -29,13 +29,14 @@ pub(super) fn check_final(history: &History, exempt: &MessageSet) -> Result<(), 
             }
 
             let mut destinations = history.forwarding.keys().copied().filter(|to| {
-                history.is_forwarded_to(sent, *to) && queue.selects_message(*to, &sent.subject, sent.marked)
+                history.is_forwarded_to(sent, *to)
+                    && queue.selects_message(*to, &sent.routing_key, sent.marked)
             });
             let missing_copy = destinations.find(|to| {
                 history.forwarded.get(&(*to, *uid)).is_none_or(|offset| !delivered.contains(&(*to, *offset)))
             });
 
-            let is_original_missing = queue.selects_message(sent.topic, &sent.subject, sent.marked)
+            let is_original_missing = queue.selects_message(sent.topic, &sent.routing_key, sent.marked)
                 && message.offset.is_none_or(|offset| !delivered.contains(&(sent.topic, offset)))
                 && !is_exempt(history, exempt, queue, *uid, message);
 

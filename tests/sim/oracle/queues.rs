@@ -155,7 +155,7 @@ impl QueueChecker {
         };
 
         let has_exchange = history.topics.get(&sent.topic).is_some_and(|topic| message.exchange == *topic);
-        if !has_exchange || message.routing_key != sent.subject || !matches(key, &sent.subject) {
+        if !has_exchange || message.routing_key != sent.routing_key || !matches(key, &sent.routing_key) {
             return Err(format!("{sent:?} arrived as {message:?}"));
         }
 
@@ -230,7 +230,7 @@ impl QueueHistory {
         for (uid, message) in &history.messages {
             let sent = &message.sent;
             let is_routed =
-                sent.topic == binding.topic && sent.at > binding.since && matches(key, &sent.subject);
+                sent.topic == binding.topic && sent.at > binding.since && matches(key, &sent.routing_key);
             let is_delivered = self.delivered.contains(uid);
 
             if message.is_confirmed() && is_routed && !is_delivered {

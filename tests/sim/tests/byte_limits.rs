@@ -30,9 +30,9 @@ async fn create_limited_queue(client: &Client, when_full: WhenFull) {
 
 /// Publishes a large message and then the small ones, in one request.
 async fn publish_mixed_sizes(client: &Client, topic: &str) {
-    let large = Message::new(vec![0; 10_000]).subject("large");
-    let small =
-        (0..SMALL_MESSAGES).map(|number| Message::new(vec![number]).subject("small").header("size", "small"));
+    let large = Message::new(vec![0; 10_000]).routing_key("large");
+    let small = (0..SMALL_MESSAGES)
+        .map(|number| Message::new(vec![number]).routing_key("small").header("size", "small"));
 
     let publisher = client.publisher(PublisherOptions::default());
     publisher.publish_batch(topic, [large].into_iter().chain(small)).await.unwrap();
@@ -61,7 +61,7 @@ fn eviction_of_a_large_message_keeps_the_small_ones_of_its_request() {
 }
 
 #[test]
-fn message_with_another_subject_does_not_fill_the_backlog() {
+fn message_with_another_routing_key_does_not_fill_the_backlog() {
     run(async |client| {
         create_limited_queue(&client, WhenFull::RejectPublish).await;
         client.bind("t", "s", "small").await.unwrap();

@@ -187,15 +187,15 @@ fn rule_5_consumer_resumes_quickly_and_in_order_when_its_node_is_cut_off() {
     });
 }
 
-/// The subject of a message. The queues with a filter select every second message.
-fn subject(number: u64) -> &'static str {
+/// The routing key of a message. The queues with a filter select every second message.
+fn routing_key(number: u64) -> &'static str {
     if number.is_multiple_of(2) { "even" } else { "odd" }
 }
 
 async fn publish_even_and_odd(client: Client, numbers: std::ops::Range<u64>) -> Result<(), PublishError> {
     let publisher = client.publisher(PublisherOptions::default());
     for number in numbers {
-        let message = Message::new(number.to_le_bytes().to_vec()).subject(subject(number));
+        let message = Message::new(number.to_le_bytes().to_vec()).routing_key(routing_key(number));
         drop(publisher.send("t", message).await?);
         if number % 50 == 0 {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -341,7 +341,9 @@ fn peek_and_trace_work_through_every_node() {
                 }
                 let publisher = client.publisher(PublisherOptions::default());
                 for number in 0..8_u64 {
-                    let message = Message::new(vec![1; LARGE]).subject(subject(number)).key(subject(number));
+                    let message = Message::new(vec![1; LARGE])
+                        .routing_key(routing_key(number))
+                        .key(routing_key(number));
                     publisher.publish("t", message).await.unwrap();
                 }
                 let options = ConsumerOptions { credit: 3, ..ConsumerOptions::default() };
@@ -391,7 +393,7 @@ fn peek_and_trace_work_through_every_node() {
                     assert_eq!(client.peek("s", delayed).await.unwrap().messages.len(), 1);
 
                     let traced = client.trace("t", 1, true).await.unwrap();
-                    assert_eq!(traced.message.unwrap().message.subject, "odd");
+                    assert_eq!(traced.message.unwrap().message.routing_key, "odd");
                     let outcomes: Vec<_> = traced
                         .routes
                         .iter()

@@ -13,11 +13,11 @@ use std::time::Duration;
 
 const ALL: u64 = 3_000;
 
-/// Every second message is marked, and every third has the subject `third`.
+/// Every second message is marked, and every third has the routing key `third`.
 fn message(number: u64) -> Message {
     let message = Message::new(number.to_le_bytes().to_vec());
     let message = if number.is_multiple_of(2) { message.header("mark", "x") } else { message };
-    if number.is_multiple_of(3) { message.subject("third") } else { message.subject("other") }
+    if number.is_multiple_of(3) { message.routing_key("third") } else { message.routing_key("other") }
 }
 
 async fn publish(client: Client, topic: &'static str, count: u64) -> Result<(), PublishError> {
@@ -287,7 +287,7 @@ fn message_of_an_unused_topic_is_delivered_with_its_name_after_the_topic_is_dele
             assert_eq!(client.describe_topic(TOPIC).await.unwrap().bindings, std::slice::from_ref(&binding));
 
             let publisher = client.publisher(PublisherOptions::default());
-            publisher.publish(TOPIC, Message::new("paid").subject("a*")).await.unwrap();
+            publisher.publish(TOPIC, Message::new("paid").routing_key("a*")).await.unwrap();
             client.remove_binding(binding).await.unwrap();
             assert_refused(client.describe_topic(TOPIC).await.map(drop), Reason::TopicNotFound);
 

@@ -42,7 +42,7 @@ pub(super) async fn write(shared: Rc<Shared>, host: u64) {
             let uid = shared.oracle.borrow_mut().record_publish(SentMessage {
                 topic,
                 publisher: number,
-                subject: String::new(),
+                routing_key: String::new(),
                 key: Some(key),
                 scheduled: false,
                 marked: false,

@@ -3,7 +3,7 @@
 //! The producer is dropped without being closed and then reopened, both periodically and when its host crashes. After
 //! reopening, it resends some lines that may already be stored. Each line must be stored only once.
 
-use super::publisher::{SUBJECTS, TIMEOUT};
+use super::publisher::{ROUTING_KEYS, TIMEOUT};
 use super::{Phase, Shared, now};
 use crate::oracle::{MessageUid, Outcome, SentMessage, Violation, payload};
 use crate::rng::Rng;
@@ -142,19 +142,19 @@ fn append_line(shared: &Shared, file: &mut InputFile, rng: &mut Rng) -> bool {
     else {
         return false;
     };
-    let subject = rng.pick(&SUBJECTS).unwrap_or("a");
+    let routing_key = rng.pick(&ROUTING_KEYS).unwrap_or("a");
     let padding = usize::try_from(rng.below(shared.workload.payload_bytes_max)).unwrap_or(0);
     let sent = SentMessage {
         topic: *topic,
         publisher: file.publisher,
-        subject: subject.to_owned(),
+        routing_key: routing_key.to_owned(),
         key: None,
         scheduled: false,
         marked: false,
         at: now(),
     };
     let uid = shared.oracle.borrow_mut().record_publish(sent);
-    let message = Message::new(payload(uid, padding)).subject(subject);
+    let message = Message::new(payload(uid, padding)).routing_key(routing_key);
     file.lines.push(Line { uid, topic: name.clone(), message });
     file.unanswered.insert(file.lines.len() as u64);
     true

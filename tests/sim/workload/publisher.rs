@@ -20,7 +20,7 @@ const SESSION_TIMEOUTS: [Duration; 3] =
 const IDLE_INTERVAL: Duration = Duration::from_millis(50);
 /// A TTL that never expires: longer than any run or clock jump.
 const LONG_TTL: Duration = Duration::from_secs(365 * 24 * 3_600);
-pub(super) const SUBJECTS: [&str; 5] = ["a", "a.b", "b.a", "b.c.d", "c"];
+pub(super) const ROUTING_KEYS: [&str; 5] = ["a", "a.b", "b.a", "b.c.d", "c"];
 
 type Answer = Pin<Box<dyn Future<Output = (MessageUid, Result<Receipt, PublishError>)>>>;
 
@@ -48,9 +48,16 @@ pub(super) async fn run(shared: Rc<Shared>, host: u64) {
         if let Some(topic) = rng.pick(&(0..topics.len()).collect::<Vec<_>>()).filter(|_| can_send)
             && let Some((topic, name)) = topics.get(topic)
         {
-            let (subject, key, scheduled, marked) = (String::new(), None, false, false);
-            let sent =
-                SentMessage { topic: *topic, publisher: number, subject, key, scheduled, marked, at: now() };
+            let (routing_key, key, scheduled, marked) = (String::new(), None, false, false);
+            let sent = SentMessage {
+                topic: *topic,
+                publisher: number,
+                routing_key,
+                key,
+                scheduled,
+                marked,
+                at: now(),
+            };
             if let Some(answer) = send(&shared, &publisher, &mut rng, name, sent).await {
                 waiting.push(answer);
             }
@@ -80,14 +87,14 @@ async fn send(
     topic: &str,
     sent: SentMessage,
 ) -> Option<Answer> {
-    let subject = rng.pick(&SUBJECTS).unwrap_or("a");
+    let routing_key = rng.pick(&ROUTING_KEYS).unwrap_or("a");
     let padding = usize::try_from(rng.below(shared.workload.payload_bytes_max)).unwrap_or(0);
     let key = rng.percent(50).then(|| rng.below(8));
     let scheduled = shared.workload.delays_and_priorities && rng.percent(10);
     let marked = rng.percent(50);
-    let sent = SentMessage { subject: subject.to_owned(), key, scheduled, marked, ..sent };
+    let sent = SentMessage { routing_key: routing_key.to_owned(), key, scheduled, marked, ..sent };
     let uid = shared.oracle.borrow_mut().record_publish(sent);
-    let message = Message::new(payload(uid, padding)).subject(subject);
+    let message = Message::new(payload(uid, padding)).routing_key(routing_key);
     let message = if marked { message.header(MARKER_HEADER.0, MARKER_HEADER.1) } else { message };
     let message = key.into_iter().fold(message, |message, key| message.key(format!("k{key}")));
     let message = if scheduled { message.delay(rng.ms(1, 1_500)) } else { message };

@@ -73,11 +73,18 @@ async fn send_requests(shared: Rc<Shared>, client: Client, host: u64, mut rng: R
         }
     };
     while shared.phase.get() < Phase::Draining {
-        let subject = String::from("a");
-        let sent =
-            SentMessage { topic, publisher, subject, key: None, scheduled: false, marked: false, at: now() };
+        let routing_key = String::from("a");
+        let sent = SentMessage {
+            topic,
+            publisher,
+            routing_key,
+            key: None,
+            scheduled: false,
+            marked: false,
+            at: now(),
+        };
         let uid = shared.oracle.borrow_mut().record_publish(sent);
-        let message = Message::new(payload(uid, 0)).subject("a");
+        let message = Message::new(payload(uid, 0)).routing_key("a");
         let reply_timeout = rng.pick(&REPLY_TIMEOUTS).unwrap_or(POLL_INTERVAL);
         let answer = client.request(NAME, message, reply_timeout).await;
         trace::detail(format_args!("request {}: {answer:?}", uid.0));

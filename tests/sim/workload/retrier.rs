@@ -4,7 +4,7 @@
 //! It waits only briefly for each response, then publishes the message again with the same ID in a new session, until
 //! it gets a receipt. Sometimes it publishes the message again even after a receipt.
 
-use super::publisher::{SUBJECTS, report_outcome};
+use super::publisher::{ROUTING_KEYS, report_outcome};
 use super::{Phase, Shared, now};
 use crate::oracle::{MessageUid, Outcome, SentMessage, Violation, payload};
 use crate::rng::Rng;
@@ -26,11 +26,11 @@ pub(super) async fn run(shared: Rc<Shared>, host: u64) {
             shared.pause(IDLE_INTERVAL).await;
             continue;
         };
-        let subject = rng.pick(&SUBJECTS).unwrap_or("a");
+        let routing_key = rng.pick(&ROUTING_KEYS).unwrap_or("a");
         let sent = SentMessage {
             topic: *topic,
             publisher: number,
-            subject: subject.to_owned(),
+            routing_key: routing_key.to_owned(),
             key: None,
             scheduled: false,
             marked: false,
@@ -38,7 +38,8 @@ pub(super) async fn run(shared: Rc<Shared>, host: u64) {
         };
         let uid = shared.oracle.borrow_mut().record_publish(sent);
         let padding = usize::try_from(rng.below(shared.workload.payload_bytes_max)).unwrap_or(0);
-        let message = Message::new(payload(uid, padding)).subject(subject).message_id(format!("m{}", uid.0));
+        let message =
+            Message::new(payload(uid, padding)).routing_key(routing_key).message_id(format!("m{}", uid.0));
         if publish(&shared, uid, name, &message, &mut rng).await.is_break() {
             number = new_publisher_number(&shared, host, &mut rng);
         }

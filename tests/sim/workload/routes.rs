@@ -6,7 +6,7 @@
 //!  │              └─ else ────► e0 ──► queue e
 //!  └─ a.b, b.a ───────────────► m0
 //! ```
-//! The subject `a.b` reaches `m0` by two paths and must be stored there only once.
+//! The routing key `a.b` reaches `m0` by two paths and must be stored there only once.
 
 use super::admin::{DEFAULT_LEASE, retry_until_ok, topic_config};
 use super::{Shared, now};
@@ -35,7 +35,7 @@ pub(super) async fn set_up_forwarding(shared: &Shared, client: &Client, first: &
     for (from, to, filter) in bindings {
         retry_until_ok(async || client.bind_topic(from, to, filter).await).await;
     }
-    for ((topic, subjects), name) in [(MATCHED, "m"), (UNMATCHED, "e")] {
+    for ((topic, routing_keys), name) in [(MATCHED, "m"), (UNMATCHED, "e")] {
         let settings = v1::QueueConfig::default();
         let bound = [(topic, "#")];
         retry_until_ok(async || client.create_queue(name, settings.clone(), &bound).await).await;
@@ -45,7 +45,7 @@ pub(super) async fn set_up_forwarding(shared: &Shared, client: &Client, first: &
         }
         let mut oracle = shared.oracle.borrow_mut();
         let number = oracle.history.add_topic(topic);
-        oracle.history.forwarding.insert(number, (first.to_owned(), subjects));
+        oracle.history.forwarding.insert(number, (first.to_owned(), routing_keys));
         let number = oracle.history.add_queue(name, vec![(number, "#".to_owned())]);
         if let Some(queue) = oracle.history.queues.get_mut(&number) {
             (queue.bound_at, queue.lease_timeout) = (Some(now()), DEFAULT_LEASE);
@@ -54,7 +54,7 @@ pub(super) async fn set_up_forwarding(shared: &Shared, client: &Client, first: &
     }
 }
 
-/// Creates a queue for the first topic's messages that have the marker header or the subject `c`.
+/// Creates a queue for the first topic's messages that have the marker header or the routing key `c`.
 pub(super) async fn set_up_header_binding(shared: &Shared, client: &Client, first: &str) {
     let (name, other) = ("h", ("other", "y"));
     retry_until_ok(async || client.create_queue(name, v1::QueueConfig::default(), &[]).await).await;

@@ -20,7 +20,8 @@ async fn seek(client: &Client, name: &str, rng: &mut Rng) -> RoundResult {
     client.create_topic(name, config).await.ok()?;
     client.create_queue(name, v1::QueueConfig::default(), &[(name, filter)]).await.ok()?;
     let publisher = client.publisher(PublisherOptions::default());
-    let messages = Vec::from_iter((0..count).map(|number| Message::new("x").subject(format!("a.{number}"))));
+    let messages =
+        Vec::from_iter((0..count).map(|number| Message::new("x").routing_key(format!("a.{number}"))));
     // A round with a confirm for each message would rarely end before the faults do.
     for batch in messages.chunks(messages.len().div_ceil(4)) {
         publisher.publish_batch(name, batch.to_vec()).await.ok()?;

@@ -174,8 +174,8 @@ async fn publish(shared: &Shared, layout: &ShardedNamespace, client: &Client, ho
 }
 
 fn sent(topic: u64, publisher: u64, key: u64) -> SentMessage {
-    let (subject, scheduled, marked) = (String::new(), false, false);
-    SentMessage { topic, publisher, subject, key: Some(key), scheduled, marked, at: now() }
+    let (routing_key, scheduled, marked) = (String::new(), false, false);
+    SentMessage { topic, publisher, routing_key, key: Some(key), scheduled, marked, at: now() }
 }
 
 fn key_text(key: u64) -> String {

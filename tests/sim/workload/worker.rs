@@ -51,7 +51,7 @@ impl Worker {
         let sent = SentMessage {
             topic: *topic,
             publisher: self.number,
-            subject: String::new(),
+            routing_key: String::new(),
             key: None,
             scheduled: false,
             marked: false,

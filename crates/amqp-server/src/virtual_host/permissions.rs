@@ -47,7 +47,7 @@ impl VirtualHost {
     /// Returns a check for each routing key, if a topic permission restricts them.
     pub(super) fn check_may_publish(&self, exchange: &TopicName) -> Result<Option<KeyCheck>, Exception> {
         let resource = self.exchange(exchange);
-        let restricts = self.shard.restricts_subjects(exchange.as_str());
+        let restricts = self.shard.restricts_routing_keys(exchange.as_str());
         if !restricts.map_err(|refusal| self.denial("write", resource, &refusal))? {
             return Ok(None);
         }
@@ -60,7 +60,7 @@ impl VirtualHost {
         Ok(Some(KeyCheck(Arc::new(move |key: &str| {
             let Some(shard) = shard.upgrade() else { return Ok(()) };
 
-            shard.check_subjects(exchange.as_str(), key).map_err(|refusal| {
+            shard.check_routing_keys(exchange.as_str(), key).map_err(|refusal| {
                 denial(&shard, "write", format_args!("topic '{key}' in {place}"), &refusal)
             })
         }))))

@@ -6,7 +6,7 @@
 use crate::request::PublishTarget;
 use bytes::Bytes;
 use quorate_machine::{MessageOptions, NewMessage, PublishBatch, Publishes};
-use quorate_types::{TopicName, subjects};
+use quorate_types::{TopicName, routing_keys};
 use std::ops::Range;
 
 /// A message that a client has sent completely.
@@ -17,22 +17,22 @@ pub(super) struct Message {
     /// The stored form (see [`crate::message`]).
     pub(super) stored: Vec<u8>,
     /// The part of `stored` by which the message is routed.
-    pub(super) subject: Range<usize>,
-    /// Continues the subject as a list, if the message has further routing keys.
-    pub(super) further_subjects: String,
+    pub(super) routing_key: Range<usize>,
+    /// Continues the routing key as a list, if the message has further keys.
+    pub(super) further_routing_keys: String,
     pub(super) options: MessageOptions,
 }
 
 impl Message {
     /// The most steps that routing the message can take.
     pub(super) fn steps(&self) -> u64 {
-        let subject_count = subjects(&self.further_subjects).count() as u64;
-        let keys = self.stored[self.subject.clone()].iter().chain(self.further_subjects.as_bytes());
-        let word_count = subject_count + keys.filter(|byte| **byte == b'.').count() as u64;
+        let routing_key_count = routing_keys(&self.further_routing_keys).count() as u64;
+        let keys = self.stored[self.routing_key.clone()].iter().chain(self.further_routing_keys.as_bytes());
+        let word_count = routing_key_count + keys.filter(|byte| **byte == b'.').count() as u64;
 
         self.target
             .steps_per_message
-            .saturating_mul(subject_count)
+            .saturating_mul(routing_key_count)
             .saturating_add(self.target.steps_per_word * word_count)
     }
 }
@@ -97,7 +97,7 @@ impl Batch {
     }
 
     pub(super) fn push(&mut self, channel: u16, message: &Message) {
-        let Message { target, mandatory, stored, subject, further_subjects, options } = message;
+        let Message { target, mandatory, stored, routing_key, further_routing_keys, options } = message;
 
         let has_same_sender =
             self.publishes.last().is_some_and(|last| last.channel == channel && last.mandatory == *mandatory);
@@ -105,8 +105,8 @@ impl Batch {
         let has_joined = self.messages.push(&NewMessage {
             topic: &target.topic,
             stored,
-            subject: subject.clone(),
-            further_subjects,
+            routing_key: routing_key.clone(),
+            further_routing_keys,
             options: *options,
             may_share_outcome: has_same_sender,
         });

@@ -135,7 +135,7 @@ impl ExchangeDeclaration {
                 alternate_exchange: None,
                 type_name: kind.name(),
                 kind,
-                hash_input: HashInput::Subject,
+                hash_input: HashInput::RoutingKey,
                 deduplication_window: None,
                 cache_size: None,
                 durable: true,
@@ -169,7 +169,7 @@ impl ExchangeDeclaration {
         let hash_input = if kind == ExchangeKind::ConsistentHash {
             parse_hash_input(arguments)?
         } else {
-            HashInput::Subject
+            HashInput::RoutingKey
         };
 
         let TopicConfig { alternate_topic, message_id_window, .. } = parse_arguments(arguments, type_name)?;
@@ -278,12 +278,12 @@ fn parse_hash_input(arguments: ArgumentReader<'_>) -> Result<HashInput, Exceptio
     let text = |name| Ok::<_, Exception>(arguments.string(name)?.map(String::from_utf8_lossy));
 
     match (text(HASH_HEADER)?, text(HASH_PROPERTY)?) {
-        (None, None) => Ok(HashInput::Subject),
+        (None, None) => Ok(HashInput::RoutingKey),
         (Some(name), None) => {
             format!("header:{name}").parse().map_err(|error| arguments.invalid(HASH_HEADER, error))
         }
         (None, Some(name)) => match name.parse() {
-            Ok(HashInput::Subject | HashInput::Header(_)) | Err(_) => {
+            Ok(HashInput::RoutingKey | HashInput::Header(_)) | Err(_) => {
                 Err(ReplyCode::PreconditionFailed.because(format_args!("Unsupported property: {name}")))
             }
             Ok(property) => Ok(property),

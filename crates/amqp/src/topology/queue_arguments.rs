@@ -7,7 +7,7 @@ use super::names::exchange_of_topic;
 use crate::exception::Exception;
 use quorate_machine::{BacklogLimit, Backoff, DeadLetterLimits, Lifetime, QueueConfig, QueueKind, WhenFull};
 use quorate_machine::{QueuePolicy, QueueType, RetryType};
-use quorate_types::Subject;
+use quorate_types::RoutingKey;
 use serde_json::{Value as Json, json};
 use std::time::Duration;
 
@@ -71,7 +71,7 @@ pub(super) fn parse(arguments: ArgumentReader<'_>) -> Result<QueueConfig, Except
         retry_type: parse_retry_type(arguments)?,
         ttl: parse_ttl(arguments)?,
         backlog: parse_backlog_limit(arguments, has_dead_letters)?,
-        dead_letter_subject: parse_dead_letter_subject(arguments)?,
+        dead_letter_routing_key: parse_dead_letter_routing_key(arguments)?,
         dead_letter_expired: has_dead_letters,
         dead_letter_topic,
         dead_letters,
@@ -103,7 +103,7 @@ pub(super) fn update(arguments: &mut Arguments, config: &QueueConfig) {
         (EXPIRES, json!(config.lifetime.expires_after.map(|time| time.as_millis()))),
         (DELIVERY_LIMIT, json!(limit)),
         (DEAD_LETTER_EXCHANGE, json!(exchange.map(String::from_utf8_lossy))),
-        (DEAD_LETTER_ROUTING_KEY, json!(config.dead_letter_subject.as_ref().map(Subject::as_str))),
+        (DEAD_LETTER_ROUTING_KEY, json!(config.dead_letter_routing_key.as_ref().map(RoutingKey::as_str))),
     ];
 
     for (name, current) in settings {
@@ -147,7 +147,8 @@ pub(super) fn parse_policy(
         bytes_max: own.count(MAX_LENGTH_BYTES)?,
         when_full: parse_overflow(combined)?,
         dead_letter_topic: own.exchange(DEAD_LETTER_EXCHANGE)?,
-        dead_letter_subject: parse_dead_letter_subject(combined)?.filter(|_| sets(DEAD_LETTER_ROUTING_KEY)),
+        dead_letter_routing_key: parse_dead_letter_routing_key(combined)?
+            .filter(|_| sets(DEAD_LETTER_ROUTING_KEY)),
         dead_letter_at_least_once: is_at_least_once(combined)?,
         keeps_dead_letters: parse_dead_letter_limits(combined)?.keeps_all,
         retry_type: parse_retry_type(own)?,
@@ -244,7 +245,7 @@ fn parse_backlog_limit(
     })
 }
 
-fn parse_dead_letter_subject(arguments: ArgumentReader<'_>) -> Result<Option<Subject>, Exception> {
+fn parse_dead_letter_routing_key(arguments: ArgumentReader<'_>) -> Result<Option<RoutingKey>, Exception> {
     let Some(key) = arguments.string(DEAD_LETTER_ROUTING_KEY)? else { return Ok(None) };
     if arguments.string(DEAD_LETTER_EXCHANGE)?.is_none() {
         return Err(arguments.invalid(DEAD_LETTER_ROUTING_KEY, "routing_key_but_no_dlx_defined"));
@@ -252,7 +253,7 @@ fn parse_dead_letter_subject(arguments: ArgumentReader<'_>) -> Result<Option<Sub
 
     let key = std::str::from_utf8(key)
         .map_err(|_| arguments.invalid(DEAD_LETTER_ROUTING_KEY, "must be UTF-8 text"))?;
-    Subject::parse(key).map(Some).map_err(|error| arguments.invalid(DEAD_LETTER_ROUTING_KEY, error))
+    RoutingKey::parse(key).map(Some).map_err(|error| arguments.invalid(DEAD_LETTER_ROUTING_KEY, error))
 }
 
 /// As in RabbitMQ, the strategy needs `reject-publish`, because dead letters that wait can make the queue refuse publishes.

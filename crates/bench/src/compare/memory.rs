@@ -44,7 +44,7 @@ pub(crate) struct Plan {
 pub(crate) enum Kind {
     /// One queue.
     Plain,
-    /// 100 queues with a subject filter each, which receive the messages in turn. Also measures a restart.
+    /// 100 queues with a routing key filter each, which receive the messages in turn. Also measures a restart.
     Alternating,
     /// Each message is scheduled at a random time within 30 days.
     Scheduled,
@@ -107,7 +107,7 @@ impl Kind {
 
         match self {
             Self::Plain => message,
-            Self::Alternating => message.subject(format!("queue-{}", number % QUEUES)),
+            Self::Alternating => message.routing_key(format!("queue-{}", number % QUEUES)),
             Self::Scheduled => {
                 message.delay(Duration::from_millis(DAY_MS + (scattered >> 8) % (29 * DAY_MS)))
             }

@@ -134,7 +134,7 @@ impl HideNames for v1::Queue {
 
         // The default exchange routes by the name of the queue.
         if config.dead_letter_topic == DEFAULT_EXCHANGE {
-            config.dead_letter_subject.hide_names(visible);
+            config.dead_letter_routing_key.hide_names(visible);
         }
     }
 }

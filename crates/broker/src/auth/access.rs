@@ -323,7 +323,7 @@ impl AccessControl {
         }
 
         let user = &identity.user;
-        let cause = if account.is_granted(need) || need.is_for_subjects() {
+        let cause = if account.is_granted(need) || need.is_for_routing_keys() {
             "a topic permission excludes"
         } else {
             "none of its roles permits"

@@ -1,7 +1,7 @@
 //! Evaluates the permissions of one login.
 //!
 //! A *grant* gives permissions for the topics and queues whose names match a pattern. A *topic permission* then restricts the
-//! subjects that the user may use in one topic.
+//! routing keys that the user may use in one topic.
 
 use super::caller::Requirement;
 use super::expressions::Expressions;
@@ -29,14 +29,14 @@ pub(super) struct Account<'a> {
 impl Account<'_> {
     pub(super) fn permits(&self, required: Requirement<'_>) -> bool {
         match required {
-            Requirement::OnSubject(permission, namespace, topic, subject) => {
+            Requirement::OnRoutingKey(permission, namespace, topic, routing_key) => {
                 let variables = self.variables(namespace);
                 self.accepts(permission, namespace, topic, |regex| {
-                    self.expressions.matches(regex, variables, subject)
+                    self.expressions.matches(regex, variables, routing_key)
                 })
             }
-            Requirement::AllSubjects(permission, namespace, topic) => {
-                self.has_all_subjects(permission, namespace, topic)
+            Requirement::AllRoutingKeys(permission, namespace, topic) => {
+                self.has_all_routing_keys(permission, namespace, topic)
             }
             Requirement::Unrestricted(namespace) => self.is_unrestricted(namespace),
             _ => {
@@ -114,8 +114,8 @@ impl Account<'_> {
                 grant.permissions.iter().any(|permission| permission.includes(Permission::Observe))
             }
             Requirement::Impersonate
-            | Requirement::OnSubject(..)
-            | Requirement::AllSubjects(..)
+            | Requirement::OnRoutingKey(..)
+            | Requirement::AllRoutingKeys(..)
             | Requirement::Unrestricted(_) => false,
         }
     }
@@ -168,19 +168,19 @@ impl Account<'_> {
             || expressions.any(|regex| NamePattern::is_match_all(regex) || test(regex))
     }
 
-    fn has_all_subjects(&self, permission: Permission, namespace: &str, topic: &str) -> bool {
+    fn has_all_routing_keys(&self, permission: Permission, namespace: &str, topic: &str) -> bool {
         self.accepts(permission, namespace, topic, |_| false)
     }
 
     fn is_unrestricted(&self, namespace: &str) -> bool {
         self.topic_permissions(namespace).all(|restriction| {
-            [Permission::Publish, Permission::Consume]
-                .into_iter()
-                .all(|permission| self.has_all_subjects(permission, namespace, restriction.topic.as_str()))
+            [Permission::Publish, Permission::Consume].into_iter().all(|permission| {
+                self.has_all_routing_keys(permission, namespace, restriction.topic.as_str())
+            })
         })
     }
 
-    /// Whether an action that the grants permit would reach subjects that a topic permission excludes.
+    /// Whether an action that the grants permit would reach routing keys that a topic permission excludes.
     fn would_bypass(&self, required: Requirement<'_>) -> bool {
         let (namespace, name, is_change) = match required {
             // A policy can set an alternate or a dead-letter topic.
@@ -195,8 +195,8 @@ impl Account<'_> {
         };
 
         self.topic_held_by(name).is_some_and(|topic| {
-            !self.has_all_subjects(Permission::Consume, namespace, topic)
-                || (is_change && !self.has_all_subjects(Permission::Publish, namespace, topic))
+            !self.has_all_routing_keys(Permission::Consume, namespace, topic)
+                || (is_change && !self.has_all_routing_keys(Permission::Publish, namespace, topic))
         })
     }
 

@@ -37,8 +37,8 @@ fn everything() -> Vec<Grant> {
     Permission::ALL.map(|permission| grant(permission, None, "#")).into()
 }
 
-fn may_write(caller: &Caller, subject: &str) -> bool {
-    caller.may(Requirement::OnSubject(Permission::Publish, "", "amq.topic", subject))
+fn may_write(caller: &Caller, routing_key: &str) -> bool {
+    caller.may(Requirement::OnRoutingKey(Permission::Publish, "", "amq.topic", routing_key))
 }
 
 fn grant(permission: Permission, namespace: Option<&str>, names: &str) -> Grant {
@@ -148,11 +148,11 @@ fn topic_permissions_restrict_only_their_topic_and_one_must_match() {
     let clerk = user_with(everything(), &[(r"^a\.", ""), (r"^b\.", ".*")]);
 
     assert!(may_write(&clerk, "a.x") && may_write(&clerk, "b.x") && !may_write(&clerk, "c.x"));
-    assert!(clerk.may(Requirement::OnSubject(Publish, "", "orders", "c.x")));
-    assert!(clerk.may(Requirement::OnSubject(Publish, "shop", "amq.topic", "c.x")));
+    assert!(clerk.may(Requirement::OnRoutingKey(Publish, "", "orders", "c.x")));
+    assert!(clerk.may(Requirement::OnRoutingKey(Publish, "shop", "amq.topic", "c.x")));
 
-    assert!(clerk.may(Requirement::AllSubjects(Consume, "", "amq.topic")));
-    assert!(!clerk.may(Requirement::AllSubjects(Publish, "", "amq.topic")));
+    assert!(clerk.may(Requirement::AllRoutingKeys(Consume, "", "amq.topic")));
+    assert!(!clerk.may(Requirement::AllRoutingKeys(Publish, "", "amq.topic")));
     assert!(!clerk.may(Requirement::ChangePolicies("")) && clerk.may(Requirement::ChangePolicies("shop")));
 }
 

@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use quorate_amqp::topology::DEFAULT_EXCHANGE;
 use quorate_machine::Grant;
-use quorate_types::{NAME_BYTES_MAX, Permission, Reason, Refusal, subjects};
+use quorate_types::{NAME_BYTES_MAX, Permission, Reason, Refusal, routing_keys};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt;
@@ -43,18 +43,18 @@ pub enum Requirement<'a> {
     ChangePolicies(&'a str),
     /// Logging in to the management API.
     UseManagementApi,
-    /// The caller's topic permissions for the named topic accept the last field. That is the subject of a message for
+    /// The caller's topic permissions for the named topic accept the last field. That is the routing key of a message for
     /// [`Permission::Publish`], and the filter of a binding for [`Permission::Consume`]. Grants are not considered.
-    OnSubject(Permission, &'a str, &'a str, &'a str),
-    /// The caller's topic permissions for the named topic accept every subject. Grants are not considered.
-    AllSubjects(Permission, &'a str, &'a str),
+    OnRoutingKey(Permission, &'a str, &'a str, &'a str),
+    /// The caller's topic permissions for the named topic accept every routing key. Grants are not considered.
+    AllRoutingKeys(Permission, &'a str, &'a str),
     /// No topic permission restricts the caller in the namespace.
     Unrestricted(&'a str),
 }
 
 impl Requirement<'_> {
-    pub(super) fn is_for_subjects(self) -> bool {
-        matches!(self, Self::OnSubject(..) | Self::AllSubjects(..) | Self::Unrestricted(_))
+    pub(super) fn is_for_routing_keys(self) -> bool {
+        matches!(self, Self::OnRoutingKey(..) | Self::AllRoutingKeys(..) | Self::Unrestricted(_))
     }
 
     /// The topic of AMQP's default exchange holds the messages of all queues. Reading or changing it therefore needs the
@@ -104,25 +104,25 @@ impl fmt::Display for Requirement<'_> {
                 ns(namespace)
             ),
             Self::UseManagementApi => write!(f, "observe in a namespace, or the tag {}", tags::MANAGEMENT),
-            Self::OnSubject(permission, namespace, topic, subject) => {
+            Self::OnRoutingKey(permission, namespace, topic, routing_key) => {
                 write!(
                     f,
                     "{permission} for {} in topic {} of namespace {}",
-                    quoted(subject),
+                    quoted(routing_key),
                     quoted(topic),
                     ns(namespace)
                 )
             }
-            Self::AllSubjects(permission, namespace, topic) => {
+            Self::AllRoutingKeys(permission, namespace, topic) => {
                 write!(
                     f,
-                    "{permission} for all subjects in topic {} of namespace {}",
+                    "{permission} for all routing keys in topic {} of namespace {}",
                     quoted(topic),
                     ns(namespace)
                 )
             }
             Self::Unrestricted(namespace) => {
-                write!(f, "all subjects of all topics in namespace {}", ns(namespace))
+                write!(f, "all routing keys of all topics in namespace {}", ns(namespace))
             }
         }
     }
@@ -300,18 +300,18 @@ pub struct CachedCaller {
     revision: u64,
     /// Never iterated, so its order does not matter.
     permitted: HashSet<(Permission, String, String)>,
-    /// The subjects that the caller may publish, by topic. All topics are in one namespace.
-    writable: BTreeMap<String, Subjects>,
+    /// The routing keys that the caller may publish, by topic. All topics are in one namespace.
+    writable: BTreeMap<String, RoutingKeys>,
 }
 
-enum Subjects {
+enum RoutingKeys {
     All,
-    /// The subjects that were recently found to be permitted.
+    /// The routing keys that were recently found to be permitted.
     Recent(BTreeSet<String>),
 }
 
 /// Enough for the topic names of a device. A gateway with more needs one match for each message, which takes a microsecond.
-const CACHED_SUBJECTS_MAX: usize = 32;
+const CACHED_ROUTING_KEYS_MAX: usize = 32;
 
 /// Bounds the cache of a client that keeps naming new topics.
 const CACHED_PERMISSIONS_MAX: usize = 1_024;
@@ -343,41 +343,53 @@ impl CachedCaller {
         Ok(())
     }
 
-    /// Checks that the caller may publish a message with this subject list to a topic. Always pass the same namespace.
+    /// Checks that the caller may publish a message with this routing key list to a topic. Always pass the same namespace.
     ///
     /// # Errors
     /// As [`Self::check`].
-    pub(crate) fn check_subjects(&mut self, namespace: &str, topic: &str, list: &str) -> Result<(), Refusal> {
-        self.restricts_subjects(namespace, topic)?;
-        let Some(Subjects::Recent(recent)) = self.writable.get_mut(topic) else { return Ok(()) };
+    pub(crate) fn check_routing_keys(
+        &mut self,
+        namespace: &str,
+        topic: &str,
+        list: &str,
+    ) -> Result<(), Refusal> {
+        self.restricts_routing_keys(namespace, topic)?;
+        let Some(RoutingKeys::Recent(recent)) = self.writable.get_mut(topic) else { return Ok(()) };
 
-        for subject in subjects(list) {
-            if recent.contains(subject) {
+        for routing_key in routing_keys(list) {
+            if recent.contains(routing_key) {
                 continue;
             }
-            self.caller.check(Requirement::OnSubject(Permission::Publish, namespace, topic, subject))?;
+            self.caller.check(Requirement::OnRoutingKey(
+                Permission::Publish,
+                namespace,
+                topic,
+                routing_key,
+            ))?;
 
-            if recent.len() >= CACHED_SUBJECTS_MAX {
+            if recent.len() >= CACHED_ROUTING_KEYS_MAX {
                 recent.clear();
             }
-            recent.insert(subject.to_owned());
+            recent.insert(routing_key.to_owned());
         }
         Ok(())
     }
 
-    /// Checks that the caller may publish to a topic, and returns whether [`Self::check_subjects`] can refuse a message.
-    pub(crate) fn restricts_subjects(&mut self, namespace: &str, topic: &str) -> Result<bool, Refusal> {
+    /// Checks that the caller may publish to a topic, and returns whether [`Self::check_routing_keys`] can refuse a message.
+    pub(crate) fn restricts_routing_keys(&mut self, namespace: &str, topic: &str) -> Result<bool, Refusal> {
         self.check(Permission::Publish, namespace, topic)?;
         if self.caller.user().is_none() {
             return Ok(false);
         }
-        if let Some(subjects) = self.writable.get(topic) {
-            return Ok(matches!(subjects, Subjects::Recent(_)));
+        if let Some(routing_keys) = self.writable.get(topic) {
+            return Ok(matches!(routing_keys, RoutingKeys::Recent(_)));
         }
 
-        let is_restricted = !self.caller.may(Requirement::AllSubjects(Permission::Publish, namespace, topic));
-        let subjects = if is_restricted { Subjects::Recent(BTreeSet::new()) } else { Subjects::All };
-        self.writable.insert(topic.to_owned(), subjects);
+        let is_restricted =
+            !self.caller.may(Requirement::AllRoutingKeys(Permission::Publish, namespace, topic));
+        let routing_keys =
+            if is_restricted { RoutingKeys::Recent(BTreeSet::new()) } else { RoutingKeys::All };
+        self.writable.insert(topic.to_owned(), routing_keys);
         Ok(is_restricted)
     }
 

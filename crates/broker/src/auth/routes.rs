@@ -9,19 +9,19 @@ impl Caller {
     /// Checks that the topic permissions allow a binding with this filter.
     pub(crate) fn check_filter(&self, namespace: &str, topic: &str, filter: &Filter) -> Result<(), Refusal> {
         self.check(match filter.kind() {
-            FilterKind::All => Requirement::AllSubjects(Consume, namespace, topic),
+            FilterKind::All => Requirement::AllRoutingKeys(Consume, namespace, topic),
             FilterKind::Pattern | FilterKind::Exact => {
-                Requirement::OnSubject(Consume, namespace, topic, filter.as_str())
+                Requirement::OnRoutingKey(Consume, namespace, topic, filter.as_str())
             }
         })
     }
 
-    /// Checks that a change lets the caller neither read nor write a subject that its topic permissions exclude.
+    /// Checks that a change lets the caller neither read nor write a routing key that its topic permissions exclude.
     ///
-    /// A message that the shard passes to another topic can have any subject, so the caller must be allowed to write all.
+    /// A message that the shard passes to another topic can have any routing key, so the caller must be allowed to write all.
     pub(crate) fn check_routes(&self, namespace: &str, op: &ShardOp) -> Result<(), Refusal> {
         let all = |permission, topic: &TopicName| {
-            self.check(Requirement::AllSubjects(permission, namespace, topic.as_str()))
+            self.check(Requirement::AllRoutingKeys(permission, namespace, topic.as_str()))
         };
         let bind = |topic: &TopicName, selectors: &[Selector]| {
             selectors

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 /// devices, and the client ID `a.b` to some topics of the device `a`.
 const SPECIAL_CHARACTERS: [char; 5] = ['.', '/', '*', '+', '#'];
 
-/// Replaces a variable that has no usable value. No valid name or subject contains a control character.
+/// Replaces a variable that has no usable value. No valid name or routing key contains a control character.
 const NO_MATCH: &str = "\0";
 
 /// The values of the variables for one caller in one namespace.

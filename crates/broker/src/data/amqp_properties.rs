@@ -10,7 +10,7 @@ use quorate_amqp::codec::Properties;
 use quorate_amqp::{append_further_routing_keys, properties_with_deaths};
 use quorate_machine::Death;
 use quorate_types::message::amqp_properties;
-use quorate_types::{Reason, Refusal, Subject};
+use quorate_types::{Reason, Refusal, RoutingKey};
 use quorate_wire::{self as wire, MessageView, v1};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -89,17 +89,21 @@ pub(crate) fn append_headers(message: &mut Bytes) {
     }
 }
 
-/// The subject of a message, followed by the keys in its AMQP headers `CC` and `BCC`, as a subject list.
-pub(crate) fn subject_list<'a>(view: &MessageView<'a>) -> Cow<'a, str> {
+/// The routing key of a message, followed by the keys in its AMQP headers `CC` and `BCC`, as a routing key list.
+pub(crate) fn routing_key_list<'a>(view: &MessageView<'a>) -> Cow<'a, str> {
     // The default exchange accepts any routing key, and routes an invalid one like the empty key.
-    let subject = if Subject::check(view.subject).is_ok() { view.subject } else { "" };
+    let routing_key = if RoutingKey::check(view.routing_key).is_ok() { view.routing_key } else { "" };
 
-    let mut further_subjects = String::new();
+    let mut further_routing_keys = String::new();
     if let Ok(Properties { headers: Some(headers), .. }) = Properties::decode(view.amqp_properties) {
-        append_further_routing_keys(headers, &mut further_subjects);
+        append_further_routing_keys(headers, &mut further_routing_keys);
     }
 
-    if further_subjects.is_empty() { subject.into() } else { format!("{subject}{further_subjects}").into() }
+    if further_routing_keys.is_empty() {
+        routing_key.into()
+    } else {
+        format!("{routing_key}{further_routing_keys}").into()
+    }
 }
 
 #[cfg(test)]

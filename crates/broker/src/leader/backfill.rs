@@ -1,6 +1,6 @@
 //! Backfill: the leader finds the stored messages that match a queue's bindings.
 //!
-//! The state machine never reads stored messages. So if a queue starts in the past and depends on their subjects, headers
+//! The state machine never reads stored messages. So if a queue starts in the past and depends on their routing keys, headers
 //! or options, the leader reads them and proposes which of them the queue gets. Each scan covers a bounded range of one
 //! topic for one queue. If the queue has changed since, the state machine refuses the result and the leader scans again.
 //!
@@ -10,7 +10,7 @@
 //! only the replays whose consumers have nothing to do.
 
 use super::block_work::{LeaderTerm, Proposal, StepResult};
-use crate::data::amqp_properties::subject_list;
+use crate::data::amqp_properties::routing_key_list;
 use crate::data::delivery::{MessageReader, MessageSource, dead_letter_content};
 use crate::data::message_options::routing_options;
 use quorate_machine::{Match, Op, Provenance, Scan, ShardOp};
@@ -85,7 +85,7 @@ async fn run_scan(
 
     let mut matches: Vec<Match> = Vec::new();
     for run in &range.runs {
-        let replaced_subject = run.provenance.as_deref().and_then(Provenance::replaced_subject);
+        let replaced_routing_key = run.provenance.as_deref().and_then(Provenance::replaced_routing_key);
         let history =
             run.provenance.as_deref().filter(|provenance| needs_headers && provenance.death().is_some());
 
@@ -96,8 +96,8 @@ async fn run_scan(
                 options = options.of_dead_letter();
             }
 
-            let subjects =
-                replaced_subject.map_or_else(|| subject_list(&view), |subject| subject.as_str().into());
+            let routing_keys = replaced_routing_key
+                .map_or_else(|| routing_key_list(&view), |routing_key| routing_key.as_str().into());
             let dead_letter =
                 history.map(|history| dead_letter_content(message, Some(history), offset - run.first));
             let headers = if needs_headers {
@@ -105,7 +105,7 @@ async fn run_scan(
             } else {
                 Headers::default()
             };
-            if !selectors.iter().any(|selector| selector.matches(&subjects, &headers)) {
+            if !selectors.iter().any(|selector| selector.matches(&routing_keys, &headers)) {
                 continue;
             }
 
@@ -161,12 +161,12 @@ mod tests {
     }
 
     impl Fake {
-        fn new(subjects: [&str; 5]) -> Arc<Self> {
-            let message = |subject: &str| {
-                let message = v1::Message { subject: subject.to_owned(), ..v1::Message::default() };
+        fn new(routing_keys: [&str; 5]) -> Arc<Self> {
+            let message = |routing_key: &str| {
+                let message = v1::Message { routing_key: routing_key.to_owned(), ..v1::Message::default() };
                 prost::Message::encode_to_vec(&message)
             };
-            Arc::new(Self { block: Some(block::fragment(&subjects.map(message))), dead_letter: None })
+            Arc::new(Self { block: Some(block::fragment(&routing_keys.map(message))), dead_letter: None })
         }
     }
 
@@ -220,20 +220,24 @@ mod tests {
         assert_eq!(scan_with(&["d"], (10, 15)).await, Ok(backfill_op(10, 15, &[])));
     }
 
-    fn dead_letter(subject: Option<&str>) -> Provenance {
+    fn dead_letter(routing_key: Option<&str>) -> Provenance {
         let topic = TopicName::parse("orders").unwrap();
         let packing = QueueName::parse("packing").unwrap();
         let mut death = Death::new(packing, DeathReason::Rejected, topic.clone(), topic.clone());
-        death.next_address.subject = subject.map(|subject| subject.parse().unwrap());
+        death.next_address.routing_key = routing_key.map(|routing_key| routing_key.parse().unwrap());
 
         Provenance { topic, offset: 7, stored: Millis::new(1), deaths: vec![death] }
     }
 
     #[tokio::test]
-    async fn dead_letters_match_by_their_own_or_their_new_subject() {
-        let scan_with = |subject, filters: &'static [&str]| {
+    async fn dead_letters_match_by_their_own_or_their_new_routing_key() {
+        let scan_with = |routing_key, filters: &'static [&str]| {
             let block = Fake::new(["a.x", "b", "c", "b", "c"]).block.clone();
-            scan_with(Arc::new(Fake { block, dead_letter: Some(dead_letter(subject)) }), filters, (10, 15))
+            scan_with(
+                Arc::new(Fake { block, dead_letter: Some(dead_letter(routing_key)) }),
+                filters,
+                (10, 15),
+            )
         };
 
         assert_eq!(scan_with(None, &["b"]).await, Ok(backfill_op(10, 15, &[(11, 1), (13, 1)])));

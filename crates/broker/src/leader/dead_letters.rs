@@ -1,11 +1,11 @@
 //! Moves dead letters to their dead-letter topic, and delayed messages back to theirs. Also measures messages for limits in bytes.
 //!
-//! A dead letter keeps its subject, headers, key and priority. The state machine does not know them, so it marks the
+//! A dead letter keeps its routing key, headers, key and priority. The state machine does not know them, so it marks the
 //! dead letter as pending, and the leader reads the message and proposes the move. One *step* reads the dead
 //! letters of several queues, so that their moves share one log entry.
 
 use super::block_work::{LeaderTerm, Proposal, StepResult};
-use crate::data::amqp_properties::subject_list;
+use crate::data::amqp_properties::routing_key_list;
 use crate::data::delivery::{MessageReader, MessageRun, dead_letter_content};
 use crate::data::message_options::options_after_delay;
 use crate::data::message_options::routing_options;
@@ -146,7 +146,7 @@ impl Mover {
                         DeadLetterRun {
                             first: wanted.number + (read.first - wanted.offset) + index,
                             count: 1,
-                            subject: subject_list(&view).into_owned(),
+                            routing_key: routing_key_list(&view).into_owned(),
                             options,
                             content,
                             payload_bytes: pending.needs_sizes.then(|| payload_bytes(message)),
@@ -218,7 +218,7 @@ fn push_or_extend(runs: &mut Vec<DeadLetterRun>, next: DeadLetterRun) {
     match runs.last_mut() {
         Some(last)
             if last.first + last.count == next.first
-                && last.subject == next.subject
+                && last.routing_key == next.routing_key
                 && last.options == next.options
                 && last.content == next.content
                 && last.payload_bytes == next.payload_bytes =>

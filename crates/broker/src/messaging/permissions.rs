@@ -35,24 +35,25 @@ impl ShardClient {
         self.check_cached(Permission::Publish, topic)
     }
 
-    /// Checks that the client may publish a message with this [subject list](quorate_types::SUBJECT_SEPARATOR) to a topic.
+    /// Checks that the client may publish a message with this [routing key list](quorate_types::ROUTING_KEY_SEPARATOR) to a topic.
     /// [`Self::publish`] does this too, but refuses all of its messages together.
-    pub fn check_subjects(&self, topic: &str, subject_list: &str) -> Result<(), Refusal> {
-        let checked = self.permissions.lock().check_subjects(self.namespace.as_str(), topic, subject_list);
+    pub fn check_routing_keys(&self, topic: &str, routing_key_list: &str) -> Result<(), Refusal> {
+        let checked =
+            self.permissions.lock().check_routing_keys(self.namespace.as_str(), topic, routing_key_list);
         checked.inspect_err(|refusal| self.audit_denial(Permission::Publish.as_str(), topic, refusal))
     }
 
-    /// Like [`Self::check_publish`], and returns whether a topic permission restricts the subjects.
-    pub fn restricts_subjects(&self, topic: &str) -> Result<bool, Refusal> {
-        let checked = self.permissions.lock().restricts_subjects(self.namespace.as_str(), topic);
+    /// Like [`Self::check_publish`], and returns whether a topic permission restricts the routing keys.
+    pub fn restricts_routing_keys(&self, topic: &str) -> Result<bool, Refusal> {
+        let checked = self.permissions.lock().restricts_routing_keys(self.namespace.as_str(), topic);
         checked.inspect_err(|refusal| self.audit_denial(Permission::Publish.as_str(), topic, refusal))
     }
 
-    /// Checks that the client may publish these encoded messages to a topic: the topic, their subjects and their publisher.
+    /// Checks that the client may publish these encoded messages to a topic: the topic, their routing keys and their publisher.
     pub fn check_messages(&self, topic: &str, messages: &[Bytes]) -> Result<(), Refusal> {
-        if self.restricts_subjects(topic)? {
+        if self.restricts_routing_keys(topic)? {
             for view in messages.iter().filter_map(|message| MessageView::parse(message).ok()) {
-                self.check_subjects(topic, &amqp_properties::subject_list(&view))?;
+                self.check_routing_keys(topic, &amqp_properties::routing_key_list(&view))?;
             }
         }
 
@@ -60,8 +61,7 @@ impl ShardClient {
         let claims_address =
             |message: &Bytes| MessageView::parse(message).is_ok_and(|view| view.original_exchange.is_some());
         if topic == DEFAULT_EXCHANGE && messages.iter().any(claims_address) && !self.may_set_address() {
-            let text =
-                "a message names another topic as its origin: that needs publish for all topics and subjects";
+            let text = "a message names another topic as its origin: that needs publish for all topics and routing keys";
             return Err(Refusal::new(Reason::PermissionDenied, text));
         }
 
@@ -95,7 +95,7 @@ impl ShardClient {
         self.client.caller.may(Requirement::OnAllNames(Permission::Administer, self.namespace.as_str()))
     }
 
-    /// Whether the client's messages may claim to come from another topic, with another subject.
+    /// Whether the client's messages may claim to come from another topic, with another routing key.
     pub fn may_set_address(&self) -> bool {
         let caller = &self.client.caller;
         let namespace = self.namespace.as_str();
@@ -139,7 +139,7 @@ impl ShardClient {
         std::array::from_fn(|index| hash.as_ref()[index])
     }
 
-    /// Checks the topics, subjects and queues of a publish or commit.
+    /// Checks the topics, routing keys and queues of a publish or commit.
     pub(super) fn check_operation(
         &self,
         publishes: &Publishes,
@@ -160,13 +160,13 @@ impl ShardClient {
         let mut is_restricted = false;
         for publish in publishes.iter().filter(|publish| publish.fragment_bytes > 0) {
             if previous.replace(publish.topic) != Some(publish.topic) {
-                is_restricted = self.restricts_subjects(publish.topic)?;
+                is_restricted = self.restricts_routing_keys(publish.topic)?;
             }
             if is_restricted {
                 publish
                     .runs
                     .into_iter()
-                    .try_for_each(|run| self.check_subjects(publish.topic, run.subject))?;
+                    .try_for_each(|run| self.check_routing_keys(publish.topic, run.routing_key))?;
             }
         }
         Ok(())

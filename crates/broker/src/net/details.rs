@@ -5,7 +5,7 @@ use crate::config::ports::Protocol;
 use parking_lot::Mutex;
 use quorate_amqp::ChannelTraffic;
 use quorate_machine::Publishes;
-use quorate_types::{ConsumerId, GroupId, NamespaceName, QueueName, subjects};
+use quorate_types::{ConsumerId, GroupId, NamespaceName, QueueName, routing_keys};
 use quorate_wire::sanitize_client_name;
 use quorate_wire::v1::{AmqpChannel, MessageCount, PublishAddress};
 use std::collections::BTreeMap;
@@ -136,11 +136,11 @@ impl ConnectionDetails {
         if publishing.meter.add(count, self.opened_at.elapsed())
             && let Some(mut publish) = publishes.iter().next()
         {
-            let subject = publish.runs.next().and_then(|run| subjects(run.subject).next());
+            let routing_key = publish.runs.next().and_then(|run| routing_keys(run.routing_key).next());
             publishing.last_address = PublishAddress {
                 namespace: namespace.to_string(),
                 topic: publish.topic.to_owned(),
-                subject: subject.unwrap_or_default().to_owned(),
+                routing_key: routing_key.unwrap_or_default().to_owned(),
             };
         }
     }

@@ -18,7 +18,7 @@ use tokio::fs::OpenOptions;
 use tokio::io::{AsyncWrite, AsyncWriteExt, BufWriter};
 
 const EXAMPLES: &str = "\
-Each line describes one message: its position, subject, key, headers and payload. Binary data is written in
+Each line describes one message: its position, routing key, key, headers and payload. Binary data is written in
 base64. Only retained messages can be exported, and exporting changes nothing.
 
 Examples:

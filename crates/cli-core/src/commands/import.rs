@@ -30,8 +30,8 @@ const WINDOW_LINES: usize = 1_000;
 const WINDOW_BYTES: usize = 64 << 20;
 
 const EXAMPLES: &str = "\
-Reads lines in the format of `quorate export`, such as {\"subject\": \"a.b\", \"payload\": \"text\"}. The
-fields are subject, key, headers (a list of name and value), payload, message_id, ttl_ms, deliver_at_ms,
+Reads lines in the format of `quorate export`, such as {\"routing_key\": \"a.b\", \"payload\": \"text\"}. The
+fields are routing key, key, headers (a list of name and value), payload, message_id, ttl_ms, deliver_at_ms,
 delay_ms, priority and amqp_properties_base64. Use key_base64, value_base64 and payload_base64 for binary
 data. The position of an exported message is ignored.
 

@@ -53,7 +53,7 @@ pub struct PublishArgs {
     #[arg(conflicts_with = "file")]
     message: Option<String>,
     /// Publish directly to a queue, through the default exchange.
-    #[arg(long = "queue", conflicts_with = "subject")]
+    #[arg(long = "queue", conflicts_with = "routing_key")]
     is_queue: bool,
     /// Publish the content of this file as one message.
     #[arg(long, value_name = "PATH")]
@@ -62,8 +62,8 @@ pub struct PublishArgs {
     #[arg(long, requires = "file")]
     lines: bool,
     /// Routing key: words separated by dots.
-    #[arg(long = "routing-key", short = 's', alias = "subject", value_name = "KEY", default_value = "")]
-    subject: String,
+    #[arg(long, short = 's', value_name = "KEY", default_value = "")]
+    routing_key: String,
     /// Message key, used for ordering, sharding and compaction.
     ///
     /// Messages with the same key stay in order in key-shared queues, and replace each other in compacted
@@ -164,7 +164,7 @@ impl PublishArgs {
 
     fn message(&self, payload: Bytes) -> Result<Message, Failure> {
         let message = Message::new(payload)
-            .subject(self.subject.clone())
+            .routing_key(self.routing_key.clone())
             .key(self.key.clone())
             .message_id(self.message_id.clone())
             .ttl(self.ttl.unwrap_or_default())
@@ -298,9 +298,9 @@ async fn describe_unrouted(client: &Client, destination: &Destination) -> String
     .to_owned()
 }
 
-/// The error for messages that their topic has discarded. `subject` names them, with a verb.
-pub(super) fn not_stored(subject: &str, topic: &str) -> Failure {
-    let text = format!("{subject} not stored, because no queue matched and topic {topic} has no retention");
+/// The error for messages that their topic has discarded. `which` names them, with a verb.
+pub(super) fn not_stored(which: &str, topic: &str) -> Failure {
+    let text = format!("{which} not stored, because no queue matched and topic {topic} has no retention");
     Failure::Refused(Refusal::new(Reason::Unroutable, text))
 }
 

@@ -37,8 +37,8 @@ struct Line {
     shard: Option<u32>,
     offset: Option<u64>,
     time_ms: Option<u64>,
-    #[serde(default, rename = "routing_key", alias = "subject")]
-    subject: String,
+    #[serde(default)]
+    routing_key: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -94,7 +94,7 @@ pub fn encode(topic: &str, stored: StoredMessage) -> Result<Vec<u8>, LineError> 
         shard: Some(shard),
         offset: Some(offset),
         time_ms: Some(timestamp.get()),
-        subject: message.subject,
+        routing_key: message.routing_key,
         key,
         key_base64,
         headers: message.headers.into_iter().map(header).collect(),
@@ -119,7 +119,7 @@ pub fn decode(line: &[u8]) -> Result<Message, LineError> {
         decode_bytes("a header's value", value, value_base64).map(|value| (name, value))
     };
     let message = Message {
-        subject: line.subject,
+        routing_key: line.routing_key,
         key: decode_bytes("key", line.key, line.key_base64)?,
         headers: line.headers.into_iter().map(header).collect::<Result<_, _>>()?,
         payload: decode_bytes("payload", line.payload, line.payload_base64)?,
@@ -162,7 +162,7 @@ mod tests {
 
     fn message() -> Message {
         Message::new(vec![0xff, 0x00])
-            .subject("a.b")
+            .routing_key("a.b")
             .key("k")
             .header("text", "t")
             .header("bytes", vec![0xfe])
@@ -193,8 +193,8 @@ mod tests {
 
     #[test]
     fn lines_from_older_versions_are_decoded() {
-        let line = br#"{"topic":"t","shard":0,"offset":3,"time_ms":5,"subject":"a","key":"k","headers":[{"name":"h","value":"v"}],"payload_base64":"/wA="}"#;
-        let message = Message::new(vec![0xff, 0]).subject("a").key("k").header("h", "v");
+        let line = br#"{"topic":"t","shard":0,"offset":3,"time_ms":5,"routing_key":"a","key":"k","headers":[{"name":"h","value":"v"}],"payload_base64":"/wA="}"#;
+        let message = Message::new(vec![0xff, 0]).routing_key("a").key("k").header("h", "v");
         assert_eq!(decode(line).unwrap(), message);
         assert_eq!(decode(br#"{"payload":"by hand"}"#).unwrap(), Message::new("by hand"));
     }

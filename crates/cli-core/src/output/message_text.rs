@@ -9,11 +9,11 @@ pub fn raw_line(message: &Message) -> Vec<u8> {
     [&message.payload[..], b"\n"].concat()
 }
 
-/// Formats a message as text: `topic@offset`, the subject or `-`, the key and dead-letter reason if any, and the
+/// Formats a message as text: `topic@offset`, the routing key or `-`, the key and dead-letter reason if any, and the
 /// payload.
 pub fn message_line(topic: &str, offset: u64, message: &Message) -> String {
-    let subject = if message.subject.is_empty() { "-" } else { &message.subject };
-    let mut line = format!("{topic}@{offset}  {subject}  ");
+    let routing_key = if message.routing_key.is_empty() { "-" } else { &message.routing_key };
+    let mut line = format!("{topic}@{offset}  {routing_key}  ");
     if !message.key.is_empty() {
         line += &format!("key={}  ", String::from_utf8_lossy(&message.key));
     }
@@ -39,9 +39,9 @@ pub fn message_document(topic: &str, stored: &StoredMessage) -> Value {
     document
 }
 
-/// Returns the subject, key, id, headers, AMQP properties and payload of a message as a JSON object.
+/// Returns the routing key, key, id, headers, AMQP properties and payload of a message as a JSON object.
 pub fn content_document(message: &Message) -> Value {
-    let mut document = json!({ "routing_key": message.subject });
+    let mut document = json!({ "routing_key": message.routing_key });
     insert_bytes_field(&mut document, "key", &message.key);
     if !message.message_id.is_empty() {
         document["message_id"] = message.message_id.as_str().into();
@@ -73,7 +73,7 @@ mod tests {
 
     #[test]
     fn message_is_formatted_as_text_and_json() {
-        let message = Message::new("a book").subject("7.paid").header("h", "v");
+        let message = Message::new("a book").routing_key("7.paid").header("h", "v");
         assert_eq!(message_line("orders", 3, &message), "orders@3  7.paid  a book");
         let stored = StoredMessage { offset: 3, shard: 0, timestamp: quorate_types::Millis::new(5), message };
         let document = message_document("orders", &stored);

@@ -3,7 +3,7 @@
 
 use super::checker::Checker;
 use super::history::History;
-use super::mqtt::DEVICE_SUBJECT;
+use super::mqtt::DEVICE_ROUTING_KEY;
 use super::payload::MessageId;
 use super::verdict::Violations;
 use crate::output::counters::{counters_of, unsettled};
@@ -33,7 +33,7 @@ pub(super) async fn read_back(
         let all = ReadOptions { from: ReadFrom::Oldest, limit: None, linearizable: true, key: None };
         let mut reader = client.read(topic, all);
         while let Some(stored) = reader.next().await.transpose()? {
-            if stored.message.subject != DEVICE_SUBJECT
+            if stored.message.routing_key != DEVICE_ROUTING_KEY
                 && let Some(id) = history.identify(&stored.message.payload)
             {
                 record(&mut history.checker.lock(), id, history.global_offset(stored.shard, stored.offset));

@@ -35,7 +35,7 @@ pub(super) async fn publish(client: Client, trial: Arc<Trial>, index: u32, stop:
         for _ in 0..pacer.next_burst().await {
             let Some(id) = history.checker.lock().record_send(index) else { return };
             let message = Message::new(id.payload(history.trial_id, trial.options.message_bytes))
-                .subject(format!("prove.{}", id.publisher))
+                .routing_key(format!("prove.{}", id.publisher))
                 .key(id.key_bytes().to_vec());
             match publisher.send(&trial.topic, message).await {
                 // The channel is open as long as this task lives.

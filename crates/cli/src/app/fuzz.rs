@@ -16,7 +16,7 @@ fn bytes(source: &mut Source<'_>) -> Bytes {
 
 fn message(source: &mut Source<'_>) -> Message {
     Message {
-        subject: source.text(),
+        routing_key: source.text(),
         key: bytes(source),
         headers: (0..source.below(3)).map(|_| (source.text(), bytes(source))).collect(),
         payload: bytes(source),

@@ -170,7 +170,7 @@ fn document(connection: &v1::ClientConnection) -> Value {
         "published": connection.published.unwrap_or_default().total,
         "published_per_second": publish_rate(connection),
         "last_publish": connection.last_publish.as_ref().map(|address| {
-            json!({ "namespace": address.namespace, "topic": address.topic, "routing_key": address.subject })
+            json!({ "namespace": address.namespace, "topic": address.topic, "routing_key": address.routing_key })
         }),
         "consumers": connection.consumers.iter().map(consumer_document).collect::<Value>(),
         "consumers_total": connection.consumers_total,

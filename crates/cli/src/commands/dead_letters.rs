@@ -86,8 +86,8 @@ struct Selection {
     #[arg(long)]
     topic: Option<String>,
     /// Only messages whose routing key matches this filter.
-    #[arg(long = "routing-key", alias = "subject", value_name = "FILTER", value_parser = Filter::parse)]
-    subject: Option<Filter>,
+    #[arg(long, value_name = "FILTER", value_parser = Filter::parse)]
+    routing_key: Option<Filter>,
     /// At most N messages, oldest first.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
@@ -113,7 +113,7 @@ impl Selection {
     fn needs_messages(&self) -> bool {
         self.dry_run
             || self.limit.is_some()
-            || (&self.reason, &self.topic, &self.subject) != (&None, &None, &None)
+            || (&self.reason, &self.topic, &self.routing_key) != (&None, &None, &None)
     }
 
     fn matches(&self, dead_letter: &PeekedMessage) -> bool {
@@ -122,7 +122,10 @@ impl Selection {
         (self.number.is_empty() || self.number.iter().any(in_range))
             && self.reason.as_ref().is_none_or(|wanted| *wanted == reason)
             && self.topic.as_ref().is_none_or(|wanted| *wanted == dead_letter.topic)
-            && self.subject.as_ref().is_none_or(|filter| filter.matches(&dead_letter.stored.message.subject))
+            && self
+                .routing_key
+                .as_ref()
+                .is_none_or(|filter| filter.matches(&dead_letter.stored.message.routing_key))
     }
 
     /// Counts the selected dead letters on all shards.

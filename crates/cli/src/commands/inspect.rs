@@ -480,7 +480,7 @@ mod tests {
             at_ms: 1_400,
             ..v1::FinishRecord::default()
         };
-        let message = Message::new("a book").subject("7.paid");
+        let message = Message::new("a book").routing_key("7.paid");
         let stored = StoredMessage { offset: 3, shard: 0, timestamp: Millis::new(1_000), message };
         let trace = MessageTrace {
             message: Some(stored),

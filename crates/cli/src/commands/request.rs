@@ -23,15 +23,15 @@ pub(crate) struct RequestArgs {
     /// Content of the request.
     message: String,
     /// Routing key: words separated by dots.
-    #[arg(long, short, default_value = "")]
-    subject: String,
+    #[arg(long, short = 's', value_name = "KEY", default_value = "")]
+    routing_key: String,
     #[command(flatten)]
     client: ClientArgs,
 }
 
 pub(crate) async fn run(args: RequestArgs, output: Output) -> Result<(), Failure> {
     let client = args.client.connect().await?;
-    let message = Message::new(args.message).subject(args.subject);
+    let message = Message::new(args.message).routing_key(args.routing_key);
     let reply = client.request(&args.topic, message, args.client.timeout).await?;
     if output.is_json() {
         output.document(&content_document(&reply))

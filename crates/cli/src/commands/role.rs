@@ -39,7 +39,7 @@ pub(crate) enum RoleCommand {
         /// Grants, each as PERMISSIONS@NAMESPACE:NAMES or PERMISSIONS@NAMESPACE~REGEX.
         #[arg(value_name = "GRANT", value_parser = parse_grant)]
         grants: Vec<v1::Grant>,
-        /// Restrict the subjects of TOPIC or TOPIC@NAMESPACE; may be repeated.
+        /// Restrict the routing keys of TOPIC or TOPIC@NAMESPACE; may be repeated.
         ///
         /// WRITE and READ are regular expressions, as for `quorate permission set-topic`.
         #[arg(long, num_args = 3, value_names = ["TOPIC", "WRITE", "READ"])]

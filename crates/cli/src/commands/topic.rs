@@ -60,7 +60,7 @@ pub(crate) enum TopicCommand {
         routing: v1::Routing,
         /// The part of a message that --routing hash uses.
         ///
-        /// One of subject (the default), header:NAME, message_id, correlation_id and timestamp.
+        /// One of routing key (the default), header:NAME, message_id, correlation_id and timestamp.
         #[arg(long, value_name = "PART")]
         hash_input: Option<String>,
         #[command(flatten)]

@@ -26,7 +26,7 @@ use crate::options::PublisherOptions;
 use batch::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, ConfirmSender};
 use bytes::Bytes;
 use queue::Queue;
-use quorate_types::{Reason, Refusal, Subject, TopicName};
+use quorate_types::{Reason, Refusal, RoutingKey, TopicName};
 use quorate_wire::{CLIENT_BYTES_MAX, v1};
 use shard_publisher::{ShardPublisher, Shared};
 use shard_router::ShardRouter;
@@ -83,7 +83,7 @@ impl Publisher {
     /// Queues a message, waiting for room in the window. To pipeline, await the confirmation later, or not at all.
     ///
     /// # Errors
-    /// `Refused` if the topic or subject is invalid, or the message is too large. `NotSent` if the window stays full
+    /// `Refused` if the topic or routing key is invalid, or the message is too large. `NotSent` if the window stays full
     /// for the publisher's timeout. Looking up the message's shard can fail with either error too.
     pub async fn send(&self, topic: &str, message: Message) -> Result<Confirmation, PublishError> {
         let message = validate_message(topic, message)?;
@@ -292,7 +292,7 @@ fn invalid(text: impl std::fmt::Display) -> PublishError {
 
 fn validate_message(topic: &str, message: Message) -> Result<v1::Message, PublishError> {
     TopicName::parse(topic).map_err(invalid)?;
-    Subject::parse(&message.subject).map_err(invalid)?;
+    RoutingKey::parse(&message.routing_key).map_err(invalid)?;
     Ok(message.into())
 }
 

@@ -85,7 +85,7 @@ impl Client {
 /// Makes a dry run on all shards first, so that no shard is changed if another would refuse. `change(true)` is the dry
 /// run. The two steps are not atomic: a shard can still refuse the real change.
 async fn check_then_change<F>(
-    subject: &str,
+    object: &str,
     mode: ConfigureMode,
     change: impl Fn(bool) -> F,
 ) -> Result<v1::Deletion, CallError>
@@ -97,7 +97,7 @@ where
         ConfigureMode::DryRun => Ok(deletion),
         ConfigureMode::KeepMessages if messages > 0 => {
             let text = format!(
-                "{subject} was not changed: the new settings would delete {messages} messages ({})",
+                "{object} was not changed: the new settings would delete {messages} messages ({})",
                 format_rounded_size(bytes)
             );
             Err(Refusal::new(Reason::WouldDeleteMessages, text).into())

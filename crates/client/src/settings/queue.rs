@@ -50,10 +50,10 @@ impl QueueSettings {
         self.mark_changed("dead_letter_topic")
     }
 
-    /// Sets the subject that dead letters get in the dead-letter topic. `None`: they keep their subject.
-    pub fn dead_letter_subject(&mut self, subject: Option<&str>) -> &mut Self {
-        self.config.dead_letter_subject = subject.map(str::to_owned);
-        self.mark_changed("dead_letter_subject")
+    /// Sets the routing key that dead letters get in the dead-letter topic. `None`: they keep their routing key.
+    pub fn dead_letter_routing_key(&mut self, routing_key: Option<&str>) -> &mut Self {
+        self.config.dead_letter_routing_key = routing_key.map(str::to_owned);
+        self.mark_changed("dead_letter_routing_key")
     }
 
     /// Sets the time to live of the messages that are routed from now on. `None`: no limit.
@@ -245,8 +245,8 @@ const SETTINGS: &[Setting<QueueSettings>] = &[
         details: "",
         form: ValueForm::Text("KEY"),
         initial: "none",
-        format: |config| config.dead_letter_subject.clone(),
-        parse: |settings, text| Ok(settings.dead_letter_subject(or_none(text, Ok)?)),
+        format: |config| config.dead_letter_routing_key.clone(),
+        parse: |settings, text| Ok(settings.dead_letter_routing_key(or_none(text, Ok)?)),
     },
     Setting {
         option: "ttl",

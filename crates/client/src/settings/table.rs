@@ -104,7 +104,7 @@ mod tests {
             max_attempts: Some(5),
             backoff: Some(parse_backoff("exponential:100ms:1m").unwrap()),
             dead_letter_topic: "failed".to_owned(),
-            dead_letter_subject: Some("retry".to_owned()),
+            dead_letter_routing_key: Some("retry".to_owned()),
             ttl_ms: Some(5_000),
             dead_letters: Some(v1::DeadLetterLimits {
                 age_ms: Some(1),

@@ -55,10 +55,10 @@ fn with_headers(filter: &str, kind: v1::FilterKind, required: Option<&v1::Header
     format!("{} with {rule} of {}", format_filter(filter, kind), headers.join(" "))
 }
 
-/// Where a client publishes to: `TOPIC`, `TOPIC:SUBJECT`, or the name of the queue for the default exchange.
+/// Where a client publishes to: `TOPIC`, `TOPIC:ROUTING_KEY`, or the name of the queue for the default exchange.
 pub fn format_address(address: &v1::PublishAddress) -> String {
-    match (address.topic.as_str(), address.subject.as_str()) {
+    match (address.topic.as_str(), address.routing_key.as_str()) {
         (name, "") | (quorate_types::DEFAULT_EXCHANGE, name) => name.to_owned(),
-        (topic, subject) => format!("{topic}:{subject}"),
+        (topic, routing_key) => format!("{topic}:{routing_key}"),
     }
 }

@@ -122,8 +122,8 @@ async fn refusal_is_reported_with_its_reason() {
         panic!("not refused")
     };
     assert_eq!(refusal.reason, Reason::TopicNotFound);
-    for (topic, subject) in [("no\ntopic", "ok"), ("t", "line\nbreak")] {
-        let sent = publisher.send(topic, payload(0).subject(subject)).await;
+    for (topic, routing_key) in [("no\ntopic", "ok"), ("t", "line\nbreak")] {
+        let sent = publisher.send(topic, payload(0).routing_key(routing_key)).await;
         assert!(matches!(sent, Err(PublishError::Refused(r)) if r.reason == Reason::InvalidArgument));
     }
 }

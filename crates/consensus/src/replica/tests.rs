@@ -18,7 +18,7 @@ use quorate_machine::{
 };
 use quorate_storage::{Checkpoint, Record, SimDisk, SimStore, Storage, StorageError, StorageOptions};
 use quorate_types::{
-    Filter, GroupId, LogId, Millis, NodeId, QueueName, SessionId, Subject, TopicName, Voter,
+    Filter, GroupId, LogId, Millis, NodeId, QueueName, RoutingKey, SessionId, TopicName, Voter,
 };
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -164,7 +164,8 @@ impl Fixture {
         options: impl Fn(u64) -> MessageOptions,
     ) -> (Envelope, Bytes) {
         let block = block::fragment(bodies);
-        let run = |n| PublishRun { subject: Subject::parse("a").unwrap(), count: 1, options: options(n) };
+        let run =
+            |n| PublishRun { routing_key: RoutingKey::parse("a").unwrap(), count: 1, options: options(n) };
         let publish = Publish {
             topic: topic(),
             runs: (0..bodies.len() as u64).map(run).collect(),

@@ -22,7 +22,8 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
             "It is a real message: every matching queue receives it.",
         )
         .field(
-            Field::new(visit, "subject", "Routing key", "").hint("Words separated by dots, such as 7.paid."),
+            Field::new(visit, "routing_key", "Routing key", "")
+                .hint("Words separated by dots, such as 7.paid."),
         )
         .command(
             visit.command("publish", visit.name()).argument("PAYLOAD").option("routing-key", "ROUTING-KEY"),
@@ -71,7 +72,7 @@ async fn publish_form(visit: &Visit, destination: Destination) -> Result<Done, F
 
     // Browsers send each line feed of a text area as CR LF.
     let payload = params.get("payload").replace("\r\n", "\n");
-    let subject = params.given("subject");
+    let routing_key = params.given("routing_key");
     let key = params.given("key");
     let delay = params.given("delay");
 
@@ -79,14 +80,14 @@ async fn publish_form(visit: &Visit, destination: Destination) -> Result<Done, F
         .command("publish", visit.name())
         .argument(&payload)
         .flag("queue", matches!(destination, Destination::Queue(_)))
-        .options("routing-key", subject)
+        .options("routing-key", routing_key)
         .options("key", key)
         .options("header", &metadata.headers)
         .options("property", &metadata.properties)
         .options("delay", delay);
 
     let message = Message::new(payload)
-        .subject(subject.unwrap_or_default())
+        .routing_key(routing_key.unwrap_or_default())
         .key(key.unwrap_or_default().to_owned())
         .delay(delay.map(parse_duration).transpose().map_err(Failure::invalid)?.unwrap_or_default());
     let message = metadata.apply(message).map_err(Failure::invalid)?;

@@ -111,7 +111,7 @@ impl Connections<'_> {
     fn publishes_to(&self, connection: &v1::ClientConnection) -> Option<(String, Url)> {
         let address = connection.last_publish.as_ref()?;
         let url = if address.topic == quorate_types::DEFAULT_EXCHANGE {
-            self.visit.link_to("/queue", &address.subject)
+            self.visit.link_to("/queue", &address.routing_key)
         } else {
             self.visit.link_to("/topic", &address.topic)
         };

@@ -444,8 +444,9 @@ impl Source<'_> {
 /// Names the routing key and the headers that all messages have, because these often point to the cause.
 fn shared_properties(messages: &[&Message]) -> Sentence {
     let [first, others @ ..] = messages else { return Sentence::default() };
-    let is_shared = !first.subject.is_empty() && others.iter().all(|other| other.subject == first.subject);
-    let subject = is_shared.then(|| ("the routing key ", first.subject.clone()));
+    let is_shared =
+        !first.routing_key.is_empty() && others.iter().all(|other| other.routing_key == first.routing_key);
+    let routing_key = is_shared.then(|| ("the routing key ", first.routing_key.clone()));
     // Only the first few headers are compared, because a message can have a thousand.
     let is_added = |name: &str| {
         [HEADER_PREFIX, "x-death", "x-first-death", "x-last-death"]
@@ -457,7 +458,7 @@ fn shared_properties(messages: &[&Message]) -> Sentence {
     let headers = headers
         .map(|(name, value)| ("the header ", format!("{}={}", preview(name.as_bytes()), preview(value))));
     let mut sentence = Sentence::default();
-    for (kind, value) in subject.into_iter().chain(headers).take(3).filter(|_| !others.is_empty()) {
+    for (kind, value) in routing_key.into_iter().chain(headers).take(3).filter(|_| !others.is_empty()) {
         let start = if sentence.is_empty() { "All have " } else { " and " };
         sentence = sentence.text(start).text(kind).code(value);
     }

@@ -121,7 +121,7 @@ fn option_facts(message: &Message) -> impl Iterator<Item = Fact> {
     let ttl = (is_native && !message.ttl.is_zero()).then(|| format_duration(message.ttl));
 
     let options = [
-        ("Routing key", message.subject.clone()),
+        ("Routing key", message.routing_key.clone()),
         ("Key", preview(&message.key)),
         ("Message ID", preview(message.message_id.as_bytes())),
         ("Priority", priority.unwrap_or_default()),
@@ -149,7 +149,7 @@ fn as_argument(bytes: &[u8]) -> Option<&str> {
     std::str::from_utf8(bytes).ok().filter(|text| text.len() <= PAYLOAD_CHARS_MAX && !text.contains('\0'))
 }
 
-/// Adds the options that publish a message with the subject, key, headers and properties of `copy`.
+/// Adds the options that publish a message with the routing key, key, headers and properties of `copy`.
 fn with_properties(command: Command, copy: &Message) -> Option<Command> {
     let Metadata { headers, properties } = Metadata::of(copy)?;
     if headers.iter().map(String::len).sum::<usize>() > PAYLOAD_CHARS_MAX {
@@ -159,7 +159,7 @@ fn with_properties(command: Command, copy: &Message) -> Option<Command> {
     let is_native = properties.is_empty();
     Some(
         command
-            .options("routing-key", Some(&copy.subject).filter(|subject| !subject.is_empty()))
+            .options("routing-key", Some(&copy.routing_key).filter(|routing_key| !routing_key.is_empty()))
             .options("key", Some(as_argument(&copy.key)?).filter(|key| !key.is_empty()))
             .options("priority", (is_native && copy.priority > 0).then_some(copy.priority))
             .options("ttl", (is_native && !copy.ttl.is_zero()).then(|| format_duration(copy.ttl)))
@@ -175,7 +175,7 @@ mod tests {
     #[test]
     fn copy_has_the_properties_and_only_the_publishers_headers() {
         let message = Message::new("")
-            .subject("7.paid")
+            .routing_key("7.paid")
             .key("k 1")
             .header("a", "b=c")
             .header("quorate-origin-topic", "t");

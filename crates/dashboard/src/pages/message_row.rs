@@ -10,7 +10,7 @@ pub(super) struct MessageRow {
     /// Such as `orders@17`. With several shards, it also names the shard.
     pub(super) label: String,
     pub(super) url: Url,
-    pub(super) subject: String,
+    pub(super) routing_key: String,
     pub(super) payload: String,
     /// The consumer's explanation, if the message is a dead letter.
     pub(super) failure: Option<String>,
@@ -22,7 +22,7 @@ impl MessageRow {
         Self {
             label: format!("{topic}@{}{in_shard}", stored.offset),
             url: visit.link_to_message(topic, shard, stored.offset),
-            subject: stored.message.subject.clone(),
+            routing_key: stored.message.routing_key.clone(),
             payload: preview(&stored.message.payload),
             failure: added_header(&stored.message, "dead-letter-failure")
                 .and_then(FailureText::sanitize)

@@ -15,7 +15,7 @@ fn dead_letter_destination(visit: &Visit, config: &v1::QueueConfig) -> Sentence 
     let topic = config.dead_letter_topic.as_str();
     let exchange = Sentence::from("the exchange ").link(topic, visit.link_to("/topic", topic));
 
-    match (topic, &config.dead_letter_subject) {
+    match (topic, &config.dead_letter_routing_key) {
         (DEFAULT_EXCHANGE, Some(queue)) => {
             Sentence::from("the queue ").link(queue, visit.link_to("/queue", queue))
         }

@@ -214,7 +214,7 @@ fn facts(config: &v1::TopicConfig) -> Vec<Fact> {
     facts.extend(config.delayed.then(|| Fact::new("Holds delayed messages", "yes")));
     facts.extend(config.message_ids_max.map(|max| Fact::new("Most message IDs", max.to_string())));
     if config.routing() == v1::Routing::Hash {
-        let is_routing_key = ["", "subject"].contains(&config.hash_input.as_str());
+        let is_routing_key = ["", "routing_key"].contains(&config.hash_input.as_str());
         facts.push(Fact::new("Hash input", if is_routing_key { "routing key" } else { &config.hash_input }));
     }
     facts

@@ -1,4 +1,4 @@
-//! The retained messages of a topic, newest first, and the search by offset, time, key, subject and text.
+//! The retained messages of a topic, newest first, and the search by offset, time, key, routing key and text.
 //!
 //! A topic has no index by content. Each page therefore reads one window of offsets, and links to the window
 //! before it.
@@ -42,16 +42,16 @@ pub(super) struct Row {
 
 impl Messages {
     pub(super) fn is_search(visit: &Visit) -> bool {
-        ["offset", "time", "key", "subject", "text"].iter().any(|name| !visit.params.get(name).is_empty())
+        ["offset", "time", "key", "routing_key", "text"].iter().any(|name| !visit.params.get(name).is_empty())
     }
 
     pub(super) async fn load(visit: &Visit, topic: &v1::Topic) -> Result<Self, Failure> {
         visit.require(Consume, &topic.name)?;
         let given = |name| visit.params.given(name);
-        let subject = given("subject").map(Filter::parse).transpose().map_err(Failure::invalid)?;
+        let routing_key = given("routing_key").map(Filter::parse).transpose().map_err(Failure::invalid)?;
         let key = given("key").map(|key| key.to_owned().into());
         let text = given("text").map(str::trim);
-        let is_filtered = subject.is_some() || key.is_some() || text.is_some();
+        let is_filtered = routing_key.is_some() || key.is_some() || text.is_some();
         let part = shard_to_read(visit, topic);
         let message_bytes = (part.bytes / part.messages.max(1)).max(1);
         let window = if is_filtered {
@@ -88,7 +88,7 @@ impl Messages {
             let has_text = text.is_none_or(|text| stored.message.contains_text(text));
             if has_key
                 && has_text
-                && subject.as_ref().is_none_or(|filter| filter.matches(&stored.message.subject))
+                && routing_key.as_ref().is_none_or(|filter| filter.matches(&stored.message.routing_key))
             {
                 rows.push_front(Row::new(visit, topic, part.shard, &stored));
             }

@@ -6,7 +6,7 @@ use quorate_client::{Message, PeekedState};
 /// The parameters `text` and `header`. A message must match both, and an absent one matches every message.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Search<'a> {
-    /// A part of the payload, subject, key or message ID, of the value of a header or property, or of a dead letter's failure text.
+    /// A part of the payload, routing key, key or message ID, of the value of a header or property, or of a dead letter's failure text.
     text: Option<&'a str>,
     /// `NAME` or `NAME=VALUE`, of a header or property.
     header: Option<&'a str>,
@@ -38,7 +38,7 @@ mod tests {
 
     fn matches(query: &str) -> bool {
         let message =
-            Message::new(&b"\xff\x00order 42\xfe"[..]).subject("web.paid").header("region", "eu=west");
+            Message::new(&b"\xff\x00order 42\xfe"[..]).routing_key("web.paid").header("region", "eu=west");
         let state = PeekedState::Dead {
             reason: "rejected".to_owned(),
             failure: Some("card declined".to_owned()),

@@ -13,7 +13,7 @@ use quorate_amqp::{EXPIRATION_MS_MAX, IncomingMessage};
 use quorate_broker::amqp_properties::{self, HEADERS_MAX};
 use quorate_machine::{KeyHash, MessageOptions};
 use quorate_types::message::KEY_HEADER;
-use quorate_types::{NAME_BYTES_MAX, Refusal, Subject, TopicName};
+use quorate_types::{NAME_BYTES_MAX, Refusal, RoutingKey, TopicName};
 use quorate_wire::{self as wire, v1};
 use serde::Deserialize;
 use serde_json::Value as Json;
@@ -24,7 +24,7 @@ const DELAY_MS_MAX: u64 = MessageOptions::DELAY_MAX.as_secs() * 1_000;
 #[derive(Debug)]
 pub(crate) struct Outgoing {
     pub(crate) topic: TopicName,
-    pub(crate) subject: Subject,
+    pub(crate) routing_key: RoutingKey,
     /// Whether to refuse the message if it reaches no queue.
     pub(crate) mandatory: bool,
     pub(crate) idempotency_key: Option<String>,
@@ -93,7 +93,7 @@ impl Outgoing {
     fn with_options(topic: TopicName, mut parameters: Parameters) -> Result<Self, Refusal> {
         let message = Self {
             topic,
-            subject: wire::subject(&parameters.text("routing_key")?.unwrap_or_default())?,
+            routing_key: wire::routing_key(&parameters.text("routing_key")?.unwrap_or_default())?,
             mandatory: parameters.flag("mandatory")?,
             key: parameters.text("key")?.filter(|key| !key.is_empty()),
             delay_ms: parameters.number("delay_ms", 0..=DELAY_MS_MAX)?.unwrap_or(0),
@@ -126,7 +126,7 @@ impl Outgoing {
         properties.encode(&mut encoded);
         amqp_properties::validate(&encoded)?;
 
-        let routing_key = self.subject.as_str().as_bytes();
+        let routing_key = self.routing_key.as_str().as_bytes();
         let incoming = IncomingMessage { routing_key, properties, body_bytes: self.payload.len() as u64 };
         let derived = incoming.options(rules).map_err(|exception| Refusal::invalid(exception.text))?;
 
@@ -135,7 +135,7 @@ impl Outgoing {
         let options = MessageOptions { message_id, delay_ms: self.delay_ms, ..derived.options };
 
         let message = v1::Message {
-            subject: self.subject.as_str().to_owned(),
+            routing_key: self.routing_key.as_str().to_owned(),
             key: derived.key.into(),
             payload: self.payload.clone(),
             message_id: id.unwrap_or_default(),

@@ -27,7 +27,7 @@ pub struct Received {
     /// The body.
     pub payload: Bytes,
     topic: String,
-    subject: String,
+    routing_key: String,
     timestamp_ms: u64,
     metadata: Metadata,
 }
@@ -71,7 +71,7 @@ impl Received {
         }
 
         Ok(Self {
-            subject: view.subject.to_owned(),
+            routing_key: view.routing_key.to_owned(),
             key: text_of(view.key),
             payload: stored.slice_ref(view.payload),
             metadata,
@@ -84,7 +84,7 @@ impl Received {
         let attempt = self.attempt.to_string();
         let mut facts = vec![
             ("quorate-topic", self.topic.as_str()),
-            ("quorate-routing-key", self.subject.as_str()),
+            ("quorate-routing-key", self.routing_key.as_str()),
             ("quorate-attempt", attempt.as_str()),
             ("quorate-key", self.key.as_str()),
         ];
@@ -99,7 +99,7 @@ impl Received {
             "lease": lease,
             "attempt": self.attempt,
             "topic": self.topic,
-            "routing_key": self.subject,
+            "routing_key": self.routing_key,
             "key": self.key,
             "timestamp_ms": self.timestamp_ms,
             "properties": self.metadata.properties,

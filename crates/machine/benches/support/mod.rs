@@ -11,7 +11,7 @@ use quorate_machine::{
     Start, TopicConfig, Verdict,
 };
 use quorate_types::{
-    BootId, ConsumerId, Filter, GroupId, LogId, Millis, NodeId, QueueName, SessionId, Subject, TopicName,
+    BootId, ConsumerId, Filter, GroupId, LogId, Millis, NodeId, QueueName, RoutingKey, SessionId, TopicName,
 };
 use std::time::Duration;
 
@@ -32,33 +32,33 @@ pub(crate) fn criterion() -> Criterion {
 
 /// One operation per message, as if each came from a different publisher.
 pub(crate) fn publishes(topics: &[TopicName], count: usize, body: &[u8]) -> (Vec<Op>, Vec<Bytes>) {
-    let subject = Subject::parse("orders.eu.created").unwrap();
+    let routing_key = RoutingKey::parse("orders.eu.created").unwrap();
     let topics = topics.iter().cycle().take(count);
-    topics.map(|topic| publish(topic, std::slice::from_ref(&subject), body)).unzip()
+    topics.map(|topic| publish(topic, std::slice::from_ref(&routing_key), body)).unzip()
 }
 
 /// One operation with one message for each topic, as if from a single publisher.
 pub(crate) fn publish_each(topics: &[TopicName], body: &[u8]) -> (Vec<Op>, Vec<Bytes>) {
-    let subject = Subject::parse("orders.eu.created").unwrap();
-    let publish = |topic| one_publish(topic, std::slice::from_ref(&subject), body);
+    let routing_key = RoutingKey::parse("orders.eu.created").unwrap();
+    let publish = |topic| one_publish(topic, std::slice::from_ref(&routing_key), body);
     let (publishes, fragments): (Vec<_>, _) = topics.iter().map(publish).unzip();
     (vec![Op::Shard(ShardOp::Publish(Publishes::new(&publishes)))], fragments)
 }
 
-/// One operation with a message for each subject, and its fragment of the block.
-pub(crate) fn publish(topic: &TopicName, subjects: &[Subject], body: &[u8]) -> (Op, Bytes) {
-    let (publish, fragment) = one_publish(topic, subjects, body);
+/// One operation with a message for each routing key, and its fragment of the block.
+pub(crate) fn publish(topic: &TopicName, routing_keys: &[RoutingKey], body: &[u8]) -> (Op, Bytes) {
+    let (publish, fragment) = one_publish(topic, routing_keys, body);
     (publish.into(), fragment)
 }
 
-fn one_publish(topic: &TopicName, subjects: &[Subject], body: &[u8]) -> (Publish, Bytes) {
-    let fragment = block::fragment(&vec![body; subjects.len()]);
+fn one_publish(topic: &TopicName, routing_keys: &[RoutingKey], body: &[u8]) -> (Publish, Bytes) {
+    let fragment = block::fragment(&vec![body; routing_keys.len()]);
     let publish = Publish {
         topic: topic.clone(),
-        runs: subjects
+        runs: routing_keys
             .iter()
-            .map(|subject| PublishRun {
-                subject: subject.clone(),
+            .map(|routing_key| PublishRun {
+                routing_key: routing_key.clone(),
                 count: 1,
                 options: MessageOptions::default(),
             })

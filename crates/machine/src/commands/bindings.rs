@@ -1,6 +1,6 @@
 //! Adds and removes the bindings from a topic to queues and to other topics.
 //!
-//! Each [`Selector`] (a subject filter with optional header conditions) becomes one binding of a queue. If its
+//! Each [`Selector`] (a routing key filter with optional header conditions) becomes one binding of a queue. If its
 //! start is in the past, a *backfill* routes the messages that the topic has already stored.
 
 use crate::QueueType;

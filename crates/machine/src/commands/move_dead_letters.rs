@@ -1,4 +1,4 @@
-//! Moves pending dead letters to their queue's dead-letter topic, by the subjects and headers that the leader has read.
+//! Moves pending dead letters to their queue's dead-letter topic, by the routing keys and headers that the leader has read.
 //!
 //! The topic gets blocks that refer to the original payloads. Payloads are not copied.
 
@@ -16,7 +16,7 @@ use crate::shard::{Admission, Messages, MoveState, Queue, Room, RoutingPlan, Tar
 use crate::shard::{Block, Content, DeadRun, Shard};
 use quorate_types::{QueueId, TopicId, simulation};
 
-/// Pending dead letters that are in one block, and have the same subject and options.
+/// Pending dead letters that are in one block, and have the same routing key and options.
 struct Part {
     queue: QueueId,
     number: u64,
@@ -123,10 +123,12 @@ impl Shard {
             return Ok(());
         };
 
-        let replaced_subject = block.death().and_then(|death| death.next_address.subject.clone());
-        let subject = replaced_subject.as_ref().map_or(read.subject.as_str(), |subject| subject.as_str());
+        let replaced_routing_key = block.death().and_then(|death| death.next_address.routing_key.clone());
+        let routing_key = replaced_routing_key
+            .as_ref()
+            .map_or(read.routing_key.as_str(), |routing_key| routing_key.as_str());
         let options = if block.is_dead_letter() { read.options.of_dead_letter() } else { read.options };
-        let runs = [RunView { subject, count: block.count, options }];
+        let runs = [RunView { routing_key, count: block.count, options }];
         let runs = Runs::Listed(&runs);
 
         let mut routing = self.route_part(part, topic, runs, read, ctx)?;

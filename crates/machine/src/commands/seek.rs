@@ -48,7 +48,7 @@ impl Shard {
 
     /// Counts the unsettled messages that a seek may remove and not deliver again. Changes nothing.
     ///
-    /// The count is never too low. It can be too high, because the state machine does not know the subjects.
+    /// The count is never too low. It can be too high, because the state machine does not know the routing keys.
     pub(crate) fn preview_seek(&self, name: &QueueName, to: &SeekTo, ctx: &mut Context) -> Reply {
         let queue = self.named_queue(name)?;
         let starts = self.seek_offsets(queue, to)?;

@@ -8,9 +8,9 @@ use std::str::FromStr;
 /// The part of a message whose hash selects its destination.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HashInput {
-    /// The subject.
+    /// The routing key.
     #[default]
-    Subject,
+    RoutingKey,
     /// The text of the header with this name.
     Header(Box<str>),
     /// The ID that the publisher gave the message.
@@ -24,7 +24,7 @@ pub enum HashInput {
 /// The text is not a [`HashInput`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "a hash needs subject, message_id, correlation_id, timestamp, or header:NAME with a name of 1 to 255 bytes"
+    "a hash needs routing_key, message_id, correlation_id, timestamp, or header:NAME with a name of 1 to 255 bytes"
 )]
 pub struct InvalidHashInput;
 
@@ -34,7 +34,8 @@ impl FromStr for HashInput {
     fn from_str(text: &str) -> Result<Self, InvalidHashInput> {
         let header =
             text.strip_prefix("header:").filter(|name| (1..=HeaderMatch::BYTES_MAX).contains(&name.len()));
-        let mut others = [Self::Subject, Self::MessageId, Self::CorrelationId, Self::Timestamp].into_iter();
+        let mut others =
+            [Self::RoutingKey, Self::MessageId, Self::CorrelationId, Self::Timestamp].into_iter();
 
         match header {
             Some(name) => Ok(Self::Header(name.into())),
@@ -46,7 +47,7 @@ impl FromStr for HashInput {
 impl fmt::Display for HashInput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Subject => f.write_str("subject"),
+            Self::RoutingKey => f.write_str("routing_key"),
             Self::Header(name) => write!(f, "header:{name}"),
             Self::MessageId => f.write_str("message_id"),
             Self::CorrelationId => f.write_str("correlation_id"),

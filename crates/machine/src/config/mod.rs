@@ -17,7 +17,7 @@ use backlog::BacklogLimit;
 use backoff::{Backoff, RetryType};
 pub use hash_input::{HashInput, InvalidHashInput};
 use lifetime::Lifetime;
-use quorate_types::{Millis, Subject, TopicName};
+use quorate_types::{Millis, RoutingKey, TopicName};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -75,7 +75,7 @@ pub enum Routing {
     /// A message goes to each queue that has a matching binding.
     #[default]
     Filters,
-    /// A message goes to the queue or stream whose name equals its subject, as in AMQP's default exchange.
+    /// A message goes to the queue or stream whose name equals its routing key, as in AMQP's default exchange.
     ///
     /// Queues cannot be bound to the topic, because a backfill would miss or repeat the messages that are routed
     /// by name. The topic still forwards messages to other topics.
@@ -83,7 +83,7 @@ pub enum Routing {
     /// A hash of the [`HashInput`] selects one of the bindings, so equal inputs reach the same destination. A binding whose
     /// exact filter is a number has that weight, and any other binding has the weight 1.
     ///
-    /// A new binding takes its share of the subjects from the others, and no further subjects move. The choice depends on the
+    /// A new binding takes its share of the routing keys from the others, and no further routing keys move. The choice depends on the
     /// bindings at the time of the publish, so the topic cannot be replayed, and its bindings cannot compare headers.
     Hash,
 }
@@ -119,12 +119,12 @@ pub struct QueueConfig {
     /// The topic that receives dead letters: messages that were rejected or have used up their attempts, and if so
     /// configured, messages that expired or overflowed the backlog.
     ///
-    /// Dead letters keep their subject, key and priority. The leader moves them to the topic, which is looked up by name,
+    /// Dead letters keep their routing key, key and priority. The leader moves them to the topic, which is looked up by name,
     /// in a later log entry. They stay in the queue if the topic is missing or is not certain to store them, unless
     /// the queue keeps no dead letters.
     pub dead_letter_topic: Option<TopicName>,
-    /// Replaces the subject of the messages that are moved to the dead-letter topic.
-    pub dead_letter_subject: Option<Subject>,
+    /// Replaces the routing key of the messages that are moved to the dead-letter topic.
+    pub dead_letter_routing_key: Option<RoutingKey>,
     /// The time to live of messages that are routed from now on, at least 1 ms. The shortest of this one, the topic's and the
     /// message's own applies.
     pub ttl: Option<Duration>,
@@ -168,7 +168,7 @@ impl Default for QueueConfig {
             backoff: Backoff::default(),
             retry_type: None,
             dead_letter_topic: None,
-            dead_letter_subject: None,
+            dead_letter_routing_key: None,
             ttl: None,
             dead_letters: DeadLetterLimits::default(),
             dead_letter_expired: false,
@@ -294,7 +294,7 @@ impl QueueConfig {
         self.dead_letters.messages_max > 0 || self.dead_letter_topic.is_some()
     }
 
-    /// Whether routing needs the priority or the key of a message, and not only its subject. Once a message is stored,
+    /// Whether routing needs the priority or the key of a message, and not only its routing key. Once a message is stored,
     /// these can only be read from its block.
     pub(crate) fn routes_by_options(&self) -> bool {
         self.has_priorities() || self.kind.has_sticky_keys()

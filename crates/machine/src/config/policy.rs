@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use quorate_types::{Subject, TopicName};
+use quorate_types::{RoutingKey, TopicName};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -33,8 +33,8 @@ pub struct QueuePolicy {
     pub when_full: Option<WhenFull>,
     /// See [`QueueConfig::dead_letter_topic`].
     pub dead_letter_topic: Option<TopicName>,
-    /// See [`QueueConfig::dead_letter_subject`].
-    pub dead_letter_subject: Option<Subject>,
+    /// See [`QueueConfig::dead_letter_routing_key`].
+    pub dead_letter_routing_key: Option<RoutingKey>,
     /// See [`QueueConfig::dead_letter_at_least_once`].
     pub dead_letter_at_least_once: bool,
     /// See [`DeadLetterLimits::keeps_all`]. A queue without room for dead letters gets the default limits.
@@ -117,8 +117,8 @@ impl QueueConfig {
         if adds_topic {
             self.dead_letter_topic.clone_from(&policy.dead_letter_topic);
         }
-        if self.dead_letter_topic.is_some() && self.dead_letter_subject.is_none() {
-            self.dead_letter_subject.clone_from(&policy.dead_letter_subject);
+        if self.dead_letter_topic.is_some() && self.dead_letter_routing_key.is_none() {
+            self.dead_letter_routing_key.clone_from(&policy.dead_letter_routing_key);
         }
         self.dead_letter_at_least_once |= policy.dead_letter_at_least_once;
 

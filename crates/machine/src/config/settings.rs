@@ -8,7 +8,7 @@ use crate::config::{QueueConfig, TopicConfig};
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Entity, OpError};
 use crate::{QueuePolicy, TopicPolicy};
-use quorate_types::{Subject, TopicName};
+use quorate_types::{RoutingKey, TopicName};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -108,8 +108,8 @@ settings! {
     DeleteWhenUnused(bool) => lifetime.delete_when_unused,
     /// Sets [`crate::Lifetime::expires_after`]. A new value restarts the time.
     ExpiresAfter(Option<Duration>) => lifetime.expires_after,
-    /// Sets [`QueueConfig::dead_letter_subject`].
-    DeadLetterSubject(Option<Subject>) => dead_letter_subject,
+    /// Sets [`QueueConfig::dead_letter_routing_key`].
+    DeadLetterRoutingKey(Option<RoutingKey>) => dead_letter_routing_key,
     /// Sets [`QueueConfig::ttl`].
     Ttl(Option<Duration>) => ttl,
     /// Sets [`crate::BacklogLimit::excludes_leased`].

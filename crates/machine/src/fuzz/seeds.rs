@@ -8,7 +8,7 @@ use crate::{
 use bytes::Bytes;
 use quorate_types::{
     BootId, ConsumerId, Filter, GroupId, Incarnation, LogId, MarkName, Millis, NamespaceName, NodeId,
-    ProducerName, QueueName, Selector, SessionId, Subject, TopicName,
+    ProducerName, QueueName, RoutingKey, Selector, SessionId, TopicName,
 };
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ pub(super) fn publish(to: &str, key: &[u8], count: u32) -> (Op, Bytes) {
     let options = MessageOptions { key: crate::KeyHash::of(key), ..MessageOptions::default() };
     let publish = Publish {
         topic: topic(to),
-        runs: vec![PublishRun { subject: Subject::parse("a.b").unwrap(), count, options }],
+        runs: vec![PublishRun { routing_key: RoutingKey::parse("a.b").unwrap(), count, options }],
         fragment_bytes: u32::try_from(block.len()).unwrap(),
         message_bytes_max: 10,
         create_topic: true,

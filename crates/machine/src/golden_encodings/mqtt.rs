@@ -43,7 +43,7 @@ fn will() -> MqttWill {
 fn publishes() -> Publishes {
     Publishes::new(&[Publish {
         topic: super::values::topic("amq.topic"),
-        runs: vec![PublishRun { subject: will().topic.subject(), count: 1, options: will().options }],
+        runs: vec![PublishRun { routing_key: will().topic.routing_key(), count: 1, options: will().options }],
         fragment_bytes: 300,
         message_bytes_max: 288,
         create_topic: false,

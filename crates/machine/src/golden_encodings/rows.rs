@@ -139,7 +139,7 @@ fn origins() -> [(&'static str, Option<Origin>); 3] {
         at: Millis::new(1 << 41),
         ..Death::new(queue(), DeathReason::MaxAttempts, topic("orders"), topic("dead"))
     };
-    death.next_address.subject = quorate_types::Subject::parse("failed").ok();
+    death.next_address.routing_key = quorate_types::RoutingKey::parse("failed").ok();
     [("own", None), ("passed_on", Some(origin(vec![]))), ("dead", Some(origin(vec![death])))]
 }
 

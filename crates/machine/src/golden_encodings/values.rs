@@ -30,7 +30,7 @@ use quorate_types::message::{Header, Value};
 use quorate_types::{
     BootId, ConsumerId, Filter, FilterKind, GroupId, HeaderMatch, Incarnation, Kind, LogId, MarkName,
     MatchRule, Millis, NamespaceId, NamespaceName, NodeId, ProducerName, QueueId, QueueName, Reason, Refusal,
-    Selector, SessionId, ShardPlace, Shards, Subject, TopicId, TopicName, UserName,
+    RoutingKey, Selector, SessionId, ShardPlace, Shards, TopicId, TopicName, UserName,
 };
 use std::time::Duration;
 
@@ -97,7 +97,7 @@ pub(super) fn queue_config() -> QueueConfig {
         max_attempts: Some(5),
         backoff: Backoff::Exponential { first: Duration::from_millis(10), max: Duration::from_secs(60) },
         dead_letter_topic: Some(topic("dead")),
-        dead_letter_subject: Some(Subject::parse("failed").unwrap()),
+        dead_letter_routing_key: Some(RoutingKey::parse("failed").unwrap()),
         ttl: Some(Duration::from_secs(90)),
         dead_letters: DeadLetterLimits {
             age: Duration::from_secs(86_400),
@@ -172,8 +172,8 @@ fn options() -> MessageOptions {
 }
 
 fn publish(name: &str, options: MessageOptions) -> Publish {
-    let run = |subject: &str, count, options| PublishRun {
-        subject: Subject::parse(subject).unwrap(),
+    let run = |routing_key: &str, count, options| PublishRun {
+        routing_key: RoutingKey::parse(routing_key).unwrap(),
         count,
         options,
     };
@@ -327,7 +327,7 @@ fn message_ops() -> Vec<ShardOp> {
                 content: Some(Bytes::from_static(b"message")),
                 first: 300,
                 count: 2,
-                subject: "a.b".to_owned(),
+                routing_key: "a.b".to_owned(),
                 options: options(),
                 payload_bytes: Some(300),
             }],

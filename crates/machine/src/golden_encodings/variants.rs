@@ -101,7 +101,7 @@ variants! {
     "filter_kind" FilterKind { Pattern Exact All }
     "queue_setting" QueueSetting {
         LeaseTimeout MaxAttempts IsolateLastAttempt Backoff DeadLetterTopic DeadLetterExpired DeadLetterAge DeadLetterMessagesMax DeadLetterBytesMax
-        BacklogMessagesMax BacklogBytesMax WhenFull DeleteWhenUnused ExpiresAfter DeadLetterSubject Ttl BacklogExcludesLeased
+        BacklogMessagesMax BacklogBytesMax WhenFull DeleteWhenUnused ExpiresAfter DeadLetterRoutingKey Ttl BacklogExcludesLeased
         DeadLetterAtLeastOnce DropRejected MessageIdWindow MessageIdsMax Policy KeepDeadLetters RetryType
     }
     "backoff" Backoff { None Fixed Linear Exponential }

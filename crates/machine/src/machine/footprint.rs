@@ -25,8 +25,8 @@ const PACKET_ID_BYTES: u64 = 16;
 const PACKED_RUN_BYTES: u64 = 16;
 const REPLICA_BYTES: u64 = 256 << 10;
 
-/// Few subjects have more words.
-const SUBJECT_WORDS: u64 = 16;
+/// Few routing keys have more words.
+const ROUTING_KEY_WORDS: u64 = 16;
 
 /// The estimated memory of a group's state, and what one more message can cost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -83,7 +83,7 @@ impl Machine {
         footprint.fan_out =
             shard.most_per_message(|topic| topic.fan_out() + u64::from(!topic.sources.is_empty()));
         footprint.routing_steps = shard.most_per_message(|topic| {
-            topic.steps_per_run_bound() + SUBJECT_WORDS * topic.steps_per_word_bound()
+            topic.steps_per_run_bound() + ROUTING_KEY_WORDS * topic.steps_per_word_bound()
         });
 
         shard.topics.values().for_each(|topic| footprint.add_topic(topic));

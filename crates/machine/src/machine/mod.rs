@@ -332,7 +332,7 @@ impl Machine {
         }
 
         // A single message cannot be split. Its work is proportional to the bindings, which the memory limit bounds.
-        ctx.has_step_limit = !op.publishes_one_subject();
+        ctx.has_step_limit = !op.publishes_one_routing_key();
 
         ctx.count_steps(self.base_steps(op));
         let reply = self.execute(op, origin, fragment, ctx);

@@ -196,10 +196,12 @@ impl Shard {
             (Estimate::UpperBound, Some(topic)) => {
                 let runs = publish.runs.counts().count();
 
-                // A subject has at most one more word than bytes.
+                // A routing key has at most one more word than bytes.
                 let for_words = match topic.steps_per_word_bound() {
                     0 => 0,
-                    steps => publish.runs.into_iter().map(|run| steps * (run.subject.len() as u64 + 1)).sum(),
+                    steps => {
+                        publish.runs.into_iter().map(|run| steps * (run.routing_key.len() as u64 + 1)).sum()
+                    }
                 };
                 topic.steps_per_run_bound().saturating_mul(runs.max(1) as u64).saturating_add(for_words)
             }

@@ -2,7 +2,7 @@
 //!
 //! A *death* records that a queue dead-lettered a message, like RabbitMQ's `x-death` header.
 
-use quorate_types::{FailureText, Millis, QueueName, Subject, TopicName};
+use quorate_types::{FailureText, Millis, QueueName, RoutingKey, TopicName};
 use serde::{Deserialize, Serialize};
 
 /// Where consecutive messages were first stored, before they were forwarded or dead-lettered to another topic.
@@ -46,24 +46,24 @@ pub struct Death {
     pub failure: Option<FailureText>,
 }
 
-/// The topic and subject with which a message was published or dead-lettered, before any forwarding.
+/// The topic and routing key with which a message was published or dead-lettered, before any forwarding.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Address {
     /// The topic, which may have been deleted since.
     pub topic: TopicName,
-    /// `None` stands for the subject with which the message was published.
-    pub subject: Option<Subject>,
+    /// `None` stands for the routing key with which the message was published.
+    pub routing_key: Option<RoutingKey>,
 }
 
 impl Death {
-    /// A single death of a message that was published to `topic`, and that keeps its subject in `dead_letter_topic`.
+    /// A single death of a message that was published to `topic`, and that keeps its routing key in `dead_letter_topic`.
     pub fn new(
         queue: QueueName,
         reason: DeathReason,
         topic: TopicName,
         dead_letter_topic: TopicName,
     ) -> Self {
-        let address = Address { topic: topic.clone(), subject: None };
+        let address = Address { topic: topic.clone(), routing_key: None };
 
         Self {
             queue,
@@ -74,7 +74,7 @@ impl Death {
             topic,
             first_address: address.clone(),
             address,
-            next_address: Address { topic: dead_letter_topic, subject: None },
+            next_address: Address { topic: dead_letter_topic, routing_key: None },
             is_first: true,
             failure: None,
         }
@@ -94,21 +94,22 @@ impl Provenance {
     pub fn address(&self) -> Address {
         match self.death() {
             Some(death) => death.next_address.clone(),
-            None => Address { topic: self.topic.clone(), subject: None },
+            None => Address { topic: self.topic.clone(), routing_key: None },
         }
     }
 
-    /// The subject that replaces the published one, if a queue has set it for its dead letters.
-    pub fn replaced_subject(&self) -> Option<&Subject> {
-        self.death()?.next_address.subject.as_ref()
+    /// The routing key that replaces the published one, if a queue has set it for its dead letters.
+    pub fn replaced_routing_key(&self) -> Option<&RoutingKey> {
+        self.death()?.next_address.routing_key.as_ref()
     }
 
-    /// Adds a death, which is newer than all others. Takes its addresses, except a new subject, from the messages' history.
+    /// Adds a death, which is newer than all others. Takes its addresses, except a new routing key, from the messages' history.
     pub fn add_death(&mut self, mut death: Death) {
         death.is_first = self.deaths.is_empty();
         death.address = self.address();
         death.first_address = self.address();
-        death.next_address.subject = death.next_address.subject.or_else(|| self.replaced_subject().cloned());
+        death.next_address.routing_key =
+            death.next_address.routing_key.or_else(|| self.replaced_routing_key().cloned());
 
         let is_same = |other: &Death| other.queue == death.queue && other.reason == death.reason;
         if let Some(index) = self.deaths.iter().position(is_same) {

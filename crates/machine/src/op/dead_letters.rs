@@ -41,15 +41,15 @@ impl DeadLetterRange {
     pub const PER_OP_MAX: usize = 10_000;
 }
 
-/// Pending dead letters with consecutive numbers, and the subject and options with which they were published.
+/// Pending dead letters with consecutive numbers, and the routing key and options with which they were published.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLetterRun {
     /// The first number.
     pub first: u64,
     /// Number of dead letters.
     pub count: u64,
-    /// The subject, or a [list of subjects](quorate_types::SUBJECT_SEPARATOR).
-    pub subject: String,
+    /// The routing key, or a [list of routing keys](quorate_types::ROUTING_KEY_SEPARATOR).
+    pub routing_key: String,
     /// A dead letter keeps only its key and its priority. A message whose delay has ended keeps all options.
     pub options: MessageOptions,
     /// The encoded message without its payload, and with the headers of its death. If routing needs it and it is missing, the

@@ -41,7 +41,7 @@ pub use system::SystemOp;
 
 use crate::codec;
 use publishes::{PublishView, Publishes};
-use quorate_types::SUBJECT_SEPARATOR;
+use quorate_types::ROUTING_KEY_SEPARATOR;
 use serde::{Deserialize, Serialize};
 use settlement::Settlement;
 
@@ -113,11 +113,11 @@ impl Op {
         }
     }
 
-    /// Whether the operation publishes exactly one message, with one subject.
-    pub(crate) fn publishes_one_subject(&self) -> bool {
+    /// Whether the operation publishes exactly one message, with one routing key.
+    pub(crate) fn publishes_one_routing_key(&self) -> bool {
         let mut runs = self.publishes().flat_map(|publish| publish.runs);
 
-        runs.next().is_some_and(|run| run.count == 1 && !run.subject.contains(SUBJECT_SEPARATOR))
+        runs.next().is_some_and(|run| run.count == 1 && !run.routing_key.contains(ROUTING_KEY_SEPARATOR))
             && runs.next().is_none()
     }
 
@@ -153,7 +153,7 @@ impl Op {
                 .iter()
                 .map(|run| {
                     size_of_val(run)
-                        + run.subject.len()
+                        + run.routing_key.len()
                         + run.content.as_ref().map_or(0, |content| content.len())
                 })
                 .sum(),

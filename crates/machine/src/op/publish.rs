@@ -4,7 +4,7 @@ use super::publishes::{PublishView, Publishes, PublishesBuilder, RunView, Runs};
 use super::settlement::Settlement;
 use super::{ConsumerToken, Op, ShardOp};
 use crate::message::options::MessageOptions;
-use quorate_types::{QueueName, Subject, TopicName};
+use quorate_types::{QueueName, RoutingKey, TopicName};
 use serde::{Deserialize, Serialize};
 
 /// An owned [`PublishView`], from which tests build [`Publishes`]. Nodes use [`PublishesBuilder`], which does not
@@ -28,8 +28,8 @@ pub struct Publish {
 /// Consecutive messages with the same routing data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PublishRun {
-    /// The subject (routing key) of the messages.
-    pub subject: Subject,
+    /// The routing key of the messages.
+    pub routing_key: RoutingKey,
     /// Number of messages, at least 1.
     pub count: u32,
     /// The options of the messages.
@@ -88,6 +88,6 @@ impl From<Publish> for Op {
 
 impl PublishRun {
     fn view(&self) -> RunView<'_> {
-        RunView { subject: self.subject.as_str(), count: self.count, options: self.options }
+        RunView { routing_key: self.routing_key.as_str(), count: self.count, options: self.options }
     }
 }

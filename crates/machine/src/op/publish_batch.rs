@@ -10,7 +10,7 @@ use std::ops::Range;
 /// Messages that are not yet submitted, in order. Consecutive ones share a publish where that changes no result.
 #[derive(Debug, Default)]
 pub struct PublishBatch {
-    /// The stored forms of all messages, and a subject list for each message with several subjects.
+    /// The stored forms of all messages, and a routing key list for each message with several routing keys.
     stored: Vec<u8>,
     messages: Vec<BatchedMessage>,
     publishes: Vec<BatchedPublish>,
@@ -23,10 +23,10 @@ pub struct NewMessage<'a> {
     pub topic: &'a TopicName,
     /// An encoded `quorate.v1.Message`.
     pub stored: &'a [u8],
-    /// The part of `stored` by which the message is routed. It must be a valid subject.
-    pub subject: Range<usize>,
-    /// Continues the subject as a list, if the message has further subjects.
-    pub further_subjects: &'a str,
+    /// The part of `stored` by which the message is routed. It must be a valid routing key.
+    pub routing_key: Range<usize>,
+    /// Continues the routing key as a list, if the message has further routing keys.
+    pub further_routing_keys: &'a str,
     /// The options that the state machine needs.
     pub options: MessageOptions,
     /// Whether the message may share the outcome of the previous one.
@@ -37,7 +37,7 @@ pub struct NewMessage<'a> {
 #[derive(Debug)]
 struct BatchedMessage {
     stored: Range<usize>,
-    subject: Range<usize>,
+    routing_key: Range<usize>,
     options: MessageOptions,
 }
 
@@ -75,13 +75,13 @@ impl PublishBatch {
         self.stored.extend_from_slice(message.stored);
         let end = self.stored.len();
 
-        let mut subject = start + message.subject.start..start + message.subject.end;
-        if !message.further_subjects.is_empty() {
-            self.stored.extend_from_within(subject);
-            self.stored.extend_from_slice(message.further_subjects.as_bytes());
-            subject = end..self.stored.len();
+        let mut routing_key = start + message.routing_key.start..start + message.routing_key.end;
+        if !message.further_routing_keys.is_empty() {
+            self.stored.extend_from_within(routing_key);
+            self.stored.extend_from_slice(message.further_routing_keys.as_bytes());
+            routing_key = end..self.stored.len();
         }
-        self.messages.push(BatchedMessage { stored: start..end, subject, options: message.options });
+        self.messages.push(BatchedMessage { stored: start..end, routing_key, options: message.options });
 
         if let Some(last) =
             self.publishes.last_mut().filter(|last| suits_previous && last.topic == *message.topic)
@@ -110,7 +110,7 @@ impl PublishBatch {
             runs.clear();
             for message in messages.by_ref().take(publish.count) {
                 bodies.push(&stored[message.stored.clone()]);
-                add_to_runs(&stored[message.subject.clone()], message.options, &mut runs);
+                add_to_runs(&stored[message.routing_key.clone()], message.options, &mut runs);
             }
 
             let fragment_start = to_u32(fragments.len());
@@ -140,13 +140,13 @@ impl BatchedMessage {
     }
 }
 
-fn add_to_runs<'a>(subject: &'a [u8], options: MessageOptions, runs: &mut Vec<RunView<'a>>) {
+fn add_to_runs<'a>(routing_key: &'a [u8], options: MessageOptions, runs: &mut Vec<RunView<'a>>) {
     match runs.last_mut() {
-        Some(run) if run.subject.as_bytes() == subject && run.options == options => run.count += 1,
+        Some(run) if run.routing_key.as_bytes() == routing_key && run.options == options => run.count += 1,
         _ => {
-            let subject = std::str::from_utf8(subject);
-            debug_assert!(subject.is_ok(), "routing keys are validated when they arrive");
-            runs.push(RunView { subject: subject.unwrap_or_default(), count: 1, options });
+            let routing_key = std::str::from_utf8(routing_key);
+            debug_assert!(routing_key.is_ok(), "routing keys are validated when they arrive");
+            runs.push(RunView { routing_key: routing_key.unwrap_or_default(), count: 1, options });
         }
     }
 }

@@ -7,12 +7,12 @@
 //!
 //! ```text
 //! publish = [topic length u8][flags u8][fragment length u32][largest message u32][length of runs u32][topic][runs]
-//! run     = [subject length u16][count u32][subject][options]
+//! run     = [routing_key length u16][count u32][routing_key][options]
 //! ```
 //! Lengths are in bytes, and all numbers are little-endian. [`MessageOptions`] defines the encoding of the options.
 //! Flag 1 is `create_topic`, flag 2 is `mandatory`, and flag 4 is `allow_partial`.
 //!
-//! The messages of a run have the same subject and options. The payloads are not encoded here: the payloads
+//! The messages of a run have the same routing key and options. The payloads are not encoded here: the payloads
 //! of each publish form one fragment of the entry block (see [`crate::block`]).
 
 use crate::message::options::MessageOptions;
@@ -77,11 +77,11 @@ pub struct PublishView<'a> {
     pub allow_partial: bool,
 }
 
-/// Consecutive messages with the same subject and options.
+/// Consecutive messages with the same routing key and options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RunView<'a> {
-    /// The subject (routing key) of the messages, or a [list of subjects](quorate_types::SUBJECT_SEPARATOR).
-    pub subject: &'a str,
+    /// The routing key of the messages, or a [list of routing keys](quorate_types::ROUTING_KEY_SEPARATOR).
+    pub routing_key: &'a str,
     /// Number of messages.
     pub count: u32,
     /// The options of the messages.
@@ -146,11 +146,11 @@ impl Publishes {
 }
 
 impl PublishesBuilder {
-    /// Appends a publish. Its topic name and its subjects must be valid.
+    /// Appends a publish. Its topic name and its routing keys must be valid.
     pub fn push(&mut self, publish: &PublishView<'_>) {
         // A publish is far smaller than 4 GiB.
         debug_assert!(publish.topic.len() <= usize::from(u8::MAX), "the name is too long: {}", publish.topic);
-        debug_assert!(publish.runs.into_iter().all(|run| run.subject.len() <= usize::from(u16::MAX)));
+        debug_assert!(publish.runs.into_iter().all(|run| run.routing_key.len() <= usize::from(u16::MAX)));
 
         let create = if publish.create_topic { CREATE_TOPIC } else { 0 };
         let mandatory = if publish.mandatory { MANDATORY } else { 0 };
@@ -167,9 +167,9 @@ impl PublishesBuilder {
         bytes.put_slice(publish.topic.as_bytes());
         let begin = bytes.len();
         for run in publish.runs {
-            bytes.put_u16_le(u16::try_from(run.subject.len()).unwrap_or(u16::MAX));
+            bytes.put_u16_le(u16::try_from(run.routing_key.len()).unwrap_or(u16::MAX));
             bytes.put_u32_le(run.count);
-            bytes.put_slice(run.subject.as_bytes());
+            bytes.put_slice(run.routing_key.as_bytes());
             run.options.append(bytes);
         }
         let length = u32::try_from(bytes.len() - begin).unwrap_or(u32::MAX);
@@ -205,13 +205,13 @@ fn next_publish<'a>(rest: &mut &'a [u8]) -> Option<PublishView<'a>> {
     })
 }
 
-/// Decodes the next run into its subject, count and options, and advances `rest` past it.
+/// Decodes the next run into its routing key, count and options, and advances `rest` past it.
 fn next_run<'a>(rest: &mut &'a [u8]) -> Option<(&'a [u8], u32, MessageOptions)> {
     let ([low, high, count @ ..], tail) = rest.split_first_chunk::<RUN_HEADER_BYTES>()?;
-    let (subject, mut tail) = tail.split_at_checked(u16::from_le_bytes([*low, *high]).into())?;
+    let (routing_key, mut tail) = tail.split_at_checked(u16::from_le_bytes([*low, *high]).into())?;
     let options = MessageOptions::decode(&mut tail)?;
     *rest = tail;
-    Some((subject, u32::from_le_bytes(*count), options))
+    Some((routing_key, u32::from_le_bytes(*count), options))
 }
 
 impl TryFrom<Bytes> for Publishes {
@@ -270,11 +270,11 @@ impl<'a> Iterator for Runs<'a> {
         match self {
             Self::Encoded(bytes) => {
                 let mut rest = *bytes;
-                let (subject, count, options) = next_run(&mut rest)?;
-                let subject = std::str::from_utf8(subject).ok()?;
+                let (routing_key, count, options) = next_run(&mut rest)?;
+                let routing_key = std::str::from_utf8(routing_key).ok()?;
                 // Advance only on success, so that `Publishes::try_from` can detect a malformed run.
                 *bytes = rest;
-                Some(RunView { subject, count, options })
+                Some(RunView { routing_key, count, options })
             }
             Self::Listed(runs) => runs.split_off_first().copied(),
         }
@@ -286,11 +286,11 @@ mod tests {
     use super::*;
     use crate::op::PublishRun;
     use proptest::prelude::*;
-    use quorate_types::{Subject, TopicName};
+    use quorate_types::{RoutingKey, TopicName};
 
     fn publish(topic: &str, runs: &[(&str, u32)], number: u32) -> Publish {
-        let run = |(subject, count): &(&str, u32)| PublishRun {
-            subject: Subject::parse(subject).unwrap(),
+        let run = |(routing_key, count): &(&str, u32)| PublishRun {
+            routing_key: RoutingKey::parse(routing_key).unwrap(),
             count: *count,
             options: MessageOptions { priority: u8::from(*count > 2), ..MessageOptions::default() },
         };
@@ -317,7 +317,7 @@ mod tests {
         assert_eq!(seen.len(), 3);
         for (found, publish) in publishes.iter().zip(&all) {
             let run = |run: RunView<'_>| PublishRun {
-                subject: Subject::parse(run.subject).unwrap(),
+                routing_key: RoutingKey::parse(run.routing_key).unwrap(),
                 count: run.count,
                 options: run.options,
             };
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn non_utf8_subject_is_refused_in_any_run() {
+    fn non_utf8_routing_key_is_refused_in_any_run() {
         let (text, not_utf8) = ([1, 0, 2, 0, 0, 0, b's', 0], [1, 0, 2, 0, 0, 0, 0xFF, 0]);
         assert_eq!(Publishes::try_from(encoded(&text)).map(|publishes| publishes.messages()), Ok(2));
         for runs in [[not_utf8, text], [text, not_utf8], [not_utf8, not_utf8]] {

@@ -287,7 +287,7 @@ pub enum ShardOp {
     // Work for which the leader has read payloads.
     /// Advances the backfill of a queue, which routes messages that a topic stored before the binding or seek.
     ///
-    /// Needed when routing depends on subjects or headers: `apply` does not read blocks, so the leader scans them
+    /// Needed when routing depends on routing keys or headers: `apply` does not read blocks, so the leader scans them
     /// ([`crate::Scan`]) and proposes the matches. Refused if the backfill's cursor or selectors have changed since the
     /// scan.
     Backfill {

@@ -67,7 +67,7 @@ pub enum Invalid {
     #[error("{0} cannot be both a queue and a stream: choose another name")]
     QueueAndStream(String),
     #[error(
-        "no queue can be bound to topic {0}, because it routes by name: publish with the name of the queue as the subject, or forward the messages to another topic"
+        "no queue can be bound to topic {0}, because it routes by name: publish with the name of the queue as the routing key, or forward the messages to another topic"
     )]
     BindingWithNameRouting(TopicName),
 

@@ -173,13 +173,13 @@ pub enum OpError {
     )]
     MessageTooLarge { topic: String, bytes: u32, max: u32 },
     #[error(
-        "nothing was stored, because message {index} of the mandatory publish to topic {topic} (routing key {subject:?}) matches no queue: bind a queue, or do not publish as mandatory"
+        "nothing was stored, because message {index} of the mandatory publish to topic {topic} (routing key {routing_key:?}) matches no queue: bind a queue, or do not publish as mandatory"
     )]
-    Unroutable { topic: String, index: u64, subject: String },
+    Unroutable { topic: String, index: u64, routing_key: String },
     #[error(
-        "topic {topic} would discard message {index} (routing key {subject:?}), because no binding matches it and the topic has no retention: bind a queue, or set a retention"
+        "topic {topic} would discard message {index} (routing key {routing_key:?}), because no binding matches it and the topic has no retention: bind a queue, or set a retention"
     )]
-    WouldDiscard { topic: String, index: u64, subject: String },
+    WouldDiscard { topic: String, index: u64, routing_key: String },
     #[error(
         "nothing was stored, because the backlog of queue {queue} would go from {before} to {after} messages, and its limit is {max}: {}",
         backlog_advice(after.saturating_sub(*before), *max)

@@ -87,7 +87,7 @@ pub(crate) use routing::copies::{Copies, SharedCopy};
 pub(crate) use routing::estimate::STEPS_PER_CONTENT;
 pub(crate) use routing::messages::{Content, Messages, NewIds};
 pub(crate) use routing::range_set::{MessageRange, NumberedRuns, are_ordered_within, union};
-pub(crate) use routing::subject_index::Target;
+pub(crate) use routing::routing_key_index::Target;
 pub(crate) use routing::{Route, RoutingPlan, STEPS_PER_BINDING, STEPS_PER_ROUTE, TopicRouting};
 pub(crate) use topic::message_ids::{MessageIdRecord, MessageIds};
 #[cfg(test)]

@@ -93,7 +93,7 @@ pub struct RoleRecord {
     pub topic_permissions: Vec<TopicPermission>,
 }
 
-/// Restricts the subjects that a user may use in one topic, like RabbitMQ's topic permission
+/// Restricts the routing keys that a user may use in one topic, like RabbitMQ's topic permission
 /// (<https://www.rabbitmq.com/docs/access-control#topic-authorisation>). It grants nothing.
 ///
 /// The expressions follow the rules of [`NamePattern::Regex`].
@@ -103,7 +103,7 @@ pub struct TopicPermission {
     pub namespace: Option<NamespaceName>,
     /// The topic, which need not exist.
     pub topic: TopicName,
-    /// The regular expression for the subjects of published messages.
+    /// The regular expression for the routing keys of published messages.
     pub write: String,
     /// The regular expression for the filters of new bindings.
     pub read: String,

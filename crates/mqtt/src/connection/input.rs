@@ -104,7 +104,7 @@ impl Connection {
         parsed.map_err(|error| Refusal::invalid(format!("invalid topic name: {error}")))
     }
 
-    /// Refuses a name that MQTT allows, but that cannot be a subject. After a `DISCONNECT`, the client would send the message
+    /// Refuses a name that MQTT allows, but that cannot be a routing key. After a `DISCONNECT`, the client would send the message
     /// again forever, so it gets an acknowledgement with an error where one exists.
     fn refuse_name(&mut self, qos: Qos, packet_id: u16, refusal: Refusal) -> Result<(), Farewell> {
         let farewell = Farewell::new(ReasonCode::TOPIC_NAME_INVALID, refusal.message.clone());

@@ -1,6 +1,6 @@
 //! [`TopicFilter`]: the text with which an MQTT client subscribes.
 
-use super::topic_path::{check_text, to_subject};
+use super::topic_path::{check_text, to_routing_key};
 use super::{MqttNameError, SHARE_PREFIX, TopicPath};
 use crate::{Filter, NAME_BYTES_MAX, QueueName, text};
 use smol_str::SmolStr;
@@ -60,7 +60,7 @@ impl TopicFilter {
     /// The binding in [`super::TOPIC`]. It can match more than the filter: names that begin with `$`, and any level where
     /// the filter has the text `*`.
     pub fn binding(&self) -> Filter {
-        Filter::from_pattern(to_subject(&self.pattern().replace('+', "*")))
+        Filter::from_pattern(to_routing_key(&self.pattern().replace('+', "*")))
     }
 
     /// The queue of a shared subscription. A hash stands for a long text.
@@ -135,7 +135,7 @@ mod tests {
             let name = TopicPath::parse(&name).unwrap();
 
             if let Ok(filter) = TopicFilter::parse(&filter) && filter.matches(&name) {
-                prop_assert!(filter.binding().matches(name.subject().as_str()));
+                prop_assert!(filter.binding().matches(name.routing_key().as_str()));
             }
         }
     }

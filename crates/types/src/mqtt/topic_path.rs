@@ -1,6 +1,6 @@
-//! [`TopicPath`]: the address of an MQTT message, and its translation to a subject.
+//! [`TopicPath`]: the address of an MQTT message, and its translation to a routing key.
 
-use crate::{NAME_BYTES_MAX, Subject, text};
+use crate::{NAME_BYTES_MAX, RoutingKey, text};
 use smol_str::SmolStr;
 use thiserror::Error;
 
@@ -27,7 +27,7 @@ pub enum MqttNameError {
     ShareName,
 }
 
-/// A topic name of MQTT (§4.7): levels that are separated by `/`. It has the limits of a [`Subject`], and is cheap to clone.
+/// A topic name of MQTT (§4.7): levels that are separated by `/`. It has the limits of a [`RoutingKey`], and is cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicPath(SmolStr);
 
@@ -44,14 +44,14 @@ impl TopicPath {
         if text.contains(['+', '#']) { Err(MqttNameError::Wildcard) } else { Ok(Self(text.into())) }
     }
 
-    /// The name that a subject stands for. `None` if that would be no valid name.
-    pub fn of_subject(subject: &str) -> Option<Self> {
-        Self::parse(&swap_separators(subject)).ok()
+    /// The name that a routing key stands for. `None` if that would be no valid name.
+    pub fn of_routing_key(routing_key: &str) -> Option<Self> {
+        Self::parse(&swap_separators(routing_key)).ok()
     }
 
-    /// The subject in [`super::TOPIC`]. `/` and `.` are swapped, so that no two names have the same subject.
-    pub fn subject(&self) -> Subject {
-        to_subject(self.as_str())
+    /// The routing key in [`super::TOPIC`]. `/` and `.` are swapped, so that no two names have the same routing key.
+    pub fn routing_key(&self) -> RoutingKey {
+        to_routing_key(self.as_str())
     }
 }
 
@@ -68,11 +68,11 @@ pub(super) fn check_text(text: &str, bytes_max: usize) -> Result<(), MqttNameErr
 }
 
 /// `text` must have passed [`check_text`].
-pub(super) fn to_subject(text: &str) -> Subject {
-    let subject = Subject::parse(&swap_separators(text));
+pub(super) fn to_routing_key(text: &str) -> RoutingKey {
+    let routing_key = RoutingKey::parse(&swap_separators(text));
 
-    debug_assert!(subject.is_ok(), "names and filters have the limits of subjects");
-    subject.unwrap_or_default()
+    debug_assert!(routing_key.is_ok(), "names and filters have the limits of routing keys");
+    routing_key.unwrap_or_default()
 }
 
 fn swap_separators(text: &str) -> String {
@@ -93,14 +93,14 @@ mod tests {
     fn name_with_dots_survives_the_translation() {
         let name = TopicPath::parse("spBv1.0/Küche/").unwrap();
 
-        assert_eq!(name.subject().as_str(), "spBv1/0.Küche.");
-        assert_eq!(TopicPath::of_subject("spBv1/0.Küche."), Some(name));
+        assert_eq!(name.routing_key().as_str(), "spBv1/0.Küche.");
+        assert_eq!(TopicPath::of_routing_key("spBv1/0.Küche."), Some(name));
     }
 
     #[test]
-    fn subject_that_is_empty_or_has_a_wildcard_is_no_name() {
-        for subject in ["", "a.+", "a#"] {
-            assert_eq!(TopicPath::of_subject(subject), None, "{subject}");
+    fn routing_key_that_is_empty_or_has_a_wildcard_is_no_name() {
+        for routing_key in ["", "a.+", "a#"] {
+            assert_eq!(TopicPath::of_routing_key(routing_key), None, "{routing_key}");
         }
     }
 }

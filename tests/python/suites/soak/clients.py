@@ -156,7 +156,7 @@ def publish_grpc(node, stream):
         publisher = publisher_pb2_grpc.PublisherStub(channel)
 
         while stream.is_publishing:
-            message = common_pb2.Message(subject=stream.name, payload=stream.next_payload())
+            message = common_pb2.Message(routing_key=stream.name, payload=stream.next_payload())
             publisher.Publish(publisher_pb2.PublishRequest(topic=TOPIC, messages=[message]), timeout=TIMEOUT_S)
             stream.confirm()
 

@@ -7,7 +7,7 @@ use super::connection::{CHANNEL, Connection, Interruption};
 use crate::oracle::{MessageUid, Outcome, SentMessage, payload};
 use crate::rng::Rng;
 use crate::trace;
-use crate::workload::publisher::SUBJECTS;
+use crate::workload::publisher::ROUTING_KEYS;
 use crate::workload::routes::MARKER_HEADER;
 use crate::workload::{Phase, Shared, now};
 use bytes::{Bytes, BytesMut};
@@ -168,7 +168,7 @@ impl Publisher<'_> {
         Some(Content {
             topic,
             exchange,
-            routing_key: rng.pick(&SUBJECTS)?,
+            routing_key: rng.pick(&ROUTING_KEYS)?,
             marked: rng.percent(50),
             padding: usize::try_from(rng.below(padding_max)).ok()?,
         })
@@ -178,7 +178,7 @@ impl Publisher<'_> {
         let sent = SentMessage {
             topic: content.topic,
             publisher: self.number,
-            subject: content.routing_key.to_owned(),
+            routing_key: content.routing_key.to_owned(),
             key: None,
             scheduled: false,
             marked: content.marked,

@@ -23,7 +23,7 @@ use crate::codec::method::{LinkAddress, LinkInspect, LinkSelect, LinkSelectOk};
 use crate::exception::{Exception, ReplyCode};
 use crate::request::{Call, LinkConsumer};
 use quorate_machine::ConsumerMode;
-use quorate_types::Subject;
+use quorate_types::RoutingKey;
 
 /// The state of a channel after `link.select`.
 #[derive(Debug)]
@@ -89,7 +89,7 @@ impl Channel {
 
     pub(super) fn set_original_address(&mut self, method: LinkAddress<'_>) -> Result<(), Exception> {
         let routing_key =
-            std::str::from_utf8(method.routing_key).ok().filter(|key| Subject::check(key).is_ok());
+            std::str::from_utf8(method.routing_key).ok().filter(|key| RoutingKey::check(key).is_ok());
 
         self.link_mode()?.address = Some(OriginalAddress {
             exchange: method.exchange.to_vec(),

@@ -16,7 +16,7 @@ use crate::request::{Call, KeyCheck};
 use crate::topology::{DEFAULT_EXCHANGE, Resource, exchange_of_topic, parse_exchange_name};
 use bytes::Bytes;
 use quorate_machine::{Appended, Discarded, MessageOptions, block};
-use quorate_types::{Reason, Refusal, Subject, subjects};
+use quorate_types::{Reason, Refusal, RoutingKey, routing_keys};
 
 /// The largest body, as in RabbitMQ. The shard's limit for a message leaves room for the largest properties.
 const BODY_BYTES_MAX: u64 = 16 << 20;
@@ -47,7 +47,7 @@ pub(super) struct Confirms {
 
 impl Content {
     pub(super) fn memory_bytes(&self) -> usize {
-        self.message.stored.capacity() + self.message.further_subjects.capacity()
+        self.message.stored.capacity() + self.message.further_routing_keys.capacity()
     }
 
     fn receive_header(
@@ -59,10 +59,10 @@ impl Content {
         let header = expect_header(frame)?;
         let properties = Properties::decode(header.properties)
             .map_err(|_| ReplyCode::FrameError.because("cannot decode the properties of the message"))?;
-        let Message { stored, options, subject, further_subjects, target, .. } = &mut self.message;
+        let Message { stored, options, routing_key, further_routing_keys, target, .. } = &mut self.message;
 
         let incoming = IncomingMessage {
-            routing_key: &stored[subject.clone()],
+            routing_key: &stored[routing_key.clone()],
             properties,
             body_bytes: header.body_bytes,
         };
@@ -80,9 +80,12 @@ impl Content {
         *options = published.options;
 
         if let Some(KeyCheck(check)) = &target.key_check {
-            let list =
-                format!("{}{}", String::from_utf8_lossy(incoming.routing_key), published.further_subjects);
-            subjects(&list).try_for_each(|key| check(key))?;
+            let list = format!(
+                "{}{}",
+                String::from_utf8_lossy(incoming.routing_key),
+                published.further_routing_keys
+            );
+            routing_keys(&list).try_for_each(|key| check(key))?;
         }
 
         if let Some(fields) = self.is_native.then(|| native_fields(properties)).flatten() {
@@ -93,7 +96,7 @@ impl Content {
             let encoded = with_address.as_deref().unwrap_or(header.properties);
             message::store_header(encoded, &published, header.body_bytes, stored);
         }
-        *further_subjects = published.further_subjects;
+        *further_routing_keys = published.further_routing_keys;
 
         if header.body_bytes > BODY_BYTES_MAX {
             return Err(ReplyCode::PreconditionFailed
@@ -164,9 +167,9 @@ impl Channel {
         let Ok(routing_key) = std::str::from_utf8(method.routing_key) else {
             return Err(ReplyCode::PreconditionFailed.because("a routing key must be UTF-8 text"));
         };
-        let subject_bytes = match Subject::check(routing_key) {
+        let key_bytes = match RoutingKey::check(routing_key) {
             Ok(()) => routing_key.len(),
-            // No queue has such a name. The empty subject makes the message unroutable, as it is in RabbitMQ.
+            // No queue has such a name. The empty routing key makes the message unroutable, as it is in RabbitMQ.
             Err(_) if method.exchange.is_empty() => 0,
             Err(error) => return Err(ReplyCode::PreconditionFailed.because(error)),
         };
@@ -197,8 +200,8 @@ impl Channel {
             target,
             mandatory: method.mandatory,
             stored,
-            subject: start..start + subject_bytes,
-            further_subjects: String::new(),
+            routing_key: start..start + key_bytes,
+            further_routing_keys: String::new(),
             options: MessageOptions::default(),
         };
         let is_copy = self.open.link.is_some();
@@ -238,7 +241,7 @@ impl Channel {
 
         // The broker that the message comes from has already made its copies.
         if self.open.link.is_some() && message.target.topic.as_str() == DEFAULT_EXCHANGE {
-            message.further_subjects.clear();
+            message.further_routing_keys.clear();
         }
 
         match &mut self.open.transaction {

@@ -60,7 +60,7 @@ fn message_is_stored_unchanged_however_its_bytes_are_split() {
     let [Request::Submit { fragment, .. }] = &harness.requests()[..] else { panic!("no publish") };
     let stored = block::bodies(fragment, 0, 0, 1).unwrap();
     let view = MessageView::parse(&stored[0]).unwrap();
-    assert_eq!(view.subject, "a.b");
+    assert_eq!(view.routing_key, "a.b");
     assert_eq!(view.amqp_properties, properties);
     assert_eq!(view.payload, body);
     assert_eq!(harness.connection.buffered_bytes(), Harness::open().connection.buffered_bytes());

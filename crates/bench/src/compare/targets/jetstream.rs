@@ -195,7 +195,7 @@ impl Producer for JetStreamProducer {
     type Error = anyhow::Error;
     type Confirm = Confirm;
 
-    /// Publishes to the stream's only subject, which is the topic name. The subject argument is ignored.
+    /// Publishes to the stream's only subject, which is the topic name. The routing key is ignored.
     async fn send(&mut self, topic: &str, _: &str, payload: Bytes) -> Result<Confirm> {
         let message = if self.use_message_ids {
             PublishMessage::build().message_id(format!("{:x?}", payload.get(..ID_BYTES)))

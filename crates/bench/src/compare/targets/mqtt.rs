@@ -109,11 +109,11 @@ impl Producer for MqttProducer {
     type Error = anyhow::Error;
     type Confirm = BoxFuture<'static, Result<()>>;
 
-    async fn send(&mut self, topic: &str, subject: &str, payload: Bytes) -> Result<Self::Confirm> {
+    async fn send(&mut self, topic: &str, routing_key: &str, payload: Bytes) -> Result<Self::Confirm> {
         let (is_accepted, answer) = oneshot::channel();
         let unacked = Unacked { is_accepted, _room: Arc::clone(&self.window).acquire_owned().await? };
 
-        let publish = Publish::new(format!("{topic}/{subject}"), payload, Qos::AtLeastOnce);
+        let publish = Publish::new(format!("{topic}/{routing_key}"), payload, Qos::AtLeastOnce);
         self.sender.send((publish, unacked)).ok().context("the connection has ended")?;
 
         let confirm = async {

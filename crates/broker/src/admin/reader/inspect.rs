@@ -82,13 +82,13 @@ pub(crate) async fn trace(
     let read = reader.read(topic.id, offset, 1, RESPONSE_BYTES_MAX).await?;
     let run = read.runs.into_iter().next().map(|message_run| message_run.run);
     let message = run.as_ref().and_then(|run| run.messages.first());
-    let subject = message.and_then(|m| MessageView::parse(m).ok()).map_or("", |view| view.subject);
+    let routing_key = message.and_then(|m| MessageView::parse(m).ok()).map_or("", |view| view.routing_key);
     let headers = message.map(|message| Headers::of(message)).unwrap_or_default();
     let (routes, index, since) = local_group.group.read_with_history(|machine, history| {
         let Some(shard) = machine.shard() else { return (Vec::new(), None, history.since()) };
         let slice = shard.locate(topic.id, offset, 1).into_iter().next();
         let finished = history.outcomes_of(topic.id, offset);
-        let routes = shard.trace(topic.id, offset, subject, &headers, &finished);
+        let routes = shard.trace(topic.id, offset, routing_key, &headers, &finished);
         let routes: Vec<_> = routes.iter().map(|route| route_to_proto(route, shard)).collect();
         (routes, slice.map(|slice| slice.index), history.since())
     });

@@ -165,7 +165,7 @@ impl ShardChange for v1::CreateQueueRequest {
             by_topic.entry(&binding.topic).or_default().push(binding);
         }
         for binding in &self.bindings {
-            // Only the first bind of a topic can start at older messages, so it includes the selectors (subject filter
+            // Only the first bind of a topic can start at older messages, so it includes the selectors (routing key filter
             // and header conditions) of the topic's other bindings. Their own binds change nothing, but are sent
             // because the client counts one sequence number per binding.
             let bindings = by_topic.remove(binding.topic.as_str()).unwrap_or_else(|| vec![binding]);

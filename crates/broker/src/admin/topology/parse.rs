@@ -8,7 +8,7 @@ use quorate_wire as wire;
 use quorate_wire::v1;
 use serde_json::Value as Json;
 
-/// Parses the subject filter and header conditions of a binding.
+/// Parses the routing key filter and header conditions of a binding.
 ///
 /// # Errors
 /// `INVALID_ARGUMENT` if the filter or the header conditions are invalid.

@@ -5,7 +5,7 @@ use super::{Admin, calls};
 use crate::admin::Responses;
 use crate::admin::reader::{self, inspect};
 use crate::admin::topology::changes::check_unowned;
-use crate::auth::Requirement::{self, AllSubjects, MessagingIn, OnName, OnSomeName};
+use crate::auth::Requirement::{self, AllRoutingKeys, MessagingIn, OnName, OnSomeName};
 use crate::messaging::sessions;
 use quorate_types::Permission::{Consume, Publish};
 use quorate_types::Refusal;
@@ -52,9 +52,9 @@ calls! {
     }
 }
 
-/// Reading a topic shows the messages of all subjects.
+/// Reading a topic shows the messages of all routing keys.
 fn to_read<'a>(namespace: &'a str, topic: &'a str) -> [Requirement<'a>; 2] {
-    [OnName(Consume, namespace, topic), AllSubjects(Consume, namespace, topic)]
+    [OnName(Consume, namespace, topic), AllRoutingKeys(Consume, namespace, topic)]
 }
 
 async fn read_while_permitted(

@@ -6,7 +6,7 @@
 use super::{Admin, VirtualHost};
 use crate::admin::links::{self, Secrets};
 use crate::admin::topology::listing::catalog::{Catalog, Names, QueueEntry};
-use crate::auth::Requirement::{self, AllSubjects, Impersonate, OnAllNames, OnName};
+use crate::auth::Requirement::{self, AllRoutingKeys, Impersonate, OnAllNames, OnName};
 use crate::auth::namespace_or_default;
 use quorate_amqp::topology::{DEFAULT_EXCHANGE, Route, stream_topic};
 use quorate_machine::{Link, LinkChange, LinkKey, LinkKind, OpError, QueueKind, QueueType, ShardOp};
@@ -38,7 +38,7 @@ pub(super) fn requirements(request: &v1::StartMoveRequest) -> Vec<Requirement<'_
 
     let mut needs = vec![OnName(Consume, namespace, &request.queue)];
     if let Some(topic) = topic {
-        needs.extend([OnName(Publish, namespace, topic), AllSubjects(Publish, namespace, topic)]);
+        needs.extend([OnName(Publish, namespace, topic), AllRoutingKeys(Publish, namespace, topic)]);
     }
     needs
 }

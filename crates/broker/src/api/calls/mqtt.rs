@@ -3,7 +3,7 @@
 use super::calls;
 use super::topology::audit_name;
 use crate::admin::mqtt::{retained, sessions};
-use crate::auth::Requirement::{AllSubjects, AnyInNamespace, AnyOnName, OnName};
+use crate::auth::Requirement::{AllRoutingKeys, AnyInNamespace, AnyOnName, OnName};
 use quorate_types::Permission::{Configure, Consume, Publish};
 use quorate_types::mqtt::{ClientId, TOPIC};
 use quorate_wire::v1;
@@ -30,13 +30,13 @@ calls! {
     }
 
     list_retained_messages(v1::ListRetainedMessagesRequest) -> v1::ListRetainedMessagesResponse {
-        needs: [OnName(Consume, &request.namespace, TOPIC), AllSubjects(Consume, &request.namespace, TOPIC)],
+        needs: [OnName(Consume, &request.namespace, TOPIC), AllRoutingKeys(Consume, &request.namespace, TOPIC)],
         audit: None,
         handler: retained::list(admin.gateway(), request, admin.admission()),
     }
 
     delete_retained_messages(v1::DeleteRetainedMessagesRequest) -> v1::DeleteRetainedMessagesResponse {
-        needs: [OnName(Configure, &request.namespace, TOPIC), AllSubjects(Publish, &request.namespace, TOPIC)],
+        needs: [OnName(Configure, &request.namespace, TOPIC), AllRoutingKeys(Publish, &request.namespace, TOPIC)],
         audit: audit_name(&request.namespace, &request.filter),
         handler: retained::delete(admin.gateway(), request),
     }

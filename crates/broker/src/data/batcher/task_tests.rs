@@ -8,7 +8,7 @@ use quorate_machine::{Answer, MessageOptions, Op, Origin, Publish, PublishRun, S
 use quorate_storage::BODY_BYTES_MAX;
 use quorate_types::message::Header;
 use quorate_types::{
-    ConsumerId, Filter, HeaderMatch, MatchRule, Millis, QueueName, Selector, SessionId, Subject, TopicName,
+    ConsumerId, Filter, HeaderMatch, MatchRule, Millis, QueueName, RoutingKey, Selector, SessionId, TopicName,
 };
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -119,7 +119,11 @@ impl Fixture {
     fn publish(&self, id: u64, count: u32, fragment: &'static [u8]) {
         let publish = Publish {
             topic: TopicName::parse("t").unwrap(),
-            runs: vec![PublishRun { subject: Subject::default(), count, options: MessageOptions::default() }],
+            runs: vec![PublishRun {
+                routing_key: RoutingKey::default(),
+                count,
+                options: MessageOptions::default(),
+            }],
             fragment_bytes: u32::try_from(fragment.len()).unwrap(),
             message_bytes_max: 1,
             create_topic: false,

@@ -154,7 +154,7 @@ impl MessageReader {
         Ok(result)
     }
 
-    /// Gives redriven messages the topic and subject with which they first reached the consumer's queue.
+    /// Gives redriven messages the topic and routing key with which they first reached the consumer's queue.
     pub(crate) fn restore_address(&self, run: &mut MessageRun) {
         let newest = run.provenance.as_mut().and_then(|origin| origin.deaths.first_mut());
 

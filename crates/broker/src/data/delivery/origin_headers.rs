@@ -4,17 +4,17 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_amqp::first_and_last_death;
 use quorate_machine::{BlockSlice, Provenance};
-use quorate_wire::{add_headers, replace_subject, v1};
+use quorate_wire::{add_headers, replace_routing_key, v1};
 
-/// Appends origin headers to messages that came from another topic, and gives dead letters their new subject, if
+/// Appends origin headers to messages that came from another topic, and gives dead letters their new routing key, if
 /// any. Other messages are left unchanged.
 pub(super) fn append(messages: &mut [Bytes], slice: &BlockSlice) {
     let Some(provenance) = &slice.provenance else { return };
     for (offset, message) in (provenance.offset..).zip(messages) {
         *message = add_headers(message, headers(provenance, offset, slice.timestamp.get()));
 
-        if let Some(subject) = provenance.replaced_subject() {
-            *message = replace_subject(message, subject.as_str());
+        if let Some(routing_key) = provenance.replaced_routing_key() {
+            *message = replace_routing_key(message, routing_key.as_str());
         }
     }
 }
@@ -76,7 +76,7 @@ mod tests {
     fn origin_headers_are_appended_and_message_is_unchanged() {
         let own = v1::Header { name: "own".to_owned(), value: Bytes::from_static(b"1") };
         let stored = v1::Message {
-            subject: "a.b".to_owned(),
+            routing_key: "a.b".to_owned(),
             headers: vec![own.clone()],
             payload: Bytes::from_static(b"payload"),
             ..v1::Message::default()

@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_consensus::Leadership;
 use quorate_machine::{Answer, Machine, MessageOptions, Op, Publish, PublishRun, entry};
-use quorate_types::{BootId, GroupId, LogId, Millis, NodeId, Reason, Refusal, Subject, TopicName};
+use quorate_types::{BootId, GroupId, LogId, Millis, NodeId, Reason, Refusal, RoutingKey, TopicName};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -114,7 +114,11 @@ fn metrics() -> DataMetrics {
 fn message() -> Operation {
     let publish = Publish {
         topic: TopicName::parse("t").unwrap(),
-        runs: vec![PublishRun { subject: Subject::default(), count: 1, options: MessageOptions::default() }],
+        runs: vec![PublishRun {
+            routing_key: RoutingKey::default(),
+            count: 1,
+            options: MessageOptions::default(),
+        }],
         fragment_bytes: u32::try_from(MESSAGE_BYTES).unwrap(),
         message_bytes_max: 1,
         create_topic: true,

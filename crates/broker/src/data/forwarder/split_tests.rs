@@ -23,7 +23,7 @@ const STEPS_MAX: u32 = 120;
 
 const TOPICS: [&str; 2] = ["first", "second"];
 
-/// A message, whose subject and body are its number behind a prefix.
+/// A message, whose routing key and body are its number behind a prefix.
 #[derive(Clone, Debug)]
 struct TestMessage {
     topic: &'static str,
@@ -111,8 +111,8 @@ fn submit(queue: &mut Queue, first_number: usize, messages: &[TestMessage]) -> o
         batch.push(&NewMessage {
             topic: &TopicName::parse(message.topic).unwrap(),
             stored: &stored,
-            subject: 0..stored.len(),
-            further_subjects: "",
+            routing_key: 0..stored.len(),
+            further_routing_keys: "",
             options: MessageOptions::default(),
             may_share_outcome: true,
         });

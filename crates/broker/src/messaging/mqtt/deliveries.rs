@@ -20,7 +20,7 @@ const MATCHING_TURN: Duration = Duration::from_millis(1);
 /// A leased message that was read.
 struct Candidate {
     leased: Leased,
-    /// `None` if the subject is no topic name.
+    /// `None` if the routing key is no topic name.
     decoded: Option<DecodedMessage>,
     /// `None` if no subscription asks for the message.
     matched: Option<MqttMatch>,
@@ -162,11 +162,11 @@ fn candidates_of(consumer: ConsumerId, runs: &[DeliveryRun]) -> Vec<Candidate> {
 
     for run in runs {
         let death = run.messages.deaths().first();
-        let subject = death.and_then(|death| death.next_address.subject.as_ref());
+        let routing_key = death.and_then(|death| death.next_address.routing_key.as_ref());
         let stored_at = Millis::new(run.messages.run.timestamp_ms);
 
         for (position, bytes) in (run.first_position..).zip(&run.messages.run.messages) {
-            let mut decoded = stored::decode(bytes, subject, stored_at);
+            let mut decoded = stored::decode(bytes, routing_key, stored_at);
 
             // Dead letters and redriven messages have lost their time to live.
             if let Some(decoded) = decoded.as_mut().filter(|_| death.is_some() || run.is_redriven) {

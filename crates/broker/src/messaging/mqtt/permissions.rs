@@ -16,7 +16,7 @@ impl ShardClient {
     }
 
     pub(super) fn check_mqtt_publish(&self, topic: &TopicPath) -> Result<(), Refusal> {
-        self.check_subjects(TOPIC, topic.subject().as_str())
+        self.check_routing_keys(TOPIC, topic.routing_key().as_str())
     }
 
     pub(super) fn check_mqtt_subscribe(

@@ -69,8 +69,8 @@ impl MqttSession {
             let has_joined = batch.push(&NewMessage {
                 topic: &topic,
                 stored: &stored.bytes,
-                subject: stored.subject,
-                further_subjects: "",
+                routing_key: stored.routing_key,
+                further_routing_keys: "",
                 options: stored.options,
                 may_share_outcome: can_share && previous_can_share,
             });

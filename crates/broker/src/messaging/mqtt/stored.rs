@@ -9,13 +9,13 @@ use prost::Message as _;
 use quorate_machine::{MessageOptions, MqttOptions, RetainedChange};
 use quorate_types::message::{Properties as AmqpProperties, TableBuilder, Value, own_headers};
 use quorate_types::mqtt::{ClientId, Message, Properties, Qos, TopicPath};
-use quorate_types::{Millis, NAME_BYTES_MAX, Reason, Refusal, Subject};
+use quorate_types::{Millis, NAME_BYTES_MAX, Reason, Refusal, RoutingKey};
 use quorate_wire::{MessageView, v1};
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-/// The header with the response topic, as a subject.
+/// The header with the response topic, as a routing key.
 const RESPONSE_HEADER: &str = "x-reply-to-topic";
 /// The header with correlation data that is too long for the property `correlation_id`, or is not text.
 const CORRELATION_HEADER: &str = "x-correlation-id";
@@ -36,8 +36,8 @@ const TRANSIENT: u8 = 1;
 /// A message that is ready to be published.
 pub(super) struct StoredMessage {
     pub(super) bytes: Vec<u8>,
-    /// The place of the subject in `bytes`.
-    pub(super) subject: Range<usize>,
+    /// The place of the routing key in `bytes`.
+    pub(super) routing_key: Range<usize>,
     pub(super) options: MessageOptions,
 }
 
@@ -103,7 +103,7 @@ pub(super) fn encode(
     // The shortest time to live stands for 0, because 0 means no limit.
     let ttl_ms = properties.expiry_secs.map_or(0, |secs| (u64::from(secs) * 1_000).max(1));
     let stored = v1::Message {
-        subject: topic.subject().as_str().to_owned(),
+        routing_key: topic.routing_key().as_str().to_owned(),
         payload: payload.clone(),
         ttl_ms,
         amqp_properties: to_amqp(message),
@@ -119,20 +119,25 @@ pub(super) fn encode(
     let packet_id = if *qos == Qos::ExactlyOnce { packet_id } else { 0 };
     let mqtt = Some(MqttOptions { qos: *qos, retained, packet_id });
 
-    // The subject is the first field, after its key and its length.
-    let start = 1 + prost::length_delimiter_len(stored.subject.len());
+    // The routing key is the first field, after its key and its length.
+    let start = 1 + prost::length_delimiter_len(stored.routing_key.len());
     Ok(StoredMessage {
-        subject: start..start + stored.subject.len(),
+        routing_key: start..start + stored.routing_key.len(),
         bytes: stored.encode_to_vec(),
         options: MessageOptions { ttl_ms, mqtt, ..MessageOptions::default() },
     })
 }
 
-/// Decodes a message of any protocol, and leaves out the properties that no packet could carry. `subject` replaces the stored
-/// one. `None` if the subject is no topic name.
-pub(crate) fn decode(bytes: &Bytes, subject: Option<&Subject>, stored_at: Millis) -> Option<DecodedMessage> {
+/// Decodes a message of any protocol, and leaves out the properties that no packet could carry. `routing_key` replaces the stored
+/// one. `None` if the routing key is no topic name.
+pub(crate) fn decode(
+    bytes: &Bytes,
+    routing_key: Option<&RoutingKey>,
+    stored_at: Millis,
+) -> Option<DecodedMessage> {
     let view = MessageView::parse(bytes).ok()?;
-    let topic = TopicPath::of_subject(subject.map_or(view.subject, |subject| subject.as_str()))?;
+    let topic =
+        TopicPath::of_routing_key(routing_key.map_or(view.routing_key, |routing_key| routing_key.as_str()))?;
 
     // A gRPC client can put anything into the field.
     let field = Some(view.mqtt).filter(|field| (1..=FIELD_BYTES_MAX).contains(&field.len()));
@@ -176,7 +181,7 @@ fn to_amqp(message: &Message) -> Bytes {
     let mut table = TableBuilder::default();
 
     if let Some(topic) = properties.response_topic.as_deref().and_then(|text| TopicPath::parse(text).ok()) {
-        table.push(RESPONSE_HEADER, Value::String(topic.subject().as_str().as_bytes()));
+        table.push(RESPONSE_HEADER, Value::String(topic.routing_key().as_str().as_bytes()));
     }
 
     let correlation_data = properties.correlation_data.as_deref();
@@ -249,7 +254,7 @@ fn from_amqp(bytes: &[u8], view: &MessageView<'_>) -> MqttField {
 impl MqttField {
     fn add_header(&mut self, name: &[u8], value: &[u8]) {
         if name == RESPONSE_HEADER.as_bytes() {
-            let topic = str::from_utf8(value).ok().and_then(TopicPath::of_subject);
+            let topic = str::from_utf8(value).ok().and_then(TopicPath::of_routing_key);
             self.response_topic = topic.map(|topic| topic.as_str().to_owned());
         } else if name == CORRELATION_HEADER.as_bytes() {
             self.correlation_data = Some(Bytes::copy_from_slice(value));

@@ -33,7 +33,7 @@ fn message_keeps_its_properties_and_its_publisher() {
         message(Properties { payload_format: Some(0), expiry_secs: Some(60), ..properties() });
     published.properties.user_properties.push(("b".to_owned(), "2".to_owned()));
     let stored = store(&published);
-    assert_eq!(&stored.bytes[stored.subject], published.topic.subject().as_str().as_bytes());
+    assert_eq!(&stored.bytes[stored.routing_key], published.topic.routing_key().as_str().as_bytes());
 
     let decoded = read(stored.bytes).unwrap();
 

@@ -3,7 +3,7 @@
 use super::*;
 use prost::Message as _;
 use quorate_machine::{MessageOptions, Publish, PublishRun, Publishes};
-use quorate_types::{Millis, Subject, TopicName};
+use quorate_types::{Millis, RoutingKey, TopicName};
 use quorate_wire::v1;
 
 struct Fixed;
@@ -49,7 +49,7 @@ fn begin(traces: &Traces, kind: Kind, lists: &[&[Bytes]]) -> Spans {
     let publishes = lists.iter().zip(&fragments).map(|(messages, fragment)| Publish {
         topic: TopicName::parse("orders").unwrap(),
         runs: vec![PublishRun {
-            subject: Subject::default(),
+            routing_key: RoutingKey::default(),
             count: messages.len().try_into().unwrap(),
             options: MessageOptions::default(),
         }],

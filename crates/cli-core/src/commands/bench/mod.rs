@@ -138,7 +138,7 @@ fn requested_load(args: &BenchArgs) -> Load {
     Load {
         // A new topic keeps existing messages out of the measurement, and is deleted afterwards.
         topic: format!("bench-{}", std::process::id()),
-        subject: "bench".to_owned(),
+        routing_key: "bench".to_owned(),
         producers: args.producers,
         window: args.window,
         message_bytes: args.message_bytes,

@@ -14,8 +14,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// The subject and the topic name of the devices' messages.
-pub(in crate::prove) const DEVICE_SUBJECT: &str = "status";
+/// The routing key and the topic name of the devices' messages.
+pub(in crate::prove) const DEVICE_ROUTING_KEY: &str = "status";
 
 /// The longest time after which a device drops its connection, in milliseconds.
 const LIFETIME_MS_MAX: u64 = 1_500;
@@ -61,12 +61,20 @@ pub(in crate::prove) async fn run_device(trial: Arc<Trial>, device: usize, stop:
             trial.history.devices.lock().begun.push(attempt);
 
             let payload = Status::Offline(attempt).encode().into();
-            let will =
-                Will { topic: DEVICE_SUBJECT.to_owned(), payload, qos: Qos::AtLeastOnce, ..Will::default() };
+            let will = Will {
+                topic: DEVICE_ROUTING_KEY.to_owned(),
+                payload,
+                qos: Qos::AtLeastOnce,
+                ..Will::default()
+            };
 
             let Ok(mut client) = connect(&mut connector, &client_id, Some(will)).await else { continue };
             trial.history.devices.lock().accepted.insert(attempt);
-            client.publish(Publish::new(DEVICE_SUBJECT, Status::Online(attempt).encode(), Qos::AtLeastOnce));
+            client.publish(Publish::new(
+                DEVICE_ROUTING_KEY,
+                Status::Online(attempt).encode(),
+                Qos::AtLeastOnce,
+            ));
 
             let lifetime = Duration::from_millis(rng.between(0, LIFETIME_MS_MAX));
             timeout(lifetime, async { while client.next_event().await.is_ok() {} }).await.ok();
@@ -94,7 +102,7 @@ impl Devices {
         let mut statuses = Vec::new();
 
         while let Some(stored) = reader.next().await.transpose()? {
-            if stored.message.subject == DEVICE_SUBJECT {
+            if stored.message.routing_key == DEVICE_ROUTING_KEY {
                 match by_payload.get(&stored.message.payload[..]) {
                     Some(status) => statuses.push(*status),
                     None => violations.corrupt += 1,

@@ -7,7 +7,7 @@ mod devices;
 mod publisher;
 mod subscriber;
 
-pub(super) use devices::{DEVICE_SUBJECT, Devices, run_device};
+pub(super) use devices::{DEVICE_ROUTING_KEY, Devices, run_device};
 pub(super) use publisher::publish;
 pub(super) use subscriber::{consume, subscribe};
 

@@ -1,5 +1,5 @@
 //! `quorate queue bind` and `unbind`, and the JSON output of bindings. A binding routes those messages of a topic
-//! to a queue that match a subject filter and, optionally, headers.
+//! to a queue that match a routing key filter and, optionally, headers.
 
 use super::stream::or_stream;
 use crate::commands::choices::{Choices, one_of, word_for};

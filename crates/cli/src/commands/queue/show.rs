@@ -138,7 +138,7 @@ fn state_text(queue: &v1::Queue) -> String {
     let mut text = current_state(queue);
 
     if let Some(config) = queue.config.as_ref().filter(|_| health.purpose() == v1::QueuePurpose::Delay) {
-        text += &match &config.dead_letter_subject {
+        text += &match &config.dead_letter_routing_key {
             Some(name) if config.dead_letter_topic == quorate_types::DEFAULT_EXCHANGE => {
                 format!(", then sends them to queue {name}")
             }
@@ -277,7 +277,7 @@ pub(super) fn document(queue: &v1::Queue) -> Value {
         "drop_rejected": config.drop_rejected,
         "message_id_window_ms": config.message_id_window_ms,
         "message_ids_max": config.message_ids_max,
-        "dead_letter_routing_key": config.dead_letter_subject,
+        "dead_letter_routing_key": config.dead_letter_routing_key,
         "ttl_ms": config.ttl_ms,
         "backlog": backlog_document(config.backlog.as_ref()),
         "backlog_bytes": queue.backlog_bytes,

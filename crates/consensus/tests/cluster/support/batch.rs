@@ -9,7 +9,7 @@ use quorate_machine::{
     Annotations, Answer, Batch, DeleteConditions, Envelope, KeyHash, MessageOptions, Op, Origin, Publish,
     PublishRun, QueueConfig, Reply, SessionOp, SessionOwner, ShardOp, Start, TopicConfig, entry,
 };
-use quorate_types::{Filter, LogId, Millis, QueueName, SessionId, Subject, TopicName};
+use quorate_types::{Filter, LogId, Millis, QueueName, RoutingKey, SessionId, TopicName};
 use std::time::Duration;
 
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -137,7 +137,7 @@ impl Publisher {
         let publish = Publish {
             topic: topic(),
             runs: vec![PublishRun {
-                subject: Subject::parse("a.b").unwrap(),
+                routing_key: RoutingKey::parse("a.b").unwrap(),
                 count: 1,
                 options: MessageOptions::default(),
             }],

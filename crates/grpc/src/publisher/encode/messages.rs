@@ -32,7 +32,7 @@ impl Encoder<'_> {
     }
 
     /// Validates the messages for one topic. `index` is the topic's position in the request. `runs` must be empty, and
-    /// is filled with the routing data: one run for each sequence of messages with the same subject and options.
+    /// is filled with the routing data: one run for each sequence of messages with the same routing key and options.
     pub(super) fn check_publish<'a, 'request: 'a>(
         &self,
         index: usize,
@@ -91,10 +91,10 @@ fn add_to_runs<'a>(message: &'a Bytes, runs: &mut Vec<RunView<'a>>) -> Result<()
 
     let options = publish_options(&view);
     match runs.last_mut() {
-        Some(run) if run.subject == view.subject && run.options == options => run.count += 1,
+        Some(run) if run.routing_key == view.routing_key && run.options == options => run.count += 1,
         _ => {
-            wire::check_subject(view.subject)?;
-            runs.push(RunView { subject: view.subject, count: 1, options });
+            wire::check_routing_key(view.routing_key)?;
+            runs.push(RunView { routing_key: view.routing_key, count: 1, options });
         }
     }
     Ok(())

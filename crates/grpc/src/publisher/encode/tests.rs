@@ -12,9 +12,12 @@ fn encode_request(request: &v1::PublishRequest) -> Result<EncodedPublish, Refusa
     encode(request, &limits, ShardPlace::ONLY, &BTreeMap::new())
 }
 
-fn encoded(subject: &str, payload: usize) -> Bytes {
-    let message =
-        v1::Message { subject: subject.into(), payload: vec![7; payload].into(), ..Default::default() };
+fn encoded(routing_key: &str, payload: usize) -> Bytes {
+    let message = v1::Message {
+        routing_key: routing_key.into(),
+        payload: vec![7; payload].into(),
+        ..Default::default()
+    };
     message.encode_to_vec().into()
 }
 
@@ -31,12 +34,12 @@ fn refused(messages: Vec<Bytes>) -> Refusal {
 }
 
 #[test]
-fn messages_stay_encoded_and_consecutive_equal_subjects_share_a_run() {
+fn messages_stay_encoded_and_consecutive_equal_routing_keys_share_a_run() {
     let messages = vec![encoded("a", 3), encoded("a", 300), encoded("b", 1), encoded("a", 1)];
     let EncodedPublish { op, payloads: fragment, .. } = encode_request(&request(messages.clone())).unwrap();
     let op = Op::from(op);
     let publish = op.publishes().next().unwrap();
-    let runs: Vec<(&str, u32)> = publish.runs.map(|run| (run.subject, run.count)).collect();
+    let runs: Vec<(&str, u32)> = publish.runs.map(|run| (run.routing_key, run.count)).collect();
     assert_eq!(runs, [("a", 2), ("b", 1), ("a", 1)]);
     assert_eq!(publish.fragment_bytes as usize, fragment.len());
     assert_eq!(publish.message_bytes_max as usize, messages[1].len());

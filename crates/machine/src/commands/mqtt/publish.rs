@@ -159,5 +159,5 @@ fn retained_name(publish: &PublishView<'_>) -> Option<TopicPath> {
     let run =
         publish.runs.into_iter().next().filter(|_| options_of(publish).retained != RetainedChange::None)?;
 
-    TopicPath::of_subject(run.subject)
+    TopicPath::of_routing_key(run.routing_key)
 }

@@ -57,7 +57,7 @@ impl Shard {
 
         // The key only keeps the message. A hash of its name could be made to equal that of another name.
         let options = MessageOptions { key: KeyHash::of(&offset.to_le_bytes()), ..MessageOptions::default() };
-        let runs = [RunView { subject: "", count: 1, options }];
+        let runs = [RunView { routing_key: "", count: 1, options }];
         let routing = RoutingPlan::without_bindings(id, 1);
         self.append_and_forward(Runs::Listed(&runs), reference, &routing, Admission::Checked, ctx);
 

@@ -11,7 +11,7 @@ use crate::message::options::MessageOptions;
 use crate::rows::RowKey;
 use crate::shard::{Queue, ReadyRun};
 use quorate_types::mqtt::{Qos, TopicPath};
-use quorate_types::{Millis, subjects};
+use quorate_types::{Millis, routing_keys};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -57,8 +57,10 @@ impl Session {
     }
 
     /// Whether a filter with QoS 1 or 2 asks for a new message.
-    fn keeps(&self, subject_list: &str) -> bool {
-        let Some(name) = subjects(subject_list).next().and_then(TopicPath::of_subject) else { return false };
+    fn keeps(&self, routing_key_list: &str) -> bool {
+        let Some(name) = routing_keys(routing_key_list).next().and_then(TopicPath::of_routing_key) else {
+            return false;
+        };
 
         self.filters.current_matching(&name).any(|stored| stored.options.qos > Qos::AtMostOnce)
     }
@@ -70,7 +72,7 @@ impl MqttState {
     pub(crate) fn keeps_while_absent(
         &self,
         queue: &Queue,
-        subject_list: &str,
+        routing_key_list: &str,
         options: MessageOptions,
     ) -> bool {
         if options.mqtt.is_some_and(|mqtt| mqtt.qos == Qos::AtMostOnce) {
@@ -78,7 +80,7 @@ impl MqttState {
         }
 
         match &queue.mqtt {
-            Some(session) => session.keeps(subject_list),
+            Some(session) => session.keeps(routing_key_list),
             None => self.shares.has_acknowledging_member(&queue.name),
         }
     }

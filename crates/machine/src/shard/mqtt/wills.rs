@@ -159,9 +159,9 @@ fn proposal(number: u64, will: &MqttWill) -> Option<DueWill> {
     batch.push(&NewMessage {
         topic: &TopicName::parse(mqtt::TOPIC).ok()?,
         stored: &will.message,
-        // The list of subjects consists only of the name, whose place in the message is unknown.
-        subject: 0..0,
-        further_subjects: will.topic.subject().as_str(),
+        // The list of routing keys consists only of the name, whose place in the message is unknown.
+        routing_key: 0..0,
+        further_routing_keys: will.topic.routing_key().as_str(),
         options: will.options,
         may_share_outcome: false,
     });

@@ -37,16 +37,16 @@ impl Shard {
         &self,
         topic: TopicId,
         offset: u64,
-        subject: &str,
+        routing_key: &str,
         headers: &Headers<'_>,
         outcomes: &[FinishedRun],
     ) -> Vec<TraceRoute> {
         let Some(topic_state) = self.topics.get(&topic) else { return Vec::new() };
         let block = topic_state.block_at(offset).map(|(_, block)| block);
         let block = block.as_deref();
-        let replaced_subject =
-            block.and_then(Block::death).and_then(|death| death.next_address.subject.as_ref());
-        let subject = replaced_subject.map_or(subject, |subject| subject.as_str());
+        let replaced_routing_key =
+            block.and_then(Block::death).and_then(|death| death.next_address.routing_key.as_ref());
+        let routing_key = replaced_routing_key.map_or(routing_key, |routing_key| routing_key.as_str());
         let has_unsettled = block.is_some_and(|block| block.unsettled > 0);
         let mut visits_left = RUNS_MAX;
         let names = self.queue_names.iter().filter_map(|(n, id)| Some((n, self.queues.get(id)?)));
@@ -64,7 +64,7 @@ impl Shard {
                 return None;
             }
 
-            let selects = |s: &Selector| block.is_some() && s.matches(subject, headers);
+            let selects = |s: &Selector| block.is_some() && s.matches(routing_key, headers);
             let selections = topic_state.selections(queue.id);
             let selectors =
                 selections.filter(|(selector, offsets)| offsets.contains(&offset) && selects(selector));

@@ -1,7 +1,7 @@
 //! Dead-lettering: turns failed, expired or evicted messages into dead letters of their queue.
 //!
 //! If the queue has a dead-letter topic, they are pending. The state machine does not know their
-//! subjects, so the leader reads them and proposes [`crate::ShardOp::MoveDeadLetters`]. A message is in
+//! routing keys, so the leader reads them and proposes [`crate::ShardOp::MoveDeadLetters`]. A message is in
 //! exactly one place at all times.
 
 use crate::QueueType;
@@ -104,7 +104,7 @@ impl Shard {
         death.attempts = dead.run.attempts;
         death.at = dead.dead_lettered_at;
         death.failure = dead.failure.clone();
-        death.next_address.subject = queue.config.dead_letter_subject.clone();
+        death.next_address.routing_key = queue.config.dead_letter_routing_key.clone();
         Some(death)
     }
 

@@ -89,12 +89,12 @@ impl Queue {
 impl Shard {
     /// Whether a message with this address would reach a queue or a stream. Bindings that select by headers are assumed to
     /// match.
-    pub fn may_route_to(&self, topic: &str, subject: &str, name: &str) -> bool {
+    pub fn may_route_to(&self, topic: &str, routing_key: &str, name: &str) -> bool {
         let Some(topic) = self.find_topic(topic) else { return false };
         let queue = self.find_queue(name).map(|queue| queue.id);
         let stream = self.topic_names.streams().get(name).copied();
 
-        let destinations = self.destinations(topic, subject).unwrap_or_else(|| Destinations {
+        let destinations = self.destinations(topic, routing_key).unwrap_or_else(|| Destinations {
             queues: Vec::from_iter(queue.filter(|id| topic.bindings.contains_key(id))),
             streams: Vec::from_iter(stream.filter(|id| topic.topic_bindings.contains_key(id))),
             is_retained: false,
@@ -149,11 +149,16 @@ impl Shard {
             return Some(Destinations::default());
         };
 
-        // Without a binding, a queue receives only the messages that have its name as their subject.
+        // Without a binding, a queue receives only the messages that have its name as their routing key.
         let own_name = (queue.binding_count == 0).then(|| queue.name.as_str());
-        let subject = queue.config.dead_letter_subject.as_ref().map(|subject| subject.as_str()).or(own_name);
+        let routing_key = queue
+            .config
+            .dead_letter_routing_key
+            .as_ref()
+            .map(|routing_key| routing_key.as_str())
+            .or(own_name);
 
-        subject.and_then(|subject| self.destinations(topic, subject)).or_else(|| {
+        routing_key.and_then(|routing_key| self.destinations(topic, routing_key)).or_else(|| {
             let has_only_bindings = !topic.routes_by_name() && !self.forwards(topic);
             let queues = topic.bindings.keys().copied().take(EXAMINED_MAX + 1).collect();
             has_only_bindings.then(|| Destinations {
@@ -165,8 +170,8 @@ impl Shard {
     }
 
     /// `None` if the destinations depend on the headers of the message.
-    fn destinations(&self, topic: &Topic, subject: &str) -> Option<Destinations> {
-        let runs = [RunView { subject, count: 1, options: MessageOptions::default() }];
+    fn destinations(&self, topic: &Topic, routing_key: &str) -> Option<Destinations> {
+        let runs = [RunView { routing_key, count: 1, options: MessageOptions::default() }];
         let messages = Messages::new(Runs::Listed(&runs), Content::UNKNOWN);
         let mut steps_left = ROUTING_STEPS_MAX;
         let routing = self.route_within(topic.id, messages, &mut steps_left)?;

@@ -105,9 +105,10 @@ impl<'a> Arrivals<'a> {
         }
 
         let runs = self.numbered.get_or_insert_with(|| NumberedRuns::new(self.runs));
-        for (first, RunView { subject, count, options }) in runs.in_range(messages) {
+        for (first, RunView { routing_key, count, options }) in runs.in_range(messages) {
             let step = if queue.inspects_each_message() { 1 } else { count };
-            let is_wanted = !queue.lacks_mqtt_client() || mqtt.keeps_while_absent(queue, subject, options);
+            let is_wanted =
+                !queue.lacks_mqtt_client() || mqtt.keeps_while_absent(queue, routing_key, options);
 
             for start in (first..first + u64::from(count)).step_by(step as usize) {
                 let next = arrival(MessageRange { start, count: step.into() }, options);

@@ -6,7 +6,7 @@
 //! all blocks from the cursor on.
 //!
 //! If a filter matches every message, the state machine advances the cursor by itself, within the budget of each entry.
-//! Other filters need the subjects or headers. Priorities, key order, and messages with their own delay or TTL need the message
+//! Other filters need the routing keys or headers. Priorities, key order, and messages with their own delay or TTL need the message
 //! options. Only the payloads have those, so the leader *scans* them and proposes the matches
 //! ([`crate::ShardOp::Backfill`]).
 //!

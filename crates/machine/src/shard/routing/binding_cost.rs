@@ -1,7 +1,7 @@
 //! The cost of bindings, in memory and for each message. One user chooses the bindings, and the publishes of others pay for them.
 
+use super::routing_key_index::path;
 use super::shapes::has_fixed_shape;
-use super::subject_index::path;
 use crate::codec;
 use crate::context::Context;
 use crate::op_error::Limit;
@@ -14,16 +14,16 @@ const BINDING_BYTES: u64 = 400;
 const WORD_BYTES: u64 = 130;
 const HEADER_BYTES: u64 = 400;
 
-/// A subject matches few of the patterns that have at most this many wildcards, and at most one `#` before their end.
+/// A routing key matches few of the patterns that have at most this many wildcards, and at most one `#` before their end.
 const SIMPLE_WILDCARDS_MAX: usize = 4;
 
 /// In a longer pattern, even two wildcards have too many possible places.
 const SIMPLE_WORDS_MAX: usize = 12;
 
-/// A search can visit each word from the first `#` on once for each word of the subject, in every topic that a message reaches.
+/// A search can visit each word from the first `#` on once for each word of the routing key, in every topic that a message reaches.
 const SIMPLE_FLOATING_WORDS_MAX: usize = 4;
 
-/// The most words in all other patterns of a shard. Even if all of them match, a subject of 80 words can be routed.
+/// The most words in all other patterns of a shard. Even if all of them match, a routing key of 80 words can be routed.
 const COMPLEX_WORDS_MAX: u64 = 50_000;
 
 /// The cost of one binding, or the sum for several.
@@ -33,7 +33,7 @@ pub(crate) struct BindingCost {
     /// The words of patterns before their first `#`. A search visits each at most once. Patterns that are counted
     /// by their [shapes](super::shapes) are left out, here and in the next field.
     pub(super) fixed_words: u64,
-    /// The other words of patterns. A search can visit each of them for each word of the subject.
+    /// The other words of patterns. A search can visit each of them for each word of the routing key.
     pub(super) floating_words: u64,
     /// See [`COMPLEX_WORDS_MAX`].
     complex_words: u64,

@@ -5,7 +5,7 @@
 
 use super::binding_cost::BindingCost;
 use super::hash::BucketCache;
-use super::subject_index::{SubjectIndex, Target};
+use super::routing_key_index::{RoutingKeyIndex, Target};
 use super::take_steps;
 use quorate_types::message::{Header, Headers};
 use quorate_types::{Filter, MatchRule, Selector};
@@ -23,7 +23,7 @@ pub(crate) struct BindingIndex {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Node {
     /// The bindings that need no further header.
-    subjects: SubjectIndex,
+    routing_keys: RoutingKeyIndex,
     /// In the order of their headers.
     children: Vec<(Header<'static>, Node)>,
 }
@@ -49,8 +49,8 @@ impl BindingIndex {
     }
 
     /// The bindings that need no header.
-    pub(super) fn without_headers(&self) -> &SubjectIndex {
-        &self.root.subjects
+    pub(super) fn without_headers(&self) -> &RoutingKeyIndex {
+        &self.root.routing_keys
     }
 
     pub(super) fn header_count(&self) -> u64 {
@@ -62,7 +62,7 @@ impl BindingIndex {
         &self,
         headers: &Headers<'_>,
         steps_left: &mut u64,
-    ) -> Option<Vec<&SubjectIndex>> {
+    ) -> Option<Vec<&RoutingKeyIndex>> {
         let mut found = Vec::new();
         self.root.search(headers, &mut found, steps_left)?;
         Some(found)
@@ -84,7 +84,9 @@ impl Node {
     }
 
     fn insert(&mut self, path: &[&Header<'static>], filter: &Filter, target: Target) {
-        let Some((&header, rest)) = path.split_first() else { return self.subjects.insert(filter, target) };
+        let Some((&header, rest)) = path.split_first() else {
+            return self.routing_keys.insert(filter, target);
+        };
 
         let index = self.find(header).unwrap_or_else(|index| {
             // Most nodes have one child.
@@ -98,7 +100,9 @@ impl Node {
     }
 
     fn remove(&mut self, path: &[&Header<'static>], filter: &Filter, target: Target) {
-        let Some((header, rest)) = path.split_first() else { return self.subjects.remove(filter, target) };
+        let Some((header, rest)) = path.split_first() else {
+            return self.routing_keys.remove(filter, target);
+        };
         let Ok(index) = self.find(header) else { return };
 
         let (_, child) = &mut self.children[index];
@@ -112,7 +116,7 @@ impl Node {
     fn search<'a>(
         &'a self,
         headers: &Headers<'_>,
-        found: &mut Vec<&'a SubjectIndex>,
+        found: &mut Vec<&'a RoutingKeyIndex>,
         steps_left: &mut u64,
     ) -> Option<()> {
         let present = headers.as_slice();
@@ -125,7 +129,7 @@ impl Node {
         };
 
         for (_, child) in matching {
-            found.push(&child.subjects);
+            found.push(&child.routing_keys);
             child.search(headers, found, steps_left)?;
         }
         Some(())

@@ -14,12 +14,12 @@ impl Shard {
     /// publish stays within [`quorate_types::Limits::steps_max`] by adding up these bounds.
     ///
     /// Takes time for each topic to which this one forwards, but not for bindings to queues. A message can take more steps
-    /// if it has very many headers. Add [`Self::publish_steps_per_word_bound`] for each word of its subjects.
+    /// if it has very many headers. Add [`Self::publish_steps_per_word_bound`] for each word of its routing keys.
     pub fn publish_steps_per_message_bound(&self, topic: &str) -> u64 {
         self.topic_names.get(topic).map_or(STEPS_PER_ROUTE, |id| self.routing_steps_bound(id, 1))
     }
 
-    /// The most steps that each word of a subject can add to a publish to this topic.
+    /// The most steps that each word of a routing key can add to a publish to this topic.
     pub fn publish_steps_per_word_bound(&self, topic: &str) -> u64 {
         self.topic_names
             .get(topic)
@@ -37,10 +37,10 @@ impl Shard {
     /// Whether the dead letters of a queue may reach more than one queue.
     pub fn may_multiply_dead_letters(&self, queue: QueueId) -> bool {
         let topics = self.dead_letter_topic(queue).into_iter().flat_map(|topic| self.reachable_topics(topic));
-        // A message can have several subjects, unless its queue replaces them.
-        let has_one_subject =
-            self.queue_config(queue).is_some_and(|config| config.dead_letter_subject.is_some());
-        let by_name = if has_one_subject { 1 } else { self.queue_names.len() };
+        // A message can have several routing keys, unless its queue replaces them.
+        let has_one_routing_key =
+            self.queue_config(queue).is_some_and(|config| config.dead_letter_routing_key.is_some());
+        let by_name = if has_one_routing_key { 1 } else { self.queue_names.len() };
 
         topics.map(|topic| if topic.routes_by_name() { by_name } else { topic.bindings.len() }).sum::<usize>()
             > 1
@@ -78,7 +78,7 @@ impl Shard {
 }
 
 impl Topic {
-    /// The most queues that this topic's bindings select for one subject.
+    /// The most queues that this topic's bindings select for one routing key.
     pub(crate) fn fan_out(&self) -> u64 {
         (self.index.without_headers().matches_max() + self.index.header_count())
             .min(self.bindings.len() as u64)
@@ -97,7 +97,7 @@ impl Topic {
         routing + buckets as u64 + content + self.index.cost.fixed_words + index.shapes().fixed_words
     }
 
-    /// The most steps in this topic for each word of a subject.
+    /// The most steps in this topic for each word of a routing key.
     pub(crate) fn steps_per_word_bound(&self) -> u64 {
         let cost = self.index.cost;
         let shapes = self.index.without_headers().shapes();

@@ -219,8 +219,8 @@ impl Shard {
         routing: Option<&RoutingPlan>,
     ) -> Result<(), OpError> {
         let retained = routing.map(|routing| self.retained_messages(routing, publish.runs, None));
-        let Some((index, subject)) = first_message_outside(publish, retained) else { return Ok(()) };
-        Err(OpError::WouldDiscard { topic: publish.topic.to_owned(), index, subject })
+        let Some((index, routing_key)) = first_message_outside(publish, retained) else { return Ok(()) };
+        Err(OpError::WouldDiscard { topic: publish.topic.to_owned(), index, routing_key })
     }
 
     /// Refuses a mandatory publish if one of its messages matches no queue or stream. `routing` is `None` if the topic
@@ -238,9 +238,9 @@ impl Shard {
                 .flat_map(|stream| &stream.received);
             union(routing.routed().into_iter().chain(in_streams.copied()).collect())
         });
-        let Some((index, subject)) = first_message_outside(publish, routed) else { return Ok(()) };
+        let Some((index, routing_key)) = first_message_outside(publish, routed) else { return Ok(()) };
         simulation::reached("mandatory publish refused");
-        Err(OpError::Unroutable { topic: publish.topic.to_owned(), index, subject })
+        Err(OpError::Unroutable { topic: publish.topic.to_owned(), index, routing_key })
     }
 }
 
@@ -252,7 +252,7 @@ fn not_discarded(range: MessageRange, discarded: &[Discarded]) -> Vec<MessageRan
     difference(&[range], &discarded.collect::<Vec<MessageRange>>())
 }
 
-/// The number and subject of the first message of a publish that is in none of the ranges.
+/// The number and routing key of the first message of a publish that is in none of the ranges.
 fn first_message_outside(
     publish: &PublishView<'_>,
     ranges: Option<Vec<MessageRange>>,
@@ -260,7 +260,7 @@ fn first_message_outside(
     let number =
         difference(&[MessageRange::all(publish.count())], &ranges.unwrap_or_default()).first()?.start;
     let run = NumberedRuns::new(publish.runs).in_range(MessageRange { start: number, count: 1 }).next();
-    Some((number, run.map_or("", |(_, run)| run.subject).to_owned()))
+    Some((number, run.map_or("", |(_, run)| run.routing_key).to_owned()))
 }
 
 fn contains(ranges: &[Discarded], message: u64) -> bool {

@@ -1,15 +1,15 @@
-//! Routing by hash: selects one of a topic's bindings for each subject, or for each value of another [`HashInput`].
+//! Routing by hash: selects one of a topic's bindings for each routing key, or for each value of another [`HashInput`].
 //!
 //! Each binding owns as many consecutive *buckets* as its weight, in the order in which the bindings were created. Jump
-//! consistent hashing (Lamping and Veach, <https://arxiv.org/abs/1406.2294>) maps a subject to a bucket.
+//! consistent hashing (Lamping and Veach, <https://arxiv.org/abs/1406.2294>) maps a routing key to a bucket.
 
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
 use super::messages::{Message, Messages};
 use super::range_set::MessageRange;
+use super::routing_key_index::Target;
 use super::select::Selection;
-use super::subject_index::Target;
 use super::take_steps;
 use crate::config::{HashInput, Routing};
 use crate::shard::Topic;
@@ -61,9 +61,9 @@ pub(super) fn select(
                 selected.extend(buckets.select(hash).map(|target| (target, message.range)));
             }
         } else {
-            for (subject, part) in messages.by_subject(range) {
+            for (routing_key, part) in messages.by_routing_key(range) {
                 take_steps(steps_left, 1)?;
-                selected.extend(buckets.select(xxh3_64(subject.as_bytes())).map(|target| (target, part)));
+                selected.extend(buckets.select(xxh3_64(routing_key.as_bytes())).map(|target| (target, part)));
             }
         }
     }
@@ -76,7 +76,7 @@ fn hash_of(message: &Message<'_>, input: &HashInput, steps_left: &mut u64) -> Op
     let properties = || amqp_properties(message.encoded).unwrap_or_default();
 
     let hash = match input {
-        HashInput::Subject => Some(xxh3_64(message.subject_list.as_bytes())),
+        HashInput::RoutingKey => Some(xxh3_64(message.routing_key_list.as_bytes())),
         HashInput::Header(name) => message.headers.get(name).map(xxh3_64),
         HashInput::MessageId => message_id(message.encoded).map(xxh3_64),
         HashInput::CorrelationId => properties().correlation_id.map(xxh3_64),
@@ -159,6 +159,6 @@ mod tests {
             }
         }
 
-        assert!((1_800..2_200).contains(&moved), "{moved} of 10,000 subjects moved");
+        assert!((1_800..2_200).contains(&moved), "{moved} of 10,000 routing keys moved");
     }
 }

@@ -40,7 +40,7 @@ pub(crate) struct Messages<'a> {
     pub(super) runs: Runs<'a>,
     content: Content<'a>,
     /// Empty until a topic needs them.
-    subjects: Vec<(&'a str, MessageRange)>,
+    routing_keys: Vec<(&'a str, MessageRange)>,
     decoded: Vec<Message<'a>>,
     numbered: Option<NumberedRuns<'a>>,
     /// Set if topics skip duplicates, with the log time.
@@ -57,7 +57,7 @@ pub(crate) struct Messages<'a> {
 pub(super) struct Message<'a> {
     /// A range with only this message.
     pub(super) range: MessageRange,
-    pub(super) subject_list: &'a str,
+    pub(super) routing_key_list: &'a str,
     pub(super) encoded: &'a [u8],
     pub(super) headers: Headers<'a>,
 }
@@ -67,7 +67,7 @@ impl<'a> Messages<'a> {
         Self {
             runs,
             content,
-            subjects: Vec::new(),
+            routing_keys: Vec::new(),
             decoded: Vec::new(),
             numbered: None,
             deduplication: None,
@@ -160,19 +160,19 @@ impl<'a> Messages<'a> {
         !self.decoded.is_empty()
     }
 
-    /// Splits a range where the subject changes.
-    pub(super) fn by_subject(
+    /// Splits a range where the routing key changes.
+    pub(super) fn by_routing_key(
         &mut self,
         range: MessageRange,
     ) -> impl Iterator<Item = (&'a str, MessageRange)> {
-        if self.subjects.is_empty() {
-            self.group_by_subject();
+        if self.routing_keys.is_empty() {
+            self.group_by_routing_key();
         }
 
-        let first = self.subjects.partition_point(|(_, group)| group.end() <= range.start);
-        self.subjects[first..].iter().map_while(move |(subject, group)| {
+        let first = self.routing_keys.partition_point(|(_, group)| group.end() <= range.start);
+        self.routing_keys[first..].iter().map_while(move |(routing_key, group)| {
             Some((
-                *subject,
+                *routing_key,
                 MessageRange::between(group.start.max(range.start), group.end().min(range.end()))?,
             ))
         })
@@ -188,14 +188,14 @@ impl<'a> Messages<'a> {
         self.decoded.get(usize::try_from(range.start).ok()?..usize::try_from(range.end()).ok()?)
     }
 
-    fn group_by_subject(&mut self) {
+    fn group_by_routing_key(&mut self) {
         let mut start = 0;
 
-        for RunView { subject, count, .. } in self.runs {
+        for RunView { routing_key, count, .. } in self.runs {
             let count = u64::from(count);
-            match self.subjects.last_mut() {
-                Some((last, group)) if *last == subject => group.count += count,
-                _ => self.subjects.push((subject, MessageRange { start, count })),
+            match self.routing_keys.last_mut() {
+                Some((last, group)) if *last == routing_key => group.count += count,
+                _ => self.routing_keys.push((routing_key, MessageRange { start, count })),
             }
             start += count;
         }
@@ -207,16 +207,16 @@ impl<'a> Messages<'a> {
             Content::Shared { message, .. } => (&[][..], message),
         };
         let mut bodies = block::all_bodies(fragments);
-        let subjects = self.runs.flat_map(|run| std::iter::repeat_n(run.subject, run.count as usize));
+        let routing_keys = self.runs.flat_map(|run| std::iter::repeat_n(run.routing_key, run.count as usize));
 
-        for (start, subject_list) in (0..).zip(subjects) {
+        for (start, routing_key_list) in (0..).zip(routing_keys) {
             let encoded = bodies.next().unwrap_or(shared);
             let headers = Headers::of(encoded);
 
             take_steps(steps_left, (1 + headers.cost()) * STEPS_PER_HEADER)?;
             self.decoded.push(Message {
                 range: MessageRange { start, count: 1 },
-                subject_list,
+                routing_key_list,
                 encoded,
                 headers,
             });

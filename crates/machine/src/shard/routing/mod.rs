@@ -4,7 +4,7 @@
 //! A message follows only the bindings that it matches. A topic receives it once, even if several paths or a cycle lead there.
 //! A queue also receives it once: see [`copies`].
 //!
-//! The messages of a publish are numbered from 0. They are routed in runs that have the same subject and
+//! The messages of a publish are numbered from 0. They are routed in runs that have the same routing key and
 //! options, unless a topic needs their headers.
 //!
 //! The cost of routing is counted in steps, which are limited so that one publish cannot stall the state
@@ -23,9 +23,9 @@ mod hash;
 pub(super) mod messages;
 pub(super) mod range_set;
 mod receivers;
+pub(super) mod routing_key_index;
 mod select;
 mod shapes;
-pub(super) mod subject_index;
 
 use super::Queue;
 use super::{Shard, Topic};
@@ -38,10 +38,10 @@ use messages::Messages;
 use quorate_types::{QueueId, TopicId, simulation};
 use range_set::{MessageRange, difference, run_starts, union, union_by_target};
 use receivers::Receivers;
+use routing_key_index::Target;
 use select::Selection;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use subject_index::Target;
 
 /// Cost in steps of adding messages to a queue or storing them in a topic. Matching a filter is one step.
 /// Measured: about 500 ns against 50 ns.
@@ -314,7 +314,7 @@ impl Shard {
 }
 
 impl Topic {
-    /// Whether the subject of a message names the queue that receives it.
+    /// Whether the routing key of a message names the queue that receives it.
     pub(crate) fn routes_by_name(&self) -> bool {
         self.config.routing == Routing::Name
     }
@@ -332,7 +332,7 @@ impl Topic {
     /// Whether the bindings need the headers or properties of a message.
     fn reads_content(&self) -> bool {
         if self.routes_by_hash() {
-            self.config.hash_input != HashInput::Subject
+            self.config.hash_input != HashInput::RoutingKey
         } else {
             self.index.header_count() > 0
         }

@@ -115,7 +115,7 @@ pub(super) fn run_starts(runs: Runs<'_>) -> Vec<u64> {
     starts.collect()
 }
 
-/// The runs of a publish (consecutive messages with the same subject and options), indexed by message number.
+/// The runs of a publish (consecutive messages with the same routing key and options), indexed by message number.
 pub(crate) struct NumberedRuns<'a> {
     runs: Vec<RunView<'a>>,
     /// Number of the first message of each run.
@@ -157,11 +157,11 @@ mod tests {
 
     #[test]
     fn runs_are_clipped_to_the_range() {
-        let run = |subject, count| RunView { subject, count, options: MessageOptions::default() };
+        let run = |routing_key, count| RunView { routing_key, count, options: MessageOptions::default() };
         let runs = [run("a", 2), run("b", 1), run("c", 3)];
         let runs = NumberedRuns::new(Runs::Listed(&runs));
         let part =
-            |part| runs.in_range(part).map(|(at, run)| (at, run.subject, run.count)).collect::<Vec<_>>();
+            |part| runs.in_range(part).map(|(at, run)| (at, run.routing_key, run.count)).collect::<Vec<_>>();
         assert_eq!(part(range(0, 6)), [(0, "a", 2), (2, "b", 1), (3, "c", 3)]);
         assert_eq!(part(range(1, 3)), [(1, "a", 1), (2, "b", 1), (3, "c", 1)]);
         assert_eq!(part(range(4, 1)), [(4, "c", 1)]);

@@ -4,11 +4,11 @@ use super::hash;
 use super::messages::Messages;
 use super::range_set::difference;
 use super::range_set::{MessageRange, union_by_target};
-use super::subject_index::{SearchBuffers, Target};
+use super::routing_key_index::{SearchBuffers, Target};
 use super::take_steps;
 use crate::QueueType;
 use crate::shard::{Shard, Topic};
-use quorate_types::{simulation, subjects};
+use quorate_types::{routing_keys, simulation};
 
 /// Destinations, each with messages that go there.
 pub(super) type Selection = Vec<(Target, MessageRange)>;
@@ -53,8 +53,8 @@ impl Shard {
         let sorted_count = selected.len();
 
         for &range in received {
-            if index.depends_on_subject() || topic.routes_by_name() {
-                self.select_by_subject(topic, messages, range, &mut selected, steps_left)?;
+            if index.depends_on_routing_key() || topic.routes_by_name() {
+                self.select_by_routing_key(topic, messages, range, &mut selected, steps_left)?;
             }
             if topic.reads_content() {
                 select_by_headers(topic, messages, range, &mut selected, steps_left)?;
@@ -64,7 +64,7 @@ impl Shard {
         Some(if selected.len() == sorted_count { selected } else { union_by_target(selected) })
     }
 
-    /// The queue or stream that a subject names.
+    /// The queue or stream that a routing key names.
     fn target_named(&self, name: &str) -> Option<Target> {
         let Some(queue) = self.find_queue(name) else {
             return self.topic_names.streams().get(name).copied().map(Target::Topic);
@@ -75,7 +75,7 @@ impl Shard {
         (!has_own_topic).then_some(Target::Queue(queue.id))
     }
 
-    fn select_by_subject(
+    fn select_by_routing_key(
         &self,
         topic: &Topic,
         messages: &mut Messages<'_>,
@@ -86,14 +86,18 @@ impl Shard {
         let mut matches = Vec::new();
         let mut buffers = SearchBuffers::default();
 
-        for (subject_list, part) in messages.by_subject(range) {
-            for subject in subjects(subject_list) {
-                let steps =
-                    topic.index.without_headers().search(subject, *steps_left, &mut buffers, &mut matches);
+        for (routing_key_list, part) in messages.by_routing_key(range) {
+            for routing_key in routing_keys(routing_key_list) {
+                let steps = topic.index.without_headers().search(
+                    routing_key,
+                    *steps_left,
+                    &mut buffers,
+                    &mut matches,
+                );
                 take_steps(steps_left, steps)?;
 
                 if topic.routes_by_name() {
-                    matches.extend(self.target_named(subject));
+                    matches.extend(self.target_named(routing_key));
                 }
             }
             selected.extend(matches.drain(..).map(|target| (target, part)));
@@ -118,8 +122,10 @@ fn select_by_headers(
             take_steps(steps_left, index.match_all_targets().len() as u64)?;
             matches.extend(index.match_all_targets());
 
-            for subject in subjects(message.subject_list).take_while(|_| index.depends_on_subject()) {
-                let steps = index.search(subject, *steps_left, &mut buffers, &mut matches);
+            for routing_key in
+                routing_keys(message.routing_key_list).take_while(|_| index.depends_on_routing_key())
+            {
+                let steps = index.search(routing_key, *steps_left, &mut buffers, &mut matches);
                 take_steps(steps_left, steps)?;
             }
         }

@@ -1,6 +1,6 @@
-//! Bounds the work of matching a subject against many patterns.
+//! Bounds the work of matching a routing key against many patterns.
 //!
-//! The *shape* of a pattern is its length and the places of its wildcards. Unless a `#` is followed by another word, a subject
+//! The *shape* of a pattern is its length and the places of its wildcards. Unless a `#` is followed by another word, a routing key
 //! matches at most one pattern of each shape. So `devices.1.#` to `devices.50000.#` cost as much as one of them.
 
 use std::collections::BTreeMap;
@@ -14,11 +14,11 @@ pub(super) struct TargetCounts(BTreeMap<usize, u64>);
 pub(super) struct Shapes {
     /// A shape has one byte for each word.
     by_shape: BTreeMap<Vec<u8>, TargetCounts>,
-    /// The most targets that one subject can match.
+    /// The most targets that one routing key can match.
     pub(super) matches_max: u64,
     /// The words of the shapes, without `#`. A search visits each at most once.
     pub(super) fixed_words: u64,
-    /// The shapes that end with `#`. A search can visit that word for each word of the subject.
+    /// The shapes that end with `#`. A search can visit that word for each word of the routing key.
     pub(super) floating_words: u64,
 }
 
@@ -42,7 +42,7 @@ impl TargetCounts {
     }
 }
 
-/// Whether a subject matches at most one pattern with the shape of this one.
+/// Whether a routing key matches at most one pattern with the shape of this one.
 pub(super) fn has_fixed_shape(words: &[&str]) -> bool {
     !words.iter().rev().skip(1).any(|word| *word == "#")
 }

@@ -1,10 +1,10 @@
 //! Adding and removing a topic's *bindings*, which send matching messages to a queue or to another topic.
 //!
 //! Only this module adds and removes bindings, so that the topic's index stays consistent with the
-//! bindings. A binding's [`Selector`] is its subject filter plus an optional condition on headers.
+//! bindings. A binding's [`Selector`] is its routing key filter plus an optional condition on headers.
 
 use crate::rows::topic::BindingRow;
-use crate::shard::routing::subject_index::Target;
+use crate::shard::routing::routing_key_index::Target;
 use crate::shard::{Binding, RemovedBinding, Topic};
 use quorate_types::{QueueId, Selector, TopicId};
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! The strategy that generates actions, with one table of weights for each subject.
+//! The strategy that generates actions, with one table of weights for each routing key.
 
 use super::messages::{plain_publication, publication_with_options, scanned_message, single_message};
 use super::{

@@ -17,10 +17,10 @@ pub(crate) struct Publication {
     pub(crate) mandatory: bool,
 }
 
-/// Consecutive messages with the same subject and options.
+/// Consecutive messages with the same routing key and options.
 #[derive(Clone, Debug)]
 pub(crate) struct Run {
-    pub(crate) subject: Name,
+    pub(crate) routing_key: Name,
     pub(crate) count: u32,
     pub(crate) options: Options,
 }
@@ -28,7 +28,7 @@ pub(crate) struct Run {
 /// A message that the leader finds in a scan.
 #[derive(Clone, Debug)]
 pub(crate) struct ScannedMessage {
-    pub(crate) subject: Name,
+    pub(crate) routing_key: Name,
     /// Whether the message has the header that some filters select.
     pub(crate) has_header: bool,
     pub(crate) options: Options,
@@ -90,29 +90,29 @@ prop_compose! {
     /// Generates one message with options.
     pub(super) fn single_message(names: &'static Names)(
         topic in select(names.topics),
-        subject in select(names.subjects),
+        routing_key in select(names.routing_keys),
         options in options(names),
     ) -> Publication {
-        Publication { topic, runs: vec![Run { subject, count: 1, options }], mandatory: false }
+        Publication { topic, runs: vec![Run { routing_key, count: 1, options }], mandatory: false }
     }
 }
 
 prop_compose! {
-    /// Prefers the first subject, which most filters select.
+    /// Prefers the first routing key, which most filters select.
     pub(super) fn scanned_message(names: &'static Names)(
-        subject in prop_oneof![Just(names.subjects[0]), select(names.subjects)],
+        routing_key in prop_oneof![Just(names.routing_keys[0]), select(names.routing_keys)],
         has_header in any::<bool>(),
         options in prop_oneof![Just(Options::default()), options(names)],
     ) -> ScannedMessage {
-        ScannedMessage { subject, has_header, options }
+        ScannedMessage { routing_key, has_header, options }
     }
 }
 
 fn run(names: &'static Names, options: impl Strategy<Value = Options>) -> impl Strategy<Value = Run> {
     let count = mostly(1u32..4, 4..6);
 
-    (select(names.subjects), count, options).prop_map(|(subject, count, options)| Run {
-        subject,
+    (select(names.routing_keys), count, options).prop_map(|(routing_key, count, options)| Run {
+        routing_key,
         count,
         options,
     })

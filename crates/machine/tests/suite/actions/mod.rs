@@ -19,14 +19,14 @@ use quorate_machine::{
     Settlement, TopicConfig, Verdict,
 };
 
-/// The name of a topic, queue, mark or producer, or the text of a subject or filter.
+/// The name of a topic, queue, mark or producer, or the text of a routing key or filter.
 pub(crate) type Name = &'static str;
 
 /// The names that a test uses. There are few of each kind, so that actions often refer to the same object.
 pub(crate) struct Names {
     pub(crate) topics: &'static [Name],
     pub(crate) queues: &'static [Name],
-    pub(crate) subjects: &'static [Name],
+    pub(crate) routing_keys: &'static [Name],
     pub(crate) filters: &'static [Name],
     pub(crate) marks: &'static [Name],
     pub(crate) producers: &'static [Name],

@@ -11,7 +11,7 @@ use quorate_machine::{
     AnnotationChange, Annotations, BacklogLimit, Backoff, DeadLetterLimits, Lifetime, QueueConfig, QueueKind,
     QueueSetting, RetryType, Routing, TopicConfig, WhenFull,
 };
-use quorate_types::Subject;
+use quorate_types::RoutingKey;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -109,9 +109,9 @@ prop_compose! {
         max_attempts in option::weighted(0.7, 0u32..4),
         isolate_last_attempt in prop::bool::weighted(0.7),
         (backoff, retry_type) in (backoff(), option::weighted(0.3, select(&RetryType::ALL))).boxed(),
-        (dead_letter_topic, dead_letter_subject, ttl) in (
+        (dead_letter_topic, dead_letter_routing_key, ttl) in (
             option::weighted(0.55, select(names.topics)),
-            option::weighted(0.3, select(names.subjects)),
+            option::weighted(0.3, select(names.routing_keys)),
             option::weighted(0.2, duration(1..20_000)),
         ),
         dead_letters in dead_letter_limits(),
@@ -134,7 +134,7 @@ prop_compose! {
             backoff,
             retry_type,
             dead_letter_topic: dead_letter_topic.map(topic),
-            dead_letter_subject: dead_letter_subject.map(|subject| Subject::parse(subject).unwrap()),
+            dead_letter_routing_key: dead_letter_routing_key.map(|routing_key| RoutingKey::parse(routing_key).unwrap()),
             ttl,
             dead_letters,
             dead_letter_expired,

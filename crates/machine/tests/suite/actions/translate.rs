@@ -356,7 +356,7 @@ fn attach(consumer: ConsumerId, queue: Name, new: &NewConsumer) -> ShardOp {
 fn publishes(driver: &Driver, publications: &[Publication]) -> impl Iterator<Item = (Publish, Bytes)> {
     publications.iter().map(|publication| {
         let runs: Vec<_> =
-            publication.runs.iter().map(|run| (run.subject, run.count, run.options.into())).collect();
+            publication.runs.iter().map(|run| (run.routing_key, run.count, run.options.into())).collect();
         let (publish, fragment) = common::publish_with_bodies(publication.topic, &runs, driver.bodies);
 
         (Publish { mandatory: publication.mandatory, ..publish }, fragment)
@@ -367,7 +367,7 @@ fn scan(driver: &Driver, count: u64, messages: &[ScannedMessage]) -> Option<Step
     let scan = driver.state().scans(None, 1).pop()?;
     let op = common::route_by_message(&scan, count, |offset| {
         let message = choose(messages, usize::try_from(offset).unwrap()).unwrap();
-        (message.subject, message.has_header.then_some(("k", "v")), message.options.into())
+        (message.routing_key, message.has_header.then_some(("k", "v")), message.options.into())
     });
 
     Some(unnumbered(op))
@@ -376,7 +376,7 @@ fn scan(driver: &Driver, count: u64, messages: &[ScannedMessage]) -> Option<Step
 fn move_dead_letters(driver: &Driver, count: u64, messages: &[ScannedMessage]) -> Option<Step> {
     let op = common::move_dead_letters(driver.state(), count, |_, offset| {
         let message = choose(messages, usize::try_from(offset).unwrap()).unwrap();
-        (message.subject.to_owned(), message.options.into())
+        (message.routing_key.to_owned(), message.options.into())
     });
 
     op.map(unnumbered)

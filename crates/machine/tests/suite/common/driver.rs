@@ -113,7 +113,7 @@ impl Driver {
         }
     }
 
-    /// Builds the session's next publish from (subject, count) runs.
+    /// Builds the session's next publish from (routing key, count) runs.
     pub fn publish_step(&mut self, session: SessionId, topic: &str, runs: &[(&str, u32)]) -> Step {
         let (publish, fragment) = self.new_publish(topic, runs);
         let step = self.step(session, publish);
@@ -133,7 +133,7 @@ impl Driver {
     }
 
     fn new_publish(&self, topic: &str, runs: &[(&str, u32)]) -> (Publish, Bytes) {
-        let plain = |(subject, count): &(_, _)| (*subject, *count, MessageOptions::default());
+        let plain = |(routing_key, count): &(_, _)| (*routing_key, *count, MessageOptions::default());
         publish_with_bodies(topic, &runs.iter().map(plain).collect::<Vec<_>>(), self.bodies)
     }
 
@@ -201,7 +201,7 @@ impl Driver {
         )
     }
 
-    /// Moves all pending dead letters as the leader does, as if they had the subject `x`.
+    /// Moves all pending dead letters as the leader does, as if they had the routing key `x`.
     pub fn move_dead_letters(&mut self) {
         while let Some(op) =
             super::move_dead_letters(self.state(), 10_000, |_, _| ("x".to_owned(), MessageOptions::default()))
@@ -260,7 +260,7 @@ impl Driver {
         self.run_step(&step)
     }
 
-    /// Publishes (subject, count) runs, and panics if the publish is refused.
+    /// Publishes (routing key, count) runs, and panics if the publish is refused.
     pub fn publish(&mut self, session: SessionId, topic: &str, runs: &[(&str, u32)]) -> Vec<Effect> {
         let (reply, effects) = self.try_publish(session, topic, runs);
         assert!(matches!(reply, Ok(Answer::Published { .. })), "not published: {reply:?}");

@@ -22,7 +22,7 @@ use quorate_machine::{ConsumerMode, DeleteConditions, block};
 use quorate_types::message::{Header, Headers};
 use quorate_types::{
     ConsumerId, Filter, GroupId, HeaderMatch, Incarnation, MarkName, MatchRule, Millis, NodeId, ProducerName,
-    QueueName, Reason, Selector, SessionId, Subject, TopicId, TopicName,
+    QueueName, Reason, RoutingKey, Selector, SessionId, TopicId, TopicName,
 };
 use std::time::Duration;
 
@@ -157,7 +157,7 @@ pub fn filter(text: &str) -> Filter {
     filter.unwrap()
 }
 
-/// Parses a subject filter with optional header conditions: `a.*{all:k=v&j=w}` or `#{any:k=v}`.
+/// Parses a routing key filter with optional header conditions: `a.*{all:k=v&j=w}` or `#{any:k=v}`.
 pub fn selector(text: &str) -> Selector {
     let (filter, headers) = text.split_once('{').unwrap_or((text, ""));
     let filter = self::filter(filter);
@@ -182,13 +182,13 @@ pub fn headers<'a>(header: Option<(&'a str, &'a str)>) -> Headers<'a> {
     header.iter().map(|(name, value)| Header::string(name, value.as_bytes())).collect()
 }
 
-/// The `Route` operation that the leader proposes after it has scanned up to `count` offsets. `subject` returns the
-/// subject at an offset. The messages have no headers.
-pub fn route_by_subject<'a>(scan: &Scan, count: u64, subject: impl Fn(u64) -> &'a str) -> Op {
-    route_by_message(scan, count, |offset| (subject(offset), None, MessageOptions::default()))
+/// The `Route` operation that the leader proposes after it has scanned up to `count` offsets. `routing_key` returns the
+/// routing key at an offset. The messages have no headers.
+pub fn route_by_routing_key<'a>(scan: &Scan, count: u64, routing_key: impl Fn(u64) -> &'a str) -> Op {
+    route_by_message(scan, count, |offset| (routing_key(offset), None, MessageOptions::default()))
 }
 
-/// Like [`route_by_subject`], but `message` returns the subject, an optional header and the options at an offset.
+/// Like [`route_by_routing_key`], but `message` returns the routing key, an optional header and the options at an offset.
 pub fn route_by_message<'a>(
     scan: &Scan,
     count: u64,
@@ -196,9 +196,9 @@ pub fn route_by_message<'a>(
 ) -> Op {
     let to = scan.to.min(scan.from.saturating_add(count.max(1)));
     let match_at = |offset| {
-        let (subject, header, options) = message(offset);
+        let (routing_key, header, options) = message(offset);
         let headers = headers(header);
-        let wanted = scan.selectors.iter().any(|selector| selector.matches(subject, &headers));
+        let wanted = scan.selectors.iter().any(|selector| selector.matches(routing_key, &headers));
         wanted.then_some(Match { offset, count: 1, options })
     };
     let matches = (scan.from..to).filter_map(match_at).collect();
@@ -207,7 +207,7 @@ pub fn route_by_message<'a>(
 }
 
 /// The operation that the leader proposes after it has read up to `count` pending dead letters, or `None` without any.
-/// `message` returns the published subject and options at an offset of a topic. Each has the header `k=v`.
+/// `message` returns the published routing key and options at an offset of a topic. Each has the header `k=v`.
 pub fn move_dead_letters(
     shard: &Shard,
     count: u64,
@@ -218,12 +218,12 @@ pub fn move_dead_letters(
     let mut runs: Vec<DeadLetterRun> = Vec::new();
     for run in pending.runs {
         for (first, offset) in (run.number..).zip(run.offset..run.offset + run.count) {
-            let (subject, options) = message(run.topic, offset);
+            let (routing_key, options) = message(run.topic, offset);
 
             match runs.last_mut() {
                 Some(last)
                     if last.first + last.count == first
-                        && last.subject == subject
+                        && last.routing_key == routing_key
                         && last.options == options =>
                 {
                     last.count += 1;
@@ -231,7 +231,7 @@ pub fn move_dead_letters(
                 _ => runs.push(DeadLetterRun {
                     first,
                     count: 1,
-                    subject,
+                    routing_key,
                     options,
                     content: pending.needs_content.then(|| BODY_WITH_HEADER.into()),
                     payload_bytes: pending.needs_sizes.then_some(PAYLOAD_BYTES),
@@ -315,11 +315,11 @@ fn rewrite_step(rewrites: Vec<Rewrite>, fragments: BytesMut) -> Option<Step> {
     (!fragments.is_empty()).then(|| Step { envelope, fragment: fragments.freeze() })
 }
 
-/// Builds a publish and its fragment from (subject, count) runs.
+/// Builds a publish and its fragment from (routing key, count) runs.
 pub fn publish(topic_name: &str, runs: &[(&str, u32)]) -> (Publish, Bytes) {
     let mut plain = Vec::new();
-    for (subject, count) in runs {
-        plain.push((*subject, *count, MessageOptions::default()));
+    for (routing_key, count) in runs {
+        plain.push((*routing_key, *count, MessageOptions::default()));
     }
     publish_with(topic_name, &plain)
 }
@@ -338,8 +338,8 @@ pub fn publish_with_bodies(
     let count: u32 = runs.iter().map(|(_, count, _)| count).sum();
     let bodies: Vec<&[u8]> = (0..count).map(|n| if n == 0 { first } else { other }).collect();
     let fragment = block::fragment(&bodies);
-    let run = |(subject, count, options): &(&str, u32, MessageOptions)| PublishRun {
-        subject: Subject::parse(subject).unwrap(),
+    let run = |(routing_key, count, options): &(&str, u32, MessageOptions)| PublishRun {
+        routing_key: RoutingKey::parse(routing_key).unwrap(),
         count: *count,
         options: *options,
     };

@@ -82,8 +82,8 @@ fn publish_step(driver: &mut Driver, session: SessionId, sizes: &[u8]) -> Step {
         batch.push(&NewMessage {
             topic: &common::topic("t"),
             stored: &stored,
-            subject: 0..0,
-            further_subjects: "",
+            routing_key: 0..0,
+            further_routing_keys: "",
             options: MessageOptions::default(),
             may_share_outcome: true,
         });

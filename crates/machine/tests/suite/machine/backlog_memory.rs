@@ -16,7 +16,7 @@ const BODY: &[u8] = &[0; 256];
 /// The memory that the log of a node needs for each retained entry, in addition to the state machine.
 const LOG_BYTES_PER_ENTRY: usize = 200;
 
-/// A topic `t` with a queue `s` for the subject `a`.
+/// A topic `t` with a queue `s` for the routing key `a`.
 struct Backlog {
     driver: Driver,
     session: SessionId,
@@ -93,7 +93,7 @@ fn plain_queue() {
 }
 
 #[test]
-fn subject_filter() {
+fn routing_key_filter() {
     let backlog = Backlog::new(TopicConfig::default(), QueueConfig::default());
     let alternating = [("a", 1, plain()), ("b", 1, plain())].repeat(100);
 

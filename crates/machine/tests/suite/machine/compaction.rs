@@ -14,7 +14,7 @@ use quorate_machine::{
     Answer, KeyHash, MessageOptions, Publish, PublishRun, QueueConfig, Reply, ShardOp, TopicConfig, Verdict,
     block,
 };
-use quorate_types::{Limits, Millis, Reason, SessionId, Subject};
+use quorate_types::{Limits, Millis, Reason, RoutingKey, SessionId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ fn body(offset: u64, bytes: usize) -> Vec<u8> {
 
 fn publish(driver: &mut Driver, session: SessionId, name: &str, first: u64, keys: &[(u8, bool)]) -> Reply {
     let run = |(key, tombstone): &(u8, bool)| PublishRun {
-        subject: Subject::parse("a").unwrap(),
+        routing_key: RoutingKey::parse("a").unwrap(),
         count: 1,
         options: MessageOptions {
             key: if *key > 0 { KeyHash::of(&[*key]) } else { KeyHash::NONE },
@@ -232,7 +232,7 @@ impl Writer {
     fn write(&mut self, keys: impl Iterator<Item = u64>) -> Reply {
         let runs: Vec<PublishRun> = keys
             .map(|key| PublishRun {
-                subject: Subject::parse("a").unwrap(),
+                routing_key: RoutingKey::parse("a").unwrap(),
                 count: 1,
                 options: MessageOptions { key: KeyHash::of(&key.to_le_bytes()), ..MessageOptions::default() },
             })

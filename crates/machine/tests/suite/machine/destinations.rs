@@ -58,8 +58,8 @@ impl Host {
         batch.push(&NewMessage {
             topic: &topic(topic_name),
             stored: BODY,
-            subject: 0..0,
-            further_subjects: "",
+            routing_key: 0..0,
+            further_routing_keys: "",
             options: with_id(&[id]),
             may_share_outcome: true,
         });

@@ -92,7 +92,7 @@ fn work_of_declarations_does_not_grow_with_the_shard() {
 }
 
 #[test]
-fn bound_of_a_publish_counts_only_the_bindings_that_one_subject_can_match() {
+fn bound_of_a_publish_counts_only_the_bindings_that_one_routing_key_can_match() {
     let (mut driver, session) = Driver::shard();
     topics(&mut driver, session, 2);
     for number in 0..100 {

@@ -4,7 +4,7 @@
 //! also hold between those entries.
 
 use crate::common::{
-    self, Driver, SHARD, bind, bind_from, create_topic, positions, queue_name, route_by_subject, topic,
+    self, Driver, SHARD, bind, bind_from, create_topic, positions, queue_name, route_by_routing_key, topic,
 };
 use quorate_machine::{
     Answer, BacklogLimit, Effect, MessageOptions, Op, QueueConfig, SeekTo, SessionOp, ShardOp, Start,
@@ -18,7 +18,7 @@ const MANY: u64 = 12_000;
 
 const LEASE_MS: u64 = 10_000;
 
-/// Creates a topic `t` and a queue `s` that selects subject `a`.
+/// Creates a topic `t` and a queue `s` that selects routing key `a`.
 fn setup() -> (Driver, SessionId) {
     let (mut driver, session) = Driver::shard();
     driver.create_topic(session, "t");
@@ -258,7 +258,7 @@ fn large_backfill_proceeds_in_steps_and_keeps_order() {
     driver.run_ok(session, bind_from("t", "z", &["a"], Start::Offset(0)));
     let mut steps = 0;
     while let Some(scan) = driver.state().scans(None, 1).pop() {
-        let (reply, _) = driver.run_leader(route_by_subject(&scan, u64::MAX, |_| "a"));
+        let (reply, _) = driver.run_leader(route_by_routing_key(&scan, u64::MAX, |_| "a"));
         assert_eq!(reply, Ok(Answer::Done));
         driver.check();
         steps += 1;
@@ -323,11 +323,9 @@ fn seek_and_purge_during_a_seek_leave_consistent_counters() {
     while driver.state().has_scan() || driver.machine.next_due().is_some_and(|at| at.get() <= driver.time) {
         finish_timer_tasks(&mut driver);
         if let Some(scan) = driver.state().scans(None, 1).pop() {
-            drop(driver.run_leader(route_by_subject(
-                &scan,
-                5_000,
-                |offset| if offset % 2 == 0 { "a" } else { "b" },
-            )));
+            drop(driver.run_leader(route_by_routing_key(&scan, 5_000, |offset| {
+                if offset % 2 == 0 { "a" } else { "b" }
+            })));
             driver.check();
         }
     }

@@ -25,7 +25,7 @@ fn shard_with(limits: Limits) -> (Driver, SessionId) {
     (driver, session)
 }
 
-/// Creates a queue that receives the messages of topic `t` whose subject is its name.
+/// Creates a queue that receives the messages of topic `t` whose routing key is its name.
 fn subscribe(driver: &mut Driver, session: SessionId, name: &str, lifetime: Lifetime) {
     driver.run_ok(session, create_queue(name, QueueConfig { lifetime, ..Default::default() }));
     driver.run_ok(session, bind("t", name, name));
@@ -117,8 +117,8 @@ fn restore_drops_owned_queues_and_gives_the_others_their_full_lifetime() {
     subscribe(&mut driver, session, "expiring", EXPIRING);
     driver.attach(session, 1, "owned", 1);
     driver.attach(session, 2, "used", 1);
-    for subject in ["owned", "used", "expiring"] {
-        driver.publish(session, "t", &[(subject, 2)]);
+    for routing_key in ["owned", "used", "expiring"] {
+        driver.publish(session, "t", &[(routing_key, 2)]);
     }
     driver.advance(59_000);
 

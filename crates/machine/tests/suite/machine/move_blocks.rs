@@ -9,7 +9,7 @@ use quorate_fuzz::cases;
 use quorate_machine::{
     MessageOptions, Publish, PublishRun, QueueConfig, Settlement, ShardOp, TopicConfig, Verdict, block,
 };
-use quorate_types::{Limits, Millis, SessionId, Subject};
+use quorate_types::{Limits, Millis, RoutingKey, SessionId};
 use std::time::Duration;
 
 fn body(offset: u64) -> Bytes {
@@ -20,7 +20,11 @@ fn body(offset: u64) -> Bytes {
 fn publish(driver: &mut Driver, session: SessionId, name: &str, first: u64, count: u32) {
     let bodies: Vec<Bytes> = (first..first + u64::from(count)).map(body).collect();
     let fragment = block::fragment(&bodies);
-    let run = PublishRun { subject: Subject::parse("a").unwrap(), count, options: MessageOptions::default() };
+    let run = PublishRun {
+        routing_key: RoutingKey::parse("a").unwrap(),
+        count,
+        options: MessageOptions::default(),
+    };
     let publish = Publish {
         topic: topic(name),
         runs: vec![run],

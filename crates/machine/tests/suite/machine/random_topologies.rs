@@ -32,7 +32,7 @@ struct Binding {
 
 #[derive(Clone, Debug)]
 struct Message {
-    subject: &'static str,
+    routing_key: &'static str,
     headers: HeaderList,
 }
 
@@ -83,7 +83,7 @@ impl Binding {
             message.headers.iter().any(|own| own.0 == wanted.0 && [own.1, Value::Void].contains(&wanted.1))
         };
 
-        ["#", message.subject].contains(&self.filter)
+        ["#", message.routing_key].contains(&self.filter)
             && match &self.headers {
                 None => true,
                 Some((MatchRule::All, wanted)) => wanted.iter().all(has),
@@ -134,7 +134,7 @@ impl Message {
 fn publish(driver: &mut Driver, session: SessionId, batches: &[Vec<Message>], is_atomic: bool) -> Vec<u64> {
     let publishes = batches.iter().map(|batch| {
         let runs: Vec<_> =
-            batch.iter().map(|message| (message.subject, 1, MessageOptions::default())).collect();
+            batch.iter().map(|message| (message.routing_key, 1, MessageOptions::default())).collect();
         let fragment = block::fragment(&Vec::from_iter(batch.iter().map(Message::encode)));
         let (mut publish, _) = common::publish_with(TOPICS[0], &runs);
         publish.fragment_bytes = fragment.len().try_into().unwrap();
@@ -189,7 +189,7 @@ fn topologies() -> impl Strategy<Value = Topology> {
 
 fn messages() -> impl Strategy<Value = Message> {
     (select(vec!["a", "b"]), subsequence(HEADERS.to_vec(), 0..=3))
-        .prop_map(|(subject, headers)| Message { subject, headers })
+        .prop_map(|(routing_key, headers)| Message { routing_key, headers })
 }
 
 proptest! {

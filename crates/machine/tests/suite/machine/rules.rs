@@ -196,9 +196,9 @@ fn rule_6_the_same_log_gives_the_same_bytes() {
 
 #[test]
 fn rule_6_hash_distinguishes_entries_with_equal_replies() {
-    let logs = ["a", "b"].map(|subject| {
+    let logs = ["a", "b"].map(|routing_key| {
         let (mut driver, session) = setup();
-        driver.publish(session, "t", &[(subject, 1)]);
+        driver.publish(session, "t", &[(routing_key, 1)]);
         driver.machine.hash()
     });
     assert_ne!(logs[0], logs[1]);

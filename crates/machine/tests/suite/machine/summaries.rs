@@ -292,19 +292,19 @@ fn delay_queue_without_a_destination_is_a_dead_end() {
     driver.subscribe(session, "s", "t", "paid");
     driver.attach(session, 1, "s", 1);
 
-    for (subject, expected) in
+    for (routing_key, expected) in
         [("paid", QueuePurpose::Delay), ("payed", QueuePurpose::DeadEnd), ("again", QueuePurpose::DeadEnd)]
     {
         let config = QueueConfig {
             ttl: Some(Duration::from_secs(1)),
             dead_letter_expired: true,
-            dead_letter_subject: Some(subject.parse().unwrap()),
+            dead_letter_routing_key: Some(routing_key.parse().unwrap()),
             ..dead_letters_to("t")
         };
         driver.run_ok(session, create_queue("delay", config));
         driver.run_ok(session, bind("t", "delay", "again"));
 
-        assert_eq!(purpose(&driver, "delay"), expected, "{subject}");
+        assert_eq!(purpose(&driver, "delay"), expected, "{routing_key}");
         driver.run_ok(session, delete_queue("delay"));
     }
 }

@@ -169,7 +169,8 @@ fn operations_beyond_the_entry_budget_succeed_on_retry() {
 #[test]
 fn entry_capacity_depends_on_matching_bindings() {
     let (mut driver, session) = setup_with_step_limit(1_000_000);
-    let [matching, unmatched] = ["a", "b"].map(|subject| driver.publish_step(session, "t", &[(subject, 1)]));
+    let [matching, unmatched] =
+        ["a", "b"].map(|routing_key| driver.publish_step(session, "t", &[(routing_key, 1)]));
     let within =
         |step: &Step, steps_max| driver.machine.operations_within(&[&step.envelope.op; 10], steps_max);
     let steps = driver.machine.steps_of(&matching.envelope.op);
@@ -281,8 +282,8 @@ fn checking_that_a_commit_stores_its_messages_does_not_compare_each_binding() {
     let filters: Vec<String> = (0..999).map(|number| format!("*.x{number}{{all:k=v}}")).collect();
     let filters: Vec<&str> = filters.iter().map(String::as_str).collect();
     driver.run_ok(session, bind_from("t", "s", &filters, Start::Latest));
-    let subjects: Vec<String> = (0..5_000).map(|number| format!("z.{number}")).collect();
-    let parts = [("t", subjects.iter().map(|subject| (subject.as_str(), 1)).collect())];
+    let routing_keys: Vec<String> = (0..5_000).map(|number| format!("z.{number}")).collect();
+    let parts = [("t", routing_keys.iter().map(|routing_key| (routing_key.as_str(), 1)).collect())];
     let [unchecked, checked] = [false, true].map(|must_store| {
         apply_time(&mut driver, |driver| {
             let mut step = driver.commit_step(session, Vec::new(), &parts);

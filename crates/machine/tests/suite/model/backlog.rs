@@ -72,7 +72,7 @@ impl Model {
         let mut added: BTreeMap<&str, u64> = BTreeMap::new();
         for run in publish.runs {
             for (queue, state) in &self.queues {
-                let copies = self.expected_copies(state, name, run.subject);
+                let copies = self.expected_copies(state, name, run.routing_key);
                 if copies > 0 {
                     *added.entry(queue).or_default() += copies * u64::from(run.count);
                 }

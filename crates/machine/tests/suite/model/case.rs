@@ -23,8 +23,8 @@ pub(crate) const PRODUCERS: [&str; 2] = ["p", "q"];
 pub(crate) const NAMES: Names = Names {
     topics: &TOPICS,
     queues: &QUEUES,
-    // The last subject is the name of a queue, for the topic that routes by name.
-    subjects: &["a.x", "b", "s"],
+    // The last routing key is the name of a queue, for the topic that routes by name.
+    routing_keys: &["a.x", "b", "s"],
     filters: &FILTERS,
     marks: &MARKS,
     producers: &PRODUCERS,

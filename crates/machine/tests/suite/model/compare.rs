@@ -102,7 +102,7 @@ impl Pair {
         for (topic, stored) in self.model.all_topics() {
             let routes = (0u64..)
                 .zip(stored)
-                .flat_map(|(offset, m)| state.trace(topic, offset, &m.subject, &Default::default(), &[]));
+                .flat_map(|(offset, m)| state.trace(topic, offset, &m.routing_key, &Default::default(), &[]));
             traced += routes.map(|route| route.occurrences.len()).sum::<usize>();
         }
         for queue in self.model.queues.values() {

@@ -44,12 +44,12 @@ impl Copies {
 
 impl Model {
     /// Decides which copy of a new message each queue receives. `locations` are in the order of routing.
-    pub(crate) fn choose_copies(&mut self, subject: &str, locations: &[Location]) {
+    pub(crate) fn choose_copies(&mut self, routing_key: &str, locations: &[Location]) {
         let names: Vec<&'static str> = self.queues.keys().copied().collect();
 
         for name in names {
             let mut selected = locations.to_vec();
-            selected.retain(|location| self.selects(&self.queues[name], location.topic, subject));
+            selected.retain(|location| self.selects(&self.queues[name], location.topic, routing_key));
 
             let queue = self.queues.get_mut(name).unwrap();
             let direct = selected.iter().find(|location| !queue.cursors.contains_key(location.topic));
@@ -65,9 +65,9 @@ impl Model {
     }
 
     /// How often a new message counts against a backlog limit: once, or once for each backfill that may route it.
-    pub(crate) fn expected_copies(&self, queue: &ModelQueue, first: &'static str, subject: &str) -> u64 {
-        let mut topics = self.reached(first, subject);
-        topics.retain(|topic| self.selects(queue, topic, subject));
+    pub(crate) fn expected_copies(&self, queue: &ModelQueue, first: &'static str, routing_key: &str) -> u64 {
+        let mut topics = self.reached(first, routing_key);
+        topics.retain(|topic| self.selects(queue, topic, routing_key));
 
         let has_direct_route = topics.iter().any(|topic| !queue.cursors.contains_key(topic));
         if has_direct_route { 1 } else { topics.len() as u64 }

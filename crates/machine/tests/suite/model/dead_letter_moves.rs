@@ -82,18 +82,18 @@ impl Model {
         let provenance = self.provenance_after_death(queue.name, message, attempts, reason);
         let original = self.message(message.topic, message.offset);
         let stored = StoredMessage {
-            subject: queue
+            routing_key: queue
                 .config
-                .dead_letter_subject
+                .dead_letter_routing_key
                 .as_ref()
-                .map_or(original.subject.clone(), ToString::to_string),
+                .map_or(original.routing_key.clone(), ToString::to_string),
             options: original.options.of_dead_letter(),
             at: self.now,
             timed: false,
             is_dead_letter: true,
             excluded: provenance.excluded_queues(),
         };
-        if can_keep && !self.would_store(target, &stored.subject, false, &stored.excluded) {
+        if can_keep && !self.would_store(target, &stored.routing_key, false, &stored.excluded) {
             return kept;
         }
 

@@ -54,14 +54,14 @@ impl Model {
     pub(crate) fn would_store(
         &self,
         target: &str,
-        subject: &str,
+        routing_key: &str,
         has_key: bool,
         excluded: &BTreeSet<&'static str>,
     ) -> bool {
-        let reached = self.reached(static_name(&TOPICS, target), subject);
+        let reached = self.reached(static_name(&TOPICS, target), routing_key);
 
         let selected = |topic: &str| {
-            self.queues.values().any(|q| !excluded.contains(q.name) && self.selects(q, topic, subject))
+            self.queues.values().any(|q| !excluded.contains(q.name) && self.selects(q, topic, routing_key))
         };
         let compacted = |topic: &str| has_key && self.compacted.contains(topic);
         reached.iter().any(|topic| self.retained.contains(topic) || selected(topic) || compacted(topic))
@@ -94,8 +94,13 @@ impl Model {
                 && !queue.has_room_for_dead_letter()
         };
         for run in publish.runs {
-            for topic in self.reached(static_name(&TOPICS, publish.topic), run.subject) {
-                if self.queues.values().filter(refuses).any(|queue| self.selects(queue, topic, run.subject)) {
+            for topic in self.reached(static_name(&TOPICS, publish.topic), run.routing_key) {
+                if self
+                    .queues
+                    .values()
+                    .filter(refuses)
+                    .any(|queue| self.selects(queue, topic, run.routing_key))
+                {
                     return Err(Reason::BacklogFull);
                 }
             }

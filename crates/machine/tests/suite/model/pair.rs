@@ -125,7 +125,7 @@ impl Pair {
         let Some(scan) = self.driver.state().scans(None, 1).pop() else { return };
         let op = common::route_by_message(&scan, count, |offset| {
             let message = self.model.message(scan.topic, offset);
-            (&message.subject, Some(("k", "v")), message.options)
+            (&message.routing_key, Some(("k", "v")), message.options)
         });
         let Op::Shard(ShardOp::Backfill { to, .. }) = op else { panic!("not a backfill: {op:?}") };
 
@@ -140,7 +140,7 @@ impl Pair {
     fn move_dead_letters(&mut self, count: u64) {
         let op = common::move_dead_letters(self.driver.state(), count, |topic, offset| {
             let message = self.model.message(topic, offset);
-            (message.subject.clone(), message.options)
+            (message.routing_key.clone(), message.options)
         });
         let Some(op) = op else { return };
 

@@ -176,7 +176,7 @@ impl ModelQueue {
         if self.skips(topic, offset, message) {
             return false;
         }
-        self.filters_at(topic, offset).any(|filter| matches(filter, &message.subject))
+        self.filters_at(topic, offset).any(|filter| matches(filter, &message.routing_key))
     }
 
     /// The filters that apply to an offset.
@@ -220,10 +220,10 @@ impl ModelQueue {
         self.copies.rename_topic(old, new);
     }
 
-    /// Whether a binding selects the subject.
-    pub(crate) fn selects(&self, topic: &str, subject: &str) -> bool {
+    /// Whether a binding selects the routing key.
+    pub(crate) fn selects(&self, topic: &str, routing_key: &str) -> bool {
         let mut filters = self.bindings.keys().filter(|(t, _)| *t == topic).map(|(_, filter)| *filter);
-        filters.any(|filter| matches(filter, subject))
+        filters.any(|filter| matches(filter, routing_key))
     }
 
     /// Advances the backfill cursor by one message, and routes that message if it is selected.
@@ -300,6 +300,6 @@ pub(crate) fn is_held(message: &Message, by: ConsumerId, in_attempt: u32) -> boo
 }
 
 /// All messages of the model have the same header.
-fn matches(selector: &str, subject: &str) -> bool {
-    common::selector(selector).matches(subject, &common::headers(Some(("k", "v"))))
+fn matches(selector: &str, routing_key: &str) -> bool {
+    common::selector(selector).matches(routing_key, &common::headers(Some(("k", "v"))))
 }

@@ -309,10 +309,10 @@ impl Model {
                     continue;
                 }
                 if queue.cursors.contains_key(name) {
-                    let selected = queue.selects(name, &message.subject);
+                    let selected = queue.selects(name, &message.routing_key);
                     queue.pending_in_commit += u64::from(self.committing && selected);
                 } else if queue.wants(name, offset, message)
-                    || (routes_by_name && message.subject == queue.name)
+                    || (routes_by_name && message.routing_key == queue.name)
                 {
                     queue.messages.push(message.to_message((topic, offset), queue.ttl_with(ttl), now));
                     queue.was_published_to |= !message.is_dead_letter;
@@ -382,7 +382,12 @@ impl Model {
             if commit.must_store {
                 let mut runs = publish.runs;
                 let stored = |run: RunView<'_>| {
-                    self.would_store(publish.topic, run.subject, run.options.key.is_some(), &BTreeSet::new())
+                    self.would_store(
+                        publish.topic,
+                        run.routing_key,
+                        run.options.key.is_some(),
+                        &BTreeSet::new(),
+                    )
                 };
                 if is_duplicate {
                     return Err(Reason::AlreadyPublished);

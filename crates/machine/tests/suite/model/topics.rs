@@ -12,8 +12,8 @@ use quorate_machine::{
 use quorate_types::{Filter, Reason, TopicId, TopicName};
 use std::collections::BTreeSet;
 
-fn selects(filter: &str, subject: &str) -> bool {
-    common::filter(filter).matches(subject)
+fn selects(filter: &str, routing_key: &str) -> bool {
+    common::filter(filter).matches(routing_key)
 }
 
 fn ttl_of(config: &TopicConfig) -> Option<u64> {
@@ -170,23 +170,23 @@ impl Model {
         }
     }
 
-    /// Whether the topic routes by name, and the subject names this queue.
-    pub(crate) fn is_named(&self, queue: &ModelQueue, topic: &str, subject: &str) -> bool {
-        self.routes_by_name.contains(topic) && queue.name == subject
+    /// Whether the topic routes by name, and the routing key names this queue.
+    pub(crate) fn is_named(&self, queue: &ModelQueue, topic: &str, routing_key: &str) -> bool {
+        self.routes_by_name.contains(topic) && queue.name == routing_key
     }
 
     /// Whether the topic selects the queue by its name or by a binding.
-    pub(crate) fn selects(&self, queue: &ModelQueue, topic: &str, subject: &str) -> bool {
-        self.is_named(queue, topic, subject) || queue.selects(topic, subject)
+    pub(crate) fn selects(&self, queue: &ModelQueue, topic: &str, routing_key: &str) -> bool {
+        self.is_named(queue, topic, routing_key) || queue.selects(topic, routing_key)
     }
 
-    /// Whether the topic selects any queue for the subject.
-    fn is_selected(&self, topic: &str, subject: &str) -> bool {
-        self.queues.values().any(|queue| self.selects(queue, topic, subject))
+    /// Whether the topic selects any queue for the routing key.
+    fn is_selected(&self, topic: &str, routing_key: &str) -> bool {
+        self.queues.values().any(|queue| self.selects(queue, topic, routing_key))
     }
 
-    /// The topics that receive a message that is published to `first` with this subject.
-    pub(crate) fn reached(&self, first: &'static str, subject: &str) -> BTreeSet<&'static str> {
+    /// The topics that receive a message that is published to `first` with this routing key.
+    pub(crate) fn reached(&self, first: &'static str, routing_key: &str) -> BTreeSet<&'static str> {
         let (mut reached, mut remaining) = (BTreeSet::new(), vec![first]);
         while let Some(topic) = remaining.pop() {
             if !reached.insert(topic) {
@@ -195,9 +195,9 @@ impl Model {
             let bound = self
                 .topic_bindings
                 .iter()
-                .filter(|(from, _, filter)| *from == topic && selects(filter, subject));
+                .filter(|(from, _, filter)| *from == topic && selects(filter, routing_key));
             let mut next: Vec<&'static str> = bound.map(|(_, to, _)| *to).collect();
-            if next.is_empty() && !self.is_selected(topic, subject) {
+            if next.is_empty() && !self.is_selected(topic, routing_key) {
                 next.extend(self.alternates.get(topic).filter(|to| self.topics.contains_key(**to)));
             }
             remaining.extend(next);
@@ -209,15 +209,16 @@ impl Model {
     fn retains(&self, topic: &str, message: &StoredMessage) -> bool {
         self.retained.contains(topic)
             || (self.compacted.contains(topic) && message.options.key.is_some())
-            || self.is_selected(topic, &message.subject)
+            || self.is_selected(topic, &message.routing_key)
     }
 
     pub(crate) fn check_routable(&self, publish: &PublishView<'_>) -> Result<(), Reason> {
         let name = static_name(&TOPICS, publish.topic);
-        let subscribed =
-            |subject: &str| self.reached(name, subject).iter().any(|topic| self.is_selected(topic, subject));
+        let subscribed = |routing_key: &str| {
+            self.reached(name, routing_key).iter().any(|topic| self.is_selected(topic, routing_key))
+        };
         let mut runs = publish.runs;
-        let routable = !publish.mandatory || runs.all(|run| subscribed(run.subject));
+        let routable = !publish.mandatory || runs.all(|run| subscribed(run.routing_key));
         if routable { Ok(()) } else { Err(Reason::Unroutable) }
     }
 
@@ -233,7 +234,7 @@ impl Model {
             .map(|topic| Location { topic, offset: self.topics[topic].1.len() as u64 })
             .collect();
         locations.sort_by_key(|location| (*location != source, self.topics[location.topic].0));
-        self.choose_copies(&message.subject, &locations);
+        self.choose_copies(&message.routing_key, &locations);
 
         for Location { topic, offset } in locations {
             self.append(topic, std::slice::from_ref(message)).unwrap();
@@ -274,12 +275,19 @@ impl Model {
         let each = publish.runs.flat_map(|run| (0..run.count).map(move |_| run));
         let (timed, at) = (publish.runs.into_iter().any(|run| run.options.has_timing()), self.now);
         let store = |run: RunView<'_>| {
-            let (subject, options) = (run.subject.to_owned(), run.options);
-            StoredMessage { subject, options, at, timed, is_dead_letter: false, excluded: BTreeSet::new() }
+            let (routing_key, options) = (run.routing_key.to_owned(), run.options);
+            StoredMessage {
+                routing_key,
+                options,
+                at,
+                timed,
+                is_dead_letter: false,
+                excluded: BTreeSet::new(),
+            }
         };
         let messages: Vec<StoredMessage> = each.map(store).collect();
         let reached_topics: Vec<BTreeSet<&'static str>> =
-            messages.iter().map(|message| self.reached(name, &message.subject)).collect();
+            messages.iter().map(|message| self.reached(name, &message.routing_key)).collect();
         let stored = |(message, reached_topics): (&StoredMessage, &BTreeSet<&'static str>)| {
             reached_topics.iter().any(|topic| self.retains(topic, message))
         };
@@ -322,7 +330,7 @@ pub(crate) struct DeletedTopic {
 /// A message in a topic.
 #[derive(Clone, Debug)]
 pub(crate) struct StoredMessage {
-    pub(crate) subject: String,
+    pub(crate) routing_key: String,
     pub(crate) options: MessageOptions,
     pub(crate) at: u64,
     /// Whether a message of the same publish has its own TTL, delay or delivery time.

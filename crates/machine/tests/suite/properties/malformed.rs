@@ -2,7 +2,7 @@
 
 use crate::actions::valid_verdict;
 use crate::common::{self, queue_name, topic};
-use crate::properties::scenario::{SUBJECTS, TOPICS};
+use crate::properties::scenario::{ROUTING_KEYS, TOPICS};
 use proptest::prelude::*;
 use quorate_machine::{
     Batch, Commit, CommitSettle, CompactedBlock, ConfigureMode, ConsumerIdentity, ConsumerMode, Envelope,
@@ -11,7 +11,7 @@ use quorate_machine::{
     ShardOp, Start, SystemOp, TopicConfig,
 };
 use quorate_types::{
-    BootId, ConsumerId, Millis, NodeId, QueueId, SessionId, ShardPlace, Shards, Subject, TopicId,
+    BootId, ConsumerId, Millis, NodeId, QueueId, RoutingKey, SessionId, ShardPlace, Shards, TopicId,
 };
 use std::time::Duration;
 
@@ -44,8 +44,8 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
             },
         )
     };
-    let run = (0..SUBJECTS.len(), any::<u32>(), options()).prop_map(|(s, count, options)| PublishRun {
-        subject: Subject::parse(SUBJECTS[s]).unwrap(),
+    let run = (0..ROUTING_KEYS.len(), any::<u32>(), options()).prop_map(|(s, count, options)| PublishRun {
+        routing_key: RoutingKey::parse(ROUTING_KEYS[s]).unwrap(),
         count,
         options,
     });

@@ -21,7 +21,7 @@ use quorate_machine::{
 };
 use quorate_types::{LogId, Millis};
 use runner::{limits, new_machine, run_scenario};
-use scenario::{FILTERS, SUBJECTS, Scenario, scenarios};
+use scenario::{FILTERS, ROUTING_KEYS, Scenario, scenarios};
 use std::collections::BTreeMap;
 
 /// The default run has fewer cases than usual, because a case takes long and there are many properties.
@@ -75,7 +75,7 @@ fn advance_backfill(driver: &mut Driver, stored: &[&str], count: u64) {
 fn producer_reopened_within_an_entry_continues_after_all_its_operations() {
     let sender = Sender::Producer(0);
     let open_producer = Action::OpenProducer { producer: "p2", instance: 2, timeout_ms: 0 };
-    let run = Run { subject: "a.b", count: 1, options: Options::default() };
+    let run = Run { routing_key: "a.b", count: 1, options: Options::default() };
     let message = Publication { topic: "t0", runs: vec![run], mandatory: false };
     let ack = LeaseChoice {
         consumer: 0,
@@ -220,8 +220,8 @@ proptest! {
     /// publishes and a small budget per entry.
     #[test]
     fn backfill_delivers_each_message_once_and_in_order(
-        before in prop::collection::vec(0usize..SUBJECTS.len(), 0..60), start in 0u64..60, filter in 0usize..FILTERS.len(),
-        concurrent in prop::collection::vec((prop::option::of(0usize..SUBJECTS.len()), 1u64..7), 0..60),
+        before in prop::collection::vec(0usize..ROUTING_KEYS.len(), 0..60), start in 0u64..60, filter in 0usize..FILTERS.len(),
+        concurrent in prop::collection::vec((prop::option::of(0usize..ROUTING_KEYS.len()), 1u64..7), 0..60),
         transitions_max in 1u32..8, retained: bool,
     ) {
         let mut driver = Driver::with_limits(SHARD, limits(transitions_max));
@@ -232,9 +232,9 @@ proptest! {
         // ones.
         driver.subscribe(session, "holds", "t", "#");
         let mut stored: Vec<&str> = Vec::new();
-        for subject in &before {
-            stored.push(SUBJECTS[*subject]);
-            driver.publish(session, "t", &[(SUBJECTS[*subject], 1)]);
+        for routing_key in &before {
+            stored.push(ROUTING_KEYS[*routing_key]);
+            driver.publish(session, "t", &[(ROUTING_KEYS[*routing_key], 1)]);
         }
         let start = start.min(before.len() as u64);
         let config = QueueConfig::default();
@@ -242,12 +242,12 @@ proptest! {
         driver.run_ok(session, common::bind_from("t", "s", &[FILTERS[filter]], Start::Offset(start)));
         let selector = common::selector("#");
         driver.run_ok(session, ShardOp::Unbind { topic: common::topic("t"), queue: common::queue_name("holds"), selector });
-        for (subject, count) in concurrent {
-            match subject {
-                Some(subject) => {
+        for (routing_key, count) in concurrent {
+            match routing_key {
+                Some(routing_key) => {
                     driver.bodies = [header_at(stored.len() as u64).map_or(common::BODY, |_| common::BODY_WITH_HEADER); 2];
-                    stored.push(SUBJECTS[subject]);
-                    driver.publish(session, "t", &[(SUBJECTS[subject], 1)]);
+                    stored.push(ROUTING_KEYS[routing_key]);
+                    driver.publish(session, "t", &[(ROUTING_KEYS[routing_key], 1)]);
                 }
                 None => advance_backfill(&mut driver, &stored, count),
             }

@@ -59,12 +59,13 @@ impl Producer for AmqpProducer {
     type Error = anyhow::Error;
     type Confirm = Confirmation;
 
-    async fn send(&mut self, topic: &str, subject: &str, payload: Bytes) -> Result<Confirmation> {
+    async fn send(&mut self, topic: &str, routing_key: &str, payload: Bytes) -> Result<Confirmation> {
         // The task returns the permit when the confirm arrives.
         self.window.acquire().await.context("the connection has ended")?.forget();
 
-        if self.destination.exchange != topic || self.destination.routing_key != subject {
-            self.destination = Arc::new(Destination { exchange: topic.into(), routing_key: subject.into() });
+        if self.destination.exchange != topic || self.destination.routing_key != routing_key {
+            self.destination =
+                Arc::new(Destination { exchange: topic.into(), routing_key: routing_key.into() });
         }
 
         let (outcome, confirmation) = oneshot::channel();

@@ -102,7 +102,7 @@ impl Producer for FloorProducer {
     type Error = anyhow::Error;
     type Confirm = Confirm;
 
-    async fn send(&mut self, _topic: &str, _subject: &str, payload: Bytes) -> Result<Confirm> {
+    async fn send(&mut self, _topic: &str, _routing_key: &str, payload: Bytes) -> Result<Confirm> {
         let permit = Arc::clone(&self.window).acquire_owned().await?;
         let (sender, receiver) = oneshot::channel();
         let mut queue = self.shared.queue.lock();

@@ -102,7 +102,7 @@ impl Query {
             relayed_for.as_deref().unwrap_or_default(),
             host.map_or("", |host| &host.virtual_host),
             &published.topic,
-            &published.subject,
+            &published.routing_key,
         ];
         let queues = consumers.iter().map(|consumer| consumer.queue.as_str());
         texts.into_iter().chain(queues).any(|text| text.contains(&self.contains))

@@ -143,7 +143,7 @@ fn routes_to_queue(
     let queue = request.queue.clone();
 
     move |address: &v1::PublishAddress| {
-        let routes = |shard: &Shard| shard.may_route_to(&address.topic, &address.subject, &queue);
+        let routes = |shard: &Shard| shard.may_route_to(&address.topic, &address.routing_key, &queue);
         replicas.iter().any(|replica| replica.read(|machine| machine.shard().is_some_and(routes)))
     }
 }

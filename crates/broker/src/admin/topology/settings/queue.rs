@@ -78,14 +78,14 @@ const CHANGEABLE: &[Setting<v1::QueueConfig, QueueConfig, Change>] = &[
         },
     },
     Setting {
-        path: "dead_letter_subject",
-        is_set: |proto| proto.dead_letter_subject.is_some(),
+        path: "dead_letter_routing_key",
+        is_set: |proto| proto.dead_letter_routing_key.is_some(),
         parse: |proto| {
-            let subject = proto.dead_letter_subject.as_deref().map(wire::subject).transpose()?;
-            Ok(Change::DeadLetterSubject(subject))
+            let routing_key = proto.dead_letter_routing_key.as_deref().map(wire::routing_key).transpose()?;
+            Ok(Change::DeadLetterRoutingKey(routing_key))
         },
         write: |config, proto| {
-            proto.dead_letter_subject = config.dead_letter_subject.as_ref().map(ToString::to_string);
+            proto.dead_letter_routing_key = config.dead_letter_routing_key.as_ref().map(ToString::to_string);
         },
     },
     Setting {
@@ -379,7 +379,7 @@ mod tests {
                 max_attempts: Some(3),
                 backoff,
                 dead_letter_topic: Some(wire::topic("dead").unwrap()),
-                dead_letter_subject: Some(wire::subject("").unwrap()),
+                dead_letter_routing_key: Some(wire::routing_key("").unwrap()),
                 ttl: Some(ms(6)),
                 dead_letters: DeadLetterLimits {
                     age: ms(8),

@@ -123,7 +123,7 @@ const FIXED: &[FixedSetting<v1::TopicConfig, TopicConfig>] = &[
             Ok(())
         },
         write: |config, proto| {
-            if config.hash_input != HashInput::Subject {
+            if config.hash_input != HashInput::RoutingKey {
                 proto.hash_input = config.hash_input.to_string();
             }
         },
@@ -132,7 +132,7 @@ const FIXED: &[FixedSetting<v1::TopicConfig, TopicConfig>] = &[
 
 fn parse_hash_input(proto: &v1::TopicConfig) -> Result<HashInput, Refusal> {
     match proto.hash_input.as_str() {
-        "" => Ok(HashInput::Subject),
+        "" => Ok(HashInput::RoutingKey),
         text if proto.routing() == v1::Routing::Hash => text.parse().map_err(Refusal::invalid),
         _ => Err(Refusal::invalid("the topic has a hash input, but does not route by hash")),
     }

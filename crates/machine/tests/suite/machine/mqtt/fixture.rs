@@ -142,9 +142,9 @@ impl Fixture {
         closes_on_refusal: bool,
     ) -> Step {
         let body = self.body(name, number);
-        let subject = path(name).subject();
+        let routing_key = path(name).routing_key();
         let (publish, fragment) =
-            common::publish_with_bodies(TOPIC, &[(subject.as_str(), 1, options)], [&body[..]; 2]);
+            common::publish_with_bodies(TOPIC, &[(routing_key.as_str(), 1, options)], [&body[..]; 2]);
 
         let op = MqttOp::Publish { consumer, publishes: Publishes::new(&[publish]), closes_on_refusal };
         Step { fragment, ..self.driver.step(self.node, op) }

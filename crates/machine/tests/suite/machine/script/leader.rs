@@ -1,4 +1,4 @@
-//! The leader of a scenario, which moves pending dead letters by the subjects and options that were published.
+//! The leader of a scenario, which moves pending dead letters by the routing keys and options that were published.
 
 use super::show;
 use crate::common::{self, Driver, Step};
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 pub(super) struct Leader {
     /// While this is set, dead letters stay pending.
     pub(super) is_held: bool,
-    /// The subject and options of each message, by the name of its topic and its offset.
+    /// The routing key and options of each message, by the name of its topic and its offset.
     published: BTreeMap<(String, u64), (String, MessageOptions)>,
 }
 
@@ -31,8 +31,10 @@ impl Leader {
                 let messages = publish.runs.flat_map(|run| std::iter::repeat_n(run, run.count as usize));
 
                 for (offset, run) in (appended.first_offset..).zip(messages) {
-                    self.published
-                        .insert((publish.topic.to_owned(), offset), (run.subject.to_owned(), run.options));
+                    self.published.insert(
+                        (publish.topic.to_owned(), offset),
+                        (run.routing_key.to_owned(), run.options),
+                    );
                 }
             }
         }

@@ -11,7 +11,7 @@
 //! | `as ID: OP`, `as ID#N: OP` | run OP in session ID (default 1), with the next sequence number or with number N |
 //! | `again` | apply the operations of the previous entry again, unchanged |
 //! | `create-topic T [age=MS] [bytes=N] [ttl=MS] [alternate=T] [window=MS] [compacted] [spread] [by-name] [by-hash] [delete-when-unused]`, `configure-topic …`, `delete-topic T [if-unused]` | manage topics |
-//! | `create-queue S [lease=MS] [lease=none] [attempts=N] [no-isolation] [backoff=KIND:MS[:MAX_MS]] [ttl=MS] [dead=T] [dead-subject=SUBJECT] [expired] [dead-letters-max=N] [dead-letters-bytes=N] [dead-letters-age=MS] [priority-max=N] [KIND] [messages-max=N] [bytes-max=N] [excludes-leased] [drop-oldest] [dead-letter-oldest] [auto]`, `delete-queue S`, `purge S` | manage queues |
+//! | `create-queue S [lease=MS] [lease=none] [attempts=N] [no-isolation] [backoff=KIND:MS[:MAX_MS]] [ttl=MS] [dead=T] [dead-routing-key=ROUTING_KEY] [expired] [dead-letters-max=N] [dead-letters-bytes=N] [dead-letters-age=MS] [priority-max=N] [KIND] [messages-max=N] [bytes-max=N] [excludes-leased] [drop-oldest] [dead-letter-oldest] [auto]`, `delete-queue S`, `purge S` | manage queues |
 //! | `create-queue S … [owner=SESSION.CONNECTION] [delete-when-unused] [expires=MS]`, `renew S` | limit and renew the lifetime of a queue |
 //! | `delete-queue S [if-unused] [if-empty] [owner=SESSION.CONNECTION]` | delete a queue under conditions |
 //! | `change-topic T OPTION… [yes] [dry-run]`, `change-queue S …` | change only the named settings; `!OPTION` resets one |
@@ -23,14 +23,14 @@
 //! | `bind T S FILTER[,FILTER]… [start=OFFSET] [time=MS] [auto]`, `unbind T S FILTER` | manage bindings; a filter is a pattern, `exact:TEXT` or `all:TEXT`, and may match headers: `#{all:K=V&K=V}`, `a.*{any:K=V}` |
 //! | `bind-topic FROM TO FILTER[,FILTER]…`, `unbind-topic FROM TO FILTER` | manage bindings between topics |
 //! | `backfill T S VERSION FROM-TO [OFFSET*COUNT[OPTION…]]…` | the matches of the leader's scan; TO is exclusive, and T and S are ids |
-//! | `publish T SUBJECT[*COUNT][OPTION…]… [mandatory] [auto]` | publish messages of ten bytes; `''` is the empty subject; an OPTION is `|key=K`, `|priority=N`, `|ttl=MS`, `|at=MS`, `|delay=MS`, `|id=ID` or `|empty` |
+//! | `publish T ROUTING_KEY[*COUNT][OPTION…]… [mandatory] [auto]` | publish messages of ten bytes; `''` is the empty routing key; an OPTION is `|key=K`, `|priority=N`, `|ttl=MS`, `|at=MS`, `|delay=MS`, `|id=ID` or `|empty` |
 //! | `cancel T OFFSET` | cancel a scheduled message; alone on a line, it is refused, as on a node, until all backfills have passed the message |
-//! | `publish-each T SUBJECT[*COUNT]… [auto] / T …` | publish to several topics in one operation |
+//! | `publish-each T ROUTING_KEY[*COUNT]… [auto] / T …` | publish to several topics in one operation |
 //! | `attach N S CREDIT [priority=N] [identity=IDENTITY] [epoch=N]`, `credit N C`, `detach N WRITTEN` | manage consumer N of the session |
 //! | `attach N S CREDIT … [exclusive] [passive]`, `make-passive N`, `pull N` | use the modes of consumers |
 //! | `ack N FIRST-LAST@ATTEMPT…`, `nack …`, `reject …`, `extend …`, `release …`, `nack-after MS N …` | settle positions as consumer N; `:FAILURE` after a range is its failure text |
 //! | `settle N VERDICT FIRST-LAST@ATTEMPT / …` | settle with several verdicts in one operation |
-//! | `commit PART / PART…` | commit; a part is `ack S IDENTITY[:EPOCH] FIRST-LAST@ATTEMPT…`, `nack …`, `reject …` or `T SUBJECT[*COUNT]… [auto]` |
+//! | `commit PART / PART…` | commit; a part is `ack S IDENTITY[:EPOCH] FIRST-LAST@ATTEMPT…`, `nack …`, `reject …` or `T ROUTING_KEY[*COUNT]… [auto]` |
 //! | `commit-stored PART / PART…` | a commit that must store each of its messages |
 //! | `form NODE…`, `register NODE INCARNATION`, `create-namespace NAME SHARDS`, `delete-namespace NAME ID REVISION` | operations of the system group |
 //! | `cancel-namespace-deletion NAME ID` | system group: abort a deletion after a shard refused to close |
@@ -46,7 +46,7 @@
 //! | `reload` | no entry: reload the state machine from its rows |
 //! | `show` | no entry: print the state |
 //! | `peek S [from=N] [limit=N] [ready] [leased] [delayed] [dead]` | no entry: print the messages of a queue |
-//! | `trace T OFFSET SUBJECT` | no entry: print the state or outcome of a message in each queue |
+//! | `trace T OFFSET ROUTING_KEY` | no entry: print the state or outcome of a message in each queue |
 //! | `blocks T` | no entry: print the location and provenance of each block of a topic |
 
 mod annotations;
@@ -62,8 +62,8 @@ use quorate_machine::{
     SeekTo, SessionOp, SessionOwner, Settlement, ShardOp, Start, SystemOp, TopicConfig, Verdict, WhenFull,
 };
 use quorate_types::{
-    BootId, ConsumerId, GroupId, Millis, NamespaceId, NamespaceName, NodeId, QueueId, SessionId, ShardPlace,
-    Shards, Subject, TopicId, UserName,
+    BootId, ConsumerId, GroupId, Millis, NamespaceId, NamespaceName, NodeId, QueueId, RoutingKey, SessionId,
+    ShardPlace, Shards, TopicId, UserName,
 };
 use std::time::Duration;
 
@@ -103,8 +103,8 @@ impl Script {
             ["peek", name, ref options @ ..] => {
                 return show::peek(self.driver.state(), &queue_name(name), options);
             }
-            ["trace", name, offset, subject] => {
-                return show::trace(&self.driver, &topic(name), number(offset), subject);
+            ["trace", name, offset, routing_key] => {
+                return show::trace(&self.driver, &topic(name), number(offset), routing_key);
             }
             ["blocks", name] => return show::blocks(self.driver.state(), &topic(name)),
             ["reload"] => {
@@ -257,7 +257,7 @@ fn parse_operation(line: &str, session: SessionId) -> (Op, Bytes) {
 }
 
 fn publish(args: &[&str]) -> (Publish, Bytes) {
-    let [name, runs @ ..] = args else { panic!("publish TOPIC SUBJECT…") };
+    let [name, runs @ ..] = args else { panic!("publish TOPIC ROUTING_KEY…") };
     let (auto, runs) = match runs {
         [runs @ .., "auto"] => (true, runs),
         runs => (false, runs),
@@ -278,12 +278,12 @@ fn publish(args: &[&str]) -> (Publish, Bytes) {
     (Publish { create_topic: auto, mandatory, ..publish }, quorate_machine::block::fragment(&bodies))
 }
 
-/// Parses `SUBJECT[*COUNT][|OPTION]…`. The option `k=v` is a header, which belongs to the body.
+/// Parses `ROUTING_KEY[*COUNT][|OPTION]…`. The option `k=v` is a header, which belongs to the body.
 fn parse_run(word: &str) -> (&str, u32, MessageOptions) {
     let mut parts = word.split('|');
     let head = parts.next().unwrap_or_default();
-    let (subject, count) = match head.split_once('*') {
-        Some((subject, count)) if count.parse::<u32>().is_ok() => (subject, number_u32(count)),
+    let (routing_key, count) = match head.split_once('*') {
+        Some((routing_key, count)) if count.parse::<u32>().is_ok() => (routing_key, number_u32(count)),
         _ => (head, 1),
     };
     let mut options = MessageOptions::default();
@@ -300,7 +300,7 @@ fn parse_run(word: &str) -> (&str, u32, MessageOptions) {
             _ => panic!("not an option: {part:?}"),
         }
     }
-    (if subject == "''" { "" } else { subject }, count, options)
+    (if routing_key == "''" { "" } else { routing_key }, count, options)
 }
 
 fn session_op(name: &str, args: &[&str]) -> Option<Op> {
@@ -586,8 +586,8 @@ fn queue_config(options: &[&str]) -> QueueConfig {
         max_attempts: number_option(options, "attempts").map(|n| u32::try_from(n).unwrap()),
         backoff: text_option(options, "backoff").map_or(Backoff::None, backoff),
         dead_letter_topic: text_option(options, "dead").map(topic),
-        dead_letter_subject: text_option(options, "dead-subject")
-            .map(|subject| Subject::parse(subject).unwrap()),
+        dead_letter_routing_key: text_option(options, "dead-routing-key")
+            .map(|routing_key| RoutingKey::parse(routing_key).unwrap()),
         ttl: number_option(options, "ttl").map(Duration::from_millis),
         dead_letters: DeadLetterLimits {
             age: number_option(options, "dead-letters-age")

@@ -293,7 +293,7 @@ fn failure_suffix(failure: Option<&FailureText>) -> String {
 }
 
 /// The output of `trace`: the state or outcome of a message in each queue.
-pub(super) fn trace(driver: &Driver, name: &TopicName, offset: u64, subject: &str) -> Vec<String> {
+pub(super) fn trace(driver: &Driver, name: &TopicName, offset: u64, routing_key: &str) -> Vec<String> {
     let shard = driver.state();
     let mut history = History::new(Millis::default());
     history.record(&driver.finished);
@@ -318,7 +318,7 @@ pub(super) fn trace(driver: &Driver, name: &TopicName, offset: u64, subject: &st
         format!("{} [{filters}]: {outcomes}{unsettled}{ahead}{part}", route.queue)
     };
     shard
-        .trace(topic, offset, subject, &Default::default(), &history.outcomes_of(topic, offset))
+        .trace(topic, offset, routing_key, &Default::default(), &history.outcomes_of(topic, offset))
         .iter()
         .map(line)
         .collect()

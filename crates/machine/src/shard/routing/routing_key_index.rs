@@ -1,8 +1,8 @@
-//! Finds the filters that match a subject without comparing the subject with each filter.
+//! Finds the filters that match a routing key without comparing the routing key with each filter.
 //!
 //! Filters without wildcards are looked up by their text. All others form a trie of words. A search walks the trie with
-//! the words of the subject and also follows the branches for `*` (one word) and `#` (zero or more words). The cost of
-//! a search depends on the filters that match a prefix of the subject, not on the number of bindings.
+//! the words of the routing key and also follows the branches for `*` (one word) and `#` (zero or more words). The cost of
+//! a search depends on the filters that match a prefix of the routing key, not on the number of bindings.
 
 use super::shapes::{Shapes, TargetCounts, has_fixed_shape};
 use quorate_types::{Filter, QueueId, TopicId, words};
@@ -18,8 +18,8 @@ pub(crate) enum Target {
 
 /// An index of a topic's filters. Rebuilt from the topic's bindings on load.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct SubjectIndex {
-    /// Targets of the filters that match every subject.
+pub(crate) struct RoutingKeyIndex {
+    /// Targets of the filters that match every routing key.
     all: Targets,
     /// Targets of filters without wildcards.
     literal: BTreeMap<Box<str>, Targets>,
@@ -64,7 +64,7 @@ struct SearchState<'a> {
     repeats: bool,
 }
 
-impl SubjectIndex {
+impl RoutingKeyIndex {
     pub(crate) fn insert(&mut self, filter: &Filter, target: Target) {
         if filter.matches_all() {
             self.all.insert(target);
@@ -117,7 +117,7 @@ impl SubjectIndex {
         &self.shapes
     }
 
-    /// The most targets that one subject can match. A subject equals only one literal text, so a topic with a
+    /// The most targets that one routing key can match. A routing key equals only one literal text, so a topic with a
     /// different literal filter for each queue has a small bound.
     pub(crate) fn matches_max(&self) -> u64 {
         self.all.0.len() as u64
@@ -131,35 +131,35 @@ impl SubjectIndex {
         self.all.0.iter().map(|(target, _)| *target)
     }
 
-    /// Whether the filter of any binding depends on the subject.
-    pub(crate) fn depends_on_subject(&self) -> bool {
+    /// Whether the filter of any binding depends on the routing key.
+    pub(crate) fn depends_on_routing_key(&self) -> bool {
         !self.literal.is_empty() || !self.patterns.is_empty()
     }
 
-    /// Adds the targets of all filters that match the subject to `matches`, except [`Self::match_all_targets`]. A target is
+    /// Adds the targets of all filters that match the routing key to `matches`, except [`Self::match_all_targets`]. A target is
     /// added once for each matching filter. Returns the number of steps (nodes visited and targets added), and stops
     /// early after about `steps_max`, in which case `matches` is incomplete.
     pub(crate) fn search<'a>(
         &'a self,
-        subject: &str,
+        routing_key: &str,
         steps_max: u64,
         buffers: &mut SearchBuffers<'a>,
         matches: &mut Vec<Target>,
     ) -> u64 {
         let initial_len = matches.len();
         let mut steps = 1;
-        if let Some(targets) = self.literal.get(subject) {
+        if let Some(targets) = self.literal.get(routing_key) {
             targets.add_to(matches);
         }
         if !self.patterns.is_empty() {
-            steps += self.patterns.search(subject, steps_max, buffers, matches);
+            steps += self.patterns.search(routing_key, steps_max, buffers, matches);
         }
         steps + (matches.len() - initial_len) as u64
     }
 }
 
 /// The words of a pattern in the trie. Adjacent wildcards become their `*`, followed by at most one `#`. That matches the same
-/// subjects, and a search need not try every way to divide words among several `#`.
+/// routing keys, and a search need not try every way to divide words among several `#`.
 pub(super) fn path(filter: &Filter) -> Vec<&str> {
     let mut path = Vec::new();
 
@@ -260,10 +260,10 @@ impl Node {
         branch.take_if(|node| node.is_empty());
     }
 
-    /// Implements [`SubjectIndex::search`] for the trie: advances the set of reached nodes by one word at a time.
+    /// Implements [`RoutingKeyIndex::search`] for the trie: advances the set of reached nodes by one word at a time.
     fn search<'a>(
         &'a self,
-        subject: &str,
+        routing_key: &str,
         steps_max: u64,
         SearchBuffers { reached, next }: &mut SearchBuffers<'a>,
         matches: &mut Vec<Target>,
@@ -272,7 +272,7 @@ impl Node {
         reached.clear();
         next.clear();
         SearchState { node: self, repeats: false }.add_to(reached);
-        for word in words(subject) {
+        for word in words(routing_key) {
             for state in reached.drain(..) {
                 state.advance(word, next);
             }
@@ -334,9 +334,9 @@ mod tests {
         prop::collection::vec(prop::sample::select(words), 0..most).prop_map(|words| words.join("."))
     }
 
-    fn find(index: &SubjectIndex, subject: &str) -> Vec<Target> {
+    fn find(index: &RoutingKeyIndex, routing_key: &str) -> Vec<Target> {
         let mut found: Vec<Target> = index.match_all_targets().collect();
-        index.search(subject, u64::MAX, &mut SearchBuffers::default(), &mut found);
+        index.search(routing_key, u64::MAX, &mut SearchBuffers::default(), &mut found);
         found.sort_unstable();
         found.dedup();
         found
@@ -346,10 +346,10 @@ mod tests {
         #[test]
         fn index_agrees_with_comparing_each_filter(
             changes in prop::collection::vec((text(&["a", "b", "", "*", "#"], 6), kind(), 0..6u64, prop::bool::weighted(0.7)), 0..40),
-            subjects in prop::collection::vec(text(&["a", "b", "c", "", "*"], 7), 1..8),
+            routing_keys in prop::collection::vec(text(&["a", "b", "c", "", "*"], 7), 1..8),
         ) {
             let mut bound: Vec<(Filter, Target)> = Vec::new();
-            let mut index = SubjectIndex::default();
+            let mut index = RoutingKeyIndex::default();
             for (filter, kind, number, is_new) in changes {
                 let filter = Filter::new(kind, &filter).unwrap();
                 let target = match number % 2 {
@@ -364,41 +364,42 @@ mod tests {
                     index.remove(&filter, target);
                 }
             }
-            for subject in &subjects {
-                let matching = bound.iter().filter(|(filter, _)| filter.matches(subject));
+            for routing_key in &routing_keys {
+                let matching = bound.iter().filter(|(filter, _)| filter.matches(routing_key));
                 let mut expected: Vec<Target> = matching.map(|(_, target)| *target).collect();
                 expected.sort_unstable();
                 expected.dedup();
                 prop_assert!(expected.len() as u64 <= index.matches_max());
-                prop_assert_eq!(find(&index, subject), expected, "{}", subject);
+                prop_assert_eq!(find(&index, routing_key), expected, "{}", routing_key);
             }
             for (filter, target) in bound {
                 index.remove(&filter, target);
             }
-            prop_assert_eq!(index, SubjectIndex::default());
+            prop_assert_eq!(index, RoutingKeyIndex::default());
         }
     }
 
     #[test]
     fn search_cost_does_not_depend_on_number_of_bindings() {
-        let mut index = SubjectIndex::default();
+        let mut index = RoutingKeyIndex::default();
         for number in 0..20_000 {
             for filter in [format!("*.*.*.*.x{number}"), format!("orders.{number}"), format!("#.{number}.eu")]
             {
                 index.insert(&Filter::parse(&filter).unwrap(), Target::Queue(QueueId::new(number)));
             }
         }
-        for (subject, matches) in [("a.b.c.d.x7", 1), ("orders.8", 1), ("a.b.9.eu", 1), ("a.b.c.d.e", 0)] {
+        for (routing_key, matches) in [("a.b.c.d.x7", 1), ("orders.8", 1), ("a.b.9.eu", 1), ("a.b.c.d.e", 0)]
+        {
             let mut found = Vec::new();
-            let steps = index.search(subject, u64::MAX, &mut SearchBuffers::default(), &mut found);
-            assert_eq!(found.len(), matches, "{subject}");
-            assert!(steps < 30, "{subject}: {steps}");
+            let steps = index.search(routing_key, u64::MAX, &mut SearchBuffers::default(), &mut found);
+            assert_eq!(found.len(), matches, "{routing_key}");
+            assert!(steps < 30, "{routing_key}: {steps}");
         }
     }
 
     #[test]
     fn bound_does_not_grow_with_patterns_of_one_shape() {
-        let mut index = SubjectIndex::default();
+        let mut index = RoutingKeyIndex::default();
         for number in 0..1_000 {
             for filter in [format!("devices.{number}.#"), format!("*.{number}.set")] {
                 index.insert(&Filter::parse(&filter).unwrap(), Target::Queue(QueueId::new(number)));
@@ -411,17 +412,17 @@ mod tests {
 
     #[test]
     fn search_with_many_near_matches_stops_at_the_step_limit() {
-        let mut index = SubjectIndex::default();
+        let mut index = RoutingKeyIndex::default();
         let target = Target::Queue(QueueId::new(1));
         for bits in 0..4_096 {
             let words = (0..12).map(|bit| if bits >> bit & 1 == 0 { "a" } else { "*" }).collect::<Vec<_>>();
             let filter = format!("#.{}.end", words.join("."));
             index.insert(&Filter::parse(&filter).unwrap(), target);
         }
-        let subject = ["a"; 120].join(".");
+        let routing_key = ["a"; 120].join(".");
         let mut found = Vec::new();
-        assert!(index.search(&subject, u64::MAX, &mut SearchBuffers::default(), &mut found) > 100_000);
-        let steps = index.search(&subject, 1_000, &mut SearchBuffers::default(), &mut found);
+        assert!(index.search(&routing_key, u64::MAX, &mut SearchBuffers::default(), &mut found) > 100_000);
+        let steps = index.search(&routing_key, 1_000, &mut SearchBuffers::default(), &mut found);
         assert!(steps > 1_000 && steps < 10_000, "{steps}");
         assert!(found.is_empty());
     }
