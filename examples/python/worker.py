@@ -44,7 +44,7 @@ RETRYABLE_REASONS = {
     "CONSUMER_NOT_FOUND",
     "DISK_LOW",
     "MEMORY_HIGH",
-    "NAMESPACE_RESTORING",
+    "VHOST_RESTORING",
     "NO_QUORUM",
     "NOT_LEADER",
     "NOT_READY",
@@ -103,7 +103,7 @@ class Worker:
         """Attaches through one node, and handles jobs until the stream ends."""
         self.epoch += 1
         attach = consumer_pb2.Attach(
-            namespace=self.options.namespace,
+            vhost=self.options.vhost,
             queue=self.options.queue,
             identity=self.identity,
             epoch=self.epoch,
@@ -133,7 +133,7 @@ class Worker:
 
     def handle(self, publisher, job, lease):
         """Commits the result of a job with its ack, or nacks the job if it fails."""
-        request = publisher_pb2.PublishRequest(namespace=self.options.namespace)
+        request = publisher_pb2.PublishRequest(vhost=self.options.vhost)
         try:
             request.messages.append(process(job))
             request.topic = self.options.topic
@@ -196,7 +196,7 @@ def parse_arguments():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("queue", help="the queue with the jobs")
     parser.add_argument("topic", help="the topic for the results")
-    parser.add_argument("--namespace", default="default", help="a namespace with one shard")
+    parser.add_argument("--vhost", default="/", help="a virtual host with one shard")
     parser.add_argument("--nodes", required=True, help="HOST:PORT of each node, separated by commas")
     parser.add_argument("--ca", required=True, type=Path, help="the certificate of the cluster's CA")
     parser.add_argument("--user", required=True)

@@ -6,7 +6,7 @@ import { eventually } from "./support/eventually.mjs";
 import { createTopic, numbered, startSuite } from "./support/suite.mjs";
 
 const { cluster, newTab } = await startSuite();
-const [shop, sharded] = await Promise.all([cluster.namespace("shop"), cluster.namespace("sharded", { shards: 2 })]);
+const [shop, sharded] = await Promise.all([cluster.vhost("shop"), cluster.vhost("sharded", { shards: 2 })]);
 
 test("selected messages of a dead-letter topic are discarded, and the others return to their origin", async (t) => {
   await shop.run("topic create failed");
@@ -61,7 +61,7 @@ for (const count of [3, 120]) {
   });
 }
 
-test("message page, retry and purge cover both shards of a namespace", async (t) => {
+test("message page, retry and purge cover both shards of a virtual host", async (t) => {
   await createTopic(sharded, "clicks --spread", "counter");
   const publishKeys = (prefix) => Promise.all(numbered("key", 6).map((key) => sharded.run("publish clicks --key", key, `${prefix} ${key}`)));
   await publishKeys("shown");
@@ -74,7 +74,7 @@ test("message page, retry and purge cover both shards of a namespace", async (t)
   // Both shards have an offset 0, so the link must name the shard.
   for (const [shard, [first]] of shards.entries()) {
     await tab.open("/dead-letters", { heading: /^6 messages failed/ });
-    await tab.waitFor("#namespaces ul", /sharded/);
+    await tab.waitFor("#vhosts ul", /sharded/);
     await tab.press(`clicks@0 in shard ${shard}`);
     assert.equal(await tab.text("#content pre"), first.payload);
   }
@@ -241,7 +241,7 @@ test("topic and queue are created and bound, and the queue is deleted", async (t
   await tab.press("Bind");
   await tab.fill({ "Its name": "packing", "Routing key": "*.free" });
   await tab.press("Bind");
-  for (const routing_key of ["7.paid", "8.open", "9.free"]) await shop.publish(`orders --routing-key ${routing_key}`, routing_key);
+  for (const key of ["7.paid", "8.open", "9.free"]) await shop.publish(`orders --routing-key ${key}`, key);
   assert.deepEqual(await shop.peek("packing"), ["7.paid", "9.free"]);
 
   await tab.open("/queue?name=packing");

@@ -37,7 +37,7 @@ async function addUser(name, tag, vhost, ...patterns) {
 }
 
 test("queues and exchanges from forms and commands equal an application's declarations", async (t) => {
-  const host = await cluster.namespace("declared");
+  const host = await cluster.vhost("declared");
   const tab = await newTab(t, host);
   await tab.open("/topics");
   await tab.press("Create an exchange");
@@ -81,7 +81,7 @@ test("declaration needs the permissions that it needs over AMQP", async () => {
 });
 
 test("user is added, permitted, demoted and deleted", async (t) => {
-  const host = await cluster.namespace("people");
+  const host = await cluster.vhost("people");
   const tab = await newTab(t, host);
   const stored = async () => (await cli.run("user list")).find(({ user }) => user === "ann");
   await tab.open("/access");
@@ -116,7 +116,7 @@ test("user is added, permitted, demoted and deleted", async (t) => {
 });
 
 test("policy says how many messages it removes, and only a policymaker sets it", async (t) => {
-  const host = await cluster.namespace("limited");
+  const host = await cluster.vhost("limited");
   const channel = await openChannel(t, "limited");
   await channel.assertQueue("jobs");
   await send(channel, "jobs", 5);
@@ -161,7 +161,7 @@ test("virtual host is added, and its deletion first counts its messages", async 
   const owner = await addUser("owner", "management", "doomed", ".*", ".*", ".*");
   await assert.rejects(owner.run("vhost delete doomed --yes"), /PERMISSION_DENIED/);
   await assert.rejects(cli.run("vhost delete doomed"), /has 7 messages, 2 queues and 0 exchanges/);
-  await assert.rejects(cli.run("vhost delete / --yes"), /NAMESPACE_NOT_EMPTY/);
+  await assert.rejects(cli.run("vhost delete / --yes"), /VHOST_NOT_EMPTY/);
 
   await tab.press("Delete doomed");
   assert.match(await tab.text("h1"), /^Delete doomed and its 7 messages/);
@@ -208,5 +208,5 @@ test("search covers all virtual hosts and their streams, but only the names that
   await tab.fill({ "Find a queue or exchange": "audit" });
   await Promise.all([tab.page.waitForNavigation(), tab.page.keyboard.press("Enter")]);
   await tab.press("audit");
-  assert.match(tab.page.url(), /\/topic\?name=amq.stream.audit&namespace=east/);
+  assert.match(tab.page.url(), /\/topic\?name=amq.stream.audit&vhost=east/);
 });

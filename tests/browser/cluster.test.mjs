@@ -26,7 +26,7 @@ test("update keeps a checked checkbox, the focus and an open menu", async (t) =>
   const tab = await newTab(t, traffic);
   await tab.open("/dead-letters", { heading: /^1 message failed/ });
   const checkbox = (offset) => tab.page.getByLabel(`Select emails@${offset}`);
-  await tab.page.locator("#namespaces summary").click();
+  await tab.page.locator("#vhosts summary").click();
   await checkbox(0).check();
   // Updates never touch the value of the focused element, so the focus must be elsewhere to test the checkbox.
   const link = tab.page.getByRole("link", { name: "emails@0" });
@@ -36,7 +36,7 @@ test("update keeps a checked checkbox, the focus and an open menu", async (t) =>
   await tab.waitFor("h1", /^2 messages failed/);
   assert.deepEqual([await checkbox(0).isChecked(), await checkbox(1).isChecked()], [true, false]);
   assert.ok(await link.evaluate((element) => element === document.activeElement));
-  assert.ok(await tab.page.locator("#namespaces ul").isVisible());
+  assert.ok(await tab.page.locator("#vhosts ul").isVisible());
   await tab.audit();
   // The updated form still has a valid token.
   await tab.press("Retry");
@@ -86,7 +86,7 @@ test("node is drained and undrained", async (t) => {
 });
 
 test("leader is moved, and the leaders are rebalanced", async (t) => {
-  // The nodes balance the leaders of namespaces by themselves, which would undo a move. They leave the system group alone.
+  // The nodes balance the leaders of virtual hosts by themselves, which would undo a move. They leave the system group alone.
   const systemLeader = async () => (await cluster.status()).groups.find((group) => group.id === 0).leader;
   const target = ((await systemLeader()) % 3) + 1;
   const tab = await newTab(t, traffic);

@@ -10,7 +10,7 @@ import { startSuite } from "./support/suite.mjs";
 const DIAGNOSIS_MS = 120_000;
 
 const { cluster, newTab } = await startSuite();
-const cli = await cluster.namespace("shop");
+const cli = await cluster.vhost("shop");
 const shop = await Shop.open(cluster, cli);
 after(() => shop.close());
 
@@ -78,7 +78,7 @@ test("lists and the drawing show types, policies, header conditions and streams"
   assert.match(await tab.text("#topic-notifications"), /fanout/);
   await tab.open("/topic?name=orders");
   assert.match(await tab.text("#bindings svg"), /topic exchange.*billing\s+quorum queue.*audit\s+stream/s);
-  assert.doesNotMatch(await tab.text("main"), /leased|routing_key/i);
+  assert.doesNotMatch(await tab.text("main"), /leased|subject/i);
 });
 
 test("page of a plain queue states only what applies to it", async (t) => {
@@ -118,7 +118,7 @@ test("dashboard, top, describe and the metrics report the unhealthy queues, and 
   const reported = await tab.text("tbody tr:has(.warn, .bad) th a");
   assert.deepEqual(reported.split("\n").sort(), Object.keys(UNHEALTHY).sort());
 
-  await tab.page.goto(new URL("/?namespace=default", tab.node.url).href);
+  await tab.page.goto(new URL("/?vhost=/", tab.node.url).href);
   await tab.waitFor("h1", /Queues are behind in shop/);
   await tab.open("/", { heading: /5 queues are behind/ });
   assert.match(await tab.text("#problems"), /invoices\.delay is failing.*sms is failing/s);
@@ -128,7 +128,7 @@ test("dashboard, top, describe and the metrics report the unhealthy queues, and 
   assert.match(await tab.text("#remedies"), /when the channel or connection of that consumer closes/);
 
   const [{ queues }] = await cli.run("top --once --rows 100 --interval 1s");
-  for (const { queue, state } of queues.filter(({ namespace }) => namespace === "shop")) {
+  for (const { queue, state } of queues.filter(({ vhost }) => vhost === "shop")) {
     const healthy = queue === "imports.dlq" ? /^no consumer$/ : /^(keeps up|delays messages|reads a stream)$/;
     assert.match(state, UNHEALTHY[queue]?.[1] ?? healthy, queue);
     assert.equal((await cli.queue(queue)).state, state, queue);
@@ -136,7 +136,7 @@ test("dashboard, top, describe and the metrics report the unhealthy queues, and 
 
   const metrics = await (await fetch(`http://${cluster.nodes[0].address("http")}/metrics`)).text();
   const queuesWhere = (metric, test) => {
-    const samples = metrics.matchAll(new RegExp(`^quorate_queue_${metric}{.*namespace="shop",queue="(.+)"} (\\d+)`, "gm"));
+    const samples = metrics.matchAll(new RegExp(`^quorate_queue_${metric}{.*vhost="shop",queue="(.+)"} (\\d+)`, "gm"));
     return [...samples].filter(([, , value]) => test(Number(value))).map(([, name]) => name).sort();
   };
   assert.deepEqual(queuesWhere("oldest_due_timestamp_seconds", (due) => Date.now() / 1_000 - due > 60), Object.keys(UNHEALTHY).filter((name) => /behind/.test(UNHEALTHY[name][1])).sort());

@@ -9,7 +9,7 @@ import { numbered, startSuite } from "./support/suite.mjs";
 const RESUME_MS = 120_000;
 
 const { cluster, newTab } = await startSuite();
-const shop = await cluster.namespace("shop");
+const shop = await cluster.vhost("shop");
 
 test("shovel is added, paused, resumed and deleted, and its queue says that it waits", async (t) => {
   await shop.run("queue create outbox --type quorum");
@@ -62,11 +62,11 @@ test("blocked shovel is listed first, and says why", async (t) => {
 });
 
 test("move that takes long continues without the browser", async (t) => {
-  const limited = await cluster.namespace("limited");
+  const limited = await cluster.vhost("limited");
   for (const queue of ["slow", "arrived"]) await limited.run(`queue create ${queue} --type quorum`);
   await limited.publish("slow --queue", ...numbered("message", 3));
   // These messages use up the quota of each node for a long time.
-  await cluster.cli.run("quota set --of-namespace limited --messages-per-second 1");
+  await cluster.cli.run("quota set --of-vhost limited --messages-per-second 1");
   await Promise.all(cluster.nodes.map(async (node) => {
     const local = limited.with({ QUORATE_NODES: node.address("client") });
     local.startPublisher("amq.fanout", 1_000, String);
@@ -81,7 +81,7 @@ test("move that takes long continues without the browser", async (t) => {
   await tab.audit();
   await tab.page.close();
 
-  await cluster.cli.run("quota delete --of-namespace limited");
+  await cluster.cli.run("quota delete --of-vhost limited");
   await eventually(async () => assert.deepEqual(await limited.peek("arrived"), numbered("message", 3)), RESUME_MS);
 });
 

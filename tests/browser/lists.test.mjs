@@ -6,7 +6,7 @@ import { eventually } from "./support/eventually.mjs";
 import { createTopic, numbered, startSuite } from "./support/suite.mjs";
 
 const { cluster, newTab } = await startSuite();
-const [shop, slow] = await Promise.all([cluster.namespace("shop"), cluster.namespace("slow")]);
+const [shop, slow] = await Promise.all([cluster.vhost("shop"), cluster.vhost("slow")]);
 
 // This queue builds up while the first tests run.
 await createTopic(slow, "jobs", "worker");

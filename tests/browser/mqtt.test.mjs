@@ -8,7 +8,7 @@ import { startSuite } from "./support/suite.mjs";
 const { cluster, newTab } = await startSuite();
 
 test("sleeping devices are no problem, and the largest backlog is found and deleted", async (t) => {
-  const host = await cluster.namespace("fleet");
+  const host = await cluster.vhost("fleet");
   for (let number = 0; number < 55; number++) {
     const device = await cluster.connectMqtt("fleet", `device-${number}`);
     await device.subscribeAsync(`down/${number}/#`, { qos: 1 });
@@ -48,7 +48,7 @@ test("sleeping devices are no problem, and the largest backlog is found and dele
 });
 
 test("retained messages are filtered and deleted, but not shown to an observer", async (t) => {
-  const host = await cluster.namespace("plant");
+  const host = await cluster.vhost("plant");
   const sensor = await cluster.connectMqtt("plant", "sensor");
   for (const topic of ["a/1/state", "a/2/state", "b/1/state"]) await sensor.publishAsync(topic, `<b>${topic}`, { qos: 1, retain: true });
   await sensor.endAsync();
@@ -75,7 +75,7 @@ test("retained messages are filtered and deleted, but not shown to an observer",
 });
 
 test("topic permission is set and removed", async (t) => {
-  const host = await cluster.namespace("keys");
+  const host = await cluster.vhost("keys");
   const [{ password }] = await host.run("user add meter --generate-password");
   await host.run("permission set meter", ".*", ".*", ".*");
 

@@ -9,7 +9,7 @@ import { createTopic, startSuite } from "./support/suite.mjs";
 const { cluster, newTab } = await startSuite();
 
 // The shop has something to show in each list: a dead letter, a scheduled message, and a consumer that holds a message.
-const shop = await cluster.namespace("shop");
+const shop = await cluster.vhost("shop");
 const LONG_NAME = "a-queue-with-a-generated-name-" + "0123456789abcdef".repeat(3);
 await createTopic(shop, "orders", "billing", "mailer", "paused", LONG_NAME);
 await shop.publish("orders --routing-key web.paid --key customer-7 --header region=eu", '{"order":1}', '{"order":2}');
@@ -17,7 +17,7 @@ await shop.publish("orders --delay 1h", "later");
 await shop.consume("mailer --reject", 1);
 await shop.run("queue pause paused");
 await cluster.cli.run("role put reader consume@shop");
-await cluster.cli.run("quota set --of-namespace shop --messages-per-second 1000");
+await cluster.cli.run("quota set --of-vhost shop --messages-per-second 1000");
 await cluster.addUser("reader", "reader");
 await cluster.addUser("clerk", "reader");
 await shop.run("permission set clerk ^clerk .* .*");
@@ -92,10 +92,10 @@ const ACTIONS = {
   "add-user": ["", "name=added&tags=administrator"],
   "edit-user": ["name=reader", "tags=administrator"],
   "delete-user": ["name=clerk", "confirm=clerk"],
-  "set-permissions": ["name=reader", "vhost=shop&configure=.*"],
-  "remove-permissions": ["name=clerk&vhost=shop"],
-  "set-topic-permission": ["name=reader", "vhost=shop&exchange=orders&write=&read="],
-  "remove-topic-permission": ["name=clerk&vhost=shop&exchange=amq.topic"],
+  "set-permissions": ["name=reader", "host=shop&configure=.*"],
+  "remove-permissions": ["name=clerk&host=shop"],
+  "set-topic-permission": ["name=reader", "host=shop&exchange=orders&write=&read="],
+  "remove-topic-permission": ["name=clerk&host=shop&exchange=amq.topic"],
   "delete-mqtt-session": ["name=sensor", "confirm=sensor"],
   "delete-retained": ["name=state", "confirm=state"],
   drain: ["name=3", "confirm=3"],
@@ -121,9 +121,10 @@ async function state() {
     shop.queue("billing"),
     cluster.status(),
   ]);
-  const lists = await Promise.all(["user list", "policy list", "namespace list", "mqtt sessions", "mqtt retained"].map((words) => shop.run(words)));
+  const lists = await Promise.all(["user list", "policy list", "mqtt sessions", "mqtt retained"].map((words) => shop.run(words)));
   const links = (await shop.run("link list")).map((link) => `${link.link} ${link.state}`);
-  const all = { lists, links, queues, topics, orders, billing, draining: status.nodes.map((node) => node.draining) };
+  const hosts = (await shop.run("vhost list")).map(({ vhost }) => vhost);
+  const all = { lists, links, hosts, queues, topics, orders, billing, draining: status.nodes.map((node) => node.draining) };
 
   // A queue falls behind as time passes, without any action.
   return JSON.parse(JSON.stringify(all, (key, value) => (key === "state" ? undefined : value)));

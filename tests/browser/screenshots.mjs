@@ -25,22 +25,22 @@ async function createUsers(cluster) {
 
 /** The queue of docs/getting-started.md, in the virtual host "/". */
 async function saveFirstQueue(cluster, tab, directory) {
-  const shop = Object.assign(new Shop(), { cluster, cli: { namespace: "%2F" } });
+  const shop = Object.assign(new Shop(), { cluster, cli: { vhost: "%2F" } });
   const channel = await shop.channel("publisher");
   await channel.assertQueue("signups");
   for (const name of ["ann", "bob", "eve"]) channel.sendToQueue("signups", Buffer.from(name), { persistent: true });
   await channel.waitForConfirms();
 
-  tab.namespace = "default";
+  tab.vhost = "/";
   await tab.open("/queue?name=signups");
   await tab.page.screenshot({ path: path.join(directory, "getting-started.png"), fullPage: true, clip: { x: 0, y: 0, width: 1280, height: 860 } });
-  tab.namespace = "shop";
+  tab.vhost = "shop";
   await shop.close();
 }
 
 async function saveScreenshots(cluster, directory, { outage }) {
   const browser = await launchBrowser();
-  const newTab = async (variant) => Tab.create(await browser.newContext(variant), { node: cluster.nodes[1], namespace: "shop", variant });
+  const newTab = async (variant) => Tab.create(await browser.newContext(variant), { node: cluster.nodes[1], vhost: "shop", variant });
   const save = async (tab, name, page) => {
     await tab.open(page);
     await tab.page.screenshot({ path: path.join(directory, `${name}.png`), fullPage: true });
@@ -95,7 +95,7 @@ fs.mkdirSync(directory, { recursive: true });
 for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => process.exit());
 
 const cluster = await Cluster.start();
-const cli = await cluster.namespace("shop");
+const cli = await cluster.vhost("shop");
 await createUsers(cluster);
 const shop = await Shop.open(cluster, cli);
 await shop.consume("billing", values.healthy ? undefined : () => {});

@@ -7,7 +7,7 @@ import { eventually } from "./support/eventually.mjs";
 import { createTopic, numbered, startSuite } from "./support/suite.mjs";
 
 const { cluster, newTab } = await startSuite();
-const shop = await cluster.namespace("shop");
+const shop = await cluster.vhost("shop");
 
 for (const [name, variant] of Object.entries(VARIANTS)) {
   test(`${name}: wrong password is refused, and the right one leads to the page that was asked for`, async (t) => {
@@ -29,7 +29,7 @@ for (const [name, variant] of Object.entries(VARIANTS)) {
     const [topic, packing] = [`orders-${name}`, `packing-${name}`];
     await createTopic(shop, topic, packing);
     const tab = await newTab(t, shop, { variant });
-    const other = await Tab.create(tab.page.context(), { node: tab.node, namespace: tab.namespace, variant });
+    const other = await Tab.create(tab.page.context(), { node: tab.node, vhost: tab.vhost, variant });
     await other.open(`/topic?name=${topic}`);
     assert.match(await other.text("#messages"), /No message was found/);
     let reloads = 0;

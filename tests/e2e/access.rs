@@ -109,12 +109,7 @@ impl Cluster {
 
 fn grant((permissions, names): &(&[&str], &str)) -> v1::Grant {
     let permissions = permissions.iter().map(|&p| p.to_owned()).collect();
-    v1::Grant {
-        permissions,
-        namespace: "default".to_owned(),
-        name_filter: (*names).to_owned(),
-        name_regex: None,
-    }
+    v1::Grant { permissions, vhost: "/".to_owned(), name_filter: (*names).to_owned(), name_regex: None }
 }
 
 pub trait IntoRefusal {
@@ -210,24 +205,21 @@ fn request_as<T>(credentials: &'static str, message: T) -> tonic::Request<T> {
 #[ignore = "run by `cargo xtask check e2e`"]
 async fn unauthorised_user_cannot_use_up_sequence_numbers_of_a_session() -> Result<()> {
     let cluster = start_with_auth(1, no_extra_arguments).await?;
-    cluster.client(0)?.create_namespace("shop", 1).await?;
+    cluster.client(0)?.create_vhost("shop", 1).await?;
     cluster.create_clerk(&[(&["publish"], "#")]).await?;
     let admin = "Basic YWRtaW46YS1wYXNzd29yZC1vZi10aGUtYWRtaW4=";
     let clerk = "Basic Y2xlcms6YS1wYXNzd29yZC1vZi10aGUtY2xlcms=";
     let mut publisher = PublisherClient::connect(format!("http://{}", cluster.nodes[0].address())).await?;
-    let namespace = "shop".to_owned();
-    let open = v1::OpenSessionRequest { namespace: namespace.clone(), ..Default::default() };
+    let vhost = "shop".to_owned();
+    let open = v1::OpenSessionRequest { vhost: vhost.clone(), ..Default::default() };
     let session = publisher.open_session(request_as(admin, open)).await?.into_inner().session;
-    let topic = v1::CreateTopicRequest {
-        namespace: namespace.clone(),
-        topic: "orders".to_owned(),
-        ..Default::default()
-    };
+    let topic =
+        v1::CreateTopicRequest { vhost: vhost.clone(), topic: "orders".to_owned(), ..Default::default() };
     let mut administrator = AdminClient::connect(format!("http://{}", cluster.nodes[0].address())).await?;
     administrator.create_topic(request_as(admin, topic)).await?;
     let mut publish = async |credentials| {
         let request = v1::PublishRequest {
-            namespace: namespace.clone(),
+            vhost: vhost.clone(),
             session,
             sequence: 1,
             topic: "orders".to_owned(),
@@ -356,7 +348,7 @@ async fn user_can_do_only_what_its_role_permits() -> Result<()> {
     expect_refusal(denied, clerk.pause_queue("bills").await)?;
     expect_refusal(denied, clerk.resume_queue("bills").await)?;
     expect_refusal(denied, clerk.discard_queued("bills", &[]).await)?;
-    expect_refusal(denied, clerk.create_namespace("shop", 1).await)?;
+    expect_refusal(denied, clerk.create_vhost("shop", 1).await)?;
     expect_refusal(denied, clerk.users().await)?;
     expect_refusal(denied, clerk.create_user("me", Some(CLERK_PASSWORD), &["admin".to_owned()]).await)?;
     expect_refusal(denied, clerk.set_roles("clerk", &["admin".to_owned()]).await)?;
@@ -397,7 +389,7 @@ async fn imported_administrator_can_be_demoted_and_cannot_promote_itself() -> Re
     let cluster = start_with_auth(1, no_extra_arguments).await?;
     cluster.create_subscribed_topic("orders").await?;
     let admin = cluster.client(0)?;
-    let namespaces = ["default".to_owned()];
+    let vhosts = ["/".to_owned()];
     let denied = Reason::PermissionDenied;
 
     let definitions = serde_json::json!({
@@ -420,10 +412,10 @@ async fn imported_administrator_can_be_demoted_and_cannot_promote_itself() -> Re
     // A user may change only the password of its own account.
     expect_refusal(denied, clerk.set_tags("clerk", &["administrator".to_owned()]).await)?;
     expect_refusal(denied, clerk.set_tags("clerk", &[]).await)?;
-    expect_refusal(denied, clerk.revoke_grants("clerk", &namespaces).await)?;
+    expect_refusal(denied, clerk.revoke_grants("clerk", &vhosts).await)?;
 
     publish_one(&clerk, "orders").await?;
-    admin.revoke_grants("clerk", &namespaces).await?;
+    admin.revoke_grants("clerk", &vhosts).await?;
     wait_until("the clerk to lose its grants", async || {
         expect_refusal(denied, publish_one(&clerk, "orders").await)
     })
@@ -646,7 +638,7 @@ async fn cli_manages_users_and_roles_without_secrets_in_arguments() -> Result<()
         run(&[arguments, &access].concat()).await
     };
     let commands: [&[&str]; 5] = [
-        &["role", "put", "clerk", "publish,configure@default:orders"],
+        &["role", "put", "clerk", "publish,configure@/:orders"],
         &["user", "add", "clerk", "--role", "clerk", "--new-password-file", &clerk],
         &["role", "show", "clerk"],
         &["user", "list"],

@@ -85,7 +85,7 @@ async fn rule_4_amqp_connections_to_followers_survive_leader_crash() -> Result<(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_without_a_replica_relay_amqp_connections_with_their_user() -> Result<()> {
-    // The default namespace is on the first three nodes.
+    // The default virtual host is on the first three nodes.
     let cluster = start_with_auth(5, no_extra_arguments).await?;
     cluster.create_subscribed_topic("shop").await?;
     cluster.create_clerk(&[]).await?;
@@ -117,7 +117,7 @@ async fn nodes_without_a_replica_relay_amqp_connections_with_their_user() -> Res
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn amqp_connection_is_relayed_right_after_a_replica_has_crashed() -> Result<()> {
-    // The default namespace is on the first three nodes, and the other two prefer the first.
+    // The default virtual host is on the first three nodes, and the other two prefer the first.
     let mut cluster = Cluster::start(5).await?;
     connect(&cluster, 4, ConnectOptions::default()).await?.close().await?;
 
@@ -360,7 +360,7 @@ fn bind<'a>(queue: &'a str, exchange: &'a str) -> QueueBind<'a> {
 fn grant(permission: &str, regex: &str) -> v1::Grant {
     v1::Grant {
         permissions: vec![permission.to_owned()],
-        namespace: "default".to_owned(),
+        vhost: "/".to_owned(),
         name_regex: Some(regex.to_owned()),
         ..Default::default()
     }

@@ -112,11 +112,11 @@ async fn node_with_auth_does_not_open_its_peer_port_without_certificates() -> Re
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn administering_some_names_does_not_permit_namespace_operations() -> Result<()> {
+async fn administering_some_names_does_not_permit_vhost_operations() -> Result<()> {
     let cluster = start_with_auth(1, no_extra_arguments).await?;
     let clerk = cluster.create_clerk(&[(&["administer"], "orders.#")]).await?;
-    expect_refusal(Reason::PermissionDenied, clerk.delete_namespace("default").await)?;
-    expect_refusal(Reason::PermissionDenied, clerk.create_namespace("default", 1).await)?;
+    expect_refusal(Reason::PermissionDenied, clerk.delete_vhost("/").await)?;
+    expect_refusal(Reason::PermissionDenied, clerk.create_vhost("/", 1).await)?;
     let restore = as_clerk(v1::BeginRestoreRequest::default());
     let refused = BackupClient::new(channel(&cluster)?).begin_restore(restore).await;
     ensure!(matches!(&refused, Err(status) if status.code() == Code::PermissionDenied), "{refused:?}");
@@ -131,12 +131,7 @@ async fn read_backup_and_reply_streams_end_when_their_user_loses_access() -> Res
     let admin = cluster.client(0)?;
     let everything = |permissions: &[&str]| {
         let permissions = permissions.iter().map(ToString::to_string).collect();
-        vec![v1::Grant {
-            permissions,
-            namespace: "*".to_owned(),
-            name_filter: "#".to_owned(),
-            name_regex: None,
-        }]
+        vec![v1::Grant { permissions, vhost: "*".to_owned(), name_filter: "#".to_owned(), name_regex: None }]
     };
     admin.put_role("clerk", everything(&["consume", "administer"])).await?;
     // More than the flow-control window of a stream, so that the node still has messages to send when the role changes.

@@ -40,12 +40,12 @@ async fn run_failing(cluster: &Cluster, arguments: &[&str]) -> Result<(Option<i3
     Ok((output.code, error["error"]["code"].as_str().context("the error has no code")?.to_owned()))
 }
 
-/// Extracts the content hashes from the output of a backup or restore, keyed by namespace and shard.
+/// Extracts the content hashes from the output of a backup or restore, keyed by virtual host and shard.
 fn hashes(document: &Value) -> BTreeMap<(String, u64), String> {
     let mut hashes = BTreeMap::new();
-    for namespace in document["namespaces"].as_array().into_iter().flatten() {
-        for shard in namespace["shards"].as_array().into_iter().flatten() {
-            let name = namespace["namespace"].as_str().unwrap_or_default().to_owned();
+    for vhost in document["vhosts"].as_array().into_iter().flatten() {
+        for shard in vhost["shards"].as_array().into_iter().flatten() {
+            let name = vhost["vhost"].as_str().unwrap_or_default().to_owned();
             let hash = shard["content_hash"].as_str().unwrap_or_default().to_owned();
             hashes.insert((name, shard["shard"].as_u64().unwrap_or_default()), hash);
         }
@@ -62,11 +62,11 @@ fn number(payload: &[u8]) -> Result<u64> {
     Ok(std::str::from_utf8(payload)?.trim_end().parse()?)
 }
 
-/// Creates a namespace with a spread topic whose messages are partly acked, partly leased and partly ready, a topic
+/// Creates a virtual host with a spread topic whose messages are partly acked, partly leased and partly ready, a topic
 /// with retention, and a producer. Returns the numbers of the acked messages.
 async fn prepare(client: &Client) -> Result<BTreeSet<u64>> {
-    client.create_namespace("shop", SHARDS).await?;
-    let shop = client.namespace("shop");
+    client.create_vhost("shop", SHARDS).await?;
+    let shop = client.vhost("shop");
     let spread = TopicConfig { spread_by_key: true, ..Default::default() };
     shop.create_topic("clicks", spread).await?;
     shop.create_queue("packing", QueueConfig::default(), &[("clicks", "#")]).await?;
@@ -143,10 +143,10 @@ async fn backup_under_load_restores_unsettled_messages_in_another_cluster() -> R
         run_json(&cluster, &["backup", "--all", "--file", again.to_str().context("the path is not UTF-8")?])
             .await?;
     assert_eq!(hashes(&again), hashes(&backup), "a backup of the restored cluster must equal the original");
-    // A second restore is refused, because the namespaces exist and are not empty.
+    // A second restore is refused, because the virtual hosts exist and are not empty.
     assert_eq!(
         run_failing(&cluster, &["restore", "--file", file]).await?,
-        (Some(1), "NAMESPACE_NOT_EMPTY".to_owned())
+        (Some(1), "VHOST_NOT_EMPTY".to_owned())
     );
 
     // The backup of the loaded topic is a prefix that includes every message confirmed before the backup started.
@@ -159,7 +159,7 @@ async fn backup_under_load_restores_unsettled_messages_in_another_cluster() -> R
     let consumed = consume(&cluster.client(2)?, "load", count).await?;
     let expected: Vec<String> = published.into_keys().take(count).collect();
     ensure!(consumed.payloads == expected, "confirmed messages are missing or out of order");
-    check_clients_resume(&cluster.client(0)?.namespace("shop"), &settled).await?;
+    check_clients_resume(&cluster.client(0)?.vhost("shop"), &settled).await?;
     cluster.finish().await
 }
 
@@ -219,42 +219,38 @@ async fn truncated_or_damaged_backup_is_refused_without_side_effects() -> Result
     let bytes = std::fs::read(&intact)?;
     let middle = bytes.len() / 2;
     let flipped = [&bytes[..middle], &[bytes[middle] ^ 16], &bytes[middle + 1..]].concat();
-    let names = async || -> Result<Vec<String>> {
-        Ok(client.namespaces().await?.into_iter().map(|n| n.name).collect())
-    };
+    let names =
+        async || -> Result<Vec<String>> { Ok(client.vhosts().await?.into_iter().map(|n| n.name).collect()) };
     for damaged in [&bytes[..middle], &bytes[..bytes.len() - 1], &flipped, b"something else"] {
         std::fs::write(&broken, damaged)?;
         let arguments = ["restore", "shop=copy", "--file", &broken];
         assert_eq!(run_failing(&cluster, &arguments).await?, (Some(6), "BACKUP_UNREADABLE".to_owned()));
-        assert_eq!(names().await?, ["default", "shop"]);
+        assert_eq!(names().await?, ["/", "shop"]);
     }
-    // Restore refuses a namespace that is not in the backup, and does not overwrite existing data.
+    // Restore refuses a virtual host that is not in the backup, and does not overwrite existing data.
     let missing = run_failing(&cluster, &["restore", "other", "--file", &intact]).await?;
     assert_eq!(missing, (Some(2), "INVALID_ARGUMENT".to_owned()));
     let existing = run_failing(&cluster, &["restore", "--file", &intact]).await?;
-    assert_eq!(existing, (Some(1), "NAMESPACE_NOT_EMPTY".to_owned()));
+    assert_eq!(existing, (Some(1), "VHOST_NOT_EMPTY".to_owned()));
     // Restoring under another name gives the same content.
     let restored = run_json(&cluster, &["restore", "shop=copy", "--file", &intact]).await?;
     let values = |document: &Value| hashes(document).into_values().collect::<Vec<_>>();
     assert_eq!(values(&restored), values(&backup));
-    assert_eq!(names().await?, ["copy", "default", "shop"]);
-    assert_eq!(
-        client.namespace("copy").topics().await?.len(),
-        client.namespace("shop").topics().await?.len()
-    );
+    assert_eq!(names().await?, ["/", "copy", "shop"]);
+    assert_eq!(client.vhost("copy").topics().await?.len(), client.vhost("shop").topics().await?.len());
     cluster.finish().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn refused_restore_leaves_the_existing_namespace_usable() -> Result<()> {
+async fn refused_restore_leaves_the_existing_vhost_usable() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let file = directory.path().join("shop.backup");
     let file = file.to_str().context("the path is not UTF-8")?;
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(0)?;
-    client.create_namespace("shop", SHARDS).await?;
+    client.create_vhost("shop", SHARDS).await?;
     run_json(&cluster, &["backup", "shop", "--file", file]).await?;
-    let shop = client.namespace("shop");
+    let shop = client.vhost("shop");
     let shards = shop.shards().await?;
     let topic_on = |shard| {
         let mut names = (0..100).map(|n| format!("topic{n}"));
@@ -264,18 +260,18 @@ async fn refused_restore_leaves_the_existing_namespace_usable() -> Result<()> {
     // The restore closes shard 0, which is empty, before it finds the message on shard 1.
     let topic = topic_on(1)?;
     shop.create_topic(&topic, TopicConfig::default()).await?;
-    run_json(&cluster, &["queue", "create", "s", &topic, "--namespace", "shop"]).await?;
-    run_json(&cluster, &["publish", &topic, "kept", "--namespace", "shop"]).await?;
+    run_json(&cluster, &["queue", "create", "s", &topic, "--vhost", "shop"]).await?;
+    run_json(&cluster, &["publish", &topic, "kept", "--vhost", "shop"]).await?;
     let (_, reason) = run_failing(&cluster, &["restore", "--file", file]).await?;
-    assert_eq!(reason, "NAMESPACE_NOT_EMPTY");
+    assert_eq!(reason, "VHOST_NOT_EMPTY");
     shop.create_topic(&topic_on(0)?, TopicConfig::default()).await.context("shard 0 must be open")?;
 
-    // The restore closes the empty default namespace before it learns that the backup has too many shards.
-    let (_, reason) = run_failing(&cluster, &["restore", "shop=default", "--file", file]).await?;
+    // The restore closes the empty default virtual host before it learns that the backup has too many shards.
+    let (_, reason) = run_failing(&cluster, &["restore", "shop=/", "--file", file]).await?;
     assert_eq!(reason, "INVALID_ARGUMENT");
     client
         .create_topic("orders", TopicConfig::default())
         .await
-        .context("the default namespace must be open")?;
+        .context("the default virtual host must be open")?;
     cluster.finish().await
 }

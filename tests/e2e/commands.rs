@@ -183,8 +183,8 @@ async fn move_stops_at_a_message_that_its_topic_would_discard(cluster: &Cluster)
 /// Each shard has a dead letter with the number 0.
 async fn dead_letter_numbers_require_a_shard(cluster: &Cluster) -> Result<()> {
     let sharded =
-        async |arguments: &[&str]| run_json(cluster, &[arguments, &["--namespace", "two"]].concat()).await;
-    succeed(cluster, &["namespace", "create", "two", "--shards", "2"]).await?;
+        async |arguments: &[&str]| run_json(cluster, &[arguments, &["--vhost", "two"]].concat()).await;
+    succeed(cluster, &["vhost", "add", "two", "--shards", "2"]).await?;
     sharded(&["topic", "create", "clicks", "--spread"]).await?;
     sharded(&["queue", "create", "clicks", "clicks"]).await?;
     for shard in ["0", "1"] {

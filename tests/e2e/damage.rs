@@ -224,7 +224,7 @@ async fn cluster_that_lost_two_of_three_disks_is_recovered_from_the_third() -> R
     ensure!(std::process::Command::new("cp").args(["-a", &directory, &old_disk]).status()?.success());
 
     let preview = run(&recover).await?;
-    ensure!(preview.code == Some(2) && preview.stdout.contains("default"), "{preview:?}");
+    ensure!(preview.code == Some(2) && preview.stdout.contains("/"), "{preview:?}");
     let recovered = run(&[&recover[..], &["--yes"]].concat()).await?;
     ensure!(recovered.code == Some(0), "{recovered:?}");
 
@@ -380,7 +380,7 @@ async fn shard_that_lost_two_disks_is_recovered_while_five_nodes_keep_running() 
         publish(&cluster.client(0)?, "orders", numbered_payloads("p", 500), &Arc::default()).await?;
     cluster.expect_refusal(&["recover", "--group", "1", "--yes"], 1, "needs no recovery").await?;
 
-    // The default namespace is on the first three nodes.
+    // The default virtual host is on the first three nodes.
     let client = cluster.client_of(2)?;
     wait_until("the third node to have all messages", async || {
         let status = client.status().await?;

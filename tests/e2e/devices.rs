@@ -20,7 +20,7 @@ const PASSWORD: &str = "Tq3mZk8wXr5vLp2sNc7yBd4h";
 /// Lets a device write below `up/ID`, and read below `down/ID`.
 fn restriction(variable: &str) -> v1::TopicPermission {
     v1::TopicPermission {
-        namespace: "default".to_owned(),
+        vhost: "/".to_owned(),
         topic: TOPIC.to_owned(),
         write: format!(r"^up\.{variable}\."),
         read: format!(r"^down\.{variable}\."),
@@ -31,12 +31,8 @@ fn restriction(variable: &str) -> v1::TopicPermission {
 async fn create_devices(cluster: &Cluster, variable: &str, users: &[&str]) -> Result<()> {
     let admin = cluster.client(0)?;
     let permissions = ["publish", "consume", "configure"].map(str::to_owned).into();
-    let grant = v1::Grant {
-        permissions,
-        namespace: "default".to_owned(),
-        name_filter: "#".to_owned(),
-        name_regex: None,
-    };
+    let grant =
+        v1::Grant { permissions, vhost: "/".to_owned(), name_filter: "#".to_owned(), name_regex: None };
     let role = v1::UserRole {
         name: "device".to_owned(),
         grants: vec![grant],

@@ -5,7 +5,7 @@
 //! background. `...` matches any text within a line, or any number of lines if it stands alone. Times, addresses and
 //! the amount of white space are ignored.
 //!
-//! Pages share a namespace, as they do for a reader who follows all of them, so each page needs its own names.
+//! Pages share a virtual host, as they do for a reader who follows all of them, so each page needs its own names.
 
 use crate::harness::{Cluster, WAIT_TIMEOUT, quorate};
 use anyhow::{Context, Result, ensure};

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use quorate_client::Message;
 use serde_json::{Value as Json, json};
 
-const BASE: &str = "/v1/namespaces/default";
+const BASE: &str = "/v1/vhosts/%2F";
 
 fn client(cluster: &Cluster, node: usize, user: &str, password: &str) -> HttpClient {
     HttpClient::new(cluster.nodes[node].ports.dashboard, user, password)
@@ -24,7 +24,7 @@ async fn ack(client: &HttpClient, message: &Json) -> Result<u16> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_without_a_replica_relay_http_requests_with_their_user() -> Result<()> {
-    // The default namespace is on the first three nodes.
+    // The default virtual host is on the first three nodes.
     let mut cluster = start_with_auth(5, no_extra_arguments).await?;
     cluster.create_subscribed_topic("shop").await?;
     cluster.create_clerk(&[(&["publish", "consume"], "shop")]).await?;

@@ -18,7 +18,7 @@ const ROUND_MESSAGES: usize = 200;
 async fn growing_and_shrinking_under_load_loses_nothing() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     cluster.create_subscribed_topic("orders").await?;
-    cluster.client(0)?.create_namespace("shop", 4).await?;
+    cluster.client(0)?.create_vhost("shop", 4).await?;
     let client = cluster.client(2)?;
     let stop = Arc::new(AtomicBool::new(false));
     let load = tokio::spawn({
@@ -50,9 +50,9 @@ async fn growing_and_shrinking_under_load_loses_nothing() -> Result<()> {
     for client in &clients {
         client.describe_topic("orders").await.context("a node without a replica must forward the request")?;
     }
-    change_sharded_namespace(&cluster)
+    change_sharded_vhost(&cluster)
         .await
-        .context("changing a namespace whose shards are on different nodes")?;
+        .context("changing a virtual host whose shards are on different nodes")?;
     for index in [0, 0] {
         let id = cluster.nodes[index].id.to_string();
         wait_until("the node to be removed", async || cluster.run_command(&["remove", &id]).await).await?;
@@ -73,10 +73,10 @@ async fn growing_and_shrinking_under_load_loses_nothing() -> Result<()> {
     cluster.finish().await
 }
 
-/// Runs operations that involve all four shards of a namespace: deleting a topic, listing, and restoring a backup.
-async fn change_sharded_namespace(cluster: &Cluster) -> Result<()> {
+/// Runs operations that involve all four shards of a virtual host: deleting a topic, listing, and restoring a backup.
+async fn change_sharded_vhost(cluster: &Cluster) -> Result<()> {
     let client = cluster.client_of(0)?;
-    let shop = client.namespace("shop");
+    let shop = client.vhost("shop");
     shop.create_topic("parcels", Default::default()).await?;
     shop.create_topic("rest", Default::default()).await?;
     shop.delete_topic("rest").await?;
@@ -98,13 +98,13 @@ async fn change_sharded_namespace(cluster: &Cluster) -> Result<()> {
         let exit = run(&[&arguments[..], &["--nodes", &nodes]].concat()).await?;
         ensure!(exit.code == Some(0), "`quorate {}`: {}", arguments.join(" "), exit.stderr);
     }
-    let copy = client.namespace("copy");
-    ensure!(copy.topics().await?.len() == 1, "the restored namespace must have one topic");
+    let copy = client.vhost("copy");
+    ensure!(copy.topics().await?.len() == 1, "the restored virtual host must have one topic");
     for queue in ["idle", "sorting"] {
         copy.delete_queue(queue).await?;
     }
     copy.delete_topic("parcels").await?;
-    client.delete_namespace("copy").await?;
+    client.delete_vhost("copy").await?;
     Ok(())
 }
 

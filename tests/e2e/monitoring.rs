@@ -54,7 +54,7 @@ async fn top_and_metrics_show_cluster_traffic() -> Result<()> {
         wait_until("the node's metrics to show all messages", async || {
             let (_, page) = get(node.ports.http, "/metrics").await?;
             let has_line = |line: &str| page.lines().any(|l| l.starts_with(line));
-            let labels = r#"{group="1",namespace="default","#;
+            let labels = r#"{group="1",vhost="/","#;
             let published = format!(r#"quorate_topic_published_total{labels}topic="orders"}} 100"#);
             let acked = format!(r#"quorate_queue_messages{labels}queue="orders",state="acked"}} 100"#);
             ensure!(has_line(&published) && has_line(&acked), "{page}");

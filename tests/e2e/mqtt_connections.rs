@@ -19,12 +19,12 @@ type Connection = Client<TcpStream>;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_without_a_replica_relay_mqtt_connections_with_their_user() -> Result<()> {
-    // The default namespace is on the first three nodes.
+    // The default virtual host is on the first three nodes.
     let mut cluster = start_with_auth(5, no_extra_arguments).await?;
     cluster.create_clerk(&[(&["publish", "consume", "configure"], "#")]).await?;
     let own_topics = "^{client_id}\\.|^status$".to_owned();
     let permission = v1::TopicPermission {
-        namespace: "default".to_owned(),
+        vhost: "/".to_owned(),
         topic: TOPIC.to_owned(),
         write: own_topics,
         read: ".*".to_owned(),

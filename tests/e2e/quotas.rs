@@ -1,4 +1,4 @@
-//! Tests the quotas on a namespace's publish rate and number of streams.
+//! Tests the quotas on a virtual host's publish rate and number of streams.
 
 use crate::harness::{Cluster, numbered_payloads, publish, wait_until};
 use anyhow::{Context, Result, ensure};
@@ -11,8 +11,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-fn default_namespace() -> Option<Scope> {
-    Some(Scope::Namespace("default".to_owned()))
+fn default_vhost() -> Option<Scope> {
+    Some(Scope::Vhost("/".to_owned()))
 }
 
 /// Publishes `messages` messages in one unary call to a node, and returns the error if the call fails.
@@ -32,8 +32,7 @@ async fn rate_quota_throttles_streams_and_refuses_calls_with_a_retry_delay() -> 
     let cluster = Cluster::start(3).await?;
     cluster.create_subscribed_topic("orders").await?;
     let client = cluster.client(0)?;
-    let quota =
-        v1::Quota { scope: default_namespace(), messages_per_second: Some(100), ..Default::default() };
+    let quota = v1::Quota { scope: default_vhost(), messages_per_second: Some(100), ..Default::default() };
     wait_until("the quota to be accepted", async || Ok(client.put_quota(quota.clone()).await?)).await?;
     ensure!(client.quotas().await? == [quota.clone()], "the quota must be listed");
 
@@ -58,7 +57,7 @@ async fn rate_quota_throttles_streams_and_refuses_calls_with_a_retry_delay() -> 
     }
     ensure!(start.elapsed() > Duration::from_secs(2), "800 messages took only {:?}", start.elapsed());
 
-    client.delete_quota(Scope::Namespace("default".to_owned())).await?;
+    client.delete_quota(Scope::Vhost("/".to_owned())).await?;
     wait_until("calls to be accepted again", async || {
         for _ in 0..3 {
             ensure!(publish_unary(&cluster.nodes[0].address(), 200).await?.is_none(), "the call was refused");
@@ -75,7 +74,7 @@ async fn consumer_above_the_stream_quota_is_refused() -> Result<()> {
     let mut cluster = Cluster::start(1).await?;
     cluster.create_subscribed_topic("orders").await?;
     let client = cluster.client(0)?;
-    let quota = v1::Quota { scope: default_namespace(), streams_max: Some(1), ..Default::default() };
+    let quota = v1::Quota { scope: default_vhost(), streams_max: Some(1), ..Default::default() };
     wait_until("the quota to be accepted", async || Ok(client.put_quota(quota.clone()).await?)).await?;
     let first = client.consume("orders", ConsumerOptions::default()).await?;
     // The client retries a refused attach until its call timeout expires.

@@ -87,14 +87,14 @@ async fn refusals_have_a_reason_code_and_name_the_offending_value() -> Result<()
         "orders.paid",
         client.unbind("orders", "orders", "orders.paid").await,
     )?;
-    let elsewhere = client.namespace("elsewhere");
+    let elsewhere = client.vhost("elsewhere");
     expect_refusal(
-        Reason::NamespaceNotFound,
+        Reason::VhostNotFound,
         "elsewhere",
         elsewhere.create_topic("orders", Default::default()).await,
     )?;
-    expect_refusal(Reason::NamespaceNotEmpty, "default", client.delete_namespace("default").await)?;
-    expect_refusal(Reason::InvalidArgument, "17 shards", client.create_namespace("wide", 17).await)?;
+    expect_refusal(Reason::VhostNotEmpty, "default", client.delete_vhost("/").await)?;
+    expect_refusal(Reason::InvalidArgument, "17 shards", client.create_vhost("wide", 17).await)?;
     let many = [("orders", "#"); 10_001];
     expect_refusal(
         Reason::LimitReached,
@@ -111,7 +111,7 @@ async fn refusals_have_a_reason_code_and_name_the_offending_value() -> Result<()
     expect_refusal(Reason::InvalidArgument, "paid*", client.bind("orders", "orders", "paid*").await)?;
     expect_refusal(
         Reason::InvalidArgument,
-        "routing_key",
+        "routing key",
         publisher.publish("orders", small().routing_key("x".repeat(256))).await,
     )?;
     let large = Message::new(vec![b'x'; TOO_LARGE]);
@@ -252,19 +252,19 @@ async fn rule_8_client_cannot_claim_the_next_session_of_a_node() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rule_8_session_is_invalid_in_a_recreated_namespace() -> Result<()> {
+async fn rule_8_session_is_invalid_in_a_recreated_vhost() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let mut publisher = PublisherClient::connect(format!("http://{}", cluster.nodes[0].address())).await?;
     let client = cluster.client(0)?;
     let mut open = async || {
-        client.create_namespace("shop", 1).await?;
-        let request = OpenSessionRequest { namespace: "shop".to_owned(), ..Default::default() };
+        client.create_vhost("shop", 1).await?;
+        let request = OpenSessionRequest { vhost: "shop".to_owned(), ..Default::default() };
         anyhow::Ok(publisher.open_session(request).await?.into_inner().session)
     };
     let mut old_sessions = Vec::new();
     for _ in 0..2 {
         old_sessions.push(open().await?);
-        client.delete_namespace("shop").await?;
+        client.delete_vhost("shop").await?;
     }
     let other = open().await?;
     let within_its_group = |session: u64| session & ((1 << SESSION_BITS) - 1);
@@ -273,12 +273,11 @@ async fn rule_8_session_is_invalid_in_a_recreated_namespace() -> Result<()> {
             within_its_group(session) == within_its_group(other),
             "the test needs sessions with the same number within their groups"
         );
-        let request =
-            PublishRequest { namespace: "shop".to_owned(), session, sequence: 1, ..Default::default() };
+        let request = PublishRequest { vhost: "shop".to_owned(), session, sequence: 1, ..Default::default() };
         let mut answers = publisher.publish_stream(stream::iter([request])).await?.into_inner();
         let answer = answers.message().await?.context("no response")?;
         let Some(Outcome::Error(error)) = answer.outcome else {
-            bail!("a session of the deleted namespace was accepted: {answer:?}")
+            bail!("a session of the deleted virtual host was accepted: {answer:?}")
         };
         ensure!(error.reason == "SESSION_NOT_FOUND", "{error:?}");
     }

@@ -1,4 +1,4 @@
-//! Tests a namespace with four shards: per-key order, merged statistics and commits across shards.
+//! Tests a virtual host with four shards: per-key order, merged statistics and commits across shards.
 
 use crate::harness::{Cluster, WAIT_TIMEOUT, wait_until};
 use anyhow::{Context, Result, ensure};
@@ -20,7 +20,7 @@ const PER_KEY: u64 = 100;
 type FirstDeliveries = Arc<Mutex<BTreeMap<String, BTreeMap<String, Vec<u64>>>>>;
 
 async fn prepare(client: &Client) -> Result<()> {
-    client.create_namespace("shop", SHARDS).await?;
+    client.create_vhost("shop", SHARDS).await?;
     let spread = TopicConfig { spread_by_key: true, retention_ms: Some(3_600_000), ..Default::default() };
     client.create_topic("clicks", spread).await?;
     let keyed = QueueConfig { kind: QueueKind::KeyShared.into(), ..Default::default() };
@@ -66,9 +66,9 @@ async fn leaders(cluster: &Cluster, groups: &[u64]) -> Result<Vec<u64>> {
 #[ignore = "run by `cargo xtask check e2e`"]
 async fn rule_5_key_order_holds_across_shards_after_leader_crash() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
-    let client = cluster.client(0)?.namespace("shop");
+    let client = cluster.client(0)?.vhost("shop");
     prepare(&client).await?;
-    let groups = client.namespaces().await?.into_iter().find(|n| n.name == "shop").context("shop")?.groups;
+    let groups = client.vhosts().await?.into_iter().find(|n| n.name == "shop").context("shop")?.groups;
     wait_until("leaders on all nodes", async || {
         let leaders = leaders(&cluster, &groups).await?;
         ensure!(leaders.iter().collect::<BTreeSet<_>>().len() == 3, "{leaders:?}");
@@ -79,11 +79,10 @@ async fn rule_5_key_order_holds_across_shards_after_leader_crash() -> Result<()>
     let delivered = FirstDeliveries::default();
     let mut tasks = JoinSet::new();
     for (node, name) in [(0, "keyed"), (1, "keyed"), (1, "shared"), (2, "shared")] {
-        let consumer =
-            cluster.client(node)?.namespace("shop").consume(name, ConsumerOptions::default()).await?;
+        let consumer = cluster.client(node)?.vhost("shop").consume(name, ConsumerOptions::default()).await?;
         tasks.spawn(record_deliveries(consumer, name, Arc::clone(&delivered)));
     }
-    let publisher = cluster.client(1)?.namespace("shop").publisher(PublisherOptions::default());
+    let publisher = cluster.client(1)?.vhost("shop").publisher(PublisherOptions::default());
     let mut confirmed = Vec::new();
     for number in 0..PER_KEY {
         if number == PER_KEY / 2 {
@@ -100,7 +99,7 @@ async fn rule_5_key_order_holds_across_shards_after_leader_crash() -> Result<()>
     // Once all messages are acked, there are no further deliveries.
     for name in ["keyed", "shared"] {
         wait_until("everything to be acked", async || {
-            let described = cluster.client(0)?.namespace("shop").describe_queue(name).await?;
+            let described = cluster.client(0)?.vhost("shop").describe_queue(name).await?;
             let counters = described.queue.and_then(|s| s.counters).context("the queue has no counters")?;
             ensure!(counters.acked == KEYS * PER_KEY, "{name}: {counters:?}");
             Ok(())
@@ -149,7 +148,7 @@ async fn check_stored_once(client: &Client) -> Result<()> {
 #[ignore = "run by `cargo xtask check e2e`"]
 async fn queue_spans_all_shards_and_sums_their_counters() -> Result<()> {
     let cluster = Cluster::start(1).await?;
-    let client = cluster.client(0)?.namespace("shop");
+    let client = cluster.client(0)?.vhost("shop");
     prepare(&client).await?;
     // With four shards, the home shards of these topics are 1 and 2.
     client.create_topic("orders", TopicConfig::default()).await?;
@@ -186,8 +185,8 @@ async fn queue_spans_all_shards_and_sums_their_counters() -> Result<()> {
     consumer.close().await;
 
     // If one shard refuses the delete, the other shards must stay unchanged.
-    let refused = client.delete_namespace("shop").await.map_err(|e| e.refusal().reason);
-    assert_eq!(refused, Err(Reason::NamespaceNotEmpty));
+    let refused = client.delete_vhost("shop").await.map_err(|e| e.refusal().reason);
+    assert_eq!(refused, Err(Reason::VhostNotEmpty));
     client.create_topic("dead", TopicConfig::default()).await?;
     for queue in ["keyed", "shared"] {
         client.delete_queue(queue).await?;
@@ -195,14 +194,14 @@ async fn queue_spans_all_shards_and_sums_their_counters() -> Result<()> {
     for topic in ["clicks", "orders", "invoices", "dead"] {
         client.delete_topic(topic).await?;
     }
-    wait_until("the deletions to complete", async || Ok(client.delete_namespace("shop").await?)).await?;
+    wait_until("the deletions to complete", async || Ok(client.delete_vhost("shop").await?)).await?;
     cluster.finish().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cross_shard_commit_is_refused_by_client_and_node() -> Result<()> {
     let cluster = Cluster::start(1).await?;
-    let client = cluster.client(0)?.namespace("shop");
+    let client = cluster.client(0)?.vhost("shop");
     prepare(&client).await?;
     client.create_topic("orders", TopicConfig::default()).await?;
     client.create_topic("invoices", TopicConfig::default()).await?;
@@ -241,7 +240,7 @@ async fn cross_shard_commit_is_refused_by_client_and_node() -> Result<()> {
 #[ignore = "run by `cargo xtask check e2e`"]
 async fn topic_determines_the_shard_although_no_node_has_all_shards() -> Result<()> {
     let cluster = Cluster::start(5).await?;
-    let client = cluster.client(0)?.namespace("shop");
+    let client = cluster.client(0)?.vhost("shop");
     prepare(&client).await?;
     client.create_topic("orders", TopicConfig::default()).await?;
 
@@ -252,7 +251,7 @@ async fn topic_determines_the_shard_although_no_node_has_all_shards() -> Result<
             // The encoding of a message that has only a key.
             let message = [&[0x12, u8::try_from(key.len())?], key.as_bytes()].concat();
             let request = v1::PublishRequest {
-                namespace: "shop".to_owned(),
+                vhost: "shop".to_owned(),
                 topic: topic.to_owned(),
                 messages: vec![message.into()],
                 ..Default::default()

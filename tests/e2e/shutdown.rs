@@ -40,7 +40,7 @@ async fn terminated_leader_finishes_accepted_requests_and_exits_0_within_10_seco
 
 /// Returns the `unshare` arguments that create a PID namespace, either as root or through a user namespace. Returns
 /// `None` if neither is permitted.
-fn pid_namespace_arguments() -> Option<Vec<&'static str>> {
+fn pid_vhost_arguments() -> Option<Vec<&'static str>> {
     let candidates: [&[&str]; 2] = [
         &["--fork", "--pid", "--kill-child"],
         &["--user", "--map-root-user", "--fork", "--pid", "--kill-child"],
@@ -76,7 +76,7 @@ fn start_as_pid_1(arguments: &[&str], node: &Node) -> Result<Child> {
     child.context("starting unshare")
 }
 
-/// Sends SIGTERM to PID 1 of the namespace and returns its exit code.
+/// Sends SIGTERM to PID 1 of the virtual host and returns its exit code.
 async fn terminate_pid_1(mut unshare: Child) -> Result<Option<i32>> {
     let outer = unshare.id().context("unshare is not running")?;
     let inner = std::fs::read_to_string(format!("/proc/{outer}/task/{outer}/children"))?;
@@ -90,7 +90,7 @@ async fn terminate_pid_1(mut unshare: Child) -> Result<Option<i32>> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by `cargo xtask check e2e`"]
 async fn pid_1_handles_sigterm_while_waiting_and_while_serving() -> Result<()> {
-    let Some(arguments) = pid_namespace_arguments() else {
+    let Some(arguments) = pid_vhost_arguments() else {
         // The test harness would hide the output of `eprintln!`.
         writeln!(
             std::io::stderr(),

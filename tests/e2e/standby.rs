@@ -113,14 +113,14 @@ async fn five_replicas_survive_the_loss_of_two_disks() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by `cargo xtask check e2e`"]
-async fn nodes_stay_ready_while_only_a_namespace_with_three_replicas_is_down() -> Result<()> {
+async fn nodes_stay_ready_while_only_a_vhost_with_three_replicas_is_down() -> Result<()> {
     let mut cluster = Cluster::start(5).await?;
-    run_at(&cluster.nodes[0].address(), &["namespace", "create", "logs"]).await?;
-    cluster.run_command(&["replicas", "5", "--namespace", "default"]).await?;
+    run_at(&cluster.nodes[0].address(), &["vhost", "add", "logs"]).await?;
+    cluster.run_command(&["replicas", "5", "--vhost", "/"]).await?;
     cluster.wait_ready().await?;
 
     let status = cluster.status().await?;
-    let logs = status.groups.iter().find(|group| group.namespace == "logs").context("logs has no group")?;
+    let logs = status.groups.iter().find(|group| group.vhost == "logs").context("logs has no group")?;
     let lost = &logs.current_voters()[..2];
     for node in cluster.nodes.iter_mut().filter(|node| lost.contains(&node.id)) {
         node.kill().await?;

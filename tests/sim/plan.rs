@@ -90,7 +90,7 @@ pub(crate) struct Workload {
     pub(crate) compacted_topic: bool,
     /// A client retries publishes in new sessions and relies on message IDs for deduplication.
     pub(crate) message_id_retries: bool,
-    /// Number of shards of a second namespace, or 0 if there is only `default`.
+    /// Number of shards of a second virtual host, or 0 if there is only `/`.
     pub(crate) shards: u32,
     /// AMQP clients run next to the gRPC clients.
     pub(crate) amqp: bool,

@@ -48,8 +48,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("amqp-server", &["types", "machine", "wire", "amqp", "broker"]),
     ("http-api", &["types", "machine", "wire", "amqp", "broker"]),
     ("links", &["types", "machine", "wire", "amqp", "broker", "amqp-server", "http-api"]),
-    // Uses `amqp` only for the names of virtual hosts.
-    ("mqtt-server", &["types", "wire", "amqp", "mqtt", "broker"]),
+    ("mqtt-server", &["types", "wire", "mqtt", "broker"]),
     ("grpc-admin", &["types", "wire", "amqp", "broker", "grpc", "amqp-server"]),
     ("management", &["types", "machine", "wire", "amqp", "broker", "amqp-server"]),
     (

@@ -1,7 +1,7 @@
 //! Checks that the cluster works while its nodes run different versions, and after all have been upgraded.
 
 use super::cluster::{Cluster, DEFAULT_GROUP, NODES};
-use super::fixture::NAMESPACE;
+use super::fixture::VHOST;
 use super::progress::say;
 use anyhow::{Context, Result, ensure};
 use quorate_client::v1::quota::Scope;
@@ -67,35 +67,35 @@ async fn exercise(client: &Client, name: &str) -> Result<()> {
     for topic in [name, &out] {
         client.delete_topic(topic).await?;
     }
-    client.create_namespace(name, 2).await?;
-    client.delete_namespace(name).await?;
+    client.create_vhost(name, 2).await?;
+    client.delete_vhost(name).await?;
     Ok(())
 }
 
 fn quota() -> Quota {
-    let scope = Some(Scope::Namespace(NAMESPACE.to_owned()));
+    let scope = Some(Scope::Vhost(VHOST.to_owned()));
     Quota { scope, messages_per_second: Some(1_000_000), ..Quota::default() }
 }
 
 fn grant() -> Grant {
     Grant {
         permissions: vec!["publish".to_owned()],
-        namespace: NAMESPACE.to_owned(),
+        vhost: VHOST.to_owned(),
         name_filter: "#".to_owned(),
         name_regex: None,
     }
 }
 
-/// Takes a backup of the fixture's namespace in memory.
+/// Takes a backup of the fixture's virtual host in memory.
 async fn take_backup(client: &Client) -> Result<Vec<u8>> {
     let mut backup = BackupWriter::begin(Vec::new(), "upgrade", 0).await?;
-    client.back_up(NAMESPACE, BackupSource::Majority, &mut backup, |_| {}).await?;
+    client.back_up(VHOST, BackupSource::Majority, &mut backup, |_| {}).await?;
     Ok(backup.end().await?.1)
 }
 
-/// Restores the backup under a new name, and returns the number of restored namespaces.
+/// Restores the backup under a new name, and returns the number of restored virtual hosts.
 async fn restore(client: &Client, backup: &[u8]) -> Result<usize, RestoreError> {
-    let names = BTreeMap::from([(NAMESPACE.to_owned(), RESTORED.to_owned())]);
+    let names = BTreeMap::from([(VHOST.to_owned(), RESTORED.to_owned())]);
     let mut reader = BackupReader::begin(backup).await?;
     Ok(client.restore(&mut reader, &names, |_| {}).await?.len())
 }
@@ -127,7 +127,7 @@ pub(crate) async fn check_administration(cluster: &Cluster) -> Result<()> {
     client.transfer_leader(DEFAULT_GROUP, Some(2)).await?;
     client.rebalance().await?;
     let restored = restore(&client, &take_backup(&client).await?).await?;
-    ensure!(restored == 1, "{restored} namespaces were restored");
+    ensure!(restored == 1, "{restored} virtual hosts were restored");
     let zones: Vec<String> = cluster.status().await?.nodes.iter().map(|node| node.zone.clone()).collect();
     ensure!(zones == ["zone-1", "zone-2", "zone-3"], "unexpected zones: {zones:?}");
     say!("quotas, users, roles, drains, transfers, zones and a restore work");

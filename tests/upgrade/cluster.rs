@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 pub(crate) const NODES: u16 = 3;
 
-/// The ID of the Raft group of the namespace `default`.
+/// The ID of the Raft group of the virtual host `/`.
 pub(crate) const DEFAULT_GROUP: u64 = 1;
 
 /// Arguments for both binaries. The snapshot threshold is low, so that a node that was down or lost its disk needs a
@@ -176,7 +176,7 @@ impl Cluster {
         Ok(status)
     }
 
-    /// Waits until the default namespace has a leader, and returns its index.
+    /// Waits until the default virtual host has a leader, and returns its index.
     pub(crate) async fn leader(&self) -> Result<usize> {
         wait_until("a leader", async || {
             let status = self.status().await?;

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::timeout;
 
-pub(crate) const NAMESPACE: &str = "shop";
+pub(crate) const VHOST: &str = "shop";
 
 const ORDERS: u64 = 200;
 const ACKED: usize = 50;
@@ -41,8 +41,8 @@ fn text(payload: &[u8]) -> String {
 impl Fixture {
     /// Creates the state. Call this while all nodes run the older binary.
     pub(crate) async fn create(client: &Client) -> Result<Self> {
-        client.create_namespace(NAMESPACE, 1).await?;
-        let shop = client.namespace(NAMESPACE);
+        client.create_vhost(VHOST, 1).await?;
+        let shop = client.vhost(VHOST);
         for topic in ["dead", "archive", "ledger"] {
             shop.create_topic(topic, retained()).await?;
         }
@@ -88,7 +88,7 @@ impl Fixture {
 
     /// Checks that the state is intact and still usable.
     pub(crate) async fn check(&self, client: &Client) -> Result<()> {
-        let shop = client.namespace(NAMESPACE);
+        let shop = client.vhost(VHOST);
         self.check_unsettled(&shop).await.context("checking the unsettled messages")?;
         self.check_producer(&shop).await.context("checking the producer")?;
         let read = async |topic: &str| read(&shop, topic).await;

@@ -7,7 +7,6 @@ use crate::virtual_host::{VirtualHost, open_exception, unavailable};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use prost::Message as _;
-use quorate_amqp::topology::namespace_of;
 use quorate_amqp::{Connection, Credentials, Failure, Request, Secret};
 use quorate_broker::{
     AmqpMeter, Caller, Client, Handover, MessageForm, OpenOptions, Opened, Protocol, Relay, Socket,
@@ -354,7 +353,7 @@ impl ConnectionTask {
         let server = Arc::clone(&self.server);
         let client = self.client.clone();
         self.events.push(Box::pin(async move {
-            match server.broker.open(&client, namespace_of(&virtual_host), options, handover).await {
+            match server.broker.open(&client, &virtual_host, options, handover).await {
                 Ok(Opened::Local(shard)) => Event::Opened(
                     VirtualHost::new(virtual_host, shard, Arc::clone(&server.settings.entropy)).await,
                 ),

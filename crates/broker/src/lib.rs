@@ -32,7 +32,7 @@ pub use auth::tags::shown_tags;
 pub use auth::{
     AccessControl, AsNode, AuthLayer, Authenticated, CALLER_HEADER, CachedCaller, Caller, LastLogin, Login,
     LoginCredentials, NameMatcher, Requirement, TokenKeys, TokenKeysError, VisibleNames, is_health_check,
-    namespace_or_default,
+    vhost_or_default,
 };
 pub use cluster::drain_wait::WAITING_TO_DRAIN;
 pub use cluster::identity::IdentityError;
@@ -46,7 +46,7 @@ pub use config::ports::Protocol;
 pub use config::tls::{ExposureError, TlsConfig};
 pub use config::{AdvertiseConfig, Config, ConfigError, ListenConfig, TraceConfig};
 pub use data::delivery::{MessageForm, MessageRun};
-pub use data::gateway::{CREDIT_DEFAULT, NamespaceShards, PUBLISH_BYTES_MAX, RequestLimits, ShardLocation};
+pub use data::gateway::{CREDIT_DEFAULT, PUBLISH_BYTES_MAX, RequestLimits, ShardLocation, VhostShards};
 pub use data::links::{
     LinkEnds, LinkMonitor, LinkReport, LinkState, LinkStatus, LinkSummary, LinkSyntax, LinkVersion,
 };
@@ -57,9 +57,8 @@ pub use environment::{Environment, OpenFiles};
 pub use leader::{LinkTerm, RunLinks};
 pub use lifecycle::{Failure, RebuildError, RunningBroker, StartError, cancel_rebuild, request_rebuild};
 pub use messaging::{
-    AttachRequest, Consumer, DeliveryRun, EncodedPublish, Holders, MqttSession, Namespace, OpenOptions,
-    PendingPublish, PendingSettle, Published, PullRequest, Pulled, ReadLimits, Sequence, ShardClient,
-    Shortage,
+    AttachRequest, Consumer, DeliveryRun, EncodedPublish, Holders, MqttSession, OpenOptions, PendingPublish,
+    PendingSettle, Published, PullRequest, Pulled, ReadLimits, Sequence, ShardClient, Shortage, Vhost,
 };
 pub use net::{
     Admission, BoundPort, Charge, Chunk, Client, ConnectionDetails, ConnectionTable, Origin, Port,

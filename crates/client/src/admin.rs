@@ -1,4 +1,4 @@
-//! [`Client`] methods that manage namespaces, topics, queues, bindings and producers.
+//! [`Client`] methods that manage virtual hosts, topics, queues, bindings and producers.
 
 use crate::channel::Channel;
 use crate::client::Client;
@@ -11,50 +11,62 @@ use quorate_wire::v1;
 const PAGE_SIZE: u32 = 1_000;
 
 impl Client {
-    /// Creates a namespace. The number of shards cannot be changed later. Succeeds if the namespace already exists with
+    /// Creates a virtual host. The number of shards cannot be changed later. Succeeds if the virtual host already exists with
     /// the same number of shards.
     ///
     /// # Errors
-    /// [`CallError`]: `NAMESPACE_EXISTS`, `INVALID_ARGUMENT`, or no answer.
-    pub async fn create_namespace(&self, namespace: &str, shards: u32) -> Result<v1::Namespace, CallError> {
-        let request = v1::CreateNamespaceRequest { namespace: namespace.to_owned(), shards };
-        let response = self.call(request, async |node, r| node.admin().create_namespace(r).await).await?;
-        Ok(response.namespace.unwrap_or_default())
+    /// [`CallError`]: `VHOST_EXISTS`, `INVALID_ARGUMENT`, or no answer.
+    pub async fn create_vhost(&self, vhost: &str, shards: u32) -> Result<v1::Vhost, CallError> {
+        let request = v1::CreateVhostRequest { vhost: vhost.to_owned(), shards, ..Default::default() };
+        let response = self.call(request, async |node, r| node.admin().create_vhost(r).await).await?;
+        Ok(response.vhost.unwrap_or_default())
     }
 
-    /// Deletes an empty namespace. After a timeout, the deletion may be incomplete. The namespace then refuses new
+    /// Deletes an empty virtual host. After a timeout, the deletion may be incomplete. The virtual host then refuses new
     /// topics and queues until it is deleted or created again.
     ///
     /// # Errors
-    /// [`CallError`]: `NAMESPACE_NOT_FOUND`, `NAMESPACE_NOT_EMPTY`, or no answer.
-    pub async fn delete_namespace(&self, namespace: &str) -> Result<(), CallError> {
-        let request = v1::DeleteNamespaceRequest { namespace: namespace.to_owned() };
-        let (result, retried) =
-            self.call_reporting_retry(request, async |node, r| node.admin().delete_namespace(r).await).await;
-        // If the delete was retried, the earlier attempt may have succeeded.
-        if retried && is_refused(&result, Reason::NamespaceNotFound) { Ok(()) } else { result.map(drop) }
+    /// [`CallError`]: `VHOST_NOT_FOUND`, `VHOST_NOT_EMPTY`, or no answer.
+    pub async fn delete_vhost(&self, vhost: &str) -> Result<(), CallError> {
+        let request = v1::DeleteVhostRequest { vhost: vhost.to_owned(), ..Default::default() };
+        self.request_vhost_deletion(request).await.map(drop)
     }
 
-    /// Lists all namespaces, sorted by name.
+    pub(crate) async fn request_vhost_deletion(
+        &self,
+        request: v1::DeleteVhostRequest,
+    ) -> Result<v1::DeleteVhostResponse, CallError> {
+        let may_delete = !request.dry_run;
+        let (result, retried) =
+            self.call_reporting_retry(request, async |node, r| node.admin().delete_vhost(r).await).await;
+        // If the delete was retried, the earlier attempt may have succeeded.
+        if may_delete && retried && is_refused(&result, Reason::VhostNotFound) {
+            Ok(Default::default())
+        } else {
+            result
+        }
+    }
+
+    /// Lists all virtual hosts, sorted by name.
     ///
     /// # Errors
     /// [`CallError`] when no node answers.
-    pub async fn namespaces(&self) -> Result<Vec<v1::Namespace>, CallError> {
+    pub async fn vhosts(&self) -> Result<Vec<v1::Vhost>, CallError> {
         let page = |after| async move {
-            let request = v1::ListNamespacesRequest { after, limit: PAGE_SIZE };
-            let page = self.call(request, async |node, r| node.admin().list_namespaces(r).await).await?;
-            Ok((page.namespaces, page.has_more))
+            let request = v1::ListVhostsRequest { after, limit: PAGE_SIZE };
+            let page = self.call(request, async |node, r| node.admin().list_vhosts(r).await).await?;
+            Ok((page.vhosts, page.has_more))
         };
-        all_pages(|item: &v1::Namespace| &item.name, page).await
+        all_pages(|item: &v1::Vhost| &item.name, page).await
     }
 
     /// Creates a topic. Succeeds if it already exists with the same settings.
     ///
     /// # Errors
-    /// [`CallError`]: `TOPIC_EXISTS`, `LIMIT_REACHED`, `NAMESPACE_NOT_FOUND`, `INVALID_ARGUMENT`, or no answer.
+    /// [`CallError`]: `TOPIC_EXISTS`, `LIMIT_REACHED`, `VHOST_NOT_FOUND`, `INVALID_ARGUMENT`, or no answer.
     pub async fn create_topic(&self, topic: &str, config: v1::TopicConfig) -> Result<(), CallError> {
-        let (namespace, topic) = self.full_name(topic);
-        let request = v1::CreateTopicRequest { namespace, topic, config: Some(config), ..Default::default() };
+        let (vhost, topic) = self.full_name(topic);
+        let request = v1::CreateTopicRequest { vhost, topic, config: Some(config), ..Default::default() };
         self.change(request, async |node, r| node.admin().create_topic(r).await).await.map(drop)
     }
 
@@ -64,8 +76,8 @@ impl Client {
     /// # Errors
     /// [`CallError`]: `TOPIC_NOT_FOUND`, `TOPIC_IN_USE`, or no answer.
     pub async fn delete_topic(&self, topic: &str) -> Result<(), CallError> {
-        let (namespace, topic) = self.full_name(topic);
-        let request = v1::DeleteTopicRequest { namespace, topic, ..Default::default() };
+        let (vhost, topic) = self.full_name(topic);
+        let request = v1::DeleteTopicRequest { vhost, topic, ..Default::default() };
         self.change(request, async |node, r| node.admin().delete_topic(r).await).await.map(drop)
     }
 
@@ -74,8 +86,8 @@ impl Client {
     /// # Errors
     /// [`CallError`]: as `delete_topic`, or `TOPIC_HAS_BINDINGS`.
     pub async fn delete_topic_if_unused(&self, topic: &str) -> Result<(), CallError> {
-        let (namespace, topic) = self.full_name(topic);
-        let request = v1::DeleteTopicRequest { namespace, topic, if_unused: true, ..Default::default() };
+        let (vhost, topic) = self.full_name(topic);
+        let request = v1::DeleteTopicRequest { vhost, topic, if_unused: true, ..Default::default() };
         self.change(request, async |node, r| node.admin().delete_topic(r).await).await.map(drop)
     }
 
@@ -84,15 +96,15 @@ impl Client {
     /// # Errors
     /// [`CallError`]: `TOPIC_NOT_FOUND`, or no answer.
     pub async fn describe_topic(&self, topic: &str) -> Result<v1::DescribeTopicResponse, CallError> {
-        let (namespace, topic) = self.full_name(topic);
-        let request = v1::DescribeTopicRequest { namespace, topic, shard: self.shard };
+        let (vhost, topic) = self.full_name(topic);
+        let request = v1::DescribeTopicRequest { vhost, topic, shard: self.shard };
         self.call(request, async |node, r| node.admin().describe_topic(r).await).await
     }
 
     /// Returns a topic without its bindings. `None` if it does not exist, or if the user may not see it.
     ///
     /// # Errors
-    /// [`CallError`]: `NAMESPACE_NOT_FOUND`, `INVALID_ARGUMENT`, or no answer.
+    /// [`CallError`]: `VHOST_NOT_FOUND`, `INVALID_ARGUMENT`, or no answer.
     pub async fn find_topic(&self, topic: &str) -> Result<Option<v1::Topic>, CallError> {
         let found = self.describe_topic(topic).await;
         if is_refused(&found, Reason::TopicNotFound) || is_refused(&found, Reason::PermissionDenied) {
@@ -102,23 +114,22 @@ impl Client {
         Ok(found?.topic)
     }
 
-    /// Returns one page of the topics for which the user has a permission. The client sets `namespace` and `shard`.
+    /// Returns one page of the topics for which the user has a permission. The client sets `vhost` and `shard`.
     ///
     /// # Errors
-    /// [`CallError`]: `NAMESPACE_NOT_FOUND`, or no answer.
+    /// [`CallError`]: `VHOST_NOT_FOUND`, or no answer.
     pub async fn list_topics(
         &self,
         request: v1::ListTopicsRequest,
     ) -> Result<v1::ListTopicsResponse, CallError> {
-        let request =
-            v1::ListTopicsRequest { namespace: self.namespace_name(), shard: self.shard, ..request };
+        let request = v1::ListTopicsRequest { vhost: self.vhost_name(), shard: self.shard, ..request };
         self.call(request, async |node, r| node.admin().list_topics(r).await).await
     }
 
     /// Lists all topics for which the user has a permission, sorted by name.
     ///
     /// # Errors
-    /// [`CallError`]: `NAMESPACE_NOT_FOUND`, or no answer.
+    /// [`CallError`]: `VHOST_NOT_FOUND`, or no answer.
     pub async fn topics(&self) -> Result<Vec<v1::Topic>, CallError> {
         self.topics_containing("").await
     }
@@ -176,7 +187,7 @@ impl Client {
         start: Start,
     ) -> Result<(), CallError> {
         let request = v1::CreateQueueRequest {
-            namespace: self.namespace_name(),
+            vhost: self.vhost_name(),
             queue: queue.to_owned(),
             config: Some(config),
             bindings,
@@ -223,14 +234,9 @@ impl Client {
     /// # Errors
     /// [`CallError`]: `QUEUE_NOT_EMPTY`, `QUEUE_IN_USE`, `QUEUE_NOT_FOUND`, or no answer.
     pub async fn delete_empty_queue(&self, queue: &str) -> Result<(), CallError> {
-        let (namespace, queue) = self.full_name(queue);
-        let request = v1::DeleteQueueRequest {
-            namespace,
-            queue,
-            if_unused: true,
-            if_empty: true,
-            ..Default::default()
-        };
+        let (vhost, queue) = self.full_name(queue);
+        let request =
+            v1::DeleteQueueRequest { vhost, queue, if_unused: true, if_empty: true, ..Default::default() };
         self.change(request, async |node, r| node.admin().delete_queue(r).await).await.map(drop)
     }
 
@@ -239,8 +245,8 @@ impl Client {
     /// # Errors
     /// [`CallError`]: `QUEUE_NOT_FOUND`, or no answer.
     pub async fn delete_queue(&self, queue: &str) -> Result<(), CallError> {
-        let (namespace, queue) = self.full_name(queue);
-        let request = v1::DeleteQueueRequest { namespace, queue, ..Default::default() };
+        let (vhost, queue) = self.full_name(queue);
+        let request = v1::DeleteQueueRequest { vhost, queue, ..Default::default() };
         self.change(request, async |node, r| node.admin().delete_queue(r).await).await.map(drop)
     }
 
@@ -249,28 +255,27 @@ impl Client {
     /// # Errors
     /// [`CallError`]: `QUEUE_NOT_FOUND`, or no answer.
     pub async fn describe_queue(&self, queue: &str) -> Result<v1::DescribeQueueResponse, CallError> {
-        let (namespace, queue) = self.full_name(queue);
-        let request = v1::DescribeQueueRequest { namespace, queue, shard: self.shard };
+        let (vhost, queue) = self.full_name(queue);
+        let request = v1::DescribeQueueRequest { vhost, queue, shard: self.shard };
         self.call(request, async |node, r| node.admin().describe_queue(r).await).await
     }
 
-    /// Returns one page of the queues for which the user has a permission. The client sets `namespace` and `shard`.
+    /// Returns one page of the queues for which the user has a permission. The client sets `vhost` and `shard`.
     ///
     /// # Errors
-    /// [`CallError`]: `NAMESPACE_NOT_FOUND`, `INVALID_ARGUMENT`, or no answer.
+    /// [`CallError`]: `VHOST_NOT_FOUND`, `INVALID_ARGUMENT`, or no answer.
     pub async fn list_queues(
         &self,
         request: v1::ListQueuesRequest,
     ) -> Result<v1::ListQueuesResponse, CallError> {
-        let request =
-            v1::ListQueuesRequest { namespace: self.namespace_name(), shard: self.shard, ..request };
+        let request = v1::ListQueuesRequest { vhost: self.vhost_name(), shard: self.shard, ..request };
         self.call(request, async |node, r| node.admin().list_queues(r).await).await
     }
 
     /// Lists all queues for which the user has a permission, sorted by name.
     ///
     /// # Errors
-    /// [`CallError`]: `NAMESPACE_NOT_FOUND`, or no answer.
+    /// [`CallError`]: `VHOST_NOT_FOUND`, or no answer.
     pub async fn queues(&self) -> Result<Vec<v1::Queue>, CallError> {
         let page = |after| async move {
             let request = v1::ListQueuesRequest { after, limit: PAGE_SIZE, ..Default::default() };
@@ -285,8 +290,8 @@ impl Client {
     /// # Errors
     /// [`CallError`]: `PRODUCER_NOT_FOUND`, or no answer.
     pub async fn describe_producer(&self, producer: &str) -> Result<v1::Producer, CallError> {
-        let (namespace, producer) = self.full_name(producer);
-        let request = v1::DescribeProducerRequest { namespace, producer, shard: self.shard };
+        let (vhost, producer) = self.full_name(producer);
+        let request = v1::DescribeProducerRequest { vhost, producer, shard: self.shard };
         let response = self.call(request, async |node, r| node.admin().describe_producer(r).await).await?;
         Ok(response.producer.unwrap_or_default())
     }
@@ -294,11 +299,11 @@ impl Client {
     /// Lists all producers, sorted by name.
     ///
     /// # Errors
-    /// [`CallError`]: `NAMESPACE_NOT_FOUND`, or no answer.
+    /// [`CallError`]: `VHOST_NOT_FOUND`, or no answer.
     pub async fn producers(&self) -> Result<Vec<v1::Producer>, CallError> {
         let page = |after| async move {
-            let namespace = self.namespace_name();
-            let request = v1::ListProducersRequest { namespace, after, limit: PAGE_SIZE, shard: self.shard };
+            let vhost = self.vhost_name();
+            let request = v1::ListProducersRequest { vhost, after, limit: PAGE_SIZE, shard: self.shard };
             let page = self.call(request, async |node, r| node.admin().list_producers(r).await).await?;
             Ok((page.producers, page.has_more))
         };
@@ -311,14 +316,14 @@ impl Client {
     /// # Errors
     /// [`CallError`]: `PRODUCER_NOT_FOUND`, or no answer.
     pub async fn delete_producer(&self, producer: &str) -> Result<(), CallError> {
-        let (namespace, producer) = self.full_name(producer);
-        let request = v1::DeleteProducerRequest { namespace, producer, ..Default::default() };
+        let (vhost, producer) = self.full_name(producer);
+        let request = v1::DeleteProducerRequest { vhost, producer, ..Default::default() };
         let delete = |node: Channel, r| async move { node.admin().delete_producer(r).await };
         let deleted = self.change(request.clone(), delete).await;
         if self.shard.is_some() || !is_refused(&deleted, Reason::WrongShard) {
             return deleted.map(drop);
         }
-        // The namespace has several shards, so look up the one that has the producer.
+        // The virtual host has several shards, so look up the one that has the producer.
         let shard = self.describe_producer(&request.producer).await?.shard;
         self.shard_client(shard).change(request, delete).await.map(drop)
     }
@@ -329,22 +334,22 @@ impl Client {
     /// # Errors
     /// [`CallError`]: `QUEUE_NOT_FOUND`, or no answer.
     pub async fn purge_queue(&self, queue: &str) -> Result<u64, CallError> {
-        let (namespace, queue) = self.full_name(queue);
-        let request = v1::PurgeQueueRequest { namespace, queue, ..Default::default() };
+        let (vhost, queue) = self.full_name(queue);
+        let request = v1::PurgeQueueRequest { vhost, queue, ..Default::default() };
         Ok(self.change(request, async |node, r| node.admin().purge_queue(r).await).await?.messages)
     }
 
     /// Like [`Client::purge_queue`], but only for messages below `position`. Pass
     /// [`v1::Queue::next_position`] to keep the messages that have arrived since you described the queue.
     ///
-    /// Each shard has its own positions, so a namespace with several shards requires [`Client::on_shard`].
+    /// Each shard has its own positions, so a virtual host with several shards requires [`Client::on_shard`].
     ///
     /// # Errors
     /// [`CallError`]: `QUEUE_NOT_FOUND`, `WRONG_SHARD`, `LIMIT_REACHED`, or no answer.
     pub async fn purge_queue_before(&self, queue: &str, position: u64) -> Result<u64, CallError> {
-        let (namespace, queue) = self.full_name(queue);
+        let (vhost, queue) = self.full_name(queue);
         let before_position = Some(position);
-        let request = v1::PurgeQueueRequest { namespace, queue, before_position, ..Default::default() };
+        let request = v1::PurgeQueueRequest { vhost, queue, before_position, ..Default::default() };
         Ok(self.change(request, async |node, r| node.admin().purge_queue(r).await).await?.messages)
     }
 
@@ -354,8 +359,8 @@ impl Client {
     /// # Errors
     /// [`CallError`]: `QUEUE_NOT_FOUND`, or no answer. After an error, only some shards may be paused.
     pub async fn pause_queue(&self, queue: &str) -> Result<(), CallError> {
-        let (namespace, queue) = self.full_name(queue);
-        let request = v1::PauseQueueRequest { namespace, queue, ..Default::default() };
+        let (vhost, queue) = self.full_name(queue);
+        let request = v1::PauseQueueRequest { vhost, queue, ..Default::default() };
         self.change(request, async |node, r| node.admin().pause_queue(r).await).await.map(drop)
     }
 
@@ -364,8 +369,8 @@ impl Client {
     /// # Errors
     /// [`CallError`]: `QUEUE_NOT_FOUND`, or no answer. After an error, some shards may still be paused.
     pub async fn resume_queue(&self, queue: &str) -> Result<(), CallError> {
-        let (namespace, queue) = self.full_name(queue);
-        let request = v1::ResumeQueueRequest { namespace, queue, ..Default::default() };
+        let (vhost, queue) = self.full_name(queue);
+        let request = v1::ResumeQueueRequest { vhost, queue, ..Default::default() };
         self.change(request, async |node, r| node.admin().resume_queue(r).await).await.map(drop)
     }
 
@@ -376,8 +381,8 @@ impl Client {
     /// [`CallError`]: `NOT_SCHEDULED` if no queue has the message scheduled, `TOPIC_NOT_FOUND`, or no answer.
     /// The call also times out if a queue does not reach the message in time.
     pub async fn cancel_scheduled(&self, topic: &str, offset: u64) -> Result<u32, CallError> {
-        let (namespace, topic) = self.full_name(topic);
-        let request = v1::CancelScheduledRequest { namespace, topic, offset, request_id: None, shard: None };
+        let (vhost, topic) = self.full_name(topic);
+        let request = v1::CancelScheduledRequest { vhost, topic, offset, request_id: None, shard: None };
         Ok(self.change(request, async |node, r| node.admin().cancel_scheduled(r).await).await?.queues)
     }
 
@@ -388,9 +393,9 @@ impl Client {
     /// # Errors
     /// [`CallError`]: `QUEUE_NOT_FOUND`, `MARK_NOT_FOUND`, `OFFSET_OUT_OF_RANGE`, `INVALID_ARGUMENT`, or no answer.
     pub async fn seek_queue(&self, queue: &str, to: SeekTo) -> Result<u64, CallError> {
-        let (namespace, queue) = self.full_name(queue);
+        let (vhost, queue) = self.full_name(queue);
         let to = to.into_proto();
-        let request = v1::SeekQueueRequest { namespace, queue, to, ..Default::default() };
+        let request = v1::SeekQueueRequest { vhost, queue, to, ..Default::default() };
         Ok(self.change(request, async |node, r| node.admin().seek_queue(r).await).await?.messages)
     }
 
@@ -399,9 +404,9 @@ impl Client {
     /// # Errors
     /// As for [`Self::seek_queue`].
     pub async fn preview_seek(&self, queue: &str, to: SeekTo) -> Result<u64, CallError> {
-        let (namespace, queue) = self.full_name(queue);
+        let (vhost, queue) = self.full_name(queue);
         let to = to.into_proto();
-        let request = v1::SeekQueueRequest { namespace, queue, to, dry_run: true, ..Default::default() };
+        let request = v1::SeekQueueRequest { vhost, queue, to, dry_run: true, ..Default::default() };
         Ok(self.change(request, async |node, r| node.admin().seek_queue(r).await).await?.messages)
     }
 
@@ -411,9 +416,9 @@ impl Client {
     /// # Errors
     /// [`CallError`]: `QUEUE_NOT_FOUND`, `LIMIT_REACHED`, `INVALID_ARGUMENT`, or no answer.
     pub async fn mark_queue(&self, queue: &str, mark: &str) -> Result<(), CallError> {
-        let (namespace, queue) = self.full_name(queue);
+        let (vhost, queue) = self.full_name(queue);
         let mark = mark.to_owned();
-        let request = v1::MarkQueueRequest { namespace, queue, mark, ..Default::default() };
+        let request = v1::MarkQueueRequest { vhost, queue, mark, ..Default::default() };
         self.change(request, async |node, r| node.admin().mark_queue(r).await).await.map(drop)
     }
 
@@ -422,9 +427,9 @@ impl Client {
     /// # Errors
     /// [`CallError`]: `QUEUE_NOT_FOUND`, `MARK_NOT_FOUND`, or no answer.
     pub async fn delete_mark(&self, queue: &str, mark: &str) -> Result<(), CallError> {
-        let (namespace, queue) = self.full_name(queue);
+        let (vhost, queue) = self.full_name(queue);
         let mark = mark.to_owned();
-        let request = v1::DeleteMarkRequest { namespace, queue, mark, ..Default::default() };
+        let request = v1::DeleteMarkRequest { vhost, queue, mark, ..Default::default() };
         self.change(request, async |node, r| node.admin().delete_mark(r).await).await.map(drop)
     }
 
@@ -456,9 +461,9 @@ impl Client {
     /// # Errors
     /// [`CallError`]: as `bind_from`.
     pub async fn add_binding(&self, binding: v1::Binding, start: Start) -> Result<(), CallError> {
-        let (namespace, binding) = (self.namespace_name(), Some(binding));
+        let (vhost, binding) = (self.vhost_name(), Some(binding));
         let request =
-            v1::BindRequest { namespace, binding, start: start.to_proto(), request_id: None, shard: None };
+            v1::BindRequest { vhost, binding, start: start.to_proto(), request_id: None, shard: None };
         self.change(request, async |node, r| node.admin().bind(r).await).await.map(drop)
     }
 
@@ -475,8 +480,8 @@ impl Client {
     /// # Errors
     /// [`CallError`]: as `unbind`.
     pub async fn remove_binding(&self, binding: v1::Binding) -> Result<(), CallError> {
-        let (namespace, binding) = (self.namespace_name(), Some(binding));
-        let request = v1::UnbindRequest { namespace, binding, ..Default::default() };
+        let (vhost, binding) = (self.vhost_name(), Some(binding));
+        let request = v1::UnbindRequest { vhost, binding, ..Default::default() };
         self.change(request, async |node, r| node.admin().unbind(r).await).await.map(drop)
     }
 }

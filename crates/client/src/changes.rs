@@ -123,19 +123,18 @@ impl Client {
         if let Some(session) = state.open.take().filter(|open| open.last_used.elapsed() < timeout / 2) {
             return Ok(session);
         }
-        let (namespace, shard, timeout_ms) = (self.namespace_name(), self.shard, millis(timeout));
-        let request = v1::OpenSessionRequest { namespace, topic: String::new(), shard, timeout_ms };
+        let (vhost, shard, timeout_ms) = (self.vhost_name(), self.shard, millis(timeout));
+        let request = v1::OpenSessionRequest { vhost, topic: String::new(), shard, timeout_ms };
         let id = self.call(request, async |node, r| node.publisher().open_session(r).await).await?.session;
         Ok(Session { id, next_sequence: 1, last_used: Instant::now() })
     }
 
     async fn close_session(&self, session: u64) -> Result<(), CallError> {
-        let request =
-            v1::CloseSessionRequest { namespace: self.namespace_name(), topic: String::new(), session };
+        let request = v1::CloseSessionRequest { vhost: self.vhost_name(), topic: String::new(), session };
         match self.call(request, async |node, r| node.publisher().close_session(r).await).await {
             Err(CallError::Refused(refusal)) if refusal.reason == Reason::SessionNotFound => Ok(()),
-            // The session ended with its namespace.
-            Err(CallError::Refused(refusal)) if refusal.reason == Reason::NamespaceNotFound => Ok(()),
+            // The session ended with its virtual host.
+            Err(CallError::Refused(refusal)) if refusal.reason == Reason::VhostNotFound => Ok(()),
             result => result.map(|_| ()),
         }
     }

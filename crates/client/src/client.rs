@@ -38,7 +38,7 @@ pub struct Client {
     pub(crate) requester: Arc<OnceLock<Requester>>,
     /// The shard selected with [`Client::on_shard`]. `None`: all shards.
     pub(crate) shard: Option<u32>,
-    /// Caches the namespace's number of shards, and which topics are spread over all shards.
+    /// Caches the virtual host's number of shards, and which topics are spread over all shards.
     pub(crate) layout: Arc<Layout>,
     /// Cached clients for single shards. Each has its own session for changes.
     pub(crate) shard_clients: Arc<Mutex<BTreeMap<u32, Client>>>,
@@ -78,10 +78,10 @@ impl Client {
         Self::from_nodes(Nodes::in_process(services, options.clone()), Arc::new(options))
     }
 
-    /// Returns a client for another namespace that shares this client's connections.
+    /// Returns a client for another virtual host that shares this client's connections.
     #[must_use]
-    pub fn namespace(&self, namespace: &str) -> Self {
-        let options = ClientOptions { namespace: namespace.to_owned(), ..(*self.options).clone() };
+    pub fn vhost(&self, vhost: &str) -> Self {
+        let options = ClientOptions { vhost: vhost.to_owned(), ..(*self.options).clone() };
         Self::from_nodes(Arc::clone(&self.nodes), Arc::new(options))
     }
 
@@ -108,12 +108,12 @@ impl Client {
     }
 
     fn from_nodes(nodes: Arc<Nodes>, options: Arc<ClientOptions>) -> Self {
-        let layout = Arc::new(Layout::new(&options.namespace));
+        let layout = Arc::new(Layout::new(&options.vhost));
         let (changes, requester, shard_clients) = (Arc::default(), Arc::default(), Arc::default());
         Self { nodes, options, changes, requester, shard: None, layout, shard_clients }
     }
 
-    /// Returns a client for the same namespace and shard that has its own sessions and its own queue for replies.
+    /// Returns a client for the same virtual host and shard that has its own sessions and its own queue for replies.
     pub(crate) fn with_own_sessions(&self) -> Self {
         let (nodes, options) = (Arc::clone(&self.nodes), Arc::clone(&self.options));
         Self { layout: Arc::clone(&self.layout), shard: self.shard, ..Self::from_nodes(nodes, options) }
@@ -126,14 +126,14 @@ impl Client {
         Self { options: Arc::new(options), ..self.clone() }
     }
 
-    /// The name of this client's namespace.
-    pub(crate) fn namespace_name(&self) -> String {
-        self.options.namespace.clone()
+    /// The name of this client's virtual host.
+    pub(crate) fn vhost_name(&self) -> String {
+        self.options.vhost.clone()
     }
 
-    /// The namespace and the name that identify a topic, queue or producer in a request.
+    /// The virtual host and the name that identify a topic, queue or producer in a request.
     pub(crate) fn full_name(&self, name: &str) -> (String, String) {
-        (self.namespace_name(), name.to_owned())
+        (self.vhost_name(), name.to_owned())
     }
 
     /// Returns 16 random bytes, for use as a globally unique ID.

@@ -28,8 +28,8 @@ impl ClientNames {
         }
         self.queues.push(queue.to_owned());
 
-        let (namespace, queue) = client.full_name(queue);
-        let request = v1::ListConnectionsRequest { namespace, queue, ..Default::default() };
+        let (vhost, queue) = client.full_name(queue);
+        let request = v1::ListConnectionsRequest { vhost, queue, ..Default::default() };
         let Ok(Ok(list)) = timeout(LOOKUP_TIMEOUT, client.list_connections(request)).await else { return };
 
         for consumer in list.connections.into_iter().flat_map(|connection| connection.consumers) {

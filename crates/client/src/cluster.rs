@@ -100,18 +100,18 @@ impl Client {
         self.call(request, async |node, r| node.cluster().remove_node(r).await).await.map(drop)
     }
 
-    /// Sets the replica count of a namespace, or without one that of the cluster. `replicas` is 3 or 5, or 0 for the default.
+    /// Sets the replica count of a virtual host, or without one that of the cluster. `replicas` is 3 or 5, or 0 for the default.
     /// Returns when the count is stored. The replicas are added or removed in the background.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` for another count, or if too few nodes can vote; `NAMESPACE_NOT_FOUND`; [`CallError::TimedOut`].
-    pub async fn set_replicas(&self, namespace: Option<&str>, replicas: u32) -> Result<(), CallError> {
-        let request = v1::SetReplicasRequest { namespace: namespace.map(str::to_owned), replicas };
+    /// `INVALID_ARGUMENT` for another count, or if too few nodes can vote; `VHOST_NOT_FOUND`; [`CallError::TimedOut`].
+    pub async fn set_replicas(&self, vhost: Option<&str>, replicas: u32) -> Result<(), CallError> {
+        let request = v1::SetReplicasRequest { vhost: vhost.map(str::to_owned), replicas };
         self.call(request, async |node, r| node.cluster().set_replicas(r).await).await.map(drop)
     }
 
-    /// Returns one page of the client connections of all nodes. `request.queue` refers to this client's namespace,
-    /// and `request.namespace` is ignored.
+    /// Returns one page of the client connections of all nodes. `request.queue` refers to this client's virtual host,
+    /// and `request.vhost` is ignored.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` for a malformed name or ID; [`CallError::TimedOut`].
@@ -119,7 +119,7 @@ impl Client {
         &self,
         request: v1::ListConnectionsRequest,
     ) -> Result<v1::ListConnectionsResponse, CallError> {
-        let request = v1::ListConnectionsRequest { namespace: self.namespace_name(), ..request };
+        let request = v1::ListConnectionsRequest { vhost: self.vhost_name(), ..request };
         self.call(request, async |node, r| node.cluster().list_connections(r).await).await
     }
 

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// neither does, even if the worker or a node crashes. After a refusal, the message is still unsettled. After any other
 /// error, such as a timeout, the commit may have been applied.
 ///
-/// A commit can involve only one shard (`CROSS_SHARD`). In a namespace with several shards, use topics with the same
+/// A commit can involve only one shard (`CROSS_SHARD`). In a virtual host with several shards, use topics with the same
 /// home shard, or topics that are spread by key and messages with the same key.
 ///
 /// ```no_run

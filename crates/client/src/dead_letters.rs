@@ -30,7 +30,7 @@ impl Client {
     ///
     /// `ranges` selects dead letters by number: at most 10,000 ranges, in ascending order. [`Client::peek`] with
     /// [`crate::v1::PeekState::Dead`] shows the numbers. An empty list selects all current dead letters, on all shards
-    /// unless one is selected. Each shard has its own numbers, so in a namespace with several shards, ranges require
+    /// unless one is selected. Each shard has its own numbers, so in a virtual host with several shards, ranges require
     /// [`Client::on_shard`].
     ///
     /// # Errors
@@ -48,7 +48,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::redrive`]. `PERMISSION_DENIED` unless the user has the `configure` permission for all names (`#`)
-    /// of the namespace.
+    /// of the virtual host.
     pub async fn redrive_to_origin(
         &self,
         queue: &str,
@@ -82,18 +82,18 @@ impl Client {
         queue: &str,
         ranges: Vec<DeadLetterRange>,
     ) -> Result<(u64, Option<DeadLetterRange>), CallError> {
-        let (namespace, queue) = self.full_name(queue);
+        let (vhost, queue) = self.full_name(queue);
         match action {
             Action::Redrive { to_origin } => {
                 let request =
-                    RedriveDeadLettersRequest { namespace, queue, ranges, to_origin, ..Default::default() };
+                    RedriveDeadLettersRequest { vhost, queue, ranges, to_origin, ..Default::default() };
                 let done =
                     self.change(request, async |node, r| node.admin().redrive_dead_letters(r).await).await?;
                 Ok((done.messages, done.remaining))
             }
             Action::Discard { queued } => {
                 let request =
-                    DiscardDeadLettersRequest { namespace, queue, ranges, queued, ..Default::default() };
+                    DiscardDeadLettersRequest { vhost, queue, ranges, queued, ..Default::default() };
                 let done =
                     self.change(request, async |node, r| node.admin().discard_dead_letters(r).await).await?;
                 Ok((done.messages, done.remaining))

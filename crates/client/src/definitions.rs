@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The least time for an export, which reads every namespace.
+/// The least time for an export, which reads every virtual host.
 const TIMEOUT_MIN: Duration = Duration::from_secs(120);
 
 /// An import of 1,000 virtual hosts takes minutes. A second attempt would report only the objects that it has created itself.
@@ -35,7 +35,7 @@ impl Client {
     /// Returns a definitions file, which is JSON. Apart from the users and their permissions, it can have 18 MiB.
     ///
     /// # Errors
-    /// [`CallError`]: `PERMISSION_DENIED`, `NAMESPACE_NOT_FOUND`, or no answer.
+    /// [`CallError`]: `PERMISSION_DENIED`, `VHOST_NOT_FOUND`, or no answer.
     pub async fn export_definitions(
         &self,
         request: v1::ExportDefinitionsRequest,

@@ -46,14 +46,14 @@ impl Client {
     /// Checks that a queue can be a destination. Succeeds for a topic, and if the user may not see the queue.
     ///
     /// # Errors
-    /// `QUEUE_NOT_FOUND`; `INVALID_ARGUMENT` if the namespace has several shards.
+    /// `QUEUE_NOT_FOUND`; `INVALID_ARGUMENT` if the virtual host has several shards.
     pub async fn check_destination(&self, destination: &Destination) -> Result<(), CallError> {
         let Destination::Queue(name) = destination else { return Ok(()) };
 
         match self.describe_queue(name).await {
             Ok(details) if details.queue.as_ref().is_some_and(|queue| queue.shards.len() > 1) => {
                 let text = format!(
-                    "cannot send messages directly to queue {name}, because its namespace has several shards: use a topic"
+                    "cannot send messages directly to queue {name}, because its virtual host has several shards: use a topic"
                 );
                 Err(CallError::Refused(Refusal::invalid(text)))
             }

@@ -112,13 +112,13 @@ pub struct TraceRoute {
 
 impl Client {
     /// Lists the unsettled messages of a queue without leasing them. Each shard has its own positions, so select
-    /// one with [`Client::on_shard`] if the namespace has several.
+    /// one with [`Client::on_shard`] if the virtual host has several.
     ///
     /// # Errors
     /// [`CallError`]: `QUEUE_NOT_FOUND`, `INVALID_ARGUMENT`, or no answer.
     pub async fn peek(&self, queue: &str, options: PeekOptions) -> Result<PeekPage, CallError> {
         let request = v1::PeekRequest {
-            namespace: self.namespace_name(),
+            vhost: self.vhost_name(),
             queue: queue.to_owned(),
             position: options.position,
             limit: options.limit,
@@ -151,8 +151,8 @@ impl Client {
         offset: u64,
         linearizable: bool,
     ) -> Result<MessageTrace, CallError> {
-        let (namespace, topic) = self.full_name(topic);
-        let request = v1::TraceRequest { namespace, topic, offset, linearizable, shard: self.shard };
+        let (vhost, topic) = self.full_name(topic);
+        let request = v1::TraceRequest { vhost, topic, offset, linearizable, shard: self.shard };
         let response = self.call(request, async |node, r| node.reader().trace(r).await).await?;
         let message = response.run.and_then(|run| decode_run(self.shard, run).next()).transpose();
         let route = |route: v1::TraceRoute| TraceRoute {

@@ -1,15 +1,15 @@
-//! A cache of a namespace's layout: its number of shards, and which topics are spread over all of them.
+//! A cache of a virtual host's layout: its number of shards, and which topics are spread over all of them.
 //!
 //! Publishers fill the cache on demand, and use it to choose each message's shard. If an entry is stale, the shard
 //! refuses the message with `WRONG_SHARD`. That publish fails, and the cache is cleared.
 //!
-//! Admin changes, consumers and readers usually try a request without a shard first, which succeeds if the namespace
+//! Admin changes, consumers and readers usually try a request without a shard first, which succeeds if the virtual host
 //! has one shard. Before they visit all shards, they fetch the count again: a stale count could make them skip a shard.
 
 use crate::client::Client;
 use crate::error::CallError;
 use parking_lot::Mutex;
-use quorate_types::{NamespaceName, Reason, Refusal, Shards};
+use quorate_types::{Reason, Refusal, Shards, VhostName};
 use quorate_wire::v1;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 /// Maximum number of cached topics. The topic cache is cleared when it is full.
 const TOPICS_MAX: usize = 10_000;
 
-/// The cached layout of one namespace.
+/// The cached layout of one virtual host.
 #[derive(Debug, Default)]
 pub(crate) struct Layout {
     /// Number of shards, or 0 if unknown.
@@ -27,9 +27,9 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
-    /// Creates an empty cache. The namespace `default` is known to have one shard.
-    pub(crate) fn new(namespace: &str) -> Self {
-        let is_default = namespace.is_empty() || namespace == NamespaceName::DEFAULT;
+    /// Creates an empty cache. The virtual host `/` is known to have one shard.
+    pub(crate) fn new(vhost: &str) -> Self {
+        let is_default = vhost.is_empty() || vhost == VhostName::DEFAULT;
         Self { shards: AtomicU32::new(u32::from(is_default)), spread: Mutex::default() }
     }
 
@@ -62,7 +62,7 @@ impl Layout {
 }
 
 impl Client {
-    /// Returns a client for one shard of the namespace, counted from 0. Its calls, consumers, readers, publishers and
+    /// Returns a client for one shard of the virtual host, counted from 0. Its calls, consumers, readers, publishers and
     /// producers use only that shard.
     #[must_use]
     pub fn on_shard(&self, shard: u32) -> Self {
@@ -75,14 +75,14 @@ impl Client {
         self.shard
     }
 
-    /// Fetches the number of shards of the namespace.
+    /// Fetches the number of shards of the virtual host.
     ///
     /// # Errors
-    /// [`CallError`]: `NAMESPACE_NOT_FOUND`, or no answer.
+    /// [`CallError`]: `VHOST_NOT_FOUND`, or no answer.
     pub async fn shards(&self) -> Result<Shards, CallError> {
-        let request = v1::DescribeNamespaceRequest { namespace: self.namespace_name() };
-        let response = self.call(request, async |node, r| node.admin().describe_namespace(r).await).await?;
-        let groups = response.namespace.unwrap_or_default().groups.len();
+        let request = v1::DescribeVhostRequest { vhost: self.vhost_name() };
+        let response = self.call(request, async |node, r| node.admin().describe_vhost(r).await).await?;
+        let groups = response.vhost.unwrap_or_default().groups.len();
         let shards = Shards::new(u32::try_from(groups).unwrap_or(u32::MAX)).map_err(|error| {
             Refusal::new(Reason::NotReady, format!("the cluster is newer than this client: {error}"))
         })?;
@@ -90,7 +90,7 @@ impl Client {
         Ok(shards)
     }
 
-    /// Whether a request may succeed on a single shard: one is selected, or the namespace is not known to have several.
+    /// Whether a request may succeed on a single shard: one is selected, or the virtual host is not known to have several.
     pub(crate) fn may_be_single_shard(&self) -> bool {
         self.shard.is_some() || self.layout.shards().is_none_or(|shards| !shards.is_sharded())
     }
@@ -102,7 +102,7 @@ impl Client {
     }
 
     /// Fetches the number of shards, and returns a new client for each, in order. Returns only this client if a shard
-    /// is selected or the namespace has only one shard.
+    /// is selected or the virtual host has only one shard.
     pub(crate) async fn shard_clients(&self) -> Result<Vec<Self>, CallError> {
         let shards = if self.shard.is_some() { Shards::ONE } else { self.shards().await? };
         if !shards.is_sharded() {
@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clear_resets_the_cache_and_default_namespace_has_one_shard() {
+    fn clear_resets_the_cache_and_default_vhost_has_one_shard() {
         let layout = Layout::new("shop");
         assert_eq!((layout.shards(), layout.is_spread("orders")), (None, None));
         layout.set_shards(Shards::new(3).unwrap());
@@ -170,7 +170,7 @@ mod tests {
         assert_eq!(layout.is_spread("orders"), Some(true));
         layout.clear();
         assert_eq!((layout.shards(), layout.is_spread("orders")), (None, None));
-        assert_eq!(["", "default"].map(|name| Layout::new(name).shards()), [Some(Shards::ONE); 2]);
+        assert_eq!(["", "/"].map(|name| Layout::new(name).shards()), [Some(Shards::ONE); 2]);
     }
 
     #[test]

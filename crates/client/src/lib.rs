@@ -79,8 +79,8 @@ mod users;
 mod virtual_hosts;
 
 pub use backup::{
-    BackupError, BackupItem, BackupReader, BackupSource, BackupWriter, FormatError, NamespaceSummary,
-    RestoreError, RestoredNamespace, ShardSummary,
+    BackupError, BackupItem, BackupReader, BackupSource, BackupWriter, FormatError, RestoreError,
+    RestoredVhost, ShardSummary, VhostSummary,
 };
 pub use bytes::Bytes;
 pub use client::Client;

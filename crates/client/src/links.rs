@@ -33,7 +33,7 @@ impl Client {
     /// Lists the links that the user may see, with their states and without their definitions.
     ///
     /// # Errors
-    /// [`CallError`]: `NAMESPACE_NOT_FOUND`, `PERMISSION_DENIED`, or no answer.
+    /// [`CallError`]: `VHOST_NOT_FOUND`, `PERMISSION_DENIED`, or no answer.
     pub async fn links(&self) -> Result<v1::ListLinksResponse, CallError> {
         self.list_links(None).await
     }
@@ -79,7 +79,7 @@ impl Client {
     /// As for [`Client::describe_link`].
     pub async fn control_link(&self, key: &v1::LinkKey, action: v1::LinkAction) -> Result<(), CallError> {
         let request = v1::ControlLinkRequest {
-            namespace: self.namespace_name(),
+            vhost: self.vhost_name(),
             key: Some(key.clone()),
             action: action.into(),
         };
@@ -92,7 +92,7 @@ impl Client {
     /// # Errors
     /// As for [`Client::describe_link`].
     pub async fn delete_link(&self, key: &v1::LinkKey) -> Result<(), CallError> {
-        let request = v1::DeleteLinkRequest { namespace: self.namespace_name(), key: Some(key.clone()) };
+        let request = v1::DeleteLinkRequest { vhost: self.vhost_name(), key: Some(key.clone()) };
         let (result, retried) =
             self.call_reporting_retry(request, async |node, r| node.links().delete_link(r).await).await;
 
@@ -108,13 +108,13 @@ impl Client {
     }
 
     async fn list_links(&self, source_queue: Option<String>) -> Result<v1::ListLinksResponse, CallError> {
-        let request = v1::ListLinksRequest { namespace: self.namespace_name(), source_queue };
+        let request = v1::ListLinksRequest { vhost: self.vhost_name(), source_queue };
         self.call(request, async |node, r| node.links().list_links(r).await).await
     }
 
     fn put_link_request(&self, key: &v1::LinkKey, definition: &str) -> v1::PutLinkRequest {
         v1::PutLinkRequest {
-            namespace: self.namespace_name(),
+            vhost: self.vhost_name(),
             key: Some(key.clone()),
             definition: definition.to_owned(),
             paused: None,
@@ -123,10 +123,6 @@ impl Client {
     }
 
     fn describe_link_request(&self, key: &v1::LinkKey) -> v1::DescribeLinkRequest {
-        v1::DescribeLinkRequest {
-            namespace: self.namespace_name(),
-            key: Some(key.clone()),
-            with_secrets: false,
-        }
+        v1::DescribeLinkRequest { vhost: self.vhost_name(), key: Some(key.clone()), with_secrets: false }
     }
 }

@@ -6,7 +6,7 @@ use quorate_types::Reason;
 use quorate_wire::v1;
 
 impl Client {
-    /// Returns one page of the sessions for which the user has a permission. The client sets `namespace`.
+    /// Returns one page of the sessions for which the user has a permission. The client sets `vhost`.
     ///
     /// # Errors
     /// [`CallError`]: `PERMISSION_DENIED`, or no answer.
@@ -14,7 +14,7 @@ impl Client {
         &self,
         request: v1::ListMqttSessionsRequest,
     ) -> Result<v1::ListMqttSessionsResponse, CallError> {
-        let request = v1::ListMqttSessionsRequest { namespace: self.namespace_name(), ..request };
+        let request = v1::ListMqttSessionsRequest { vhost: self.vhost_name(), ..request };
         self.call(request, async |node, r| node.mqtt().list_mqtt_sessions(r).await).await
     }
 
@@ -26,10 +26,8 @@ impl Client {
         &self,
         client_id: &str,
     ) -> Result<v1::DescribeMqttSessionResponse, CallError> {
-        let request = v1::DescribeMqttSessionRequest {
-            namespace: self.namespace_name(),
-            client_id: client_id.to_owned(),
-        };
+        let request =
+            v1::DescribeMqttSessionRequest { vhost: self.vhost_name(), client_id: client_id.to_owned() };
         self.call(request, async |node, r| node.mqtt().describe_mqtt_session(r).await).await
     }
 
@@ -38,10 +36,8 @@ impl Client {
     /// # Errors
     /// As for [`Client::describe_mqtt_session`].
     pub async fn delete_mqtt_session(&self, client_id: &str) -> Result<(), CallError> {
-        let request = v1::DeleteMqttSessionRequest {
-            namespace: self.namespace_name(),
-            client_id: client_id.to_owned(),
-        };
+        let request =
+            v1::DeleteMqttSessionRequest { vhost: self.vhost_name(), client_id: client_id.to_owned() };
         let (result, retried) = self
             .call_reporting_retry(request, async |node, r| node.mqtt().delete_mqtt_session(r).await)
             .await;
@@ -50,7 +46,7 @@ impl Client {
         if retried && is_refused(&result, Reason::QueueNotFound) { Ok(()) } else { result.map(drop) }
     }
 
-    /// Returns one page of retained messages. The client sets `namespace`.
+    /// Returns one page of retained messages. The client sets `vhost`.
     ///
     /// # Errors
     /// [`CallError`]: `INVALID_ARGUMENT`, `PERMISSION_DENIED`, or no answer.
@@ -58,7 +54,7 @@ impl Client {
         &self,
         request: v1::ListRetainedMessagesRequest,
     ) -> Result<v1::ListRetainedMessagesResponse, CallError> {
-        let request = v1::ListRetainedMessagesRequest { namespace: self.namespace_name(), ..request };
+        let request = v1::ListRetainedMessagesRequest { vhost: self.vhost_name(), ..request };
         self.call(request, async |node, r| node.mqtt().list_retained_messages(r).await).await
     }
 
@@ -68,7 +64,7 @@ impl Client {
     /// As for [`Client::retained_messages`].
     pub async fn delete_retained_messages(&self, filter: &str) -> Result<u64, CallError> {
         let request =
-            v1::DeleteRetainedMessagesRequest { namespace: self.namespace_name(), filter: filter.to_owned() };
+            v1::DeleteRetainedMessagesRequest { vhost: self.vhost_name(), filter: filter.to_owned() };
         Ok(self.call(request, async |node, r| node.mqtt().delete_retained_messages(r).await).await?.messages)
     }
 }

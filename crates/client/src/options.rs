@@ -2,7 +2,7 @@
 
 use crate::credentials::Credentials;
 use crate::entropy::OsEntropy;
-use quorate_types::{Entropy, Millis, NamespaceName};
+use quorate_types::{Entropy, Millis, VhostName};
 use quorate_wire::{ChannelOptions, ClientTls, Connect, TcpNet, v1};
 use std::fmt;
 use std::sync::Arc;
@@ -11,8 +11,8 @@ use std::time::Duration;
 /// Options of a [`crate::Client`].
 #[derive(Clone)]
 pub struct ClientOptions {
-    /// The namespace of all topics and queues that the client names. Default `default`.
-    pub namespace: String,
+    /// The virtual host of all topics and queues that the client names. Default `/`.
+    pub vhost: String,
     /// The name under which operators see this client's connections and consumers, such as `billing-7f9c`. It is cut to
     /// 255 characters, and any that are not ASCII become `?`. Default: empty.
     pub name: String,
@@ -43,7 +43,7 @@ pub struct ClientOptions {
 impl Default for ClientOptions {
     fn default() -> Self {
         Self {
-            namespace: NamespaceName::DEFAULT.to_owned(),
+            vhost: VhostName::DEFAULT.to_owned(),
             name: String::new(),
             call_timeout: Duration::from_secs(15),
             attempt_timeout: Duration::from_secs(5),
@@ -61,7 +61,7 @@ impl Default for ClientOptions {
 impl fmt::Debug for ClientOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ClientOptions")
-            .field("namespace", &self.namespace)
+            .field("vhost", &self.vhost)
             .field("name", &self.name)
             .field("call_timeout", &self.call_timeout)
             .field("attempt_timeout", &self.attempt_timeout)
@@ -109,7 +109,7 @@ pub enum SeekTo {
     /// The oldest retained message of each topic.
     Earliest,
     /// The first retained message at or after this offset. The queue must be bound to exactly one topic. If the
-    /// namespace has several shards, select one with [`crate::Client::on_shard`].
+    /// virtual host has several shards, select one with [`crate::Client::on_shard`].
     Offset(u64),
     /// The first retained message of each topic that was stored at or after this time.
     Time(Millis),

@@ -1,11 +1,11 @@
-//! [`Client`] methods that manage the rate and stream limits of namespaces and users.
+//! [`Client`] methods that manage the rate and stream limits of virtual hosts and users.
 
 use crate::client::Client;
 use crate::error::CallError;
 use quorate_wire::v1;
 
 impl Client {
-    /// Creates or replaces the quota of a namespace or a user.
+    /// Creates or replaces the quota of a virtual host or a user.
     ///
     /// # Errors
     /// [`CallError`]: `INVALID_ARGUMENT`, `LIMIT_REACHED`, `PERMISSION_DENIED`, or no answer.
@@ -24,7 +24,7 @@ impl Client {
         self.call(request, async |node, r| node.quotas().delete(r).await).await.map(drop)
     }
 
-    /// Lists namespace quotas and then user quotas, each sorted by name.
+    /// Lists virtual host quotas and then user quotas, each sorted by name.
     ///
     /// # Errors
     /// [`CallError`]: `PERMISSION_DENIED`, or no answer.

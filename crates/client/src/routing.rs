@@ -86,7 +86,7 @@ impl Client {
     pub async fn add_topic_binding(&self, binding: v1::TopicBinding) -> Result<(), CallError> {
         let binding = Some(binding);
         let request =
-            v1::BindTopicRequest { namespace: self.namespace_name(), binding, request_id: None, shard: None };
+            v1::BindTopicRequest { vhost: self.vhost_name(), binding, request_id: None, shard: None };
         self.change(request, async |node, r| node.admin().bind_topic(r).await).await.map(drop)
     }
 
@@ -104,8 +104,7 @@ impl Client {
     /// [`CallError`]: as `unbind_topic`.
     pub async fn remove_topic_binding(&self, binding: v1::TopicBinding) -> Result<(), CallError> {
         let binding = Some(binding);
-        let request =
-            v1::UnbindTopicRequest { namespace: self.namespace_name(), binding, ..Default::default() };
+        let request = v1::UnbindTopicRequest { vhost: self.vhost_name(), binding, ..Default::default() };
         self.change(request, async |node, r| node.admin().unbind_topic(r).await).await.map(drop)
     }
 }

@@ -15,7 +15,7 @@ impl Client {
     /// The topics of all streams whose names contain `text`, sorted by name.
     ///
     /// # Errors
-    /// [`CallError`]: `NAMESPACE_NOT_FOUND`, or no answer.
+    /// [`CallError`]: `VHOST_NOT_FOUND`, or no answer.
     pub async fn streams(&self, text: &str) -> Result<Vec<v1::Topic>, CallError> {
         let mut topics = self.topics_containing(STREAM_PREFIX).await?;
         topics.retain(|topic| topic.name.strip_prefix(STREAM_PREFIX).is_some_and(|name| name.contains(text)));

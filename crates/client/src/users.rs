@@ -102,24 +102,23 @@ impl Client {
         self.update_user(request).await
     }
 
-    /// Replaces a user's personal grants in one namespace with RabbitMQ's three patterns.
+    /// Replaces a user's personal grants in one virtual host with RabbitMQ's three patterns.
     ///
     /// # Errors
-    /// [`CallError`]: `USER_NOT_FOUND`, `NAMESPACE_NOT_FOUND`, `INVALID_ARGUMENT`, `PERMISSION_DENIED`, or no answer.
+    /// [`CallError`]: `USER_NOT_FOUND`, `VHOST_NOT_FOUND`, `INVALID_ARGUMENT`, `PERMISSION_DENIED`, or no answer.
     pub async fn set_permissions(&self, user: &str, permissions: v1::Permissions) -> Result<(), CallError> {
         let permissions = Some(permissions);
         let request = v1::UpdateUserRequest { user: user.to_owned(), permissions, ..Default::default() };
         self.update_user(request).await
     }
 
-    /// Removes a user's personal grants in these namespaces, if it has any. The user keeps its roles and tags.
+    /// Removes a user's personal grants in these virtual hosts, if it has any. The user keeps its roles and tags.
     ///
     /// # Errors
     /// [`CallError`]: `USER_NOT_FOUND`, `INVALID_ARGUMENT`, `PERMISSION_DENIED`, or no answer.
-    pub async fn revoke_grants(&self, user: &str, namespaces: &[String]) -> Result<(), CallError> {
-        let revoke_namespaces = namespaces.to_vec();
-        let request =
-            v1::UpdateUserRequest { user: user.to_owned(), revoke_namespaces, ..Default::default() };
+    pub async fn revoke_grants(&self, user: &str, vhosts: &[String]) -> Result<(), CallError> {
+        let revoke_vhosts = vhosts.to_vec();
+        let request = v1::UpdateUserRequest { user: user.to_owned(), revoke_vhosts, ..Default::default() };
         self.update_user(request).await
     }
 
@@ -148,14 +147,11 @@ impl Client {
     pub async fn remove_topic_permission(
         &self,
         user: &str,
-        namespace: &str,
+        vhost: &str,
         topic: &str,
     ) -> Result<(), CallError> {
-        let permission = v1::TopicPermission {
-            namespace: namespace.to_owned(),
-            topic: topic.to_owned(),
-            ..Default::default()
-        };
+        let permission =
+            v1::TopicPermission { vhost: vhost.to_owned(), topic: topic.to_owned(), ..Default::default() };
         let remove_topic_permission = Some(permission);
         self.update_user(v1::UpdateUserRequest {
             user: user.to_owned(),

@@ -1,27 +1,25 @@
-//! [`Client`] methods for virtual hosts, which are namespaces with one shard, and for their policies and declarations.
+//! [`Client`] methods for virtual hosts, and for their policies and declarations.
 //!
-//! Except for the first two, they apply to the client's namespace.
+//! Except for the first two, they apply to the client's virtual host.
 
 use crate::client::Client;
-use crate::error::{CallError, is_refused};
+use crate::error::CallError;
 use crate::settings::ConfigureMode;
-use quorate_types::Reason;
 use quorate_wire::v1;
 
 impl Client {
-    /// Lists the namespaces in which the user has a permission, with their numbers of queues and messages.
+    /// Lists the virtual hosts in which the user has a permission, with their numbers of queues and messages.
     ///
     /// # Errors
     /// [`CallError`] when no node answers.
-    pub async fn virtual_hosts(&self) -> Result<Vec<v1::VirtualHostSummary>, CallError> {
-        let request = v1::ListVirtualHostsRequest {};
-        let list =
-            self.call(request, async |node, r| node.virtual_hosts().list_virtual_hosts(r).await).await?;
+    pub async fn summarize_vhosts(&self) -> Result<Vec<v1::VirtualHostSummary>, CallError> {
+        let request = v1::SummarizeVhostsRequest {};
+        let list = self.call(request, async |node, r| node.virtual_hosts().summarize_vhosts(r).await).await?;
 
         Ok(list.virtual_hosts)
     }
 
-    /// Finds up to `limit` virtual hosts, queues, streams and topics whose names contain `text`, in all namespaces.
+    /// Finds up to `limit` virtual hosts, queues, streams and topics whose names contain `text`.
     ///
     /// # Errors
     /// [`CallError`] when no node answers.
@@ -34,51 +32,48 @@ impl Client {
     ///
     /// # Errors
     /// [`CallError`]: `PERMISSION_DENIED`, `INVALID_ARGUMENT`, or no answer.
-    pub async fn put_virtual_host(
+    pub async fn put_vhost(
         &self,
         description: Option<&str>,
         default_queue_type: Option<&str>,
     ) -> Result<(), CallError> {
-        let request = v1::PutVirtualHostRequest {
-            namespace: self.namespace_name(),
+        let request = v1::CreateVhostRequest {
+            shards: 1,
+            vhost: self.vhost_name(),
             description: description.map(str::to_owned),
             default_queue_type: default_queue_type.map(str::to_owned),
         };
 
-        self.call(request, async |node, r| node.virtual_hosts().put_virtual_host(r).await).await.map(drop)
+        self.call(request, async |node, r| node.admin().create_vhost(r).await).await.map(drop)
     }
 
     /// Returns the metadata and the policies of the virtual host.
     ///
     /// # Errors
-    /// [`CallError`]: `NAMESPACE_NOT_FOUND`, `PERMISSION_DENIED`, or no answer.
-    pub async fn describe_virtual_host(&self) -> Result<v1::DescribeVirtualHostResponse, CallError> {
-        let request = v1::DescribeVirtualHostRequest { namespace: self.namespace_name() };
-        self.call(request, async |node, r| node.virtual_hosts().describe_virtual_host(r).await).await
+    /// [`CallError`]: `VHOST_NOT_FOUND`, `PERMISSION_DENIED`, or no answer.
+    pub async fn get_vhost_settings(&self) -> Result<v1::GetVhostSettingsResponse, CallError> {
+        let request = v1::GetVhostSettingsRequest { vhost: self.vhost_name() };
+        self.call(request, async |node, r| node.virtual_hosts().get_vhost_settings(r).await).await
     }
 
-    /// Counts what [`Client::delete_virtual_host`] would delete.
+    /// Counts what [`Client::delete_vhost_with_contents`] would delete.
     ///
     /// # Errors
     /// As for the deletion.
-    pub async fn preview_virtual_host_deletion(&self) -> Result<v1::DeleteVirtualHostResponse, CallError> {
-        let request = v1::DeleteVirtualHostRequest { namespace: self.namespace_name(), dry_run: true };
-        self.call(request, async |node, r| node.virtual_hosts().delete_virtual_host(r).await).await
+    pub async fn preview_vhost_deletion(&self) -> Result<v1::DeleteVhostResponse, CallError> {
+        let request = v1::DeleteVhostRequest { vhost: self.vhost_name(), with_contents: true, dry_run: true };
+        self.request_vhost_deletion(request).await
     }
 
     /// Deletes the virtual host with its queues, their messages, and all permissions for it.
     ///
     /// # Errors
-    /// [`CallError`]: `NAMESPACE_NOT_FOUND`, `NAMESPACE_PROTECTED`, `PERMISSION_DENIED`, `NAMESPACE_NOT_EMPTY` for the
-    /// default namespace, or no answer.
-    pub async fn delete_virtual_host(&self) -> Result<(), CallError> {
-        let request = v1::DeleteVirtualHostRequest { namespace: self.namespace_name(), dry_run: false };
-        let (result, retried) = self
-            .call_reporting_retry(request, async |node, r| node.virtual_hosts().delete_virtual_host(r).await)
-            .await;
-
-        // If the delete was retried, the earlier attempt may have succeeded.
-        if retried && is_refused(&result, Reason::NamespaceNotFound) { Ok(()) } else { result.map(drop) }
+    /// [`CallError`]: `VHOST_NOT_FOUND`, `VHOST_PROTECTED`, `PERMISSION_DENIED`, `VHOST_NOT_EMPTY` for the
+    /// default virtual host, or no answer.
+    pub async fn delete_vhost_with_contents(&self) -> Result<(), CallError> {
+        let request =
+            v1::DeleteVhostRequest { vhost: self.vhost_name(), with_contents: true, dry_run: false };
+        self.request_vhost_deletion(request).await.map(drop)
     }
 
     /// Creates or replaces a policy. Returns the number of waiting messages that this removes.
@@ -104,27 +99,27 @@ impl Client {
         Ok(change.removed_messages)
     }
 
-    /// Declares a queue or a stream as an AMQP client does. The namespace of `request` is ignored.
+    /// Declares a queue or a stream as an AMQP client does. The virtual host of `request` is ignored.
     ///
     /// # Errors
     /// [`CallError`]: `INVALID_ARGUMENT`, also if a different queue has the name; `PERMISSION_DENIED`, or no answer.
     pub async fn declare_queue(&self, request: v1::DeclareQueueRequest) -> Result<(), CallError> {
-        let request = v1::DeclareQueueRequest { namespace: self.namespace_name(), ..request };
+        let request = v1::DeclareQueueRequest { vhost: self.vhost_name(), ..request };
         self.call(request, async |node, r| node.virtual_hosts().declare_queue(r).await).await.map(drop)
     }
 
-    /// Declares an exchange as an AMQP client does. The namespace of `request` is ignored.
+    /// Declares an exchange as an AMQP client does. The virtual host of `request` is ignored.
     ///
     /// # Errors
     /// [`CallError`]: `INVALID_ARGUMENT`, also if a different exchange has the name; `PERMISSION_DENIED`, or no answer.
     pub async fn declare_exchange(&self, request: v1::DeclareExchangeRequest) -> Result<(), CallError> {
-        let request = v1::DeclareExchangeRequest { namespace: self.namespace_name(), ..request };
+        let request = v1::DeclareExchangeRequest { vhost: self.vhost_name(), ..request };
         self.call(request, async |node, r| node.virtual_hosts().declare_exchange(r).await).await.map(drop)
     }
 
     fn policy_request(&self, policy: v1::Policy, mode: ConfigureMode) -> v1::ChangePolicyRequest {
         v1::ChangePolicyRequest {
-            namespace: self.namespace_name(),
+            vhost: self.vhost_name(),
             policy: Some(policy),
             delete: false,
             dry_run: matches!(mode, ConfigureMode::DryRun),

@@ -137,7 +137,7 @@ impl Timers {
     }
 
     /// The voters of a new group all campaign when they start, so their vote is usually split. Without an early second round, each
-    /// new namespace would wait for an election timeout.
+    /// new virtual host would wait for an election timeout.
     async fn resolve_first_election(&mut self) -> Result<(), RaftStopped> {
         let is_new = self.group.replica().storage.last().is_some_and(|last| last.index == 0);
         if !is_new || self.is_replaced_within(VOTER_STAGGER / 4, None).await? {

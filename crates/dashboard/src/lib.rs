@@ -11,7 +11,7 @@
 //! | `view` | The parts of pages: numbers, times, sentences, buttons, charts and shell commands |
 //! | `monitor` | Samples the cluster's status and statistics, and keeps ten minutes of history |
 //! | `diagnosis` | Decides whether the cluster is safe, and why a queue is behind |
-//! | `visit` | The context of one request: the user, the namespace, the parameters and the client |
+//! | `visit` | The context of one request: the user, the virtual host, the parameters and the client |
 //! | `pages` | One file per page |
 //! | `actions` | The forms and confirmations, and the changes that they make |
 //! | `server` | Routes, sign-in, protection against other sites, and event streams |

@@ -24,7 +24,7 @@ const BOUNDARY_VALUES: [u64; 12] = [
 ];
 
 /// Strings that are valid for most kinds of names.
-const VALID_NAMES: [&str; 8] = ["a", "orders", "x.y", "default", "s-1", "admin", "ann", "b_2"];
+const VALID_NAMES: [&str; 8] = ["a", "orders", "x.y", "/", "s-1", "admin", "ann", "b_2"];
 
 /// Strings that have a special meaning to some parser.
 const SPECIAL_STRINGS: [&str; 10] = [

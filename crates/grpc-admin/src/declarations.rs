@@ -39,7 +39,7 @@ pub(crate) async fn declare_queue(
         arguments: arguments.table(),
         ..QueueDeclare::default()
     };
-    call(amqp, admin, &request.namespace, method.into()).await?;
+    call(amqp, admin, &request.vhost, method.into()).await?;
 
     Ok(v1::DeclareQueueResponse {})
 }
@@ -62,21 +62,16 @@ pub(crate) async fn declare_exchange(
         arguments: arguments.table(),
         ..ExchangeDeclare::default()
     };
-    call(amqp, admin, &request.namespace, method.into()).await?;
+    call(amqp, admin, &request.vhost, method.into()).await?;
 
     Ok(v1::DeclareExchangeResponse {})
 }
 
-async fn call(
-    amqp: &Arc<AmqpServer>,
-    admin: &Admin,
-    namespace: &str,
-    method: Method<'_>,
-) -> Result<(), Refusal> {
-    let host = admin.require_virtual_host(namespace).await?;
+async fn call(amqp: &Arc<AmqpServer>, admin: &Admin, vhost: &str, method: Method<'_>) -> Result<(), Refusal> {
+    let host = admin.require_virtual_host(vhost).await?;
     let socket = Arc::clone(amqp).connect_as(admin.client().clone());
 
-    let options = ConnectOptions { virtual_host: &host.name, ..ConnectOptions::default() };
+    let options = ConnectOptions { virtual_host: host.name.as_str(), ..ConnectOptions::default() };
     let mut client = Box::pin(Client::connect(socket, options)).await.map_err(refusal_of)?;
     client.open_channel(CHANNEL).await.map_err(refusal_of)?;
 

@@ -41,10 +41,10 @@ struct Services {
 service! {
     impl Admin for Services {}
 
-    create_namespace(CreateNamespaceRequest) -> CreateNamespaceResponse;
-    delete_namespace(DeleteNamespaceRequest) -> DeleteNamespaceResponse;
-    list_namespaces(ListNamespacesRequest) -> ListNamespacesResponse;
-    describe_namespace(DescribeNamespaceRequest) -> DescribeNamespaceResponse;
+    create_vhost(CreateVhostRequest) -> CreateVhostResponse;
+    delete_vhost(DeleteVhostRequest) -> DeleteVhostResponse;
+    list_vhosts(ListVhostsRequest) -> ListVhostsResponse;
+    describe_vhost(DescribeVhostRequest) -> DescribeVhostResponse;
     create_topic(CreateTopicRequest) -> CreateTopicResponse;
     configure_topic(ConfigureTopicRequest) -> ConfigureTopicResponse;
     delete_topic(DeleteTopicRequest) -> DeleteTopicResponse;
@@ -163,10 +163,8 @@ service! {
         }
     }
 
-    list_virtual_hosts(ListVirtualHostsRequest) -> ListVirtualHostsResponse;
+    summarize_vhosts(SummarizeVhostsRequest) -> SummarizeVhostsResponse;
     search(SearchRequest) -> SearchResponse;
-    put_virtual_host(PutVirtualHostRequest) -> PutVirtualHostResponse;
-    describe_virtual_host(DescribeVirtualHostRequest) -> DescribeVirtualHostResponse;
-    delete_virtual_host(DeleteVirtualHostRequest) -> DeleteVirtualHostResponse = remove_virtual_host;
+    get_vhost_settings(GetVhostSettingsRequest) -> GetVhostSettingsResponse;
     change_policy(ChangePolicyRequest) -> ChangePolicyResponse = edit_policy;
 }

@@ -71,7 +71,7 @@ fn status_of(refusal: &Refusal) -> StatusCode {
         Reason::InvalidArgument => StatusCode::BAD_REQUEST,
         Reason::Unauthenticated => StatusCode::UNAUTHORIZED,
         Reason::PermissionDenied => StatusCode::FORBIDDEN,
-        Reason::NamespaceNotFound | Reason::TopicNotFound | Reason::QueueNotFound => StatusCode::NOT_FOUND,
+        Reason::VhostNotFound | Reason::TopicNotFound | Reason::QueueNotFound => StatusCode::NOT_FOUND,
         Reason::MessageTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
         Reason::QuotaExceeded | Reason::BacklogFull => StatusCode::TOO_MANY_REQUESTS,
         // The node has lost the consumer of a pull.

@@ -36,7 +36,7 @@ pub(crate) async fn forward(
 
     exchange(relay, client, request).await.map_err(|error| {
         let text =
-            format!("the node that has the namespace did not answer, so the outcome is unknown: {error}");
+            format!("the node that has the virtual host did not answer, so the outcome is unknown: {error}");
         Refusal::new(Reason::Unavailable, text)
     })
 }

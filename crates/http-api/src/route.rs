@@ -11,8 +11,8 @@ use quorate_wire as wire;
 pub(crate) enum Route {
     /// The OpenAPI description.
     Description,
-    /// An action on the messages of a namespace.
-    Messages { namespace: String, action: Action },
+    /// An action on the messages of a virtual host.
+    Messages { vhost: String, action: Action },
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -25,13 +25,13 @@ pub(crate) enum Action {
 impl Route {
     pub(crate) fn parse(method: &Method, path: &str) -> Result<Self, Problem> {
         let segments: Vec<&str> = path.split('/').skip(2).collect();
-        let (namespace, kind, name, verb) = match segments[..] {
+        let (vhost, kind, name, verb) = match segments[..] {
             ["openapi.json"] if method == Method::GET || method == Method::HEAD => {
                 return Ok(Self::Description);
             }
             ["openapi.json"] => return Err(Problem::WrongMethod { allowed: "GET, HEAD" }),
-            ["namespaces", namespace, kind, name, verb] if !namespace.is_empty() && !name.is_empty() => {
-                (namespace, kind, name, verb)
+            ["vhosts", vhost, kind, name, verb] if !vhost.is_empty() && !name.is_empty() => {
+                (vhost, kind, name, verb)
             }
             _ => return Err(Problem::UnknownPath),
         };
@@ -45,7 +45,7 @@ impl Route {
         if method != Method::POST {
             return Err(Problem::WrongMethod { allowed: "POST" });
         }
-        Ok(Self::Messages { namespace: unescape(namespace)?, action })
+        Ok(Self::Messages { vhost: unescape(vhost)?, action })
     }
 }
 
@@ -60,10 +60,10 @@ mod tests {
 
     #[test]
     fn names_may_contain_escaped_slashes() {
-        let route = Route::parse(&Method::POST, "/v1/namespaces/a%2Fb/queues/c%20d%2F/pull");
+        let route = Route::parse(&Method::POST, "/v1/vhosts/a%2Fb/queues/c%20d%2F/pull");
 
         let action = Action::Pull("c d/".parse().unwrap());
-        assert_eq!(route, Ok(Route::Messages { namespace: "a/b".to_owned(), action }));
+        assert_eq!(route, Ok(Route::Messages { vhost: "a/b".to_owned(), action }));
     }
 
     #[test]

@@ -61,7 +61,7 @@ impl HttpApi {
 
     async fn handle(&self, request: Request) -> Reply {
         let (head, body) = request.into_parts();
-        let Route::Messages { namespace, action } = Route::parse(&head.method, head.uri.path())? else {
+        let Route::Messages { vhost, action } = Route::parse(&head.method, head.uri.path())? else {
             return Ok(([(CONTENT_TYPE, "application/json")], DESCRIPTION).into_response());
         };
         if is_from_web_page(&head.headers) {
@@ -79,7 +79,7 @@ impl HttpApi {
         };
         let body = read_body(body, &action, &client).await.map_err(report)?;
 
-        let shard = match self.open(&client, &namespace, may_relay).await.map_err(report)? {
+        let shard = match self.open(&client, &vhost, may_relay).await.map_err(report)? {
             Opened::Local(shard) => shard,
             Opened::Relayed(link) => {
                 return relay::forward(link, &client, head, body.bytes).await.map_err(report);
@@ -94,13 +94,13 @@ impl HttpApi {
         }
     }
 
-    async fn open(&self, client: &Client, namespace: &str, may_relay: bool) -> Result<Opened, Refusal> {
+    async fn open(&self, client: &Client, vhost: &str, may_relay: bool) -> Result<Opened, Refusal> {
         let handover = may_relay.then(|| Handover { protocol: Protocol::WEB, state: Bytes::new() });
 
-        self.broker.open(client, namespace, OPTIONS, handover).await.map_err(|refusal| match refusal.reason {
+        self.broker.open(client, vhost, OPTIONS, handover).await.map_err(|refusal| match refusal.reason {
             Reason::WrongShard => {
                 let text =
-                    format!("namespace {namespace} has several shards, and HTTP needs one: use gRPC instead");
+                    format!("virtual host {vhost} has several shards, and HTTP needs one: use gRPC instead");
                 Refusal::new(Reason::WrongShard, text)
             }
             _ => refusal,

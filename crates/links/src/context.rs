@@ -5,7 +5,7 @@ use crate::plan::Plan;
 use quorate_amqp_server::AmqpServer;
 use quorate_broker::{Broker, Client, LinkEnds, LinkMonitor, LinkTerm};
 use quorate_machine::{LinkId, LinkKey};
-use quorate_types::NamespaceName;
+use quorate_types::VhostName;
 use ring::digest::{SHA256, digest};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
@@ -50,7 +50,7 @@ impl LinkContext {
         let monitor = former.map_or_else(|| term.report(plan.key.clone()), |former| former.monitor.clone());
         monitor.update(|status| {
             status.labels.clone_from(&plan.labels);
-            status.ends = ends_of(plan, term.namespace());
+            status.ends = ends_of(plan, term.vhost());
         });
 
         Self {
@@ -78,11 +78,11 @@ pub(crate) fn own_queue_name(id: &LinkId) -> String {
     format!("quorate.link.{}", public_id(id))
 }
 
-fn ends_of(plan: &Plan, namespace: &NamespaceName) -> LinkEnds {
+fn ends_of(plan: &Plan, vhost: &VhostName) -> LinkEnds {
     let Ok(definition) = &plan.definition else { return LinkEnds::default() };
     let summary = definition.summary();
 
-    let is_local = summary.source_namespace.as_deref() == Some(namespace.as_str());
+    let is_local = summary.source_vhost.as_deref() == Some(vhost.as_str());
     let local_queue = is_local.then(|| summary.source_queue.unwrap_or_else(|| own_queue_name(&plan.id)));
 
     LinkEnds { source: summary.source, destination: summary.destination, local_queue }

@@ -10,7 +10,7 @@ use quorate_amqp::topology::DEFAULT_EXCHANGE;
 use quorate_broker::Caller;
 use quorate_broker::Requirement::{AllRoutingKeys, OnName};
 use quorate_types::Permission::{Consume, Publish};
-use quorate_types::{NamespaceName, Reason, Refusal, UserName};
+use quorate_types::{Reason, Refusal, UserName, VhostName};
 use std::future::pending;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -36,7 +36,7 @@ impl Move {
 
     pub(crate) async fn run(&self, context: &LinkContext) -> Ending {
         let caller = context.term.client_of(self.user.as_ref()).caller;
-        let check = || self.check(&caller, context.term.namespace());
+        let check = || self.check(&caller, context.term.vhost());
 
         while !context.stop.is_cancelled() {
             if check().is_err() {
@@ -65,10 +65,10 @@ impl Move {
         Ending::Stopped
     }
 
-    fn check(&self, caller: &Caller, namespace: &NamespaceName) -> Result<(), Refusal> {
+    fn check(&self, caller: &Caller, vhost: &VhostName) -> Result<(), Refusal> {
         let Shovel { source, destination, .. } = &self.shovel;
-        if !source.uris.iter().chain(&destination.uris).all(|uri| uri.is_in(namespace)) {
-            return Err(Refusal::invalid("the move was restored from another namespace: delete it"));
+        if !source.uris.iter().chain(&destination.uris).all(|uri| uri.is_in(vhost)) {
+            return Err(Refusal::invalid("the move was restored from another virtual host: delete it"));
         }
 
         let (SourceKind::Queue(from) | SourceKind::Exchange { name: from, .. }) = &source.kind;
@@ -77,12 +77,9 @@ impl Move {
             DestinationKind::Exchange { name: None, .. } | DestinationKind::Queue(_) => DEFAULT_EXCHANGE,
         };
 
-        let namespace = namespace.as_str();
-        let needs = [
-            OnName(Consume, namespace, from),
-            OnName(Publish, namespace, to),
-            AllRoutingKeys(Publish, namespace, to),
-        ];
+        let vhost = vhost.as_str();
+        let needs =
+            [OnName(Consume, vhost, from), OnName(Publish, vhost, to), AllRoutingKeys(Publish, vhost, to)];
 
         needs.into_iter().try_for_each(|need| {
             caller.check(need).map_err(|refusal| {

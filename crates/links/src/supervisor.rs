@@ -4,7 +4,6 @@ use crate::context::{Ending, LinkContext, Node};
 use crate::federation::{self, FederatedObject};
 use crate::plan::Plan;
 use futures::future::join_all;
-use quorate_amqp::topology::virtual_host_of;
 use quorate_broker::{LinkState, LinkTerm};
 use quorate_machine::{Link, LinkChange, LinkId, LinkKey, LinkKind, Links};
 use std::collections::{BTreeMap, BTreeSet};
@@ -94,7 +93,7 @@ fn plans(
     let upstreams: Vec<&Link> =
         rows.iter().copied().map(Arc::as_ref).filter(|row| is_upstream(row)).collect();
 
-    let virtual_host = virtual_host_of(term.namespace().as_str());
+    let virtual_host = term.vhost().as_str();
     let derived = federation::plans(objects, &upstreams, virtual_host, |key| tasks.contains_key(key));
 
     let stored = rows.iter().copied().filter(|row| !is_upstream(row)).map(|row| plan_of_row(row, tasks));
@@ -218,7 +217,7 @@ impl Task {
         let (Ok(definition), Ok(successor)) = (&plan.definition, successor) else { return };
 
         if timeout(CLEAN_UP_TIMEOUT, definition.clean_up(successor, &context)).await.is_err() {
-            tracing::warn!(namespace = %context.term.namespace(), link = %plan.key, "cannot delete the queues of a link in time");
+            tracing::warn!(vhost = %context.term.vhost(), link = %plan.key, "cannot delete the queues of a link in time");
         }
     }
 }

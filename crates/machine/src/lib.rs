@@ -8,7 +8,7 @@
 //! [`Machine::image`] returns all rows, and [`Machine::load`] rebuilds the state from them.
 //!
 //! A group is either a [`Shard`], which holds topics and queues, or the [`System`] group (group 0), which holds
-//! nodes, namespaces and replica placement. Both kinds have sessions, log time and a hash chain.
+//! nodes, virtual hosts and replica placement. Both kinds have sessions, log time and a hash chain.
 
 mod backup;
 pub mod block;
@@ -39,7 +39,7 @@ pub use backup::{ExtractedEntry, ShardBackup};
 pub use codec::entry;
 pub use op::publish_batch::{NewMessage, PublishBatch};
 pub use op::restore::{
-    ContentHash, EncodedRow, NamespaceRestore, Restore, RestoreEntry, RestoreStep, RestoreToken, ShardHeader,
+    ContentHash, EncodedRow, Restore, RestoreEntry, RestoreStep, RestoreToken, ShardHeader, VhostRestore,
 };
 pub use op::split_publish::SplitPublish;
 pub use sessions::SEQUENCES_SKIPPED;
@@ -50,12 +50,10 @@ pub use config::backlog::{BacklogLimit, WhenFull};
 pub use config::backoff::{Backoff, RetryType};
 pub use config::lifetime::{Lifetime, Owner};
 pub use config::link::{Link, LinkChange, LinkId, LinkKey, LinkKind, LinkPause, Links};
-pub use config::namespace::{
-    NamespaceConfig, NamespaceProperties, NamespaceSetting, Policy, PolicyKind, PolicyValue,
-};
 pub use config::policy::{QueuePolicy, TopicPolicy};
 pub use config::queue_type::QueueType;
 pub use config::settings::{ConfigureMode, Deletion, QueueSetting, TopicSetting};
+pub use config::vhost::{Policy, PolicyKind, PolicyValue, VhostConfig, VhostProperties, VhostSetting};
 pub use config::{
     DeadLetterLimits, HashInput, InvalidHashInput, QueueConfig, QueueKind, Routing, TopicConfig,
 };
@@ -105,4 +103,4 @@ pub use system::users::{
     AccessChange, Grant, PasswordHash, RoleRecord, TopicPermission, TopicPermissionChange, UserChange,
     UserRecord,
 };
-pub use system::{Drain, Move, NamespaceView, NodeStatus, Placement, RecoverySource, ReplicaCount, System};
+pub use system::{Drain, Move, NodeStatus, Placement, RecoverySource, ReplicaCount, System, VhostView};

@@ -4,7 +4,7 @@ pub use quorate_types::{DEFAULT_EXCHANGE, STREAM_PREFIX};
 use quorate_types::{QueueName, TopicName};
 use xxhash_rust::xxh3::xxh3_128;
 
-/// The exchanges that every virtual host has (AMQP 0-9-1 §3.1.3). They are deleted only with their namespace.
+/// The exchanges that every virtual host has (AMQP 0-9-1 §3.1.3). They are deleted only with it.
 pub(crate) const STANDARD_EXCHANGES: [&str; 6] =
     [DEFAULT_EXCHANGE, "amq.direct", "amq.fanout", "amq.topic", "amq.headers", "amq.match"];
 

@@ -169,7 +169,11 @@ pub(crate) async fn create(request: &ApiRequest<'_>, ends: Ends<'_>) -> Reply {
     );
     let selector = binding.selector(ExchangeKind::of(&source.annotations)).map_err(ApiError::invalid)?;
 
-    let key = properties_key(&binding_json(&host.name, ends.source, &Route::ToQueue(destination, selector)));
+    let key = properties_key(&binding_json(
+        host.name.as_str(),
+        ends.source,
+        &Route::ToQueue(destination, selector),
+    ));
     let location = format!("{}/{}", utf8_percent_encode(ends.destination, ESCAPED), key.replace('%', "%25"));
     Ok((StatusCode::CREATED, [(LOCATION, location)]).into_response())
 }
@@ -229,7 +233,7 @@ fn visible_bindings<'a>(
 ) -> Box<dyn Iterator<Item = Json> + Send + 'a> {
     let implicit = visible_queues(host, catalog).into_iter().filter_map(|queue| {
         let route = Route::ToQueue(wire::queue(queue.name).ok()?, Filter::exact(queue.name).ok()?.into());
-        Some(binding_json(&host.name, DEFAULT_EXCHANGE, &route))
+        Some(binding_json(host.name.as_str(), DEFAULT_EXCHANGE, &route))
     });
 
     let sources = catalog
@@ -237,7 +241,7 @@ fn visible_bindings<'a>(
         .iter()
         .filter(|(name, _)| name.as_str() != DEFAULT_EXCHANGE && is_visible_exchange(host, name.as_str()));
     let declared = sources.flat_map(|(name, topic)| {
-        topic.routes.iter().map(|route| binding_json(&host.name, name.as_str(), route))
+        topic.routes.iter().map(|route| binding_json(host.name.as_str(), name.as_str(), route))
     });
 
     let visible = implicit

@@ -20,9 +20,11 @@ pub(crate) async fn open(
 
     let socket = Arc::clone(&request.api.amqp).connect_as(request.admin.client().clone());
 
-    let mut client =
-        Client::connect(socket, ConnectOptions { virtual_host: &host.name, ..ConnectOptions::default() })
-            .await?;
+    let mut client = Client::connect(
+        socket,
+        ConnectOptions { virtual_host: host.name.as_str(), ..ConnectOptions::default() },
+    )
+    .await?;
     client.open_channel(CHANNEL).await?;
 
     Ok(client)

@@ -124,7 +124,7 @@ async fn read_queues(
     for host in request.hosts(None).await? {
         if let Some(queues) = names.remove(host.name.as_str()) {
             let catalog = request.stored_catalog(&host, Names::NONE, Names::of(queues)).await?;
-            catalogs.insert(host.name, catalog);
+            catalogs.insert(host.name.to_string(), catalog);
         }
     }
     Ok(catalogs)

@@ -44,7 +44,7 @@ impl ApiError {
 impl From<Refusal> for ApiError {
     fn from(refusal: Refusal) -> Self {
         match refusal.reason {
-            Reason::NamespaceNotFound
+            Reason::VhostNotFound
             | Reason::UserNotFound
             | Reason::ConnectionNotFound
             | Reason::LinkNotFound => Self::NotFound,
@@ -77,7 +77,7 @@ impl IntoResponse for ApiError {
             Reason::Unauthenticated | Reason::PermissionDenied => {
                 (StatusCode::UNAUTHORIZED, "not_authorized")
             }
-            Reason::NamespaceProtected => (StatusCode::PRECONDITION_FAILED, "precondition_failed"),
+            Reason::VhostProtected => (StatusCode::PRECONDITION_FAILED, "precondition_failed"),
             _ if refusal.is_retryable() => (StatusCode::SERVICE_UNAVAILABLE, "service_unavailable"),
             _ => (StatusCode::BAD_REQUEST, "bad_request"),
         };

@@ -75,8 +75,10 @@ fn describe(request: &ApiRequest<'_>, host: &VirtualHost, name: &str, topic: &To
     let totals = [topic.received, topic.received.saturating_sub(topic.unrouted)];
     let counters = request.api.rates.observe(Counted::Exchange(host.group, name.to_owned()), totals);
 
-    let mut json =
-        with_fields(exchange_json(&host.name, name, topic), policies::applied_json(&topic.annotations));
+    let mut json = with_fields(
+        exchange_json(host.name.as_str(), name, topic),
+        policies::applied_json(&topic.annotations),
+    );
     json.hide_names(&host.visible);
     if topic.config.has_delays {
         json["messages_delayed"] = topic.delayed.into();

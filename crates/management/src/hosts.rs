@@ -5,13 +5,12 @@ use crate::list::{List, with_fields};
 use crate::queues::{QueueTotals, visible_queues};
 use crate::request::{ApiRequest, node_name};
 use quorate_broker::VirtualHost;
-use quorate_machine::NamespaceSetting;
+use quorate_machine::VhostSetting;
 
-use quorate_amqp::topology::namespace_of;
 use quorate_broker::Names;
 use quorate_broker::definitions::fields::Fields;
 use quorate_broker::definitions::objects::{host_json, limit_change, limits_json, metadata_changes};
-use quorate_types::{NamespaceName, Reason, Refusal};
+use quorate_types::{Reason, Refusal, VhostName};
 use serde_json::{Value as Json, json};
 
 pub(crate) async fn list(request: &ApiRequest<'_>) -> Reply {
@@ -29,7 +28,7 @@ pub(crate) async fn get(request: &ApiRequest<'_>, name: &str) -> Reply {
 
 pub(crate) async fn put(request: &ApiRequest<'_>, name: &str) -> Reply {
     request.require_administrator_of(name)?;
-    let namespace = NamespaceName::parse(namespace_of(name)).map_err(ApiError::invalid)?;
+    let vhost = VhostName::parse(name).map_err(ApiError::invalid)?;
 
     let body = request.json().await?;
     let changes = metadata_changes(Fields(&body))?;
@@ -37,7 +36,7 @@ pub(crate) async fn put(request: &ApiRequest<'_>, name: &str) -> Reply {
         return Err(ApiError::unsupported("the tracing of a virtual host"));
     }
 
-    let is_new = request.admin.create_virtual_host(&namespace).await?;
+    let is_new = request.admin.create_virtual_host(&vhost, 1).await?.is_new;
     request.admin.configure_virtual_host(&request.host(name).await?, changes).await?;
     stored(is_new)
 }
@@ -45,13 +44,13 @@ pub(crate) async fn put(request: &ApiRequest<'_>, name: &str) -> Reply {
 /// As in RabbitMQ, this deletes all queues with their messages, and the permissions for the virtual host.
 pub(crate) async fn delete(request: &ApiRequest<'_>, name: &str) -> Reply {
     let host = administered_host(request, name).await?;
-    if host.namespace.as_str() == NamespaceName::DEFAULT {
+    if host.name.as_str() == VhostName::DEFAULT {
         return Err(ApiError::unsupported("deleting the virtual host /"));
     }
     request.wait_for_large_read().await;
     match request.admin.delete_virtual_host(&host).await {
         Ok(()) => no_content(),
-        Err(refusal) if refusal.reason == Reason::NamespaceProtected => {
+        Err(refusal) if refusal.reason == Reason::VhostProtected => {
             let text =
                 format!("Refusing to delete virtual host '{name}' because it is protected from deletion");
             Err(Refusal::new(refusal.reason, text).into())
@@ -63,7 +62,7 @@ pub(crate) async fn delete(request: &ApiRequest<'_>, name: &str) -> Reply {
 pub(crate) async fn protect(request: &ApiRequest<'_>, name: &str, is_protected: bool) -> Reply {
     let host = administered_host(request, name).await?;
 
-    request.admin.configure_virtual_host(&host, vec![NamespaceSetting::Protected(is_protected)]).await?;
+    request.admin.configure_virtual_host(&host, vec![VhostSetting::Protected(is_protected)]).await?;
     no_content()
 }
 
@@ -109,8 +108,10 @@ async fn describe(request: &ApiRequest<'_>, host: &VirtualHost) -> Result<Json, 
     let mut stats = QueueTotals::default();
     visible_queues(host, &catalog).iter().for_each(|queue| stats.add(request, host, queue));
 
-    let mut json =
-        with_fields(host_json(&host.name, &request.admin.host_settings(host).await?), stats.to_json());
+    let mut json = with_fields(
+        host_json(host.name.as_str(), &request.admin.host_settings(host).await?),
+        stats.to_json(),
+    );
     json["tracing"] = false.into();
     json["cluster_state"][node_name(request.me())] = "running".into();
 

@@ -3,7 +3,6 @@
 use crate::error::{ApiError, Reply, no_content, ok, stored};
 use crate::list::List;
 use crate::request::{ApiRequest, node_name};
-use quorate_amqp::topology::namespace_of;
 use quorate_broker::definitions::link_plan::{link_kind_of, parameter_json};
 use quorate_broker::{LinkList, LinkState, LinkStatus, LinkView, NewLink, Requirement, Secrets, VirtualHost};
 use quorate_machine::{LinkKey, LinkKind};
@@ -34,7 +33,7 @@ pub(crate) async fn list_parameters(
     for host in request.hosts(host).await? {
         let mut links = visible_links(request, &host).await?.links;
         links.retain(|link| component.is_none_or(|component| component == link.key.kind.component()));
-        parameters.extend(links.iter().filter_map(|link| parameter_json(&host.name, link)));
+        parameters.extend(links.iter().filter_map(|link| parameter_json(host.name.as_str(), link)));
     }
 
     List::of(request, parameters).await
@@ -49,14 +48,14 @@ pub(crate) async fn get_parameter(
     let key = LinkKey::new(link_kind_of(component).ok_or(ApiError::NotFound)?, name);
     let host = request.host(host).await?;
 
-    let list = if request.require_administrator_of(&host.name).is_ok() {
+    let list = if request.require_administrator_of(host.name.as_str()).is_ok() {
         request.admin.links(&host, Secrets::Shown).await?
     } else {
         visible_links(request, &host).await?
     };
     let link = list.links.iter().find(|link| link.key == key);
 
-    ok(&link.and_then(|link| parameter_json(&host.name, link)).ok_or(ApiError::NotFound)?)
+    ok(&link.and_then(|link| parameter_json(host.name.as_str(), link)).ok_or(ApiError::NotFound)?)
 }
 
 pub(crate) async fn put(request: &ApiRequest<'_>, component: &str, host: &str, name: &str) -> Reply {
@@ -109,7 +108,8 @@ pub(crate) async fn list_federation_links(request: &ApiRequest<'_>, host: Option
     for host in request.hosts(host).await? {
         let reports = visible_links(request, &host).await?.others;
         let derived = reports.iter().filter(|report| report.key.kind == LinkKind::FederationUpstream);
-        statuses.extend(derived.map(|report| federation_json(&host.name, &report.key, &report.status)));
+        statuses
+            .extend(derived.map(|report| federation_json(host.name.as_str(), &report.key, &report.status)));
     }
 
     List::of(request, statuses).await
@@ -145,7 +145,7 @@ async fn visible_links(request: &ApiRequest<'_>, host: &VirtualHost) -> Result<L
 }
 
 async fn host_to_change(request: &ApiRequest<'_>, host: &str) -> Result<VirtualHost, ApiError> {
-    request.admin.check([Requirement::ChangePolicies(namespace_of(host))])?;
+    request.admin.check([Requirement::ChangePolicies(host)])?;
 
     request.host(host).await
 }
@@ -156,7 +156,7 @@ async fn shovel_statuses(request: &ApiRequest<'_>, host: Option<&str>) -> Result
     for host in request.hosts(host).await? {
         let links = visible_links(request, &host).await?.links;
         let shovels = links.iter().filter(|link| link.key.kind == LinkKind::Shovel);
-        statuses.extend(shovels.map(|link| status_json(request, &host.name, link)));
+        statuses.extend(shovels.map(|link| status_json(request, host.name.as_str(), link)));
     }
 
     Ok(statuses)

@@ -4,7 +4,7 @@ use crate::error::{ApiError, Reply, no_content, ok, stored};
 
 use crate::list::List;
 use crate::request::ApiRequest;
-use quorate_amqp::topology::{EffectivePolicy, namespace_of};
+use quorate_amqp::topology::EffectivePolicy;
 use quorate_broker::definitions::fields::Fields;
 use quorate_broker::definitions::policies::{parse_single_policy, policy_json};
 use quorate_broker::{VirtualHost, VisibleNames};
@@ -30,7 +30,7 @@ pub(crate) async fn get(request: &ApiRequest<'_>, kind: PolicyKind, host: &str, 
 
 pub(crate) async fn put(request: &ApiRequest<'_>, kind: PolicyKind, host: &str, name: &str) -> Reply {
     let host = host_to_change(request, kind, host).await?;
-    let policy = parse_single_policy(&host.name, kind, name, Fields(&request.json().await?))?;
+    let policy = parse_single_policy(host.name.as_str(), kind, name, Fields(&request.json().await?))?;
 
     let is_new = request.admin.host_settings(&host).await?.config().policy(kind, name).is_none();
     request.wait_for_large_read().await;
@@ -59,7 +59,11 @@ async fn visible_policies(
         if matches!(host.visible, VisibleNames::All) {
             let settings = request.admin.host_settings(&host).await?;
             policies.extend(
-                settings.config().policies(kind).into_iter().map(|policy| policy_json(&host.name, policy)),
+                settings
+                    .config()
+                    .policies(kind)
+                    .into_iter()
+                    .map(|policy| policy_json(host.name.as_str(), policy)),
             );
         }
     }
@@ -72,7 +76,7 @@ async fn host_to_change(
     kind: PolicyKind,
     host: &str,
 ) -> Result<VirtualHost, ApiError> {
-    request.admin.check_may_change_policies(namespace_of(host), kind)?;
+    request.admin.check_may_change_policies(host, kind)?;
 
     request.host(host).await
 }

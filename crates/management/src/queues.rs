@@ -128,7 +128,8 @@ impl<'a> Queue<'a> {
         let mut stats = QueueTotals::default();
         stats.add(request, host, self);
 
-        let mut json = queue_json(&host.name, self.name, lifetime.delete_when_unused, self.annotations);
+        let mut json =
+            queue_json(host.name.as_str(), self.name, lifetime.delete_when_unused, self.annotations);
         json["type"] = self.type_name.into();
         json["state"] =
             if self.entry.is_some_and(|entry| entry.is_paused) { "paused" } else { "running" }.into();
@@ -241,7 +242,7 @@ pub(crate) async fn get(request: &ApiRequest<'_>, host: &str, name: &str) -> Rep
 
     let mut consumers = Vec::new();
     if queue["consumers"] != 0 {
-        consumers = connections::consumers(request, Selection::Host(&host.name), Some(name)).await?;
+        consumers = connections::consumers(request, Selection::Host(host.name.as_str()), Some(name)).await?;
     }
     queue["consumer_details"] = json!(consumers);
 

@@ -5,12 +5,12 @@ use crate::error::ApiError;
 use axum::body::Body;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_amqp::topology::{ExchangeDeclaration, namespace_of};
+use quorate_amqp::topology::ExchangeDeclaration;
 use quorate_broker::definitions::fields::decode_json;
 use quorate_broker::{
     Admin, Caller, Catalog, Charge, Names, RequestBody, Requirement, TopicEntry, VirtualHost,
 };
-use quorate_types::{NamespaceName, NodeId, Permission, Refusal};
+use quorate_types::{NodeId, Permission, Refusal, VhostName};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -88,13 +88,13 @@ impl<'a> ApiRequest<'a> {
 
     /// Checks that the user administers a virtual host, which need not exist.
     pub(crate) fn require_administrator_of(&self, virtual_host: &str) -> Result<(), Refusal> {
-        self.caller.check(Requirement::OnAllNames(Permission::Administer, namespace_of(virtual_host)))
+        self.caller.check(Requirement::OnAllNames(Permission::Administer, virtual_host))
     }
 
     /// Looks up a virtual host.
     pub(crate) async fn host(&self, name: &str) -> Result<VirtualHost, ApiError> {
-        let namespace = NamespaceName::parse(namespace_of(name)).map_err(|_| ApiError::NotFound)?;
-        self.admin.virtual_host(&namespace).await?.ok_or(ApiError::NotFound)
+        let vhost = VhostName::parse(name).map_err(|_| ApiError::NotFound)?;
+        self.admin.virtual_host(&vhost).await?.ok_or(ApiError::NotFound)
     }
 
     /// The named virtual host, or all that the user may see, sorted by name.

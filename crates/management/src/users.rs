@@ -10,7 +10,7 @@ use quorate_broker::definitions::users::{
 use quorate_broker::shown_tags;
 use quorate_machine::{AccessChange, TopicPermissionChange, UserChange, UserRecord};
 use quorate_types::Permission::Administer;
-use quorate_types::{NamespaceName, Refusal, UserName};
+use quorate_types::{Refusal, UserName, VhostName};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -95,7 +95,7 @@ pub(crate) async fn put_permission(request: &ApiRequest<'_>, host: &str, name: &
     };
 
     let mut change = UserChange::default();
-    add_permissions(&mut change, &request.host(host).await?.namespace, Fields(&request.json().await?))?;
+    add_permissions(&mut change, &request.host(host).await?.name, Fields(&request.json().await?))?;
 
     change_user(request, name, change).await?;
     stored(is_new)
@@ -104,7 +104,7 @@ pub(crate) async fn put_permission(request: &ApiRequest<'_>, host: &str, name: &
 pub(crate) async fn delete_permission(request: &ApiRequest<'_>, host: &str, name: &str) -> Reply {
     permissions(request, Some(host), Some(name)).await?.first().ok_or(ApiError::NotFound)?;
 
-    change_user(request, name, revocation(&request.host(host).await?.namespace)).await?;
+    change_user(request, name, revocation(&request.host(host).await?.name)).await?;
     no_content()
 }
 
@@ -133,7 +133,7 @@ pub(crate) async fn put_topic_permission(request: &ApiRequest<'_>, host: &str, n
     };
 
     let mut change = UserChange::default();
-    add_topic_permission(&mut change, &request.host(host).await?.namespace, Fields(&request.json().await?))?;
+    add_topic_permission(&mut change, &request.host(host).await?.name, Fields(&request.json().await?))?;
 
     change_user(request, name, change).await?;
     stored(is_new)
@@ -147,9 +147,9 @@ pub(crate) async fn delete_topic_permissions(
 ) -> Reply {
     find_topic_permissions(request, host, name, exchange).await?;
 
-    let namespace = request.host(host).await?.namespace;
+    let vhost = request.host(host).await?.name;
     let topic = exchange.map(quorate_wire::topic).transpose()?;
-    let topic_permissions = vec![TopicPermissionChange::Remove { namespace, topic }];
+    let topic_permissions = vec![TopicPermissionChange::Remove { vhost, topic }];
 
     change_user(request, name, UserChange { topic_permissions, ..UserChange::default() }).await?;
     no_content()
@@ -167,8 +167,8 @@ async fn find_topic_permissions(
     if found.is_empty() { Err(ApiError::NotFound) } else { Ok(found) }
 }
 
-fn revocation(namespace: &NamespaceName) -> UserChange {
-    UserChange { revoked: [namespace.clone()].into(), ..UserChange::default() }
+fn revocation(vhost: &VhostName) -> UserChange {
+    UserChange { revoked: [vhost.clone()].into(), ..UserChange::default() }
 }
 
 fn describe(user: &UserRecord) -> Json {

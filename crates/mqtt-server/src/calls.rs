@@ -4,7 +4,6 @@ use crate::MqttServer;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use quorate_amqp::topology::namespace_of;
 use quorate_broker::{
     Caller, Client, Handover, LoginCredentials, MessageForm, MqttSession, OpenOptions, Opened, Protocol,
     ShardClient,
@@ -59,11 +58,7 @@ pub(crate) fn open(server: Arc<MqttServer>, client: Client, virtual_host: String
     let handover = (!is_relayed).then(|| Handover { protocol: Protocol::MQTT, state: Bytes::new() });
 
     Box::pin(async move {
-        server
-            .broker
-            .open(&client, namespace_of(&virtual_host), OPEN_OPTIONS, handover)
-            .await
-            .map(Done::Opened)
+        server.broker.open(&client, &virtual_host, OPEN_OPTIONS, handover).await.map(Done::Opened)
     })
 }
 

@@ -15,10 +15,10 @@ pub enum Permission {
     Consume,
     /// Create, change and delete topics, queues and bindings; pause, purge, seek and cancel.
     Configure,
-    /// Create, delete and restore namespaces. If granted for all namespaces, also take backups and administer the
+    /// Create, delete and restore virtual hosts. If granted for all virtual hosts, also take backups and administer the
     /// cluster, its users, roles and quotas.
     Administer,
-    /// See the settings and counters of topics and queues, but not their messages. If granted for all namespaces, also
+    /// See the settings and counters of topics and queues, but not their messages. If granted for all virtual hosts, also
     /// see the statistics and connections of the cluster.
     Observe,
 }

@@ -1,9 +1,8 @@
 //! Fuzz targets of this crate's decoders: see docs/development/fuzzing.md.
 
 use crate::{
-    ClusterId, FailureText, Filter, FilterKind, HeaderMatch, MarkName, NamespaceName, Permission,
-    ProducerName, QueueName, Reason, RoleName, RoutingKey, Selector, Shards, TopicName, TraceParent,
-    UserName,
+    ClusterId, FailureText, Filter, FilterKind, HeaderMatch, MarkName, Permission, ProducerName, QueueName,
+    Reason, RoleName, RoutingKey, Selector, Shards, TopicName, TraceParent, UserName, VhostName,
 };
 use quorate_fuzz::{InputStats, Source, run};
 use std::fmt::{Debug, Display};
@@ -31,7 +30,7 @@ fn fuzz_names() {
         }
         let text = &String::from_utf8_lossy(&bytes);
         match source.byte() % 10 {
-            0 => assert_round_trip(text, stats, NamespaceName::parse),
+            0 => assert_round_trip(text, stats, VhostName::parse),
             1 => assert_round_trip(text, stats, TopicName::parse),
             2 => assert_round_trip(text, stats, QueueName::parse),
             3 => assert_round_trip(text, stats, MarkName::parse),

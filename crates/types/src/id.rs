@@ -43,8 +43,8 @@ ids! {
     BootId,
     /// Identifies a Raft group. Never reused.
     GroupId,
-    /// Identifies a namespace. Assigned by the system group, never reused.
-    NamespaceId,
+    /// Identifies a virtual host. Assigned by the system group, never reused.
+    VhostId,
     /// Identifies a topic within a shard. Assigned by the state machine, never reused.
     TopicId,
     /// Identifies a queue within a shard. Assigned by the state machine, never reused.
@@ -55,7 +55,7 @@ ids! {
 }
 
 impl GroupId {
-    /// The system group, which stores nodes, namespaces and the placement of all other groups.
+    /// The system group, which stores nodes, virtual hosts and the placement of all other groups.
     pub const SYSTEM: Self = Self(0);
 }
 

@@ -35,14 +35,14 @@ pub use filter::{
     routing_keys, words,
 };
 pub use id::{
-    BootId, ClusterId, ConsumerId, GroupId, Incarnation, LogId, NamespaceId, NodeId, QueueId, SessionId,
-    TopicId, Voter,
+    BootId, ClusterId, ConsumerId, GroupId, Incarnation, LogId, NodeId, QueueId, SessionId, TopicId, VhostId,
+    Voter,
 };
 pub use limits::{LAG_MAX, Limits};
 pub use memory::{Memory, MemoryUse};
 pub use name::{
-    DEFAULT_EXCHANGE, DIRECT_REPLY_TO, HIDDEN_NAME, MarkName, NAME_BYTES_MAX, NameError, NamespaceName,
-    ProducerName, QueueName, RoleName, STREAM_PREFIX, TopicName,
+    DEFAULT_EXCHANGE, DIRECT_REPLY_TO, HIDDEN_NAME, MarkName, NAME_BYTES_MAX, NameError, ProducerName,
+    QueueName, RoleName, STREAM_PREFIX, TopicName, VhostName,
 };
 pub use name_pattern::NamePattern;
 pub use parts::Parts;

@@ -18,7 +18,7 @@ pub struct Limits {
     pub publish_messages_max: u32,
     /// Maximum topics in a shard. Default 100,000.
     pub topics_max: u32,
-    /// Maximum queues in a shard. Every shard has all queues of its namespace. Default 100,000.
+    /// Maximum queues in a shard. Every shard has all queues of its virtual host. Default 100,000.
     pub queues_max: u32,
     /// Maximum bindings that one operation adds. Also limits the filters of an MQTT session.
     /// Default 10,000.

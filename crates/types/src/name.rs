@@ -1,4 +1,4 @@
-//! Validated names of namespaces, topics, queues, marks, producers and roles.
+//! Validated names of virtual hosts, topics, queues, marks, producers and roles.
 
 use crate::text;
 use smol_str::SmolStr;
@@ -23,7 +23,7 @@ pub enum NameError {
         /// Maximum length in bytes.
         bytes_max: usize,
     },
-    /// The name of a namespace, topic or queue contains a control character.
+    /// The name of a virtual host, topic or queue contains a control character.
     #[error("the {kind} name {name:?} contains a control character: use printable text")]
     ControlCharacter {
         /// The kind of object, such as "topic".
@@ -31,9 +31,11 @@ pub enum NameError {
         /// The invalid name.
         name: String,
     },
-    /// The name of a namespace is [`NamespaceName::EVERY`].
-    #[error("a namespace cannot be named \"*\", which means all namespaces in a grant: choose another name")]
-    EveryNamespace,
+    /// The name of a virtual host is [`VhostName::EVERY`].
+    #[error(
+        "a virtual host cannot be named \"*\", which means all virtual hosts in a grant: choose another name"
+    )]
+    EveryVhost,
     /// The name of a mark, producer or role contains a character that is not allowed.
     #[error(
         "the {kind} name {name:?} contains {character:?}; use letters, digits, '.', '_' and '-', and do not start with '.' or '-'"
@@ -83,9 +85,9 @@ fn check_text(kind: &'static str, name: &str) -> Result<(), NameError> {
     Ok(())
 }
 
-fn check_namespace(kind: &'static str, name: &str) -> Result<(), NameError> {
-    if name == NamespaceName::EVERY {
-        return Err(NameError::EveryNamespace);
+fn check_vhost(kind: &'static str, name: &str) -> Result<(), NameError> {
+    if name == VhostName::EVERY {
+        return Err(NameError::EveryVhost);
     }
     check_text(kind, name)
 }
@@ -135,11 +137,11 @@ macro_rules! names {
 }
 
 names! {
-    /// The name of a namespace: a tenant's set of topics and queues (an AMQP virtual host).
+    /// The name of a virtual host: a tenant's set of topics and queues.
     ///
     /// Any text without control characters, except `*`.
-    NamespaceName = check_namespace("namespace"),
-    /// The name of a topic: a message log in a namespace (an AMQP exchange).
+    VhostName = check_vhost("virtual host"),
+    /// The name of a topic: a message log in a virtual host (an AMQP exchange).
     ///
     /// Any text without control characters.
     TopicName = check_text("topic"),
@@ -166,11 +168,11 @@ impl RoleName {
     pub const ADMIN: &'static str = "admin";
 }
 
-impl NamespaceName {
-    /// The built-in namespace, used when a request names none.
-    pub const DEFAULT: &'static str = "default";
+impl VhostName {
+    /// The built-in virtual host, used when a request names none.
+    pub const DEFAULT: &'static str = "/";
 
-    /// The text that stands for all namespaces in a grant. It is not a valid name.
+    /// The text that stands for all virtual hosts in a grant. It is not a valid name.
     pub const EVERY: &'static str = "*";
 }
 
@@ -185,7 +187,7 @@ mod tests {
         assert!(matches!(TopicName::parse(&"é".repeat(128)), Err(NameError::TooLong { bytes: 256, .. })));
         assert!(matches!(RoleName::parse("a b"), Err(NameError::Character { character: ' ', .. })));
         assert!(matches!(MarkName::parse(".a"), Err(NameError::Character { character: '.', .. })));
-        assert_eq!(NamespaceName::parse("*"), Err(NameError::EveryNamespace));
+        assert_eq!(VhostName::parse("*"), Err(NameError::EveryVhost));
     }
 
     #[test]
@@ -193,7 +195,7 @@ mod tests {
         for name in ["celery@host.celery.pidbox", "Shop.Events:OrderPaid", "/a b", "-ü", &"x".repeat(255)] {
             assert_eq!(TopicName::check(name), Ok(()));
             assert_eq!(QueueName::check(name), Ok(()));
-            assert_eq!(NamespaceName::check(name), Ok(()));
+            assert_eq!(VhostName::check(name), Ok(()));
             // Dead letters and the default exchange use the name of a queue as a routing key.
             assert_eq!(crate::RoutingKey::check(name), Ok(()));
         }

@@ -62,17 +62,17 @@ macro_rules! reasons {
 reasons! {
     /// A name, filter, option or field is invalid.
     InvalidArgument = "INVALID_ARGUMENT", Refused;
-    /// No such namespace, or it is being deleted.
-    NamespaceNotFound = "NAMESPACE_NOT_FOUND", Refused;
-    /// No such topic in the namespace.
+    /// No such virtual host, or it is being deleted.
+    VhostNotFound = "VHOST_NOT_FOUND", Refused;
+    /// No such topic in the virtual host.
     TopicNotFound = "TOPIC_NOT_FOUND", Refused;
-    /// No such queue in the namespace.
+    /// No such queue in the virtual host.
     QueueNotFound = "QUEUE_NOT_FOUND", Refused;
     /// No such binding.
     BindingNotFound = "BINDING_NOT_FOUND", Refused;
     /// The queue has no mark of that name.
     MarkNotFound = "MARK_NOT_FOUND", Refused;
-    /// No such link in the namespace.
+    /// No such link in the virtual host.
     LinkNotFound = "LINK_NOT_FOUND", Refused;
     /// No such consumer: never attached, detached, or its node expired.
     ConsumerNotFound = "CONSUMER_NOT_FOUND", Refused;
@@ -84,16 +84,16 @@ reasons! {
     UserExists = "USER_EXISTS", Refused;
     /// The role cannot be deleted: it is still assigned to a user, or is the built-in `admin` role.
     RoleInUse = "ROLE_IN_USE", Refused;
-    /// The namespace already exists with different settings.
-    NamespaceExists = "NAMESPACE_EXISTS", Refused;
+    /// The virtual host already exists with different settings.
+    VhostExists = "VHOST_EXISTS", Refused;
     /// The topic already exists with different settings.
     TopicExists = "TOPIC_EXISTS", Refused;
     /// The queue already exists with different settings.
     QueueExists = "QUEUE_EXISTS", Refused;
-    /// The namespace still has topics or queues, or is `default`.
-    NamespaceNotEmpty = "NAMESPACE_NOT_EMPTY", Refused;
-    /// The namespace is protected from deletion.
-    NamespaceProtected = "NAMESPACE_PROTECTED", Refused;
+    /// The virtual host still has topics or queues, or is `/`.
+    VhostNotEmpty = "VHOST_NOT_EMPTY", Refused;
+    /// The virtual host is protected from deletion.
+    VhostProtected = "VHOST_PROTECTED", Refused;
     /// The topic is the dead-letter topic of a queue or the alternate topic of another topic.
     TopicInUse = "TOPIC_IN_USE", Refused;
     /// The topic still has bindings to queues or topics, and the request deletes only an unused topic.
@@ -115,7 +115,7 @@ reasons! {
     WouldDeleteMessages = "WOULD_DELETE_MESSAGES", Refused;
     /// The queue is already bound to the topic. Only the first binding may start in the past.
     BindingExists = "BINDING_EXISTS", Refused;
-    /// The topic, key or shard number does not belong to this shard of the namespace, or the request must name a shard.
+    /// The topic, key or shard number does not belong to this shard of the virtual host, or the request must name a shard.
     WrongShard = "WRONG_SHARD", Refused;
     /// The request would need an atomic change on several shards.
     CrossShard = "CROSS_SHARD", Refused;
@@ -165,11 +165,11 @@ reasons! {
     DrainBusy = "DRAIN_BUSY", Retryable;
     /// An earlier operation of the session is missing: send it first.
     SequenceGap = "SEQUENCE_GAP", Retryable;
-    /// A concurrent request changed the namespace: it created the namespace during a deletion, deleted it during a
+    /// A concurrent request changed the virtual host: it created the virtual host during a deletion, deleted it during a
     /// creation, or completed a restore before the restore could be aborted.
-    NamespaceChanged = "NAMESPACE_CHANGED", Retryable;
-    /// The namespace is being restored from a backup. It opens when the restore is complete.
-    NamespaceRestoring = "NAMESPACE_RESTORING", Retryable;
+    VhostChanged = "VHOST_CHANGED", Retryable;
+    /// The virtual host is being restored from a backup. It opens when the restore is complete.
+    VhostRestoring = "VHOST_RESTORING", Retryable;
     /// This node is not the leader of the group.
     NotLeader = "NOT_LEADER", Retryable;
     /// No majority answered within the deadline. The outcome of the operation is unknown.
@@ -180,7 +180,7 @@ reasons! {
     DiskLow = "DISK_LOW", Retryable;
     /// This node is low on memory, or too few nodes have enough memory to form a majority.
     MemoryHigh = "MEMORY_HIGH", Retryable;
-    /// A namespace or user exceeded its quota on this node.
+    /// A virtual host or user exceeded its quota on this node.
     QuotaExceeded = "QUOTA_EXCEEDED", Retryable;
     /// The node runs an older version that does not support the call.
     Upgrading = "UPGRADING", Refused;

@@ -1,4 +1,4 @@
-//! The mapping from topics and message keys to the shards of a namespace. It is a fixed hash, so clients can compute
+//! The mapping from topics and message keys to the shards of a virtual host. It is a fixed hash, so clients can compute
 //! it.
 //!
 //! Each topic has a *home shard*, chosen by its name. A topic that is *spread by key* exists on all shards, and each
@@ -8,18 +8,18 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_128;
 
-/// The number of shards of a namespace. It cannot change after the namespace is created.
+/// The number of shards of a virtual host. It cannot change after the virtual host is created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "u32")]
 pub struct Shards(u32);
 
 /// The number of shards is out of range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("a namespace cannot have {0} shards: choose 1 to {max}", max = Shards::MAX)]
+#[error("a virtual host cannot have {0} shards: choose 1 to {max}", max = Shards::MAX)]
 pub struct ShardsError(pub u32);
 
 impl Shards {
-    /// Maximum shards per namespace. 16 shards are enough to saturate three 12-core nodes. Every further shard costs
+    /// Maximum shards per virtual host. 16 shards are enough to saturate three 12-core nodes. Every further shard costs
     /// heartbeats, memory and elections on three nodes, and one more connection per consumer.
     pub const MAX: u32 = 16;
     /// A single shard, the default.
@@ -92,17 +92,17 @@ impl TryFrom<u32> for Shards {
     }
 }
 
-/// Identifies one shard within its namespace.
+/// Identifies one shard within its virtual host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardPlace {
     /// The shard's number, starting at 0.
     pub shard: u32,
-    /// The number of shards in the namespace.
+    /// The number of shards in the virtual host.
     pub shards: Shards,
 }
 
 impl ShardPlace {
-    /// The shard of a namespace that has only one.
+    /// The shard of a virtual host that has only one.
     pub const ONLY: Self = Self { shard: 0, shards: Shards::ONE };
 
     /// Returns whether this is the home shard of `topic`.

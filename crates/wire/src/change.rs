@@ -1,4 +1,4 @@
-//! Changes of topics, queues and bindings in a namespace with several shards.
+//! Changes of topics, queues and bindings in a virtual host with several shards.
 //!
 //! [`change_shards`] applies a change to all affected shards, one after the other. A node uses this function for
 //! requests that name no shard. The Rust client uses it too, because the client gives its changes sequence numbers,
@@ -13,8 +13,8 @@ pub trait ChangeRequest: prost::Message + Clone {
     /// The response to the request.
     type Response: Default;
 
-    /// Namespace in which the change is made.
-    fn namespace(&self) -> &str;
+    /// Virtual host in which the change is made.
+    fn vhost(&self) -> &str;
 
     /// The only shard on which the change is to be made, if the caller named one.
     fn shard(&self) -> Option<u32>;
@@ -112,8 +112,8 @@ macro_rules! change_requests {
         impl ChangeRequest for v1::$request {
             type Response = v1::$response;
 
-            fn namespace(&self) -> &str {
-                &self.namespace
+            fn vhost(&self) -> &str {
+                &self.vhost
             }
 
             fn shard(&self) -> Option<u32> {

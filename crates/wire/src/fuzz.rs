@@ -80,7 +80,7 @@ fn fuzz_publish_request() {
             mandatory: source.boolean(),
         };
         let request = raw_messages::PublishRequest {
-            namespace: source.text(),
+            vhost: source.text(),
             session: source.number(),
             sequence: source.number(),
             topic: source.text(),
@@ -144,7 +144,7 @@ fn fuzz_texts() {
         assert!(topic.as_ref().is_ok_and(|topic| topic.as_bytes() == bytes) || topic.is_err());
         stats.count_damaged(topic.is_ok());
         let all = [
-            parse::namespace(text).map(drop),
+            parse::vhost(text).map(drop),
             parse::queue(text).map(drop),
             parse::mark(text).map(drop),
             parse::producer(text).map(drop),

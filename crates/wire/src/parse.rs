@@ -2,17 +2,15 @@
 
 use crate::v1;
 use crate::view::MessageView;
-use quorate_types::{
-    Filter, MarkName, NamespaceName, ProducerName, QueueName, Refusal, RoutingKey, TopicName,
-};
+use quorate_types::{Filter, MarkName, ProducerName, QueueName, Refusal, RoutingKey, TopicName, VhostName};
 
-/// Parses a namespace name. Empty means `default`.
+/// Parses a virtual host name. Empty means `/`.
 ///
 /// # Errors
 /// `INVALID_ARGUMENT`, stating the naming rule that is violated.
-pub fn namespace(name: &str) -> Result<NamespaceName, Refusal> {
-    let name = if name.is_empty() { NamespaceName::DEFAULT } else { name };
-    NamespaceName::parse(name).map_err(Refusal::invalid)
+pub fn vhost(name: &str) -> Result<VhostName, Refusal> {
+    let name = if name.is_empty() { VhostName::DEFAULT } else { name };
+    VhostName::parse(name).map_err(Refusal::invalid)
 }
 
 /// Parses a topic name.
@@ -109,7 +107,7 @@ mod tests {
 
     #[test]
     fn empty_string_parses_as_default_if_there_is_one() {
-        assert_eq!(namespace("").unwrap().as_str(), "default");
+        assert_eq!(vhost("").unwrap().as_str(), "/");
         assert_eq!(filter("", 0).unwrap().as_str(), "#");
         assert_eq!(routing_key("").unwrap().as_str(), "");
         assert_eq!(topic("").unwrap_err().reason, Reason::InvalidArgument);

@@ -15,9 +15,9 @@ use quorate_types::{Parts, Refusal};
 /// `quorate.v1.PublishRequest`. See `proto/` for the full description of its fields.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct PublishRequest {
-    /// Name of the namespace. Empty means `default`.
+    /// Name of the virtual host. Empty means `/`.
     #[prost(string, tag = "1")]
-    pub namespace: String,
+    pub vhost: String,
     /// Session ID from `OpenSession`, or 0 for no session.
     #[prost(uint64, tag = "2")]
     pub session: u64,
@@ -79,9 +79,9 @@ pub struct Run {
 /// The routing and session fields of a [`PublishRequest`]. Decoding a request as this type skips its messages.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct PublishHead {
-    /// See [`PublishRequest::namespace`].
+    /// See [`PublishRequest::vhost`].
     #[prost(string, tag = "1")]
-    pub namespace: String,
+    pub vhost: String,
     /// See [`PublishRequest::session`].
     #[prost(uint64, tag = "2")]
     pub session: u64,
@@ -114,11 +114,10 @@ impl PublishRequest {
 
 impl vectored_body::Message for PublishRequest {
     fn append(&self, parts: &mut Parts) {
-        let Self { namespace, session, sequence, topic, messages, extra_topics, commit, mandatory, shard } =
-            self;
+        let Self { vhost, session, sequence, topic, messages, extra_topics, commit, mandatory, shard } = self;
         let inline = parts.inline();
-        if !namespace.is_empty() {
-            string::encode(1, namespace, inline);
+        if !vhost.is_empty() {
+            string::encode(1, vhost, inline);
         }
         if *session != 0 {
             uint64::encode(2, session, inline);
@@ -173,7 +172,7 @@ mod tests {
     proptest! {
         #[test]
         fn vectored_encoding_matches_prost(
-            (namespace, session, sequence, topic) in (".{0,3}", 0_u64..3, 0_u64..3, ".{0,3}"),
+            (vhost, session, sequence, topic) in (".{0,3}", 0_u64..3, 0_u64..3, ".{0,3}"),
             messages in messages(),
             more in proptest::collection::vec((".{0,3}", messages(), any::<bool>()), 0..4),
             commit in proptest::option::of((".{0,3}", 0_u64..9)),
@@ -193,7 +192,7 @@ mod tests {
                 must_store: mandatory,
             });
             let request =
-                PublishRequest { namespace, session, sequence, topic, messages, extra_topics, commit, mandatory, shard };
+                PublishRequest { vhost, session, sequence, topic, messages, extra_topics, commit, mandatory, shard };
             let mut parts = Parts::default();
             request.append(&mut parts);
             prop_assert_eq!(parts.concat(), request.encode_to_vec());

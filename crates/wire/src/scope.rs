@@ -71,7 +71,7 @@ impl<'a> Scope<'a> {
             Self::Offset(_) | Self::OneShard => {
                 let count = shards.count();
                 let text = format!(
-                    "the namespace has {count} shards: name a shard from 0 to {} (offsets, positions, producers and dead letters are counted per shard)",
+                    "the virtual host has {count} shards: name a shard from 0 to {} (offsets, positions, producers and dead letters are counted per shard)",
                     count - 1
                 );
                 Err(Refusal::new(Reason::WrongShard, text))

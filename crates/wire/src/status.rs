@@ -27,7 +27,7 @@ const TEXT_BYTES_MAX: usize = 2 << 10;
 pub const fn code_of(reason: Reason) -> Code {
     match reason {
         Reason::InvalidArgument | Reason::MessageTooLarge => Code::InvalidArgument,
-        Reason::NamespaceNotFound
+        Reason::VhostNotFound
         | Reason::TopicNotFound
         | Reason::QueueNotFound
         | Reason::BindingNotFound
@@ -41,15 +41,15 @@ pub const fn code_of(reason: Reason) -> Code {
         | Reason::UserNotFound
         | Reason::RoleNotFound
         | Reason::SessionNotFound => Code::NotFound,
-        Reason::NamespaceExists
+        Reason::VhostExists
         | Reason::TopicExists
         | Reason::QueueExists
         | Reason::BindingExists
         | Reason::AlreadyPublished
         | Reason::UserExists
         | Reason::Duplicate => Code::AlreadyExists,
-        Reason::NamespaceNotEmpty
-        | Reason::NamespaceProtected
+        Reason::VhostNotEmpty
+        | Reason::VhostProtected
         | Reason::WouldDeleteMessages
         | Reason::TopicInUse
         | Reason::TopicHasBindings
@@ -72,11 +72,11 @@ pub const fn code_of(reason: Reason) -> Code {
         | Reason::QuorumAtRisk
         | Reason::Upgrading => Code::FailedPrecondition,
         Reason::OffsetOutOfRange => Code::OutOfRange,
-        Reason::SequenceGap | Reason::NamespaceChanged | Reason::DrainBusy => Code::Aborted,
+        Reason::SequenceGap | Reason::VhostChanged | Reason::DrainBusy => Code::Aborted,
         Reason::NotLeader
         | Reason::NoQuorum
         | Reason::NotReady
-        | Reason::NamespaceRestoring
+        | Reason::VhostRestoring
         | Reason::Unavailable => Code::Unavailable,
         Reason::Unauthenticated => Code::Unauthenticated,
         Reason::PermissionDenied => Code::PermissionDenied,

@@ -173,7 +173,7 @@ mod tests {
     #[derive(Clone, PartialEq, prost::Message)]
     struct BuiltRequest {
         #[prost(string, tag = "1")]
-        namespace: String,
+        vhost: String,
         #[prost(uint64, tag = "2")]
         session: u64,
         #[prost(uint64, tag = "3")]
@@ -200,9 +200,9 @@ mod tests {
 
     #[test]
     fn raw_request_encodes_like_generated_request() {
-        let (namespace, topic) = ("n".to_owned(), "t".to_owned());
+        let (vhost, topic) = ("n".to_owned(), "t".to_owned());
         let built = BuiltRequest {
-            namespace: namespace.clone(),
+            vhost: vhost.clone(),
             session: 3,
             sequence: 4,
             topic: topic.clone(),
@@ -216,7 +216,7 @@ mod tests {
         let messages = encoded(&built.more[0].messages);
         let more = raw_messages::TopicMessages { topic: "u".into(), messages, mandatory: true };
         let carried = raw_messages::PublishRequest {
-            namespace,
+            vhost,
             session: 3,
             sequence: 4,
             topic,

@@ -56,7 +56,7 @@ links:
   # The hosts to which shovels and webhooks may connect, such as [rabbitmq.shop.svc:5672, "10.0.0.0/8:*"]. With networkPolicy.enabled,
   # add them to networkPolicy.egress too.
   allow: []
-  # For each namespace of Quorate, a Secret whose keys its links can use as `secret:KEY`, such as {shop: shop-links}.
+  # For each virtual host, a Secret whose keys its links can use as `secret:KEY`, such as {shop: shop-links}.
   secrets: {}
 
 # The Service that routes clients to any ready node.

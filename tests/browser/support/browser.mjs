@@ -31,15 +31,15 @@ export function launchBrowser() {
   return chromium.launch({ executablePath, args: ["--disable-gpu", "--disable-quic"] });
 }
 
-/** One tab, which shows one namespace on the dashboard of one node. */
+/** One tab, which shows one virtual host on the dashboard of one node. */
 export class Tab {
   /** Console errors, which include violations of the content security policy, and exceptions and pop-ups of scripts. */
   errors = [];
   #expectsOutage = false;
 
-  static async create(context, { node, namespace, variant }) {
+  static async create(context, { node, vhost, variant }) {
     context.setDefaultTimeout(DEADLINE_MS);
-    const tab = Object.assign(new Tab(), { page: await context.newPage(), node, namespace, variant });
+    const tab = Object.assign(new Tab(), { page: await context.newPage(), node, vhost, variant });
     tab.#collectErrors();
     return tab;
   }
@@ -56,7 +56,7 @@ export class Tab {
 
   url(pathAndQuery) {
     const url = new URL(pathAndQuery, this.node.url);
-    if (this.namespace) url.searchParams.set("namespace", this.namespace);
+    if (this.vhost) url.searchParams.set("vhost", this.vhost);
     return url.href;
   }
 

@@ -18,7 +18,7 @@ export class Cli {
   constructor(cluster, variables) {
     this.cluster = cluster;
     this.environment = { ...ENVIRONMENT, QUORATE_OUTPUT: "json", ...variables };
-    this.namespace = variables.QUORATE_NAMESPACE;
+    this.vhost = variables.QUORATE_VHOST;
   }
 
   /** The same command line with other environment variables. */

@@ -50,14 +50,14 @@ export class Cluster {
     return this.file(name);
   }
 
-  /** Creates a namespace, and returns the command line for it. */
-  async namespace(name, { shards = 1 } = {}) {
-    await this.cli.run(`namespace create ${name} --shards ${shards}`);
+  /** Creates a virtual host, and returns the command line for it. */
+  async vhost(name, { shards = 1 } = {}) {
+    await this.cli.run(`vhost add ${name} --shards ${shards}`);
     await this.balanceLeaders();
-    return this.cli.with({ QUORATE_NAMESPACE: name });
+    return this.cli.with({ QUORATE_VHOST: name });
   }
 
-  /** Otherwise the nodes move the leader of a new namespace some seconds later. A page can show that, and a link restarts its count. */
+  /** Otherwise the nodes move the leader of a new virtual host some seconds later. A page can show that, and a link restarts its count. */
   async balanceLeaders() {
     await eventually(async () => {
       for (const { replicas } of (await this.status()).groups) {
@@ -78,7 +78,7 @@ export class Cluster {
   }
 
   token(user, role) {
-    const options = `--key-file issuer.pem --issuer tests --audience quorate --valid 30d --routing-key ${user} --role ${role}`;
+    const options = `--key-file issuer.pem --issuer tests --audience quorate --valid 30d --subject ${user} --role ${role}`;
     return this.#run(BINARY, `token create ${options}`).trim();
   }
 
@@ -94,8 +94,8 @@ export class Cluster {
     return (await this.cli.run("cluster status"))[0];
   }
 
-  async groupOf(namespace) {
-    return (await this.status()).groups.find((group) => group.namespace === namespace);
+  async groupOf(vhost) {
+    return (await this.status()).groups.find((group) => group.vhost === vhost);
   }
 
   async stop() {

@@ -15,10 +15,10 @@ export class Shop {
   #timers = [];
   #isOpen = true;
 
-  /** Declares the healthy part of the shop in the namespace of `cli`, and starts its consumers. */
+  /** Declares the healthy part of the shop in the virtual host of `cli`, and starts its consumers. */
   static async open(cluster, cli) {
     const shop = Object.assign(new Shop(), { cluster, cli });
-    const policy = { vhost: cli.namespace, name: "limit", pattern: "^(billing|packing)$", "apply-to": "queues", definition: { "max-length": 1_000_000 } };
+    const policy = { vhost: cli.vhost, name: "limit", pattern: "^(billing|packing)$", "apply-to": "queues", definition: { "max-length": 1_000_000 } };
     await cli.run("definitions import", cluster.write("policy.json", JSON.stringify({ policies: [policy] })));
 
     shop.publisher = await shop.channel("checkout");
@@ -30,7 +30,7 @@ export class Shop {
   /** Opens a connection with this name. */
   async channel(name) {
     const node = this.cluster.nodes[this.#connections.length % this.cluster.nodes.length];
-    const url = `amqp://admin:${this.cluster.password}@${node.address("amqp")}/${this.cli.namespace}`;
+    const url = `amqp://admin:${this.cluster.password}@${node.address("amqp")}/${this.cli.vhost}`;
     const connection = await amqp.connect(url, { clientProperties: { connection_name: name } });
     // The connection ends with its node, and the whole shop then stops.
     connection.on("error", () => {}).on("close", () => this.#stop());

@@ -5,22 +5,22 @@ import { after } from "node:test";
 import { Tab, VARIANTS, launchBrowser } from "./browser.mjs";
 import { Cluster } from "./cluster.mjs";
 
-/** Starts three nodes with steady traffic in the namespace `traffic`, and a browser. Both stop after the file's last test. */
+/** Starts three nodes with steady traffic in the virtual host `traffic`, and a browser. Both stop after the file's last test. */
 export async function startSuite() {
   const [cluster, browser] = await Promise.all([Cluster.start(), launchBrowser()]);
   after(() => Promise.all([browser.close(), cluster.stop()]));
-  const traffic = await cluster.namespace("traffic");
+  const traffic = await cluster.vhost("traffic");
   await createTopic(traffic, "clicks", "counter");
   traffic.start("consume counter --timeout 1h");
   traffic.startPublisher("clicks", 10, (number) => `click ${number}`);
 
   /**
-   * Opens a tab with its own cookies for the test `t`, on the namespace of `cli`. The test fails if the tab has collected
+   * Opens a tab with its own cookies for the test `t`, on the virtual host of `cli`. The test fails if the tab has collected
    * errors by its end. With `user: null`, the tab is not signed in.
    */
   async function newTab(t, cli, { variant = VARIANTS.light, user = "admin", node = cluster.nodes[0] } = {}) {
     const context = await browser.newContext(variant);
-    const tab = await Tab.create(context, { node, namespace: cli.namespace, variant });
+    const tab = await Tab.create(context, { node, vhost: cli.vhost, variant });
     t.after(async () => {
       const errors = [...tab.errors];
       await context.close();

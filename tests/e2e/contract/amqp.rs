@@ -55,11 +55,11 @@ impl Amqp {
 impl Adapter for Amqp {
     type Delivery = Delivery;
 
-    async fn connect(node: &Node, Login { user, password, namespace, name }: Login) -> Result<Self> {
+    async fn connect(node: &Node, Login { user, password, vhost, name }: Login) -> Result<Self> {
         let socket = TcpStream::connect(node.amqp_address()).await?;
         socket.set_nodelay(true)?;
         let options =
-            ConnectOptions { user, password, virtual_host: namespace, name: Some(name), heartbeat_s: 0 };
+            ConnectOptions { user, password, virtual_host: vhost, name: Some(name), heartbeat_s: 0 };
 
         let mut client = Client::connect(socket, options).await?;
         client.open_channel(MAIN).await?;

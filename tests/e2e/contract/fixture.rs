@@ -10,7 +10,7 @@ use serde_json::{Value as Json, json};
 
 /// An application that may use all names that begin with `app.`.
 pub const APP: Login =
-    Login { user: "app", password: "a-password-of-the-app", namespace: "shop", name: "billing" };
+    Login { user: "app", password: "a-password-of-the-app", vhost: "shop", name: "billing" };
 
 // Each of these is a topic, and a queue that receives its messages.
 pub const JOBS: &str = "app.jobs";
@@ -19,7 +19,7 @@ pub const SECRET: &str = "secret";
 
 /// One node with authentication and tracing. It has the user of [`APP`], and the user `shovel`, who may also impersonate.
 pub struct Fixture {
-    /// An administrator's client for the namespace `shop`.
+    /// An administrator's client for the virtual host `shop`.
     pub admin: Client,
     cluster: Cluster,
     collector: Collector,
@@ -33,7 +33,7 @@ impl Fixture {
             "--log-format=json".to_owned(),
         ];
         let cluster = start_with_auth(1, |_| Ok(arguments.clone())).await?;
-        let node = Self { admin: cluster.client(0)?.namespace("shop"), cluster, collector };
+        let node = Self { admin: cluster.client(0)?.vhost("shop"), cluster, collector };
 
         let users = [("app", ""), ("shovel", "impersonator")]
             .map(|(name, tags)| json!({ "name": name, "password": APP.password, "tags": tags }));

@@ -27,7 +27,7 @@ impl Adapter for Grpc {
     async fn connect(node: &Node, login: Login) -> Result<Self> {
         let options = ClientOptions {
             credentials: Some(Credentials::password(login.user, login.password)?),
-            namespace: login.namespace.to_owned(),
+            vhost: login.vhost.to_owned(),
             name: login.name.to_owned(),
             ..Default::default()
         };

@@ -15,13 +15,13 @@ super::contract!(requests of Http);
 struct Http {
     client: HttpClient,
     admin: HttpClient,
-    namespace: &'static str,
+    vhost: &'static str,
 }
 
 impl Http {
     /// Repeats a request that a quota has refused, when the node allows it.
     async fn post(&self, client: &HttpClient, path: &str, body: &[u8]) -> Result<Json> {
-        let path = format!("/v1/namespaces/{}/{path}", self.namespace);
+        let path = format!("/v1/vhosts/{}/{path}", self.vhost);
 
         loop {
             let response = client.send("POST", &path, body).await?;
@@ -44,7 +44,7 @@ impl Http {
         let user = json!({ "password": APP.password, "tags": "management" }).to_string();
         self.admin.send("PUT", &format!("/api/users/{}", APP.user), user.as_bytes()).await?.json()?;
 
-        let path = format!("/api/queues/{}/{name}", self.namespace);
+        let path = format!("/api/queues/{}/{name}", self.vhost);
         self.client.send(method, &path, body).await?.json().map(drop)
     }
 }
@@ -53,10 +53,10 @@ impl Adapter for Http {
     /// The lease of a job.
     type Delivery = Json;
 
-    async fn connect(node: &Node, Login { user, password, namespace, name }: Login) -> Result<Self> {
+    async fn connect(node: &Node, Login { user, password, vhost, name }: Login) -> Result<Self> {
         let client = HttpClient::new(node.ports.dashboard, user, password).with_header("User-Agent", name);
         let admin = HttpClient::new(node.ports.dashboard, "admin", ADMIN_PASSWORD);
-        Ok(Self { client, admin, namespace })
+        Ok(Self { client, admin, vhost })
     }
 
     async fn publish(&mut self, topic: &str, message: Outgoing) -> Result<()> {
@@ -108,7 +108,7 @@ async fn stream_quota_counts_a_pull_until_its_messages_are_settled() -> Result<(
 
     // The next pull is not refused, even though it follows the settle at once.
     first.ack(job).await?;
-    let path = format!("/v1/namespaces/{}/queues/{JOBS}/pull", APP.namespace);
+    let path = format!("/v1/vhosts/{}/queues/{JOBS}/pull", APP.vhost);
     let pulled = first.client.send("POST", &path, b"").await?.json()?;
     first.ack(pulled["messages"][0]["lease"].clone()).await?;
 

@@ -7,8 +7,8 @@ mod fixture;
 mod grpc;
 mod http;
 mod mqtt;
-mod namespace_rules;
 mod rules;
+mod vhost_rules;
 
 use crate::harness::Node;
 use anyhow::Result;
@@ -53,7 +53,7 @@ pub trait Adapter: Sized {
 pub struct Login {
     user: &'static str,
     password: &'static str,
-    namespace: &'static str,
+    vhost: &'static str,
     name: &'static str,
 }
 
@@ -83,13 +83,13 @@ macro_rules! contract {
             ack_in_a_transaction_is_traced,
             changes_are_audited,
             forbidden_actions_are_refused_and_audited,
-            wrong_password_and_foreign_namespace_are_refused,
+            wrong_password_and_foreign_vhost_are_refused,
             topic_permission_restricts_the_routing_keys_of_an_open_client,
             revoked_permission_stops_an_open_client,
             only_an_impersonator_publishes_as_another_user,
             refusal_hides_a_name_that_the_user_may_not_see,
             rate_quota_slows_a_publisher_down,
-            queue_limit_of_a_namespace_holds,
+            queue_limit_of_a_vhost_holds,
             shortage_stops_publishers_but_lets_a_worker_drain,
             critical_shortage_also_stops_transactions,
             errors_are_logged_at_a_limited_rate,
@@ -100,7 +100,7 @@ macro_rules! contract {
         super::contract! {
             $adapter:
             stream_quota_counts_publishers_and_consumers,
-            connection_limit_of_a_namespace_holds,
+            connection_limit_of_a_vhost_holds,
         }
     };
     ($adapter:ty: $($rule:ident,)*) => {$(

@@ -20,12 +20,12 @@ super::contract! {
     Mqtt:
     publishes_deliveries_and_acks_are_counted,
     message_is_traced_from_publish_to_ack,
-    wrong_password_and_foreign_namespace_are_refused,
+    wrong_password_and_foreign_vhost_are_refused,
     topic_permission_restricts_the_routing_keys_of_an_open_client,
     revoked_permission_stops_an_open_client,
     rate_quota_slows_a_publisher_down,
     stream_quota_counts_publishers_and_consumers,
-    connection_limit_of_a_namespace_holds,
+    connection_limit_of_a_vhost_holds,
 }
 
 struct Mqtt {
@@ -65,13 +65,13 @@ impl Adapter for Mqtt {
     }
 
     /// Also subscribes, because the rules publish a job before they receive it.
-    async fn connect(node: &Node, Login { user, password, namespace, name }: Login) -> Result<Self> {
+    async fn connect(node: &Node, Login { user, password, vhost, name }: Login) -> Result<Self> {
         static CONNECTIONS: AtomicU32 = AtomicU32::new(0);
 
         let socket = TcpStream::connect(node.mqtt_address()).await?;
         socket.set_nodelay(true)?;
         let client_id = format!("{name}-{}", CONNECTIONS.fetch_add(1, Ordering::Relaxed));
-        let user = format!("{namespace}:{user}");
+        let user = format!("{vhost}:{user}");
         let options = ConnectOptions {
             client_id: &client_id,
             user: Some(&user),

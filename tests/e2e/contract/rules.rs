@@ -98,7 +98,7 @@ pub async fn forbidden_actions_are_refused_and_audited<A: Adapter>(node: &mut Fi
     // A client may look a topic up before it publishes, and would otherwise stop there.
     let observe = v1::Grant {
         permissions: vec!["observe".to_owned()],
-        namespace: APP.namespace.to_owned(),
+        vhost: APP.vhost.to_owned(),
         name_filter: "#".to_owned(),
         name_regex: None,
     };
@@ -122,8 +122,8 @@ pub async fn forbidden_actions_are_refused_and_audited<A: Adapter>(node: &mut Fi
     Ok(())
 }
 
-pub async fn wrong_password_and_foreign_namespace_are_refused<A: Adapter>(node: &mut Fixture) -> Result<()> {
-    for login in [Login { password: "wrong", ..APP }, Login { namespace: "other", ..APP }] {
+pub async fn wrong_password_and_foreign_vhost_are_refused<A: Adapter>(node: &mut Fixture) -> Result<()> {
+    for login in [Login { password: "wrong", ..APP }, Login { vhost: "other", ..APP }] {
         ensure!(async { node.connect::<A>(login).await?.receive(JOBS).await }.await.is_err());
     }
 
@@ -219,7 +219,7 @@ pub async fn stream_quota_counts_publishers_and_consumers<A: Adapter>(node: &mut
     wait_until("room for a publisher", async || node.publish_once::<A>().await).await
 }
 
-pub async fn connection_limit_of_a_namespace_holds<A: Adapter>(node: &mut Fixture) -> Result<()> {
+pub async fn connection_limit_of_a_vhost_holds<A: Adapter>(node: &mut Fixture) -> Result<()> {
     node.import(json!({ "vhosts": [{ "name": "shop", "limits": { "max-connections": 1 } }] })).await?;
     let mut first: A = node.connect(APP).await?;
     first.publish(JOBS, PLAIN).await?;
@@ -230,7 +230,7 @@ pub async fn connection_limit_of_a_namespace_holds<A: Adapter>(node: &mut Fixtur
     wait_until("room for a connection", async || node.publish_once::<A>().await).await
 }
 
-pub async fn queue_limit_of_a_namespace_holds<A: Adapter>(node: &mut Fixture) -> Result<()> {
+pub async fn queue_limit_of_a_vhost_holds<A: Adapter>(node: &mut Fixture) -> Result<()> {
     node.import(json!({ "vhosts": [{ "name": "shop", "limits": { "max-queues": 4 } }] })).await?;
     let mut app: A = node.connect(APP).await?;
 

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tempfile::TempDir;
 
-/// The ID of the Raft group of the namespace `default`.
+/// The ID of the Raft group of the virtual host `/`.
 pub const DEFAULT_GROUP: u64 = 1;
 
 /// Number of lines printed from the end of each node's log when a test fails.
@@ -197,7 +197,7 @@ impl Cluster {
         Ok(self.client(running)?.status().await?)
     }
 
-    /// Waits until a running node leads the default namespace, and returns its index.
+    /// Waits until a running node leads the default virtual host, and returns its index.
     pub async fn leader(&self) -> Result<usize> {
         wait_until("a running leader", async || {
             let status = self.status().await?;
@@ -208,7 +208,7 @@ impl Cluster {
         .await
     }
 
-    /// Returns the indexes of the running nodes that do not lead the default namespace.
+    /// Returns the indexes of the running nodes that do not lead the default virtual host.
     pub async fn followers(&self) -> Result<Vec<usize>> {
         let leader = self.leader().await?;
         Ok((0..self.nodes.len()).filter(|i| *i != leader && self.nodes[*i].is_running()).collect())

@@ -401,8 +401,8 @@ async fn link_verifies_the_certificate_of_its_server() -> Result<()> {
     let secrets = cluster.directory()?.join("secrets");
     let authority = Authority::new(cluster.directory()?, "ca")?;
     let identity = authority.issue("node", 2090)?;
-    std::fs::create_dir_all(secrets.join("default"))?;
-    std::fs::copy(&authority.ca, secrets.join("default/ca.pem"))?;
+    std::fs::create_dir_all(secrets.join("%2F"))?;
+    std::fs::copy(&authority.ca, secrets.join("%2F/ca.pem"))?;
 
     let address = format!("127.0.0.1:{}", free_block(1)?);
     cluster.options = authority.client_options(None)?;
@@ -449,12 +449,12 @@ async fn restored_link_is_paused_and_creates_no_duplicate_while_it_runs_twice() 
     wait_for_link(&client, "twice", |link| link.state() == LinkState::Running).await?;
 
     let mut writer = BackupWriter::begin(Vec::new(), "test", 0).await?;
-    client.back_up("default", BackupSource::Majority, &mut writer, |_| ()).await?;
+    client.back_up("/", BackupSource::Majority, &mut writer, |_| ()).await?;
     let (_, backup) = writer.end().await?;
-    let names = BTreeMap::from([("default".to_owned(), "copy".to_owned())]);
+    let names = BTreeMap::from([("/".to_owned(), "copy".to_owned())]);
     client.restore(&mut BackupReader::begin(backup.as_slice()).await?, &names, |_| ()).await?;
 
-    let copy = client.namespace("copy");
+    let copy = client.vhost("copy");
     wait_for_link(&copy, "twice", |link| link.state() == LinkState::Paused).await?;
     copy.control_link(&key("twice"), LinkAction::Resume).await?;
     wait_for_link(&copy, "twice", |link| link.state() != LinkState::Paused).await?;

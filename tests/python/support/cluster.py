@@ -63,16 +63,16 @@ class Cluster:
         for node in self.nodes:
             eventually(lambda: self.run("cluster status", via=[node]))
 
-    def make_leader(self, node, namespace="default"):
+    def make_leader(self, node, vhost="/"):
         """Makes the node the leader of a virtual host. Fails if another node still leads it afterwards."""
-        group = self._group(namespace)
+        group = self._group(vhost)
         if group["leader"] != node.number:
             self.run(f"cluster transfer-leader {group['id']} --to {node.number}")
 
-        assert self._group(namespace)["leader"] == node.number, f"node {node.number} did not become the leader"
+        assert self._group(vhost)["leader"] == node.number, f"node {node.number} did not become the leader"
 
-    def kill_as_leader(self, node, namespace="default"):
-        eventually(lambda: self.make_leader(node, namespace))
+    def kill_as_leader(self, node, vhost="/"):
+        eventually(lambda: self.make_leader(node, vhost))
         node.kill()
 
     def balance_leaders(self):
@@ -143,9 +143,9 @@ class Cluster:
 
         subprocess.run(command.split(), cwd=self.directory, capture_output=True, check=True)
 
-    def _group(self, namespace):
+    def _group(self, vhost):
         groups = json.loads(self.run("cluster status"))["groups"]
-        return next(group for group in groups if group.get("namespace") == namespace)
+        return next(group for group in groups if group.get("vhost") == vhost)
 
 
 class Node:

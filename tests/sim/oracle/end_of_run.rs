@@ -70,7 +70,7 @@ pub(crate) fn check(cluster: &Cluster, oracle: &mut Oracle) {
     }
 }
 
-/// Calls `read` for each replica of the shard of the namespace `default`, the only one that is not sharded.
+/// Calls `read` for each replica of the shard of the virtual host `/`, the only one that is not sharded.
 fn read_default_shard<T>(cluster: &Cluster, read: impl Fn(&Shard) -> T) -> Vec<T> {
     let groups = replicas_by_node(cluster).into_iter().flat_map(|(_, groups)| groups);
     groups.filter_map(|group| group.read(|machine| matching_shard(machine, None).map(&read))).collect()
@@ -84,14 +84,14 @@ fn stored_count(cluster: &Cluster, node: &str, topic: &str) -> Option<u64> {
     groups.iter().find_map(|group| group.read(|m| Some(matching_shard(m, shard)?.topic(&topic)?.next_offset)))
 }
 
-/// Splits a name from the history into the real name and the shard. In a sharded namespace, the history uses
+/// Splits a name from the history into the real name and the shard. In a sharded virtual host, the history uses
 /// `name@shard`.
 fn split_shard(name: &str) -> (&str, Option<u32>) {
     let (name, shard) = name.split_once('@').map_or((name, None), |(name, shard)| (name, Some(shard)));
     (name, shard.and_then(|shard| shard.parse().ok()))
 }
 
-/// Returns the state machine's shard if it has the number `shard`. `None` selects the shard of an unsharded namespace.
+/// Returns the state machine's shard if it has the number `shard`. `None` selects the shard of an unsharded virtual host.
 fn matching_shard(machine: &Machine, shard: Option<u32>) -> Option<&Shard> {
     let placement = machine.shard()?.place();
     let is_match =

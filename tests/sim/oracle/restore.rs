@@ -8,7 +8,7 @@ use std::error::Error;
 use std::time::Duration;
 
 const NAME: &str = "restore";
-const ORIGINAL: &str = "default";
+const ORIGINAL: &str = "/";
 /// A storage failure that was injected earlier can still stop a node, and with it one attempt.
 const ATTEMPTS: u32 = 3;
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -34,7 +34,7 @@ impl Entity {
     }
 }
 
-/// Restores a backup of the idle cluster into a new namespace, and compares the two.
+/// Restores a backup of the idle cluster into a new virtual host, and compares the two.
 pub(crate) async fn check(client: Client) -> Result<(), Violation> {
     let mut last_error = String::new();
     for attempt in 0..ATTEMPTS {
@@ -85,8 +85,8 @@ async fn back_up_and_restore(client: &Client, copy: &str) -> Result<(), Box<dyn 
     Ok(())
 }
 
-async fn entities(client: &Client, namespace: &str) -> Result<Vec<Entity>, Box<dyn Error>> {
-    let client = client.namespace(namespace);
+async fn entities(client: &Client, vhost: &str) -> Result<Vec<Entity>, Box<dyn Error>> {
+    let client = client.vhost(vhost);
     let mut entities = Vec::new();
 
     for topic in client.topics().await? {

@@ -9,7 +9,6 @@ mod determinism;
 mod frequent_faults;
 mod members;
 mod messaging;
-mod namespaces;
 mod placement;
 mod pressure;
 mod rare_faults;
@@ -23,6 +22,7 @@ mod seeds;
 mod shards;
 mod sick_nodes;
 mod standby;
+mod vhosts;
 
 use quorate_fuzz::is_full_run;
 use quorate_sim::{Pool, Report};

@@ -16,7 +16,7 @@ const DRAIN_DURATION: Duration = Duration::from_secs(600);
 pub(crate) async fn prepare(client: Client) -> Result<(), CallError> {
     client.create_topic("t", v1::TopicConfig::default()).await?;
     client.create_queue("s", Default::default(), &[("t", "#")]).await?;
-    client.create_namespace("n", 3).await.map(drop)
+    client.create_vhost("n", 3).await.map(drop)
 }
 
 /// A call can time out, because a simulated client waits no longer for a node than that node waits for the lost one.

@@ -50,10 +50,9 @@ fn leftover_files_of_a_removed_group_are_deleted_on_start() {
 fn outdated_placement_does_not_delete_a_newer_group() {
     let _core = one_core();
     Scenario::run(1, without_checkpoints, |scenario| {
-        // The node's last checkpoint contains the cluster, but not the namespace.
+        // The node's last checkpoint contains the cluster, but not the virtual host.
         scenario.restart(3);
-        let created =
-            scenario.run_client(async |client: Client| client.create_namespace("n", 1).await).unwrap();
+        let created = scenario.run_client(async |client: Client| client.create_vhost("n", 1).await).unwrap();
         let group = GroupId::new(created.groups[0]);
         scenario.wait_until(|scenario| (1..=3).all(|node| scenario.groups(node).contains(&group)));
         scenario.advance(Duration::from_secs(1));
@@ -79,8 +78,7 @@ fn outdated_placement_does_not_delete_a_newer_group() {
 fn outdated_placement_does_not_restart_a_departed_group() {
     let _core = one_core();
     Scenario::run(1, without_checkpoints, |scenario| {
-        let created =
-            scenario.run_client(async |client: Client| client.create_namespace("n", 3).await).unwrap();
+        let created = scenario.run_client(async |client: Client| client.create_vhost("n", 3).await).unwrap();
         // The last checkpoints of these nodes contain the initial placement.
         (1..=3).for_each(|node| scenario.restart(node));
         assert_eq!(scenario.join(), 4);
@@ -103,8 +101,7 @@ fn outdated_placement_does_not_restart_a_departed_group() {
 fn leader_with_an_outdated_placement_does_not_change_members() {
     let _core = one_core();
     Scenario::run(1, without_checkpoints, |scenario| {
-        let created =
-            scenario.run_client(async |client: Client| client.create_namespace("n", 3).await).unwrap();
+        let created = scenario.run_client(async |client: Client| client.create_vhost("n", 3).await).unwrap();
         // The last checkpoints of these nodes contain the initial placement. That of node 4 will be newer.
         (1..=3).for_each(|node| scenario.restart(node));
         assert_eq!(scenario.join(), 4);

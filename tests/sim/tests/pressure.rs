@@ -122,7 +122,7 @@ fn replay_advances_only_for_a_waiting_consumer_while_memory_is_short() {
 
 const DISK_FREE_MIN: u64 = 32 << 20;
 
-/// The only shard of the namespace `default`.
+/// The only shard of the virtual host `/`.
 const SHARD: GroupId = GroupId::new(1);
 
 /// Gives only the leader a shortage. Checks that another node soon takes over, confirms publishes quickly, and stays
@@ -181,11 +181,11 @@ fn leader_with_a_slow_disk_hands_over() {
     });
 }
 
-/// Stores 400 kB in each of eight namespaces.
-async fn fill_namespaces(client: Client) {
+/// Stores 400 kB in each of eight virtual hosts.
+async fn fill_vhosts(client: Client) {
     for number in 0..8 {
-        client.create_namespace(&format!("n{number}"), 1).await.unwrap();
-        let client = client.namespace(&format!("n{number}"));
+        client.create_vhost(&format!("n{number}"), 1).await.unwrap();
+        let client = client.vhost(&format!("n{number}"));
         client.create_topic("t", v1::TopicConfig::default()).await.unwrap();
         client.create_queue("s", v1::QueueConfig::default(), &[("t", "#")]).await.unwrap();
 
@@ -197,7 +197,7 @@ async fn fill_namespaces(client: Client) {
 }
 
 #[test]
-fn idle_namespaces_share_one_log_budget_and_give_it_up_in_a_disk_alarm() {
+fn idle_vhosts_share_one_log_budget_and_give_it_up_in_a_disk_alarm() {
     let _core = one_core();
     let configure = |config: &mut Config| {
         config.consensus = ConsensusOptions { tail_bytes: 1 << 20, ..ConsensusOptions::default() };
@@ -207,10 +207,10 @@ fn idle_namespaces_share_one_log_budget_and_give_it_up_in_a_disk_alarm() {
     };
 
     Scenario::run(1, configure, |scenario| {
-        scenario.run_client(fill_namespaces);
+        scenario.run_client(fill_vhosts);
         scenario.run_client(async |client: Client| {
             for number in 0..8 {
-                client.namespace(&format!("n{number}")).delete_queue("s").await.unwrap();
+                client.vhost(&format!("n{number}")).delete_queue("s").await.unwrap();
             }
         });
         scenario.advance(Duration::from_secs(15));

@@ -120,13 +120,13 @@ fn restarted_node_catches_up_during_a_dns_outage() {
         |scenario| {
             let follower = scenario.leader(GroupId::SYSTEM).unwrap() % 3 + 1;
             scenario.kill(follower);
-            scenario.run_client(async |client: Client| client.create_namespace("new", 1).await.unwrap());
+            scenario.run_client(async |client: Client| client.create_vhost("new", 1).await.unwrap());
             scenario.set_names_resolve(false);
             // Wait for connection attempts that have already resolved the name to end.
             scenario.advance(Duration::from_secs(3));
             scenario.start(follower);
             scenario.advance(Duration::from_secs(15));
-            scenario.system(follower, |system| system.namespaces().len()) == Some(2)
+            scenario.system(follower, |system| system.vhosts().len()) == Some(2)
         },
     );
 }

@@ -15,9 +15,7 @@ fn voter_count(scenario: &Scenario, group: GroupId) -> usize {
 }
 
 fn set_replicas(scenario: &mut Scenario, count: u32) {
-    scenario
-        .run_client(async move |client: Client| client.set_replicas(Some("default"), count).await)
-        .unwrap();
+    scenario.run_client(async move |client: Client| client.set_replicas(Some("/"), count).await).unwrap();
 }
 
 fn wait_for_voters(scenario: &mut Scenario, count: usize) {
@@ -36,7 +34,7 @@ fn grow_to_five(scenario: &mut Scenario) {
 }
 
 #[test]
-fn namespace_with_five_replicas_survives_two_lost_nodes_and_returns_to_three() {
+fn vhost_with_five_replicas_survives_two_lost_nodes_and_returns_to_three() {
     let _core = one_core();
     let script = |scenario: &mut Scenario| {
         scenario.run_client(prepare).unwrap();

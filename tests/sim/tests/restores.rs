@@ -1,4 +1,4 @@
-//! Scenarios in which the restore of a namespace is interrupted.
+//! Scenarios in which the restore of a virtual host is interrupted.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 use crate::one_core;
@@ -21,10 +21,10 @@ fn long_operation_timeout(config: &mut quorate_node::Config) {
     config.operation_timeout = Duration::from_secs(10);
 }
 
-/// Creates a namespace with a queue and messages, and returns its backup.
+/// Creates a virtual host with a queue and messages, and returns its backup.
 async fn prepare(client: Client) -> Vec<u8> {
-    client.create_namespace("shop", 1).await.unwrap();
-    let shop = client.namespace("shop");
+    client.create_vhost("shop", 1).await.unwrap();
+    let shop = client.vhost("shop");
     shop.create_topic("t", v1::TopicConfig::default()).await.unwrap();
     shop.create_queue("s", v1::QueueConfig::default(), &[("t", "#")]).await.unwrap();
     let publisher = shop.publisher(PublisherOptions::default());
@@ -84,13 +84,13 @@ fn assert_restore_succeeds(scenario: &mut Scenario, backup: Vec<u8>, target: &'s
     assert_has_all_messages(scenario, target);
 }
 
-fn assert_has_all_messages(scenario: &mut Scenario, namespace: &'static str) {
-    let consumed = scenario.run_client(async move |client| consume(client, namespace).await);
+fn assert_has_all_messages(scenario: &mut Scenario, vhost: &'static str) {
+    let consumed = scenario.run_client(async move |client| consume(client, vhost).await);
     assert_eq!(consumed, (0..MESSAGES).collect::<Vec<_>>());
 }
 
-async fn consume(client: Client, namespace: &str) -> Vec<u8> {
-    let mut consumer = client.namespace(namespace).consume("s", ConsumerOptions::default()).await.unwrap();
+async fn consume(client: Client, vhost: &str) -> Vec<u8> {
+    let mut consumer = client.vhost(vhost).consume("s", ConsumerOptions::default()).await.unwrap();
     let mut first_bytes = Vec::new();
     for _ in 0..MESSAGES {
         let delivery = consumer.next().await.unwrap().unwrap();
@@ -125,30 +125,30 @@ fn interrupted_restore_is_unusable_and_can_be_retried_after_a_delete() {
         let truncated = backup[..backup.len() - 1].to_vec();
         let broken = scenario.run_client(async move |client| restore(client, truncated, "copy").await);
         assert!(matches!(broken, Err(RestoreError::Format(_))), "{broken:?}");
-        let names = scenario.run_client(async |client| client.namespaces().await.unwrap());
+        let names = scenario.run_client(async |client| client.vhosts().await.unwrap());
         assert!(names.iter().all(|n| n.name != "copy"));
         interrupt_restore(scenario, backup.clone(), "copy");
         let refused = |result: Result<(), CallError>| result.unwrap_err().refusal().reason;
         let reason = scenario.run_client(async move |client| {
-            let copy = client.namespace("copy");
+            let copy = client.vhost("copy");
             refused(copy.create_topic("mine", v1::TopicConfig::default()).await)
         });
-        assert_eq!(reason, Reason::NamespaceRestoring);
-        scenario.run_client(async |client| client.delete_namespace("copy").await.unwrap());
+        assert_eq!(reason, Reason::VhostRestoring);
+        scenario.run_client(async |client| client.delete_vhost("copy").await.unwrap());
         assert_restore_succeeds(scenario, backup, "copy");
     });
 }
 
 #[test]
-fn interrupted_restore_of_the_default_namespace_can_be_retried_after_a_delete() {
+fn interrupted_restore_of_the_default_vhost_can_be_retried_after_a_delete() {
     let _core = one_core();
     Scenario::run(1, long_operation_timeout, |scenario| {
         let backup = scenario.run_client(prepare);
-        interrupt_restore(scenario, backup.clone(), "default");
-        scenario.run_client(async |client| client.delete_namespace("default").await.unwrap());
-        // The namespace exists again, and is protected from deletion again.
-        let refused = scenario.run_client(async |client| client.delete_namespace("default").await);
-        assert_eq!(refused.unwrap_err().refusal().reason, Reason::NamespaceNotEmpty);
-        assert_restore_succeeds(scenario, backup, "default");
+        interrupt_restore(scenario, backup.clone(), "/");
+        scenario.run_client(async |client| client.delete_vhost("/").await.unwrap());
+        // The virtual host exists again, and is protected from deletion again.
+        let refused = scenario.run_client(async |client| client.delete_vhost("/").await);
+        assert_eq!(refused.unwrap_err().refusal().reason, Reason::VhostNotEmpty);
+        assert_restore_succeeds(scenario, backup, "/");
     });
 }

@@ -13,18 +13,18 @@ const PER_KEY: u64 = 60;
 
 /// Creates a topic that is spread by key and a key-shared queue. Returns the groups of the shards.
 async fn prepare(client: Client) -> Vec<GroupId> {
-    let client = client.namespace("many");
-    let namespace = client.create_namespace("many", 3).await.unwrap();
+    let client = client.vhost("many");
+    let vhost = client.create_vhost("many", 3).await.unwrap();
     let spread = v1::TopicConfig { spread_by_key: true, ..Default::default() };
     client.create_topic("t", spread).await.unwrap();
     let keyed = v1::QueueConfig { kind: v1::QueueKind::KeyShared.into(), ..Default::default() };
     client.create_queue("s", keyed, &[("t", "#")]).await.unwrap();
-    namespace.groups.into_iter().map(GroupId::new).collect()
+    vhost.groups.into_iter().map(GroupId::new).collect()
 }
 
 /// Publishes the numbers `0..PER_KEY` in order for each key.
 async fn publish(client: Client) {
-    let publisher = client.namespace("many").publisher(PublisherOptions::default());
+    let publisher = client.vhost("many").publisher(PublisherOptions::default());
     for number in 0..PER_KEY {
         for key in 0..KEYS {
             let message = Message::new(number.to_le_bytes().to_vec()).key(format!("k{key}"));
@@ -37,7 +37,7 @@ async fn publish(client: Client) {
 
 /// Acks messages until all have arrived. Returns the numbers of each key in order of first delivery.
 async fn consume(client: Client) -> BTreeMap<Vec<u8>, Vec<u64>> {
-    let mut consumer = client.namespace("many").consume("s", ConsumerOptions::default()).await.unwrap();
+    let mut consumer = client.vhost("many").consume("s", ConsumerOptions::default()).await.unwrap();
     let mut received: BTreeMap<Vec<u8>, Vec<u64>> = BTreeMap::new();
     let mut seen = BTreeSet::new();
     while (seen.len() as u64) < KEYS * PER_KEY {
@@ -82,13 +82,13 @@ fn shard_leaders_are_balanced_and_failover_keeps_messages_in_key_order() {
 }
 
 #[test]
-fn leaders_of_single_shard_namespaces_are_rebalanced_after_a_restart() {
+fn leaders_of_single_shard_vhosts_are_rebalanced_after_a_restart() {
     let _core = one_core();
     let script = |scenario: &mut Scenario| {
         let groups = scenario.run_client(async |client: Client| {
             let mut groups = Vec::new();
             for name in ["one", "two", "three"] {
-                let created = client.create_namespace(name, 1).await.unwrap();
+                let created = client.create_vhost(name, 1).await.unwrap();
                 groups.extend(created.groups.into_iter().map(GroupId::new));
             }
             groups

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// How often to check for new queues.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The Raft group of the namespace `default`.
+/// The Raft group of the virtual host `/`.
 const DEFAULT_GROUP: u64 = 1;
 
 /// How a consumer behaves during one attachment.

@@ -68,8 +68,8 @@ pub(crate) struct Shared {
     compacted_topic: Cell<compacted::CompactedTopic>,
     /// The input file of each named producer.
     files: Vec<RefCell<producer::InputFile>>,
-    /// The sharded namespace, once it exists.
-    sharded: RefCell<Option<sharded::ShardedNamespace>>,
+    /// The sharded virtual host, once it exists.
+    sharded: RefCell<Option<sharded::ShardedVhost>>,
     /// The state of each MQTT client's session.
     mqtt_sessions: mqtt::Sessions,
     /// Counts client starts, so that each one gets a different random stream.

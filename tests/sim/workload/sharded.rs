@@ -1,4 +1,4 @@
-//! The workload of a namespace with several shards, which only some seeds have.
+//! The workload of a virtual host with several shards, which only some seeds have.
 //!
 //! It has a topic that is spread over the shards by key and one that is not. One queue is key-shared. The
 //! consumers of the other are *workers*, which publish a result in the same commit as each ack.
@@ -20,7 +20,7 @@ use quorate_client::{
 use std::rc::Rc;
 use std::time::Duration;
 
-const NAMESPACE: &str = "sharded";
+const VHOST: &str = "sharded";
 /// The topic that is spread over the shards by key.
 const SPREAD: &str = "many";
 /// The topic that is stored entirely on its home shard.
@@ -35,10 +35,10 @@ const LEASE: Duration = Duration::from_secs(30 * 60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const KEYS: u64 = 12;
 
-/// The Raft groups of the namespace, and the oracle's numbers for its topics and queues. Each vector is indexed
+/// The Raft groups of the virtual host, and the oracle's numbers for its topics and queues. Each vector is indexed
 /// by shard.
 #[derive(Clone)]
-pub(crate) struct ShardedNamespace {
+pub(crate) struct ShardedVhost {
     shards: Shards,
     groups: Vec<u64>,
     spread: Vec<u64>,
@@ -48,7 +48,7 @@ pub(crate) struct ShardedNamespace {
     work: Vec<u64>,
 }
 
-impl ShardedNamespace {
+impl ShardedVhost {
     fn for_shard(numbers: &[u64], shard: u32) -> u64 {
         numbers.get(shard as usize).copied().unwrap_or_default()
     }
@@ -59,11 +59,11 @@ fn oracle_name(name: &str, shard: u32) -> String {
     format!("{name}@{shard}")
 }
 
-/// Runs one host's clients of the sharded namespace.
+/// Runs one host's clients of the sharded virtual host.
 pub(super) async fn run(shared: Rc<Shared>, host: u64) {
     let mut rng = Rng::new(shared.seed, &format!("sharded {host} {}", now().as_millis()));
     let Some(client) = shared.client(&mut rng, None) else { return };
-    let client = client.namespace(NAMESPACE);
+    let client = client.vhost(VHOST);
     if host == 0 && shared.sharded.borrow().is_none() {
         let layout = set_up(&shared, &client).await;
         *shared.sharded.borrow_mut() = Some(layout);
@@ -82,7 +82,7 @@ pub(super) async fn run(shared: Rc<Shared>, host: u64) {
         tokio::task::spawn_local(consume(
             shared,
             layout,
-            client.namespace(NAMESPACE),
+            client.vhost(VHOST),
             (name, workers),
             host,
             consumer_rng,
@@ -92,14 +92,14 @@ pub(super) async fn run(shared: Rc<Shared>, host: u64) {
     publish(&shared, &layout, &client, host, &mut rng).await;
 }
 
-/// Creates the namespace with its topics and queues. Safe to repeat after a crash of this host.
-async fn set_up(shared: &Shared, client: &Client) -> ShardedNamespace {
+/// Creates the virtual host with its topics and queues. Safe to repeat after a crash of this host.
+async fn set_up(shared: &Shared, client: &Client) -> ShardedVhost {
     let count = shared.workload.shards;
-    retry_until_ok(async || client.create_namespace(NAMESPACE, count).await.map(drop)).await;
+    retry_until_ok(async || client.create_vhost(VHOST, count).await.map(drop)).await;
     let groups = loop {
-        match client.namespaces().await {
-            Ok(all) if all.iter().any(|namespace| namespace.name == NAMESPACE) => {
-                break all.into_iter().find(|n| n.name == NAMESPACE).map(|n| n.groups).unwrap_or_default();
+        match client.vhosts().await {
+            Ok(all) if all.iter().any(|vhost| vhost.name == VHOST) => {
+                break all.into_iter().find(|n| n.name == VHOST).map(|n| n.groups).unwrap_or_default();
             }
             _ => tokio::time::sleep(POLL_INTERVAL).await,
         }
@@ -123,24 +123,24 @@ async fn set_up(shared: &Shared, client: &Client) -> ShardedNamespace {
     let mut queues = |name: &str, is_keyed: bool| {
         let of_shard = |shard: u32| {
             let also = (is_keyed && shard == home).then_some(single_shard.1);
-            let bound = [ShardedNamespace::for_shard(&spread, shard)].into_iter().chain(also);
+            let bound = [ShardedVhost::for_shard(&spread, shard)].into_iter().chain(also);
             let bindings = bound.map(|topic| (topic, "#".to_owned())).collect();
             let number = history.add_queue(&oracle_name(name, shard), bindings);
             if let Some(queue) = history.queues.get_mut(&number) {
                 (queue.bound_at, queue.lease_timeout) = (Some(now()), LEASE);
                 (queue.key_shared, queue.in_order) = (is_keyed, !is_keyed);
-                queue.results = (!is_keyed).then(|| ShardedNamespace::for_shard(&results, shard));
+                queue.results = (!is_keyed).then(|| ShardedVhost::for_shard(&results, shard));
             }
             number
         };
         shards.numbers().map(of_shard).collect::<Vec<u64>>()
     };
     let (keyed, work) = (queues(KEY_SHARED, true), queues(WORK, false));
-    ShardedNamespace { shards, groups, spread, single_shard, results, keyed, work }
+    ShardedVhost { shards, groups, spread, single_shard, results, keyed, work }
 }
 
 /// Publishes to the spread topic and to the single-shard topic.
-async fn publish(shared: &Shared, layout: &ShardedNamespace, client: &Client, host: u64, rng: &mut Rng) {
+async fn publish(shared: &Shared, layout: &ShardedVhost, client: &Client, host: u64, rng: &mut Rng) {
     let publisher = client.publisher(PublisherOptions { timeout: TIMEOUT, ..Default::default() });
     let number = rng.next();
     shared.publishers.borrow_mut().push((host, number));
@@ -152,7 +152,7 @@ async fn publish(shared: &Shared, layout: &ShardedNamespace, client: &Client, ho
             let (name, topic) = if rng.percent(25) {
                 (SINGLE_SHARD, layout.single_shard.1)
             } else {
-                (SPREAD, ShardedNamespace::for_shard(&layout.spread, shard_of(layout, key)))
+                (SPREAD, ShardedVhost::for_shard(&layout.spread, shard_of(layout, key)))
             };
             let uid = shared.oracle.borrow_mut().record_publish(sent(topic, number, key));
             let message = Message::new(payload(uid, 8)).key(key_text(key));
@@ -182,14 +182,14 @@ fn key_text(key: u64) -> String {
     format!("k{key}")
 }
 
-fn shard_of(layout: &ShardedNamespace, key: u64) -> u32 {
+fn shard_of(layout: &ShardedVhost, key: u64) -> u32 {
     layout.shards.shard_for_key(key_text(key).as_bytes()).unwrap_or_default()
 }
 
 /// Attaches a consumer, and attaches a new one whenever it fails or leaves.
 async fn consume(
     shared: Rc<Shared>,
-    layout: Rc<ShardedNamespace>,
+    layout: Rc<ShardedVhost>,
     client: Client,
     (name, workers): (&'static str, bool),
     host: u64,
@@ -214,7 +214,7 @@ async fn consume(
 
 async fn process_deliveries(
     shared: &Shared,
-    layout: &ShardedNamespace,
+    layout: &ShardedVhost,
     mut consumer: Consumer,
     worker: Option<&(Publisher, u64)>,
     rng: &mut Rng,
@@ -234,8 +234,8 @@ async fn process_deliveries(
         let shard = delivery.shard();
         let consumer_id =
             attachments.get(shard as usize).map(|a| a.borrow().consumer.clone()).unwrap_or_default();
-        let queue = ShardedNamespace::for_shard(numbers, shard);
-        let group = ShardedNamespace::for_shard(&layout.groups, shard);
+        let queue = ShardedVhost::for_shard(numbers, shard);
+        let group = ShardedVhost::for_shard(&layout.groups, shard);
         shared.oracle.borrow_mut().record_delivery(&ObservedDelivery {
             queue,
             consumer: format!("{group}:{consumer_id}"),
@@ -275,7 +275,7 @@ async fn settle(shared: &Shared, queue: u64, delivery: Delivery, verdict: Verdic
 /// first tries a result for another shard, which must be refused.
 async fn commit<'a>(
     shared: &'a Shared,
-    layout: &'a ShardedNamespace,
+    layout: &'a ShardedVhost,
     (publisher, number): (&Publisher, u64),
     delivery: Delivery,
 ) -> LocalBoxFuture<'a, ()> {
@@ -283,7 +283,7 @@ async fn commit<'a>(
     let input_key = delivery.message.key.clone();
     let key = (0..KEYS).find(|key| key_text(*key).as_bytes() == input_key).unwrap_or_default();
     let uid = shared.oracle.borrow_mut().record_publish(sent(
-        ShardedNamespace::for_shard(&layout.results, shard),
+        ShardedVhost::for_shard(&layout.results, shard),
         number,
         key,
     ));
@@ -312,7 +312,7 @@ async fn commit<'a>(
             Err(error) => Err(error),
         };
         let (position, attempt) = (delivery.position, delivery.attempt);
-        let queue = ShardedNamespace::for_shard(&layout.work, shard);
+        let queue = ShardedVhost::for_shard(&layout.work, shard);
         match answer {
             Ok(receipts) => {
                 report_outcome(shared, pending.1, receipts.first().copied().ok_or(PublishError::Closed));
@@ -341,13 +341,13 @@ impl Drop for PendingCommit<'_> {
 }
 
 /// Periodically reads the spread topic on all shards.
-async fn read(shared: Rc<Shared>, layout: Rc<ShardedNamespace>, client: Client) {
+async fn read(shared: Rc<Shared>, layout: Rc<ShardedVhost>, client: Client) {
     loop {
         shared.pause(Duration::from_millis(1_500)).await;
         tokio::time::sleep(POLL_INTERVAL).await;
         let mut reader = client.read(SPREAD, ReadOptions::default());
         while let Some(Ok(stored)) = reader.next().await {
-            let topic = ShardedNamespace::for_shard(&layout.spread, stored.shard);
+            let topic = ShardedVhost::for_shard(&layout.spread, stored.shard);
             shared.oracle.borrow_mut().record_read(topic, stored.offset, &stored.message.payload);
         }
     }

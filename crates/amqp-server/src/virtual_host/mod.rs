@@ -135,7 +135,7 @@ fn refused(refusal: &Refusal) -> Exception {
 
 pub(crate) fn open_exception(name: &str, caller: &Caller, refusal: &Refusal) -> Exception {
     let problem = match refusal.reason {
-        Reason::InvalidArgument | Reason::NamespaceNotFound => format!("vhost {name} not found"),
+        Reason::InvalidArgument | Reason::VhostNotFound => format!("vhost {name} not found"),
         Reason::PermissionDenied | Reason::Unauthenticated => {
             format!("access to vhost '{name}' refused for user '{}'", caller.user().unwrap_or_default())
         }
@@ -144,7 +144,7 @@ pub(crate) fn open_exception(name: &str, caller: &Caller, refusal: &Refusal) -> 
             format!("access to vhost '{name}' refused for user '{user}': {}", refusal.message)
         }
         Reason::WrongShard => {
-            format!("vhost '{name}' is a namespace with several shards, and AMQP needs one shard")
+            format!("vhost '{name}' has several shards, and AMQP needs one shard")
         }
         _ => return unavailable(refusal),
     };

@@ -24,7 +24,7 @@ pub(super) enum Access {
 impl VirtualHost {
     /// Removes the name of another exchange from the refusal of a declaration, unless the user may see all names.
     pub(super) fn hide_names(&self, exception: Exception) -> Exception {
-        if self.shard.client().caller.sees_all_names(self.shard.namespace().as_str()) {
+        if self.shard.client().caller.sees_all_names(self.shard.vhost().as_str()) {
             exception
         } else {
             exception.without_current_exchange()
@@ -37,7 +37,7 @@ impl VirtualHost {
 
     /// The consumer of a link has no timeout and no delivery limit. So its user must be one that could change these settings.
     pub(super) fn check_may_consume_as_link(&self, queue: &QueueName) -> Result<(), Exception> {
-        let changes_policies = Requirement::ChangePolicies(self.shard.namespace().as_str());
+        let changes_policies = Requirement::ChangePolicies(self.shard.vhost().as_str());
         if self.shard.client().caller.check(changes_policies).is_ok() {
             return Ok(());
         }
@@ -85,16 +85,14 @@ impl VirtualHost {
         access: Access,
         resource: Resource<'_>,
     ) -> Result<(), Exception> {
-        let namespace = self.shard.namespace().as_str();
+        let vhost = self.shard.vhost().as_str();
         let name = resource.name();
 
         let (word, required) = match access {
-            Access::Configure => ("configure", Requirement::OnName(Permission::Configure, namespace, name)),
-            Access::Write => ("write", Requirement::OnName(Permission::Publish, namespace, name)),
-            Access::Read => ("read", Requirement::OnName(Permission::Consume, namespace, name)),
-            Access::Inspect => {
-                ("configure", Requirement::OneOfOnName(&Permission::MESSAGING, namespace, name))
-            }
+            Access::Configure => ("configure", Requirement::OnName(Permission::Configure, vhost, name)),
+            Access::Write => ("write", Requirement::OnName(Permission::Publish, vhost, name)),
+            Access::Read => ("read", Requirement::OnName(Permission::Consume, vhost, name)),
+            Access::Inspect => ("configure", Requirement::OneOfOnName(&Permission::MESSAGING, vhost, name)),
         };
 
         self.shard.authorize(act, name, required).map_err(|refusal| self.denial(word, resource, &refusal))

@@ -196,7 +196,7 @@ impl VirtualHost {
     pub(super) fn creation_exception(&self, name: &QueueName, refusal: &Refusal) -> Exception {
         let limit = self.shard.settings().properties().queues_max;
         let Some(limit) =
-            limit.filter(|limit| *refusal == OpError::from(Limit::NamespaceQueues { max: *limit }).into())
+            limit.filter(|limit| *refusal == OpError::from(Limit::VhostQueues { max: *limit }).into())
         else {
             return refused(refusal);
         };

@@ -1,6 +1,6 @@
 //! Exchanges, queues and bindings, and how they map to a shard.
 //!
-//! A virtual host is a namespace with one shard, and an exchange is a topic. The state machine
+//! AMQP needs a virtual host with one shard, and an exchange is a topic. The state machine
 //! knows no AMQP term, so the flags and arguments of a declaration are stored in annotations whose keys begin with
 //! `amqp.`. A topic or queue without them, which was created over gRPC, counts as a durable topic exchange or a
 //! durable queue.
@@ -28,10 +28,7 @@ pub(crate) use consumer_arguments::ConsumerArguments;
 pub use exchange::{ExchangeDeclaration, ExchangeKind};
 pub use federation::Upstreams;
 pub use labels::label_annotations;
-pub use names::{
-    DEFAULT_EXCHANGE, LINK_QUEUE_PREFIX, is_link_queue, is_reply_address, is_reserved, namespace_of,
-    virtual_host_of,
-};
+pub use names::{DEFAULT_EXCHANGE, LINK_QUEUE_PREFIX, is_link_queue, is_reply_address, is_reserved};
 pub(crate) use names::{
     DIRECT_REPLY_TO, exchange_of_topic, generate_name, parse_exchange_name, parse_queue_name,
 };

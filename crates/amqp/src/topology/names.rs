@@ -1,4 +1,4 @@
-//! The names of virtual hosts, exchanges and queues.
+//! The names of exchanges and queues.
 
 use crate::exception::{Exception, ReplyCode};
 pub use quorate_machine::DEFAULT_EXCHANGE;
@@ -14,21 +14,6 @@ pub const LINK_QUEUE_PREFIX: &str = Link::QUEUE_PREFIX;
 
 /// Number of random characters in a generated name, as in RabbitMQ. They hold 132 bits.
 const RANDOM_CHARACTERS: usize = 22;
-
-/// The name of the namespace that a virtual host stands for. The two default names are swapped, so that the virtual hosts
-/// `/` and `default` stay apart.
-pub fn namespace_of(virtual_host: &str) -> &str {
-    match virtual_host {
-        "/" => "default",
-        "default" => "/",
-        other => other,
-    }
-}
-
-/// The inverse of [`namespace_of`].
-pub fn virtual_host_of(namespace: &str) -> &str {
-    namespace_of(namespace)
-}
 
 /// Whether only the server may create a queue or an exchange with this name.
 pub fn is_reserved(name: &str) -> bool {

@@ -12,7 +12,7 @@ use std::time::Duration;
 /// another minute to recover its queues.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(240);
 
-/// The Raft group of the namespace `default`.
+/// The Raft group of the virtual host `/`.
 const GROUP: u64 = 1;
 
 impl Cluster {
@@ -48,7 +48,7 @@ impl Cluster {
     }
 
     /// Returns the index, starting at 0, of the node that leads the JetStream stream `topic` or the RabbitMQ queue
-    /// `queue`. For Quorate, both are ignored, and the leader is that of the default namespace's shard.
+    /// `queue`. For Quorate, both are ignored, and the leader is that of the default virtual host's shard.
     pub(crate) async fn leader(&self, topic: &str, queue: &str) -> Result<usize> {
         match self.broker {
             Broker::Quorate | Broker::QuorateBaseline | Broker::QuorateAmqp => {

@@ -173,7 +173,7 @@ async fn consumer_clients(
             ConsumerPlacement::Followers => leader != Some(index),
         };
         if is_selected {
-            clients.push(Client::connect(&[address], ClientOptions::default()).await?);
+            clients.push(Client::connect(&[address], client_options()).await?);
         }
     }
     Ok(clients)
@@ -186,7 +186,7 @@ async fn connect_clients(addresses: &[String], workload: &Workload) -> Result<Ve
     for index in 0..count {
         let mut nodes = addresses.to_vec();
         nodes.rotate_left(index % addresses.len().max(1));
-        clients.push(Client::connect(&nodes, ClientOptions::default()).await?);
+        clients.push(Client::connect(&nodes, client_options()).await?);
     }
     Ok(clients)
 }
@@ -213,4 +213,9 @@ async fn run_load(target: &impl Target, workload: &Workload, meter: &Meter<'_>) 
     let measured = measured?;
     removal.map_err(Error::msg)?;
     Ok(measured)
+}
+
+/// Every binary takes the empty name for its default virtual host, also an older one that is the baseline.
+fn client_options() -> ClientOptions {
+    ClientOptions { vhost: String::new(), ..ClientOptions::default() }
 }

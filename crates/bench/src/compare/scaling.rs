@@ -14,12 +14,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-const NAMESPACE: &str = "scaling";
+const VHOST: &str = "scaling";
 
 /// A node starts to hand shards over five seconds after their election, and moves one per second.
 const SPREAD_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The size of a cluster and of its namespace.
+/// The size of a cluster and of its virtual host.
 #[derive(Clone, Copy, Debug)]
 struct Size {
     nodes: u16,
@@ -71,8 +71,8 @@ async fn measure(size: Size, duration: Duration, paths: &Paths) -> Result<Cost> 
     cluster.start_all()?;
     cluster.wait_ready(READY_TIMEOUT, |_, _| {}).await?;
 
-    let client = Client::connect(&cluster.addresses(), ClientOptions::default()).await?.namespace(NAMESPACE);
-    client.create_namespace(NAMESPACE, size.shards).await?;
+    let client = Client::connect(&cluster.addresses(), ClientOptions::default()).await?.vhost(VHOST);
+    client.create_vhost(VHOST, size.shards).await?;
 
     let load = Load { producers: size.shards, until: StopCondition::Elapsed(duration), ..Load::default() };
     for topic in &load.layout().topics {
@@ -99,7 +99,7 @@ async fn wait_for_spread_leaders(client: &Client, size: Size) -> Result<()> {
 
     loop {
         let groups = client.status().await?.groups;
-        let shards = groups.iter().filter(|group| group.namespace == NAMESPACE);
+        let shards = groups.iter().filter(|group| group.vhost == VHOST);
         let leaders: BTreeSet<_> = shards.map(|group| group.leader).filter(|leader| *leader != 0).collect();
 
         if leaders.len() == size.shards as usize {

@@ -6,12 +6,11 @@ use crate::admin::topology::merge::page_size;
 use crate::admin::{administrators, link_owners, read_system};
 use crate::auth::{Caller, NameMatcher, Passwords, tags};
 use crate::data::gateway::Gateway;
-use quorate_amqp::topology::namespace_of;
 use quorate_machine::{
     AccessChange, Grant, PasswordHash, RoleRecord, SystemOp, TopicPermission, TopicPermissionChange,
     UserChange, UserRecord,
 };
-use quorate_types::{GroupId, NamePattern, NamespaceName, Permission, Reason, Refusal, RoleName, UserName};
+use quorate_types::{GroupId, NamePattern, Permission, Reason, Refusal, RoleName, UserName, VhostName};
 use quorate_wire::{self as wire, v1};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
@@ -109,26 +108,26 @@ impl AccessService {
         };
         let roles = request.roles.as_ref().map(|new| roles(&new.names)).transpose()?;
         let tags = request.tags.as_ref().map(|new| parse_tags(&new.names)).transpose()?;
-        let revoked = parse_namespaces(&request.revoke_namespaces)?;
+        let revoked = parse_vhosts(&request.revoke_vhosts)?;
 
         let keeps_logins = self.is_current_password(&user, request.password.as_deref()).await?;
         let mut change = UserChange { password, roles, tags, revoked, keeps_logins, ..UserChange::default() };
 
-        if let Some(v1::Permissions { namespace, configure, write, read }) = &request.permissions {
-            let namespace = self.gateway.namespace(namespace).await?.name;
+        if let Some(v1::Permissions { vhost, configure, write, read }) = &request.permissions {
+            let vhost = self.gateway.vhost(vhost).await?.name;
             let patterns = json!({ "configure": configure, "write": write, "read": read });
-            add_permissions(&mut change, &namespace, Fields(&patterns))?;
+            add_permissions(&mut change, &vhost, Fields(&patterns))?;
         }
 
-        if let Some(v1::TopicPermission { namespace, topic, .. }) = &request.remove_topic_permission {
+        if let Some(v1::TopicPermission { vhost, topic, .. }) = &request.remove_topic_permission {
             let topic = (!topic.is_empty()).then(|| wire::topic(topic)).transpose()?;
             change
                 .topic_permissions
-                .push(TopicPermissionChange::Remove { namespace: wire::namespace(namespace)?, topic });
+                .push(TopicPermissionChange::Remove { vhost: wire::vhost(vhost)?, topic });
         }
         if let Some(proto) = &request.topic_permission {
-            let namespace = self.gateway.namespace(&proto.namespace).await?.name;
-            let permission = topic_permission(Some(namespace), &proto.topic, &proto.write, &proto.read)?;
+            let vhost = self.gateway.vhost(&proto.vhost).await?.name;
+            let permission = topic_permission(Some(vhost), &proto.topic, &proto.write, &proto.read)?;
             change.topic_permissions.push(TopicPermissionChange::Set(permission));
         }
 
@@ -246,16 +245,16 @@ fn parse_tags(names: &[String]) -> Result<Vec<String>, Refusal> {
     Ok(names.to_vec())
 }
 
-fn parse_namespaces(names: &[String]) -> Result<BTreeSet<NamespaceName>, Refusal> {
-    names.iter().map(|name| NamespaceName::parse(name).map_err(Refusal::invalid)).collect()
+fn parse_vhosts(names: &[String]) -> Result<BTreeSet<VhostName>, Refusal> {
+    names.iter().map(|name| VhostName::parse(name).map_err(Refusal::invalid)).collect()
 }
 
 pub(crate) fn parse_role(proto: &v1::UserRole) -> Result<RoleRecord, Refusal> {
     let grants = proto.grants.iter().map(grant).collect::<Result<_, _>>()?;
 
     let mut topic_permissions = Vec::new();
-    for v1::TopicPermission { namespace, topic, write, read } in &proto.topic_permissions {
-        topic_permissions.push(topic_permission(parse_scope(namespace)?, topic, write, read)?);
+    for v1::TopicPermission { vhost, topic, write, read } in &proto.topic_permissions {
+        topic_permissions.push(topic_permission(parse_scope(vhost)?, topic, write, read)?);
     }
 
     Ok(RoleRecord { name: role(&proto.name)?, grants, topic_permissions })
@@ -271,26 +270,24 @@ pub(crate) fn grant(proto: &v1::Grant) -> Result<Grant, Refusal> {
         Permission::from_text(text)
             .ok_or_else(|| Refusal::invalid(format!("unknown permission {text:?}: choose from {known}")))
     };
-    let namespace = parse_scope(&proto.namespace)?;
+    let vhost = parse_scope(&proto.vhost)?;
     let names = NameMatcher::of_grant(proto)?.pattern().clone();
     let permissions = proto.permissions.iter().map(permission).collect::<Result<_, _>>()?;
-    Ok(Grant { permissions, namespace, names })
+    Ok(Grant { permissions, vhost, names })
 }
 
-/// Parses the namespace of a grant or a topic permission. `None` means all namespaces.
-fn parse_scope(namespace: &str) -> Result<Option<NamespaceName>, Refusal> {
-    (namespace != NamespaceName::EVERY)
-        .then(|| NamespaceName::parse(namespace).map_err(Refusal::invalid))
-        .transpose()
+/// Parses the virtual host of a grant or a topic permission. `None` means all virtual hosts.
+fn parse_scope(vhost: &str) -> Result<Option<VhostName>, Refusal> {
+    (vhost != VhostName::EVERY).then(|| VhostName::parse(vhost).map_err(Refusal::invalid)).transpose()
 }
 
-fn format_scope(namespace: Option<&NamespaceName>) -> String {
-    namespace.map_or(NamespaceName::EVERY, NamespaceName::as_str).to_owned()
+fn format_scope(vhost: Option<&VhostName>) -> String {
+    vhost.map_or(VhostName::EVERY, VhostName::as_str).to_owned()
 }
 
 fn topic_permission_to_proto(permission: &TopicPermission) -> v1::TopicPermission {
     v1::TopicPermission {
-        namespace: format_scope(permission.namespace.as_ref()),
+        vhost: format_scope(permission.vhost.as_ref()),
         topic: permission.topic.to_string(),
         write: permission.write.clone(),
         read: permission.read.clone(),
@@ -298,9 +295,9 @@ fn topic_permission_to_proto(permission: &TopicPermission) -> v1::TopicPermissio
 }
 
 pub(crate) fn grant_to_proto(grant: &Grant) -> v1::Grant {
-    let namespace = format_scope(grant.namespace.as_ref());
+    let vhost = format_scope(grant.vhost.as_ref());
     let permissions = grant.permissions.iter().map(ToString::to_string).collect();
-    let unnamed = v1::Grant { permissions, namespace, ..v1::Grant::default() };
+    let unnamed = v1::Grant { permissions, vhost, ..v1::Grant::default() };
 
     match &grant.names {
         NamePattern::Filter(filter) => v1::Grant { name_filter: filter.to_string(), ..unnamed },
@@ -324,7 +321,7 @@ fn permissions_to_proto(json: &Json) -> v1::Permissions {
     let fields = Fields(json);
 
     v1::Permissions {
-        namespace: namespace_of(fields.label("vhost")).to_owned(),
+        vhost: fields.label("vhost").to_owned(),
         configure: fields.label("configure").to_owned(),
         write: fields.label("write").to_owned(),
         read: fields.label("read").to_owned(),

@@ -67,7 +67,7 @@ fn fuzz_admin_request() {
                 let name_regex = (source.below(2) == 0).then(|| source.text());
                 let given = v1::Grant {
                     permissions: vec!["publish".to_owned()],
-                    namespace: source.text(),
+                    vhost: source.text(),
                     name_filter: if name_regex.is_some() { String::new() } else { source.text() },
                     name_regex,
                 };

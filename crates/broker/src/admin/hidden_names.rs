@@ -26,12 +26,8 @@ pub trait HideNames {
 ///
 /// # Errors
 /// `UNAUTHENTICATED` if the caller's credentials are no longer valid.
-pub(crate) fn as_seen_by<T: HideNames>(
-    mut response: T,
-    caller: &Caller,
-    namespace: &str,
-) -> Result<T, Refusal> {
-    let visible = VisibleNames::new(caller.grants()?, namespace);
+pub(crate) fn as_seen_by<T: HideNames>(mut response: T, caller: &Caller, vhost: &str) -> Result<T, Refusal> {
+    let visible = VisibleNames::new(caller.grants()?, vhost);
     if !matches!(visible, VisibleNames::All) {
         response.hide_names(&visible);
     }
@@ -41,7 +37,7 @@ pub(crate) fn as_seen_by<T: HideNames>(
 
 /// Replaces a name that is not visible, and returns whether it did.
 fn hide(name: &mut String, visible: &VisibleNames) -> bool {
-    // The default exchange has the same name in every namespace.
+    // The default exchange has the same name in every virtual host.
     let is_hidden = !name.is_empty() && name != DEFAULT_EXCHANGE && !visible.contains(name);
     if is_hidden {
         HIDDEN_NAME.clone_into(name);

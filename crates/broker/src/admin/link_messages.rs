@@ -3,11 +3,11 @@
 use super::links::LinkView;
 use crate::data::links::{LinkEnds, LinkReport, LinkState, LinkStatus};
 use quorate_machine::{LinkKey, LinkKind};
-use quorate_types::{HIDDEN_NAME, NamespaceName, Reason, Refusal};
+use quorate_types::{HIDDEN_NAME, Reason, Refusal, VhostName};
 use quorate_wire::{error_of, v1};
 
-/// A stored link of `namespace`, without its definition.
-pub(crate) fn row_to_proto(row: &LinkView, namespace: &NamespaceName) -> v1::Link {
+/// A stored link of `vhost`, without its definition.
+pub(crate) fn row_to_proto(row: &LinkView, vhost: &VhostName) -> v1::Link {
     let mut link = to_proto(&row.key, row.status.as_ref());
     if row.status.is_none() && row.is_paused {
         link.set_state(v1::LinkState::Paused);
@@ -20,7 +20,7 @@ pub(crate) fn row_to_proto(row: &LinkView, namespace: &NamespaceName) -> v1::Lin
 
     let pause_reason = row.pause_reason.filter(|_| link.state() == v1::LinkState::Paused);
     let local_queue =
-        row.source_queue.clone().filter(|_| row.source_namespace.as_deref() == Some(namespace.as_str()));
+        row.source_queue.clone().filter(|_| row.source_vhost.as_deref() == Some(vhost.as_str()));
     v1::Link {
         owner: row.owner.as_ref().map(ToString::to_string).unwrap_or_default(),
         source: row.source.clone(),

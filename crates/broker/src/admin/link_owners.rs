@@ -28,25 +28,25 @@ pub(crate) async fn disown(gateway: &Gateway, users: &BTreeSet<UserName>) -> Res
         return Ok(());
     }
 
-    // A namespace with several shards has no links.
-    let mut namespaces = read_system(gateway, System::usable_namespaces).await?;
-    namespaces.retain(|namespace| namespace.groups.len() == 1);
+    // A virtual host with several shards has no links.
+    let mut vhosts = read_system(gateway, System::usable_vhosts).await?;
+    vhosts.retain(|vhost| vhost.groups.len() == 1);
 
-    let changes: Vec<_> = namespaces
+    let changes: Vec<_> = vhosts
         .iter()
-        .map(|namespace| {
-            let change = disown_in(gateway, namespace.groups[0], users);
-            change.map(move |result| (namespace, result)).boxed()
+        .map(|vhost| {
+            let change = disown_in(gateway, vhost.groups[0], users);
+            change.map(move |result| (vhost, result)).boxed()
         })
         .collect();
     let mut results = stream::iter(changes).buffer_unordered(SHARDS_AT_ONCE);
 
     let mut outcome = Ok(());
-    while let Some((namespace, result)) = results.next().await {
-        if let Some(refusal) = result.err().filter(|refusal| refusal.reason != Reason::NamespaceNotFound) {
+    while let Some((vhost, result)) = results.next().await {
+        if let Some(refusal) = result.err().filter(|refusal| refusal.reason != Reason::VhostNotFound) {
             let text = format!(
-                "the user is deleted, but may still own links in namespace {}: {}; delete the user again",
-                namespace.name, refusal.message
+                "the user is deleted, but may still own links in virtual host {}: {}; delete the user again",
+                vhost.name, refusal.message
             );
             outcome = Err(Refusal::new(refusal.reason, text));
         }

@@ -63,8 +63,8 @@ pub struct LinkView {
     pub source: String,
     /// Describes the destination, without secrets.
     pub destination: String,
-    /// The namespace of the source, if that is in this cluster.
-    pub source_namespace: Option<String>,
+    /// The virtual host of the source, if that is in this cluster.
+    pub source_vhost: Option<String>,
     /// The queue that the link consumes. `None` for a row that runs nothing itself.
     pub source_queue: Option<String>,
     /// Whether the link has declared its source queue for itself, and deletes it.
@@ -80,10 +80,10 @@ pub struct LinkView {
 pub(crate) fn prepare(
     gateway: &Gateway,
     caller: &Caller,
-    namespace: &str,
+    vhost: &str,
     new: &NewLink,
 ) -> Result<Link, Refusal> {
-    caller.check(ChangePolicies(namespace))?;
+    caller.check(ChangePolicies(vhost))?;
     let services = gateway.links();
 
     check_name(&new.key.name)?;
@@ -101,8 +101,8 @@ pub(crate) fn prepare(
     }
 
     let summary = (services.syntax.parse)(new.key.kind, &new.definition)?;
-    summary.namespaces.iter().try_for_each(|namespace| caller.check(MessagingIn(namespace)))?;
-    if summary.needs_own_namespace && summary.source_namespace.as_deref() != Some(namespace) {
+    summary.vhosts.iter().try_for_each(|vhost| caller.check(MessagingIn(vhost)))?;
+    if summary.needs_own_vhost && summary.source_vhost.as_deref() != Some(vhost) {
         return Err(Refusal::invalid("src-uri must name the virtual host of the link, as amqp:///NAME"));
     }
 
@@ -193,14 +193,14 @@ pub(crate) fn check_name(name: &str) -> Result<(), Refusal> {
 /// `LINK_NOT_FOUND`, `LIMIT_REACHED`, or a retryable refusal.
 pub(crate) async fn change(
     gateway: &Gateway,
-    namespace: &str,
+    vhost: &str,
     group: GroupId,
     change: LinkChange,
 ) -> Result<Answer, Refusal> {
     let answer = gateway.call(group, ShardOp::ChangeLink(change), gateway.deadline()).await?;
 
     if answer != (Answer::Created { is_new: true }) {
-        outdated_links::wait_until_stopped(gateway, namespace, group).await;
+        outdated_links::wait_until_stopped(gateway, vhost, group).await;
     }
     Ok(answer)
 }
@@ -233,7 +233,7 @@ pub(crate) async fn fetch(gateway: &Gateway, group: GroupId, secrets: Secrets) -
             definition,
             source: summary.source,
             destination: summary.destination,
-            source_namespace: summary.source_namespace,
+            source_vhost: summary.source_vhost,
             source_queue: summary
                 .source_queue
                 .or_else(|| summary.owns_queue.then(|| (syntax.own_queue_name)(&row.id))),

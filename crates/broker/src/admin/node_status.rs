@@ -66,8 +66,8 @@ impl NodeStatus {
         let mut reports = self.gateway.links().reports();
         reports.sort_by_key(|(_, report)| report.status.state != LinkState::Blocked);
 
-        let stats = reports.into_iter().map(|(namespace, LinkReport { key, status })| LinkStats {
-            namespace: namespace.to_string(),
+        let stats = reports.into_iter().map(|(vhost, LinkReport { key, status })| LinkStats {
+            vhost: vhost.to_string(),
             component: key.kind.component(),
             name: key.name,
             is_blocked: status.state == LinkState::Blocked,
@@ -166,7 +166,7 @@ impl NodeStatus {
             return Some(format!("this node makes no progress in group {id}"));
         }
         if !liveness.may_deliver(id) {
-            // No other node could serve such a shard either, and a load balancer must keep this node for the other namespaces.
+            // No other node could serve such a shard either, and a load balancer must keep this node for the other virtual hosts.
             let is_shard_down = id != GroupId::SYSTEM && !self.hears_majority_of(group);
 
             return (!is_shard_down).then(|| format!("the leader of group {id} does not answer this node"));
@@ -198,7 +198,7 @@ impl NodeStatus {
     pub(crate) fn stats(&self, shown_max: usize) -> NodeStats {
         let (gateway, pressure) = (&self.gateway, self.gateway.pressure());
         let mut topics_max = shown_max;
-        let namespaces = self.namespaces();
+        let vhosts = self.vhosts();
         let mut reports = if shown_max > 0 { self.queue_reports(shown_max) } else { BTreeMap::new() };
 
         let mut groups = Vec::new();
@@ -212,7 +212,7 @@ impl NodeStatus {
             let pending = gateway.local_group(group.id()).map(|local| local.forwarder.pending_operations());
             groups.push(GroupStats {
                 status: group.status(),
-                namespace: namespaces.get(&group.id()).cloned().unwrap_or_default(),
+                vhost: vhosts.get(&group.id()).cloned().unwrap_or_default(),
                 time_ahead: self.time_ahead(&group),
                 pending_operations: pending.unwrap_or(0),
                 memory_bytes: pressure.footprint_of(group.id()).bytes(),
@@ -273,12 +273,11 @@ impl NodeStatus {
         standbys.iter().map(|standby| (standby.node, longest_lag(standby))).collect()
     }
 
-    pub(crate) fn namespaces_over_share(&self) -> Vec<String> {
-        let namespaces = self.namespaces();
+    pub(crate) fn vhosts_over_share(&self) -> Vec<String> {
+        let vhosts = self.vhosts();
         let groups = self.gateway.pressure().groups_over_share();
 
-        let mut names: Vec<String> =
-            groups.iter().filter_map(|group| namespaces.get(group).cloned()).collect();
+        let mut names: Vec<String> = groups.iter().filter_map(|group| vhosts.get(group).cloned()).collect();
         names.dedup();
         names
     }
@@ -303,10 +302,10 @@ impl NodeStatus {
         Duration::from_millis(time.get().saturating_sub(self.wall_clock().get()))
     }
 
-    /// The names of the namespaces, by group.
-    fn namespaces(&self) -> BTreeMap<GroupId, String> {
+    /// The names of the virtual hosts, by group.
+    fn vhosts(&self) -> BTreeMap<GroupId, String> {
         let names = self.state.read(|system| {
-            let all = system.namespaces().into_iter();
+            let all = system.vhosts().into_iter();
             all.flat_map(|n| n.groups.into_iter().map(move |group| (group, n.name.to_string()))).collect()
         });
         names.unwrap_or_default()

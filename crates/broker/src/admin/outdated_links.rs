@@ -32,9 +32,9 @@ struct Federation<'a> {
 /// Waits until no link of a shard runs with a former definition, or for a policy that no longer applies.
 ///
 /// The change is already durable, so a failure to see its effect is no error.
-pub(crate) async fn wait_until_stopped(gateway: &Gateway, namespace: &str, group: GroupId) {
+pub(crate) async fn wait_until_stopped(gateway: &Gateway, vhost: &str, group: GroupId) {
     let stopped = async {
-        while any_runs(gateway, namespace, group).await.unwrap_or(false) {
+        while any_runs(gateway, vhost, group).await.unwrap_or(false) {
             sleep(STOP_CHECK_INTERVAL).await;
         }
     };
@@ -42,7 +42,7 @@ pub(crate) async fn wait_until_stopped(gateway: &Gateway, namespace: &str, group
     timeout(STOP_WAIT_MAX, Box::pin(stopped)).await.ok();
 }
 
-async fn any_runs(gateway: &Gateway, namespace: &str, group: GroupId) -> Result<bool, Refusal> {
+async fn any_runs(gateway: &Gateway, vhost: &str, group: GroupId) -> Result<bool, Refusal> {
     let links = gateway.query_links(group).await?;
     if links.runs_former_version() {
         return Ok(true);
@@ -56,7 +56,7 @@ async fn any_runs(gateway: &Gateway, namespace: &str, group: GroupId) -> Result<
     }
 
     let catalog =
-        Catalog::fetch(gateway, namespace, 0, names(&derived, EXCHANGE), names(&derived, QUEUE)).await?;
+        Catalog::fetch(gateway, vhost, 0, names(&derived, EXCHANGE), names(&derived, QUEUE)).await?;
     let federation = Federation::new(gateway, &links, &catalog);
     Ok(!derived.iter().all(|status| federation.selects(status)))
 }

@@ -1,4 +1,4 @@
-//! `quorate.v1.Quotas`: manages the quotas of namespaces and users, which are stored in the system group (group 0).
+//! `quorate.v1.Quotas`: manages the quotas of virtual hosts and users, which are stored in the system group (group 0).
 
 use crate::admin::read_system;
 use crate::data::gateway::Gateway;
@@ -38,15 +38,15 @@ pub(crate) async fn list(
 
 fn parse_scope(scope: Option<&quota::Scope>) -> Result<QuotaTarget, Refusal> {
     match scope {
-        Some(quota::Scope::Namespace(name)) => Ok(QuotaTarget::Namespace(wire::namespace(name)?)),
+        Some(quota::Scope::Vhost(name)) => Ok(QuotaTarget::Vhost(wire::vhost(name)?)),
         Some(quota::Scope::User(name)) => Ok(QuotaTarget::User(name.clone())),
-        None => Err(Refusal::invalid("a quota must name a namespace or a user")),
+        None => Err(Refusal::invalid("a quota must name a virtual host or a user")),
     }
 }
 
 fn quota_to_proto((target, quota): (&QuotaTarget, &Quota)) -> v1::Quota {
     let target = match target {
-        QuotaTarget::Namespace(name) => quota::Scope::Namespace(name.to_string()),
+        QuotaTarget::Vhost(name) => quota::Scope::Vhost(name.to_string()),
         QuotaTarget::User(name) => quota::Scope::User(name.clone()),
     };
     let Quota { messages_per_second, bytes_per_second, streams_max } = *quota;

@@ -7,7 +7,7 @@ use crate::observe::metrics::rabbitmq::{
     Churn, Endpoint, QueueFigures, QueueTable, RabbitMqScrape, Resources,
 };
 use parking_lot::Mutex;
-use quorate_amqp::topology::{stream_name, virtual_host_of};
+use quorate_amqp::topology::stream_name;
 use quorate_consensus::Group;
 use quorate_machine::Shard;
 use quorate_types::GroupId;
@@ -83,8 +83,8 @@ impl RabbitMqReporter {
 
         let hosts = groups.into_iter().filter_map(|group| {
             let name = status.state.read(|system| {
-                let namespace = system.namespace_of(group.id())?;
-                (namespace.groups.len() == 1).then(|| virtual_host_of(namespace.name.as_str()).into())
+                let vhost = system.vhost_of(group.id())?;
+                (vhost.groups.len() == 1).then(|| vhost.name.as_str().into())
             })??;
 
             Some(LedHost { name, term: group.leading_term()?, group })

@@ -34,14 +34,14 @@ impl StoppedLinks {
     }
 }
 
-/// Marks the queues of a namespace. Their descriptions are useful without the marks, so a failure is ignored.
-pub(crate) async fn mark_queues(gateway: &Gateway, namespace: &str, queues: &mut [v1::Queue]) {
+/// Marks the queues of a virtual host. Their descriptions are useful without the marks, so a failure is ignored.
+pub(crate) async fn mark_queues(gateway: &Gateway, vhost: &str, queues: &mut [v1::Queue]) {
     if queues.iter().all(|queue| queue.consumers > 0) {
         return;
     }
 
-    // A namespace with several shards has no links.
-    let location = gateway.shards(namespace).await.and_then(|shards| shards.given_or_only(None));
+    // A virtual host with several shards has no links.
+    let location = gateway.shards(vhost).await.and_then(|shards| shards.given_or_only(None));
     let Ok(location) = location else { return };
     let stopped = StoppedLinks::new(Box::pin(gateway.query_link_reports(location.group)).await);
 

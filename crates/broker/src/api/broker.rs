@@ -8,7 +8,7 @@ use crate::config::Config;
 use crate::data::gateway::Gateway;
 use crate::data::pressure::Watermarks;
 use crate::environment::Environment;
-use crate::messaging::Namespace;
+use crate::messaging::Vhost;
 use crate::net::{BoundPort, Client};
 use crate::observe::metrics::AmqpMeter;
 use quorate_types::{Entropy, Reason, Refusal};
@@ -101,12 +101,12 @@ impl Broker {
         Login::new(self.access_control(), credentials, connection).await?.caller_at(connection.remote)
     }
 
-    /// Finds a namespace in which the client wants to publish or consume. An empty name means `default`.
+    /// Finds a virtual host in which the client wants to publish or consume. An empty name means `/`.
     ///
     /// # Errors
-    /// `PERMISSION_DENIED`, `INVALID_ARGUMENT`, `NAMESPACE_NOT_FOUND`, or a retryable refusal.
-    pub async fn namespace(&self, client: &Client, name: &str) -> Result<Namespace, Refusal> {
-        Namespace::find(self.services()?.gateway.clone(), client.clone(), name).await
+    /// `PERMISSION_DENIED`, `INVALID_ARGUMENT`, `VHOST_NOT_FOUND`, or a retryable refusal.
+    pub async fn vhost(&self, client: &Client, name: &str) -> Result<Vhost, Refusal> {
+        Vhost::find(self.services()?.gateway.clone(), client.clone(), name).await
     }
 
     /// The calls that manage and inspect the cluster.

@@ -76,11 +76,11 @@ impl Proxy {
     }
 }
 
-/// The namespace that a call targets, and the shard or session if the call names one.
+/// The virtual host that a call targets, and the shard or session if the call names one.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct CallTarget {
-    /// Empty for `default`.
-    pub namespace: String,
+    /// Empty for `/`.
+    pub vhost: String,
     /// The shard's number.
     pub shard: Option<u32>,
     /// The client's session, which belongs to one group. 0 means no session.
@@ -95,8 +95,8 @@ impl CallTarget {
     /// The groups that the call may need. `None` if the target is unknown, in which case this node serves the call and
     /// reports the error.
     fn groups(&self, state: &ClusterState) -> Option<Vec<GroupId>> {
-        let name = wire::namespace(&self.namespace).ok()?;
-        let groups = state.read(|system| system.namespace(&name))??.groups;
+        let name = wire::vhost(&self.vhost).ok()?;
+        let groups = state.read(|system| system.vhost(&name))??.groups;
         if self.session != 0 {
             return Some(vec![group_of(self.session)]).filter(|of| groups.contains(&of[0]));
         }
@@ -113,15 +113,15 @@ impl CallTarget {
         }
 
         let topic = wire::topic(&self.topic).ok()?;
-        let namespace = gateway.shards(&self.namespace).await.ok()?;
+        let vhost = gateway.shards(&self.vhost).await.ok()?;
 
-        let mut shard = namespace.shards().home_shard(topic.as_str());
-        if let Some(of_key) = namespace.shards().shard_for_key(&self.key).filter(|of_key| *of_key != shard)
-            && gateway.is_spread(&namespace, &topic).await.ok()?
+        let mut shard = vhost.shards().home_shard(topic.as_str());
+        if let Some(of_key) = vhost.shards().shard_for_key(&self.key).filter(|of_key| *of_key != shard)
+            && gateway.is_spread(&vhost, &topic).await.ok()?
         {
             shard = of_key;
         }
 
-        Some(namespace.by_number(shard).ok()?.group)
+        Some(vhost.by_number(shard).ok()?.group)
     }
 }

@@ -61,27 +61,27 @@ pub struct Relay {
 }
 
 impl Broker {
-    /// Opens the only shard of a namespace for a connection, or hands the connection over to a node that has a replica. Pass no
+    /// Opens the only shard of a virtual host for a connection, or hands the connection over to a node that has a replica. Pass no
     /// `handover` for a connection that is already relayed.
     ///
     /// # Errors
-    /// As [`Self::namespace`] and [`crate::Namespace::open`]. `WRONG_SHARD` if the namespace has several shards.
+    /// As [`Self::vhost`] and [`crate::Vhost::open`]. `WRONG_SHARD` if the virtual host has several shards.
     pub async fn open(
         &self,
         client: &Client,
-        namespace: &str,
+        vhost: &str,
         options: OpenOptions,
         handover: Option<Handover>,
     ) -> Result<Opened, Refusal> {
-        let namespace = self.namespace(client, namespace).await?;
-        let location = namespace.shards().given_or_only(None)?;
-        let gateway = &namespace.gateway;
+        let vhost = self.vhost(client, vhost).await?;
+        let location = vhost.shards().given_or_only(None)?;
+        let gateway = &vhost.gateway;
         gateway.check_serving()?;
 
         let targets = gateway.nodes_with_replicas(&[location.group]);
         let Some((Handover { protocol, state }, (last, preferred))) = handover.zip(targets.split_last())
         else {
-            return namespace.open(location, options).await.map(Opened::Local);
+            return vhost.open(location, options).await.map(Opened::Local);
         };
 
         let caller = client.caller.to_header().map(|header| header.as_bytes().to_vec());

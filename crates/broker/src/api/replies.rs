@@ -22,7 +22,7 @@ impl Broker {
             ));
         }
 
-        let queue = QueueDeclaration::for_replies(&*self.0.entropy, shard.namespace().as_str())
+        let queue = QueueDeclaration::for_replies(&*self.0.entropy, shard.vhost().as_str())
             .map_err(Refusal::invalid)?;
         let op = ShardOp::CreateQueue {
             queue: queue.name.clone(),

@@ -11,7 +11,7 @@ use super::variables::Variables;
 use quorate_amqp::topology::{is_stream_reader, stream_name};
 use quorate_machine::{Grant, RoleRecord, TopicPermission, UserRecord, delayed_topic};
 use quorate_types::mqtt::{self, ClientId};
-use quorate_types::{NAME_BYTES_MAX, NamePattern, NamespaceName, Permission};
+use quorate_types::{NAME_BYTES_MAX, NamePattern, Permission, VhostName};
 use std::sync::Arc;
 
 /// The records that apply to a login at one moment.
@@ -29,16 +29,16 @@ pub(super) struct Account<'a> {
 impl Account<'_> {
     pub(super) fn permits(&self, required: Requirement<'_>) -> bool {
         match required {
-            Requirement::OnRoutingKey(permission, namespace, topic, routing_key) => {
-                let variables = self.variables(namespace);
-                self.accepts(permission, namespace, topic, |regex| {
+            Requirement::OnRoutingKey(permission, vhost, topic, routing_key) => {
+                let variables = self.variables(vhost);
+                self.accepts(permission, vhost, topic, |regex| {
                     self.expressions.matches(regex, variables, routing_key)
                 })
             }
-            Requirement::AllRoutingKeys(permission, namespace, topic) => {
-                self.has_all_routing_keys(permission, namespace, topic)
+            Requirement::AllRoutingKeys(permission, vhost, topic) => {
+                self.has_all_routing_keys(permission, vhost, topic)
             }
-            Requirement::Unrestricted(namespace) => self.is_unrestricted(namespace),
+            Requirement::Unrestricted(vhost) => self.is_unrestricted(vhost),
             _ => {
                 let is_tagged =
                     |user: &Arc<UserRecord>| tags::permit(&user.tags, required, |need| self.is_granted(need));
@@ -49,7 +49,7 @@ impl Account<'_> {
         }
     }
 
-    /// The grants of the roles and of the user. Their variables are replaced, except for `{vhost}` in a grant for all namespaces.
+    /// The grants of the roles and of the user. Their variables are replaced, except for `{vhost}` in a grant for all virtual hosts.
     pub(super) fn grants(&self) -> Vec<Grant> {
         if self.is_admin {
             return vec![unlimited_grant()];
@@ -59,8 +59,8 @@ impl Account<'_> {
         grants.extend(self.user.iter().flat_map(|user| tags::personal_grants(user)));
 
         for grant in &mut grants {
-            let namespace = grant.namespace.as_ref().map(NamespaceName::as_str);
-            grant.names = Variables { namespace, ..self.variables("") }.in_pattern(&grant.names);
+            let vhost = grant.vhost.as_ref().map(VhostName::as_str);
+            grant.names = Variables { vhost, ..self.variables("") }.in_pattern(&grant.names);
         }
         grants
     }
@@ -82,33 +82,29 @@ impl Account<'_> {
     }
 
     fn meets(&self, grant: &Grant, required: Requirement<'_>) -> bool {
-        let includes_any = |permissions: &[Permission], namespace| {
-            permissions
-                .iter()
-                .any(|permission| grant.applies_in(*permission, namespace_or_default(namespace)))
+        let includes_any = |permissions: &[Permission], vhost| {
+            permissions.iter().any(|permission| grant.applies_in(*permission, vhost_or_default(vhost)))
         };
-        let includes_name = |permissions: &[Permission], namespace, name| {
-            includes_any(permissions, namespace)
-                && covers(&grant.names, name, |name| self.matches(&grant.names, namespace, name))
+        let includes_name = |permissions: &[Permission], vhost, name| {
+            includes_any(permissions, vhost)
+                && covers(&grant.names, name, |name| self.matches(&grant.names, vhost, name))
         };
 
         match required {
-            Requirement::OnName(permission, namespace, name) => includes_name(&[permission], namespace, name),
-            Requirement::OneOfOnName(permissions, namespace, name) => {
-                includes_name(permissions, namespace, name)
+            Requirement::OnName(permission, vhost, name) => includes_name(&[permission], vhost, name),
+            Requirement::OneOfOnName(permissions, vhost, name) => includes_name(permissions, vhost, name),
+            Requirement::AnyOnName(vhost, name) => includes_name(&Permission::ALL, vhost, name),
+            Requirement::OnSomeName(permission, vhost) => {
+                includes_any(&[permission], vhost) && !grant.names.matches_none()
             }
-            Requirement::AnyOnName(namespace, name) => includes_name(&Permission::ALL, namespace, name),
-            Requirement::OnSomeName(permission, namespace) => {
-                includes_any(&[permission], namespace) && !grant.names.matches_none()
+            Requirement::OnAllNames(permission, vhost) => {
+                includes_any(&[permission], vhost) && grant.names.matches_all()
             }
-            Requirement::OnAllNames(permission, namespace) => {
-                includes_any(&[permission], namespace) && grant.names.matches_all()
-            }
-            Requirement::AnyInNamespace(namespace) => includes_any(&Permission::ALL, namespace),
-            Requirement::MessagingIn(namespace) => includes_any(&Permission::MESSAGING, namespace),
+            Requirement::AnyInVhost(vhost) => includes_any(&Permission::ALL, vhost),
+            Requirement::MessagingIn(vhost) => includes_any(&Permission::MESSAGING, vhost),
             Requirement::Global(permission) => grant.permits_everywhere(permission),
-            Requirement::ChangePolicies(namespace) => {
-                includes_any(&[Permission::Administer], namespace) && grant.names.matches_all()
+            Requirement::ChangePolicies(vhost) => {
+                includes_any(&[Permission::Administer], vhost) && grant.names.matches_all()
             }
             Requirement::UseManagementApi => {
                 grant.permissions.iter().any(|permission| permission.includes(Permission::Observe))
@@ -120,8 +116,8 @@ impl Account<'_> {
         }
     }
 
-    fn matches(&self, pattern: &NamePattern, namespace: &str, name: &str) -> bool {
-        let variables = self.variables(namespace);
+    fn matches(&self, pattern: &NamePattern, vhost: &str, name: &str) -> bool {
+        let variables = self.variables(vhost);
 
         match pattern {
             NamePattern::Filter(filter) => {
@@ -131,31 +127,21 @@ impl Account<'_> {
         }
     }
 
-    fn variables<'a>(&'a self, namespace: &'a str) -> Variables<'a> {
-        Variables {
-            user: self.name,
-            namespace: Some(namespace_or_default(namespace)),
-            client_id: self.client_id,
-        }
+    fn variables<'a>(&'a self, vhost: &'a str) -> Variables<'a> {
+        Variables { user: self.name, vhost: Some(vhost_or_default(vhost)), client_id: self.client_id }
     }
 
-    fn topic_permissions<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a TopicPermission> {
+    fn topic_permissions<'a>(&'a self, vhost: &'a str) -> impl Iterator<Item = &'a TopicPermission> {
         let own = self.user.iter().flat_map(|user| &user.topic_permissions);
         let of_roles = self.roles.iter().flat_map(|role| &role.topic_permissions);
 
-        own.chain(of_roles).filter(move |restriction| restriction.applies_in(namespace_or_default(namespace)))
+        own.chain(of_roles).filter(move |restriction| restriction.applies_in(vhost_or_default(vhost)))
     }
 
     /// Whether the topic has no topic permission, or one whose expression matches everything or passes the test.
-    fn accepts(
-        &self,
-        permission: Permission,
-        namespace: &str,
-        topic: &str,
-        test: impl Fn(&str) -> bool,
-    ) -> bool {
+    fn accepts(&self, permission: Permission, vhost: &str, topic: &str, test: impl Fn(&str) -> bool) -> bool {
         let mut expressions = self
-            .topic_permissions(namespace)
+            .topic_permissions(vhost)
             .filter(|restriction| restriction.topic.as_str() == topic)
             .map(
                 |restriction| {
@@ -168,35 +154,35 @@ impl Account<'_> {
             || expressions.any(|regex| NamePattern::is_match_all(regex) || test(regex))
     }
 
-    fn has_all_routing_keys(&self, permission: Permission, namespace: &str, topic: &str) -> bool {
-        self.accepts(permission, namespace, topic, |_| false)
+    fn has_all_routing_keys(&self, permission: Permission, vhost: &str, topic: &str) -> bool {
+        self.accepts(permission, vhost, topic, |_| false)
     }
 
-    fn is_unrestricted(&self, namespace: &str) -> bool {
-        self.topic_permissions(namespace).all(|restriction| {
-            [Permission::Publish, Permission::Consume].into_iter().all(|permission| {
-                self.has_all_routing_keys(permission, namespace, restriction.topic.as_str())
-            })
+    fn is_unrestricted(&self, vhost: &str) -> bool {
+        self.topic_permissions(vhost).all(|restriction| {
+            [Permission::Publish, Permission::Consume]
+                .into_iter()
+                .all(|permission| self.has_all_routing_keys(permission, vhost, restriction.topic.as_str()))
         })
     }
 
     /// Whether an action that the grants permit would reach routing keys that a topic permission excludes.
     fn would_bypass(&self, required: Requirement<'_>) -> bool {
-        let (namespace, name, is_change) = match required {
+        let (vhost, name, is_change) = match required {
             // A policy can set an alternate or a dead-letter topic.
-            Requirement::ChangePolicies(namespace) => return !self.is_unrestricted(namespace),
-            Requirement::OnName(permission, namespace, name) => {
-                (namespace, name, matches!(permission, Permission::Publish | Permission::Configure))
+            Requirement::ChangePolicies(vhost) => return !self.is_unrestricted(vhost),
+            Requirement::OnName(permission, vhost, name) => {
+                (vhost, name, matches!(permission, Permission::Publish | Permission::Configure))
             }
-            Requirement::OneOfOnName(_, namespace, name) | Requirement::AnyOnName(namespace, name) => {
-                (namespace, name, false)
+            Requirement::OneOfOnName(_, vhost, name) | Requirement::AnyOnName(vhost, name) => {
+                (vhost, name, false)
             }
             _ => return false,
         };
 
         self.topic_held_by(name).is_some_and(|topic| {
-            !self.has_all_routing_keys(Permission::Consume, namespace, topic)
-                || (is_change && !self.has_all_routing_keys(Permission::Publish, namespace, topic))
+            !self.has_all_routing_keys(Permission::Consume, vhost, topic)
+                || (is_change && !self.has_all_routing_keys(Permission::Publish, vhost, topic))
         })
     }
 
@@ -215,10 +201,10 @@ impl Account<'_> {
 
 /// The grant that permits everything. It describes the built-in admin role, and unrestricted callers.
 pub(super) fn unlimited_grant() -> Grant {
-    Grant { permissions: Permission::ALL.to_vec(), namespace: None, names: NamePattern::all() }
+    Grant { permissions: Permission::ALL.to_vec(), vhost: None, names: NamePattern::all() }
 }
 
-/// The names in one namespace for which a caller has any grant. It evaluates [`Requirement::AnyOnName`] for many names.
+/// The names in one virtual host for which a caller has any grant. It evaluates [`Requirement::AnyOnName`] for many names.
 #[derive(Debug)]
 pub enum VisibleNames {
     /// Every name is visible.
@@ -228,17 +214,17 @@ pub enum VisibleNames {
 }
 
 impl VisibleNames {
-    pub(crate) fn new(mut grants: Vec<Grant>, namespace: &str) -> Self {
-        let namespace = namespace_or_default(namespace);
+    pub(crate) fn new(mut grants: Vec<Grant>, vhost: &str) -> Self {
+        let vhost = vhost_or_default(vhost);
         grants.retain(|grant| {
-            Permission::ALL.into_iter().any(|permission| grant.applies_in(permission, namespace))
+            Permission::ALL.into_iter().any(|permission| grant.applies_in(permission, vhost))
         });
 
         if grants.iter().any(|grant| grant.names.matches_all()) {
             return Self::All;
         }
 
-        let variables = Variables { user: "", namespace: Some(namespace), client_id: None };
+        let variables = Variables { user: "", vhost: Some(vhost), client_id: None };
         Self::Matching(
             grants.iter().map(|grant| NameMatcher::new(variables.in_pattern(&grant.names))).collect(),
         )
@@ -265,7 +251,7 @@ fn covers(names: &NamePattern, name: &str, matches: impl Fn(&str) -> bool) -> bo
         || (!is_stream_reader(name) && matches(stream_name(name).or(delayed_topic(name)).unwrap_or(name)))
 }
 
-/// Maps an empty namespace name to `default`.
-pub fn namespace_or_default(namespace: &str) -> &str {
-    if namespace.is_empty() { NamespaceName::DEFAULT } else { namespace }
+/// Maps an empty virtual host name to `/`.
+pub fn vhost_or_default(vhost: &str) -> &str {
+    if vhost.is_empty() { VhostName::DEFAULT } else { vhost }
 }

@@ -6,7 +6,7 @@ use super::view::ViewChanges;
 use super::{Caller, Requirement, VisibleNames};
 use futures::FutureExt;
 use quorate_machine::{Grant, RoleRecord, TopicPermission, UserRecord};
-use quorate_types::{Filter, NAME_BYTES_MAX, NamePattern, NamespaceName, Permission};
+use quorate_types::{Filter, NAME_BYTES_MAX, NamePattern, Permission, VhostName};
 use std::sync::Arc;
 
 fn record(name: &str) -> Arc<UserRecord> {
@@ -16,7 +16,7 @@ fn record(name: &str) -> Arc<UserRecord> {
 /// The user `clerk`. Its role has these grants, and a topic permission for `amq.topic` for each pair of `write` and `read`.
 fn user_with(grants: Vec<Grant>, expressions: &[(&str, &str)]) -> Caller {
     let restriction = |(write, read): &(&str, &str)| TopicPermission {
-        namespace: Some("default".parse().unwrap()),
+        vhost: Some("/".parse().unwrap()),
         topic: "amq.topic".parse().unwrap(),
         write: (*write).to_owned(),
         read: (*read).to_owned(),
@@ -41,10 +41,10 @@ fn may_write(caller: &Caller, routing_key: &str) -> bool {
     caller.may(Requirement::OnRoutingKey(Permission::Publish, "", "amq.topic", routing_key))
 }
 
-fn grant(permission: Permission, namespace: Option<&str>, names: &str) -> Grant {
+fn grant(permission: Permission, vhost: Option<&str>, names: &str) -> Grant {
     Grant {
         permissions: vec![permission],
-        namespace: namespace.map(|n| NamespaceName::parse(n).unwrap()),
+        vhost: vhost.map(|n| VhostName::parse(n).unwrap()),
         names: NamePattern::Filter(Filter::parse(names).unwrap()),
     }
 }
@@ -63,25 +63,23 @@ fn name_of_a_stream_decides_for_its_topic() {
 #[test]
 fn grant_permits_only_matching_requests() {
     use Permission::{Administer, Configure, Publish};
-    let grants = vec![grant(Publish, Some("default"), "orders.#"), grant(Configure, None, "#")];
+    let grants = vec![grant(Publish, Some("/"), "orders.#"), grant(Configure, None, "#")];
     let clerk = user_with(grants, &[]);
     let may = |required| clerk.may(required);
     assert!(may(Requirement::OnName(Publish, "", "orders.eu")));
-    assert!(may(Requirement::OnName(Publish, "default", "orders")));
-    assert!(!may(Requirement::OnName(Publish, "default", "bills")));
+    assert!(may(Requirement::OnName(Publish, "/", "orders")));
+    assert!(!may(Requirement::OnName(Publish, "/", "bills")));
     assert!(!may(Requirement::OnName(Publish, "shop", "orders.eu")));
     assert!(may(Requirement::OnName(Configure, "shop", "bills")));
     assert!(may(Requirement::OnSomeName(Publish, "")) && !may(Requirement::OnSomeName(Publish, "shop")));
-    assert!(may(Requirement::AnyOnName("shop", "bills")) && may(Requirement::AnyInNamespace("shop")));
-    assert!(
-        may(Requirement::OnAllNames(Configure, "shop")) && !may(Requirement::OnAllNames(Publish, "default"))
-    );
+    assert!(may(Requirement::AnyOnName("shop", "bills")) && may(Requirement::AnyInVhost("shop")));
+    assert!(may(Requirement::OnAllNames(Configure, "shop")) && !may(Requirement::OnAllNames(Publish, "/")));
     assert!(!may(Requirement::Global(Administer)) && may(Requirement::Global(Configure)));
-    assert!(!user_with(Vec::new(), &[]).may(Requirement::AnyInNamespace("shop")));
+    assert!(!user_with(Vec::new(), &[]).may(Requirement::AnyInVhost("shop")));
 }
 
 #[test]
-fn regular_expression_decides_for_names_and_for_the_namespace() {
+fn regular_expression_decides_for_names_and_for_the_vhost() {
     use Permission::{Configure, Consume, Publish};
     let regex = |permission, regex: &str| Grant {
         names: NamePattern::Regex(regex.to_owned()),
@@ -116,17 +114,17 @@ fn default_exchange_is_read_and_changed_only_with_the_permission_for_all_names()
 #[test]
 fn visible_names_agree_with_the_permission_check() {
     let grants = vec![
-        grant(Permission::Publish, Some("default"), "orders.#"),
+        grant(Permission::Publish, Some("/"), "orders.#"),
         grant(Permission::Consume, None, "bills"),
         grant(Permission::Consume, None, "{vhost}.{username}"),
         grant(Permission::Configure, Some("shop"), "#"),
     ];
     for caller in [user_with(grants, &[]), user_with(Vec::new(), &[]), Caller::Unrestricted] {
-        for namespace in ["", "shop", "other"] {
-            let visible = VisibleNames::new(caller.grants().unwrap(), namespace);
+        for vhost in ["", "shop", "other"] {
+            let visible = VisibleNames::new(caller.grants().unwrap(), vhost);
             for name in ["orders.eu", "bills", "salaries", "other.clerk", "shop.clerk", "other.ann"] {
-                let is_permitted = caller.may(Requirement::AnyOnName(namespace, name));
-                assert_eq!(visible.contains(name), is_permitted, "{namespace} {name}");
+                let is_permitted = caller.may(Requirement::AnyOnName(vhost, name));
+                assert_eq!(visible.contains(name), is_permitted, "{vhost} {name}");
             }
         }
     }

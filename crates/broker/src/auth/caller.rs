@@ -1,7 +1,7 @@
 //! The caller of a method, and the checks of its permissions.
 
 use super::access::AccessControl;
-use super::account::{namespace_or_default, unlimited_grant};
+use super::account::{unlimited_grant, vhost_or_default};
 use super::renewal::CallKey;
 use super::tags;
 use super::token::KeyFingerprint;
@@ -17,29 +17,29 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 
-/// The permission that a call requires. The string fields are the namespace and, if present, the name of a topic or
-/// queue. An empty namespace means `default`.
+/// The permission that a call requires. The string fields are the virtual host and, if present, the name of a topic or
+/// queue. An empty virtual host means `/`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Requirement<'a> {
     /// The permission for the named topic or queue.
     OnName(Permission, &'a str, &'a str),
-    /// The permission for at least one topic or queue of the namespace.
+    /// The permission for at least one topic or queue of the virtual host.
     OnSomeName(Permission, &'a str),
     /// Any permission for the named topic or queue. This is enough to see that it exists.
     AnyOnName(&'a str, &'a str),
     /// At least one of these permissions for the named topic or queue.
     OneOfOnName(&'static [Permission], &'a str, &'a str),
-    /// Any permission in the namespace.
-    AnyInNamespace(&'a str),
-    /// One of [`Permission::MESSAGING`] in the namespace. An observer lacks these, and so cannot use up sessions or quotas.
+    /// Any permission in the virtual host.
+    AnyInVhost(&'a str),
+    /// One of [`Permission::MESSAGING`] in the virtual host. An observer lacks these, and so cannot use up sessions or quotas.
     MessagingIn(&'a str),
-    /// The permission for all topics and queues of the namespace.
+    /// The permission for all topics and queues of the virtual host.
     OnAllNames(Permission, &'a str),
-    /// The permission for all names in all namespaces.
+    /// The permission for all names in all virtual hosts.
     Global(Permission),
     /// Publishing messages that name another user as their publisher.
     Impersonate,
-    /// Changing the policies of the namespace, except for operator policies.
+    /// Changing the policies of the virtual host, except for operator policies.
     ChangePolicies(&'a str),
     /// Logging in to the management API.
     UseManagementApi,
@@ -48,7 +48,7 @@ pub enum Requirement<'a> {
     OnRoutingKey(Permission, &'a str, &'a str, &'a str),
     /// The caller's topic permissions for the named topic accept every routing key. Grants are not considered.
     AllRoutingKeys(Permission, &'a str, &'a str),
-    /// No topic permission restricts the caller in the namespace.
+    /// No topic permission restricts the caller in the virtual host.
     Unrestricted(&'a str),
 }
 
@@ -63,9 +63,9 @@ impl Requirement<'_> {
         match self {
             Self::OnName(
                 permission @ (Permission::Consume | Permission::Configure),
-                namespace,
+                vhost,
                 DEFAULT_EXCHANGE,
-            ) => Self::OnAllNames(permission, namespace),
+            ) => Self::OnAllNames(permission, vhost),
             other => other,
         }
     }
@@ -73,56 +73,56 @@ impl Requirement<'_> {
 
 impl fmt::Display for Requirement<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ns = |namespace| quoted(namespace_or_default(namespace));
+        let ns = |vhost| quoted(vhost_or_default(vhost));
         match self.widened() {
-            Self::OnName(permission, namespace, name) => {
-                write!(f, "{permission} for {} in namespace {}", quoted(name), ns(namespace))
+            Self::OnName(permission, vhost, name) => {
+                write!(f, "{permission} for {} in virtual host {}", quoted(name), ns(vhost))
             }
-            Self::OnSomeName(permission, namespace) => {
-                write!(f, "{permission} in namespace {}", ns(namespace))
+            Self::OnSomeName(permission, vhost) => {
+                write!(f, "{permission} in virtual host {}", ns(vhost))
             }
-            Self::AnyOnName(namespace, name) => {
-                write!(f, "any permission for {} in namespace {}", quoted(name), ns(namespace))
+            Self::AnyOnName(vhost, name) => {
+                write!(f, "any permission for {} in virtual host {}", quoted(name), ns(vhost))
             }
-            Self::OneOfOnName(permissions, namespace, name) => {
+            Self::OneOfOnName(permissions, vhost, name) => {
                 let permissions: Vec<&str> = permissions.iter().copied().map(Permission::as_str).collect();
-                write!(f, "{} for {} in namespace {}", permissions.join(" or "), quoted(name), ns(namespace))
+                write!(f, "{} for {} in virtual host {}", permissions.join(" or "), quoted(name), ns(vhost))
             }
-            Self::MessagingIn(namespace) => {
-                write!(f, "publish, consume or configure in namespace {}", ns(namespace))
+            Self::MessagingIn(vhost) => {
+                write!(f, "publish, consume or configure in virtual host {}", ns(vhost))
             }
-            Self::AnyInNamespace(namespace) => write!(f, "any permission in namespace {}", ns(namespace)),
-            Self::OnAllNames(permission, namespace) => {
-                write!(f, "{permission} for all names (\"#\") in namespace {}", ns(namespace))
+            Self::AnyInVhost(vhost) => write!(f, "any permission in virtual host {}", ns(vhost)),
+            Self::OnAllNames(permission, vhost) => {
+                write!(f, "{permission} for all names (\"#\") in virtual host {}", ns(vhost))
             }
             Self::Global(permission) => write!(f, "{permission} for everything"),
             Self::Impersonate => write!(f, "the tag {}", tags::IMPERSONATOR),
-            Self::ChangePolicies(namespace) => write!(
+            Self::ChangePolicies(vhost) => write!(
                 f,
-                "administer, or the tag {} and a permission, in namespace {}",
+                "administer, or the tag {} and a permission, in virtual host {}",
                 tags::POLICYMAKER,
-                ns(namespace)
+                ns(vhost)
             ),
-            Self::UseManagementApi => write!(f, "observe in a namespace, or the tag {}", tags::MANAGEMENT),
-            Self::OnRoutingKey(permission, namespace, topic, routing_key) => {
+            Self::UseManagementApi => write!(f, "observe in a virtual host, or the tag {}", tags::MANAGEMENT),
+            Self::OnRoutingKey(permission, vhost, topic, routing_key) => {
                 write!(
                     f,
-                    "{permission} for {} in topic {} of namespace {}",
+                    "{permission} for {} in topic {} of virtual host {}",
                     quoted(routing_key),
                     quoted(topic),
-                    ns(namespace)
+                    ns(vhost)
                 )
             }
-            Self::AllRoutingKeys(permission, namespace, topic) => {
+            Self::AllRoutingKeys(permission, vhost, topic) => {
                 write!(
                     f,
-                    "{permission} for all routing keys in topic {} of namespace {}",
+                    "{permission} for all routing keys in topic {} of virtual host {}",
                     quoted(topic),
-                    ns(namespace)
+                    ns(vhost)
                 )
             }
-            Self::Unrestricted(namespace) => {
-                write!(f, "all routing keys of all topics in namespace {}", ns(namespace))
+            Self::Unrestricted(vhost) => {
+                write!(f, "all routing keys of all topics in virtual host {}", ns(vhost))
             }
         }
     }
@@ -224,9 +224,9 @@ impl Caller {
         })
     }
 
-    /// Whether the caller has some permission for every topic and queue of the namespace.
-    pub fn sees_all_names(&self, namespace: &str) -> bool {
-        Permission::ALL.into_iter().any(|permission| self.may(Requirement::OnAllNames(permission, namespace)))
+    /// Whether the caller has some permission for every topic and queue of the virtual host.
+    pub fn sees_all_names(&self, vhost: &str) -> bool {
+        Permission::ALL.into_iter().any(|permission| self.may(Requirement::OnAllNames(permission, vhost)))
     }
 
     /// Whether the caller logged in with a token, which expires.
@@ -300,7 +300,7 @@ pub struct CachedCaller {
     revision: u64,
     /// Never iterated, so its order does not matter.
     permitted: HashSet<(Permission, String, String)>,
-    /// The routing keys that the caller may publish, by topic. All topics are in one namespace.
+    /// The routing keys that the caller may publish, by topic. All topics are in one virtual host.
     writable: BTreeMap<String, RoutingKeys>,
 }
 
@@ -321,11 +321,11 @@ impl CachedCaller {
     ///
     /// # Errors
     /// As [`Caller::check`]; `INVALID_ARGUMENT` for a name that is too long to be valid.
-    pub fn check(&mut self, permission: Permission, namespace: &str, name: &str) -> Result<(), Refusal> {
+    pub fn check(&mut self, permission: Permission, vhost: &str, name: &str) -> Result<(), Refusal> {
         let Caller::User(identity) = &self.caller else {
-            return self.caller.check(Requirement::OnName(permission, namespace, name));
+            return self.caller.check(Requirement::OnName(permission, vhost, name));
         };
-        if namespace.len().max(name.len()) > NAME_BYTES_MAX {
+        if vhost.len().max(name.len()) > NAME_BYTES_MAX {
             let text = format!("a name in the request is longer than {NAME_BYTES_MAX} bytes");
             return Err(Refusal::invalid(text));
         }
@@ -334,38 +334,28 @@ impl CachedCaller {
             self.clear_cache();
         }
         // The lookup clones the names once per request, not per message.
-        let key = (permission, namespace.to_owned(), name.to_owned());
+        let key = (permission, vhost.to_owned(), name.to_owned());
         if self.permitted.contains(&key) {
             return Ok(());
         }
-        self.caller.check(Requirement::OnName(permission, namespace, name))?;
+        self.caller.check(Requirement::OnName(permission, vhost, name))?;
         self.permitted.insert(key);
         Ok(())
     }
 
-    /// Checks that the caller may publish a message with this routing key list to a topic. Always pass the same namespace.
+    /// Checks that the caller may publish a message with this routing key list to a topic. Always pass the same virtual host.
     ///
     /// # Errors
     /// As [`Self::check`].
-    pub(crate) fn check_routing_keys(
-        &mut self,
-        namespace: &str,
-        topic: &str,
-        list: &str,
-    ) -> Result<(), Refusal> {
-        self.restricts_routing_keys(namespace, topic)?;
+    pub(crate) fn check_routing_keys(&mut self, vhost: &str, topic: &str, list: &str) -> Result<(), Refusal> {
+        self.restricts_routing_keys(vhost, topic)?;
         let Some(RoutingKeys::Recent(recent)) = self.writable.get_mut(topic) else { return Ok(()) };
 
         for routing_key in routing_keys(list) {
             if recent.contains(routing_key) {
                 continue;
             }
-            self.caller.check(Requirement::OnRoutingKey(
-                Permission::Publish,
-                namespace,
-                topic,
-                routing_key,
-            ))?;
+            self.caller.check(Requirement::OnRoutingKey(Permission::Publish, vhost, topic, routing_key))?;
 
             if recent.len() >= CACHED_ROUTING_KEYS_MAX {
                 recent.clear();
@@ -376,8 +366,8 @@ impl CachedCaller {
     }
 
     /// Checks that the caller may publish to a topic, and returns whether [`Self::check_routing_keys`] can refuse a message.
-    pub(crate) fn restricts_routing_keys(&mut self, namespace: &str, topic: &str) -> Result<bool, Refusal> {
-        self.check(Permission::Publish, namespace, topic)?;
+    pub(crate) fn restricts_routing_keys(&mut self, vhost: &str, topic: &str) -> Result<bool, Refusal> {
+        self.check(Permission::Publish, vhost, topic)?;
         if self.caller.user().is_none() {
             return Ok(false);
         }
@@ -385,8 +375,7 @@ impl CachedCaller {
             return Ok(matches!(routing_keys, RoutingKeys::Recent(_)));
         }
 
-        let is_restricted =
-            !self.caller.may(Requirement::AllRoutingKeys(Permission::Publish, namespace, topic));
+        let is_restricted = !self.caller.may(Requirement::AllRoutingKeys(Permission::Publish, vhost, topic));
         let routing_keys =
             if is_restricted { RoutingKeys::Recent(BTreeSet::new()) } else { RoutingKeys::All };
         self.writable.insert(topic.to_owned(), routing_keys);

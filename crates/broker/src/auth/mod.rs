@@ -38,7 +38,7 @@ mod view;
 mod login;
 
 pub use access::AccessControl;
-pub use account::{VisibleNames, namespace_or_default};
+pub use account::{VisibleNames, vhost_or_default};
 pub use caller::{CachedCaller, Caller, Requirement};
 pub use credential_cache::LastLogin;
 pub use forwarded_identity::{AsNode, CALLER_HEADER};

@@ -7,11 +7,11 @@ use quorate_types::{Filter, FilterKind, Refusal, Selector, TopicName};
 
 impl Caller {
     /// Checks that the topic permissions allow a binding with this filter.
-    pub(crate) fn check_filter(&self, namespace: &str, topic: &str, filter: &Filter) -> Result<(), Refusal> {
+    pub(crate) fn check_filter(&self, vhost: &str, topic: &str, filter: &Filter) -> Result<(), Refusal> {
         self.check(match filter.kind() {
-            FilterKind::All => Requirement::AllRoutingKeys(Consume, namespace, topic),
+            FilterKind::All => Requirement::AllRoutingKeys(Consume, vhost, topic),
             FilterKind::Pattern | FilterKind::Exact => {
-                Requirement::OnRoutingKey(Consume, namespace, topic, filter.as_str())
+                Requirement::OnRoutingKey(Consume, vhost, topic, filter.as_str())
             }
         })
     }
@@ -19,14 +19,14 @@ impl Caller {
     /// Checks that a change lets the caller neither read nor write a routing key that its topic permissions exclude.
     ///
     /// A message that the shard passes to another topic can have any routing key, so the caller must be allowed to write all.
-    pub(crate) fn check_routes(&self, namespace: &str, op: &ShardOp) -> Result<(), Refusal> {
+    pub(crate) fn check_routes(&self, vhost: &str, op: &ShardOp) -> Result<(), Refusal> {
         let all = |permission, topic: &TopicName| {
-            self.check(Requirement::AllRoutingKeys(permission, namespace, topic.as_str()))
+            self.check(Requirement::AllRoutingKeys(permission, vhost, topic.as_str()))
         };
         let bind = |topic: &TopicName, selectors: &[Selector]| {
             selectors
                 .iter()
-                .try_for_each(|selector| self.check_filter(namespace, topic.as_str(), &selector.filter))
+                .try_for_each(|selector| self.check_filter(vhost, topic.as_str(), &selector.filter))
         };
         let forward = |from: &TopicName, to: &TopicName| all(Consume, from).and_then(|()| all(Publish, to));
 

@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 
 /// May administer the cluster. As in RabbitMQ, publishing and consuming still need permissions.
 pub(crate) const ADMINISTRATOR: &str = "administrator";
-/// May observe all namespaces.
+/// May observe all virtual hosts.
 const MONITORING: &str = "monitoring";
-/// May observe the namespaces in which the user has grants of its own.
+/// May observe the virtual hosts in which the user has grants of its own.
 pub(super) const MANAGEMENT: &str = "management";
-/// Like [`MANAGEMENT`], and may change the policies of those namespaces.
+/// Like [`MANAGEMENT`], and may change the policies of those virtual hosts.
 pub(super) const POLICYMAKER: &str = "policymaker";
 /// May publish messages with the `user_id` of another user.
 pub(super) const IMPERSONATOR: &str = "impersonator";
@@ -25,8 +25,7 @@ pub(crate) fn personal_grants(user: &UserRecord) -> Vec<Grant> {
 
 pub(super) fn grants_of_tags(user: &UserRecord) -> Vec<Grant> {
     let has_tag = |wanted| user.tags.iter().any(|tag| tag == wanted);
-    let grant =
-        |permission, namespace| Grant { permissions: vec![permission], namespace, names: NamePattern::all() };
+    let grant = |permission, vhost| Grant { permissions: vec![permission], vhost, names: NamePattern::all() };
 
     let mut grants = Vec::new();
     if has_tag(ADMINISTRATOR) {
@@ -34,8 +33,8 @@ pub(super) fn grants_of_tags(user: &UserRecord) -> Vec<Grant> {
     } else if has_tag(MONITORING) {
         grants.push(grant(Permission::Observe, None));
     } else if has_tag(MANAGEMENT) || has_tag(POLICYMAKER) {
-        let namespaces: BTreeSet<_> = user.grants.iter().filter_map(|own| own.namespace.clone()).collect();
-        grants.extend(namespaces.into_iter().map(|namespace| grant(Permission::Observe, Some(namespace))));
+        let vhosts: BTreeSet<_> = user.grants.iter().filter_map(|own| own.vhost.clone()).collect();
+        grants.extend(vhosts.into_iter().map(|vhost| grant(Permission::Observe, Some(vhost))));
     }
 
     grants
@@ -51,8 +50,8 @@ pub(super) fn permit<'a>(
 
     match required {
         Requirement::Impersonate => has_tag(IMPERSONATOR),
-        Requirement::ChangePolicies(namespace) => {
-            has_tag(POLICYMAKER) && is_granted(Requirement::MessagingIn(namespace))
+        Requirement::ChangePolicies(vhost) => {
+            has_tag(POLICYMAKER) && is_granted(Requirement::MessagingIn(vhost))
         }
         Requirement::UseManagementApi => has_tag(MANAGEMENT) || has_tag(POLICYMAKER),
         _ => false,

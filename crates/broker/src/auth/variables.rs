@@ -1,6 +1,5 @@
 //! Replaces `{username}`, `{vhost}` and `{client_id}` in the patterns of grants and topic permissions.
 
-use quorate_amqp::topology::virtual_host_of;
 use quorate_types::{Filter, NamePattern};
 use std::borrow::Cow;
 
@@ -11,12 +10,12 @@ const SPECIAL_CHARACTERS: [char; 5] = ['.', '/', '*', '+', '#'];
 /// Replaces a variable that has no usable value. No valid name or routing key contains a control character.
 const NO_MATCH: &str = "\0";
 
-/// The values of the variables for one caller in one namespace.
+/// The values of the variables for one caller in one virtual host.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Variables<'a> {
     pub(super) user: &'a str,
     /// With `None`, `{vhost}` is not replaced.
-    pub(super) namespace: Option<&'a str>,
+    pub(super) vhost: Option<&'a str>,
     pub(super) client_id: Option<&'a str>,
 }
 
@@ -60,7 +59,7 @@ impl Variables<'_> {
 
     /// `None` if there is no variable with this name.
     fn value(&self, name: &str) -> Option<&str> {
-        let value = match (name, self.namespace.map(virtual_host_of)) {
+        let value = match (name, self.vhost) {
             ("vhost", Some("/")) => return Some("/"),
             ("vhost", Some(virtual_host)) => virtual_host,
             ("username", _) => self.user,

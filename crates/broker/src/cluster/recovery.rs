@@ -50,9 +50,9 @@ pub struct RecoveryOptions {
 pub struct RecoverableGroup {
     /// The ID of the group.
     pub id: GroupId,
-    /// The group's namespace. Empty for the system group, and for a group that the system group does not list. The node
+    /// The group's virtual host. Empty for the system group, and for a group that the system group does not list. The node
     /// deletes an unlisted group when it starts.
-    pub namespace: String,
+    pub vhost: String,
     /// Index of the last entry that is kept.
     pub last_index: u64,
     /// The timestamp of the newest kept entry. Newer messages of the group are lost. `None` if nothing was ever
@@ -90,7 +90,7 @@ pub enum RecoveryError {
         /// The subdirectory, relative to the data directory.
         aside: String,
     },
-    /// The directory has no replica of the system group, which stores the nodes, namespaces and users.
+    /// The directory has no replica of the system group, which stores the nodes, virtual hosts and users.
     #[error(
         "the data directory has no replica of the system group, without which no cluster can run: recover from another node"
     )]
@@ -169,7 +169,7 @@ impl Recovery {
             groups: Vec::new(),
         };
 
-        // The system group comes first. It has the namespaces, which the later groups need.
+        // The system group comes first. It has the virtual hosts, which the later groups need.
         for (id, cut_entries) in cuts_by_group {
             recovery.plan_group(id, cut_entries).await?;
         }
@@ -187,15 +187,15 @@ impl Recovery {
         }
 
         // The end of a restore has reached the system group but not the shard, which could never be opened.
-        let namespace = self.system.namespace_of(id);
-        let is_open = namespace.is_some_and(|namespace| !self.system.is_restoring(namespace.id));
+        let vhost = self.system.vhost_of(id);
+        let is_open = vhost.is_some_and(|vhost| !self.system.is_restoring(vhost.id));
         if is_open && state.shard().is_some_and(Shard::is_restoring) {
             return Ok(());
         }
 
         self.groups.push(RecoverableGroup {
             id,
-            namespace: namespace.map(|namespace| namespace.name.to_string()).unwrap_or_default(),
+            vhost: vhost.map(|vhost| vhost.name.to_string()).unwrap_or_default(),
             last_index: plan.last_index,
             written: Some(state.now()).filter(|time| time.get() > 0),
             damaged_entries: state
@@ -229,13 +229,13 @@ impl Recovery {
         &self.groups
     }
 
-    /// Groups without a usable replica on this disk, with their namespaces. They stay lost, unless they
+    /// Groups without a usable replica on this disk, with their virtual hosts. They stay lost, unless they
     /// [start empty](RecoveryOptions::start_empty).
     pub fn missing(&self) -> Vec<(GroupId, String)> {
         let groups = self.system.groups().into_iter().map(|placement| placement.group);
         let missing = groups.filter(|id| self.groups.iter().all(|present| present.id != *id));
 
-        missing.filter_map(|id| Some((id, self.system.namespace_of(id)?.name.to_string()))).collect()
+        missing.filter_map(|id| Some((id, self.system.vhost_of(id)?.name.to_string()))).collect()
     }
 
     /// Checks that [`Self::run`] may proceed. This tries for a few seconds to connect to the other nodes.
@@ -353,14 +353,12 @@ impl Recovery {
         let ops: Vec<Op> = if id == GroupId::SYSTEM {
             vec![SystemOp::KeepOnlyNode { survivor: self.identity.voter() }.into()]
         } else {
-            let namespace =
-                self.system.namespace_of(id).filter(|namespace| !self.system.is_restoring(namespace.id))?;
-            let shards = Shards::new(u32::try_from(namespace.groups.len()).ok()?).ok()?;
-            let (shard, _) = shards.numbers().zip(&namespace.groups).find(|(_, group)| **group == id)?;
+            let vhost = self.system.vhost_of(id).filter(|vhost| !self.system.is_restoring(vhost.id))?;
+            let shards = Shards::new(u32::try_from(vhost.groups.len()).ok()?).ok()?;
+            let (shard, _) = shards.numbers().zip(&vhost.groups).find(|(_, group)| **group == id)?;
 
             // The log may end before the shard was opened.
-            let open =
-                ShardOp::OpenShard { revision: namespace.revision, place: ShardPlace { shard, shards } };
+            let open = ShardOp::OpenShard { revision: vhost.revision, place: ShardPlace { shard, shards } };
             vec![open.into(), ShardOp::ChangeLink(LinkChange::PauseAll).into()]
         };
 

@@ -12,7 +12,7 @@ use std::str::FromStr;
 pub struct LinksConfig {
     /// The servers to which links may connect. Default: none.
     pub allow: Vec<AllowRule>,
-    /// Has a directory for each namespace, with the passwords and certificates that its links name. Default: none.
+    /// Has a directory for each virtual host, with the passwords and certificates that its links name. Default: none.
     pub secrets_dir: Option<PathBuf>,
     /// When the messages that all links hold have this size, each link takes only one at a time. Default 256 MiB.
     pub memory_bytes_max: usize,

@@ -265,7 +265,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Lowers the sizes of buffers and caches, so that they leave most of the memory to the state of the namespaces.
+    /// Lowers the sizes of buffers and caches, so that they leave most of the memory to the state of the virtual hosts.
     pub(crate) fn fit_buffers_into(&mut self, memory_bytes: u64) {
         /// Room for a few of the largest messages.
         const CLIENT_BUFFER_BYTES_MIN: usize = 96 << 20;

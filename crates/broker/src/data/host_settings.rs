@@ -7,8 +7,8 @@ use quorate_amqp::topology::{
     is_link_queue, stream_name,
 };
 use quorate_machine::{
-    Annotations, ConfigureMode, NamespaceConfig, NamespaceProperties, NamespaceSetting, Policy, PolicyKind,
-    PolicyValue, QueueConfig, QueueType, Shard, ShardOp, TopicConfig,
+    Annotations, ConfigureMode, Policy, PolicyKind, PolicyValue, QueueConfig, QueueType, Shard, ShardOp,
+    TopicConfig, VhostConfig, VhostProperties, VhostSetting,
 };
 use quorate_types::{QueueName, Refusal, TopicName};
 
@@ -22,7 +22,7 @@ const CHECKPOINT_QUEUE_MESSAGES_MAX: i64 = 10;
 /// The settings of one virtual host at one moment.
 #[derive(Default)]
 pub struct HostSettings {
-    config: Arc<NamespaceConfig>,
+    config: Arc<VhostConfig>,
     policies: RankedPolicies,
     operator_policies: RankedPolicies,
 }
@@ -37,7 +37,7 @@ pub struct NewObject<C> {
 }
 
 impl HostSettings {
-    pub(crate) fn new(config: Arc<NamespaceConfig>) -> Self {
+    pub(crate) fn new(config: Arc<VhostConfig>) -> Self {
         Self {
             policies: RankedPolicies::new(&config, PolicyKind::User),
             operator_policies: RankedPolicies::new(&config, PolicyKind::Operator),
@@ -47,14 +47,14 @@ impl HostSettings {
 
     /// The current settings of a shard, unless they are these.
     pub(crate) fn updated(&self, shard: &Shard) -> Option<Self> {
-        let current = shard.namespace_config();
+        let current = shard.vhost_config();
 
         (!Arc::ptr_eq(current, &self.config)).then(|| Self::new(Arc::clone(current)))
     }
 
     /// The settings after these changes.
-    pub(crate) fn with(&self, changes: &[NamespaceSetting]) -> Self {
-        let mut config = NamespaceConfig::clone(&self.config);
+    pub(crate) fn with(&self, changes: &[VhostSetting]) -> Self {
+        let mut config = VhostConfig::clone(&self.config);
         for change in changes {
             config.replace(change.clone());
         }
@@ -63,8 +63,8 @@ impl HostSettings {
     }
 
     /// Refuses new policies whose patterns would make it slow to find the policy of a name.
-    pub(crate) fn check_cost_of(&self, changes: &[NamespaceSetting]) -> Result<(), Refusal> {
-        if !changes.iter().any(|change| matches!(change, NamespaceSetting::Policy(_))) {
+    pub(crate) fn check_cost_of(&self, changes: &[VhostSetting]) -> Result<(), Refusal> {
+        if !changes.iter().any(|change| matches!(change, VhostSetting::Policy(_))) {
             return Ok(());
         }
 
@@ -74,12 +74,12 @@ impl HostSettings {
     }
 
     /// The settings as they are stored.
-    pub fn config(&self) -> &NamespaceConfig {
+    pub fn config(&self) -> &VhostConfig {
         &self.config
     }
 
     /// The limits and the description.
-    pub fn properties(&self) -> &NamespaceProperties {
+    pub fn properties(&self) -> &VhostProperties {
         &self.config.properties
     }
 

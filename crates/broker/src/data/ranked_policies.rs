@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use quorate_amqp::topology::ObjectType;
 use quorate_consensus::run_blocking;
-use quorate_machine::{NamespaceConfig, Policy, PolicyKind};
+use quorate_machine::{Policy, PolicyKind, VhostConfig};
 use quorate_types::{NamePattern, Reason, Refusal};
 
 use crate::auth::{NameMatcher, RegexCost};
@@ -42,7 +42,7 @@ enum Rest {
 }
 
 impl RankedPolicies {
-    pub(super) fn new(config: &NamespaceConfig, kind: PolicyKind) -> Self {
+    pub(super) fn new(config: &VhostConfig, kind: PolicyKind) -> Self {
         let mut policies = config.policies(kind);
         policies.sort_by_key(|policy| Reverse(policy.priority));
 
@@ -166,7 +166,7 @@ mod tests {
     #[test]
     fn only_patterns_that_can_meet_the_same_name_share_the_limit() {
         let check = |pattern: fn(u32) -> String| {
-            let mut config = NamespaceConfig::default();
+            let mut config = VhostConfig::default();
             for number in 0..200 {
                 let policy = Policy {
                     kind: PolicyKind::User,
@@ -176,7 +176,7 @@ mod tests {
                     priority: 0,
                     definition: BTreeMap::new(),
                 };
-                config.replace(quorate_machine::NamespaceSetting::Policy(policy.into()));
+                config.replace(quorate_machine::VhostSetting::Policy(policy.into()));
             }
             RankedPolicies::new(&config, PolicyKind::User).check_cost()
         };

@@ -1,6 +1,6 @@
 //! Converts session IDs to and from the form that clients see, which includes the ID of the session's group.
 //!
-//! Every group numbers its sessions from 1. A namespace that is deleted and recreated has new groups, which reuse the
+//! Every group numbers its sessions from 1. A virtual host that is deleted and recreated has new groups, which reuse the
 //! same numbers. Without the group ID, a publisher from before the deletion would use up the sequence numbers of
 //! another client's session.
 //!
@@ -39,7 +39,7 @@ pub(crate) fn from_client(cluster: ClusterId, group: GroupId, given: u64) -> Res
     let session = SessionId::new(given.wrapping_sub(first_number(cluster)) & SESSION_MASK);
     if group_of(given) != group || session == SessionId::NONE {
         let text = format!(
-            "session {given} belongs to a namespace that was deleted or recovered: open a new session"
+            "session {given} belongs to a virtual host that was deleted or recovered: open a new session"
         );
         return Err(Refusal::new(Reason::SessionNotFound, text));
     }

@@ -1,6 +1,6 @@
 //! Balances the leadership of shards across the nodes.
 //!
-//! Every shard has a preferred leader among its nodes. The preference depends only on the placement of its namespace
+//! Every shard has a preferred leader among its nodes. The preference depends only on the placement of its virtual host
 //! and the size of the cluster, not on the current leaders, so that handovers do not trigger each other. A leader hands over when the
 //! preferred node is up, has caught up and is healthy. Balancing affects only load, so it is not urgent: a new leader
 //! waits first, and a node hands over one busy shard at a time.
@@ -65,25 +65,25 @@ impl LeaderTasks {
     }
 }
 
-/// Returns a group's preferred leader. Returns `None` for the system group, and if the group's namespace is the only
+/// Returns a group's preferred leader. Returns `None` for the system group, and if the group's virtual host is the only
 /// one that has a single shard, because moving that leader balances nothing.
 pub(crate) fn preferred_leader(system: &System, group: GroupId) -> Option<NodeId> {
-    let namespace = system.namespace_of(group)?;
-    if namespace.groups.len() == 1 && !system.has_several_unsharded_namespaces() {
+    let vhost = system.vhost_of(group)?;
+    if vhost.groups.len() == 1 && !system.has_several_unsharded_vhosts() {
         return None;
     }
 
-    let shard = namespace.groups.iter().position(|other| *other == group)?;
-    let voters: Option<Vec<_>> = namespace.groups.iter().map(|group| system.voters_of(*group)).collect();
-    let namespace_id = usize::try_from(namespace.id.get()).ok()?;
+    let shard = vhost.groups.iter().position(|other| *other == group)?;
+    let voters: Option<Vec<_>> = vhost.groups.iter().map(|group| system.voters_of(*group)).collect();
+    let vhost_id = usize::try_from(vhost.id.get()).ok()?;
 
-    spread_leaders(namespace_id, &voters?, system.serving_nodes().len())?.get(shard).copied()
+    spread_leaders(vhost_id, &voters?, system.serving_nodes().len())?.get(shard).copied()
 }
 
-/// Chooses for each shard of a namespace the voter that leads the fewest of the shards before it. Other namespaces do not
+/// Chooses for each shard of a virtual host the voter that leads the fewest of the shards before it. Other virtual hosts do not
 /// count, so that creating or deleting one moves no leaders. Returns `None` if a shard has no voters.
 fn spread_leaders(
-    namespace_id: usize,
+    vhost_id: usize,
     voters_by_shard: &[&[NodeId]],
     cluster_size: usize,
 ) -> Option<Vec<NodeId>> {
@@ -95,7 +95,7 @@ fn spread_leaders(
         // sets too. Ties must then rotate more slowly, or the same voter of each set could always win.
         let disjoint_sets = cluster_size.checked_div(voters.len())?.max(1);
         let groups_per_round = if cluster_size.is_multiple_of(voters.len()) { disjoint_sets } else { 1 };
-        let round = namespace_id.wrapping_add(shard) / groups_per_round;
+        let round = vhost_id.wrapping_add(shard) / groups_per_round;
 
         let rotated = voters.iter().cycle().skip(round % voters.len()).take(voters.len());
         let leader = *rotated.min_by_key(|node| led_counts.get(node).copied().unwrap_or_default())?;
@@ -112,11 +112,11 @@ mod tests {
     use super::*;
 
     /// Places groups as a cluster without zones does, and returns how many of them its busiest node leads.
-    fn most_led(cluster_size: usize, namespaces: usize, shards: usize) -> usize {
+    fn most_led(cluster_size: usize, vhosts: usize, shards: usize) -> usize {
         let mut nodes = (1..=cluster_size as u64).map(NodeId::new).cycle();
         let mut led_counts: BTreeMap<NodeId, usize> = BTreeMap::new();
 
-        for id in 1..=namespaces {
+        for id in 1..=vhosts {
             let mut replicas: Vec<NodeId> = nodes.by_ref().take(3 * shards).collect();
             replicas.chunks_mut(3).for_each(<[NodeId]>::sort_unstable);
             let voters: Vec<&[NodeId]> = replicas.chunks(3).collect();
@@ -134,8 +134,8 @@ mod tests {
         for size in 3..=18_usize {
             let tolerance = usize::from(!size.is_multiple_of(3));
 
-            assert!(most_led(size, 1, size) <= 1 + tolerance, "one namespace on {size} nodes");
-            assert_eq!(most_led(size, 3 * size, 1), 3, "many namespaces on {size} nodes");
+            assert!(most_led(size, 1, size) <= 1 + tolerance, "one virtual host on {size} nodes");
+            assert_eq!(most_led(size, 3 * size, 1), 3, "many virtual hosts on {size} nodes");
         }
     }
 }

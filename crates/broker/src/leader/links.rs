@@ -11,7 +11,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use quorate_consensus::spawn_supervised;
 use quorate_machine::{LinkChange, LinkKey, Shard, ShardOp};
-use quorate_types::{GroupId, Millis, NamespaceName, Refusal, UserName};
+use quorate_types::{GroupId, Millis, Refusal, UserName, VhostName};
 use quorate_wire::Socket;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,13 +35,13 @@ pub struct LinkTerm(Arc<Term>);
 struct Term {
     gateway: Gateway,
     local_group: LocalGroup,
-    namespace: NamespaceName,
+    vhost: VhostName,
     ended: CancellationToken,
 }
 
 /// Calls `run_links` once the shard has a link.
 pub(super) async fn run(term: &LeaderTerm, run_links: &RunLinks) {
-    let Some(namespace) = wait_for_first_link(term).await else { return };
+    let Some(vhost) = wait_for_first_link(term).await else { return };
     let Ok(local_group) = term.gateway.local_group(term.group.id()) else { return };
 
     let group = term.group.id();
@@ -67,7 +67,7 @@ pub(super) async fn run(term: &LeaderTerm, run_links: &RunLinks) {
         let own = Term {
             gateway: term.gateway.clone(),
             local_group: local_group.clone(),
-            namespace: namespace.clone(),
+            vhost: vhost.clone(),
             ended,
         };
 
@@ -80,7 +80,7 @@ pub(super) async fn run(term: &LeaderTerm, run_links: &RunLinks) {
     }
 }
 
-async fn wait_for_first_link(term: &LeaderTerm) -> Option<NamespaceName> {
+async fn wait_for_first_link(term: &LeaderTerm) -> Option<VhostName> {
     let mut applied = term.group.applied();
     while term.group.read(|machine| machine.shard().map(|shard| shard.links().is_empty()))? {
         applied.changed().await.ok()?;
@@ -90,7 +90,7 @@ async fn wait_for_first_link(term: &LeaderTerm) -> Option<NamespaceName> {
     // This node's replica of the system group can lag.
     loop {
         let system = term.gateway.local_group(GroupId::SYSTEM).ok()?.group;
-        let name = system.read(|machine| Some(machine.system()?.namespace_of(term.group.id())?.name.clone()));
+        let name = system.read(|machine| Some(machine.system()?.vhost_of(term.group.id())?.name.clone()));
         if name.is_some() {
             return name;
         }
@@ -99,9 +99,9 @@ async fn wait_for_first_link(term: &LeaderTerm) -> Option<NamespaceName> {
 }
 
 impl LinkTerm {
-    /// The namespace of the shard.
-    pub fn namespace(&self) -> &NamespaceName {
-        &self.0.namespace
+    /// The virtual host of the shard.
+    pub fn vhost(&self) -> &VhostName {
+        &self.0.vhost
     }
 
     /// Reads the shard, which is locked during the query. `None` while it is being restored or deleted.
@@ -116,7 +116,7 @@ impl LinkTerm {
         self.0.local_group.queue_origin(self.0.gateway.cluster(), queue)
     }
 
-    /// The policies and limits of the namespace.
+    /// The policies and limits of the virtual host.
     pub fn settings(&self) -> Arc<HostSettings> {
         self.0.local_group.settings()
     }
@@ -146,7 +146,7 @@ impl LinkTerm {
         endpoint: &'a Endpoint,
         tls: Option<&'a LinkTls>,
     ) -> BoxFuture<'a, Result<Socket, ConnectError>> {
-        Box::pin(self.0.gateway.links().outgoing.connect(&self.0.namespace, endpoint, tls))
+        Box::pin(self.0.gateway.links().outgoing.connect(&self.0.vhost, endpoint, tls))
     }
 
     /// Returns a password or key itself, or reads the file that it names as `secret:NAME`.
@@ -154,7 +154,7 @@ impl LinkTerm {
     /// # Errors
     /// [`ConnectError`].
     pub async fn secret(&self, text: &str) -> Result<String, ConnectError> {
-        self.0.gateway.links().outgoing.secret(&self.0.namespace, text).await
+        self.0.gateway.links().outgoing.secret(&self.0.vhost, text).await
     }
 
     /// Changes a link, without a check of permissions. The change is durable when this returns.
@@ -168,7 +168,7 @@ impl LinkTerm {
 
     /// Lists a new status for a link.
     pub fn report(&self, key: LinkKey) -> LinkMonitor {
-        self.0.gateway.links().monitor(self.0.namespace.clone(), self.0.local_group.group.id(), key)
+        self.0.gateway.links().monitor(self.0.vhost.clone(), self.0.local_group.group.id(), key)
     }
 
     /// The node's wall clock.

@@ -4,14 +4,12 @@ use crate::admin::access::AccessService;
 use crate::admin::definitions::fields::Fields;
 use crate::admin::definitions::users::add_permissions;
 use crate::admin::read_system;
-use crate::admin::topology::namespaces::create_and_open_namespace;
+use crate::admin::topology::vhosts::create_and_open_vhost;
 use crate::auth::{AccessControl, tags};
 use crate::cluster::state::ClusterState;
 use crate::config::auth::{AuthConfig, DefaultUser};
-use quorate_amqp::topology::namespace_of;
 use quorate_machine::{AccessChange, System, UserChange, UserRecord};
-use quorate_types::{NamespaceName, Reason, Refusal, RoleName, UserName};
-use quorate_wire::v1;
+use quorate_types::{Reason, Refusal, RoleName, UserName, VhostName};
 use serde_json::json;
 use std::path::Path;
 
@@ -67,23 +65,18 @@ async fn admin(service: &AccessService, file: &Path) -> Result<UserRecord, Refus
 /// Creates the user's virtual host, and returns the user to create. The host comes first, because a start that finds a user creates nothing.
 async fn prepare_default_user(service: &AccessService, user: &DefaultUser) -> Result<UserRecord, Refusal> {
     let name = UserName::parse(&user.name).map_err(Refusal::invalid)?;
-    let namespace = NamespaceName::parse(namespace_of(&user.virtual_host)).map_err(Refusal::invalid)?;
+    let vhost = VhostName::parse(&user.virtual_host).map_err(Refusal::invalid)?;
     let password = service.passwords.hash_imported_password(&user.password, None).await?;
 
-    match service.gateway.namespace(namespace.as_str()).await {
-        Err(refusal) if refusal.reason == Reason::NamespaceNotFound => {
-            let request = v1::CreateNamespaceRequest { namespace: namespace.to_string(), shards: 1 };
-            create_and_open_namespace(&service.gateway, &request).await?;
+    match service.gateway.vhost(vhost.as_str()).await {
+        Err(refusal) if refusal.reason == Reason::VhostNotFound => {
+            create_and_open_vhost(&service.gateway, &vhost, 1).await?;
         }
         existing => drop(existing?),
     }
 
     let mut change = UserChange { tags: Some(vec![tags::ADMINISTRATOR.to_owned()]), ..UserChange::default() };
-    add_permissions(
-        &mut change,
-        &namespace,
-        Fields(&json!({ "configure": ".*", "write": ".*", "read": ".*" })),
-    )?;
+    add_permissions(&mut change, &vhost, Fields(&json!({ "configure": ".*", "write": ".*", "read": ".*" })))?;
 
     Ok(UserRecord::new(name, Some(password), Vec::new()).with(&change))
 }

@@ -96,8 +96,8 @@ impl Provisioning {
         let mut last_logged = None;
 
         loop {
-            // The first leader creates the default namespace when it has recorded the nodes.
-            let has_formed = self.status.state.read(|system| !system.namespaces().is_empty()) == Some(true);
+            // The first leader creates the default virtual host when it has recorded the nodes.
+            let has_formed = self.status.state.read(|system| !system.vhosts().is_empty()) == Some(true);
             let outcome = if has_formed {
                 Box::pin(step()).await
             } else {

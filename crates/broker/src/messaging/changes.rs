@@ -8,7 +8,7 @@ use quorate_machine::{Answer, Op, ShardOp};
 use quorate_types::{Refusal, Rope};
 
 impl ShardClient {
-    /// Applies an operation that neither publishes nor settles, within the limits of the namespace, and writes it to the audit
+    /// Applies an operation that neither publishes nor settles, within the limits of the virtual host, and writes it to the audit
     /// log. It is durable when this returns.
     ///
     /// Call [`Self::authorize`] first. The permissions for a change are part of a protocol's definition: RabbitMQ lets a
@@ -18,13 +18,13 @@ impl ShardClient {
     /// The outcome is unknown unless the refusal is [final](Refusal::is_final).
     pub fn change(&self, op: ShardOp) -> BoxFuture<'_, Result<Answer, Refusal>> {
         debug_assert!(!matches!(op, ShardOp::Publish(_) | ShardOp::Commit(_) | ShardOp::Settle { .. }));
-        let audited = audited_act(&op).map(|(act, name)| (act, format!("{}/{name}", self.namespace)));
+        let audited = audited_act(&op).map(|(act, name)| (act, format!("{}/{name}", self.vhost)));
 
         Box::pin(async move {
             let mut reply = self.apply(op).await;
 
             if let Err(refusal) = &mut reply {
-                hide_in_refusal(refusal, &self.client.caller, self.namespace.as_str());
+                hide_in_refusal(refusal, &self.client.caller, self.vhost.as_str());
             }
             if let Some((act, on)) = audited {
                 self.client.audit(act, &on, reply.as_ref().err());
@@ -34,7 +34,7 @@ impl ShardClient {
     }
 
     async fn apply(&self, op: ShardOp) -> Result<Answer, Refusal> {
-        self.client.caller.check_routes(self.namespace.as_str(), &op)?;
+        self.client.caller.check_routes(self.vhost.as_str(), &op)?;
 
         let op = Op::from(op);
         self.gateway.pressure().admit(&self.local_group.group, &op)?;

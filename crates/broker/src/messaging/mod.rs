@@ -1,6 +1,6 @@
 //! The one path on which every protocol publishes, consumes and settles.
 //!
-//! A protocol finds a [`Namespace`], and opens a [`ShardClient`] for one of its shards. The methods of that client apply
+//! A protocol finds a [`Vhost`], and opens a [`ShardClient`] for one of its shards. The methods of that client apply
 //! permissions, quotas and shortages, and record metrics, spans and the audit log. [`OpenOptions`] names each way in which
 //! protocols differ.
 
@@ -8,7 +8,6 @@ mod changes;
 mod consumer;
 mod holders;
 pub(crate) mod mqtt;
-mod namespace;
 mod options;
 mod outcome;
 mod permissions;
@@ -17,14 +16,15 @@ pub(crate) mod sessions;
 mod settle;
 mod shard_client;
 mod standard_topics;
+mod vhost;
 
 pub use consumer::{AttachRequest, Consumer, DeliveryRun, PullRequest, Pulled, ReadLimits};
 pub use holders::Holders;
 pub use mqtt::MqttSession;
-pub use namespace::Namespace;
 pub use options::OpenOptions;
 pub use outcome::{PendingPublish, Published};
 pub use publish::{EncodedPublish, Sequence, Shortage};
 pub use settle::PendingSettle;
 pub use shard_client::ShardClient;
 pub(crate) use standard_topics::standard_topic;
+pub use vhost::Vhost;

@@ -80,7 +80,7 @@ impl PendingPublish {
 
         for refusal in refusals {
             shard.client.report_refused_publish(refusal);
-            hide_in_refusal(refusal, &shard.client.caller, shard.namespace.as_str());
+            hide_in_refusal(refusal, &shard.client.caller, shard.vhost.as_str());
         }
         result
     }

@@ -20,9 +20,9 @@ impl ShardClient {
         self.client.caller.check(required).inspect_err(|refusal| self.audit_denial(act, name, refusal))
     }
 
-    /// Checks that the login is still valid, and that the user still has a permission in the namespace.
+    /// Checks that the login is still valid, and that the user still has a permission in the virtual host.
     pub fn check_access(&self) -> Result<(), Refusal> {
-        self.client.caller.check(Requirement::MessagingIn(self.namespace.as_str()))
+        self.client.caller.check(Requirement::MessagingIn(self.vhost.as_str()))
     }
 
     /// Completes when earlier checks may have become wrong. Create the future before the checks, so that it misses no change.
@@ -39,13 +39,13 @@ impl ShardClient {
     /// [`Self::publish`] does this too, but refuses all of its messages together.
     pub fn check_routing_keys(&self, topic: &str, routing_key_list: &str) -> Result<(), Refusal> {
         let checked =
-            self.permissions.lock().check_routing_keys(self.namespace.as_str(), topic, routing_key_list);
+            self.permissions.lock().check_routing_keys(self.vhost.as_str(), topic, routing_key_list);
         checked.inspect_err(|refusal| self.audit_denial(Permission::Publish.as_str(), topic, refusal))
     }
 
     /// Like [`Self::check_publish`], and returns whether a topic permission restricts the routing keys.
     pub fn restricts_routing_keys(&self, topic: &str) -> Result<bool, Refusal> {
-        let checked = self.permissions.lock().restricts_routing_keys(self.namespace.as_str(), topic);
+        let checked = self.permissions.lock().restricts_routing_keys(self.vhost.as_str(), topic);
         checked.inspect_err(|refusal| self.audit_denial(Permission::Publish.as_str(), topic, refusal))
     }
 
@@ -72,7 +72,7 @@ impl ShardClient {
     pub fn check_filter(&self, topic: &str, filter: &Filter) -> Result<(), Refusal> {
         self.check_cached(Permission::Consume, topic)?;
 
-        let checked = self.client.caller.check_filter(self.namespace.as_str(), topic, filter);
+        let checked = self.client.caller.check_filter(self.vhost.as_str(), topic, filter);
         checked.inspect_err(|refusal| self.audit_denial("bind", topic, refusal))
     }
 
@@ -90,19 +90,19 @@ impl ShardClient {
             || (caller.user().is_some() && caller.may(Requirement::Impersonate))
     }
 
-    /// Whether the client may administer the namespace.
+    /// Whether the client may administer the virtual host.
     pub fn is_administrator(&self) -> bool {
-        self.client.caller.may(Requirement::OnAllNames(Permission::Administer, self.namespace.as_str()))
+        self.client.caller.may(Requirement::OnAllNames(Permission::Administer, self.vhost.as_str()))
     }
 
     /// Whether the client's messages may claim to come from another topic, with another routing key.
     pub fn may_set_address(&self) -> bool {
         let caller = &self.client.caller;
-        let namespace = self.namespace.as_str();
+        let vhost = self.vhost.as_str();
 
         self.is_administrator()
-            || (caller.may(Requirement::OnAllNames(Permission::Publish, namespace))
-                && caller.may(Requirement::Unrestricted(namespace)))
+            || (caller.may(Requirement::OnAllNames(Permission::Publish, vhost))
+                && caller.may(Requirement::Unrestricted(vhost)))
     }
 
     /// Checks that no encoded message names another user as its publisher, unless [that is allowed](Self::may_impersonate).
@@ -173,13 +173,13 @@ impl ShardClient {
     }
 
     fn check_cached(&self, permission: Permission, name: &str) -> Result<(), Refusal> {
-        let checked = self.permissions.lock().check(permission, self.namespace.as_str(), name);
+        let checked = self.permissions.lock().check(permission, self.vhost.as_str(), name);
         checked.inspect_err(|refusal| self.audit_denial(permission.as_str(), name, refusal))
     }
 
     pub(super) fn audit_denial(&self, act: &str, name: &str, refusal: &Refusal) {
         if refusal.reason == Reason::PermissionDenied {
-            self.client.audit(act, &format!("{}/{name}", self.namespace), Some(refusal));
+            self.client.audit(act, &format!("{}/{name}", self.vhost), Some(refusal));
         }
     }
 }

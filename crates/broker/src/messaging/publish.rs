@@ -96,7 +96,7 @@ impl ShardClient {
             let (publishes, settles) = request.parts()?;
             spans =
                 self.gateway.traces().begin_for_publishes(Kind::Publish, publishes.iter(), &request.payloads);
-            spans.set_str("quorate.namespace", self.namespace.as_str());
+            spans.set_str("quorate.vhost", self.vhost.as_str());
 
             self.check_operation(publishes, settles)?;
             missing_topic = self.missing_standard_topic(publishes);
@@ -105,7 +105,7 @@ impl ShardClient {
                 bytes: publishes.fragment_bytes(),
                 is_settling: !settles.is_empty(),
             };
-            self.client.admission.details().record_published(&self.namespace, publishes, demand.messages);
+            self.client.admission.details().record_published(&self.vhost, publishes, demand.messages);
             Ok(request)
         });
 
@@ -215,7 +215,7 @@ impl ShardClient {
         );
         let wait_max =
             if self.options.client_retries { self.limits().operation_timeout } else { QUOTA_WAIT_MAX };
-        let text = "the namespace has no memory for more unconfirmed messages: send again later";
+        let text = "the virtual host has no memory for more unconfirmed messages: send again later";
 
         timeout(wait_max, reserving).await.map_err(|_| Refusal::new(Reason::Overloaded, text))
     }

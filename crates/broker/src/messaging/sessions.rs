@@ -26,7 +26,7 @@ pub(crate) async fn open_session(
 ) -> Result<v1::OpenSessionResponse, Refusal> {
     let owner = owner(client);
     let timeout_ms = timeout_or_default(request.timeout_ms, &SESSION_TIMEOUT_MS, SESSION_TIMEOUT_MS_DEFAULT)?;
-    let group = shard(gateway, &request.namespace, request.shard, &request.topic).await?.group;
+    let group = shard(gateway, &request.vhost, request.shard, &request.topic).await?.group;
     let op = Op::Session(SessionOp::OpenSession { owner, timeout: Duration::from_millis(timeout_ms) });
     let answer = gateway.call(group, op, gateway.deadline()).await?;
     let Answer::SessionOpened { session } = answer else { return Err(unexpected_answer(&answer)) };
@@ -45,7 +45,7 @@ pub(crate) async fn open_producer(
         timeout_or_default(request.timeout_ms, &PRODUCER_TIMEOUT_MS, PRODUCER_TIMEOUT_MS_DEFAULT)?;
     let producer = wire::producer(&request.producer)?;
     let instance = producer_instance(&request.instance)?;
-    let group = shard(gateway, &request.namespace, request.shard, &request.topic).await?.group;
+    let group = shard(gateway, &request.vhost, request.shard, &request.topic).await?.group;
     let op = Op::Session(SessionOp::OpenProducer {
         producer,
         instance,
@@ -78,8 +78,8 @@ pub(crate) async fn close_session(
     request: &v1::CloseSessionRequest,
     client: &Client,
 ) -> Result<v1::CloseSessionResponse, Refusal> {
-    let namespace_shards = gateway.shards(&request.namespace).await?;
-    let group = namespace_shards.of_session(request.session)?.group;
+    let vhost_shards = gateway.shards(&request.vhost).await?;
+    let group = vhost_shards.of_session(request.session)?.group;
     let session = session::from_client(gateway.cluster(), group, request.session)?;
 
     gateway.check_session_user(group, session, owner(client)).await?;
@@ -87,19 +87,19 @@ pub(crate) async fn close_session(
     Ok(v1::CloseSessionResponse {})
 }
 
-/// The shard on which to open a session: `shard` if it is given, else the namespace's only shard, else the home shard
+/// The shard on which to open a session: `shard` if it is given, else the virtual host's only shard, else the home shard
 /// of `topic`.
 async fn shard(
     gateway: &Gateway,
-    namespace: &str,
+    vhost: &str,
     shard: Option<u32>,
     topic: &str,
 ) -> Result<ShardLocation, Refusal> {
-    let namespace_shards = gateway.shards(namespace).await?;
-    if topic.is_empty() || !namespace_shards.shards().is_sharded() {
-        return namespace_shards.given_or_only(shard);
+    let vhost_shards = gateway.shards(vhost).await?;
+    if topic.is_empty() || !vhost_shards.shards().is_sharded() {
+        return vhost_shards.given_or_only(shard);
     }
-    gateway.shard_of_topic(&namespace_shards, shard, &wire::topic(topic)?).await
+    gateway.shard_of_topic(&vhost_shards, shard, &wire::topic(topic)?).await
 }
 
 /// The owner of the session that a request opens: the user, or the client's IP address if authentication is off.

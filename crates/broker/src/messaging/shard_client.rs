@@ -1,6 +1,6 @@
 //! One client's handle to one shard: opening it, reading its replica, and its events.
 
-use super::{Namespace, OpenOptions};
+use super::{OpenOptions, Vhost};
 use crate::auth::CachedCaller;
 use crate::config::ports::Protocol;
 use crate::data::forwarder::{Completion, Numbering, Operation, Submitted};
@@ -11,7 +11,7 @@ use crate::net::Client;
 use futures::FutureExt;
 use parking_lot::Mutex;
 use quorate_machine::{Machine, Owner, QuotaTarget, Shard};
-use quorate_types::{Millis, NamespaceName, QueueName, Reason, Refusal, SessionId};
+use quorate_types::{Millis, QueueName, Reason, Refusal, SessionId, VhostName};
 use quorate_wire::slow_transfer_time;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub struct ShardClient {
     pub(super) gateway: Gateway,
     pub(super) local_group: LocalGroup,
     pub(super) client: Client,
-    pub(super) namespace: NamespaceName,
+    pub(super) vhost: VhostName,
     pub(super) location: ShardLocation,
     pub(super) options: OpenOptions,
     pub(super) permissions: Mutex<CachedCaller>,
@@ -47,11 +47,11 @@ pub struct ShardClient {
 
 impl ShardClient {
     pub(super) async fn open(
-        namespace: Namespace,
+        vhost: Vhost,
         location: ShardLocation,
         options: OpenOptions,
     ) -> Result<Arc<Self>, Refusal> {
-        let Namespace { gateway, client, name, .. } = namespace;
+        let Vhost { gateway, client, name, .. } = vhost;
         if gateway.health().is_stalled(location.group) && !gateway.liveness().may_deliver(location.group) {
             return Err(cut_off());
         }
@@ -66,7 +66,7 @@ impl ShardClient {
             _delays_drain: (!options.client_retries).then(|| gateway.count_connection()),
             gateway,
             client,
-            namespace: name,
+            vhost: name,
             location,
             options,
             publisher: Mutex::default(),
@@ -105,9 +105,9 @@ impl ShardClient {
         &self.client
     }
 
-    /// The namespace of the shard.
-    pub fn namespace(&self) -> &NamespaceName {
-        &self.namespace
+    /// The virtual host of the shard.
+    pub fn vhost(&self) -> &VhostName {
+        &self.vhost
     }
 
     /// The shard's group and number.
@@ -126,7 +126,7 @@ impl ShardClient {
         self.gateway.limits()
     }
 
-    /// The policies and limits of the namespace, from the local replica.
+    /// The policies and limits of the virtual host, from the local replica.
     pub fn settings(&self) -> Arc<HostSettings> {
         self.local_group.settings()
     }

@@ -1,4 +1,4 @@
-//! Creates the standard exchanges when they are first used, in a namespace that no AMQP client has opened yet.
+//! Creates the standard exchanges when they are first used, in a virtual host that no AMQP client has opened yet.
 
 use super::ShardClient;
 use quorate_amqp::topology::{ExchangeDeclaration, is_reserved};

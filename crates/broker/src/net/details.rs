@@ -5,7 +5,7 @@ use crate::config::ports::Protocol;
 use parking_lot::Mutex;
 use quorate_amqp::ChannelTraffic;
 use quorate_machine::Publishes;
-use quorate_types::{ConsumerId, GroupId, NamespaceName, QueueName, routing_keys};
+use quorate_types::{ConsumerId, GroupId, QueueName, VhostName, routing_keys};
 use quorate_wire::sanitize_client_name;
 use quorate_wire::v1::{AmqpChannel, MessageCount, PublishAddress};
 use std::collections::BTreeMap;
@@ -125,7 +125,7 @@ impl ConnectionDetails {
     }
 
     /// Counts the `count` messages in `publishes`.
-    pub(crate) fn record_published(&self, namespace: &NamespaceName, publishes: &Publishes, count: u64) {
+    pub(crate) fn record_published(&self, vhost: &VhostName, publishes: &Publishes, count: u64) {
         if count == 0 {
             return;
         }
@@ -138,7 +138,7 @@ impl ConnectionDetails {
         {
             let routing_key = publish.runs.next().and_then(|run| routing_keys(run.routing_key).next());
             publishing.last_address = PublishAddress {
-                namespace: namespace.to_string(),
+                vhost: vhost.to_string(),
                 topic: publish.topic.to_owned(),
                 routing_key: routing_key.unwrap_or_default().to_owned(),
             };
@@ -243,7 +243,7 @@ impl ChannelDetails {
 /// The facts about a consumer that a list of connections shows.
 pub(crate) struct ConsumerDetails {
     pub(crate) id: ConsumerId,
-    pub(crate) namespace: NamespaceName,
+    pub(crate) vhost: VhostName,
     pub(crate) queue: QueueName,
     /// See [`crate::AttachRequest::permission_name`]. For the reader of a stream, it is the name of that stream.
     pub(crate) permission_name: Option<QueueName>,

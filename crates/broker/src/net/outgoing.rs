@@ -1,7 +1,7 @@
 //! The connections that links open, and the secrets that they use for them.
 
 use crate::config::links::{Endpoint, LinksConfig};
-use quorate_types::NamespaceName;
+use quorate_types::VhostName;
 use quorate_wire::{Connect, ExternalTls, KeyFiles, Socket};
 use std::io;
 use std::path::PathBuf;
@@ -18,7 +18,7 @@ const ADDRESS_TIMEOUT: Duration = Duration::from_secs(3);
 /// A password or key that starts with this names a file.
 const SECRET_PREFIX: &str = "secret:";
 
-/// The TLS settings of a link's connection. The files are named within the secrets directory of the link's namespace.
+/// The TLS settings of a link's connection. The files are named within the secrets directory of the link's virtual host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LinkTls {
     /// The trusted authorities. `None` stands for the public ones.
@@ -42,7 +42,7 @@ pub enum ConnectError {
     Failed(Endpoint, io::Error),
     /// The name of a secret is not a plain file name.
     #[error(
-        "a secret or certificate must be a file in links.secrets_dir/NAMESPACE/: give its name without a path"
+        "a secret or certificate must be a file in links.secrets_dir/VHOST/: give its name without a path"
     )]
     SecretName,
     /// The node has no secrets directory.
@@ -62,11 +62,11 @@ pub(crate) struct Outgoing {
 impl Outgoing {
     pub(crate) async fn connect(
         &self,
-        namespace: &NamespaceName,
+        vhost: &VhostName,
         endpoint: &Endpoint,
         tls: Option<&LinkTls>,
     ) -> Result<Socket, ConnectError> {
-        let files = tls.map(|tls| self.tls_files(namespace, tls)).transpose()?;
+        let files = tls.map(|tls| self.tls_files(vhost, tls)).transpose()?;
         let server_name = tls.and_then(|tls| tls.server_name.as_ref()).unwrap_or(&endpoint.host);
         let failed = |error| ConnectError::Failed(endpoint.clone(), error);
 
@@ -81,9 +81,9 @@ impl Outgoing {
     }
 
     /// Returns the text itself, or the content of the file that it names.
-    pub(crate) async fn secret(&self, namespace: &NamespaceName, text: &str) -> Result<String, ConnectError> {
+    pub(crate) async fn secret(&self, vhost: &VhostName, text: &str) -> Result<String, ConnectError> {
         let Some(name) = text.strip_prefix(SECRET_PREFIX) else { return Ok(text.to_owned()) };
-        let path = self.secret_path(namespace, name)?;
+        let path = self.secret_path(vhost, name)?;
 
         match tokio::fs::read_to_string(&path).await {
             Ok(content) => Ok(content.trim_end_matches(['\r', '\n']).to_owned()),
@@ -111,28 +111,28 @@ impl Outgoing {
         Err(error)
     }
 
-    fn tls_files(&self, namespace: &NamespaceName, tls: &LinkTls) -> Result<ExternalTls, ConnectError> {
+    fn tls_files(&self, vhost: &VhostName, tls: &LinkTls) -> Result<ExternalTls, ConnectError> {
         let path =
-            |name: &Option<String>| name.as_ref().map(|name| self.secret_path(namespace, name)).transpose();
+            |name: &Option<String>| name.as_ref().map(|name| self.secret_path(vhost, name)).transpose();
         let identity = path(&tls.cert)?.zip(path(&tls.key)?).map(|(cert, key)| KeyFiles { cert, key });
 
         Ok(ExternalTls { ca: path(&tls.ca)?, identity })
     }
 
-    fn secret_path(&self, namespace: &NamespaceName, name: &str) -> Result<PathBuf, ConnectError> {
+    fn secret_path(&self, vhost: &VhostName, name: &str) -> Result<PathBuf, ConnectError> {
         check_secret_name(name)?;
         let root = self.config.secrets_dir.as_ref();
         let root = root.ok_or_else(|| ConnectError::NoSecretsDirectory(name.to_owned()))?;
 
-        // The name of a namespace can contain slashes and dots.
-        let directory: String = form_urlencoded::byte_serialize(namespace.as_str().as_bytes()).collect();
+        // The name of a virtual host can contain slashes and dots.
+        let directory: String = form_urlencoded::byte_serialize(vhost.as_str().as_bytes()).collect();
         let directory = directory.strip_prefix('.').map_or(directory.clone(), |rest| format!("%2E{rest}"));
 
         Ok(root.join(directory).join(name))
     }
 }
 
-/// Checks that the name of a secret or of a certificate cannot leave the directory of its namespace.
+/// Checks that the name of a secret or of a certificate cannot leave the directory of its virtual host.
 ///
 /// # Errors
 /// [`ConnectError::SecretName`].
@@ -176,22 +176,22 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn secret_is_read_only_from_the_directory_of_its_namespace() {
+    async fn secret_is_read_only_from_the_directory_of_its_vhost() {
         let root = tempfile::tempdir().unwrap();
         std::fs::create_dir(root.path().join("shop")).unwrap();
         std::fs::write(root.path().join("shop/key"), "sesame\n").unwrap();
         let outgoing =
             outgoing(LinksConfig { secrets_dir: Some(root.path().into()), ..LinksConfig::default() });
 
-        for (namespace, text, expected) in [
+        for (vhost, text, expected) in [
             ("shop", "secret:key", Some("sesame")),
             ("shop", "key", Some("key")),
             ("other", "secret:key", None),
             ("other", "secret:../shop/key", None),
             ("./shop", "secret:key", None),
         ] {
-            let secret = outgoing.secret(&namespace.parse().unwrap(), text).await;
-            assert_eq!(secret.ok().as_deref(), expected, "{namespace} {text}");
+            let secret = outgoing.secret(&vhost.parse().unwrap(), text).await;
+            assert_eq!(secret.ok().as_deref(), expected, "{vhost} {text}");
         }
     }
 }

@@ -42,8 +42,8 @@ pub(crate) struct NodeStats {
 #[derive(Clone, Debug)]
 pub(crate) struct GroupStats {
     pub(crate) status: GroupStatus,
-    /// The group's namespace. Empty for group 0.
-    pub(crate) namespace: String,
+    /// The group's virtual host. Empty for group 0.
+    pub(crate) vhost: String,
     /// How far the time of the log is ahead of this node's wall clock.
     pub(crate) time_ahead: Duration,
     /// Number of this node's operations that the group has not answered yet.

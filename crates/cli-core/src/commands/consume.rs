@@ -38,7 +38,7 @@ pub struct ConsumeArgs {
     queue: String,
     /// Stop after this many messages.
     ///
-    /// The cluster sends no more than this number. In a namespace with several shards, each shard sends up to this
+    /// The cluster sends no more than this number. In a virtual host with several shards, each shard sends up to this
     /// number.
     #[arg(long, value_name = "N")]
     count: Option<u64>,

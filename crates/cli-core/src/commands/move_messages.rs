@@ -85,8 +85,7 @@ async fn execute(args: MoveArgs, output: Output) -> Result<(), Failure> {
     signals.exit_on_next();
     bar.finish_and_clear();
 
-    let describe =
-        Command::new("link describe").argument(&moving.key().name).namespace(args.client.namespace());
+    let describe = Command::new("link describe").argument(&moving.key().name).vhost(args.client.vhost());
     let planned = moving.count();
     let MoveOutcome { moved, unknown, refusal } = moving
         .finish()

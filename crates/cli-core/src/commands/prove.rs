@@ -56,7 +56,7 @@ pub struct ProveArgs {
     #[arg(long)]
     keep: bool,
     /// Run as a worker process of --exactly-once.
-    #[arg(long, hide = true, num_args = 3, value_names = ["NAMESPACE", "QUEUE", "TOPIC"], requires = "nodes")]
+    #[arg(long, hide = true, num_args = 3, value_names = ["VHOST", "QUEUE", "TOPIC"], requires = "nodes")]
     worker: Vec<String>,
     #[command(flatten)]
     access: AccessArgs,
@@ -68,9 +68,9 @@ pub fn run(args: ProveArgs, output: Output) -> Work<'static> {
 }
 
 async fn execute(args: ProveArgs, output: Output) -> Result<(), Failure> {
-    if let [namespace, queue, topic] = &args.worker[..] {
+    if let [vhost, queue, topic] = &args.worker[..] {
         let target = ClusterTarget::new(args.nodes.clone(), &args.access)?;
-        return work(&client_starting_at(&target, 0, namespace)?, queue, topic).await;
+        return work(&client_starting_at(&target, 0, vhost)?, queue, topic).await;
     }
 
     check_protocol(&args)?;

@@ -6,10 +6,8 @@ use crate::output::failure::Failure;
 use crate::process::random::SplitMix64;
 use clap::{Args, Command};
 use parking_lot::Mutex;
-use quorate_amqp::topology::namespace_of;
 use quorate_client::{Client, ClientOptions};
-use quorate_types::{Entropy, NamespaceName};
-use std::convert::Infallible;
+use quorate_types::{Entropy, VhostName};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,14 +18,11 @@ pub struct ClientArgs {
     #[arg(long, value_name = "HOST:PORT,…", env = "QUORATE_NODES", value_delimiter = ',')]
     #[arg(default_value = "127.0.0.1:7411,127.0.0.1:7412,127.0.0.1:7413", help_heading = COMMON_OPTIONS)]
     pub nodes: Vec<String>,
-    /// Namespace of the topics and queues; `/` also names `default`.
-    #[arg(long, value_name = "NAME", env = "QUORATE_NAMESPACE", default_value = "default")]
-    #[arg(value_parser = parse_namespace, help_heading = COMMON_OPTIONS)]
-    namespace: String,
-    /// The namespace by its name in AMQP; overrides --namespace.
-    #[arg(short = 'p', long, value_name = "NAME", help_heading = COMMON_OPTIONS)]
-    pub vhost: Option<String>,
-    /// Use only this shard of the namespace, counted from 0 [default: all].
+    /// Virtual host of the topics and queues.
+    #[arg(short = 'p', long, value_name = "NAME", env = "QUORATE_VHOST", default_value = VhostName::DEFAULT)]
+    #[arg(help_heading = COMMON_OPTIONS)]
+    vhost: String,
+    /// Use only this shard of the virtual host, counted from 0 [default: all].
     #[arg(long, value_name = "N", help_heading = COMMON_OPTIONS)]
     pub shard: Option<u32>,
     /// How long to retry before the command fails.
@@ -49,9 +44,9 @@ impl ClientArgs {
         subcommand.args(Self::augment_args(Command::default()).get_arguments())
     }
 
-    /// The namespace that the options select.
-    pub fn namespace(&self) -> &str {
-        self.vhost.as_deref().map_or(self.namespace.as_str(), namespace_of)
+    /// The virtual host that the options select.
+    pub fn vhost(&self) -> &str {
+        &self.vhost
     }
 
     /// Whether the user allows passwords to be sent to other machines without TLS.
@@ -69,7 +64,7 @@ impl ClientArgs {
     /// Returns a client that connects on first use.
     pub fn lazy_client(&self) -> Result<Client, Failure> {
         let options = ClientOptions {
-            namespace: self.namespace().to_owned(),
+            vhost: self.vhost().to_owned(),
             name: self.client_name.clone().unwrap_or_default(),
             call_timeout: self.timeout,
             attempt_timeout: self.timeout.min(ClientOptions::default().attempt_timeout),
@@ -80,14 +75,9 @@ impl ClientArgs {
     }
 }
 
-/// Parses the name of a namespace. `/` is the default namespace, as in AMQP.
-pub fn parse_namespace(name: &str) -> Result<String, Infallible> {
-    Ok(if name == "/" { NamespaceName::DEFAULT } else { name }.to_owned())
-}
-
-/// Returns a client for each shard of the namespace, or only for the shard that `--shard` selected.
+/// Returns a client for each shard of the virtual host, or only for the shard that `--shard` selected.
 ///
-/// The shard number is `None` if the namespace has a single shard and none was selected.
+/// The shard number is `None` if the virtual host has a single shard and none was selected.
 pub async fn clients_by_shard(client: &Client) -> Result<Vec<(Option<u32>, Client)>, Failure> {
     if let Some(shard) = client.shard() {
         return Ok(vec![(Some(shard), client.clone())]);
@@ -104,12 +94,12 @@ pub async fn clients_by_shard(client: &Client) -> Result<Vec<(Option<u32>, Clien
 pub(crate) fn client_starting_at(
     cluster: &ClusterTarget,
     index: usize,
-    namespace: &str,
+    vhost: &str,
 ) -> Result<Client, Failure> {
     let first = index as u64;
     let entropy = Arc::new(FixedFirstEntropy(Mutex::new((Some(first), SplitMix64::new(first)))));
-    let namespace = namespace.to_owned();
-    Ok(Client::new(&cluster.nodes, ClientOptions { entropy, namespace, ..cluster.options.clone() })?)
+    let vhost = vhost.to_owned();
+    Ok(Client::new(&cluster.nodes, ClientOptions { entropy, vhost, ..cluster.options.clone() })?)
 }
 
 /// A source of randomness whose first value is fixed. A client draws a value to choose the first node of each call or

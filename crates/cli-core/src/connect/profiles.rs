@@ -24,8 +24,8 @@ const READABLE_BY_ALL: u32 = 0o004;
 pub struct Profile {
     /// The value of `--nodes`.
     pub nodes: Vec<String>,
-    /// The value of `--namespace`.
-    pub namespace: Option<String>,
+    /// The value of `--vhost`.
+    pub vhost: Option<String>,
     /// The value of `--ca`.
     pub ca: Option<PathBuf>,
     /// The value of `--cert`.

@@ -21,7 +21,7 @@ use clap::{Args, ValueEnum};
 use indicatif::ProgressBar;
 use quorate_client::{Client, OsEntropy, v1};
 use quorate_types::mqtt::ClientId;
-use quorate_types::{Entropy, NamespaceName, Shards};
+use quorate_types::{Entropy, Shards, VhostName};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -81,7 +81,7 @@ pub(crate) struct TrialOptions {
     pub(crate) message_bytes: usize,
     /// Number of shards to spread the topic over, up to 16.
     ///
-    /// With more than one shard, the test creates its own namespace.
+    /// With more than one shard, the test creates its own virtual host.
     #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=16))]
     pub(crate) shards: u32,
 }
@@ -92,8 +92,8 @@ pub(crate) struct Trial {
     pub(super) cluster: ClusterTarget,
     /// The nodes' ports for AMQP or MQTT, as `host:port`. Empty for gRPC.
     pub(super) addresses: Vec<String>,
-    /// `default`, or a new namespace if the topics are spread over several shards.
-    pub(super) namespace: String,
+    /// `/`, or a new virtual host if the topics are spread over several shards.
+    pub(super) vhost: String,
     pub(super) topic: String,
     /// The checker identifies a queue by its index in this list. With MQTT, these are the client IDs of sessions.
     pub(super) queues: [String; 2],
@@ -124,13 +124,13 @@ impl Trial {
         let is_mqtt = options.protocol == Protocol::Mqtt;
         let history =
             History::new(trial_id, &options, &EXCLUSIVE.map(|exclusive| exclusive || is_mqtt), shards);
-        let namespace = if shards.is_sharded() { topic.clone() } else { NamespaceName::DEFAULT.to_owned() };
+        let vhost = if shards.is_sharded() { topic.clone() } else { VhostName::DEFAULT.to_owned() };
         let worker_route = (format!("{topic}-work"), format!("{topic}-out"));
         Arc::new(Self {
             options,
             cluster,
             addresses,
-            namespace,
+            vhost,
             topic: if is_mqtt { quorate_types::mqtt::TOPIC.to_owned() } else { topic },
             queues,
             worker_route,
@@ -215,7 +215,7 @@ impl Trial {
         Ok(report)
     }
 
-    /// Deletes the trial's queues and topics, and its namespace if it created one. Used after a run with
+    /// Deletes the trial's queues and topics, and its virtual host if it created one. Used after a run with
     /// `--nodes`.
     pub(crate) async fn clean_up(&self) -> Result<(), Failure> {
         let client = self.client(0)?;
@@ -228,7 +228,7 @@ impl Trial {
         }
         client.delete_topic(&self.topic).await?;
         if self.options.shards > 1 {
-            client.delete_namespace(&self.namespace).await?;
+            client.delete_vhost(&self.vhost).await?;
         }
         Ok(())
     }
@@ -256,13 +256,13 @@ impl Trial {
 
     /// Returns a client that connects first to the node at `index`.
     fn client(&self, index: usize) -> Result<Client, Failure> {
-        client_starting_at(&self.cluster, index, &self.namespace)
+        client_starting_at(&self.cluster, index, &self.vhost)
     }
 
     async fn prepare(&self, client: &Client) -> Result<(), Failure> {
         let (spread_by_key, retention_ms) = (self.options.shards > 1, Some(RETENTION_MS));
         if spread_by_key {
-            client.create_namespace(&self.namespace, self.options.shards).await?;
+            client.create_vhost(&self.vhost, self.options.shards).await?;
         }
         // A moved message keeps its key and therefore its shard, so a worker can publish and ack it in one commit.
         let topic_config = v1::TopicConfig { retention_ms, spread_by_key, ..Default::default() };

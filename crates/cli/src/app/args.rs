@@ -2,8 +2,8 @@
 
 use crate::commands::{
     backup, binding, cluster, completion, connection, dead_letters, definitions, dev, health, link, migrate,
-    mqtt, namespace, permission, policy, producer, profile, queue, quota, request, restore, role, search,
-    serve, token, top, topic, user, vhost, webhook,
+    mqtt, permission, policy, producer, profile, queue, quota, request, restore, role, search, serve, token,
+    top, topic, user, vhost, webhook,
 };
 use clap::{Parser, Subcommand};
 use quorate_cli_core::commands::{bench, consume, export, import, move_messages, prove, publish, read};
@@ -44,9 +44,6 @@ pub(crate) enum Command {
     /// Create, list, describe, bind, pause, purge and delete queues.
     #[command(subcommand, alias = "subscription")]
     Queue(queue::QueueCommand),
-    /// Create, list and delete namespaces.
-    #[command(subcommand)]
-    Namespace(namespace::NamespaceCommand),
     /// Create, list and delete virtual hosts.
     #[command(subcommand)]
     Vhost(vhost::VhostCommand),
@@ -64,7 +61,7 @@ pub(crate) enum Command {
     Webhook(webhook::WebhookCommand),
     /// Find queues, streams and exchanges in all virtual hosts.
     Search(search::SearchArgs),
-    /// Limit the publish rate and streams of namespaces and users.
+    /// Limit the publish rate and streams of virtual hosts and users.
     #[command(subcommand)]
     Quota(quota::QuotaCommand),
     /// List, show and delete producers.
@@ -107,9 +104,9 @@ pub(crate) enum Command {
     Cluster(cluster::ClusterCommand),
     /// The same as `cluster status`.
     Status(ClientArgs),
-    /// Save namespaces to a file while they are in use.
+    /// Save virtual hosts to a file while they are in use.
     Backup(backup::BackupArgs),
-    /// Restore namespaces from a backup.
+    /// Restore virtual hosts from a backup.
     Restore(restore::RestoreArgs),
     /// Export and import queues, policies and users, also from RabbitMQ.
     #[command(subcommand)]
@@ -144,22 +141,6 @@ mod tests {
 
         assert!(matches!(cli.command, Command::Queue(_)));
         assert!(!Cli::command().render_long_help().to_string().contains("subscription"));
-    }
-
-    #[test]
-    fn namespace_is_selected_by_either_of_its_names() {
-        for (option, value, expected) in [
-            ("--namespace", "/", "default"),
-            ("--namespace", "default", "default"),
-            ("--vhost", "/", "default"),
-            ("--vhost", "default", "/"),
-            ("-p", "shop", "shop"),
-        ] {
-            let cli = Cli::try_parse_from(["quorate", "status", option, value]).unwrap();
-            let Command::Status(client) = cli.command else { panic!("{cli:?}") };
-
-            assert_eq!(client.namespace(), expected, "{option} {value}");
-        }
     }
 
     #[test]

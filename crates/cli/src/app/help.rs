@@ -22,12 +22,12 @@ Messages                                    top          Watch live rates
 Topics and queues                           token        Create keys and tokens
   topic         Manage topics (exchanges)   quota        Limit rates and streams
   queue         Manage queues             Backup
-  binding       List bindings               backup       Save namespaces
+  binding       List bindings               backup       Save virtual hosts
   policy        Manage policies             restore      Restore a backup
   vhost         Manage virtual hosts        export       Write messages as JSON
-  namespace     Manage namespaces           import       Publish JSON messages
-  producer      Manage named publishers     definitions  Copy queues and users
-  link, webhook Manage shovels, webhooks    migrate      Move from RabbitMQ";
+  producer      Manage named publishers     import       Publish JSON messages
+  link          Manage shovels              definitions  Copy queues and users
+  webhook       Manage webhooks             migrate      Move from RabbitMQ";
 
 /// The headings in [`COMMANDS`], which are printed in bold.
 const HEADINGS: [&str; 6] = ["Start", "Messages", "Topics and queues", "Cluster", "Access", "Backup"];

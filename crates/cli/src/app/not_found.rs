@@ -9,7 +9,7 @@ use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::output::suggest;
 use quorate_client::syntax::Command;
 use quorate_client::{Reason, Refusal};
-use quorate_types::NamespaceName;
+use quorate_types::VhostName;
 use std::time::Duration;
 
 /// Time limit for fetching the existing names. A suggestion must not delay the error message for long.
@@ -50,12 +50,7 @@ const KINDS: &[Kind] = &[
     Kind::new(Reason::QueueNotFound, "queue", &["queue", "to", "topic"], Some("queue create")),
     Kind::new(Reason::ProducerNotFound, "producer", &["producer"], None),
     Kind::new(Reason::MarkNotFound, "mark", &["mark", "to"], None),
-    Kind::new(
-        Reason::NamespaceNotFound,
-        "namespace",
-        &["vhost", "namespace", "namespaces", "name"],
-        Some("namespace create"),
-    ),
+    Kind::new(Reason::VhostNotFound, "virtual host", &["vhost", "vhosts", "name"], Some("vhost add")),
     Kind::new(Reason::UserNotFound, "user", &["name"], None),
     Kind::new(Reason::RoleNotFound, "role", &["roles", "name"], Some("role put")),
 ];
@@ -76,7 +71,7 @@ pub(crate) async fn explain(failure: Failure, invocation: &Invocation) -> Failur
             "`{name}` is a stream, which this command does not support; show its messages with `quorate read`"
         )
     } else {
-        kind.message(name, &invocation.command, client.namespace(), existing.as_deref())
+        kind.message(name, &invocation.command, client.vhost(), existing.as_deref())
     };
     if COMMANDS_REPORTING_PROGRESS.contains(&invocation.command.as_str()) {
         message = format!("{} (hint: {message})", refusal.message);
@@ -118,13 +113,13 @@ impl Kind {
     }
 
     /// Says that `name` does not exist, and what to do. `existing` is `None` if the names could not be listed.
-    fn message(&self, name: &str, command: &str, namespace: &str, existing: Option<&[String]>) -> String {
-        let is_in_namespace =
+    fn message(&self, name: &str, command: &str, vhost: &str, existing: Option<&[String]>) -> String {
+        let is_in_vhost =
             matches!(self.reason, Reason::TopicNotFound | Reason::QueueNotFound | Reason::ProducerNotFound);
-        let is_non_default_namespace = is_in_namespace && namespace != NamespaceName::DEFAULT;
-        let namespace_suffix =
-            if is_non_default_namespace { format!(" in namespace `{namespace}`") } else { String::new() };
-        let mut parts = vec![format!("{} `{name}` does not exist{namespace_suffix}", self.noun)];
+        let is_non_default_vhost = is_in_vhost && vhost != VhostName::DEFAULT;
+        let vhost_suffix =
+            if is_non_default_vhost { format!(" in virtual host `{vhost}`") } else { String::new() };
+        let mut parts = vec![format!("{} `{name}` does not exist{vhost_suffix}", self.noun)];
         parts.extend(existing.map(|existing| suggest::alternatives(self.noun, name, existing)));
         let is_typo = existing.is_some_and(|existing| suggest::closest(name, existing).is_some());
         if let Some(create) =
@@ -136,8 +131,8 @@ impl Kind {
                 Reason::RoleNotFound => create = create.argument("GRANT"),
                 _ => {}
             }
-            if is_non_default_namespace {
-                create = create.namespace(namespace);
+            if is_non_default_vhost {
+                create = create.vhost(vhost);
             }
             parts.push(format!("create it with `{create}`"));
         }
@@ -155,7 +150,7 @@ async fn list_existing_names(
         Reason::TopicNotFound => client.topics().await?.into_iter().map(|topic| topic.name).collect(),
         Reason::QueueNotFound => client.queues().await?.into_iter().map(|s| s.name).collect(),
         Reason::ProducerNotFound => client.producers().await?.into_iter().map(|p| p.name).collect(),
-        Reason::NamespaceNotFound => client.namespaces().await?.into_iter().map(|n| n.name).collect(),
+        Reason::VhostNotFound => client.vhosts().await?.into_iter().map(|n| n.name).collect(),
         Reason::UserNotFound => {
             // A cluster with more users than one page has too many similar names for a suggestion.
             let page = client.users_page(quorate_client::v1::ListUsersRequest::default()).await?;
@@ -192,8 +187,8 @@ mod tests {
     fn creating_is_suggested_only_if_it_would_help() {
         assert_eq!(
             KINDS[0].message("a.b", "import", "shop", None),
-            "topic `a.b` does not exist in namespace `shop`; create it with `quorate topic create a.b --namespace shop`"
+            "topic `a.b` does not exist in virtual host `shop`; create it with `quorate topic create a.b --vhost shop`"
         );
-        assert_eq!(KINDS[0].message("a.b", "topic delete", "default", None), "topic `a.b` does not exist");
+        assert_eq!(KINDS[0].message("a.b", "topic delete", "/", None), "topic `a.b` does not exist");
     }
 }

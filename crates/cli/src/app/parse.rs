@@ -23,14 +23,14 @@ pub(crate) struct Invocation {
     pub(crate) command: String,
     /// The connection options, if the command has the common ones.
     pub(crate) client: Option<ClientArgs>,
-    is_namespace_typed: bool,
+    is_vhost_typed: bool,
     arguments: ArgMatches,
 }
 
 impl Invocation {
-    /// The namespace that the command line names. `None` if it comes from a profile, the environment or the default.
-    pub(crate) fn typed_namespace(&self) -> Option<&str> {
-        self.client.as_ref().filter(|_| self.is_namespace_typed).map(ClientArgs::namespace)
+    /// The virtual host that the command line names. `None` if it comes from a profile, the environment or the default.
+    pub(crate) fn typed_vhost(&self) -> Option<&str> {
+        self.client.as_ref().filter(|_| self.is_vhost_typed).map(ClientArgs::vhost)
     }
 
     /// Returns the values of an argument as they were typed, or none if the command has no such argument.
@@ -46,7 +46,7 @@ pub(crate) fn parse(arguments: Vec<OsString>) -> Result<(Cli, Invocation), Exit>
     let profile_command = without_connection_variables(command.clone());
     // Errors are ignored here, because the profile may supply an option that another option requires.
     let first = profile_command.clone().ignore_errors(true).try_get_matches_from(&arguments);
-    let is_namespace_typed = first.as_ref().is_ok_and(names_namespace);
+    let is_vhost_typed = first.as_ref().is_ok_and(names_vhost);
     if let Ok(first) = &first
         && let (_, typed) = innermost_subcommand(first)
         && let Some(name) = profile_name(typed)
@@ -61,7 +61,7 @@ pub(crate) fn parse(arguments: Vec<OsString>) -> Result<(Cli, Invocation), Exit>
     let cli = Cli::from_arg_matches(&matches).map_err(print_clap_error)?;
     let (command, typed) = innermost_subcommand(&matches);
     let client = has_client_args(typed).then(|| ClientArgs::from_arg_matches(typed).ok()).flatten();
-    Ok((cli, Invocation { command, client, is_namespace_typed, arguments: typed.clone() }))
+    Ok((cli, Invocation { command, client, is_vhost_typed, arguments: typed.clone() }))
 }
 
 /// Lets the connection options precede the command, as in `quorate -p shop queue list`. They are not global options, because
@@ -118,18 +118,18 @@ fn string_value<'a>(matches: &'a ArgMatches, id: &str) -> Option<&'a String> {
     matches.try_get_one(id).ok().flatten()
 }
 
-/// Returns true if the command has [`ClientArgs`]. No other arguments declare `--namespace`, which always has a value.
+/// Returns true if the command has [`ClientArgs`]. No other arguments declare `--vhost`, which always has a value.
 fn has_client_args(matches: &ArgMatches) -> bool {
-    string_value(matches, "namespace").is_some()
+    string_value(matches, "vhost").is_some()
 }
 
 fn is_on_command_line(matches: &ArgMatches, id: &str) -> bool {
     matches.try_contains_id(id).unwrap_or(false) && matches.value_source(id) == Some(ValueSource::CommandLine)
 }
 
-fn names_namespace(matches: &ArgMatches) -> bool {
+fn names_vhost(matches: &ArgMatches) -> bool {
     let (_, typed) = innermost_subcommand(matches);
-    is_on_command_line(typed, "namespace") || is_on_command_line(typed, "vhost")
+    is_on_command_line(typed, "vhost")
 }
 
 /// Returns the name of the profile to apply.
@@ -167,11 +167,11 @@ fn missing_options(profile: &Profile, typed: &ArgMatches) -> Vec<OsString> {
         setting.map(AsRef::as_ref)
     }
     let nodes = profile.nodes.join(",");
-    let namespace = profile.namespace.as_ref().filter(|_| has_client_args(typed));
+    let vhost = profile.vhost.as_ref().filter(|_| has_client_args(typed));
     // The option's name, its value in the profile, and the ids of the typed options that replace it.
     let settings: [(&str, Option<&OsStr>, &[&str]); 8] = [
         ("nodes", Some(nodes.as_ref()), &["nodes"]),
-        ("namespace", value(namespace), &["namespace"]),
+        ("vhost", value(vhost), &["vhost"]),
         ("ca", value(profile.ca.as_ref()), &["access.ca"]),
         ("cert", value(profile.cert.as_ref()), &["access.cert"]),
         ("cert-key", value(profile.cert_key.as_ref()), &["access.cert", "access.cert_key"]),
@@ -217,14 +217,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn default_namespace_counts_as_typed_only_on_the_command_line() {
-        let typed_namespace = |line: &str| {
+    fn default_vhost_counts_as_typed_only_on_the_command_line() {
+        let typed_vhost = |line: &str| {
             let (_, invocation) = parse(line.split(' ').map(OsString::from).collect()).unwrap();
-            invocation.typed_namespace().map(str::to_owned)
+            invocation.typed_vhost().map(str::to_owned)
         };
 
-        assert_eq!(typed_namespace("quorate cluster replicas 5"), None);
-        assert_eq!(typed_namespace("quorate cluster replicas 5 --namespace default").unwrap(), "default");
-        assert_eq!(typed_namespace("quorate -p shop cluster replicas 5").unwrap(), "shop");
+        assert_eq!(typed_vhost("quorate cluster replicas 5"), None);
+        assert_eq!(typed_vhost("quorate cluster replicas 5 --vhost /").unwrap(), "/");
+        assert_eq!(typed_vhost("quorate -p shop cluster replicas 5").unwrap(), "shop");
     }
 }

@@ -53,14 +53,15 @@ fn run(cli: Cli, invocation: &Invocation, output: Output) -> Result<(), Failure>
         Command::Topic(args) => Box::pin(commands::topic::run(args, client()?, output)),
         Command::Queue(args) => Box::pin(commands::queue::run(args, client()?, output)),
         Command::Top(args) => Box::pin(commands::top::run(args, output)),
-        Command::Namespace(args) => Box::pin(commands::namespace::run(args, client()?, output)),
         Command::Vhost(args) => Box::pin(commands::vhost::run(args, client()?, output)),
         Command::Binding(BindingCommand::List) => Box::pin(commands::binding::list(client()?, output)),
         Command::Policy(args) => Box::pin(commands::policy::run(args, client()?, output)),
         Command::Link(args) => Box::pin(commands::link::run(args, client()?, output)),
         Command::Mqtt(args) => Box::pin(commands::mqtt::run(args, client()?, output)),
         Command::Webhook(args) => Box::pin(commands::webhook::run(args, client()?, output)),
-        Command::Permission(args) => Box::pin(commands::permission::run(args, client()?, output)),
+        Command::Permission(args) => {
+            Box::pin(commands::permission::run(args, client()?, invocation.typed_vhost(), output))
+        }
         Command::Search(args) => Box::pin(commands::search::run(args, output)),
         Command::Status(args) => Box::pin(commands::cluster::run(ClusterCommand::Status(args), None, output)),
         Command::Quota(args) => Box::pin(commands::quota::run(args, client()?, output)),
@@ -75,13 +76,13 @@ fn run(cli: Cli, invocation: &Invocation, output: Output) -> Result<(), Failure>
         Command::Discard(args) => Box::pin(commands::dead_letters::discard(args, output)),
         Command::Move(args) => move_messages::run(args, output),
         Command::Read(args) => read::run(args, output),
-        Command::Cluster(args) => {
-            Box::pin(commands::cluster::run(args, invocation.typed_namespace(), output))
-        }
+        Command::Cluster(args) => Box::pin(commands::cluster::run(args, invocation.typed_vhost(), output)),
         Command::Backup(args) => Box::pin(commands::backup::run(args, output)),
         Command::Restore(args) => Box::pin(commands::restore::run(args, output)),
-        Command::Definitions(args) => Box::pin(commands::definitions::run(args, client()?, output)),
-        Command::Migrate(args) => Box::pin(commands::migrate::run(args, output)),
+        Command::Definitions(args) => {
+            Box::pin(commands::definitions::run(args, client()?, invocation.typed_vhost(), output))
+        }
+        Command::Migrate(args) => Box::pin(commands::migrate::run(args, invocation.typed_vhost(), output)),
         Command::Export(args) => export::run(args, output),
         Command::Import(args) => import::run(args, output),
         Command::Bench(args) => bench::run(args, output),

@@ -1,4 +1,4 @@
-//! `quorate backup`: writes a copy of namespaces to a file or to standard output.
+//! `quorate backup`: writes a copy of virtual hosts to a file or to standard output.
 
 use super::restore::verify;
 use clap::Args;
@@ -9,7 +9,7 @@ use quorate_cli_core::output::{Output, terminal};
 use quorate_cli_core::process::input;
 use quorate_cli_core::process::output_file::{OutputFile, PartialFile};
 use quorate_client::syntax::format_rounded_size;
-use quorate_client::{BackupError, BackupSource, BackupWriter, Client, NamespaceSummary, ShardSummary, v1};
+use quorate_client::{BackupError, BackupSource, BackupWriter, Client, ShardSummary, VhostSummary, v1};
 use quorate_node::SystemClock;
 use quorate_types::Clock;
 use serde_json::json;
@@ -23,12 +23,12 @@ use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 const PIPE_BYTES: usize = 1 << 20;
 
 const EXAMPLES: &str = "\
-A backup contains a namespace's topics, retained messages, queues, counters, bindings, marks,
+A backup contains a virtual host's topics, retained messages, queues, counters, bindings, marks,
 producers and message ids. Messages that consumers hold are delivered again after a restore. Each shard is
 copied at one point in time, while publishing and consuming continue.
 
 Examples:
-  quorate backup --file shop.backup --namespace shop
+  quorate backup --file shop.backup --vhost shop
   quorate backup shop clicks --file both.backup
   quorate backup --all --file everything.backup
   quorate backup --all | zstd > everything.backup.zst
@@ -39,10 +39,10 @@ The command checks that the backup can be restored, and prints a content hash fo
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct BackupArgs {
-    /// Namespaces to back up [default: the value of --namespace].
-    namespaces: Vec<String>,
-    /// Back up all namespaces, users, roles and quotas.
-    #[arg(long, conflicts_with = "namespaces")]
+    /// Virtual hosts to back up [default: the value of --vhost].
+    vhosts: Vec<String>,
+    /// Back up all virtual hosts, users, roles and quotas.
+    #[arg(long, conflicts_with = "vhosts")]
     all: bool,
     /// Copy a single replica, even if no majority is available.
     ///
@@ -63,10 +63,10 @@ pub(crate) struct BackupArgs {
 }
 
 pub(crate) async fn run(args: BackupArgs, output: Output) -> Result<(), Failure> {
-    let namespaces = match OutputFile::open(&args.file, args.overwrite).await? {
+    let vhosts = match OutputFile::open(&args.file, args.overwrite).await? {
         OutputFile::Stdout => {
-            let namespaces = write_stream(&args, tokio::io::stdout(), output).await?;
-            output.note(summary(&namespaces, "standard output"));
+            let vhosts = write_stream(&args, tokio::io::stdout(), output).await?;
+            output.note(summary(&vhosts, "standard output"));
             return Ok(());
         }
         OutputFile::Stream(stream) => write_stream(&args, stream, output).await?,
@@ -74,20 +74,20 @@ pub(crate) async fn run(args: BackupArgs, output: Output) -> Result<(), Failure>
     };
 
     let name = args.file.display().to_string();
-    output.result(summary(&namespaces, &name), &json!({ "file": name, "namespaces": namespaces }))
+    output.result(summary(&vhosts, &name), &json!({ "file": name, "vhosts": vhosts }))
 }
 
 async fn write_file(
     args: &BackupArgs,
     mut file: PartialFile,
     output: Output,
-) -> Result<Vec<NamespaceSummary>, Failure> {
-    let (namespaces, writer) = write_backup(args, &mut file.writer, output).await?;
+) -> Result<Vec<VhostSummary>, Failure> {
+    let (vhosts, writer) = write_backup(args, &mut file.writer, output).await?;
     writer.flush().await.map_err(Failure::Output)?;
     verify(input::open(file.temporary_path()).await?).await?;
 
     file.finish().await.map_err(Failure::Output)?;
-    Ok(namespaces)
+    Ok(vhosts)
 }
 
 /// A stream cannot be read back, so the backup is verified on its way there.
@@ -95,7 +95,7 @@ async fn write_stream(
     args: &BackupArgs,
     mut stream: impl AsyncWrite + AsFd + Unpin,
     output: Output,
-) -> Result<Vec<NamespaceSummary>, Failure> {
+) -> Result<Vec<VhostSummary>, Failure> {
     if stream.as_fd().is_terminal() {
         return Err(Failure::Usage(
             "refusing to write a binary backup to the terminal; use --file PATH or a pipe".to_owned(),
@@ -105,7 +105,7 @@ async fn write_stream(
     let (to_copier, mut from_writer) = tokio::io::duplex(PIPE_BYTES);
     let (mut to_verifier, from_copier) = tokio::io::duplex(PIPE_BYTES);
 
-    let write = async { write_backup(args, to_copier, output).await.map(|(namespaces, _)| namespaces) };
+    let write = async { write_backup(args, to_copier, output).await.map(|(vhosts, _)| vhosts) };
     let copy = async move {
         let mut chunk = Vec::with_capacity(PIPE_BYTES);
         while from_writer.read_buf(&mut chunk).await? > 0 {
@@ -116,15 +116,15 @@ async fn write_stream(
         stream.flush().await
     };
 
-    let (namespaces, ..) = futures::try_join!(write, copy.map_err(Failure::Output), verify(from_copier))?;
-    Ok(namespaces)
+    let (vhosts, ..) = futures::try_join!(write, copy.map_err(Failure::Output), verify(from_copier))?;
+    Ok(vhosts)
 }
 
 async fn write_backup<W: AsyncWrite + Unpin>(
     args: &BackupArgs,
     out: W,
     output: Output,
-) -> Result<(Vec<NamespaceSummary>, W), Failure> {
+) -> Result<(Vec<VhostSummary>, W), Failure> {
     let client = args.client.connect().await?;
     let cluster = client.status().await?.cluster_id;
     let now = SystemClock.now().get();
@@ -141,42 +141,41 @@ async fn write_backup<W: AsyncWrite + Unpin>(
 
     let source = if args.from_replica { BackupSource::Replica } else { BackupSource::Majority };
     let spinner = output.spinner("backing up");
-    for namespace in selected_namespaces(args, &client).await? {
+    for vhost in selected_vhosts(args, &client).await? {
         let progress = |bytes: u64| {
-            spinner
-                .set_message(terminal::escape_line(&format!("{namespace}: {}", format_rounded_size(bytes))))
+            spinner.set_message(terminal::escape_line(&format!("{vhost}: {}", format_rounded_size(bytes))))
         };
-        client.back_up(&namespace, source, &mut backup, progress).await?;
+        client.back_up(&vhost, source, &mut backup, progress).await?;
     }
     spinner.finish_and_clear();
     Ok(backup.end().await.map_err(BackupError::from)?)
 }
 
-async fn selected_namespaces(args: &BackupArgs, client: &Client) -> Result<Vec<String>, Failure> {
+async fn selected_vhosts(args: &BackupArgs, client: &Client) -> Result<Vec<String>, Failure> {
     if args.all && args.from_replica {
-        let namespaces = client.status().await?.groups.into_iter().map(|group| group.namespace);
-        return Ok(namespaces.filter(|name| !name.is_empty()).collect::<BTreeSet<_>>().into_iter().collect());
+        let vhosts = client.status().await?.groups.into_iter().map(|group| group.vhost);
+        return Ok(vhosts.filter(|name| !name.is_empty()).collect::<BTreeSet<_>>().into_iter().collect());
     }
     if args.all {
-        let all = client.namespaces().await?;
+        let all = client.vhosts().await?;
         return Ok(all.into_iter().filter(|n| !n.restoring).map(|n| n.name).collect());
     }
-    let mut names = args.namespaces.clone();
+    let mut names = args.vhosts.clone();
     if names.is_empty() {
-        names.push(args.client.namespace().to_owned());
+        names.push(args.client.vhost().to_owned());
     }
     names.sort();
     names.dedup();
     Ok(names)
 }
 
-fn summary(namespaces: &[NamespaceSummary], destination: &str) -> String {
-    let lines: String = namespaces.iter().map(|summary| shard_lines(&summary.namespace, summary)).collect();
+fn summary(vhosts: &[VhostSummary], destination: &str) -> String {
+    let lines: String = vhosts.iter().map(|summary| shard_lines(&summary.vhost, summary)).collect();
     format!("backed up to {destination}{lines}")
 }
 
-/// Formats one line for each shard, with `name` as the name of the namespace. A line feed precedes each line.
-pub(super) fn shard_lines(name: &str, summary: &NamespaceSummary) -> String {
+/// Formats one line for each shard, with `name` as the name of the virtual host. A line feed precedes each line.
+pub(super) fn shard_lines(name: &str, summary: &VhostSummary) -> String {
     let line = |ShardSummary { shard, index, content_hash, .. }: &ShardSummary| {
         format!("\n{name} shard {shard}: log index {index}, content hash {content_hash}")
     };

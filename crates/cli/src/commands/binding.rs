@@ -1,4 +1,4 @@
-//! `quorate binding list`: the bindings of all topics in a namespace.
+//! `quorate binding list`: the bindings of all topics in a virtual host.
 
 use super::queue::binding::bindings_document;
 use super::topic::forwarding_document;

@@ -30,7 +30,7 @@ pub(crate) enum ConnectionCommand {
     List {
         /// List only the connections that consume this queue, or publish to it.
         ///
-        /// A publisher is found by a recent message. Seeing publishers needs `observe` for all namespaces.
+        /// A publisher is found by a recent message. Seeing publishers needs `observe` for all virtual hosts.
         #[arg(long, value_name = "NAME")]
         queue: Option<String>,
         /// List only the connections that show this text.
@@ -78,7 +78,9 @@ pub(crate) async fn run(command: ConnectionCommand, args: ClientArgs, output: Ou
                     let consumers =
                         list_all(&client, v1::ListConnectionsRequest { with_publishers: false, ..filter })
                             .await?;
-                    output.note("publishers are not listed, because that needs `observe` for all namespaces");
+                    output.note(
+                        "publishers are not listed, because that needs `observe` for all virtual hosts",
+                    );
                     consumers
                 }
                 listed => listed?,
@@ -170,7 +172,7 @@ fn document(connection: &v1::ClientConnection) -> Value {
         "published": connection.published.unwrap_or_default().total,
         "published_per_second": publish_rate(connection),
         "last_publish": connection.last_publish.as_ref().map(|address| {
-            json!({ "namespace": address.namespace, "topic": address.topic, "routing_key": address.routing_key })
+            json!({ "vhost": address.vhost, "topic": address.topic, "routing_key": address.routing_key })
         }),
         "consumers": connection.consumers.iter().map(consumer_document).collect::<Value>(),
         "consumers_total": connection.consumers_total,
@@ -181,7 +183,7 @@ fn document(connection: &v1::ClientConnection) -> Value {
 fn consumer_document(consumer: &v1::ConnectedConsumer) -> Value {
     json!({
         "consumer": consumer.consumer,
-        "namespace": consumer.namespace,
+        "vhost": consumer.vhost,
         "queue": consumer.queue,
         "shard": consumer.shard,
         "user": Some(&consumer.user).filter(|user| !user.is_empty()),

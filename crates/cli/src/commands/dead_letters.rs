@@ -76,7 +76,7 @@ struct Selection {
     queue: String,
     /// Only these dead letters, such as 17 or 20-29; may be repeated.
     ///
-    /// Requires --shard if the namespace has several shards. For the dead letters of other queues, the numbers are positions.
+    /// Requires --shard if the virtual host has several shards. For the dead letters of other queues, the numbers are positions.
     #[arg(long, value_name = "N", value_parser = parse_range)]
     number: Vec<(u64, u64)>,
     /// Only dead letters with this reason.
@@ -344,7 +344,7 @@ async fn apply_to_selection(
     let shards = clients_by_shard(&client).await?;
     if !selection.number.is_empty() && shards.len() > 1 {
         return Err(Failure::Usage(format!(
-            "--number is ambiguous, because each of the namespace's {} shards numbers its dead letters separately: add --shard N",
+            "--number is ambiguous, because each of the virtual host's {} shards numbers its dead letters separately: add --shard N",
             shards.len()
         )));
     }

@@ -21,7 +21,7 @@ use tokio::time::timeout;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 const EXAMPLES: &str = "\
-Definitions are namespaces, topics, queues, bindings, policies, links, users, roles and quotas. The import reads
+Definitions are virtual hosts, topics, queues, bindings, policies, links, users, roles and quotas. The import reads
 RabbitMQ's exports and Quorate's own. It deletes nothing, and lists what it skips. With --vhost, both commands
 apply to one virtual host, without users.
 
@@ -63,15 +63,17 @@ pub(crate) enum DefinitionsCommand {
     },
 }
 
+/// Covers the whole cluster, or `only` this virtual host.
 pub(crate) async fn run(
     command: DefinitionsCommand,
     args: ClientArgs,
+    only: Option<&str>,
     output: Output,
 ) -> Result<(), Failure> {
     match command {
         DefinitionsCommand::Export { file, overwrite } => {
             let request =
-                v1::ExportDefinitionsRequest { virtual_host: args.vhost.clone(), ..Default::default() };
+                v1::ExportDefinitionsRequest { virtual_host: only.map(str::to_owned), ..Default::default() };
 
             write_export(&args.connect().await?.export_definitions(request).await?, &file, overwrite, output)
                 .await
@@ -85,7 +87,7 @@ pub(crate) async fn run(
 
             let request = v1::ImportDefinitionsRequest {
                 file: text.into(),
-                virtual_host: args.vhost.clone(),
+                virtual_host: only.map(str::to_owned),
                 dry_run,
                 allow_deletion: yes,
                 is_restore: false,

@@ -20,7 +20,6 @@ mod inspect;
 pub(crate) mod link;
 pub(crate) mod migrate;
 pub(crate) mod mqtt;
-pub(crate) mod namespace;
 pub(crate) mod permission;
 pub(crate) mod policy;
 pub(crate) mod producer;

@@ -2,7 +2,6 @@
 
 use super::user::revoke;
 use clap::Subcommand;
-use quorate_amqp::topology::{namespace_of, virtual_host_of};
 use quorate_cli_core::connect::clients::ClientArgs;
 use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::output::{Column, Output};
@@ -80,15 +79,20 @@ struct Row {
     permissions: v1::Permissions,
 }
 
-pub(crate) async fn run(command: PermissionCommand, args: ClientArgs, output: Output) -> Result<(), Failure> {
+/// A list shows all virtual hosts, or `only` this one.
+pub(crate) async fn run(
+    command: PermissionCommand,
+    args: ClientArgs,
+    only: Option<&str>,
+    output: Output,
+) -> Result<(), Failure> {
     let client = args.connect().await?;
-    let namespace = args.namespace().to_owned();
+    let vhost = args.vhost().to_owned();
 
     match command {
         PermissionCommand::Set { name, configure, write, read } => {
-            let text =
-                format!("set the permissions of user {name} in virtual host {}", virtual_host_of(&namespace));
-            let permissions = v1::Permissions { namespace, configure, write, read };
+            let text = format!("set the permissions of user {name} in virtual host {}", &vhost);
+            let permissions = v1::Permissions { vhost, configure, write, read };
             client.set_permissions(&name, permissions.clone()).await?;
 
             output.result(text, &document(&Row { user: name, permissions }))
@@ -100,16 +104,16 @@ pub(crate) async fn run(command: PermissionCommand, args: ClientArgs, output: Ou
                     permissions.into_iter().map(|permissions| Row { user: name.clone(), permissions }),
                 );
             }
-            if let Some(vhost) = &args.vhost {
-                rows.retain(|row| row.permissions.namespace == namespace_of(vhost));
+            if let Some(vhost) = only {
+                rows.retain(|row| row.permissions.vhost == vhost);
             }
 
             output.list(&rows, COLUMNS, document)
         }
-        PermissionCommand::Delete { name } => revoke(&client, &name, &[namespace], output).await,
+        PermissionCommand::Delete { name } => revoke(&client, &name, &[vhost], output).await,
         PermissionCommand::SetTopic { name, exchange, write, read } => {
             let text = format!("set the topic permission of user {name} for exchange {exchange}");
-            let permission = v1::TopicPermission { namespace, topic: exchange, write, read };
+            let permission = v1::TopicPermission { vhost, topic: exchange, write, read };
             client.set_topic_permission(&name, permission.clone()).await?;
 
             output.result(text, &topic_document(&TopicRow { user: name, permission }))
@@ -123,41 +127,38 @@ pub(crate) async fn run(command: PermissionCommand, args: ClientArgs, output: Ou
                         .map(|permission| TopicRow { user: name.clone(), permission }),
                 );
             }
-            rows.retain(|row| args.vhost.is_none() || row.permission.namespace == namespace);
+            rows.retain(|row| only.is_none() || row.permission.vhost == vhost);
 
             output.list(&rows, TOPIC_COLUMNS, topic_document)
         }
         PermissionCommand::DeleteTopic { name, exchange } => {
             // The request reads an empty name as all exchanges.
             quorate_types::TopicName::parse(&exchange).map_err(|error| Failure::Usage(error.to_string()))?;
-            client.remove_topic_permission(&name, &namespace, &exchange).await?;
+            client.remove_topic_permission(&name, &vhost, &exchange).await?;
 
             let text = format!("user {name} has no topic permission of its own for exchange {exchange}");
-            output.result(
-                text,
-                &json!({ "user": name, "vhost": virtual_host_of(&namespace), "exchange": exchange }),
-            )
+            output.result(text, &json!({ "user": name, "vhost": &vhost, "exchange": exchange }))
         }
     }
 }
 
 const TOPIC_COLUMNS: &[Column<TopicRow>] = &[
     ("USER", |row| row.user.clone()),
-    ("VHOST", |row| virtual_host_of(&row.permission.namespace).to_owned()),
+    ("VHOST", |row| row.permission.vhost.clone()),
     ("EXCHANGE", |row| row.permission.topic.clone()),
     ("WRITE", |row| format_pattern(&row.permission.write)),
     ("READ", |row| format_pattern(&row.permission.read)),
 ];
 
 fn topic_document(row: &TopicRow) -> Value {
-    let v1::TopicPermission { namespace, topic, write, read } = &row.permission;
+    let v1::TopicPermission { vhost, topic, write, read } = &row.permission;
 
-    json!({ "user": row.user, "vhost": virtual_host_of(namespace), "exchange": topic, "write": write, "read": read })
+    json!({ "user": row.user, "vhost": vhost, "exchange": topic, "write": write, "read": read })
 }
 
 const COLUMNS: &[Column<Row>] = &[
     ("USER", |row| row.user.clone()),
-    ("VHOST", |row| virtual_host_of(&row.permissions.namespace).to_owned()),
+    ("VHOST", |row| row.permissions.vhost.clone()),
     ("CONFIGURE", |row| format_pattern(&row.permissions.configure)),
     ("WRITE", |row| format_pattern(&row.permissions.write)),
     ("READ", |row| format_pattern(&row.permissions.read)),
@@ -168,11 +169,11 @@ fn format_pattern(pattern: &str) -> String {
 }
 
 fn document(row: &Row) -> Value {
-    let v1::Permissions { namespace, configure, write, read } = &row.permissions;
+    let v1::Permissions { vhost, configure, write, read } = &row.permissions;
 
     json!({
         "user": row.user,
-        "vhost": virtual_host_of(namespace),
+        "vhost": vhost,
         "configure": configure,
         "write": write,
         "read": read,

@@ -92,9 +92,7 @@ pub(crate) async fn run(command: PolicyCommand, args: ClientArgs, output: Output
             let removed = client.put_policy(policy, target.confirmation.mode()).await;
             target.report("saved", removed.map_err(suggest_yes)?, output)
         }
-        PolicyCommand::List => {
-            output.list(&client.describe_virtual_host().await?.policies, COLUMNS, document)
-        }
+        PolicyCommand::List => output.list(&client.get_vhost_settings().await?.policies, COLUMNS, document),
         PolicyCommand::Delete(target) => {
             let removed = client.delete_policy(target.to_proto(), target.confirmation.mode()).await;
             target.report("deleted", removed.map_err(suggest_yes)?, output)

@@ -20,7 +20,7 @@ Examples:
 #[derive(Debug, Subcommand)]
 #[command(after_help = EXAMPLES, mut_subcommands = ClientArgs::add_to)]
 pub(crate) enum ProducerCommand {
-    /// List the producers of the namespace.
+    /// List the producers of the virtual host.
     List,
     /// Show a producer's last sequence number and expiry time.
     Show {

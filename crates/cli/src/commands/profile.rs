@@ -16,7 +16,7 @@ A profile holds the settings for connecting to one cluster. Write your profiles 
   user = \"ann\"
   password_file = \"prod/password\"
 
-Further keys are namespace, token_file, cert, cert_key and insecure. Paths are relative to the file.
+Further keys are virtual host, token_file, cert, cert_key and insecure. Paths are relative to the file.
 Passwords and tokens stay in their own files. Options on the command line override the profile.
 
 Examples:
@@ -39,7 +39,7 @@ pub(crate) fn list(output: Output) -> Result<(), Failure> {
     let rows = by_name.iter().map(|(name, profile)| row(name, profile)).collect();
     let documents: Vec<_> =
         by_name.iter().map(|(name, profile)| json!({ "profile": name, "settings": profile })).collect();
-    output.result(table(&["PROFILE", "NODES", "NAMESPACE", "TLS", "LOGIN"], rows), &documents)
+    output.result(table(&["PROFILE", "NODES", "VHOST", "TLS", "LOGIN"], rows), &documents)
 }
 
 fn row(name: &str, profile: &Profile) -> Vec<String> {
@@ -49,7 +49,7 @@ fn row(name: &str, profile: &Profile) -> Vec<String> {
         Profile { cert: Some(_), .. } => "certificate".to_owned(),
         _ => "-".to_owned(),
     };
-    let namespace = profile.namespace.as_deref().unwrap_or("-");
+    let vhost = profile.vhost.as_deref().unwrap_or("-");
     let tls = if profile.ca.is_some() { "yes" } else { "no" };
-    vec![name.to_owned(), profile.nodes.join(","), namespace.to_owned(), tls.to_owned(), login]
+    vec![name.to_owned(), profile.nodes.join(","), vhost.to_owned(), tls.to_owned(), login]
 }

@@ -1,8 +1,7 @@
-//! `quorate quota`: sets, lists and deletes the limits on the publish rate and streams of a namespace or user.
+//! `quorate quota`: sets, lists and deletes the limits on the publish rate and streams of a virtual host or user.
 
 use clap::{Args, Subcommand};
-use quorate_amqp::topology::namespace_of;
-use quorate_cli_core::connect::clients::{ClientArgs, parse_namespace};
+use quorate_cli_core::connect::clients::ClientArgs;
 use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::output::{Column, Output};
 use quorate_client::syntax::{format_size, parse_size};
@@ -15,10 +14,10 @@ Each node enforces a quota separately. Publishers that exceed a rate are slowed 
 limit are refused with QUOTA_EXCEEDED.
 
 Examples:
-  quorate quota set --of-namespace shop --messages-per-second 5000 --bytes-per-second 10MB
+  quorate quota set --of-vhost shop --messages-per-second 5000 --bytes-per-second 10MB
   quorate quota set --of-user anna --streams-max 20
   quorate quota list
-  quorate quota delete --of-namespace shop";
+  quorate quota delete --of-vhost shop";
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = EXAMPLES, mut_subcommands = ClientArgs::add_to)]
@@ -43,14 +42,11 @@ pub(crate) enum QuotaCommand {
     Delete(QuotaTarget),
 }
 
-/// The namespace or user that a quota applies to.
+/// The virtual host or user that a quota applies to.
 #[derive(Args, Clone, Debug)]
 #[group(required = true, multiple = false)]
 pub(crate) struct QuotaTarget {
-    /// Namespace that the quota applies to.
-    #[arg(long, value_name = "NAME", value_parser = parse_namespace)]
-    of_namespace: Option<String>,
-    /// The same by its name in AMQP.
+    /// Virtual host that the quota applies to.
     #[arg(long, value_name = "NAME")]
     of_vhost: Option<String>,
     /// User that the quota applies to.
@@ -60,9 +56,7 @@ pub(crate) struct QuotaTarget {
 
 impl QuotaTarget {
     fn into_scope(self) -> Option<Scope> {
-        let namespace = self.of_namespace.or(self.of_vhost.map(|name| namespace_of(&name).to_owned()));
-
-        namespace.map(Scope::Namespace).or(self.of_user.map(Scope::User))
+        self.of_vhost.map(Scope::Vhost).or(self.of_user.map(Scope::User))
     }
 }
 
@@ -99,20 +93,20 @@ fn format_bound(bound: Option<u64>) -> String {
 
 fn target_name(quota: &v1::Quota) -> String {
     match &quota.scope {
-        Some(Scope::Namespace(name)) => format!("namespace {name}"),
+        Some(Scope::Vhost(name)) => format!("virtual host {name}"),
         Some(Scope::User(name)) => format!("user {name}"),
         None => "(unknown)".to_owned(),
     }
 }
 
 fn document(quota: &v1::Quota) -> Value {
-    let (namespace, user) = match &quota.scope {
-        Some(Scope::Namespace(name)) => (Some(name), None),
+    let (vhost, user) = match &quota.scope {
+        Some(Scope::Vhost(name)) => (Some(name), None),
         Some(Scope::User(name)) => (None, Some(name)),
         None => (None, None),
     };
     json!({
-        "namespace": namespace,
+        "vhost": vhost,
         "user": user,
         "messages_per_second": quota.messages_per_second,
         "bytes_per_second": quota.bytes_per_second,

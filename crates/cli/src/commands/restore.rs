@@ -1,4 +1,4 @@
-//! `quorate restore`: restores namespaces from a backup, optionally under new names.
+//! `quorate restore`: restores virtual hosts from a backup, optionally under new names.
 
 use super::backup::shard_lines;
 use super::definitions::format_report;
@@ -7,7 +7,7 @@ use quorate_cli_core::connect::clients::ClientArgs;
 use quorate_cli_core::output::Output;
 use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::process::input;
-use quorate_client::{BackupItem, BackupReader, Client, NamespaceSummary, RestoreError, v1};
+use quorate_client::{BackupItem, BackupReader, Client, RestoreError, VhostSummary, v1};
 use quorate_node::BackupCheck;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -15,25 +15,25 @@ use std::path::PathBuf;
 use tokio::io::AsyncRead;
 
 const EXAMPLES: &str = "\
-The target namespace must not exist, or must be empty. It refuses requests with NAMESPACE_RESTORING until
+The target virtual host must not exist, or must be empty. It refuses requests with VHOST_RESTORING until
 the restore is complete. Each restored shard is compared with the backup. A failed restore leaves no data
 behind.
 
-If you name no namespace, the users, roles and quotas of `backup --all` are restored too. Existing ones stay as they are.
+If you name no virtual host, the users, roles and quotas of `backup --all` are restored too. Existing ones stay as they are.
 
 Examples:
   quorate restore --file shop.backup
   quorate restore --file shop.backup --dry-run                check the file, and change nothing
-  quorate restore shop --file everything.backup               only this namespace
+  quorate restore shop --file everything.backup               only this virtual host
   quorate restore shop=shop-of-monday --file shop.backup      under another name
   zstd -d < everything.backup.zst | quorate restore";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct RestoreArgs {
-    /// Namespaces to restore, as NAME or NAME=NEW-NAME [default: all].
+    /// Virtual hosts to restore, as NAME or NAME=NEW-NAME [default: all].
     #[arg(value_name = "NAME[=NEW]", value_parser = parse_rename)]
-    namespaces: Vec<(String, String)>,
+    vhosts: Vec<(String, String)>,
     /// Backup file, or `-` for standard input.
     #[arg(long, short, value_name = "PATH", default_value = "-")]
     file: PathBuf,
@@ -54,15 +54,14 @@ fn parse_rename(text: &str) -> Result<(String, String), String> {
 
 pub(crate) async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure> {
     let input = input::open(&args.file).await?;
-    let names: BTreeMap<String, String> = args.namespaces.iter().cloned().collect();
+    let names: BTreeMap<String, String> = args.vhosts.iter().cloned().collect();
     if args.dry_run {
-        let namespaces = select(verify(input).await?, &names)?;
+        let vhosts = select(verify(input).await?, &names)?;
 
-        let lines: String =
-            namespaces.iter().map(|summary| shard_lines(&summary.namespace, summary)).collect();
+        let lines: String = vhosts.iter().map(|summary| shard_lines(&summary.vhost, summary)).collect();
         return output.result(
             format!("the backup can be restored; nothing was changed{lines}"),
-            &json!({ "namespaces": namespaces }),
+            &json!({ "vhosts": vhosts }),
         );
     }
 
@@ -77,81 +76,81 @@ pub(crate) async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure
     let restored = client.restore(&mut backup, &names, progress).await?;
     spinner.finish_and_clear();
 
-    let mut lines: String = restored.iter().map(|r| shard_lines(&r.namespace, &r.source)).collect();
+    let mut lines: String = restored.iter().map(|r| shard_lines(&r.vhost, &r.source)).collect();
     let mut access = v1::ImportDefinitionsResponse::default();
     if let Some(file) = backup.access().filter(|_| names.is_empty()).cloned() {
         let request = v1::ImportDefinitionsRequest { file, is_restore: true, ..Default::default() };
         let imported = client.import_definitions(request).await;
         access = imported.inspect_err(|_| {
-            output.note("the namespaces are restored, but the users, roles and quotas are not")
+            output.note("the virtual hosts are restored, but the users, roles and quotas are not")
         })?;
     }
     if !access.objects.is_empty() {
         lines += &format!("\n\n{}", format_report(&access, false));
     }
 
-    let namespaces: Vec<Value> = restored
+    let vhosts: Vec<Value> = restored
         .iter()
-        .map(|r| json!({ "namespace": r.namespace, "of": r.source.namespace, "shards": r.source.shards }))
+        .map(|r| json!({ "vhost": r.vhost, "of": r.source.vhost, "shards": r.source.shards }))
         .collect();
     let document = json!({
         "cluster": backup.cluster(),
         "created_ms": backup.created_ms(),
-        "namespaces": namespaces,
+        "vhosts": vhosts,
         "access": access.objects,
     });
     output.result(format!("restored{lines}"), &document)
 }
 
-/// Returns the namespaces of a backup that `names` lists, or all if it is empty.
+/// Returns the virtual hosts of a backup that `names` lists, or all if it is empty.
 fn select(
-    mut namespaces: Vec<NamespaceSummary>,
+    mut vhosts: Vec<VhostSummary>,
     names: &BTreeMap<String, String>,
-) -> Result<Vec<NamespaceSummary>, RestoreError> {
-    if let Some(missing) = names.keys().find(|name| namespaces.iter().all(|n| n.namespace != **name)) {
+) -> Result<Vec<VhostSummary>, RestoreError> {
+    if let Some(missing) = names.keys().find(|name| vhosts.iter().all(|n| n.vhost != **name)) {
         return Err(RestoreError::Missing(missing.clone()));
     }
 
-    namespaces.retain(|summary| names.is_empty() || names.contains_key(&summary.namespace));
-    Ok(namespaces)
+    vhosts.retain(|summary| names.is_empty() || names.contains_key(&summary.vhost));
+    Ok(vhosts)
 }
 
-/// Finds a damaged file, a missing namespace or an occupied target before the first namespace is replaced.
+/// Finds a damaged file, a missing virtual host or an occupied target before the first virtual host is replaced.
 async fn check_before_restoring(
     client: &Client,
     input: impl AsyncRead + Unpin,
     names: &BTreeMap<String, String>,
 ) -> Result<(), RestoreError> {
     let mut backup = BackupReader::begin(input).await?;
-    let namespaces = loop {
-        if let BackupItem::End(namespaces) = backup.next().await? {
-            break select(namespaces, names)?;
+    let vhosts = loop {
+        if let BackupItem::End(vhosts) = backup.next().await? {
+            break select(vhosts, names)?;
         }
     };
 
     // The cluster checks the first target itself before it changes anything.
-    for NamespaceSummary { namespace, .. } in namespaces.iter().skip(1) {
-        client.check_restore_target(names.get(namespace).unwrap_or(namespace)).await?;
+    for VhostSummary { vhost, .. } in vhosts.iter().skip(1) {
+        client.check_restore_target(names.get(vhost).unwrap_or(vhost)).await?;
     }
     Ok(())
 }
 
 /// Reads a whole backup, and checks that each of its shards can be restored.
-pub(super) async fn verify(input: impl AsyncRead + Unpin) -> Result<Vec<NamespaceSummary>, Failure> {
+pub(super) async fn verify(input: impl AsyncRead + Unpin) -> Result<Vec<VhostSummary>, Failure> {
     let mut backup = BackupReader::begin(input).await.map_err(RestoreError::from)?;
     let mut check = BackupCheck::default();
     let mut current = String::new();
 
     loop {
         match backup.next().await.map_err(RestoreError::from)? {
-            BackupItem::Namespace { namespace, .. } => current = namespace,
+            BackupItem::Vhost { vhost, .. } => current = vhost,
             BackupItem::Part(part) => check.add(part).map_err(|refusal| {
                 Failure::RestoreMismatch(format!(
-                    "the backup of namespace {current} cannot be restored: {}",
+                    "the backup of virtual host {current} cannot be restored: {}",
                     refusal.message
                 ))
             })?,
-            BackupItem::End(namespaces) => return Ok(namespaces),
+            BackupItem::End(vhosts) => return Ok(vhosts),
         }
     }
 }
@@ -161,7 +160,7 @@ mod tests {
     use super::parse_rename;
 
     #[test]
-    fn namespace_argument_may_include_a_new_name() {
+    fn vhost_argument_may_include_a_new_name() {
         let names = |a: &str, b: &str| Ok((a.to_owned(), b.to_owned()));
         assert_eq!(parse_rename("shop"), names("shop", "shop"));
         assert_eq!(parse_rename("shop=new"), names("shop", "new"));

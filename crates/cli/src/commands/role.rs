@@ -10,9 +10,9 @@ use quorate_types::{Permission, RoleName};
 use serde_json::{Value, json};
 
 const EXAMPLES: &str = "\
-A grant is PERMISSIONS@NAMESPACE:NAMES. PERMISSIONS is a comma-separated list of publish, consume, configure, administer
-and observe. The namespace * means all namespaces. NAMES is a filter over the names of topics and
-queues: * matches one word between dots, and # any number of words. NAMESPACE defaults to `default`,
+A grant is PERMISSIONS@VHOST:NAMES. PERMISSIONS is a comma-separated list of publish, consume, configure, administer
+and observe. The virtual host * means all virtual hosts. NAMES is a filter over the names of topics and
+queues: * matches one word between dots, and # any number of words. VHOST defaults to `/`,
 and NAMES to all names.
 
 Write ~REGEX instead of :NAMES to select names with a regular expression, as in RabbitMQ.
@@ -36,10 +36,10 @@ pub(crate) enum RoleCommand {
     Put {
         /// Name of the role.
         name: String,
-        /// Grants, each as PERMISSIONS@NAMESPACE:NAMES or PERMISSIONS@NAMESPACE~REGEX.
+        /// Grants, each as PERMISSIONS@VHOST:NAMES or PERMISSIONS@VHOST~REGEX.
         #[arg(value_name = "GRANT", value_parser = parse_grant)]
         grants: Vec<v1::Grant>,
-        /// Restrict the routing keys of TOPIC or TOPIC@NAMESPACE; may be repeated.
+        /// Restrict the routing keys of TOPIC or TOPIC@VHOST; may be repeated.
         ///
         /// WRITE and READ are regular expressions, as for `quorate permission set-topic`.
         #[arg(long, num_args = 3, value_names = ["TOPIC", "WRITE", "READ"])]
@@ -94,7 +94,7 @@ pub(crate) async fn run(command: RoleCommand, args: ClientArgs, output: Output) 
 fn admin_role() -> v1::UserRole {
     let permissions = Permission::ALL.map(|permission| permission.as_str().to_owned()).to_vec();
     let grant =
-        v1::Grant { permissions, namespace: "*".to_owned(), name_filter: "#".to_owned(), name_regex: None };
+        v1::Grant { permissions, vhost: "*".to_owned(), name_filter: "#".to_owned(), name_regex: None };
     v1::UserRole { name: RoleName::ADMIN.to_owned(), grants: vec![grant], topic_permissions: Vec::new() }
 }
 
@@ -102,12 +102,12 @@ fn parse_grant(text: &str) -> Result<v1::Grant, String> {
     let (permissions, scope) = text.split_once('@').unwrap_or((text, ""));
     let permissions: Vec<String> = permissions.split(',').map(str::to_owned).collect();
     if permissions.iter().any(String::is_empty) {
-        return Err("expected PERMISSIONS@NAMESPACE:NAMES, such as publish,consume@shop:orders.#".to_owned());
+        return Err("expected PERMISSIONS@VHOST:NAMES, such as publish,consume@shop:orders.#".to_owned());
     }
 
-    let (namespace, names) = scope.split_at(scope.find([':', '~']).unwrap_or(scope.len()));
-    let namespace = if namespace.is_empty() { "default" } else { namespace }.to_owned();
-    let unnamed = v1::Grant { permissions, namespace, ..v1::Grant::default() };
+    let (vhost, names) = scope.split_at(scope.find([':', '~']).unwrap_or(scope.len()));
+    let vhost = if vhost.is_empty() { "/" } else { vhost }.to_owned();
+    let unnamed = v1::Grant { permissions, vhost, ..v1::Grant::default() };
 
     Ok(match names.split_at_checked(1) {
         Some(("~", regex)) => v1::Grant { name_regex: Some(regex.to_owned()), ..unnamed },
@@ -117,36 +117,36 @@ fn parse_grant(text: &str) -> Result<v1::Grant, String> {
 }
 
 fn parse_topic_permission([topic, write, read]: &[String; 3]) -> v1::TopicPermission {
-    let (topic, namespace) = topic.rsplit_once('@').unwrap_or((topic, "default"));
+    let (topic, vhost) = topic.rsplit_once('@').unwrap_or((topic, "/"));
 
     v1::TopicPermission {
-        namespace: namespace.to_owned(),
+        vhost: vhost.to_owned(),
         topic: topic.to_owned(),
         write: write.clone(),
         read: read.clone(),
     }
 }
 
-/// Formats a grant as `PERMISSIONS@NAMESPACE:NAMES` or `PERMISSIONS@NAMESPACE~REGEX`.
+/// Formats a grant as `PERMISSIONS@VHOST:NAMES` or `PERMISSIONS@VHOST~REGEX`.
 pub(super) fn format_grant(grant: &v1::Grant) -> String {
     let permissions = grant.permissions.join(",");
     match &grant.name_regex {
-        Some(regex) => format!("{permissions}@{}~{regex}", grant.namespace),
-        None => format!("{permissions}@{}:{}", grant.namespace, grant.name_filter),
+        Some(regex) => format!("{permissions}@{}~{regex}", grant.vhost),
+        None => format!("{permissions}@{}:{}", grant.vhost, grant.name_filter),
     }
 }
 
 fn format_grants(role: &v1::UserRole) -> Vec<String> {
     let restrictions =
-        role.topic_permissions.iter().map(|v1::TopicPermission { namespace, topic, write, read }| {
-            format!("--topic-permission {topic}@{namespace} '{write}' '{read}'")
+        role.topic_permissions.iter().map(|v1::TopicPermission { vhost, topic, write, read }| {
+            format!("--topic-permission {topic}@{vhost} '{write}' '{read}'")
         });
 
     role.grants.iter().map(format_grant).chain(restrictions).collect()
 }
 
 pub(super) fn grant_document(grant: &v1::Grant) -> Value {
-    let mut document = json!({ "permissions": grant.permissions, "namespace": grant.namespace });
+    let mut document = json!({ "permissions": grant.permissions, "vhost": grant.vhost });
     match &grant.name_regex {
         Some(regex) => document["name_regex"] = json!(regex),
         None => document["names"] = json!(grant.name_filter),
@@ -170,12 +170,12 @@ mod tests {
             ..Default::default()
         };
         for (given, expected) in [
-            ("consume", "consume@default:#"),
+            ("consume", "consume@/:#"),
             ("publish,consume@shop:orders.#", "publish,consume@shop:orders.#"),
             ("administer@*", "administer@*:#"),
-            ("publish@:a.*", "publish@default:a.*"),
+            ("publish@:a.*", "publish@/:a.*"),
             ("publish@shop:a~b", "publish@shop:a~b"),
-            ("publish@~^(?:a|b)@c", "publish@default~^(?:a|b)@c"),
+            ("publish@~^(?:a|b)@c", "publish@/~^(?:a|b)@c"),
             ("configure@shop~", "configure@shop~"),
         ] {
             assert_eq!(format_grants(&role(given)), [expected]);

@@ -1,7 +1,6 @@
 //! `quorate search`: finds a name in all virtual hosts.
 
 use clap::Args;
-use quorate_amqp::topology::virtual_host_of;
 use quorate_cli_core::connect::clients::ClientArgs;
 use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::output::{Column, Output};
@@ -32,14 +31,14 @@ pub(crate) async fn run(args: SearchArgs, output: Output) -> Result<(), Failure>
     if found.has_more {
         output.note(format!("these are the first {RESULTS_MAX} names: search for a longer text"));
     }
-    for namespace in &found.unavailable_namespaces {
-        output.note(format!("warning: virtual host {} did not answer", virtual_host_of(namespace)));
+    for vhost in &found.unavailable_vhosts {
+        output.note(format!("warning: virtual host {} did not answer", vhost));
     }
     Ok(())
 }
 
 const COLUMNS: &[Column<v1::SearchResult>] = &[
-    ("VHOST", |result| virtual_host_of(&result.namespace).to_owned()),
+    ("VHOST", |result| result.vhost.clone()),
     ("KIND", |result| format_object_kind(result.kind()).to_owned()),
     ("NAME", |result| result.name.clone()),
     ("MESSAGES", |result| result.messages.map_or_else(|| "-".to_owned(), |messages| messages.to_string())),
@@ -47,7 +46,7 @@ const COLUMNS: &[Column<v1::SearchResult>] = &[
 
 fn document(result: &v1::SearchResult) -> Value {
     json!({
-        "vhost": virtual_host_of(&result.namespace),
+        "vhost": &result.vhost,
         "kind": format_object_kind(result.kind()),
         "name": result.name,
         "messages": result.messages,

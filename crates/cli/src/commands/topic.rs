@@ -26,7 +26,7 @@ Examples:
   quorate topic list --output json
   quorate topic configure audit --retention-age 30d --retention-bytes none
   quorate topic trace orders 1000
-  quorate topic create clicks --namespace shop --spread       on all shards of the namespace, by key
+  quorate topic create clicks --vhost shop --spread       on all shards of the virtual host, by key
   quorate topic create incoming --alternate-topic audit       send unmatched messages to audit
   quorate topic bind orders audit '*.paid'                    also send paid orders to audit
   quorate topic unbind orders audit '*.paid'";
@@ -52,7 +52,7 @@ pub(crate) enum TopicCommand {
         topic: String,
         #[command(flatten)]
         settings: Settings,
-        /// Spread the topic over all shards of its namespace, by key.
+        /// Spread the topic over all shards of its virtual host, by key.
         #[arg(long)]
         spread: bool,
         /// Where the topic sends a message; cannot be changed later.
@@ -66,7 +66,7 @@ pub(crate) enum TopicCommand {
         #[command(flatten)]
         declaration: ExchangeDeclarationArgs,
     },
-    /// List the topics of the namespace.
+    /// List the topics of the virtual host.
     List {
         /// List only topics whose name contains this text.
         #[arg(long, value_name = "TEXT")]
@@ -270,7 +270,7 @@ pub(super) async fn check_empty(client: &Client, name: &str) -> Result<(), Failu
     )))
 }
 
-/// The names of up to 1,000 paused queues. A failure is ignored, because the list needs all shards of the namespace,
+/// The names of up to 1,000 paused queues. A failure is ignored, because the list needs all shards of the virtual host,
 /// and the description of a topic needs only its own.
 async fn paused_queues(client: &Client) -> Vec<String> {
     let request = v1::ListQueuesRequest { state: v1::QueueState::Paused.into(), ..Default::default() };

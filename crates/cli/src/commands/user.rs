@@ -2,7 +2,7 @@
 
 use super::role::{format_grant, grant_document};
 use clap::{Args, Subcommand};
-use quorate_cli_core::connect::clients::{ClientArgs, parse_namespace};
+use quorate_cli_core::connect::clients::ClientArgs;
 use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::output::{Column, Output};
 use quorate_cli_core::process::secrets;
@@ -135,15 +135,15 @@ pub(crate) enum UserCommand {
         #[command(flatten)]
         consent: Consent,
     },
-    /// Remove a user's personal grants in some namespaces.
+    /// Remove a user's personal grants in some virtual hosts.
     ///
     /// Personal grants are RabbitMQ's permissions for a virtual host. The user keeps its roles and tags.
     Revoke {
         /// Name of the user.
         name: String,
-        /// Namespaces of the grants, as `quorate user list` shows them.
-        #[arg(value_name = "NAMESPACE", required = true, value_parser = parse_namespace)]
-        namespaces: Vec<String>,
+        /// Virtual hosts of the grants, as `quorate user list` shows them.
+        #[arg(value_name = "VHOST", required = true)]
+        vhosts: Vec<String>,
     },
     /// List the users.
     List,
@@ -215,9 +215,7 @@ pub(crate) async fn run(command: UserCommand, args: ClientArgs, output: Output) 
             let text = join_or_none(&tags);
             output.result(format!("tags of user {name}: {text}"), &json!({ "user": name, "tags": tags }))
         }
-        UserCommand::Revoke { name, namespaces } => {
-            revoke(&args.connect().await?, &name, &namespaces, output).await
-        }
+        UserCommand::Revoke { name, vhosts } => revoke(&args.connect().await?, &name, &vhosts, output).await,
         UserCommand::List => output.list(&args.connect().await?.users().await?, COLUMNS, document),
         UserCommand::Delete { name, consent } => {
             let request = v1::DeleteUserRequest { user: name.clone(), allow_no_administrator: consent.yes };
@@ -230,18 +228,18 @@ pub(crate) async fn run(command: UserCommand, args: ClientArgs, output: Output) 
 
 /// Removes personal grants, and prints the remaining ones.
 ///
-/// The node ignores a namespace without grants, so that a request can be retried. This command refuses it, because a typing
+/// The node ignores a virtual host without grants, so that a request can be retried. This command refuses it, because a typing
 /// error would leave the user's access in place.
 pub(super) async fn revoke(
     client: &Client,
     name: &str,
-    namespaces: &[String],
+    vhosts: &[String],
     output: Output,
 ) -> Result<(), Failure> {
     if let Some(user) = client.user(name).await? {
-        check_has_grants(&user, namespaces).map_err(Failure::Refused)?;
+        check_has_grants(&user, vhosts).map_err(Failure::Refused)?;
     }
-    client.revoke_grants(name, namespaces).await?;
+    client.revoke_grants(name, vhosts).await?;
 
     let user = client.user(name).await?.unwrap_or_default();
     let grants: Vec<String> = user.grants.iter().map(format_grant).collect();
@@ -250,11 +248,11 @@ pub(super) async fn revoke(
     output.result(text, &document(&user))
 }
 
-fn check_has_grants(user: &v1::User, namespaces: &[String]) -> Result<(), Refusal> {
-    for namespace in namespaces {
-        if !user.grants.iter().any(|grant| grant.namespace == *namespace) {
+fn check_has_grants(user: &v1::User, vhosts: &[String]) -> Result<(), Refusal> {
+    for vhost in vhosts {
+        if !user.grants.iter().any(|grant| grant.vhost == *vhost) {
             return Err(Refusal::invalid(format!(
-                "user {} has no personal grants in {namespace}, so nothing was revoked: choose a namespace that \
+                "user {} has no personal grants in {vhost}, so nothing was revoked: choose a virtual host that \
                  `quorate user list` shows",
                 user.name
             )));

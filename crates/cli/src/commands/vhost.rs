@@ -1,15 +1,15 @@
-//! `quorate vhost`: manages namespaces under their names in AMQP, and by RabbitMQ's rules.
+//! `quorate vhost`: creates, lists and deletes virtual hosts.
 
 use clap::Subcommand;
-use quorate_amqp::topology::{namespace_of, virtual_host_of};
 use quorate_cli_core::connect::clients::ClientArgs;
 use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::output::{Column, Output, counted};
 use quorate_client::{Client, v1};
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
 const EXAMPLES: &str = "\
-A virtual host is a namespace with one shard. The virtual host / is the namespace `default`.
+A virtual host keeps its topics and queues apart from all others. Commands use / unless --vhost is given.
 
 Examples:
   quorate vhost add shop --default-queue-type quorum
@@ -32,6 +32,12 @@ pub(crate) enum VhostCommand {
         /// Type of the durable queues that are declared without one.
         #[arg(long, value_name = "TYPE", value_parser = ["classic", "quorum"])]
         default_queue_type: Option<String>,
+        /// Number of shards (replicated logs), from 1 to 16 [default: 1].
+        ///
+        /// The number cannot be changed later, and only gRPC can use several. Ordering and atomicity apply within one shard. A
+        /// topic is stored on one shard, or on all of them by key (`quorate topic create --spread`).
+        #[arg(long, value_name = "COUNT", conflicts_with_all = ["description", "default_queue_type"])]
+        shards: Option<u32>,
     },
     /// List the virtual hosts, with their queues and messages.
     List,
@@ -41,6 +47,8 @@ pub(crate) enum VhostCommand {
         name: String,
     },
     /// Delete a virtual host with its queues, messages and permissions.
+    ///
+    /// One with several shards must be empty. This also removes what a failed restore has left.
     Delete {
         /// Name of the virtual host.
         name: String,
@@ -54,25 +62,25 @@ pub(crate) async fn run(command: VhostCommand, args: ClientArgs, output: Output)
     let client = args.connect().await?;
 
     match command {
-        VhostCommand::Add { name, description, default_queue_type } => {
-            let host = client.namespace(namespace_of(&name));
-            host.put_virtual_host(description.as_deref(), default_queue_type.as_deref()).await?;
+        VhostCommand::Add { name, description, default_queue_type, shards } => {
+            if let Some(shards) = shards {
+                client.create_vhost(&name, shards).await?;
+            } else {
+                let host = client.vhost(&name);
+                host.put_vhost(description.as_deref(), default_queue_type.as_deref()).await?;
+            }
 
             output.result(format!("virtual host {name} is ready"), &json!({ "vhost": name }))
         }
-        VhostCommand::List => output.list(&client.virtual_hosts().await?, COLUMNS, document),
-        VhostCommand::Describe { name } => {
-            describe(&client.namespace(namespace_of(&name)), &name, output).await
-        }
-        VhostCommand::Delete { name, yes } => {
-            delete(&client.namespace(namespace_of(&name)), &name, yes, output).await
-        }
+        VhostCommand::List => list(&client, output).await,
+        VhostCommand::Describe { name } => describe(&client.vhost(&name), &name, output).await,
+        VhostCommand::Delete { name, yes } => delete(&client.vhost(&name), &name, yes, output).await,
     }
 }
 
 async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Failure> {
-    let v1::DescribeVirtualHostResponse { description, default_queue_type, policies, .. } =
-        client.describe_virtual_host().await?;
+    let v1::GetVhostSettingsResponse { description, default_queue_type, policies, .. } =
+        client.get_vhost_settings().await?;
     let policies: Vec<String> = policies.into_iter().map(|policy| policy.name).collect();
 
     let lines = [
@@ -91,8 +99,7 @@ async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Fai
 }
 
 async fn delete(client: &Client, name: &str, is_confirmed: bool, output: Output) -> Result<(), Failure> {
-    let v1::DeleteVirtualHostResponse { queues, exchanges, messages } =
-        client.preview_virtual_host_deletion().await?;
+    let v1::DeleteVhostResponse { queues, exchanges, messages } = client.preview_vhost_deletion().await?;
     let contents = format!(
         "{}, {} and {}",
         counted(messages, "message"),
@@ -105,27 +112,58 @@ async fn delete(client: &Client, name: &str, is_confirmed: bool, output: Output)
             "virtual host {name} has {contents}, which would be deleted with it: add --yes to delete them"
         )));
     }
-    client.delete_virtual_host().await?;
+    client.delete_vhost_with_contents().await?;
 
     let document = json!({ "vhost": name, "queues": queues, "exchanges": exchanges, "messages": messages });
     output.result(format!("deleted virtual host {name} with {contents}"), &document)
 }
 
-const COLUMNS: &[Column<v1::VirtualHostSummary>] = &[
-    ("VHOST", |host| virtual_host_of(&host.namespace).to_owned()),
-    ("QUEUES", |host| format_count(host, host.queues)),
-    ("MESSAGES", |host| format_count(host, host.messages)),
-];
-
-fn format_count(host: &v1::VirtualHostSummary, count: u64) -> String {
-    if host.is_available { count.to_string() } else { "unavailable".to_owned() }
+struct Row {
+    host: v1::Vhost,
+    contents: v1::VirtualHostSummary,
 }
 
-fn document(host: &v1::VirtualHostSummary) -> Value {
-    json!({
-        "vhost": virtual_host_of(&host.namespace),
-        "namespace": host.namespace,
-        "queues": host.is_available.then_some(host.queues),
-        "messages": host.is_available.then_some(host.messages),
-    })
+const COLUMNS: &[Column<Row>] = &[
+    ("VHOST", |row| row.host.name.clone()),
+    ("QUEUES", |row| row.format_count(row.contents.queues)),
+    ("MESSAGES", |row| row.format_count(row.contents.messages)),
+    ("SHARDS", |row| row.host.groups.len().to_string()),
+];
+
+async fn list(client: &Client, output: Output) -> Result<(), Failure> {
+    let summaries =
+        client.summarize_vhosts().await?.into_iter().map(|summary| (summary.vhost.clone(), summary));
+    let mut summaries = BTreeMap::from_iter(summaries);
+
+    let rows = Vec::from_iter(client.vhosts().await?.into_iter().filter_map(|host| {
+        let contents = if host.restoring { Default::default() } else { summaries.remove(&host.name)? };
+        Some(Row { host, contents })
+    }));
+
+    let has_shards = rows.iter().any(|row| row.host.groups.len() > 1);
+    output.list(&rows, &COLUMNS[..COLUMNS.len() - usize::from(!has_shards)], Row::document)
+}
+
+impl Row {
+    fn format_count(&self, count: u64) -> String {
+        match (self.host.restoring, self.contents.is_available) {
+            (true, _) => "restoring".to_owned(),
+            (false, true) => count.to_string(),
+            (false, false) => "unavailable".to_owned(),
+        }
+    }
+
+    fn document(&self) -> Value {
+        let Self { host, contents } = self;
+
+        json!({
+            "vhost": host.name,
+            "queues": contents.is_available.then_some(contents.queues),
+            "messages": contents.is_available.then_some(contents.messages),
+            "id": host.id,
+            "groups": host.groups,
+            "replicas": Some(host.replicas).filter(|count| *count > 0),
+            "state": if host.restoring { "restoring" } else { "open" },
+        })
+    }
 }

@@ -3,7 +3,6 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::{Args, Subcommand};
-use quorate_amqp::topology::virtual_host_of;
 use quorate_cli_core::connect::clients::ClientArgs;
 use quorate_cli_core::output::Output;
 use quorate_cli_core::output::failure::Failure;
@@ -83,13 +82,13 @@ pub(crate) async fn run(command: WebhookCommand, args: ClientArgs, output: Outpu
     let client = args.connect().await?;
 
     match command {
-        WebhookCommand::Create(create) => create.run(&client, args.namespace(), output).await,
+        WebhookCommand::Create(create) => create.run(&client, args.vhost(), output).await,
         WebhookCommand::Rotate(rotate) => rotate.run(&client, output).await,
     }
 }
 
 impl CreateArgs {
-    async fn run(self, client: &Client, namespace: &str, output: Output) -> Result<(), Failure> {
+    async fn run(self, client: &Client, vhost: &str, output: Output) -> Result<(), Failure> {
         let name = &self.webhook;
         let link = v1::LinkKey::shovel(name);
         if !self.url.starts_with("http://") && !self.url.starts_with("https://") {
@@ -122,8 +121,7 @@ impl CreateArgs {
 
         let ends = [("src-queue", self.queue.as_str()), ("dest-uri", self.url.as_str())];
         let others = others.to_string();
-        let definition =
-            shovel_definition(virtual_host_of(namespace), ends, [others.as_str()]).map_err(Failure::Usage)?;
+        let definition = shovel_definition(vhost, ends, [others.as_str()]).map_err(Failure::Usage)?;
         let is_new = client.put_link(&link, &definition, None).await?;
 
         let verb = if is_new { "created" } else { "saved" };

@@ -398,7 +398,7 @@ section! {
         allow: Vec<AllowRule>,
         /// Directory with the passwords and certificates of links.
         ///
-        /// It has one subdirectory for each namespace. The password "secret:NAME" is read from the file NAME in it.
+        /// It has one subdirectory for each virtual host. The password "secret:NAME" is read from the file NAME in it.
         #[arg(id = "links.secrets_dir", long = "links-secrets-dir", value_name = "PATH", env = "QUORATE_LINKS_SECRETS_DIR")]
         secrets_dir: PathBuf,
         /// Memory for the messages that all links hold.

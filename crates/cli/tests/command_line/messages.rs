@@ -12,7 +12,7 @@ fn missing_object_is_reported_with_existing_names_and_fitting_advice() {
         "queue create packing orders",
         "queue mark packing release",
         "publish orders x --producer ingest",
-        "namespace create shop",
+        "vhost add shop",
         "role put clerk consume",
     ] {
         dev.run(setup);
@@ -20,14 +20,14 @@ fn missing_object_is_reported_with_existing_names_and_fitting_advice() {
     for (command, ending) in [
         ("topic describe odrers", "TOPIC_NOT_FOUND: topic `odrers` does not exist; did you mean `orders`?"),
         ("topic delete nope", "topic `nope` does not exist; existing topics: `orders`"),
-        ("read orders --namespace shop", "does not exist in namespace `shop`; there are no topics"),
+        ("read orders --vhost shop", "does not exist in virtual host `shop`; there are no topics"),
         ("consume pakcing", "queue `pakcing` does not exist; did you mean `packing`?"),
         ("consume nope", "`packing`; create it with `quorate queue create nope TOPIC`"),
         ("queue delete nope", "existing queues: `packing`"),
         ("queue seek packing mark:relaese", "mark `relaese` does not exist; did you mean `release`?"),
         ("producer show ingets", "producer `ingets` does not exist; did you mean `ingest`?"),
-        ("topic list --namespace shpo", "namespace `shpo` does not exist; did you mean `shop`?"),
-        ("namespace delete nope", "existing namespaces: `default`, `shop`"),
+        ("topic list --vhost shpo", "virtual host `shpo` does not exist; did you mean `shop`?"),
+        ("vhost delete nope", "existing virtual hosts: `/`, `shop`"),
         ("user delete admni", "user `admni` does not exist; did you mean `admin`?"),
         ("user add ann --no-password --role clrek", "role `clrek` does not exist; did you mean `clerk`?"),
         ("role delete nope", "existing roles: `admin`, `clerk`"),
@@ -213,12 +213,12 @@ fn discarded_lines_are_not_counted_as_stored() {
 #[test]
 fn export_reports_the_next_offset_only_for_one_shard() {
     let dev = Dev::start(&["--nodes=1"]);
-    dev.run("namespace create shop --shards 2");
-    dev.run("topic create clicks --spread --retention-age 1h --namespace shop");
+    dev.run("vhost add shop --shards 2");
+    dev.run("topic create clicks --spread --retention-age 1h --vhost shop");
     for shard in [0, 1] {
-        dev.run(&format!("publish clicks x --namespace shop --shard {shard}"));
+        dev.run(&format!("publish clicks x --vhost shop --shard {shard}"));
     }
-    let export = format!("export clicks --namespace shop --file {}", dev.dir().join("export").display());
+    let export = format!("export clicks --vhost shop --file {}", dev.dir().join("export").display());
     assert_eq!(dev.run(&export), "exported 2 messages\n");
     assert_eq!(dev.run(&format!("{export} --shard 1")), "exported 1 message; the next offset is 1\n");
 }

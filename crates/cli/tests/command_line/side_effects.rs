@@ -53,26 +53,26 @@ fn refused_commands_change_nothing() {
 }
 
 #[test]
-fn refused_restore_keeps_the_empty_namespaces() {
+fn refused_restore_keeps_the_empty_vhosts() {
     let dev = Dev::start(&["--nodes=1"]);
     let file = dev.dir().join("backup");
-    for line in ["namespace create empty", "namespace create shop", "topic create t --namespace shop"] {
+    for line in ["vhost add empty", "vhost add shop", "topic create t --vhost shop"] {
         dev.run(line);
     }
-    dev.run("queue create s t --namespace shop");
-    dev.run("publish t kept --namespace shop");
+    dev.run("queue create s t --vhost shop");
+    dev.run("publish t kept --vhost shop");
     dev.run(&format!("backup --all --file {}", file.display()));
 
-    let before = dev.run("namespace list --output json");
-    dev.assert_refused(&format!("restore --file {}", file.display()), "NAMESPACE_NOT_EMPTY");
-    assert_eq!(dev.run("namespace list --output json"), before);
+    let before = dev.run("vhost list --output json");
+    dev.assert_refused(&format!("restore --file {}", file.display()), "VHOST_NOT_EMPTY");
+    assert_eq!(dev.run("vhost list --output json"), before);
 
     // A stream cannot be checked in advance, so the restore is undone.
-    let mut restore = dev.command("restore default=copy empty shop");
+    let mut restore = dev.command("restore /=copy empty shop");
     let refused = restore.stdin(File::open(&file).unwrap()).output().unwrap();
-    assert!(stderr(&refused).contains("NAMESPACE_NOT_EMPTY"), "{refused:?}");
-    assert!(!dev.run("namespace list").contains("copy"));
-    dev.run("topic create t --namespace empty");
+    assert!(stderr(&refused).contains("VHOST_NOT_EMPTY"), "{refused:?}");
+    assert!(!dev.run("vhost list").contains("copy"));
+    dev.run("topic create t --vhost empty");
 }
 
 #[test]

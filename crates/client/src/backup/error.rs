@@ -45,11 +45,11 @@ pub enum BackupError {
     Call(#[from] CallError),
     /// The stream of a shard was interrupted. The partial backup is unusable.
     #[error(
-        "the backup of shard {shard} of namespace {namespace} was interrupted: {last}; take the backup again"
+        "the backup of shard {shard} of virtual host {vhost} was interrupted: {last}; take the backup again"
     )]
     Interrupted {
-        /// The namespace that was being backed up.
-        namespace: String,
+        /// The virtual host that was being backed up.
+        vhost: String,
         /// The shard that was being backed up.
         shard: u32,
         /// The error that ended the stream.
@@ -69,16 +69,16 @@ pub enum RestoreError {
     /// A call was refused or timed out.
     #[error(transparent)]
     Call(#[from] CallError),
-    /// A requested namespace is not in the backup.
-    #[error("the backup has no namespace {0}")]
+    /// A requested virtual host is not in the backup.
+    #[error("the backup has no virtual host {0}")]
     Missing(String),
     /// The content hash of a restored shard differs from the hash in the backup.
     #[error(
-        "shard {shard} of namespace {namespace} has content hash {restored}, expected {copied}; nothing is restored"
+        "shard {shard} of virtual host {vhost} has content hash {restored}, expected {copied}; nothing is restored"
     )]
     HashMismatch {
-        /// The namespace that was being restored.
-        namespace: String,
+        /// The virtual host that was being restored.
+        vhost: String,
         /// The shard whose hash differs.
         shard: u32,
         /// The hash in the backup.

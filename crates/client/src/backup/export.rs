@@ -1,4 +1,4 @@
-//! Streams the shards of a namespace into a backup. A node sends a shard as a sequence of parts, from a
+//! Streams the shards of a virtual host into a backup. A node sends a shard as a sequence of parts, from a
 //! header to a trailer. A shard without its trailer is incomplete.
 
 use super::error::{BackupError, FormatError};
@@ -23,27 +23,26 @@ pub enum BackupSource {
 }
 
 impl Client {
-    /// Writes a backup of a namespace while it keeps serving clients. Each shard is captured at a single point in time.
+    /// Writes a backup of a virtual host while it keeps serving clients. Each shard is captured at a single point in time.
     /// `progress` is called with the number of bytes written so far.
     ///
     /// # Errors
     /// [`BackupError`]. The partial backup is then unusable.
     pub async fn back_up<W: AsyncWrite + Unpin>(
         &self,
-        namespace: &str,
+        vhost: &str,
         source: BackupSource,
         backup: &mut BackupWriter<W>,
         mut progress: impl FnMut(u64),
     ) -> Result<(), BackupError> {
-        let client = self.namespace(namespace);
+        let client = self.vhost(vhost);
         let shards = match source {
             BackupSource::Majority => client.shards().await?,
-            BackupSource::Replica => self.shards_in_status(namespace).await?,
+            BackupSource::Replica => self.shards_in_status(vhost).await?,
         };
-        backup.namespace(namespace, shards.count()).await?;
+        backup.vhost(vhost, shards.count()).await?;
         for shard in shards.numbers() {
-            let interrupted =
-                |last| BackupError::Interrupted { namespace: namespace.to_owned(), shard, last };
+            let interrupted = |last| BackupError::Interrupted { vhost: vhost.to_owned(), shard, last };
             let mut parts = client.export_shard(shard, source).await?;
             let mut is_complete = false;
             loop {
@@ -61,13 +60,13 @@ impl Client {
         Ok(())
     }
 
-    /// Counts a namespace's shards from the cluster status, which a node can provide without a majority.
-    async fn shards_in_status(&self, namespace: &str) -> Result<Shards, CallError> {
+    /// Counts a virtual host's shards from the cluster status, which a node can provide without a majority.
+    async fn shards_in_status(&self, vhost: &str) -> Result<Shards, CallError> {
         let status = self.status().await?;
-        let count = status.groups.iter().filter(|group| group.namespace == namespace).count();
+        let count = status.groups.iter().filter(|group| group.vhost == vhost).count();
         Shards::new(u32::try_from(count).unwrap_or(u32::MAX)).map_err(|_| {
-            let text = format!("namespace {namespace} does not exist on this node");
-            CallError::Refused(Refusal::new(Reason::NamespaceNotFound, text))
+            let text = format!("virtual host {vhost} does not exist on this node");
+            CallError::Refused(Refusal::new(Reason::VhostNotFound, text))
         })
     }
 
@@ -78,7 +77,7 @@ impl Client {
         source: BackupSource,
     ) -> Result<Streaming<v1::BackupPart>, CallError> {
         let from_replica = source == BackupSource::Replica;
-        let request = v1::ExportShardRequest { namespace: self.namespace_name(), shard, from_replica };
+        let request = v1::ExportShardRequest { vhost: self.vhost_name(), shard, from_replica };
         // A large shard can be slow to produce its first part, so one attempt may use the whole call timeout.
         let client = self.with_timeout(self.options.call_timeout);
         client.call(request, async |node, r| node.backup().export_shard(r).await).await

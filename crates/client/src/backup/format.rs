@@ -1,12 +1,12 @@
 //! The backup file format: the kinds of frames and their order. The `frames` module encodes a single frame.
 //!
 //! ```text
-//! file      = "quorate backup\r\n" header access? namespace* end
+//! file      = "quorate backup\r\n" header access? vhost* end
 //! header    = frame of kind 1: JSON { format, cluster, created_ms, version }
 //! access    = frame of kind 5: a definitions file with users, roles and quotas
-//! namespace = frame of kind 2: JSON { namespace, shards }, then the parts of each shard, in order
+//! vhost = frame of kind 2: JSON { vhost, shards }, then the parts of each shard, in order
 //! part      = frame of kind 3: a protobuf message quorate.v1.BackupPart: header, rows, entries, rows, trailer
-//! end       = frame of kind 4: JSON { namespaces: [{ namespace, shards: [{ shard, term, index, content_hash }] }] }
+//! end       = frame of kind 4: JSON { vhosts: [{ vhost, shards: [{ shard, term, index, content_hash }] }] }
 //! ```
 //! A file without an end frame is truncated, and no data may follow that frame. JSON fields can be added freely. A
 //! change that an older version would misread needs a new format number.
@@ -20,10 +20,10 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 const MAGIC: &[u8] = b"quorate backup\r\n";
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
 
 const HEADER: u8 = 1;
-const NAMESPACE: u8 = 2;
+const VHOST: u8 = 2;
 const PART: u8 = 3;
 const END: u8 = 4;
 const ACCESS: u8 = 5;
@@ -39,24 +39,24 @@ struct Header {
     version: String,
 }
 
-/// The frame that precedes the parts of a namespace.
+/// The frame that precedes the parts of a virtual host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct NamespaceHeader {
-    namespace: String,
+struct VhostHeader {
+    vhost: String,
     shards: u32,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 struct End {
-    namespaces: Vec<NamespaceSummary>,
+    vhosts: Vec<VhostSummary>,
 }
 
-/// A namespace in a backup.
+/// A virtual host in a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NamespaceSummary {
-    /// Name of the namespace.
-    pub namespace: String,
-    /// The shards of the namespace, in order.
+pub struct VhostSummary {
+    /// Name of the virtual host.
+    pub vhost: String,
+    /// The shards of the virtual host, in order.
     pub shards: Vec<ShardSummary>,
 }
 
@@ -76,23 +76,23 @@ pub struct ShardSummary {
 /// An item that [`BackupReader::next`] returns.
 #[derive(Clone, Debug, PartialEq)]
 pub enum BackupItem {
-    /// The start of a namespace.
-    Namespace {
-        /// Name of the namespace.
-        namespace: String,
-        /// Number of shards of the namespace.
+    /// The start of a virtual host.
+    Vhost {
+        /// Name of the virtual host.
+        vhost: String,
+        /// Number of shards of the virtual host.
         shards: u32,
     },
-    /// The next part of the current namespace's shards.
+    /// The next part of the current virtual host's shards.
     Part(v1::BackupPart),
     /// The end of the backup, which is complete and intact.
-    End(Vec<NamespaceSummary>),
+    End(Vec<VhostSummary>),
 }
 
 /// Writes a backup. The backup is valid only after [`BackupWriter::end`] has returned.
 pub struct BackupWriter<W> {
     frames: FrameWriter<W>,
-    namespaces: Vec<NamespaceSummary>,
+    vhosts: Vec<VhostSummary>,
 }
 
 impl<W: AsyncWrite + Unpin> BackupWriter<W> {
@@ -103,12 +103,12 @@ impl<W: AsyncWrite + Unpin> BackupWriter<W> {
     pub async fn begin(out: W, cluster: &str, created_ms: u64) -> Result<Self, FormatError> {
         let version = env!("CARGO_PKG_VERSION").to_owned();
         let header = Header { format: FORMAT, cluster: cluster.to_owned(), created_ms, version };
-        let mut writer = Self { frames: FrameWriter::begin(out, MAGIC).await?, namespaces: Vec::new() };
+        let mut writer = Self { frames: FrameWriter::begin(out, MAGIC).await?, vhosts: Vec::new() };
         writer.write_json(HEADER, &header).await?;
         Ok(writer)
     }
 
-    /// Adds users, roles and quotas, as [`crate::Client::export_definitions`] returns them. Call it before the first namespace.
+    /// Adds users, roles and quotas, as [`crate::Client::export_definitions`] returns them. Call it before the first virtual host.
     ///
     /// # Errors
     /// [`FormatError::Io`].
@@ -119,14 +119,14 @@ impl<W: AsyncWrite + Unpin> BackupWriter<W> {
         Ok(())
     }
 
-    /// Starts a namespace. The parts of its shards must follow in order.
+    /// Starts a virtual host. The parts of its shards must follow in order.
     ///
     /// # Errors
     /// [`FormatError::Io`].
-    pub async fn namespace(&mut self, namespace: &str, shards: u32) -> Result<(), FormatError> {
-        let header = NamespaceHeader { namespace: namespace.to_owned(), shards };
-        self.namespaces.push(NamespaceSummary { namespace: header.namespace.clone(), shards: Vec::new() });
-        self.write_json(NAMESPACE, &header).await
+    pub async fn vhost(&mut self, vhost: &str, shards: u32) -> Result<(), FormatError> {
+        let header = VhostHeader { vhost: vhost.to_owned(), shards };
+        self.vhosts.push(VhostSummary { vhost: header.vhost.clone(), shards: Vec::new() });
+        self.write_json(VHOST, &header).await
     }
 
     /// Adds a part of a shard.
@@ -134,8 +134,8 @@ impl<W: AsyncWrite + Unpin> BackupWriter<W> {
     /// # Errors
     /// [`FormatError::Io`], or [`FormatError::Damaged`] if the encoded part exceeds 20 MiB.
     pub async fn part(&mut self, part: &v1::BackupPart) -> Result<(), FormatError> {
-        if let Some(namespace) = self.namespaces.last_mut() {
-            record_part(&mut namespace.shards, part);
+        if let Some(vhost) = self.vhosts.last_mut() {
+            record_part(&mut vhost.shards, part);
         }
         self.frames.write_frame(PART, &part.encode_to_vec()).await
     }
@@ -151,10 +151,10 @@ impl<W: AsyncWrite + Unpin> BackupWriter<W> {
     ///
     /// # Errors
     /// [`FormatError::Io`].
-    pub async fn end(mut self) -> Result<(Vec<NamespaceSummary>, W), FormatError> {
-        let end = End { namespaces: self.namespaces.clone() };
+    pub async fn end(mut self) -> Result<(Vec<VhostSummary>, W), FormatError> {
+        let end = End { vhosts: self.vhosts.clone() };
         self.write_json(END, &end).await?;
-        Ok((end.namespaces, self.frames.flush().await?))
+        Ok((end.vhosts, self.frames.flush().await?))
     }
 
     async fn write_json(&mut self, kind: u8, value: &impl Serialize) -> Result<(), FormatError> {
@@ -183,8 +183,8 @@ pub(super) fn hex(bytes: &[u8]) -> String {
 pub struct BackupReader<R> {
     frames: FrameReader<R>,
     header: Header,
-    namespaces: Vec<NamespaceSummary>,
-    /// Number of unfinished shards in the current namespace, including the one being read.
+    vhosts: Vec<VhostSummary>,
+    /// Number of unfinished shards in the current virtual host, including the one being read.
     shards_remaining: u32,
     is_in_shard: bool,
     access: Option<Bytes>,
@@ -203,14 +203,7 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
         if header.format != FORMAT {
             return Err(FormatError::Version { found: header.format, known: FORMAT });
         }
-        Ok(Self {
-            frames,
-            header,
-            namespaces: Vec::new(),
-            shards_remaining: 0,
-            is_in_shard: false,
-            access: None,
-        })
+        Ok(Self { frames, header, vhosts: Vec::new(), shards_remaining: 0, is_in_shard: false, access: None })
     }
 
     /// ID of the cluster that was backed up.
@@ -240,7 +233,7 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
         let (mut kind, mut body) = self.frames.next().await?;
 
         let mut access = Vec::new();
-        while kind == ACCESS && self.namespaces.is_empty() {
+        while kind == ACCESS && self.vhosts.is_empty() {
             access.push(body);
             (kind, body) = self.frames.next().await?;
         }
@@ -249,24 +242,24 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
         }
 
         match kind {
-            NAMESPACE if self.shards_remaining == 0 => {
-                let NamespaceHeader { namespace, shards } = serde_json::from_slice(&body)
-                    .map_err(|_| self.frames.damaged("invalid namespace frame"))?;
-                self.namespaces.push(NamespaceSummary { namespace: namespace.clone(), shards: Vec::new() });
+            VHOST if self.shards_remaining == 0 => {
+                let VhostHeader { vhost, shards } = serde_json::from_slice(&body)
+                    .map_err(|_| self.frames.damaged("invalid virtual host frame"))?;
+                self.vhosts.push(VhostSummary { vhost: vhost.clone(), shards: Vec::new() });
                 self.shards_remaining = shards;
-                Ok(BackupItem::Namespace { namespace, shards })
+                Ok(BackupItem::Vhost { vhost, shards })
             }
             PART if self.shards_remaining > 0 => self.part(body).map(BackupItem::Part),
             END if self.shards_remaining == 0 => {
                 let end: End =
                     serde_json::from_slice(&body).map_err(|_| self.frames.damaged("invalid end frame"))?;
-                if end.namespaces != self.namespaces {
+                if end.vhosts != self.vhosts {
                     return Err(self.frames.damaged("the end frame does not match the content"));
                 }
                 if !self.frames.is_at_eof().await? {
                     return Err(self.frames.damaged("unexpected data after the end frame"));
                 }
-                Ok(BackupItem::End(end.namespaces))
+                Ok(BackupItem::End(end.vhosts))
             }
             _ => Err(self.frames.damaged("unexpected kind of frame")),
         }
@@ -283,8 +276,8 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
             Some(Part::Rows(_) | Part::Entries(_)) if self.is_in_shard => {}
             _ => return Err(self.frames.damaged("shard part is out of order")),
         }
-        if let Some(namespace) = self.namespaces.last_mut() {
-            record_part(&mut namespace.shards, &part);
+        if let Some(vhost) = self.vhosts.last_mut() {
+            record_part(&mut vhost.shards, &part);
         }
         Ok(part)
     }

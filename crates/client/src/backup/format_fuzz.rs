@@ -57,9 +57,9 @@ fn fuzz_backup() {
         assert!(peak <= BODY_BYTES_MAX + (1 << 20) + 64 * bytes.len(), "{peak} bytes for {}", bytes.len());
         seen.count_damaged(items.is_ok());
         if let Ok(items) = items {
-            let Some(BackupItem::End(namespaces)) = items.last() else { panic!("{items:?}") };
-            let begun = items.iter().filter(|item| matches!(item, BackupItem::Namespace { .. })).count();
-            assert_eq!(begun, namespaces.len());
+            let Some(BackupItem::End(vhosts)) = items.last() else { panic!("{items:?}") };
+            let begun = items.iter().filter(|item| matches!(item, BackupItem::Vhost { .. })).count();
+            assert_eq!(begun, vhosts.len());
         }
     });
 }

@@ -37,13 +37,13 @@ fn parts(shard: u32) -> Vec<v1::BackupPart> {
 pub(super) fn sample_backup() -> Vec<u8> {
     block_on(async {
         let mut writer = BackupWriter::begin(Vec::new(), "5f0c", 1_800_000_000_000).await.unwrap();
-        writer.namespace("shop", 2).await.unwrap();
+        writer.vhost("shop", 2).await.unwrap();
         for part in parts(0).iter().chain(&parts(1)) {
             writer.part(part).await.unwrap();
         }
         let bytes = writer.bytes();
-        let (namespaces, out) = writer.end().await.unwrap();
-        assert_eq!((namespaces.len(), namespaces[0].shards[1].index), (1, 71));
+        let (vhosts, out) = writer.end().await.unwrap();
+        assert_eq!((vhosts.len(), vhosts[0].shards[1].index), (1, 71));
         assert!(out.len() as u64 > bytes);
         out
     })
@@ -65,7 +65,7 @@ pub(super) fn read(bytes: &[u8]) -> Result<Vec<BackupItem>, FormatError> {
 #[test]
 fn backup_round_trips() {
     let items = read(&sample_backup()).unwrap();
-    assert_eq!(items[0], BackupItem::Namespace { namespace: "shop".to_owned(), shards: 2 });
+    assert_eq!(items[0], BackupItem::Vhost { vhost: "shop".to_owned(), shards: 2 });
     let read: Vec<v1::BackupPart> = items
         .iter()
         .filter_map(|item| match item {
@@ -74,8 +74,8 @@ fn backup_round_trips() {
         })
         .collect();
     assert_eq!(read, [parts(0), parts(1)].concat());
-    let Some(BackupItem::End(namespaces)) = items.last() else { panic!("no end") };
-    assert_eq!(namespaces[0].shards[0].content_hash, "ab".repeat(16));
+    let Some(BackupItem::End(vhosts)) = items.last() else { panic!("no end") };
+    assert_eq!(vhosts[0].shards[0].content_hash, "ab".repeat(16));
 }
 
 #[test]
@@ -120,14 +120,14 @@ fn swapped_or_missing_frames_are_rejected() {
 fn newer_format_is_reported() {
     let bytes = block_on(async {
         let mut frames = FrameWriter::begin(Vec::new(), MAGIC).await.unwrap();
-        let header = Header { format: 2, cluster: String::new(), created_ms: 0, version: "9".to_owned() };
+        let header = Header { format: 3, cluster: String::new(), created_ms: 0, version: "9".to_owned() };
         frames.write_frame(HEADER, &serde_json::to_vec(&header).unwrap()).await.unwrap();
         frames.flush().await.unwrap()
     });
-    assert!(matches!(read(&bytes), Err(FormatError::Version { found: 2, known: 1 })));
+    assert!(matches!(read(&bytes), Err(FormatError::Version { found: 3, known: 2 })));
 }
 
-/// `golden.backup` was written by the first version that had backups. Every later version must read it.
+/// `golden.backup` was written by the first version with this format. Every later version must read it.
 #[test]
 fn golden_backup_is_readable() {
     let golden = include_bytes!("golden.backup");

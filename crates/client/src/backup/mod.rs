@@ -1,4 +1,4 @@
-//! Backs up namespaces to files, and restores them.
+//! Backs up virtual hosts to files, and restores them.
 
 mod error;
 mod export;
@@ -8,5 +8,5 @@ mod restore;
 
 pub use error::{BackupError, FormatError, RestoreError};
 pub use export::BackupSource;
-pub use format::{BackupItem, BackupReader, BackupWriter, NamespaceSummary, ShardSummary};
-pub use restore::RestoredNamespace;
+pub use format::{BackupItem, BackupReader, BackupWriter, ShardSummary, VhostSummary};
+pub use restore::RestoredVhost;

@@ -1,8 +1,8 @@
-//! Restores namespaces from a backup, by sending the parts of each shard (header, content, trailer) to the
+//! Restores virtual hosts from a backup, by sending the parts of each shard (header, content, trailer) to the
 //! cluster in order.
 
 use super::error::RestoreError;
-use super::format::{BackupItem, BackupReader, NamespaceSummary, hex};
+use super::format::{BackupItem, BackupReader, VhostSummary, hex};
 use crate::client::Client;
 use crate::error::CallError;
 use bytes::Bytes;
@@ -11,13 +11,13 @@ use quorate_wire::v1::{self, backup_part::Part};
 use std::collections::BTreeMap;
 use tokio::io::AsyncRead;
 
-/// A namespace that was restored.
+/// A virtual host that was restored.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RestoredNamespace {
-    /// Name of the restored namespace.
-    pub namespace: String,
-    /// The namespace in the backup that it was restored from.
-    pub source: NamespaceSummary,
+pub struct RestoredVhost {
+    /// Name of the restored virtual host.
+    pub vhost: String,
+    /// The virtual host in the backup that it was restored from.
+    pub source: VhostSummary,
 }
 
 /// A restore in progress.
@@ -25,44 +25,44 @@ struct RestoreJob<'a> {
     client: &'a Client,
     /// Random ID of this restore, sent with each of its requests.
     token: Bytes,
-    /// Maps names in the backup to target names. Empty: restore all namespaces under their own names.
+    /// Maps names in the backup to target names. Empty: restore all virtual hosts under their own names.
     names: &'a BTreeMap<String, String>,
-    /// Namespaces whose restore has started, as (target name, name in the backup).
+    /// Virtual hosts whose restore has started, as (target name, name in the backup).
     started: Vec<(String, String)>,
-    /// The empty namespaces that the restore has replaced.
+    /// The empty virtual hosts that the restore has replaced.
     replaced: BTreeMap<String, Shards>,
-    /// The target name, shard and next part number of the namespace being read. `None` if that namespace is skipped.
+    /// The target name, shard and next part number of the virtual host being read. `None` if that virtual host is skipped.
     current: Option<(String, u32, u64)>,
 }
 
 impl Client {
-    /// Checks that a restore could create or replace a namespace now. Changes nothing.
+    /// Checks that a restore could create or replace a virtual host now. Changes nothing.
     ///
     /// # Errors
-    /// [`CallError`]: `NAMESPACE_NOT_EMPTY`, `NAMESPACE_PROTECTED`, or no answer.
-    pub async fn check_restore_target(&self, namespace: &str) -> Result<(), CallError> {
+    /// [`CallError`]: `VHOST_NOT_EMPTY`, `VHOST_PROTECTED`, or no answer.
+    pub async fn check_restore_target(&self, vhost: &str) -> Result<(), CallError> {
         let request =
-            v1::BeginRestoreRequest { namespace: namespace.to_owned(), dry_run: true, ..Default::default() };
+            v1::BeginRestoreRequest { vhost: vhost.to_owned(), dry_run: true, ..Default::default() };
         self.call(request, async |node, r| node.backup().begin_restore(r).await).await.map(drop)
     }
 
-    /// Restores namespaces from a backup. `names` maps the namespaces to restore to their target names. If it is empty,
-    /// all namespaces are restored under their own names. A target namespace must be empty or not exist. `progress` is
+    /// Restores virtual hosts from a backup. `names` maps the virtual hosts to restore to their target names. If it is empty,
+    /// all virtual hosts are restored under their own names. A target virtual host must be empty or not exist. `progress` is
     /// called with the number of parts read so far.
     ///
-    /// The namespaces are unavailable (`NAMESPACE_RESTORING`) until the entire backup has been read and their content
+    /// The virtual hosts are unavailable (`VHOST_RESTORING`) until the entire backup has been read and their content
     /// hashes match. They are then opened to clients one by one. If an error occurs before opening starts, the
-    /// client tries to delete them, and to create the empty namespaces again that they have replaced.
+    /// client tries to delete them, and to create the empty virtual hosts again that they have replaced.
     ///
     /// # Errors
-    /// [`RestoreError`]. If opening a namespace fails, nothing is deleted: the namespaces that were already opened are
+    /// [`RestoreError`]. If opening a virtual host fails, nothing is deleted: the virtual hosts that were already opened are
     /// usable, and the others stay unavailable.
     pub async fn restore<R: AsyncRead + Unpin>(
         &self,
         backup: &mut BackupReader<R>,
         names: &BTreeMap<String, String>,
         progress: impl FnMut(u64),
-    ) -> Result<Vec<RestoredNamespace>, RestoreError> {
+    ) -> Result<Vec<RestoredVhost>, RestoreError> {
         let token = self.random_identity();
         let mut job = RestoreJob {
             client: self,
@@ -73,7 +73,7 @@ impl Client {
             current: None,
         };
         match job.send_all_parts(backup, progress).await {
-            Ok(namespaces) => job.open(namespaces).await,
+            Ok(vhosts) => job.open(vhosts).await,
             Err(error) => {
                 job.abort().await;
                 Err(error)
@@ -87,40 +87,40 @@ impl RestoreJob<'_> {
         &mut self,
         backup: &mut BackupReader<R>,
         mut progress: impl FnMut(u64),
-    ) -> Result<Vec<NamespaceSummary>, RestoreError> {
+    ) -> Result<Vec<VhostSummary>, RestoreError> {
         let mut parts = 0;
         loop {
             match backup.next().await? {
-                BackupItem::Namespace { namespace, shards } => self.begin(namespace, shards).await?,
+                BackupItem::Vhost { vhost, shards } => self.begin(vhost, shards).await?,
                 BackupItem::Part(part) => {
                     self.send_part(part).await?;
                     parts += 1;
                     progress(parts);
                 }
-                BackupItem::End(namespaces) => {
-                    let is_in_backup = |name: &&String| namespaces.iter().any(|n| n.namespace == **name);
+                BackupItem::End(vhosts) => {
+                    let is_in_backup = |name: &&String| vhosts.iter().any(|n| n.vhost == **name);
                     if let Some(missing) = self.names.keys().find(|name| !is_in_backup(name)) {
                         return Err(RestoreError::Missing(missing.clone()));
                     }
-                    return Ok(namespaces);
+                    return Ok(vhosts);
                 }
             }
         }
     }
 
-    async fn begin(&mut self, namespace: String, shards: u32) -> Result<(), RestoreError> {
+    async fn begin(&mut self, vhost: String, shards: u32) -> Result<(), RestoreError> {
         self.current = None;
-        let name = if self.names.is_empty() { Some(&namespace) } else { self.names.get(&namespace) };
+        let name = if self.names.is_empty() { Some(&vhost) } else { self.names.get(&vhost) };
         let Some(name) = name.cloned() else { return Ok(()) };
 
-        let existing = match self.client.namespace(&name).shards().await {
+        let existing = match self.client.vhost(&name).shards().await {
             Ok(shards) => Some(shards),
             Err(CallError::Refused(_)) => None,
             Err(error) => return Err(error.into()),
         };
 
         let request = v1::BeginRestoreRequest {
-            namespace: name.clone(),
+            vhost: name.clone(),
             shards,
             token: self.token.clone(),
             dry_run: false,
@@ -128,13 +128,13 @@ impl RestoreJob<'_> {
         self.client.call(request, async |node, r| node.backup().begin_restore(r).await).await?;
 
         self.replaced.extend(existing.map(|shards| (name.clone(), shards)));
-        self.started.push((name.clone(), namespace));
+        self.started.push((name.clone(), vhost));
         self.current = Some((name, 0, 0));
         Ok(())
     }
 
     async fn send_part(&mut self, part: v1::BackupPart) -> Result<(), RestoreError> {
-        let Some((namespace, shard, number)) = self.current.as_mut() else { return Ok(()) };
+        let Some((vhost, shard, number)) = self.current.as_mut() else { return Ok(()) };
         let mut expected_hash = None;
         match &part.part {
             Some(Part::Header(head)) => (*shard, *number) = (head.shard, 0),
@@ -142,7 +142,7 @@ impl RestoreJob<'_> {
             _ => {}
         }
         let request = v1::RestorePartRequest {
-            namespace: namespace.clone(),
+            vhost: vhost.clone(),
             shard: *shard,
             token: self.token.clone(),
             part_number: *number,
@@ -153,7 +153,7 @@ impl RestoreJob<'_> {
         match expected_hash.filter(|expected| *expected != response.content_hash) {
             None => Ok(()),
             Some(expected) => Err(RestoreError::HashMismatch {
-                namespace: namespace.clone(),
+                vhost: vhost.clone(),
                 shard: *shard,
                 copied: hex(&expected),
                 restored: hex(&response.content_hash),
@@ -161,28 +161,28 @@ impl RestoreJob<'_> {
         }
     }
 
-    /// Ends the restore of each namespace, which makes it available to clients.
-    async fn open(self, namespaces: Vec<NamespaceSummary>) -> Result<Vec<RestoredNamespace>, RestoreError> {
+    /// Ends the restore of each virtual host, which makes it available to clients.
+    async fn open(self, vhosts: Vec<VhostSummary>) -> Result<Vec<RestoredVhost>, RestoreError> {
         let mut restored = Vec::new();
-        for (namespace, source_name) in self.started {
-            let request = v1::EndRestoreRequest { namespace: namespace.clone(), token: self.token.clone() };
+        for (vhost, source_name) in self.started {
+            let request = v1::EndRestoreRequest { vhost: vhost.clone(), token: self.token.clone() };
             self.client.call(request, async |node, r| node.backup().end_restore(r).await).await?;
-            let source = namespaces.iter().find(|source| source.namespace == source_name).cloned();
-            restored.extend(source.map(|source| RestoredNamespace { namespace, source }));
+            let source = vhosts.iter().find(|source| source.vhost == source_name).cloned();
+            restored.extend(source.map(|source| RestoredVhost { vhost, source }));
         }
         Ok(restored)
     }
 
-    /// Deletes the partially restored namespaces, best effort. A leftover namespace shows as restoring and can be
+    /// Deletes the partially restored virtual hosts, best effort. A leftover virtual host shows as restoring and can be
     /// deleted later.
     async fn abort(&self) {
         for (name, _) in &self.started {
-            if let Err(error) = self.client.delete_namespace(name).await {
-                tracing::warn!(namespace = name, %error, "cannot delete the partially restored namespace: delete it manually");
+            if let Err(error) = self.client.delete_vhost(name).await {
+                tracing::warn!(vhost = name, %error, "cannot delete the partially restored virtual host: delete it manually");
             } else if let Some(shards) = self.replaced.get(name)
-                && let Err(error) = self.client.create_namespace(name, shards.count()).await
+                && let Err(error) = self.client.create_vhost(name, shards.count()).await
             {
-                tracing::warn!(namespace = name, %error, "cannot create the replaced namespace again: create it manually");
+                tracing::warn!(vhost = name, %error, "cannot create the replaced virtual host again: create it manually");
             }
         }
     }

@@ -177,7 +177,7 @@ impl Driver {
         self.credit = self.shared.credit.load(Ordering::Relaxed);
         let first_epoch = self.shared.settlements.lock().first_epoch();
         let attach = v1::Attach {
-            namespace: self.shared.client.namespace_name(),
+            vhost: self.shared.client.vhost_name(),
             queue: self.shared.queue.clone(),
             credit: self.credit,
             identity: self.shared.identity.clone(),

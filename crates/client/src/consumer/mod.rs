@@ -38,7 +38,7 @@ use tokio::sync::{Notify, oneshot, watch};
 /// fails with [`SettleError::Detached`] or [`SettleError::Stale`]. Prefetched messages of the broken connection are
 /// discarded. With [`crate::ConsumerOptions::keep_leases`], the deliveries that the application has taken stay valid.
 ///
-/// In a namespace with several shards the consumer attaches to each shard and merges their deliveries. Order is kept within a shard,
+/// In a virtual host with several shards the consumer attaches to each shard and merges their deliveries. Order is kept within a shard,
 /// and therefore for each key and each topic that is not spread. The shards share the credit, with at least 1 each.
 ///
 /// Messages are prefetched up to the credit and up to [`crate::ConsumerOptions::prefetch_bytes`]. Their leases are extended for as
@@ -113,7 +113,7 @@ impl Consumer {
         self.sources.iter().map(|source| source.attachment.clone())
     }
 
-    /// Replaces the credit on one shard; `shard` is 0 if the namespace has only one. The credit is clamped to between 1 and 65,535.
+    /// Replaces the credit on one shard; `shard` is 0 if the virtual host has only one. The credit is clamped to between 1 and 65,535.
     ///
     /// Lowering the credit does not end any lease. While the consumer is reconnecting, the credit applies to the next
     /// attach. Does nothing if the consumer does not consume from that shard.
@@ -257,7 +257,7 @@ impl Delivery {
         self.settle(v1::Verdict::Extend, None)
     }
 
-    /// The shard that the message is stored on. 0 if the namespace has only one.
+    /// The shard that the message is stored on. 0 if the virtual host has only one.
     #[must_use]
     pub fn shard(&self) -> u32 {
         self.shared.client.shard().unwrap_or_default()

@@ -42,7 +42,7 @@ impl Drop for Source {
 }
 
 impl Client {
-    /// Attaches a consumer to a queue: on the selected shard, or else on all shards of the namespace.
+    /// Attaches a consumer to a queue: on the selected shard, or else on all shards of the virtual host.
     ///
     /// Cancel safe: dropping the future detaches from every shard that was already attached.
     ///
@@ -52,7 +52,7 @@ impl Client {
     pub async fn consume(&self, queue: &str, options: ConsumerOptions) -> Result<Consumer, ConsumeError> {
         if self.may_be_single_shard() {
             let attached = attach(vec![self.clone()], queue, &options).await;
-            // `WRONG_SHARD` means that the namespace has several shards.
+            // `WRONG_SHARD` means that the virtual host has several shards.
             if self.shard.is_some() || !is_refused(&attached, Reason::WrongShard) {
                 return attached.map_err(consume_error);
             }

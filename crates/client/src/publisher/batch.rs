@@ -182,7 +182,7 @@ impl Batch {
         self.runs.front().map(|run| run.topic.clone())
     }
 
-    /// Builds the request, without namespace, session and sequence number.
+    /// Builds the request, without virtual host, session and sequence number.
     pub(super) fn request(&self) -> v1::PublishRequest {
         let mut rest = self.messages.as_slice();
         let mandatory = self.mandatory;

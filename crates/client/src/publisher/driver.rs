@@ -130,7 +130,7 @@ impl Driver {
         let (requests, queue) = mpsc::channel(STREAM_QUEUE_CAPACITY);
         // Queue the first request now, because a server may not send response headers until it has received one.
         self.prepare_next_request();
-        if let Some(first) = self.unconfirmed.next_request(&self.client.options.namespace) {
+        if let Some(first) = self.unconfirmed.next_request(&self.client.options.vhost) {
             let _ = requests.try_send(first);
         }
         let queue = ReceiverStream::new(queue);
@@ -209,7 +209,7 @@ impl Driver {
                         last_response = Instant::now();
                         liveness.reset(last_response);
                     }
-                    if let Some(request) = self.unconfirmed.next_request(&self.client.options.namespace) {
+                    if let Some(request) = self.unconfirmed.next_request(&self.client.options.vhost) {
                         permit.send(request);
                     }
                 }
@@ -335,7 +335,7 @@ impl Driver {
             self.topic = String::from_utf8_lossy(&topic).into_owned();
         }
         let request = v1::OpenSessionRequest {
-            namespace: self.client.namespace_name(),
+            vhost: self.client.vhost_name(),
             topic: self.topic.clone(),
             shard: self.client.shard(),
             timeout_ms: millis(self.options.session_timeout),
@@ -355,8 +355,8 @@ impl Driver {
     /// Closes the session, unless it belongs to a producer, which the next instance continues.
     async fn close(&mut self) {
         let Some(session) = self.unconfirmed.session().filter(|_| !self.is_producer) else { return };
-        let (namespace, topic) = self.client.full_name(&self.topic);
-        let request = v1::CloseSessionRequest { namespace, topic, session: session.get() };
+        let (vhost, topic) = self.client.full_name(&self.topic);
+        let request = v1::CloseSessionRequest { vhost, topic, session: session.get() };
         let (_, channel) = self.route.current();
         let _ = timeout(CLOSE_TIMEOUT, channel.publisher().close_session(request)).await;
     }

@@ -48,7 +48,7 @@ const PER_MESSAGE_BYTES: usize = 32;
 /// all nodes in turn. It resends unconfirmed messages with their original sequence numbers, so no message is stored
 /// twice.
 ///
-/// In a namespace with several shards, each shard has its own session and order. A message is sent to the home shard of
+/// In a virtual host with several shards, each shard has its own session and order. A message is sent to the home shard of
 /// its topic or, if the topic is spread by key, to the shard of its key. Without a key, the message ID selects the
 /// shard. A spread topic's messages with neither are distributed round-robin. The publisher caches which topics are
 /// spread. If a recreated topic makes the cache stale, messages that were already queued for the wrong shard fail with

@@ -85,15 +85,15 @@ impl<C: Future + Unpin> Future for Sequenced<C> {
 }
 
 impl Client {
-    /// Opens or resumes a producer, and fences its previous instance. A producer belongs to one shard. If the namespace
+    /// Opens or resumes a producer, and fences its previous instance. A producer belongs to one shard. If the virtual host
     /// has several, select one with [`Client::on_shard`], and publish only messages that belong on it (`WRONG_SHARD`).
     ///
     /// # Errors
-    /// [`CallError`]: `LIMIT_REACHED`, `NAMESPACE_NOT_FOUND`, `INVALID_ARGUMENT`, `PRODUCER_FENCED` if another instance
+    /// [`CallError`]: `LIMIT_REACHED`, `VHOST_NOT_FOUND`, `INVALID_ARGUMENT`, `PRODUCER_FENCED` if another instance
     /// opened it concurrently, or no answer.
     pub async fn producer(&self, name: &str, options: ProducerOptions) -> Result<Producer, CallError> {
         let request = v1::OpenProducerRequest {
-            namespace: self.namespace_name(),
+            vhost: self.vhost_name(),
             topic: String::new(),
             shard: self.shard(),
             producer: name.to_owned(),

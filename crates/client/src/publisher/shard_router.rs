@@ -19,7 +19,7 @@ pub(super) struct ShardRouter {
     pub(super) client: Client,
     options: PublisherOptions,
     window: Arc<Window>,
-    /// Used if the namespace has one shard, or the client has selected one.
+    /// Used if the virtual host has one shard, or the client has selected one.
     single: OnceLock<Arc<ShardPublisher>>,
     by_shard: Mutex<BTreeMap<u32, Arc<ShardPublisher>>>,
     /// Round-robin counter for messages that can be stored on any shard.
@@ -44,7 +44,7 @@ impl ShardRouter {
     }
 
     /// Returns the only shard publisher, starting it if necessary. `None` unless the client has selected a shard or
-    /// knows that the namespace has only one.
+    /// knows that the virtual host has only one.
     fn single_shard(&self) -> Option<&Arc<ShardPublisher>> {
         let is_single = self.client.shard().is_some() || self.client.layout.shards() == Some(Shards::ONE);
         is_single.then(|| self.single.get_or_init(|| self.spawn(self.client.clone())))
@@ -63,7 +63,7 @@ impl ShardRouter {
             return Ok(Arc::clone(single));
         }
         let shards = self.client.get_or_fetch_shards().await.map_err(layout_error)?;
-        // The fetch may have shown that the namespace has only one shard.
+        // The fetch may have shown that the virtual host has only one shard.
         if let Some(single) = self.single_shard() {
             return Ok(Arc::clone(single));
         }
@@ -91,7 +91,7 @@ impl ShardRouter {
     }
 }
 
-/// Converts an error from fetching the namespace's layout. The message was not sent.
+/// Converts an error from fetching the virtual host's layout. The message was not sent.
 fn layout_error(error: CallError) -> PublishError {
     match error {
         CallError::Refused(refusal) => PublishError::Refused(refusal),

@@ -107,13 +107,13 @@ impl Unconfirmed {
     }
 
     /// Returns the next request to send, and counts it as sent.
-    pub(super) fn next_request(&mut self, namespace: &str) -> Option<v1::PublishRequest> {
+    pub(super) fn next_request(&mut self, vhost: &str) -> Option<v1::PublishRequest> {
         let session = self.session?.get();
         let entry = self.batches.get_mut(self.in_flight)?;
         self.in_flight += 1;
         entry.send_count = entry.send_count.saturating_add(1);
         Some(v1::PublishRequest {
-            namespace: namespace.to_owned(),
+            vhost: vhost.to_owned(),
             session,
             sequence: entry.sequence,
             ..entry.batch.request()

@@ -27,7 +27,7 @@ fn push(unconfirmed: &mut Unconfirmed, deadline: Instant) -> Confirmed {
 }
 
 fn send(unconfirmed: &mut Unconfirmed, count: usize) -> Vec<u64> {
-    (0..count).map(|_| unconfirmed.next_request("default").unwrap().sequence).collect()
+    (0..count).map(|_| unconfirmed.next_request("/").unwrap().sequence).collect()
 }
 
 fn error_of(confirmed: &mut Confirmed) -> Option<PublishError> {

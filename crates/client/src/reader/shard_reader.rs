@@ -34,7 +34,7 @@ impl ShardReader {
             ReadFrom::Newest(count) => Some(From::Newest(count)),
         };
         let request = v1::ReadRequest {
-            namespace: client.namespace_name(),
+            vhost: client.vhost_name(),
             topic: topic.to_owned(),
             from,
             limit: options.limit.unwrap_or(0),

@@ -39,7 +39,7 @@ impl Client {
     ) -> Result<v1::Deletion, CallError> {
         let change = |dry_run| async move {
             let request = v1::ConfigureTopicRequest {
-                namespace: self.namespace_name(),
+                vhost: self.vhost_name(),
                 topic: topic.to_owned(),
                 config: Some(settings.config.clone()),
                 update_mask: Some(v1::FieldMask { paths: settings.paths.clone() }),
@@ -67,7 +67,7 @@ impl Client {
     ) -> Result<v1::Deletion, CallError> {
         let change = |dry_run| async move {
             let request = v1::ConfigureQueueRequest {
-                namespace: self.namespace_name(),
+                vhost: self.vhost_name(),
                 queue: queue.to_owned(),
                 config: Some(settings.config.clone()),
                 update_mask: Some(v1::FieldMask { paths: settings.paths.clone() }),

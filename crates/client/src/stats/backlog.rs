@@ -41,7 +41,7 @@ pub struct Backlog {
 /// behind is `KeepsUp`, `Failing` or `TooSlow`. One that is behind is never `KeepsUp`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Condition {
-    /// At least one shard of the namespace has no leader.
+    /// At least one shard of the virtual host has no leader.
     NoLeader,
     /// An operator has paused the deliveries.
     Paused,
@@ -95,12 +95,12 @@ pub enum Condition {
 }
 
 impl Backlog {
-    /// Judges a queue of `namespace` at the time of `sample`, and takes its [`Backlog::rates`] from there.
-    pub fn new(stats: v1::QueueStats, namespace: &str, sample: &ClusterSample) -> Self {
-        let rates = sample.history.rates(Key::Queue(namespace, &stats.name));
+    /// Judges a queue of `vhost` at the time of `sample`, and takes its [`Backlog::rates`] from there.
+    pub fn new(stats: v1::QueueStats, vhost: &str, sample: &ClusterSample) -> Self {
+        let rates = sample.history.rates(Key::Queue(vhost, &stats.name));
         let mut backlog = Self { rates, ..Self::at(stats, sample.clock_ms) };
 
-        if sample.namespaces.get(namespace).is_some_and(|found| found.shards_without_leader > 0) {
+        if sample.vhosts.get(vhost).is_some_and(|found| found.shards_without_leader > 0) {
             backlog.condition = Condition::NoLeader;
         }
         backlog

@@ -23,13 +23,13 @@ pub type Series = Vec<(u64, f64)>;
 /// Names the counters of one object. The comment of each variant lists them in order.
 #[derive(Clone, Copy, Debug, Hash)]
 pub enum Key<'a> {
-    /// Messages published and delivered in a namespace.
+    /// Messages published and delivered in a virtual host.
     Traffic(&'a str),
-    /// Waiting messages and dead letters of a namespace. These are current values, not counters.
+    /// Waiting messages and dead letters of a virtual host. These are current values, not counters.
     Amounts(&'a str),
-    /// Messages routed, acked and redelivered in a queue, by namespace and name.
+    /// Messages routed, acked and redelivered in a queue, by virtual host and name.
     Queue(&'a str, &'a str),
-    /// Messages published and unrouted in a topic, by namespace and name.
+    /// Messages published and unrouted in a topic, by virtual host and name.
     Topic(&'a str, &'a str),
     /// Messages published through a node.
     Node(u64),
@@ -252,7 +252,7 @@ mod tests {
     async fn history_stays_below_12_mb() {
         let history = history((0..10_000).map(|second| (second, 1, second)));
         assert_eq!(history.value_series(KEY, Counter::Routed).first(), Some(&(9_400_000, 9_400.0)));
-        // A point has up to 1,000 counters each for queues, topics and namespaces, and a few for nodes.
+        // A point has up to 1,000 counters each for queues, topics and virtual hosts, and a few for nodes.
         assert!((history.ring.len() + history.recent.len()) * 3_100 * size_of::<Counters>() < 12_000_000);
     }
 }

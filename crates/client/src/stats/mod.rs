@@ -5,10 +5,10 @@
 mod activity;
 mod backlog;
 mod history;
-mod namespace;
 mod sample;
+mod vhost;
 
 pub use backlog::{Backlog, Condition};
 pub use history::{Counter, History, Key, Rates, Series};
-pub use namespace::{NamespaceSample, stats_of};
 pub use sample::ClusterSample;
+pub use vhost::{VhostSample, stats_of};

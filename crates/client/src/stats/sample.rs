@@ -2,7 +2,7 @@
 
 use super::backlog::Backlog;
 use super::history::{Counters, History, Key};
-use super::namespace::{NamespaceSample, Reported, Sum};
+use super::vhost::{Reported, Sum, VhostSample};
 use crate::client::Client;
 use crate::error::CallError;
 use quorate_types::fair_shares;
@@ -11,12 +11,12 @@ use std::collections::BTreeMap;
 use tokio::time::Instant;
 
 /// The number of tracked queues, and of tracked topics: the most that a node reports. The history also covers up
-/// to half as many namespaces.
+/// to half as many virtual hosts.
 const TRACKED_MAX: u16 = 1_000;
 
 /// The status and the statistics of the cluster at one moment, with the history up to that moment.
 ///
-/// A sample *tracks* up to 1,000 queues and as many topics. Each namespace has an equal claim to these places, and
+/// A sample *tracks* up to 1,000 queues and as many topics. Each virtual host has an equal claim to these places, and
 /// fills its share with the queues that are furthest behind.
 #[derive(Debug)]
 pub struct ClusterSample {
@@ -26,12 +26,12 @@ pub struct ClusterSample {
     pub clock_ms: u64,
     /// The answering node's view of the cluster.
     pub status: v1::StatusResponse,
-    /// The statistics of all nodes. Their topics and queues have been moved to `namespaces`.
+    /// The statistics of all nodes. Their topics and queues have been moved to `vhosts`.
     pub nodes: Vec<v1::NodeStats>,
     /// The ID of the leading node, for each group that has a leader and a majority.
     pub leaders: BTreeMap<u64, u64>,
-    /// The namespaces by name.
-    pub namespaces: BTreeMap<String, NamespaceSample>,
+    /// The virtual hosts by name.
+    pub vhosts: BTreeMap<String, VhostSample>,
     /// The counters of this sample and of earlier ones.
     pub history: History,
 }
@@ -40,7 +40,7 @@ impl ClusterSample {
     /// Asks the cluster. `history` is that of the previous sample.
     ///
     /// # Errors
-    /// [`CallError`]: `PERMISSION_DENIED` without `observe` for all namespaces, or no answer.
+    /// [`CallError`]: `PERMISSION_DENIED` without `observe` for all virtual hosts, or no answer.
     pub async fn take(client: &Client, history: &History) -> Result<Self, CallError> {
         let started = Instant::now();
         let (status, nodes) =
@@ -61,31 +61,31 @@ impl ClusterSample {
 
         let mut reports = leader_reports(&mut nodes);
         let mut leaders = BTreeMap::new();
-        let mut namespaces: BTreeMap<String, NamespaceSample> = BTreeMap::new();
+        let mut vhosts: BTreeMap<String, VhostSample> = BTreeMap::new();
         let mut reported: BTreeMap<String, Reported> = BTreeMap::new();
 
         for group in &status.groups {
             // A leader that has lost its followers may still call itself the leader.
             let (leader, report) = reports.remove(&group.id).filter(|_| group.has_majority()).unzip();
             leaders.extend(leader.map(|leader| (group.id, leader)));
-            if group.namespace.is_empty() {
+            if group.vhost.is_empty() {
                 continue;
             }
 
-            namespaces.entry(group.namespace.clone()).or_default().add_shard(report.as_deref());
+            vhosts.entry(group.vhost.clone()).or_default().add_shard(report.as_deref());
             if let Some(report) = report {
-                reported.entry(group.namespace.clone()).or_default().take_from(report);
+                reported.entry(group.vhost.clone()).or_default().take_from(report);
             }
         }
 
-        let mut sample = Self { started, clock_ms, status, nodes, leaders, namespaces, history };
+        let mut sample = Self { started, clock_ms, status, nodes, leaders, vhosts, history };
         let mut counters = sample.track(reported);
         counters.extend(sample.total_counters());
         sample.history.push(started, clock_ms, counters);
         sample
     }
 
-    /// Keeps each namespace's share of the queues and topics, and returns their counters.
+    /// Keeps each virtual host's share of the queues and topics, and returns their counters.
     fn track(&mut self, reported: BTreeMap<String, Reported>) -> Vec<Counters> {
         let places = usize::from(TRACKED_MAX);
         let queue_shares = fair_shares(reported.values().map(|all| all.queues.len()), places);
@@ -93,7 +93,7 @@ impl ClusterSample {
 
         let mut counters = Vec::new();
         for (index, (name, all)) in reported.into_iter().enumerate() {
-            let namespace = self.namespaces.entry(name.clone()).or_default();
+            let vhost = self.vhosts.entry(name.clone()).or_default();
 
             let mut queues: Vec<_> = all.queues.into_values().collect();
             queues.sort_by_key(|sum| {
@@ -102,25 +102,25 @@ impl ClusterSample {
             for Sum { stats, shards } in queues.into_iter().take(queue_shares[index]) {
                 let values = [stats.routed, stats.acked, stats.redelivered];
                 counters.push(Counters::new(Key::Queue(&name, &stats.name), shards, values));
-                namespace.queues.push(stats);
+                vhost.queues.push(stats);
             }
 
             for Sum { stats, shards } in all.topics.into_values().take(topic_shares[index]) {
                 let values = [stats.published, stats.unrouted];
                 counters.push(Counters::new(Key::Topic(&name, &stats.name), shards, values));
-                namespace.topics.push(stats);
+                vhost.topics.push(stats);
             }
         }
 
         counters
     }
 
-    /// The counters of whole namespaces and nodes.
+    /// The counters of whole virtual hosts and nodes.
     fn total_counters(&self) -> Vec<Counters> {
         let mut counters = Vec::new();
 
-        let complete = self.namespaces.iter().filter(|(_, namespace)| namespace.shards_without_leader == 0);
-        for (name, NamespaceSample { totals, .. }) in complete.take(usize::from(TRACKED_MAX) / 2) {
+        let complete = self.vhosts.iter().filter(|(_, vhost)| vhost.shards_without_leader == 0);
+        for (name, VhostSample { totals, .. }) in complete.take(usize::from(TRACKED_MAX) / 2) {
             counters.push(Counters::new(Key::Traffic(name), 1, [totals.published, totals.delivered]));
             counters.push(Counters::new(Key::Amounts(name), 1, [totals.waiting, totals.dead_letters]));
         }
@@ -163,28 +163,24 @@ mod tests {
         }
     }
 
-    fn shop(groups: Vec<v1::GroupStats>) -> NamespaceSample {
-        sample(groups).namespaces.remove("shop").unwrap()
+    fn shop(groups: Vec<v1::GroupStats>) -> VhostSample {
+        sample(groups).vhosts.remove("shop").unwrap()
     }
 
-    /// The groups 1 and 2 are the shards of the namespace `shop`, and group 3 is that of `web`.
+    /// The groups 1 and 2 are the shards of the virtual host `shop`, and group 3 is that of `web`.
     fn sample(groups: Vec<v1::GroupStats>) -> ClusterSample {
         let replicas = vec![v1::Replica { node: 1, role: v1::Role::Leader.into(), ..Default::default() }];
-        let group = v1::Group {
-            namespace: "shop".to_owned(),
-            replicas,
-            target_voters: vec![1],
-            ..Default::default()
-        };
+        let group =
+            v1::Group { vhost: "shop".to_owned(), replicas, target_voters: vec![1], ..Default::default() };
         let group = |id| v1::Group { id, ..group.clone() };
-        let web = v1::Group { namespace: "web".to_owned(), ..group(3) };
+        let web = v1::Group { vhost: "web".to_owned(), ..group(3) };
         let status = v1::StatusResponse { groups: vec![group(1), group(2), web], ..Default::default() };
         let nodes = vec![v1::NodeStats { reachable: true, clock_ms: 10_000, groups, ..Default::default() }];
         ClusterSample::new(Instant::now(), status, nodes, History::default())
     }
 
     #[tokio::test]
-    async fn large_namespace_leaves_places_for_the_others() {
+    async fn large_vhost_leaves_places_for_the_others() {
         let filled = |group, count, due_ms| v1::GroupStats {
             topics: (0..count)
                 .map(|n| v1::TopicStats { name: format!("t{n}"), ..Default::default() })
@@ -194,7 +190,7 @@ mod tests {
 
         let sample = sample(vec![filled(1, 1_000, 1), filled(3, 10, 9_999)]);
 
-        let tracked = sample.namespaces.values().map(|found| (found.topics.len(), found.queues.len()));
+        let tracked = sample.vhosts.values().map(|found| (found.topics.len(), found.queues.len()));
         assert_eq!(tracked.collect::<Vec<_>>(), [(990, 990), (10, 10)]);
     }
 

@@ -34,11 +34,10 @@ impl Command {
         self
     }
 
-    /// Appends the option that selects a namespace. `--namespace /` means `default`, so the namespace `/` goes by the name
-    /// of its virtual host.
+    /// Appends `--vhost NAME`.
     #[must_use]
-    pub fn namespace(self, namespace: &str) -> Self {
-        if namespace == "/" { self.option("vhost", "default") } else { self.option("namespace", namespace) }
+    pub fn vhost(self, vhost: &str) -> Self {
+        self.option("vhost", vhost)
     }
 
     /// Appends `--name value` once for each value. An `Option` appends it only if it is `Some`.

@@ -16,7 +16,7 @@ use tonic::server::{Grpc, NamedService, UnaryService};
 use tonic::{Request, Response, Status};
 use tonic_prost::ProstCodec;
 
-/// The shards of the fake's namespace `shop`.
+/// The shards of the fake's virtual host `shop`.
 const SHARDS: u32 = 3;
 
 #[tokio::test]
@@ -24,7 +24,7 @@ async fn dropping_consume_detaches_from_every_shard() {
     for silent_shard in 0..SHARDS {
         let fake = FakeNode::default();
         fake.state().silent_shard = Some(silent_shard);
-        let options = ClientOptions { namespace: "shop".to_owned(), ..ClientOptions::default() };
+        let options = ClientOptions { vhost: "shop".to_owned(), ..ClientOptions::default() };
         let client = Client::new(&[fake.serve().await], options).unwrap();
         assert_eq!(client.shards().await.unwrap().count(), SHARDS);
         let mut attached = fake.attached.subscribe();
@@ -41,7 +41,7 @@ async fn dropping_consume_detaches_from_every_shard() {
 async fn reader_continues_after_next_was_dropped_while_fetching_the_shard_count() {
     let fake = FakeNode::default();
     fake.state().is_admin_silent = true;
-    let options = ClientOptions { namespace: "shop".to_owned(), ..ClientOptions::default() };
+    let options = ClientOptions { vhost: "shop".to_owned(), ..ClientOptions::default() };
     let client = Client::new(&[fake.serve().await], options).unwrap();
     let mut reader = client.read("t", ReadOptions::default());
     tokio::select! {
@@ -82,7 +82,7 @@ impl v1::reader_server::Reader for SpreadTopic {
     }
 }
 
-/// An `Admin` service that answers only `DescribeNamespace`.
+/// An `Admin` service that answers only `DescribeVhost`.
 #[derive(Clone)]
 pub(crate) struct FakeAdmin(pub(crate) FakeNode);
 
@@ -90,22 +90,22 @@ impl NamedService for FakeAdmin {
     const NAME: &'static str = "quorate.v1.Admin";
 }
 
-impl UnaryService<v1::DescribeNamespaceRequest> for DescribeNamespace {
-    type Response = v1::DescribeNamespaceResponse;
+impl UnaryService<v1::DescribeVhostRequest> for DescribeVhost {
+    type Response = v1::DescribeVhostResponse;
     type Future = BoxFuture<'static, Reply<Self::Response>>;
 
-    fn call(&mut self, _: Request<v1::DescribeNamespaceRequest>) -> Self::Future {
+    fn call(&mut self, _: Request<v1::DescribeVhostRequest>) -> Self::Future {
         if self.0.state().is_admin_silent {
             self.0.admin_call_ignored.notify_one();
             return Box::pin(pending());
         }
-        let mut response = v1::DescribeNamespaceResponse::default();
-        response.namespace.get_or_insert_default().groups = (1..=u64::from(SHARDS)).collect();
+        let mut response = v1::DescribeVhostResponse::default();
+        response.vhost.get_or_insert_default().groups = (1..=u64::from(SHARDS)).collect();
         Box::pin(async { Ok(Response::new(response)) })
     }
 }
 
-struct DescribeNamespace(FakeNode);
+struct DescribeVhost(FakeNode);
 
 impl Service<http::Request<Body>> for FakeAdmin {
     type Response = http::Response<Body>;
@@ -117,7 +117,7 @@ impl Service<http::Request<Body>> for FakeAdmin {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let service = DescribeNamespace(self.0.clone());
+        let service = DescribeVhost(self.0.clone());
         Box::pin(async move { Ok(Grpc::new(ProstCodec::default()).unary(service, request).await) })
     }
 }

@@ -61,7 +61,7 @@ pub(crate) struct State {
     pub(crate) backlog: VecDeque<v1::Deliveries>,
     /// The shard that attaches a consumer but never answers.
     pub(crate) silent_shard: Option<u32>,
-    /// `DescribeNamespace` calls that arrive are never answered.
+    /// `DescribeVhost` calls that arrive are never answered.
     pub(crate) is_admin_silent: bool,
     pub(crate) attaches: Vec<v1::Attach>,
     /// The settlements of all commits.
@@ -102,7 +102,7 @@ pub(crate) struct FakeNode {
     pub(crate) attached: watch::Sender<u32>,
     /// The number of `Stop` requests received.
     pub(crate) stops: watch::Sender<u32>,
-    /// Notified when a `DescribeNamespace` call is left without an answer.
+    /// Notified when a `DescribeVhost` call is left without an answer.
     pub(crate) admin_call_ignored: Arc<Notify>,
 }
 

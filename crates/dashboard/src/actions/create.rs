@@ -13,9 +13,9 @@ use quorate_types::Permission::Configure;
 
 const FILTER_HINT: &str = "Words are separated by dots. * matches one word, and # any number of words.";
 
-/// Fails unless the viewer may configure at least one name in the namespace. The actual name is not known yet.
+/// Fails unless the viewer may configure at least one name in the virtual host. The actual name is not known yet.
 pub(super) fn require_some_name(visit: &Visit) -> Result<(), Failure> {
-    visit.require_that(visit.viewer.may_some(Configure, &visit.namespace), "configure")
+    visit.require_that(visit.viewer.may_some(Configure, &visit.vhost), "configure")
 }
 
 pub(super) async fn topic_dialog(visit: &Visit) -> Result<Dialog, Failure> {

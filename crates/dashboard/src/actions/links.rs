@@ -5,7 +5,6 @@ use super::{Done, require_typed_name};
 use crate::pages::{Tab, link_key_of, link_title_of};
 use crate::view::{Count, Url, shorten};
 use crate::visit::{Failure, Visit};
-use quorate_amqp::topology::virtual_host_of;
 use quorate_client::syntax::shovel_definition;
 use quorate_client::v1::{self, LinkAction};
 
@@ -73,8 +72,7 @@ pub(super) async fn create_dialog(visit: &Visit) -> Result<Dialog, Failure> {
 pub(super) async fn create(visit: &Visit) -> Result<Done, Failure> {
     let texts = TEXT_FIELDS.into_iter().filter_map(|(key, ..)| Some((key, visit.params.given(key)?.trim())));
     let others = visit.params.get("others").lines();
-    let definition =
-        shovel_definition(virtual_host_of(&visit.namespace), texts, others).map_err(Failure::invalid)?;
+    let definition = shovel_definition(&visit.vhost, texts, others).map_err(Failure::invalid)?;
 
     let key = v1::LinkKey::shovel(visit.name());
     visit.client.put_link(&key, &definition, None).await?;

@@ -11,7 +11,7 @@ use quorate_client::{CallError, ConfigureMode, Reason, v1};
 const APPLY_TO: [&str; 6] = ["all", "queues", "classic_queues", "quorum_queues", "streams", "exchanges"];
 
 pub(super) async fn set_dialog(visit: &Visit) -> Result<Dialog, Failure> {
-    let host = visit.client.describe_virtual_host().await?;
+    let host = visit.client.get_vhost_settings().await?;
     let target = target_of(visit);
     let may_change =
         if target.is_operator { host.may_change_operator_policies } else { host.may_change_policies };

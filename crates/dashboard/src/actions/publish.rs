@@ -146,7 +146,7 @@ async fn send(visit: &Visit, destination: &Destination, message: Message) -> Res
     Ok(match destination {
         Destination::Queue(queue) => {
             // A stream has no page of a queue.
-            let has_page = receipt.routed > 0 && visit.viewer.sees(&visit.namespace, queue);
+            let has_page = receipt.routed > 0 && visit.viewer.sees(&visit.vhost, queue);
             let next = if has_page { visit.link_to("/queue", queue) } else { visit.link("/queues") };
             Done::new(next, format!("The message is published to {}.", shorten(queue)))
         }
@@ -173,7 +173,7 @@ fn page_of(visit: &Visit, topic: &str, receipt: &Receipt) -> Url {
         return visit.link_to("/topic", topic);
     }
 
-    let shards = visit.sample.status.groups.iter().filter(|group| group.namespace == visit.namespace);
+    let shards = visit.sample.status.groups.iter().filter(|group| group.vhost == visit.vhost);
     let shard = (0..).zip(shards).find(|(_, group)| group.id == receipt.group.get());
     visit.link_to_message(topic, shard.map_or(0, |(shard, _)| shard), receipt.offset)
 }

@@ -5,7 +5,6 @@ use super::{Done, require_typed_name};
 use crate::pages::{Tab, find_user};
 use crate::view::{Command, shorten};
 use crate::visit::{Failure, Visit};
-use quorate_amqp::topology::{namespace_of, virtual_host_of};
 use quorate_client::v1;
 
 /// The fields of the three patterns: the name, the label and the hint.
@@ -118,19 +117,19 @@ pub(super) async fn delete(visit: &Visit) -> Result<Done, Failure> {
 
 pub(super) async fn permit_dialog(visit: &Visit) -> Result<Dialog, Failure> {
     let user = find_user(visit).await?;
-    let host = visit.params.given("vhost").unwrap_or(virtual_host_of(&visit.namespace));
+    let host = visit.params.given("host").unwrap_or(&visit.vhost);
 
-    let current = user.permissions.iter().find(|permissions| permissions.namespace == namespace_of(host));
+    let current = user.permissions.iter().find(|permissions| permissions.vhost == host);
     let patterns =
         current.map_or([".*"; 3], |old| [old.configure.as_str(), old.write.as_str(), old.read.as_str()]);
-    let hosts = visit.sample.namespaces.keys().map(|name| virtual_host_of(name));
+    let hosts = visit.sample.vhosts.keys().map(String::as_str);
 
     let mut dialog = Dialog::of_user(visit, "Save")
         .asking(
             format!("What may {} do in a virtual host?", shorten(&user.name)),
             "Each pattern is a regular expression. .* matches all names, and an empty pattern matches none.",
         )
-        .field(Field::with_value("vhost", "Virtual host", host).choice(&hosts.collect::<Vec<_>>()))
+        .field(Field::with_value("host", "Virtual host", host).choice(&hosts.collect::<Vec<_>>()))
         .command(permit_command(&user.name, host, patterns));
     for ((name, label, hint), pattern) in PATTERNS.into_iter().zip(patterns) {
         dialog = dialog.field(Field::new(visit, name, label, pattern).hint(hint));
@@ -143,7 +142,7 @@ pub(super) async fn permit(visit: &Visit) -> Result<Done, Failure> {
     let patterns = PATTERNS.map(|(name, ..)| visit.params.get(name));
 
     let [configure, write, read] = patterns.map(str::to_owned);
-    let permissions = v1::Permissions { namespace: namespace_of(host).to_owned(), configure, write, read };
+    let permissions = v1::Permissions { vhost: host.to_owned(), configure, write, read };
     visit.client.set_permissions(visit.name(), permissions).await?;
 
     let text = format!("The permissions of {} in {} are set.", shorten(visit.name()), shorten(host));
@@ -164,22 +163,19 @@ pub(super) async fn revoke_dialog(visit: &Visit) -> Result<Dialog, Failure> {
 
 pub(super) async fn revoke(visit: &Visit) -> Result<Done, Failure> {
     let host = host_of(visit)?;
-    visit.client.revoke_grants(visit.name(), &[namespace_of(host).to_owned()]).await?;
+    visit.client.revoke_grants(visit.name(), &[host.to_owned()]).await?;
 
     Ok(done(visit, format!("The permissions of {} in {} are removed.", shorten(visit.name()), shorten(host))))
 }
 
 pub(super) async fn restrict_dialog(visit: &Visit) -> Result<Dialog, Failure> {
     let user = find_user(visit).await?;
-    let host = visit.params.given("vhost").unwrap_or(virtual_host_of(&visit.namespace));
+    let host = visit.params.given("host").unwrap_or(&visit.vhost);
     let exchange = visit.params.given("exchange").unwrap_or("amq.topic");
 
-    let current = user
-        .topic_permissions
-        .iter()
-        .find(|old| old.namespace == namespace_of(host) && old.topic == exchange);
+    let current = user.topic_permissions.iter().find(|old| old.vhost == host && old.topic == exchange);
     let [write, read] = current.map_or([".*"; 2], |old| [old.write.as_str(), old.read.as_str()]);
-    let hosts = visit.sample.namespaces.keys().map(|name| virtual_host_of(name));
+    let hosts = visit.sample.vhosts.keys().map(String::as_str);
 
     Ok(Dialog::of_user(visit, "Save")
         .asking(
@@ -187,7 +183,7 @@ pub(super) async fn restrict_dialog(visit: &Visit) -> Result<Dialog, Failure> {
             "Each pattern is a regular expression, and can contain {username}, {vhost} and {client_id}. \
              The levels of an MQTT topic are separated by dots here.",
         )
-        .field(Field::with_value("vhost", "Virtual host", host).choice(&hosts.collect::<Vec<_>>()))
+        .field(Field::with_value("host", "Virtual host", host).choice(&hosts.collect::<Vec<_>>()))
         .field(Field::with_value("exchange", "Exchange", exchange))
         .field(
             Field::new(visit, "write", "Write", write)
@@ -206,7 +202,7 @@ pub(super) async fn restrict(visit: &Visit) -> Result<Done, Failure> {
 
     let [topic, write, read] = values.map(str::to_owned);
     let text = format!("The topic permission of {} for {} is set.", shorten(visit.name()), shorten(&topic));
-    let permission = v1::TopicPermission { namespace: namespace_of(host).to_owned(), topic, write, read };
+    let permission = v1::TopicPermission { vhost: host.to_owned(), topic, write, read };
     visit.client.set_topic_permission(visit.name(), permission).await?;
 
     Ok(done(visit, text).with_command(&restrict_command(visit.name(), host, values)))
@@ -231,7 +227,7 @@ pub(super) async fn unrestrict_dialog(visit: &Visit) -> Result<Dialog, Failure> 
 
 pub(super) async fn unrestrict(visit: &Visit) -> Result<Done, Failure> {
     let exchange = exchange_of(visit)?;
-    visit.client.remove_topic_permission(visit.name(), namespace_of(host_of(visit)?), exchange).await?;
+    visit.client.remove_topic_permission(visit.name(), host_of(visit)?, exchange).await?;
 
     Ok(done(
         visit,
@@ -269,7 +265,7 @@ fn password(visit: &Visit) -> Option<&str> {
 }
 
 fn host_of(visit: &Visit) -> Result<&str, Failure> {
-    visit.params.given("vhost").ok_or_else(|| Failure::invalid("the virtual host is missing"))
+    visit.params.given("host").ok_or_else(|| Failure::invalid("the virtual host is missing"))
 }
 
 fn permit_command(user: &str, host: &str, patterns: [&str; 3]) -> Command {

@@ -5,7 +5,6 @@ use super::{Done, require_typed_name};
 use crate::pages::Tab;
 use crate::view::{Command, Count, Params, Url, shorten};
 use crate::visit::{Failure, Visit};
-use quorate_amqp::topology::namespace_of;
 use quorate_client::{Client, v1};
 
 pub(super) async fn add_dialog(visit: &Visit) -> Result<Dialog, Failure> {
@@ -15,22 +14,22 @@ pub(super) async fn add_dialog(visit: &Visit) -> Result<Dialog, Failure> {
         .asking("Add a virtual host", "It keeps its queues and exchanges apart from other virtual hosts.")
         .field(Field::new(visit, "name", "Name", ""))
         .command(Command::new("vhost add").argument("NAME"));
-    Ok(with_metadata(dialog, visit, &v1::DescribeVirtualHostResponse::default()))
+    Ok(with_metadata(dialog, visit, &v1::GetVhostSettingsResponse::default()))
 }
 
 pub(super) async fn add(visit: &Visit) -> Result<Done, Failure> {
     visit.require_administrator()?;
 
     // The form would overwrite the metadata of an existing virtual host.
-    if visit.sample.namespaces.contains_key(namespace_of(visit.name().trim())) {
+    if visit.sample.vhosts.contains_key(visit.name().trim()) {
         return Err(Failure::invalid("a virtual host with this name already exists"));
     }
     store(visit, visit.name().trim(), "/virtual-hosts").await
 }
 
 pub(super) async fn edit_dialog(visit: &Visit) -> Result<Dialog, Failure> {
-    visit.require_that(visit.viewer.administers(namespace_of(visit.name())), "administer")?;
-    let current = client_of(visit, visit.name())?.describe_virtual_host().await?;
+    visit.require_that(visit.viewer.administers(visit.name()), "administer")?;
+    let current = client_of(visit, visit.name())?.get_vhost_settings().await?;
 
     let dialog = Dialog::new(visit, Tab::VirtualHosts, "Save").asking(
         format!("Change the virtual host {}", shorten(visit.name())),
@@ -44,7 +43,7 @@ pub(super) async fn edit(visit: &Visit) -> Result<Done, Failure> {
 }
 
 pub(super) async fn delete_dialog(visit: &Visit) -> Result<Dialog, Failure> {
-    let contents = client_of(visit, visit.name())?.preview_virtual_host_deletion().await?;
+    let contents = client_of(visit, visit.name())?.preview_vhost_deletion().await?;
     let messages = contents.messages.counted_exactly("message");
     let queues = contents.queues.counted_exactly("queue");
     let exchanges = contents.exchanges.counted_exactly("exchange");
@@ -65,13 +64,13 @@ pub(super) async fn delete_dialog(visit: &Visit) -> Result<Dialog, Failure> {
 
 pub(super) async fn delete(visit: &Visit) -> Result<Done, Failure> {
     require_typed_name(visit)?;
-    client_of(visit, visit.name())?.delete_virtual_host().await?;
+    client_of(visit, visit.name())?.delete_vhost_with_contents().await?;
 
     let next = Url::new("/virtual-hosts", Params::default());
     Ok(Done::new(next, format!("The virtual host {} is deleted.", shorten(visit.name()))))
 }
 
-fn with_metadata(dialog: Dialog, visit: &Visit, current: &v1::DescribeVirtualHostResponse) -> Dialog {
+fn with_metadata(dialog: Dialog, visit: &Visit, current: &v1::GetVhostSettingsResponse) -> Dialog {
     let queue_type =
         Field::new(visit, "default-queue-type", "Default queue type", &current.default_queue_type)
             .choice(&["classic", "quorum"])
@@ -84,21 +83,21 @@ fn with_metadata(dialog: Dialog, visit: &Visit, current: &v1::DescribeVirtualHos
 async fn store(visit: &Visit, name: &str, path: &str) -> Result<Done, Failure> {
     let description = visit.params.get("description").trim();
     let queue_type = visit.params.given("default-queue-type");
-    client_of(visit, name)?.put_virtual_host(Some(description), queue_type).await?;
+    client_of(visit, name)?.put_vhost(Some(description), queue_type).await?;
 
     let command = Command::new("vhost add")
         .argument(name)
         .option("description", description)
         .options("default-queue-type", queue_type);
-    let next = visit.link(path).with("namespace", namespace_of(name));
+    let next = visit.link(path).with("vhost", name);
     Ok(Done::new(next, format!("The virtual host {} is ready.", shorten(name))).with_command(&command))
 }
 
-/// Refuses an empty name, which the node would take for the default namespace.
+/// Refuses an empty name, which the node would take for the default virtual host.
 fn client_of(visit: &Visit, name: &str) -> Result<Client, Failure> {
     if name.is_empty() {
         return Err(Failure::invalid("the name of the virtual host is missing"));
     }
 
-    Ok(visit.client.namespace(namespace_of(name)))
+    Ok(visit.client.vhost(name))
 }

@@ -97,7 +97,7 @@ pub(crate) fn blocked_groups(status: &v1::StatusResponse, lost: u64) -> Vec<&v1:
 
 /// The name of a group in a sentence.
 pub(crate) fn group_name(group: &v1::Group) -> String {
-    if group.namespace.is_empty() { "the system group".to_owned() } else { shorten(&group.namespace) }
+    if group.vhost.is_empty() { "the system group".to_owned() } else { shorten(&group.vhost) }
 }
 
 /// The state of a node in a few words.
@@ -156,7 +156,7 @@ pub(super) mod tests {
         v1::StatusResponse {
             nodes: [1, 2, 3].map(node).into(),
             groups: vec![v1::Group {
-                namespace: "shop".to_owned(),
+                vhost: "shop".to_owned(),
                 replicas,
                 target_voters,
                 ..Default::default()

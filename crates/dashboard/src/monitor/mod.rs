@@ -1,7 +1,7 @@
 //! Samples the cluster: every ten seconds for the history, and every second while a page is open.
 //!
 //! All viewers share the samples, so more viewers cause no more sampling. A sample is taken with all
-//! permissions. The pages leave out the namespaces and names that their viewer may not see.
+//! permissions. The pages leave out the virtual hosts and names that their viewer may not see.
 
 use quorate_client::Client;
 use quorate_client::stats::{ClusterSample, History};

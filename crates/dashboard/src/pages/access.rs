@@ -5,7 +5,6 @@ use super::user::format_pattern;
 use crate::view::{Button, Count, Pager, UNKNOWN, Verdict, join_with_and};
 use crate::visit::{Failure, Visit};
 use askama::Template;
-use quorate_amqp::topology::virtual_host_of;
 use quorate_client::v1;
 use quorate_types::RoleName;
 
@@ -112,15 +111,12 @@ fn describe_permissions(permissions: &v1::Permissions) -> String {
     let [configure, write, read] = [&permissions.configure, &permissions.write, &permissions.read]
         .map(|pattern| format_pattern(pattern));
 
-    format!(
-        "in {}: configure {configure}, write {write}, read {read}",
-        virtual_host_of(&permissions.namespace)
-    )
+    format!("in {}: configure {configure}, write {write}, read {read}", &permissions.vhost)
 }
 
 fn describe_restriction(permission: &v1::TopicPermission) -> String {
-    let v1::TopicPermission { namespace, topic, write, read } = permission;
-    let place = if namespace == "*" { "all virtual hosts" } else { virtual_host_of(namespace) };
+    let v1::TopicPermission { vhost, topic, write, read } = permission;
+    let place = if vhost == "*" { "all virtual hosts" } else { vhost };
 
     format!("in {topic} of {place} only: write {}, read {}", format_pattern(write), format_pattern(read))
 }
@@ -133,14 +129,14 @@ fn describe(grant: &v1::Grant) -> String {
         None if grant.name_filter == "#" => "everything".to_owned(),
         None => grant.name_filter.clone(),
     };
-    let namespace = if grant.namespace == "*" { "all namespaces" } else { &grant.namespace };
-    format!("{} {names} in {namespace}", join_with_and(&grant.permissions))
+    let vhost = if grant.vhost == "*" { "all virtual hosts" } else { &grant.vhost };
+    format!("{} {names} in {vhost}", join_with_and(&grant.permissions))
 }
 
-/// Names the namespace or user that a quota applies to. The template calls this function.
+/// Names the virtual host or user that a quota applies to. The template calls this function.
 fn scope(quota: &v1::Quota) -> String {
     match &quota.scope {
-        Some(v1::quota::Scope::Namespace(name)) => format!("namespace {name}"),
+        Some(v1::quota::Scope::Vhost(name)) => format!("virtual host {name}"),
         Some(v1::quota::Scope::User(name)) => format!("user {name}"),
         None => UNKNOWN.to_owned(),
     }

@@ -57,7 +57,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     );
     let evidence = match list.unreachable_nodes.as_slice() {
         [] => {
-            "This covers all nodes and namespaces. When a connection closes, its messages become ready again."
+            "This covers all nodes and virtual hosts. When a connection closes, its messages become ready again."
                 .to_owned()
         }
         [node] => format!("This does not include the connections of node {node}."),
@@ -79,14 +79,11 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
 impl Connections<'_> {
     /// The names of some queues that a connection consumes, each with the link to its page.
     fn queues(&self, connection: &v1::ClientConnection) -> Vec<(String, Url)> {
-        let names: BTreeSet<_> = connection
-            .consumers
-            .iter()
-            .map(|consumer| (&consumer.namespace, consumer.queue.as_str()))
-            .collect();
-        let link = |(namespace, name): (&String, &str)| {
-            let label = format!("{name}{}", self.visit.pause_mark(namespace, name));
-            (label, self.visit.link_to("/queue", name).with("namespace", namespace))
+        let names: BTreeSet<_> =
+            connection.consumers.iter().map(|consumer| (&consumer.vhost, consumer.queue.as_str())).collect();
+        let link = |(vhost, name): (&String, &str)| {
+            let label = format!("{name}{}", self.visit.pause_mark(vhost, name));
+            (label, self.visit.link_to("/queue", name).with("vhost", vhost))
         };
         names.into_iter().take(NAMED_MAX).map(link).collect()
     }
@@ -116,7 +113,7 @@ impl Connections<'_> {
             self.visit.link_to("/topic", &address.topic)
         };
 
-        Some((shorten(&format_address(address)), url.with("namespace", &address.namespace)))
+        Some((shorten(&format_address(address)), url.with("vhost", &address.vhost)))
     }
 
     /// The text of each order, with its link unless it is the current one.

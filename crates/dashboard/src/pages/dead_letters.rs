@@ -134,7 +134,7 @@ fn verdict(visit: &Visit, counts: &[(u64, &str)], queues: u64) -> Verdict {
             return Verdict::new(question, format!("There are no dead letters{scope}."), evidence);
         }
         _ if queues > QUEUES_LISTED_MAX.into() || visit.params.given("after").is_some() => {
-            let total = visit.problem_counts(&visit.namespace).dead_letters.max(listed);
+            let total = visit.problem_counts(&visit.vhost).dead_letters.max(listed);
             format!("{} failed, in {}.", total.counted("message"), queues.counted("queue"))
         }
         [(count, name)] => format!(
@@ -346,7 +346,7 @@ impl Source<'_> {
 
     /// The name of a queue in a heading.
     fn label(&self, name: &str) -> String {
-        shorten(name) + self.visit.pause_mark(&self.visit.namespace, name)
+        shorten(name) + self.visit.pause_mark(&self.visit.vhost, name)
     }
 
     fn next_links(&self, text: &str, next_pages: &[(u32, u64)]) -> Sentence {

@@ -7,11 +7,10 @@ use crate::view::{
 use crate::visit::{Failure, ProblemCounts, Visit};
 use askama::Template;
 use axum::http::StatusCode;
-use quorate_amqp::topology::virtual_host_of;
 use quorate_client::Reason;
 
-/// The menu lists at most this many namespaces. When it is full, it links to the list of all of them.
-const NAMESPACES_LISTED_MAX: usize = 50;
+/// The menu lists at most this many virtual hosts. When it is full, it links to the list of all of them.
+const VHOSTS_LISTED_MAX: usize = 50;
 
 /// An entry of the navigation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,7 +101,7 @@ impl Page {
                 evidence = Sentence::from(
                     "A majority of the nodes answers, so this should take only a few seconds.",
                 );
-                format!("The namespace {} is electing a leader.", shorten(&visit.namespace))
+                format!("The virtual host {} is electing a leader.", shorten(&visit.vhost))
             }
             (_, StatusCode::FORBIDDEN) => "You do not have the permission for this.".to_owned(),
             (_, StatusCode::NOT_FOUND) => "This does not exist, or no longer does.".to_owned(),
@@ -122,13 +121,12 @@ impl Page {
 
     /// Renders the whole document. The caller must fill the viewer's CSRF token into its forms (see [`TOKEN_FIELD`]).
     pub(crate) fn to_html(&self, visit: &Visit, notice: Option<&Notice>, can_sign_out: bool) -> String {
-        let ProblemCounts { behind, dead_letters } = visit.problem_counts(&visit.namespace);
-        let visible = visit.sample.namespaces.keys().filter(|name| visit.viewer.sees_namespace(name));
-        let namespaces = visible.map(String::as_str).take(NAMESPACES_LISTED_MAX).collect();
+        let ProblemCounts { behind, dead_letters } = visit.problem_counts(&visit.vhost);
+        let visible = visit.sample.vhosts.keys().filter(|name| visit.viewer.sees_vhost(name));
+        let vhosts = visible.map(String::as_str).take(VHOSTS_LISTED_MAX).collect();
         let outage = Outage::of(&visit.sample.status);
 
-        let layout =
-            Layout { page: self, visit, outage, notice, can_sign_out, behind, dead_letters, namespaces };
+        let layout = Layout { page: self, visit, outage, notice, can_sign_out, behind, dead_letters, vhosts };
         escape_invisible(&layout.render().unwrap_or_else(|error| error.to_string()))
     }
 }
@@ -143,7 +141,7 @@ struct Layout<'a> {
     can_sign_out: bool,
     behind: u64,
     dead_letters: u64,
-    namespaces: Vec<&'a str>,
+    vhosts: Vec<&'a str>,
 }
 
 impl Layout<'_> {
@@ -152,14 +150,14 @@ impl Layout<'_> {
         TABS.map(|(tab, label, path)| (label, path, self.page.tab == Some(tab)))
     }
 
-    /// The URL of the current tab, or of the overview. The namespace menu links to it.
+    /// The URL of the current tab, or of the overview. The virtual host menu links to it.
     fn tab_url(&self) -> Url {
         self.page.tab.unwrap_or(Tab::Overview).url(self.visit)
     }
 
     fn events_url(&self) -> Url {
         Url::new("/events", self.visit.params.clone())
-            .with("namespace", &self.visit.namespace)
+            .with("vhost", &self.visit.vhost)
             .with("page", self.visit.url.path())
     }
 
@@ -173,7 +171,7 @@ impl Layout<'_> {
         urls.filter(move |(_, url)| url.starts_with("http") && Some(*url) != own)
     }
 
-    fn is_namespace_menu_full(&self) -> bool {
-        self.namespaces.len() == NAMESPACES_LISTED_MAX
+    fn is_vhost_menu_full(&self) -> bool {
+        self.vhosts.len() == VHOSTS_LISTED_MAX
     }
 }

@@ -5,7 +5,6 @@ use super::link::{level_of, url_of};
 use crate::view::{Button, Command, Count, Level, Pager, Url, Verdict, shorten};
 use crate::visit::{Failure, Visit};
 use askama::Template;
-use quorate_amqp::topology::virtual_host_of;
 use quorate_client::v1::{self, LinkState};
 use std::cmp::Reverse;
 
@@ -29,7 +28,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
 
     let mut verdict = Verdict::new(
         "Do the links move their messages?",
-        answer(&links, virtual_host_of(&visit.namespace)),
+        answer(&links, &visit.vhost),
         "A link, such as a shovel, moves messages between queues, servers and applications. The cluster runs it, also \
          after a failover.",
     );
@@ -48,7 +47,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
 
     let names = rows.iter().map(|row| row.link.name());
     let pager = Pager::new(visit.url.clone(), names, (skipped as u64, total), "link");
-    let command = Command::new("link list").namespace(&visit.namespace);
+    let command = Command::new("link list").vhost(&visit.vhost);
     Page::new(verdict, &Links { rows, pager, command })
 }
 

@@ -318,9 +318,8 @@ impl<'a> MessageHistory<'a> {
         self.is_unsettled = true;
         self.propose(Rank::Unsettled, format!("It is {}{}.", start.to_lowercase(), shorten(name)));
 
-        let mut text = Sentence::from(start)
-            .then(self.link(name))
-            .text(self.visit.pause_mark(&self.visit.namespace, name));
+        let mut text =
+            Sentence::from(start).then(self.link(name)).text(self.visit.pause_mark(&self.visit.vhost, name));
         if attempts > 0 && matches!(state, PeekedState::Ready | PeekedState::Delayed { .. }) {
             text = text.text(format!(", after {}", u64::from(attempts).counted("failed attempt")));
         }

@@ -165,7 +165,7 @@ impl Sessions<'_> {
             .flag("connected", params.get("state") == "connected")
             .flag("absent", params.get("state") == "absent")
             .flag("largest-first", true)
-            .namespace(&self.visit.namespace)
+            .vhost(&self.visit.vhost)
     }
 }
 
@@ -189,9 +189,6 @@ impl Retained<'_> {
     fn command(&self) -> Command {
         let filter = self.visit.params.given("filter");
 
-        filter
-            .into_iter()
-            .fold(Command::new("mqtt retained"), Command::argument)
-            .namespace(&self.visit.namespace)
+        filter.into_iter().fold(Command::new("mqtt retained"), Command::argument).vhost(&self.visit.vhost)
     }
 }

@@ -155,7 +155,7 @@ impl Nodes<'_> {
 
     /// Drains and rebalancing need a majority in the system group.
     fn can_change(&self) -> bool {
-        self.status.groups.iter().filter(|group| group.namespace.is_empty()).all(v1::Group::has_majority)
+        self.status.groups.iter().filter(|group| group.vhost.is_empty()).all(v1::Group::has_majority)
     }
 
     /// Whether a drain could succeed. Only one node can be drained at a time, and a standby has nothing to drain.

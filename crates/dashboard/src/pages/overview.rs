@@ -11,7 +11,7 @@ use crate::view::{
 };
 use crate::visit::{Failure, ProblemCounts, Visit};
 use askama::Template;
-use quorate_client::stats::{Backlog, Counter, Key, NamespaceSample};
+use quorate_client::stats::{Backlog, Counter, Key, VhostSample};
 use quorate_client::v1;
 
 /// The number of problems, and of queues, that the page lists.
@@ -23,7 +23,7 @@ struct Overview<'a> {
     visit: &'a Visit,
     problems: Vec<Advice>,
     more_problems: u64,
-    /// The commands that create the first message. Empty if the namespace has had one.
+    /// The commands that create the first message. Empty if the virtual host has had one.
     first_steps: Vec<Command>,
     figures: Vec<Figure>,
     furthest_behind: Vec<Backlog>,
@@ -31,7 +31,7 @@ struct Overview<'a> {
 }
 
 pub(super) fn page(visit: &Visit) -> Result<Page, Failure> {
-    let namespace = visit.namespace_sample().filter(|found| found.shards_without_leader == 0);
+    let vhost = visit.vhost_sample().filter(|found| found.shards_without_leader == 0);
     let is_work_queue = |stats: &&v1::QueueStats| {
         let purpose = stats.health.unwrap_or_default().purpose();
         // The temporary queues of replies are listed only if they are behind.
@@ -40,7 +40,7 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Failure> {
 
         is_ordinary || Backlog::is_behind_at(stats, visit.sample.clock_ms)
     };
-    let tracked = visit.tracked(&visit.namespace).filter(|_| namespace.is_some()).filter(is_work_queue);
+    let tracked = visit.tracked(&visit.vhost).filter(|_| vhost.is_some()).filter(is_work_queue);
     let furthest_behind: Vec<_> =
         tracked.take(LISTED_MAX).map(|stats| visit.backlog(stats.clone())).collect();
     let mut problems = problems::all(visit);
@@ -50,17 +50,17 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Failure> {
     if let Some(Safety { is_safe, answer, evidence }) = Safety::of(&visit.sample.status) {
         verdict = Verdict::new("Is everything safe, and does it flow?", answer, evidence);
         if is_safe {
-            let (answer, evidence) = flow(visit, namespace, furthest_behind.first());
+            let (answer, evidence) = flow(visit, vhost, furthest_behind.first());
             verdict.answer = verdict.answer.then(answer);
             verdict.evidence = verdict.evidence.text(evidence);
         }
     }
 
-    let is_unused = namespace.is_some_and(|found| found.totals.published == 0);
+    let is_unused = vhost.is_some_and(|found| found.totals.published == 0);
     let first_steps = if is_unused { first_steps(visit) } else { Vec::new() };
-    // The figures are sums over all names of the namespace.
-    let figures = namespace
-        .filter(|_| visit.viewer.sees_all(&visit.namespace))
+    // The figures are sums over all names of the virtual host.
+    let figures = vhost
+        .filter(|_| visit.viewer.sees_all(&visit.vhost))
         .map(|found| figures(visit, found, furthest_behind.first()))
         .unwrap_or_default();
     let hosts = virtual_hosts::most_urgent(visit);
@@ -72,18 +72,18 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Failure> {
 }
 
 /// The second halves of the answer and of the evidence, which say whether the messages flow.
-fn flow(visit: &Visit, namespace: Option<&NamespaceSample>, worst: Option<&Backlog>) -> (Sentence, String) {
+fn flow(visit: &Visit, vhost: Option<&VhostSample>, worst: Option<&Backlog>) -> (Sentence, String) {
     if visit.require_shard_leaders().is_err() {
         return (" A leader is being elected.".into(), String::new());
     }
-    let Some(namespace) = namespace else {
-        let name = shorten(&visit.namespace);
+    let Some(vhost) = vhost else {
+        let name = shorten(&visit.vhost);
         return (
             Sentence::default(),
-            format!(" The namespace {name} does not exist, or you have no permission in it."),
+            format!(" The virtual host {name} does not exist, or you have no permission in it."),
         );
     };
-    let ProblemCounts { behind, dead_letters } = visit.problem_counts(&visit.namespace);
+    let ProblemCounts { behind, dead_letters } = visit.problem_counts(&visit.vhost);
     let total = queues_total(visit);
     let evidence = match (behind, total.saturating_sub(behind)) {
         (0, _) | (_, 0) => String::new(),
@@ -104,7 +104,7 @@ fn flow(visit: &Visit, namespace: Option<&NamespaceSample>, worst: Option<&Backl
         return (start.text("Queues are behind in ").then(link).text("."), evidence);
     }
 
-    let delivery_rate = visit.sample.history.rate(Key::Traffic(&visit.namespace), Counter::Delivered);
+    let delivery_rate = visit.sample.history.rate(Key::Traffic(&visit.vhost), Counter::Delivered);
     let answer = match worst.filter(|worst| worst.is_behind()) {
         Some(worst) if behind == 1 => start
             .link(&worst.stats.name, visit.link_to("/queue", &worst.stats.name))
@@ -115,7 +115,7 @@ fn flow(visit: &Visit, namespace: Option<&NamespaceSample>, worst: Option<&Backl
         _ if dead_letters > 0 => {
             start.link(&dead_letters.counted("message"), visit.link("/dead-letters")).text(" failed.")
         }
-        _ if namespace.totals.published == 0 => start.text("There are no messages yet."),
+        _ if vhost.totals.published == 0 => start.text("There are no messages yet."),
         _ if total == 0 => start.text("There is no queue yet."),
         _ if delivery_rate.is_some_and(|rate| rate > 0.0) => start.text("Messages flow."),
         _ => start.text("No queue is behind."),
@@ -126,9 +126,9 @@ fn flow(visit: &Visit, namespace: Option<&NamespaceSample>, worst: Option<&Backl
 /// The number of queues that the viewer may see. For a viewer who sees only some names, it counts only the
 /// tracked ones.
 fn queues_total(visit: &Visit) -> u64 {
-    match visit.namespace_sample().filter(|_| visit.viewer.sees_all(&visit.namespace)) {
-        Some(namespace) => namespace.queues_total,
-        None => visit.tracked(&visit.namespace).count() as u64,
+    match visit.vhost_sample().filter(|_| visit.viewer.sees_all(&visit.vhost)) {
+        Some(vhost) => vhost.queues_total,
+        None => visit.tracked(&visit.vhost).count() as u64,
     }
 }
 
@@ -140,9 +140,9 @@ fn first_steps(visit: &Visit) -> Vec<Command> {
     ]
 }
 
-fn figures(visit: &Visit, namespace: &NamespaceSample, worst: Option<&Backlog>) -> Vec<Figure> {
+fn figures(visit: &Visit, vhost: &VhostSample, worst: Option<&Backlog>) -> Vec<Figure> {
     let (history, now) = (&visit.sample.history, visit.now());
-    let (traffic, amounts) = (Key::Traffic(&visit.namespace), Key::Amounts(&visit.namespace));
+    let (traffic, amounts) = (Key::Traffic(&visit.vhost), Key::Amounts(&visit.vhost));
     let rate = |name, counter, targets: String| {
         let (series, rate) = (history.rate_series(traffic, counter), history.rate(traffic, counter));
         let peak = series.iter().map(|(_, rate)| *rate).fold(0.0, f64::max);
@@ -167,9 +167,9 @@ fn figures(visit: &Visit, namespace: &NamespaceSample, worst: Option<&Backlog>) 
         alert: oldest
             .filter(|oldest| oldest.is_behind())
             .map(|oldest| (oldest.level(), visit.link("/queues"))),
-        ..amount("Waiting", Counter::Waiting, namespace.totals.waiting)
+        ..amount("Waiting", Counter::Waiting, vhost.totals.waiting)
     };
-    let count = namespace.totals.dead_letters;
+    let count = vhost.totals.dead_letters;
     let earlier =
         history.value_series(amounts, Counter::DeadLetters).first().map_or(0.0, |(_, count)| *count);
     let dead_letters = Figure {
@@ -180,10 +180,10 @@ fn figures(visit: &Visit, namespace: &NamespaceSample, worst: Option<&Backlog>) 
         alert: (count > 0).then(|| (Level::Warning, visit.link("/dead-letters"))),
         ..amount("Dead letters", Counter::DeadLetters, count)
     };
-    let published = rate("Published", Counter::Published, namespace.topics_total.counted("topic"));
+    let published = rate("Published", Counter::Published, vhost.topics_total.counted("topic"));
     vec![
         published,
-        rate("Delivered", Counter::Delivered, namespace.queues_total.counted("queue")),
+        rate("Delivered", Counter::Delivered, vhost.queues_total.counted("queue")),
         waiting,
         dead_letters,
     ]

@@ -4,7 +4,6 @@ use super::Page;
 use crate::view::{Button, Command, Count, Verdict, shorten};
 use crate::visit::{Failure, Visit};
 use askama::Template;
-use quorate_amqp::topology::virtual_host_of;
 use quorate_client::syntax::format_arguments;
 use quorate_client::v1;
 
@@ -12,15 +11,15 @@ use quorate_client::v1;
 #[template(path = "pages/policies.html")]
 struct Policies<'a> {
     visit: &'a Visit,
-    host: v1::DescribeVirtualHostResponse,
+    host: v1::GetVhostSettingsResponse,
     edit: Option<Button>,
     command: Command,
 }
 
 pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     visit.require_shard_leaders()?;
-    let host = visit.client.describe_virtual_host().await?;
-    let name = virtual_host_of(&visit.namespace);
+    let host = visit.client.get_vhost_settings().await?;
+    let name = &visit.vhost;
 
     let policies = match host.policies.len() as u64 {
         0 => "no policy".to_owned(),
@@ -42,7 +41,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     }
 
     let edit = Button::link("Change the virtual host", visit.link_to("/actions/edit-virtual-host", name));
-    let edit = visit.viewer.administers(&visit.namespace).then_some(edit);
+    let edit = visit.viewer.administers(&visit.vhost).then_some(edit);
     let command = Command::new("policy list").option("vhost", name);
     Ok(Page { is_live: false, ..Page::new(verdict, &Policies { visit, host, edit, command })? })
 }

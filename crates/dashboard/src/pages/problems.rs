@@ -1,4 +1,4 @@
-//! The problems of the cluster and of its namespaces, each with its remedy.
+//! The problems of the cluster and of its virtual hosts, each with its remedy.
 
 use super::remedies;
 use crate::diagnosis::{Explain, Outage, serving_nodes};
@@ -53,31 +53,31 @@ pub(super) fn of_cluster(status: &v1::StatusResponse, viewer: &Viewer) -> Vec<Ad
     advice
 }
 
-/// The namespaces that have used up their share of a node's memory. A viewer learns only of its own.
+/// The virtual hosts that have used up their share of a node's memory. A viewer learns only of its own.
 fn over_share(status: &v1::StatusResponse, viewer: &Viewer) -> Vec<Advice> {
-    let mut nodes_by_namespace: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
+    let mut nodes_by_vhost: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
     for node in serving_nodes(status) {
-        for namespace in node.namespaces_over_share.iter().filter(|name| viewer.sees_namespace(name)) {
-            nodes_by_namespace.entry(namespace).or_default().push(node.id);
+        for vhost in node.vhosts_over_share.iter().filter(|name| viewer.sees_vhost(name)) {
+            nodes_by_vhost.entry(vhost).or_default().push(node.id);
         }
     }
 
-    let advise = |(namespace, nodes): (&str, Vec<u64>)| {
+    let advise = |(vhost, nodes): (&str, Vec<u64>)| {
         let nodes = format!("{} {}", (nodes.len() as u64).choose("node", "nodes"), join_with_and(nodes));
         let fact =
-            format!("The namespace {} has used up its share of the memory of {nodes}.", shorten(namespace));
+            format!("The virtual host {} has used up its share of the memory of {nodes}.", shorten(vhost));
         let remedy = format!(
             "Its publishes through {nodes} are refused. Consume or purge its messages, delete queues or bindings, or add memory."
         );
         Advice::new(fact, remedy).level(Level::Bad)
     };
-    nodes_by_namespace.into_iter().map(advise).collect()
+    nodes_by_vhost.into_iter().map(advise).collect()
 }
 
 /// The text of a problem. All viewers share the status, so it can name queues that this viewer may not see.
 fn text_for<'a>(viewer: &Viewer, problem: &'a v1::Problem, status: &v1::StatusResponse) -> &'a str {
     let is_visible =
-        |group: &v1::Group| group.dead_letters_full.iter().all(|name| viewer.sees(&group.namespace, name));
+        |group: &v1::Group| group.dead_letters_full.iter().all(|name| viewer.sees(&group.vhost, name));
 
     if problem.code == "DEAD_LETTERS_FULL" && !status.groups.iter().all(is_visible) {
         "the dead letters of a queue are at their limit, so it drops the oldest or refuses publishes"
@@ -95,8 +95,8 @@ pub(super) fn all(visit: &Visit) -> Vec<Advice> {
     problems.extend(visit.at_risk().take(BEHIND_NAMED_MAX).map(|backlog| of_queue(visit, &backlog)));
     problems.extend(dead_letters(visit));
     problems.extend(unrouted(visit));
-    let others = visit.sample.namespaces.keys().filter(|name| **name != visit.namespace);
-    problems.extend(others.filter_map(|namespace| in_other_namespace(visit, namespace)));
+    let others = visit.sample.vhosts.keys().filter(|name| **name != visit.vhost);
+    problems.extend(others.filter_map(|vhost| in_other_vhost(visit, vhost)));
     problems.sort_by_key(|problem| Reverse(problem.level));
     if let Some(first) = problems.first_mut() {
         first.button = first.button.take().map(Button::primary);
@@ -106,12 +106,11 @@ pub(super) fn all(visit: &Visit) -> Vec<Advice> {
 
 /// Names the queues that are furthest behind, and counts the others.
 fn behind(visit: &Visit) -> Vec<Advice> {
-    let backlogs = visit.tracked(&visit.namespace).map(|stats| visit.backlog(stats.clone()));
+    let backlogs = visit.tracked(&visit.vhost).map(|stats| visit.backlog(stats.clone()));
     // The queues are sorted furthest behind first.
     let named = backlogs.take_while(Backlog::is_behind).take(BEHIND_NAMED_MAX);
     let mut problems: Vec<Advice> = named.map(|backlog| of_queue(visit, &backlog)).collect();
-    if let others @ 1.. = visit.problem_counts(&visit.namespace).behind.saturating_sub(problems.len() as u64)
-    {
+    if let others @ 1.. = visit.problem_counts(&visit.vhost).behind.saturating_sub(problems.len() as u64) {
         let fact = format!("{} {} behind.", others.counted("more queue"), others.choose("is", "are"));
         let problem = Advice::new(fact, "The list of queues gives the reason for each.");
         problems
@@ -129,8 +128,8 @@ fn of_queue(visit: &Visit, backlog: &Backlog) -> Advice {
 }
 
 fn dead_letters(visit: &Visit) -> Option<Advice> {
-    let total @ 1.. = visit.problem_counts(&visit.namespace).dead_letters else { return None };
-    let counts = visit.tracked(&visit.namespace).map(|stats| (Backlog::dead_letters(stats), &stats.name));
+    let total @ 1.. = visit.problem_counts(&visit.vhost).dead_letters else { return None };
+    let counts = visit.tracked(&visit.vhost).map(|stats| (Backlog::dead_letters(stats), &stats.name));
     let mut counts: Vec<_> = counts.filter(|(count, _)| *count > 0).collect();
     counts.sort_by_key(|(count, _)| Reverse(*count));
     counts.truncate(DEAD_LETTERS_NAMED_MAX);
@@ -167,18 +166,17 @@ fn unrouted(visit: &Visit) -> Option<Advice> {
     )
 }
 
-fn in_other_namespace(visit: &Visit, namespace: &str) -> Option<Advice> {
-    let ProblemCounts { behind, dead_letters } = visit.problem_counts(namespace);
+fn in_other_vhost(visit: &Visit, vhost: &str) -> Option<Advice> {
+    let ProblemCounts { behind, dead_letters } = visit.problem_counts(vhost);
     let facts = [
         (behind, format!("{} {} behind.", behind.counted("queue"), behind.choose("is", "are"))),
         (dead_letters, format!("It has {}.", dead_letters.counted("dead letter"))),
     ];
     let facts: Vec<String> =
         facts.into_iter().filter(|(count, _)| *count > 0).map(|(_, fact)| fact).collect();
-    let button =
-        Button::link("Open the namespace", visit.link("/").with("namespace", namespace)).about(namespace);
+    let button = Button::link("Open the virtual host", visit.link("/").with("vhost", vhost)).about(vhost);
     let problem =
-        Advice::new(format!("The namespace {} needs attention.", shorten(namespace)), facts.join(" "));
+        Advice::new(format!("The virtual host {} needs attention.", shorten(vhost)), facts.join(" "));
     (!facts.is_empty()).then(|| problem.level(Level::Warning).button(button))
 }
 
@@ -187,25 +185,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn namespace_over_its_share_is_named_only_to_its_own_users() {
+    fn vhost_over_its_share_is_named_only_to_its_own_users() {
         let node = |id| v1::Node {
             id,
             reachable: true,
-            namespaces_over_share: vec!["shop".into()],
+            vhosts_over_share: vec!["shop".into()],
             ..Default::default()
         };
-        let problem =
-            v1::Problem { code: "SHARE_USED_UP".into(), text: "namespace shop".into(), ..Default::default() };
+        let problem = v1::Problem {
+            code: "SHARE_USED_UP".into(),
+            text: "virtual host shop".into(),
+            ..Default::default()
+        };
         let status = v1::StatusResponse {
             nodes: vec![node(1), node(3)],
             problems: vec![problem],
             ..Default::default()
         };
 
-        let facts = |namespace: &str| -> Vec<String> {
+        let facts = |vhost: &str| -> Vec<String> {
             let grant = v1::Grant {
                 permissions: vec!["consume".into()],
-                namespace: namespace.into(),
+                vhost: vhost.into(),
                 name_filter: "#".into(),
                 name_regex: None,
             };
@@ -215,7 +216,7 @@ mod tests {
 
         assert_eq!(
             facts("shop"),
-            ["The namespace shop has used up its share of the memory of nodes 1 and 3."]
+            ["The virtual host shop has used up its share of the memory of nodes 1 and 3."]
         );
         assert!(facts("web").is_empty());
     }
@@ -223,7 +224,7 @@ mod tests {
     #[test]
     fn problem_names_only_queues_that_the_viewer_may_see() {
         let group = v1::Group {
-            namespace: "shop".into(),
+            vhost: "shop".into(),
             dead_letters_full: vec!["payroll".into()],
             ..Default::default()
         };
@@ -237,7 +238,7 @@ mod tests {
         for (name_filter, is_named) in [("payroll", true), ("orders", false)] {
             let grant = v1::Grant {
                 permissions: vec!["consume".into()],
-                namespace: "shop".into(),
+                vhost: "shop".into(),
                 name_filter: name_filter.into(),
                 name_regex: None,
             };

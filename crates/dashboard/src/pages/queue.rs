@@ -77,8 +77,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     };
     let verdict = Verdict::new(question, name.clone() + &answer, route.text(evidence));
 
-    let series =
-        |counter| visit.sample.history.rate_series(Key::Queue(&visit.namespace, visit.name()), counter);
+    let series = |counter| visit.sample.history.rate_series(Key::Queue(&visit.vhost, visit.name()), counter);
     let mut facts = facts(visit, &queue, &details);
     facts.extend(links.iter().take(LISTED_MAX).map(|one| link::consumer_fact(visit, one)));
     details.consumers.sort_by_key(|consumer| Reverse(consumer.outstanding == u64::from(consumer.credit)));

@@ -113,10 +113,10 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     }
     let scope = if matches!(order, Order::ByRate(_)) { " with measured rates" } else { "" };
     let heading = format!("{}{scope}, {description}", list.total.counted("queue"));
-    // AMQP needs a namespace with one shard.
+    // AMQP needs a virtual host with one shard.
     let form = if visit.shards() == 1 { "/actions/declare-queue" } else { "/actions/create-queue" };
     let create = Button::link("Create a queue", visit.link(form));
-    let create = visit.viewer.may_some(Configure, &visit.namespace).then_some(create);
+    let create = visit.viewer.may_some(Configure, &visit.vhost).then_some(create);
     let streams = if state == QueueState::Unspecified { streams(visit).await? } else { Default::default() };
     let mut verdict = verdict(visit, list.total + streams.total == 0 && !is_filtered);
     verdict.evidence = verdict.evidence.text(visit.read_only_note(create.is_some()));
@@ -175,9 +175,8 @@ async fn list_by_rate(
                 QueueState::Unspecified | QueueState::DeadLetters => true,
             }
     };
-    let rate =
-        |name| visit.sample.history.rate(Key::Queue(&visit.namespace, name), counter).unwrap_or_default();
-    let tracked = visit.tracked(&visit.namespace).filter(matches);
+    let rate = |name| visit.sample.history.rate(Key::Queue(&visit.vhost, name), counter).unwrap_or_default();
+    let tracked = visit.tracked(&visit.vhost).filter(matches);
     let mut ranked: Vec<(f64, &str)> =
         tracked.map(|stats| (rate(&stats.name), stats.name.as_str())).collect();
     ranked.sort_by(|a, b| b.0.total_cmp(&a.0).then(a.1.cmp(b.1)));
@@ -193,11 +192,11 @@ async fn list_by_rate(
     Ok(v1::ListQueuesResponse { total: ranked.len() as u64, has_more: ranked.len() > names.len(), ..list })
 }
 
-/// The verdict is about the whole namespace, whatever the page of the list.
+/// The verdict is about the whole virtual host, whatever the page of the list.
 fn verdict(visit: &Visit, is_empty: bool) -> Verdict {
     let question = "Which queue is behind, and why?";
-    let worst = visit.tracked(&visit.namespace).next().map(|stats| visit.backlog(stats.clone()));
-    let behind = visit.problem_counts(&visit.namespace).behind;
+    let worst = visit.tracked(&visit.vhost).next().map(|stats| visit.backlog(stats.clone()));
+    let behind = visit.problem_counts(&visit.vhost).behind;
     let worst = if behind == 0 { visit.at_risk().next() } else { worst.filter(Backlog::is_behind) };
 
     let Some(worst) = worst else {

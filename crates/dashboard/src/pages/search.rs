@@ -4,7 +4,7 @@ use super::Page;
 use crate::view::{Command, Count, Url, Verdict, join_with_and, shorten};
 use crate::visit::{Failure, Visit};
 use askama::Template;
-use quorate_amqp::topology::{stream_topic, virtual_host_of};
+use quorate_amqp::topology::stream_topic;
 use quorate_client::syntax::format_object_kind;
 use quorate_client::v1::{self, ObjectKind};
 use quorate_types::QueueName;
@@ -45,13 +45,13 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
             shorten(text)
         ),
     };
-    let evidence = match found.unavailable_namespaces.as_slice() {
+    let evidence = match found.unavailable_vhosts.as_slice() {
         [] => "The search covers the queues, streams and exchanges of all virtual hosts that you may see."
             .to_owned(),
         all => format!(
             "The result is incomplete: {} did not answer, such as {}.",
             (all.len() as u64).counted("virtual host"),
-            join_with_and(all.iter().take(UNAVAILABLE_NAMED_MAX).map(|name| virtual_host_of(name)))
+            join_with_and(all.iter().take(UNAVAILABLE_NAMED_MAX).map(String::as_str))
         ),
     };
 
@@ -74,9 +74,9 @@ impl<'a> Row<'a> {
 
         Self {
             name: &result.name,
-            url: url.with("namespace", &result.namespace),
+            url: url.with("vhost", &result.vhost),
             kind: format_object_kind(result.kind()),
-            virtual_host: virtual_host_of(&result.namespace),
+            virtual_host: &result.vhost,
             messages: result.messages.map(u64::grouped).unwrap_or_default(),
         }
     }

@@ -64,7 +64,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
         arrows,
         more_arrows,
         has_sessions: visit.name() == quorate_types::mqtt::TOPIC
-            && visit.namespace_sample().is_some_and(|sample| sample.mqtt_sessions > 0),
+            && visit.vhost_sample().is_some_and(|sample| sample.mqtt_sessions > 0),
         routes_by_name: config.routing() == v1::Routing::Name,
         facts: facts(&config),
         messages,
@@ -119,7 +119,7 @@ fn verdict(visit: &Visit, topic: &v1::Topic, config: &v1::TopicConfig) -> Verdic
         Button::link("Publish a test message", visit.link_to("/actions/publish", &topic.name)).primary();
     let bind = Button::link("Bind", visit.link_to("/actions/bind", &topic.name));
     let unbind = Button::link("Remove a binding", visit.link_to("/actions/unbind", &topic.name));
-    let may_bind = visit.viewer.may_some(Configure, &visit.namespace);
+    let may_bind = visit.viewer.may_some(Configure, &visit.vhost);
     let buttons = [
         visit.may(Publish, &topic.name).then_some(publish),
         may_bind.then_some(bind),
@@ -132,9 +132,8 @@ fn verdict(visit: &Visit, topic: &v1::Topic, config: &v1::TopicConfig) -> Verdic
 }
 
 fn figures(visit: &Visit, topic: &v1::Topic) -> Vec<Figure> {
-    let series =
-        |counter| visit.sample.history.rate_series(Key::Topic(&visit.namespace, &topic.name), counter);
-    let may_bind = visit.viewer.may_some(Configure, &visit.namespace);
+    let series = |counter| visit.sample.history.rate_series(Key::Topic(&visit.vhost, &topic.name), counter);
+    let may_bind = visit.viewer.may_some(Configure, &visit.vhost);
     let remedy = if may_bind { visit.link_to("/actions/bind", &topic.name) } else { visit.link("/access") };
     vec![
         Figure {
@@ -180,7 +179,7 @@ fn arrows(
     let queues = details.bindings.iter().map(|binding| {
         let queue = bound.iter().find(|queue| queue.name == binding.queue);
         let queue_type = queue.map(|queue| format!("{} ", format_queue_type(queue))).unwrap_or_default();
-        let kind = format!("{queue_type}queue{}", visit.pause_mark(&visit.namespace, &binding.queue));
+        let kind = format!("{queue_type}queue{}", visit.pause_mark(&visit.vhost, &binding.queue));
         arrow(format_binding(binding), &binding.queue, &kind, "/queue")
     });
     let topics = details.topic_bindings.iter().map(|binding| {

@@ -36,7 +36,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     let names = list.topics.iter().map(|topic| topic.name.as_str());
     let pager = Pager::new(visit.url.clone(), names, (list.skipped, list.total), "topic");
     let create = Button::link("Create a topic", visit.link("/actions/create-topic"));
-    let create = visit.viewer.may_some(Configure, &visit.namespace).then_some(create);
+    let create = visit.viewer.may_some(Configure, &visit.vhost).then_some(create);
     let mut verdict = verdict(visit, list.total == 0 && !is_filtered);
     verdict.evidence = verdict.evidence.text(visit.read_only_note(create.is_some()));
     Page::new(verdict, &Topics { visit, list, pager, create })
@@ -83,8 +83,8 @@ fn verdict(visit: &Visit, is_empty: bool) -> Verdict {
 
 /// The tracked topics that the viewer may see.
 fn tracked(visit: &Visit) -> impl Iterator<Item = &v1::TopicStats> {
-    let all = visit.namespace_sample().into_iter().flat_map(|namespace| &namespace.topics);
-    all.filter(|topic| visit.viewer.sees(&visit.namespace, &topic.name))
+    let all = visit.vhost_sample().into_iter().flat_map(|vhost| &vhost.topics);
+    all.filter(|topic| visit.viewer.sees(&visit.vhost, &topic.name))
 }
 
 /// The topics that have recently discarded a message because no binding matched it.
@@ -93,12 +93,12 @@ pub(super) fn discarding(visit: &Visit) -> impl Iterator<Item = &v1::TopicStats>
 }
 
 pub(super) fn is_discarding(visit: &Visit, topic: &str) -> bool {
-    let rates = visit.sample.history.rates_over(Key::Topic(&visit.namespace, topic), DISCARDING_WINDOW);
+    let rates = visit.sample.history.rates_over(Key::Topic(&visit.vhost, topic), DISCARDING_WINDOW);
     rates.is_some_and(|rates| rates[Counter::Unrouted] > 0.0)
 }
 
 pub(super) fn publish_rate(visit: &Visit, topic: &str) -> Option<f64> {
-    visit.sample.history.rate(Key::Topic(&visit.namespace, topic), Counter::Published)
+    visit.sample.history.rate(Key::Topic(&visit.vhost, topic), Counter::Published)
 }
 
 /// Says who receives the messages of a topic, such as "2 queues and 1 topic".

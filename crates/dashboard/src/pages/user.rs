@@ -4,7 +4,6 @@ use super::{Page, Tab};
 use crate::view::{Button, Count, Verdict, shorten};
 use crate::visit::{Failure, Visit};
 use askama::Template;
-use quorate_amqp::topology::virtual_host_of;
 use quorate_client::{Reason, Refusal, v1};
 use quorate_types::UserName;
 
@@ -60,14 +59,14 @@ fn join_or_none(words: &[String]) -> String {
 
 impl User<'_> {
     fn topic_buttons(&self, permission: &v1::TopicPermission) -> [Button; 2] {
-        let host = virtual_host_of(&permission.namespace);
+        let host = &permission.vhost;
 
         [("Change", "/actions/set-topic-permission"), ("Remove", "/actions/remove-topic-permission")].map(
             |(label, path)| {
                 let link = self
                     .visit
                     .link_to(path, &self.user.name)
-                    .with("vhost", host)
+                    .with("host", host)
                     .with("exchange", &permission.topic);
                 Button::link(label, link).about(format!("{} in {host}", permission.topic))
             },
@@ -75,11 +74,11 @@ impl User<'_> {
     }
 
     fn buttons(&self, permissions: &v1::Permissions) -> [Button; 2] {
-        let host = virtual_host_of(&permissions.namespace);
+        let host = &permissions.vhost;
 
         [("Change", "/actions/set-permissions"), ("Remove", "/actions/remove-permissions")].map(
             |(label, path)| {
-                Button::link(label, self.visit.link_to(path, &self.user.name).with("vhost", host)).about(host)
+                Button::link(label, self.visit.link_to(path, &self.user.name).with("host", host)).about(host)
             },
         )
     }

@@ -7,9 +7,8 @@ use crate::view::{Button, Count, Pager, Sentence, UNKNOWN, Url, Verdict, format_
 use crate::visit::{Failure, ProblemCounts, Visit};
 use askama::Template;
 use askama::filters::HtmlSafe;
-use quorate_amqp::topology::virtual_host_of;
-use quorate_client::stats::{Counter, Key, NamespaceSample};
-use quorate_types::NamespaceName;
+use quorate_client::stats::{Counter, Key, VhostSample};
+use quorate_types::VhostName;
 use std::cmp::Reverse;
 
 /// The number of virtual hosts in the overview.
@@ -38,12 +37,12 @@ pub(super) struct HostTable<'a> {
 impl HtmlSafe for HostTable<'_> {}
 
 struct Row<'a> {
-    namespace: &'a str,
+    vhost: &'a str,
     name: &'a str,
     has_leader: bool,
     problems: ProblemCounts,
     /// `None` unless the viewer may see all names, because the figures are sums over them.
-    sample: Option<&'a NamespaceSample>,
+    sample: Option<&'a VhostSample>,
 }
 
 pub(super) fn page(visit: &Visit) -> Result<Page, Failure> {
@@ -64,7 +63,7 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Failure> {
 
     let pager =
         Pager::new(visit.url.clone(), rows.iter().map(|row| row.name), (skipped, matching), "virtual host");
-    let has_actions = rows.iter().any(|row| visit.viewer.administers(row.namespace));
+    let has_actions = rows.iter().any(|row| visit.viewer.administers(row.vhost));
     Page::new(
         verdict,
         &VirtualHosts { visit, matching, table: HostTable { visit, rows, has_actions, total }, pager },
@@ -93,19 +92,18 @@ pub(super) fn furthest_behind(visit: &Visit) -> Option<Sentence> {
 }
 
 fn rows(visit: &Visit) -> Vec<Row<'_>> {
-    let visible =
-        visit.sample.namespaces.iter().filter(|(namespace, _)| visit.viewer.sees_namespace(namespace));
+    let visible = visit.sample.vhosts.iter().filter(|(vhost, _)| visit.viewer.sees_vhost(vhost));
 
     visible
-        .map(|(namespace, sample)| {
+        .map(|(vhost, sample)| {
             let has_leader = sample.shards_without_leader == 0;
 
             Row {
-                namespace,
-                name: virtual_host_of(namespace),
+                vhost,
+                name: vhost,
                 has_leader,
-                problems: visit.problem_counts(namespace),
-                sample: (has_leader && visit.viewer.sees_all(namespace)).then_some(sample),
+                problems: visit.problem_counts(vhost),
+                sample: (has_leader && visit.viewer.sees_all(vhost)).then_some(sample),
             }
         })
         .collect()
@@ -149,7 +147,7 @@ impl Row<'_> {
     }
 
     fn link(&self, visit: &Visit, path: &str) -> Url {
-        visit.link(path).with("namespace", self.namespace)
+        visit.link(path).with("vhost", self.vhost)
     }
 
     fn queues(&self) -> String {
@@ -168,13 +166,13 @@ impl HostTable<'_> {
 
     fn publish_rate(&self, row: &Row<'_>) -> String {
         format_rate(
-            row.sample.and(self.visit.sample.history.rate(Key::Traffic(row.namespace), Counter::Published)),
+            row.sample.and(self.visit.sample.history.rate(Key::Traffic(row.vhost), Counter::Published)),
         )
     }
 
     fn delete_button(&self, row: &Row<'_>) -> Option<Button> {
-        let can_delete = self.visit.viewer.administers(row.namespace)
-            && row.namespace != NamespaceName::DEFAULT
+        let can_delete = self.visit.viewer.administers(row.vhost)
+            && row.vhost != VhostName::DEFAULT
             && row.sample.is_some_and(|sample| sample.shards == 1);
         let url = self.visit.link_to("/actions/delete-virtual-host", row.name);
 

@@ -14,7 +14,7 @@ pub(crate) enum Failure {
     /// The cluster did not answer in time. A change may or may not have been made.
     #[error("the cluster did not answer in time ({0})")]
     TimedOut(String),
-    /// The namespace cannot answer, because one of its shards has no leader.
+    /// The virtual host cannot answer, because one of its shards has no leader.
     #[error("its group has no leader")]
     NoLeader,
     /// The node that serves the page is drained, or is a standby.

@@ -13,19 +13,19 @@ pub(crate) use selection::Selection;
 pub(crate) use viewer::Viewer;
 
 use crate::view::{Button, Command, Now, Params, Url};
-use quorate_client::stats::{Backlog, ClusterSample, NamespaceSample};
+use quorate_client::stats::{Backlog, ClusterSample, VhostSample};
 use quorate_client::{Client, Reason, Refusal, Shards, v1};
-use quorate_types::{NamespaceName, Permission};
+use quorate_types::{Permission, VhostName};
 use std::sync::Arc;
 
 /// One request of a signed-in user, or one update of an open page.
 pub(crate) struct Visit {
-    /// Calls the node as the viewer, in the visit's namespace.
+    /// Calls the node as the viewer, in the visit's virtual host.
     pub(crate) client: Client,
     pub(crate) viewer: Viewer,
     pub(crate) sample: Arc<ClusterSample>,
-    pub(crate) namespace: String,
-    /// The URL of the request, with the namespace.
+    pub(crate) vhost: String,
+    /// The URL of the request, with the virtual host.
     pub(crate) url: Url,
     /// The parameters of the query string, followed by the fields of the form.
     pub(crate) params: Params,
@@ -40,8 +40,8 @@ pub(crate) struct ProblemCounts {
 }
 
 impl Visit {
-    /// Without the parameter `namespace`, the visit shows one of the namespaces that the viewer may see. It prefers
-    /// one with a queue that is behind, then one with messages, then one with topics, and then `default`.
+    /// Without the parameter `vhost`, the visit shows one of the virtual hosts that the viewer may see. It prefers
+    /// one with a queue that is behind, then one with messages, then one with topics, and then `/`.
     pub(crate) fn new(
         client: &Client,
         mut viewer: Viewer,
@@ -56,30 +56,17 @@ impl Visit {
 
         // A confirmation counts only if the viewer has typed it into a form. Anybody can put one into a link.
         let query = query.without("confirm");
-        let visible = sample.namespaces.iter().filter(|(name, _)| viewer.sees_namespace(name));
+        let visible = sample.vhosts.iter().filter(|(name, _)| viewer.sees_vhost(name));
         let first = visible.min_by_key(|(name, found)| {
             let is_behind = found.totals.behind > 0 && viewer.sees_all(name);
-            (
-                !is_behind,
-                found.totals.published == 0,
-                found.topics_total == 0,
-                *name != NamespaceName::DEFAULT,
-            )
+            (!is_behind, found.totals.published == 0, found.topics_total == 0, *name != VhostName::DEFAULT)
         });
-        let namespace = match query.get("namespace") {
-            "" => first.map_or(NamespaceName::DEFAULT, |(name, _)| name.as_str()).to_owned(),
+        let vhost = match query.get("vhost") {
+            "" => first.map_or(VhostName::DEFAULT, |(name, _)| name.as_str()).to_owned(),
             named => named.to_owned(),
         };
-        let url = Url::new(path, query.clone()).with("namespace", &namespace);
-        Self {
-            client: client.namespace(&namespace),
-            viewer,
-            sample,
-            namespace,
-            url,
-            params: query,
-            is_submitted: false,
-        }
+        let url = Url::new(path, query.clone()).with("vhost", &vhost);
+        Self { client: client.vhost(&vhost), viewer, sample, vhost, url, params: query, is_submitted: false }
     }
 
     pub(crate) fn with_form(self, form: &[u8]) -> Self {
@@ -121,23 +108,23 @@ impl Visit {
         }
     }
 
-    /// The sample of the namespace, if it exists and the viewer may see it.
-    pub(crate) fn namespace_sample(&self) -> Option<&NamespaceSample> {
-        self.sample.namespaces.get(&self.namespace).filter(|_| self.viewer.sees_namespace(&self.namespace))
+    /// The sample of the virtual host, if it exists and the viewer may see it.
+    pub(crate) fn vhost_sample(&self) -> Option<&VhostSample> {
+        self.sample.vhosts.get(&self.vhost).filter(|_| self.viewer.sees_vhost(&self.vhost))
     }
 
-    /// Fails at once if calls to the namespace would wait for an election.
+    /// Fails at once if calls to the virtual host would wait for an election.
     pub(crate) fn require_shard_leaders(&self) -> Result<(), Failure> {
-        let lacks_leader = self.namespace_sample().is_some_and(|found| found.shards_without_leader > 0);
+        let lacks_leader = self.vhost_sample().is_some_and(|found| found.shards_without_leader > 0);
         if lacks_leader { Err(Failure::NoLeader) } else { Ok(()) }
     }
 
-    /// The number of shards of the namespace.
+    /// The number of shards of the virtual host.
     pub(crate) fn shards(&self) -> u32 {
-        self.namespace_sample().map_or(1, |found| found.shards)
+        self.vhost_sample().map_or(1, |found| found.shards)
     }
 
-    /// A shard's number for a link or a command. `None` if the namespace has only one shard.
+    /// A shard's number for a link or a command. `None` if the virtual host has only one shard.
     pub(crate) fn named_shard(&self, shard: u32) -> Option<u32> {
         (self.shards() > 1).then_some(shard)
     }
@@ -167,67 +154,66 @@ impl Visit {
         futures::future::try_join_all(shards.into_iter().map(describe)).await
     }
 
-    /// The tracked queues of a namespace that the viewer may see, furthest behind first.
+    /// The tracked queues of a virtual host that the viewer may see, furthest behind first.
     /// See [`ClusterSample`].
-    pub(crate) fn tracked<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a v1::QueueStats> {
-        let all = self.sample.namespaces.get(namespace).into_iter().flat_map(|found| &found.queues);
-        all.filter(move |stats| self.viewer.sees(namespace, &stats.name))
+    pub(crate) fn tracked<'a>(&'a self, vhost: &'a str) -> impl Iterator<Item = &'a v1::QueueStats> {
+        let all = self.sample.vhosts.get(vhost).into_iter().flat_map(|found| &found.queues);
+        all.filter(move |stats| self.viewer.sees(vhost, &stats.name))
     }
 
     /// The mark that follows the name of a tracked queue if it is paused. Otherwise empty.
-    pub(crate) fn pause_mark(&self, namespace: &str, name: &str) -> &'static str {
-        let mut all = self.sample.namespaces.get(namespace).into_iter().flat_map(|found| &found.queues);
+    pub(crate) fn pause_mark(&self, vhost: &str, name: &str) -> &'static str {
+        let mut all = self.sample.vhosts.get(vhost).into_iter().flat_map(|found| &found.queues);
         let is_paused = all.any(|stats| stats.pause.is_some() && stats.name == name);
 
-        if is_paused && self.viewer.sees(namespace, name) { " (paused)" } else { "" }
+        if is_paused && self.viewer.sees(vhost, name) { " (paused)" } else { "" }
     }
 
-    /// The health of a tracked queue of the namespace. Any other queue counts as a work queue without dead letters.
+    /// The health of a tracked queue of the virtual host. Any other queue counts as a work queue without dead letters.
     pub(crate) fn health_of(&self, name: &str) -> v1::QueueHealth {
-        self.tracked(&self.namespace)
+        self.tracked(&self.vhost)
             .find(|stats| stats.name == name)
             .and_then(|stats| stats.health)
             .unwrap_or_default()
     }
 
-    /// Whether no consumer has ever attached to a queue of the namespace. `false` unless the queue is tracked.
+    /// Whether no consumer has ever attached to a queue of the virtual host. `false` unless the queue is tracked.
     pub(crate) fn has_never_had_consumer(&self, name: &str) -> bool {
-        let stats = self.tracked(&self.namespace).find(|stats| stats.name == name);
+        let stats = self.tracked(&self.vhost).find(|stats| stats.name == name);
 
         stats.and_then(|stats| stats.activity.as_ref()).is_some_and(|activity| activity.last_progress_ms == 0)
     }
 
     /// The tracked queues whose consumers fail or are too slow, although they are not behind yet.
     pub(crate) fn at_risk(&self) -> impl Iterator<Item = Backlog> {
-        let used = self.tracked(&self.namespace).filter(|stats| stats.routed > stats.acked);
+        let used = self.tracked(&self.vhost).filter(|stats| stats.routed > stats.acked);
 
         used.map(|stats| self.backlog(stats.clone())).filter(Backlog::is_at_risk)
     }
 
-    /// Counts the problems in a namespace, among the queues that the viewer may see.
-    pub(crate) fn problem_counts(&self, namespace: &str) -> ProblemCounts {
+    /// Counts the problems in a virtual host, among the queues that the viewer may see.
+    pub(crate) fn problem_counts(&self, vhost: &str) -> ProblemCounts {
         let is_behind = |stats: &&v1::QueueStats| Backlog::is_behind_at(stats, self.sample.clock_ms);
-        let behind = self.tracked(namespace).take_while(is_behind).count() as u64;
-        match self.sample.namespaces.get(namespace).filter(|_| self.viewer.sees_all(namespace)) {
+        let behind = self.tracked(vhost).take_while(is_behind).count() as u64;
+        match self.sample.vhosts.get(vhost).filter(|_| self.viewer.sees_all(vhost)) {
             // The totals also cover the queues that are not tracked.
             Some(found) => ProblemCounts {
                 behind: behind.max(found.totals.behind),
                 dead_letters: found.totals.dead_letters,
             },
-            None => ProblemCounts {
-                behind,
-                dead_letters: self.tracked(namespace).map(Backlog::dead_letters).sum(),
-            },
+            None => {
+                ProblemCounts { behind, dead_letters: self.tracked(vhost).map(Backlog::dead_letters).sum() }
+            }
         }
     }
 
     pub(crate) fn backlog(&self, stats: v1::QueueStats) -> Backlog {
-        Backlog::new(stats, &self.namespace, &self.sample)
+        Backlog::new(stats, &self.vhost, &self.sample)
     }
 
-    /// Whether the viewer has a permission for a topic or queue of the namespace.
+    /// Whether the viewer has a permission for a topic or queue of the virtual host.
     pub(crate) fn may(&self, permission: Permission, name: &str) -> bool {
-        self.viewer.may(permission, &self.namespace, name)
+        self.viewer.may(permission, &self.vhost, name)
     }
 
     /// Fails with `PERMISSION_DENIED` unless the viewer has the permission, so that a form or a list that the node
@@ -252,9 +238,9 @@ impl Visit {
         }
     }
 
-    /// A link to a page or an action in the same namespace.
+    /// A link to a page or an action in the same virtual host.
     pub(crate) fn link(&self, path: &str) -> Url {
-        Url::new(path, Params::default()).with("namespace", &self.namespace)
+        Url::new(path, Params::default()).with("vhost", &self.vhost)
     }
 
     /// A link to a page or an action, with the parameter `name` (see [`Visit::name`]).
@@ -271,8 +257,8 @@ impl Visit {
         self.may(Permission::Configure, name).then(|| Button::link(label, self.link_to(path, name)))
     }
 
-    /// A command for a topic or queue of the namespace.
+    /// A command for a topic or queue of the virtual host.
     pub(crate) fn command(&self, subcommand: &str, name: &str) -> Command {
-        Command::new(subcommand).argument(name).namespace(&self.namespace)
+        Command::new(subcommand).argument(name).vhost(&self.vhost)
     }
 }

@@ -89,7 +89,7 @@ impl Selection {
     /// Queued dead letters can return to any queue, so retrying them needs the permission for all names.
     pub(crate) fn may_retry(&self, visit: &Visit) -> bool {
         if self.is_queued {
-            visit.viewer.may_all(Configure, &visit.namespace)
+            visit.viewer.may_all(Configure, &visit.vhost)
         } else {
             visit.may(Configure, &self.queue)
         }

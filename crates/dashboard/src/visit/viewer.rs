@@ -34,18 +34,18 @@ impl Viewer {
     }
 
     /// Whether the user has a permission for a topic or queue.
-    pub(crate) fn may(&self, permission: Permission, namespace: &str, name: &str) -> bool {
-        self.matchers(Some(permission), namespace).any(|names| names.matches(name))
+    pub(crate) fn may(&self, permission: Permission, vhost: &str, name: &str) -> bool {
+        self.matchers(Some(permission), vhost).any(|names| names.matches(name))
     }
 
-    /// Whether the user has a permission for at least some names of a namespace.
-    pub(crate) fn may_some(&self, permission: Permission, namespace: &str) -> bool {
-        self.matchers(Some(permission), namespace).any(|names| !names.pattern().matches_none())
+    /// Whether the user has a permission for at least some names of a virtual host.
+    pub(crate) fn may_some(&self, permission: Permission, vhost: &str) -> bool {
+        self.matchers(Some(permission), vhost).any(|names| !names.pattern().matches_none())
     }
 
-    /// Whether the user has a permission for all names of a namespace.
-    pub(crate) fn may_all(&self, permission: Permission, namespace: &str) -> bool {
-        self.matchers(Some(permission), namespace).any(|names| names.pattern().matches_all())
+    /// Whether the user has a permission for all names of a virtual host.
+    pub(crate) fn may_all(&self, permission: Permission, vhost: &str) -> bool {
+        self.matchers(Some(permission), vhost).any(|names| names.pattern().matches_all())
     }
 
     /// Whether the user may administer the cluster.
@@ -53,9 +53,9 @@ impl Viewer {
         self.may_all(Permission::Administer, "*")
     }
 
-    /// Whether the user may administer a namespace.
-    pub(crate) fn administers(&self, namespace: &str) -> bool {
-        self.may_all(Permission::Administer, namespace)
+    /// Whether the user may administer a virtual host.
+    pub(crate) fn administers(&self, vhost: &str) -> bool {
+        self.may_all(Permission::Administer, vhost)
     }
 
     /// Whether the user may see the statistics and connections of the whole cluster.
@@ -63,33 +63,29 @@ impl Viewer {
         self.may_all(Permission::Observe, "*") || self.is_administrator()
     }
 
-    /// Whether the user has any permission in a namespace.
-    pub(crate) fn sees_namespace(&self, namespace: &str) -> bool {
-        self.matchers(None, namespace).next().is_some()
+    /// Whether the user has any permission in a virtual host.
+    pub(crate) fn sees_vhost(&self, vhost: &str) -> bool {
+        self.matchers(None, vhost).next().is_some()
     }
 
     /// Whether the user has any permission for a topic or queue.
-    pub(crate) fn sees(&self, namespace: &str, name: &str) -> bool {
-        self.matchers(None, namespace).any(|names| names.matches(name))
+    pub(crate) fn sees(&self, vhost: &str, name: &str) -> bool {
+        self.matchers(None, vhost).any(|names| names.matches(name))
     }
 
-    /// Whether the user sees all topics and queues of a namespace.
-    pub(crate) fn sees_all(&self, namespace: &str) -> bool {
-        self.matchers(None, namespace).any(|names| names.pattern().matches_all())
+    /// Whether the user sees all topics and queues of a virtual host.
+    pub(crate) fn sees_all(&self, vhost: &str) -> bool {
+        self.matchers(None, vhost).any(|names| names.pattern().matches_all())
     }
 
-    /// The matchers of the grants for a namespace that include `permission`, or any permission if it is `None`.
-    fn matchers(
-        &self,
-        permission: Option<Permission>,
-        namespace: &str,
-    ) -> impl Iterator<Item = &NameMatcher> {
+    /// The matchers of the grants for a virtual host that include `permission`, or any permission if it is `None`.
+    fn matchers(&self, permission: Option<Permission>, vhost: &str) -> impl Iterator<Item = &NameMatcher> {
         let is_suspended = self.is_node_out_of_service
             && matches!(permission, Some(Permission::Publish | Permission::Consume | Permission::Configure));
 
         let applies = move |grant: &v1::Grant| {
             let is_wanted = |granted: &String| permission.is_none_or(|wanted| granted == wanted.as_str());
-            ["*", namespace].contains(&grant.namespace.as_str()) && grant.permissions.iter().any(is_wanted)
+            ["*", vhost].contains(&grant.vhost.as_str()) && grant.permissions.iter().any(is_wanted)
         };
         self.grants.iter().filter(move |(grant, _)| !is_suspended && applies(grant)).map(|(_, names)| names)
     }
@@ -99,11 +95,11 @@ impl Viewer {
 mod tests {
     use super::*;
 
-    fn viewer(permission: &str, namespace: &str, name_filter: &str) -> Viewer {
-        let (namespace, name_filter) = (namespace.to_owned(), name_filter.to_owned());
+    fn viewer(permission: &str, vhost: &str, name_filter: &str) -> Viewer {
+        let (vhost, name_filter) = (vhost.to_owned(), name_filter.to_owned());
         let grants = vec![v1::Grant {
             permissions: vec![permission.to_owned()],
-            namespace,
+            vhost,
             name_filter,
             name_regex: None,
         }];
@@ -111,18 +107,18 @@ mod tests {
     }
 
     #[test]
-    fn grant_covers_only_its_permission_namespace_and_names() {
+    fn grant_covers_only_its_permission_vhost_and_names() {
         let clerk = viewer("consume", "shop", "orders.#");
         assert!(clerk.may(Permission::Consume, "shop", "orders.eu") && clerk.sees("shop", "orders"));
         assert!(!clerk.may(Permission::Configure, "shop", "orders.eu"));
-        assert!(!clerk.sees("shop", "payments") && !clerk.sees_all("shop") && !clerk.sees_namespace("bank"));
+        assert!(!clerk.sees("shop", "payments") && !clerk.sees_all("shop") && !clerk.sees_vhost("bank"));
     }
 
     #[test]
     fn regular_expression_hides_the_names_that_it_does_not_match() {
         let grant = v1::Grant {
             permissions: vec!["consume".to_owned()],
-            namespace: "shop".to_owned(),
+            vhost: "shop".to_owned(),
             name_filter: String::new(),
             name_regex: Some("^(?!salaries)".to_owned()),
         };
@@ -135,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn administrator_needs_all_names_of_all_namespaces() {
+    fn administrator_needs_all_names_of_all_vhosts() {
         assert!(viewer("administer", "*", "#").is_administrator());
         assert!(!viewer("administer", "shop", "#").is_administrator());
         assert!(!viewer("administer", "*", "a.#").is_administrator());

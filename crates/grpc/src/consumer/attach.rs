@@ -65,12 +65,12 @@ struct Attached {
 }
 
 async fn attach(broker: &Broker, client: &Client, request: &v1::Attach) -> Result<Attached, Refusal> {
-    let namespace = broker.namespace(client, &request.namespace).await?;
-    let location = namespace.shards().given_or_only(request.shard)?;
+    let vhost = broker.vhost(client, &request.vhost).await?;
+    let location = vhost.shards().given_or_only(request.shard)?;
 
     // A reply queue belongs to its stream, so a retry cannot continue with it.
     let wants_replies = request.queue == DIRECT_REPLY_TO;
-    let shard = namespace.open(location, OpenOptions { client_retries: !wants_replies, ..STREAM }).await?;
+    let shard = vhost.open(location, OpenOptions { client_retries: !wants_replies, ..STREAM }).await?;
 
     let named = wire::queue(&request.queue)?;
     let credit = validate_credit(request.credit, shard.limits())?;

@@ -21,7 +21,7 @@ const PATHS: [&str; 7] = [
     "Backup/ExportShard",
     "Admin/CreateTopic",
     "Reader/Read",
-    "Admin/ListNamespaces",
+    "Admin/ListVhosts",
 ];
 
 #[test]

@@ -1,7 +1,7 @@
 //! Proxies client calls for shards that have no replica on this node.
 //!
 //! Every node accepts every call. The first message of a call determines the shards that it may need: one if it names a
-//! shard or a session, otherwise all shards of its namespace. If this node lacks one of them and another node has them
+//! shard or a session, otherwise all shards of its virtual host. If this node lacks one of them and another node has them
 //! all, the whole call is forwarded to that node's peer port, where the same services run. If no node has them all, a call
 //! that names a topic goes to a node with the shard of that topic or key. Otherwise this node handles the call.
 //!

@@ -1,4 +1,4 @@
-//! Finds the namespace and shard that a call targets, by decoding a few fields of its first message.
+//! Finds the virtual host and shard that a call targets, by decoding a few fields of its first message.
 
 use prost::Message;
 use quorate_broker::CallTarget;
@@ -9,7 +9,7 @@ use quorate_wire::v1;
 #[derive(Clone, PartialEq, Message)]
 struct CommonFields {
     #[prost(string, tag = "1")]
-    namespace: String,
+    vhost: String,
     #[prost(uint32, optional, tag = "14")]
     shard: Option<u32>,
 }
@@ -45,7 +45,7 @@ struct ConsumeFields {
 #[derive(Clone, PartialEq, Message)]
 struct BackupFields {
     #[prost(string, tag = "1")]
-    namespace: String,
+    vhost: String,
     #[prost(uint32, tag = "2")]
     shard: u32,
 }
@@ -63,7 +63,7 @@ pub(super) fn parser_for(path: &str) -> Option<TargetParser> {
         }
         ("Consumer", "Consume") => Some(parse_consume),
         // These use the system group, of which every node has a replica.
-        ("Admin", "CreateNamespace" | "DeleteNamespace" | "ListNamespaces" | "DescribeNamespace") => None,
+        ("Admin", "CreateVhost" | "DeleteVhost" | "ListVhosts" | "DescribeVhost") => None,
         ("Backup", "ExportShard" | "RestorePart") => Some(parse_backup),
         ("Backup", "BeginRestore") => None,
         ("Publisher" | "Reader" | "Admin" | "Backup" | "Mqtt", _) => Some(parse_common),
@@ -72,8 +72,8 @@ pub(super) fn parser_for(path: &str) -> Option<TargetParser> {
 }
 
 fn parse_common(message: &[u8]) -> Option<CallTarget> {
-    let CommonFields { namespace, shard } = CommonFields::decode(message).ok()?;
-    Some(CallTarget { namespace, shard, ..CallTarget::default() })
+    let CommonFields { vhost, shard } = CommonFields::decode(message).ok()?;
+    Some(CallTarget { vhost, shard, ..CallTarget::default() })
 }
 
 fn parse_with_topic(message: &[u8]) -> Option<CallTarget> {
@@ -83,25 +83,25 @@ fn parse_with_topic(message: &[u8]) -> Option<CallTarget> {
 }
 
 fn parse_backup(message: &[u8]) -> Option<CallTarget> {
-    let BackupFields { namespace, shard } = BackupFields::decode(message).ok()?;
-    Some(CallTarget { namespace, shard: Some(shard), ..CallTarget::default() })
+    let BackupFields { vhost, shard } = BackupFields::decode(message).ok()?;
+    Some(CallTarget { vhost, shard: Some(shard), ..CallTarget::default() })
 }
 
 fn parse_publish(message: &[u8]) -> Option<CallTarget> {
-    let PublishHead { namespace, shard, session, topic, .. } = PublishHead::decode(message).ok()?;
+    let PublishHead { vhost, shard, session, topic, .. } = PublishHead::decode(message).ok()?;
     let merged = MergedMessages::decode(message).ok().and_then(|messages| messages.merged);
 
-    Some(CallTarget { namespace, shard, session, topic, key: merged.unwrap_or_default().key })
+    Some(CallTarget { vhost, shard, session, topic, key: merged.unwrap_or_default().key })
 }
 
 fn parse_close_session(message: &[u8]) -> Option<CallTarget> {
-    let v1::CloseSessionRequest { namespace, session, .. } = v1::CloseSessionRequest::decode(message).ok()?;
-    Some(CallTarget { namespace, shard: None, session, ..CallTarget::default() })
+    let v1::CloseSessionRequest { vhost, session, .. } = v1::CloseSessionRequest::decode(message).ok()?;
+    Some(CallTarget { vhost, shard: None, session, ..CallTarget::default() })
 }
 
 fn parse_consume(message: &[u8]) -> Option<CallTarget> {
-    let CommonFields { namespace, shard } = ConsumeFields::decode(message).ok()?.attach?;
-    Some(CallTarget { namespace, shard, ..CallTarget::default() })
+    let CommonFields { vhost, shard } = ConsumeFields::decode(message).ok()?.attach?;
+    Some(CallTarget { vhost, shard, ..CallTarget::default() })
 }
 
 #[cfg(test)]
@@ -112,42 +112,39 @@ mod tests {
         parser_for(path)?(&message.encode_to_vec())
     }
 
-    fn target(namespace: &str, shard: Option<u32>, session: u64) -> Option<CallTarget> {
-        Some(CallTarget { namespace: namespace.to_owned(), shard, session, ..CallTarget::default() })
+    fn target(vhost: &str, shard: Option<u32>, session: u64) -> Option<CallTarget> {
+        Some(CallTarget { vhost: vhost.to_owned(), shard, session, ..CallTarget::default() })
     }
 
     #[test]
-    fn target_is_parsed_from_every_namespace_call() {
-        let (namespace, shard) = ("shop".to_owned(), Some(3));
-        let topic = v1::CreateTopicRequest { namespace: namespace.clone(), shard, ..Default::default() };
+    fn target_is_parsed_from_every_vhost_call() {
+        let (vhost, shard) = ("shop".to_owned(), Some(3));
+        let topic = v1::CreateTopicRequest { vhost: vhost.clone(), shard, ..Default::default() };
         assert_eq!(parse_target("/quorate.v1.Admin/CreateTopic", &topic), target("shop", shard, 0));
-        let read = v1::ReadRequest { namespace: namespace.clone(), shard, ..Default::default() };
+        let read = v1::ReadRequest { vhost: vhost.clone(), shard, ..Default::default() };
         assert_eq!(parse_target("/quorate.v1.Reader/Read", &read), target("shop", shard, 0));
-        let open = v1::OpenSessionRequest { namespace: namespace.clone(), shard, ..Default::default() };
+        let open = v1::OpenSessionRequest { vhost: vhost.clone(), shard, ..Default::default() };
         assert_eq!(parse_target("/quorate.v1.Publisher/OpenSession", &open), target("shop", shard, 0));
-        let publish = v1::PublishRequest { namespace: namespace.clone(), session: 7, ..Default::default() };
+        let publish = v1::PublishRequest { vhost: vhost.clone(), session: 7, ..Default::default() };
         assert_eq!(parse_target("/quorate.v1.Publisher/PublishStream", &publish), target("shop", None, 7));
-        let close =
-            v1::CloseSessionRequest { namespace: namespace.clone(), session: 7, ..Default::default() };
+        let close = v1::CloseSessionRequest { vhost: vhost.clone(), session: 7, ..Default::default() };
         assert_eq!(parse_target("/quorate.v1.Publisher/CloseSession", &close), target("shop", None, 7));
-        let copy = v1::ExportShardRequest { namespace: namespace.clone(), shard: 3, from_replica: false };
+        let copy = v1::ExportShardRequest { vhost: vhost.clone(), shard: 3, from_replica: false };
         assert_eq!(parse_target("/quorate.v1.Backup/ExportShard", &copy), target("shop", shard, 0));
-        let part = v1::RestorePartRequest { namespace: namespace.clone(), shard: 3, ..Default::default() };
+        let part = v1::RestorePartRequest { vhost: vhost.clone(), shard: 3, ..Default::default() };
         assert_eq!(parse_target("/quorate.v1.Backup/RestorePart", &part), target("shop", shard, 0));
-        let end = v1::EndRestoreRequest { namespace: namespace.clone(), ..Default::default() };
+        let end = v1::EndRestoreRequest { vhost: vhost.clone(), ..Default::default() };
         assert_eq!(parse_target("/quorate.v1.Backup/EndRestore", &end), target("shop", None, 0));
-        let attach = v1::Attach { namespace, shard, ..Default::default() };
+        let attach = v1::Attach { vhost, shard, ..Default::default() };
         let consume = v1::ConsumeRequest { request: Some(v1::consume_request::Request::Attach(attach)) };
         assert_eq!(parse_target("/quorate.v1.Consumer/Consume", &consume), target("shop", shard, 0));
     }
 
     #[test]
     fn calls_that_any_node_serves_have_no_parser() {
-        for path in [
-            "/quorate.v1.Cluster/Status",
-            "/quorate.v1.Admin/CreateNamespace",
-            "/grpc.health.v1.Health/Check",
-        ] {
+        for path in
+            ["/quorate.v1.Cluster/Status", "/quorate.v1.Admin/CreateVhost", "/grpc.health.v1.Health/Check"]
+        {
             assert!(parser_for(path).is_none(), "{path}");
         }
         assert_eq!(parser_for("/quorate.v1.Reader/Read").and_then(|named| named(b"\x0a\x09short")), None);

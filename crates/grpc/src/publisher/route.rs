@@ -5,14 +5,12 @@
 
 use super::request;
 use bytes::Bytes;
-use quorate_broker::{
-    Broker, Client, Namespace, OpenOptions, ShardClient, ShardLocation, namespace_or_default,
-};
+use quorate_broker::{Broker, Client, OpenOptions, ShardClient, ShardLocation, Vhost, vhost_or_default};
 use quorate_types::{Reason, Refusal, ShardPlace, Shards, TopicName};
 use quorate_wire::{self as wire, v1};
 use std::sync::Arc;
 
-/// Whether `request` can use the shard of the previous request. In a namespace with several shards, only a request whose
+/// Whether `request` can use the shard of the previous request. In a virtual host with several shards, only a request whose
 /// session was opened on that shard can.
 pub(super) fn can_reuse(previous: &ShardClient, request: &v1::PublishRequest) -> bool {
     let ShardPlace { shard, shards } = previous.location().place;
@@ -21,9 +19,7 @@ pub(super) fn can_reuse(previous: &ShardClient, request: &v1::PublishRequest) ->
         session => !shards.is_sharded() || previous.location().has_session(session),
     };
 
-    is_same_shard
-        && previous.is_serving()
-        && previous.namespace().as_str() == namespace_or_default(&request.namespace)
+    is_same_shard && previous.is_serving() && previous.vhost().as_str() == vhost_or_default(&request.vhost)
 }
 
 /// Opens the shard of a request.
@@ -33,45 +29,44 @@ pub(super) async fn open(
     request: &v1::PublishRequest,
     options: OpenOptions,
 ) -> Result<Arc<ShardClient>, Refusal> {
-    let namespace =
-        broker.namespace(client, &request.namespace).await.map_err(|refusal| match refusal.reason {
-            // The refused request does not use up its sequence number, and SESSION_NOT_FOUND is the only reason that
-            // signals this. The client then tries to open a new session, which is refused with PERMISSION_DENIED.
-            Reason::PermissionDenied if request.session != 0 => {
-                Refusal::new(Reason::SessionNotFound, refusal.message)
-            }
-            _ => refusal,
-        })?;
+    let vhost = broker.vhost(client, &request.vhost).await.map_err(|refusal| match refusal.reason {
+        // The refused request does not use up its sequence number, and SESSION_NOT_FOUND is the only reason that
+        // signals this. The client then tries to open a new session, which is refused with PERMISSION_DENIED.
+        Reason::PermissionDenied if request.session != 0 => {
+            Refusal::new(Reason::SessionNotFound, refusal.message)
+        }
+        _ => refusal,
+    })?;
 
-    let location = find_shard(&namespace, request).await?;
-    namespace.open(location, options).await
+    let location = find_shard(&vhost, request).await?;
+    vhost.open(location, options).await
 }
 
 /// Returns the target shard. The first of these that exists is used: the shard of the request's session, the shard that
-/// the request names, the namespace's only shard, the shard that all of the request's messages belong to.
+/// the request names, the virtual host's only shard, the shard that all of the request's messages belong to.
 ///
 /// # Errors
 /// `WRONG_SHARD` if the request does not determine one shard. `CROSS_SHARD` if it is a commit
 /// (an atomic request that can both publish and settle messages) whose messages belong to several shards.
-async fn find_shard(namespace: &Namespace, request: &v1::PublishRequest) -> Result<ShardLocation, Refusal> {
-    let namespace_shards = namespace.shards();
+async fn find_shard(vhost: &Vhost, request: &v1::PublishRequest) -> Result<ShardLocation, Refusal> {
+    let vhost_shards = vhost.shards();
     if request.session != 0 {
-        return namespace_shards.of_session(request.session);
+        return vhost_shards.of_session(request.session);
     }
-    if request.shard.is_some() || !namespace_shards.shards().is_sharded() {
-        return namespace_shards.given_or_only(request.shard);
+    if request.shard.is_some() || !vhost_shards.shards().is_sharded() {
+        return vhost_shards.given_or_only(request.shard);
     }
     if request::settlement_count(request) > 0 {
         // The commit settles messages by their position in a queue. Each shard has its own positions, so refuse
         // the request because it names no shard.
-        return namespace_shards.given_or_only(None);
+        return vhost_shards.given_or_only(None);
     }
-    let mut selector = ShardSelector::new(namespace_shards.shards(), request.commit.is_some());
+    let mut selector = ShardSelector::new(vhost_shards.shards(), request.commit.is_some());
     for (topic, messages) in topics(request)? {
-        let is_spread = namespace.is_spread(&topic).await?;
+        let is_spread = vhost.is_spread(&topic).await?;
         selector.add(topic.as_str(), is_spread, messages)?;
     }
-    namespace_shards.by_number(selector.shard())
+    vhost_shards.by_number(selector.shard())
 }
 
 /// The topics of a request, with the messages to each.

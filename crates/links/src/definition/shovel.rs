@@ -5,7 +5,7 @@ use super::uri::AmqpUri;
 use quorate_amqp::IncomingMessage;
 use quorate_amqp::codec::method::QueueDeclare;
 use quorate_amqp::codec::{Properties, TableBuilder};
-use quorate_amqp::topology::{PublishRules, QueueDeclaration, StreamDeclaration, namespace_of};
+use quorate_amqp::topology::{PublishRules, QueueDeclaration, StreamDeclaration};
 use quorate_broker::LinkSummary;
 use quorate_types::{QueueName, Refusal};
 use serde_json::{Map, Value as Json};
@@ -175,7 +175,7 @@ impl Shovel {
         let mut summary = LinkSummary {
             source: with_server(source, &self.source.uris),
             destination: with_server(destination, &self.destination.uris),
-            source_namespace: local_source.map(|uri| namespace_of(&uri.virtual_host).to_owned()),
+            source_vhost: local_source.map(|uri| uri.virtual_host.clone()),
             owns_queue: source_queue.is_none(),
             source_queue,
             ..LinkSummary::default()
@@ -183,7 +183,7 @@ impl Shovel {
         for uri in self.source.uris.iter().chain(&self.destination.uris) {
             match &uri.remote {
                 Some(remote) => summary.endpoints.push(remote.endpoint.clone()),
-                None => summary.namespaces.push(namespace_of(&uri.virtual_host).to_owned()),
+                None => summary.vhosts.push(uri.virtual_host.clone()),
             }
         }
         summary

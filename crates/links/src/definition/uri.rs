@@ -3,9 +3,8 @@
 use super::fields::{Fields, invalid};
 use http::uri::Authority;
 use percent_encoding::percent_decode_str;
-use quorate_amqp::topology::namespace_of;
 use quorate_broker::{ConnectError, Endpoint, LinkTls, check_secret, check_secret_name};
-use quorate_types::{NAME_BYTES_MAX, NamespaceName, Refusal};
+use quorate_types::{NAME_BYTES_MAX, Refusal, VhostName};
 use std::fmt;
 use thiserror::Error;
 
@@ -59,9 +58,9 @@ impl AmqpUri {
         Self { remote: None, virtual_host: virtual_host.to_owned() }
     }
 
-    /// Whether the URI names this namespace of this cluster.
-    pub(crate) fn is_in(&self, namespace: &NamespaceName) -> bool {
-        self.remote.is_none() && namespace_of(&self.virtual_host) == namespace.as_str()
+    /// Whether the URI names this virtual host of this cluster.
+    pub(crate) fn is_in(&self, vhost: &VhostName) -> bool {
+        self.remote.is_none() && self.virtual_host == vhost.as_str()
     }
 
     /// Whether two lists name the same virtual host. Each names the nodes of one cluster, so one common node is enough.
@@ -72,7 +71,7 @@ impl AmqpUri {
     fn place(&self) -> (Option<&Endpoint>, &str) {
         match &self.remote {
             Some(remote) => (Some(&remote.endpoint), &self.virtual_host),
-            None => (None, namespace_of(&self.virtual_host)),
+            None => (None, &self.virtual_host),
         }
     }
 

@@ -4,7 +4,6 @@ use super::fields::{Fields, invalid};
 use super::uri::{AmqpUri, parse_endpoint, unescape};
 use crate::webhook::signature::{INVALID_KEY, SigningKey};
 use http::Uri;
-use quorate_amqp::topology::namespace_of;
 use quorate_broker::{Endpoint, LinkSummary, LinkTls, check_secret, check_secret_name};
 use quorate_types::{QueueName, Refusal};
 use serde_json::Value as Json;
@@ -27,7 +26,7 @@ const KEYS_MAX: usize = 2;
 
 #[derive(PartialEq)]
 pub(crate) struct Webhook {
-    /// In the link's own namespace.
+    /// In the link's own virtual host.
     pub(crate) queue: QueueName,
     pub(crate) url: Url,
     /// Each is a signing key, or `secret:NAME`. Without one, requests have no signature.
@@ -36,8 +35,8 @@ pub(crate) struct Webhook {
     pub(crate) parallel: u32,
     /// The time for connecting, sending a request and receiving its status.
     pub(crate) timeout: Duration,
-    /// The namespace in `src-uri`.
-    namespace: String,
+    /// The virtual host in `src-uri`.
+    vhost: String,
 }
 
 #[derive(PartialEq)]
@@ -76,7 +75,7 @@ impl Webhook {
             keys: read_keys(&mut fields)?,
             parallel: parallel.try_into().unwrap_or(u32::MAX),
             timeout: Duration::from_secs(timeout_s),
-            namespace: read_namespace(&mut fields)?,
+            vhost: read_vhost(&mut fields)?,
         };
 
         // Tools write these keys into every shovel.
@@ -97,9 +96,9 @@ impl Webhook {
             source: format!("queue {}", self.queue),
             destination: format!("{}://{endpoint}", if tls.is_some() { "https" } else { "http" }),
             endpoints: vec![endpoint.clone()],
-            source_namespace: Some(self.namespace.clone()),
+            source_vhost: Some(self.vhost.clone()),
             source_queue: Some(self.queue.to_string()),
-            needs_own_namespace: true,
+            needs_own_vhost: true,
             needs_source_queue: true,
             ..LinkSummary::default()
         }
@@ -163,9 +162,9 @@ fn read_keys(fields: &mut Fields) -> Result<Vec<String>, Refusal> {
     Ok(keys)
 }
 
-fn read_namespace(fields: &mut Fields) -> Result<String, Refusal> {
+fn read_vhost(fields: &mut Fields) -> Result<String, Refusal> {
     match &AmqpUri::parse_list(fields, "src-uri")?[..] {
-        [AmqpUri { remote: None, virtual_host }] => Ok(namespace_of(virtual_host).to_owned()),
+        [AmqpUri { remote: None, virtual_host }] => Ok(virtual_host.to_owned()),
         _ => Err(invalid("src-uri", "must be local for a webhook, such as amqp:///shop")),
     }
 }

@@ -3,7 +3,7 @@
 use super::NAME_PREFIX;
 use crate::context::Node;
 use quorate_amqp::client::{Client, ConnectOptions};
-use quorate_amqp::topology::{Arguments, ExchangeKind, Upstreams, is_reserved, virtual_host_of};
+use quorate_amqp::topology::{Arguments, ExchangeKind, Upstreams, is_reserved};
 use quorate_broker::LinkTerm;
 use quorate_machine::{LinkKind, Shard};
 use quorate_types::{QueueId, QueueName, TopicName};
@@ -88,8 +88,7 @@ impl Target {
 /// connects. If this fails, that client creates them before it binds a queue, so no message is missed.
 pub(crate) async fn create_standard_exchanges(node: Arc<Node>, term: LinkTerm) {
     let socket = Arc::clone(&node.amqp).connect_as(term.client_of(None));
-    let options =
-        ConnectOptions { virtual_host: virtual_host_of(term.namespace().as_str()), ..Default::default() };
+    let options = ConnectOptions { virtual_host: term.vhost().as_str(), ..Default::default() };
 
     if let Ok(client) = Client::connect(socket, options).await {
         client.close().await.ok();

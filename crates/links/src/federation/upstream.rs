@@ -3,7 +3,6 @@
 use crate::definition::fields::{Fields, invalid};
 use crate::definition::shovel::{Destination, Shovel, Source, SourceKind, parse_prefetch, parse_retries};
 use crate::definition::uri::AmqpUri;
-use quorate_amqp::topology::namespace_of;
 use quorate_broker::LinkSummary;
 use quorate_types::Refusal;
 use serde_json::{Map, Value as Json};
@@ -50,7 +49,7 @@ pub(crate) fn summarize_upstream(json: &Json) -> Result<LinkSummary, Refusal> {
         source: uris.first().map(AmqpUri::to_string).unwrap_or_default(),
         destination: "federated queues and exchanges".to_owned(),
         endpoints: uris.iter().filter_map(|uri| Some(uri.remote.as_ref()?.endpoint.clone())).collect(),
-        namespaces: local.map(|uri| namespace_of(&uri.virtual_host).to_owned()).collect(),
+        vhosts: local.map(|uri| uri.virtual_host.clone()).collect(),
         owns_queue: true,
         ..LinkSummary::default()
     })

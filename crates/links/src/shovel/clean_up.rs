@@ -55,7 +55,7 @@ pub(crate) async fn delete_queue(uris: &[AmqpUri], queue: &str, context: &LinkCo
 }
 
 async fn remove(uris: &[AmqpUri], queue: &str, method: Method<'_>, context: &LinkContext) {
-    let reason = if !context.is_restored || uris.iter().all(|uri| uri.is_in(context.term.namespace())) {
+    let reason = if !context.is_restored || uris.iter().all(|uri| uri.is_in(context.term.vhost())) {
         let mut result = try_to_remove(uris, queue, method, context).await;
         for _ in 0..RETRIES {
             if result.is_err() {
@@ -70,7 +70,7 @@ async fn remove(uris: &[AmqpUri], queue: &str, method: Method<'_>, context: &Lin
         "the link was never resumed, and may be a restored copy of one that still runs".to_owned()
     };
     tracing::warn!(
-        namespace = %context.term.namespace(),
+        vhost = %context.term.vhost(),
         link = %context.key,
         queue,
         reason,

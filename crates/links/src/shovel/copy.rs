@@ -9,7 +9,6 @@ use bytes::BytesMut;
 use quorate_amqp::client::Message;
 use quorate_amqp::codec::method::{BasicPublish, LinkAddress, LinkNative};
 use quorate_amqp::codec::{ArrayBuilder, Properties, Table, TableBuilder, Value};
-use quorate_amqp::topology::virtual_host_of;
 use serde_json::{Map, Value as Json};
 
 /// RabbitMQ's headers for the shovels that a message has passed, and for the time of the last one.
@@ -169,7 +168,7 @@ fn forward_entry(shovel: &Shovel, context: &LinkContext) -> TableBuilder {
         ("shovelled-by", "quorate"),
         ("shovel-type", "dynamic"),
         ("shovel-name", context.key.name.as_str()),
-        ("shovel-vhost", virtual_host_of(context.term.namespace().as_str())),
+        ("shovel-vhost", context.term.vhost().as_str()),
         ("src-uri", source_uri.as_str()),
         ("dest-uri", destination_uri.as_str()),
     ];

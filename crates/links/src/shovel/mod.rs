@@ -130,7 +130,7 @@ impl Runner<'_> {
     /// Reports a failure, and returns the pause before the next attempt.
     fn record(&mut self, failure: &Failure) -> Duration {
         let LinkContext { monitor, term, key, .. } = self.context;
-        tracing::debug!(namespace = %term.namespace(), link = %key, %failure, "a link has failed: retrying");
+        tracing::debug!(vhost = %term.vhost(), link = %key, %failure, "a link has failed: retrying");
 
         let is_nack = matches!(failure, Failure::Destination(Problem::Nacked));
         if is_nack {

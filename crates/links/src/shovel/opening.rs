@@ -9,7 +9,6 @@ use super::transactions::Transactions;
 use super::{Runner, alongside, run_source};
 use crate::definition::shovel::DeleteAfter;
 use quorate_amqp::codec::method::{ConfirmSelect, LinkSelect};
-use quorate_amqp::topology::namespace_of;
 
 /// A connection to the destination.
 pub(super) enum OpenDestination {
@@ -61,10 +60,8 @@ impl Runner<'_> {
 
     async fn connect_destination(&self) -> Result<Peer, Problem> {
         let destination = &self.shovel.destination;
-        let own = self.context.term.namespace().as_str();
-        if self.shovel.source.on_demand
-            && destination.uris.iter().any(|uri| namespace_of(&uri.virtual_host) != own)
-        {
+        let own = self.context.term.vhost().as_str();
+        if self.shovel.source.on_demand && destination.uris.iter().any(|uri| uri.virtual_host != own) {
             return Err(Problem::CannotSeeDemand);
         }
 
@@ -149,7 +146,7 @@ impl Runner<'_> {
     fn would_circulate(&self, source_origin: [u8; 16]) -> bool {
         let term = &self.context.term;
         let destination = &self.shovel.destination;
-        let is_local = destination.uris.iter().all(|uri| uri.is_in(term.namespace()));
+        let is_local = destination.uris.iter().all(|uri| uri.is_in(term.vhost()));
 
         is_local
             && self.shovel.delete_after == DeleteAfter::Never

@@ -65,9 +65,9 @@ async fn consume(webhook: &Webhook, context: &LinkContext) -> Result<(), Refusal
     let LinkContext { term, broker, client, key, monitor, .. } = context;
     let queue = &webhook.queue;
 
-    let namespace = broker.namespace(client, term.namespace().as_str()).await?;
-    let location = namespace.shards().given_or_only(None)?;
-    let shard = namespace.open(location, OPTIONS).await?;
+    let vhost = broker.vhost(client, term.vhost().as_str()).await?;
+    let location = vhost.shards().given_or_only(None)?;
+    let shard = vhost.open(location, OPTIONS).await?;
 
     let source = Source::inspect(&shard, queue)?;
     let server = Server::new(webhook, term).await?;
@@ -94,7 +94,7 @@ async fn consume(webhook: &Webhook, context: &LinkContext) -> Result<(), Refusal
 
     let dispatcher = Dispatcher::new(context, &server, consumer, origin, source.kind);
     if dispatcher.run(queue).await? == Exit::Gone {
-        tracing::warn!(namespace = %term.namespace(), link = %key, "pausing a webhook, because its server has answered 410 Gone");
+        tracing::warn!(vhost = %term.vhost(), link = %key, "pausing a webhook, because its server has answered 410 Gone");
         term.change(LinkChange::SetPaused(key.clone(), LinkPause::DestinationGone)).await?;
     }
     Ok(())

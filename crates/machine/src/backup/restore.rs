@@ -1,7 +1,7 @@
 //! Restores a shard from a backup, in as many steps (and log entries) as necessary.
 //!
 //! The steps are numbered, so a retry changes nothing. Until the last step the shard has no derived indexes and no
-//! timers, and refuses most other operations. Its namespace stays closed to clients until the system group opens it,
+//! timers, and refuses most other operations. Its virtual host stays closed to clients until the system group opens it,
 //! for all of its shards at once.
 //!
 //! A *topic block* ([`Block`]) records where consecutive messages of a topic are in the log. The *entry's block* is the
@@ -141,7 +141,7 @@ impl Machine {
             | RowKey::TopicAnnotations(_)
             | RowKey::QueueAnnotations(_)
             | RowKey::QueueMessageIds(..)
-            | RowKey::NamespaceProperties
+            | RowKey::VhostProperties
             | RowKey::Policy(_)
             | RowKey::Link(_)
             | RowKey::MqttFilter(..)

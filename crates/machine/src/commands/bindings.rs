@@ -257,7 +257,7 @@ fn compares_headers(selectors: &[Selector]) -> bool {
     selectors.iter().any(|selector| selector.headers.is_some())
 }
 
-/// Limits the work of one operation. The total is limited by the namespace's share of memory.
+/// Limits the work of one operation. The total is limited by the virtual host's share of memory.
 fn count_new_bindings(count: usize, ctx: &Context) -> Result<u32, Limit> {
     let max = ctx.limits.bindings_max;
 

@@ -20,7 +20,7 @@ const LINK_BYTES_MAX: usize = 16 << 10;
 const TOTAL_BYTES_MAX: usize = 3 << 20;
 
 impl Shard {
-    /// The links of the namespace. A change replaces a shared allocation, so [`Arc::ptr_eq`] with a clone detects it.
+    /// The links of the virtual host. A change replaces a shared allocation, so [`Arc::ptr_eq`] with a clone detects it.
     pub fn links(&self) -> &Arc<Links> {
         &self.links
     }

@@ -6,7 +6,7 @@ use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
 use crate::system::{Placement, System};
-use quorate_types::{NamespaceName, NodeId, Voter};
+use quorate_types::{NodeId, VhostName, Voter};
 use std::collections::BTreeMap;
 
 /// The maximum length of an address: a DNS name of up to 253 bytes, a colon and a port.
@@ -23,7 +23,7 @@ const ZONE_BYTES_MAX: usize = 64;
 const REMOVED_MAX: usize = 1_000;
 
 impl System {
-    /// Initializes a new cluster with its nodes and the `default` namespace.
+    /// Initializes a new cluster with its nodes and the virtual host `/`.
     ///
     /// Succeeds without effect if the cluster has already been formed.
     pub(crate) fn form_cluster(&mut self, nodes: &[NodeRecord], ctx: &mut Context) -> Reply {
@@ -36,8 +36,8 @@ impl System {
         refuse_if!(records.is_empty() || records.len() != nodes.len(), Invalid::InitialNodes);
         records.keys().for_each(|id| ctx.touch(RowKey::Node(*id)));
         self.nodes = records;
-        if let Ok(default) = NamespaceName::parse(NamespaceName::DEFAULT) {
-            self.create_namespace(&default, 1, None, ctx)?;
+        if let Ok(default) = VhostName::parse(VhostName::DEFAULT) {
+            self.create_vhost(&default, 1, None, ctx)?;
         }
         Ok(Answer::Done)
     }

@@ -84,7 +84,7 @@ impl Shard {
     }
 
     /// Checks that the dead-letter topic is usable, after creating it if `create` is set. It need not exist. In a
-    /// namespace with several shards it must be spread by key, because the queue exists on every shard.
+    /// virtual host with several shards it must be spread by key, because the queue exists on every shard.
     fn ensure_dead_letter_topic(
         &mut self,
         name: &QueueName,

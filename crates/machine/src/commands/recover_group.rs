@@ -20,8 +20,8 @@ impl System {
         refuse_if!(self.node(node).is_none(), OpError::NodeNotFound(node));
 
         let has_replica = self.has_replica_on(source.group, node) && !self.is_standby(node);
-        let namespace = self.placement(source.group).filter(|_| has_replica).map(|former| former.namespace);
-        let namespace = namespace.ok_or(Invalid::NoReplica { group: source.group, node })?;
+        let vhost = self.placement(source.group).filter(|_| has_replica).map(|former| former.vhost);
+        let vhost = vhost.ok_or(Invalid::NoReplica { group: source.group, node })?;
 
         self.placements.remove(&source.group);
         self.moves.remove(&source.group);
@@ -32,7 +32,7 @@ impl System {
         let group = GroupId::new(self.last_group);
         let placement = Placement {
             group,
-            namespace,
+            vhost,
             initial_voters: Vec::new(),
             nodes: vec![node],
             recovered_from: Some(source),
@@ -40,9 +40,9 @@ impl System {
         self.placements.insert(group, placement);
         ctx.touch(RowKey::Placement(group));
 
-        let shards = self.namespaces.get_mut(&namespace).into_iter().flat_map(|view| &mut view.groups);
+        let shards = self.vhosts.get_mut(&vhost).into_iter().flat_map(|view| &mut view.groups);
         shards.filter(|shard| **shard == source.group).for_each(|shard| *shard = group);
-        ctx.touch_and_notify(RowKey::Namespace(namespace));
+        ctx.touch_and_notify(RowKey::Vhost(vhost));
         Ok(Answer::Done)
     }
 

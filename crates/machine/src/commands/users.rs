@@ -17,7 +17,7 @@ const ROLES_OF_USER_MAX: usize = 32;
 /// The maximum length of a password hash. A typical hash with its parameters has about 100 bytes.
 const HASH_BYTES_MAX: usize = 512;
 
-/// The largest row of a user. It has room for short patterns in each of 1,000 namespaces.
+/// The largest row of a user. It has room for short patterns in each of 1,000 virtual hosts.
 const USER_BYTES_MAX: usize = 256 << 10;
 
 /// The most roles in a cluster: enough for one per team and application.

@@ -32,7 +32,7 @@ pub struct Owner {
 }
 
 impl Lifetime {
-    /// Checks that the lifetime is valid in a namespace with these shards.
+    /// Checks that the lifetime is valid in a virtual host with these shards.
     pub(crate) fn check(&self, shards: Shards) -> Result<(), InvalidSetting> {
         let is_zero = self.expires_after.is_some_and(|time| time.as_millis() == 0);
         refuse_if!(is_zero, InvalidSetting::ZeroExpiry);

@@ -85,7 +85,7 @@ impl LinkPause {
     }
 }
 
-/// Names a link in its namespace.
+/// Names a link in its virtual host.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LinkKey {
     /// The kind of the link.

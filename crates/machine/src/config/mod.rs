@@ -6,10 +6,10 @@ pub(crate) mod backoff;
 mod hash_input;
 pub(crate) mod lifetime;
 pub(crate) mod link;
-pub(crate) mod namespace;
 pub(crate) mod policy;
 pub(crate) mod queue_type;
 pub(crate) mod settings;
+pub(crate) mod vhost;
 
 use crate::op_error::{InvalidSetting, refuse_if};
 use crate::{QueuePolicy, QueueType, TopicPolicy, Verdict};
@@ -47,7 +47,7 @@ pub struct TopicConfig {
     /// with the same id is not stored, and its publish receives the original result. With `None` the topic ignores
     /// message ids.
     pub message_id_window: Option<Duration>,
-    /// Whether the messages are distributed over all shards of the namespace by their keys. Otherwise the entire topic
+    /// Whether the messages are distributed over all shards of the virtual host by their keys. Otherwise the entire topic
     /// is on one shard, which its name determines. Cannot be changed after creation.
     pub spread_by_key: bool,
     /// How the topic selects the queues for a message. Cannot be changed after creation.

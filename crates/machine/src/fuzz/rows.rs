@@ -27,7 +27,7 @@ macro_rules! with_row_type {
             RowKey::Leases(..) => $function::<rows::queue::LeasePage>($($argument),*),
             RowKey::Consumer(_) => $function::<crate::shard::Consumer>($($argument),*),
             RowKey::Node(_) => $function::<crate::NodeRecord>($($argument),*),
-            RowKey::Namespace(_) => $function::<crate::NamespaceView>($($argument),*),
+            RowKey::Vhost(_) => $function::<crate::VhostView>($($argument),*),
             RowKey::Placement(_) => $function::<crate::Placement>($($argument),*),
             RowKey::Backfill(..) => $function::<crate::shard::Backfill>($($argument),*),
             RowKey::ShardStatus => $function::<(crate::shard::Closing, quorate_types::ShardPlace)>($($argument),*),
@@ -39,7 +39,7 @@ macro_rules! with_row_type {
                 $function::<std::collections::BTreeMap<quorate_types::SessionId, crate::sessions::producers::FencedSession>>($($argument),*)
             }
             RowKey::TopicBinding(..) => $function::<quorate_types::Selector>($($argument),*),
-            RowKey::NamespaceProperties => $function::<crate::NamespaceProperties>($($argument),*),
+            RowKey::VhostProperties => $function::<crate::VhostProperties>($($argument),*),
             RowKey::Policy(_) => $function::<crate::Policy>($($argument),*),
             RowKey::Link(_) => $function::<crate::Link>($($argument),*),
             RowKey::MqttFilter(..) => $function::<crate::shard::SessionFilter>($($argument),*),
@@ -55,7 +55,7 @@ macro_rules! with_row_type {
             RowKey::DeadLetters(..) => $function::<rows::queue::DeadLetterPage>($($argument),*),
             RowKey::TopicAnnotations(_) | RowKey::QueueAnnotations(_) => $function::<crate::Annotations>($($argument),*),
             RowKey::Restore => $function::<crate::op::restore::RestoreProgress>($($argument),*),
-            RowKey::RestoredNamespace(_) => $function::<crate::RestoreToken>($($argument),*),
+            RowKey::RestoredVhost(_) => $function::<crate::RestoreToken>($($argument),*),
             RowKey::User(_) => $function::<crate::UserRecord>($($argument),*),
             RowKey::Role(_) => $function::<crate::RoleRecord>($($argument),*),
             RowKey::Quota(_) => $function::<(crate::QuotaTarget, crate::Quota)>($($argument),*),

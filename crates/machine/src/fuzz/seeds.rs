@@ -7,8 +7,8 @@ use crate::{
 };
 use bytes::Bytes;
 use quorate_types::{
-    BootId, ConsumerId, Filter, GroupId, Incarnation, LogId, MarkName, Millis, NamespaceName, NodeId,
-    ProducerName, QueueName, RoutingKey, Selector, SessionId, TopicName,
+    BootId, ConsumerId, Filter, GroupId, Incarnation, LogId, MarkName, Millis, NodeId, ProducerName,
+    QueueName, RoutingKey, Selector, SessionId, TopicName, VhostName,
 };
 use std::time::Duration;
 
@@ -180,7 +180,7 @@ pub(super) fn shard() -> Driver {
     driver
 }
 
-/// A system group with three nodes, a namespace and a drain.
+/// A system group with three nodes, a virtual host and a drain.
 pub(super) fn system() -> Driver {
     let mut driver = Driver::new(Machine::new(GroupId::SYSTEM));
     let nodes = (1..=3).map(|node| NodeRecord {
@@ -190,8 +190,8 @@ pub(super) fn system() -> Driver {
         client_address: format!("10.0.0.{node}:7411"),
     });
     driver.apply_as_leader(SystemOp::FormCluster { nodes: nodes.collect() }).unwrap();
-    let namespace = NamespaceName::parse("shop").unwrap();
-    driver.apply_as_leader(SystemOp::CreateNamespace { namespace, shards: 2 }).unwrap();
+    let vhost = VhostName::parse("shop").unwrap();
+    driver.apply_as_leader(SystemOp::CreateVhost { vhost, shards: 2 }).unwrap();
     driver
         .apply_as_leader(SystemOp::BeginDrain { node: NodeId::new(2), duration: Duration::from_secs(60) })
         .unwrap();

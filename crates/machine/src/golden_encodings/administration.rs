@@ -1,19 +1,19 @@
 //! Examples of the operations and rows for restores, users, roles, quotas and cluster membership.
 
 use super::Example;
-use super::values::{namespace, node_record};
+use super::values::{node_record, vhost};
 use crate::op::restore::ContentHash;
 use crate::op::restore::EncodedRow;
-use crate::op::restore::NamespaceRestore;
 use crate::op::restore::Restore;
 use crate::op::restore::RestoreEntry;
 use crate::op::restore::RestoreProgress;
 use crate::op::restore::RestoreStep;
 use crate::op::restore::ShardHeader;
+use crate::op::restore::VhostRestore;
 use crate::system::definitions::{Fingerprint, KnownFiles};
 use crate::{
-    Link, LinkChange, LinkKey, LinkKind, LinkPause, NamespaceConfig, NamespaceProperties, NamespaceSetting,
-    Policy, PolicyKind, PolicyValue, QueueType,
+    Link, LinkChange, LinkKey, LinkKind, LinkPause, Policy, PolicyKind, PolicyValue, QueueType, VhostConfig,
+    VhostProperties, VhostSetting,
 };
 
 use crate::op::applied::Answer;
@@ -26,8 +26,8 @@ use crate::system::users::{
 };
 use crate::system::{Drain, NodeStatus, ReplicaCount};
 use quorate_types::{
-    Filter, GroupId, Incarnation, Millis, NamePattern, NamespaceId, NodeId, Permission, RoleName, ShardPlace,
-    Shards, UserName,
+    Filter, GroupId, Incarnation, Millis, NamePattern, NodeId, Permission, RoleName, ShardPlace, Shards,
+    UserName, VhostId,
 };
 use std::time::Duration;
 
@@ -55,7 +55,7 @@ fn user() -> UserRecord {
 
 fn topic_permission() -> TopicPermission {
     TopicPermission {
-        namespace: Some(namespace()),
+        vhost: Some(vhost()),
         topic: "amq.topic".parse().unwrap(),
         write: "^{client_id}".to_owned(),
         read: String::new(),
@@ -63,10 +63,10 @@ fn topic_permission() -> TopicPermission {
 }
 
 fn role() -> RoleRecord {
-    let grant = |namespace, names| Grant { permissions: Permission::ALL.to_vec(), namespace, names };
+    let grant = |vhost, names| Grant { permissions: Permission::ALL.to_vec(), vhost, names };
     let grants = vec![
         grant(None, NamePattern::Filter(Filter::parse("orders.*").unwrap())),
-        grant(Some(namespace()), NamePattern::Regex("^app-".to_owned())),
+        grant(Some(vhost()), NamePattern::Regex("^app-".to_owned())),
     ];
     RoleRecord { name: role_name(), grants, topic_permissions: vec![topic_permission()] }
 }
@@ -97,13 +97,13 @@ fn restore_steps() -> [RestoreStep; 4] {
     ]
 }
 
-fn namespace_restores() -> [NamespaceRestore; 3] {
-    let id = NamespaceId::new(300);
-    let replaces = Some((NamespaceId::new(2), 301));
+fn vhost_restores() -> [VhostRestore; 3] {
+    let id = VhostId::new(300);
+    let replaces = Some((VhostId::new(2), 301));
     [
-        NamespaceRestore::Begin { namespace: namespace(), shards: 3, token: TOKEN, replaces },
-        NamespaceRestore::Open { id, token: TOKEN },
-        NamespaceRestore::Abort { id },
+        VhostRestore::Begin { vhost: vhost(), shards: 3, token: TOKEN, replaces },
+        VhostRestore::Open { id, token: TOKEN },
+        VhostRestore::Abort { id },
     ]
 }
 
@@ -113,12 +113,12 @@ fn access_changes() -> [AccessChange; 5] {
         password,
         roles: Some(vec![role_name()]),
         tags: Some(user().tags),
-        revoked: [namespace()].into(),
+        revoked: [vhost()].into(),
         granted: role().grants,
         keeps_logins: true,
         topic_permissions: vec![
             TopicPermissionChange::Set(topic_permission()),
-            TopicPermissionChange::Remove { namespace: namespace(), topic: Some(topic_permission().topic) },
+            TopicPermissionChange::Remove { vhost: vhost(), topic: Some(topic_permission().topic) },
         ],
     };
     [
@@ -131,7 +131,7 @@ fn access_changes() -> [AccessChange; 5] {
 }
 
 fn quota_targets() -> [QuotaTarget; 2] {
-    [QuotaTarget::Namespace(namespace()), QuotaTarget::User("ann@example.com".to_owned())]
+    [QuotaTarget::Vhost(vhost()), QuotaTarget::User("ann@example.com".to_owned())]
 }
 
 fn restore_op() -> ShardOp {
@@ -140,15 +140,15 @@ fn restore_op() -> ShardOp {
 }
 
 fn ops() -> Vec<SystemOp> {
-    let [begin, ..] = namespace_restores();
+    let [begin, ..] = vhost_restores();
     let [create, ..] = access_changes();
-    let [of_namespace, of_user] = quota_targets();
+    let [of_vhost, of_user] = quota_targets();
     let (node, group) = (NodeId::new(300), GroupId::new(301));
     let survivor = quorate_types::Voter { node, incarnation: Incarnation::new(300) };
     vec![
-        SystemOp::RestoreNamespace(Box::new(begin)),
+        SystemOp::RestoreVhost(Box::new(begin)),
         SystemOp::Access(create),
-        SystemOp::PutQuota { target: of_namespace, quota: quota() },
+        SystemOp::PutQuota { target: of_vhost, quota: quota() },
         SystemOp::DeleteQuota { target: of_user },
         SystemOp::JoinNode { node: node_record(), zone: "west".to_owned(), allow_new: true, standby: false },
         SystemOp::RemoveNode { node },
@@ -161,7 +161,7 @@ fn ops() -> Vec<SystemOp> {
         SystemOp::GroupMoved { group, to: vec![NodeId::new(1), NodeId::new(4)] },
         SystemOp::RecoverGroup(crate::RecoverySource { group, survivor }),
         SystemOp::KeepOnlyNode { survivor },
-        SystemOp::SetReplicas { namespace: Some(namespace()), count: Some(ReplicaCount::Three) },
+        SystemOp::SetReplicas { vhost: Some(vhost()), count: Some(ReplicaCount::Three) },
         SystemOp::BeginDrain { node, duration: Duration::from_millis(300_500) },
         SystemOp::EndDrain { node },
         SystemOp::RecordDefinitions { node, file: Fingerprint(1 << 60), entries: vec![Fingerprint(300)] },
@@ -180,13 +180,13 @@ fn rows() -> Vec<Example> {
         is_failed: false,
     };
     all.extend(Example::plain_row((RowKey::Restore, ""), restoring));
-    let key = RowKey::RestoredNamespace(NamespaceId::new(300));
+    let key = RowKey::RestoredVhost(VhostId::new(300));
     all.extend(Example::plain_row((key, ""), TOKEN));
     let key = RowKey::User(300);
     all.extend(Example::plain_row((key, ""), user()));
     let key = RowKey::Role(300);
     all.extend(Example::plain_row((key, ""), role()));
-    for (name, of) in ["namespace", "user"].into_iter().zip(quota_targets()) {
+    for (name, of) in ["vhost", "user"].into_iter().zip(quota_targets()) {
         let quota = (of, quota());
         all.extend(Example::plain_row((RowKey::Quota(300), name), quota));
     }
@@ -212,7 +212,7 @@ pub(super) fn examples() -> Vec<Example> {
     let answer = Answer::Restored { next: 300, hash: ContentHash::from_bytes([9; 16]) };
     all.push(Example::variant("answer", answer));
     all.extend(restore_steps().map(|step| Example::variant("restore_step", step)));
-    all.extend(namespace_restores().map(|restore| Example::variant("namespace_restore", restore)));
+    all.extend(vhost_restores().map(|restore| Example::variant("vhost_restore", restore)));
     all.extend(access_changes().map(|change| Example::variant("access", change)));
     all.extend(quota_targets().map(|of| Example::variant("quota_of", of)));
     all.extend(Permission::ALL.map(|permission| Example::variant("permission", permission)));
@@ -261,22 +261,22 @@ pub(super) fn link_changes() -> [LinkChange; 7] {
     ]
 }
 
-pub(super) fn namespace_settings() -> Vec<NamespaceSetting> {
+pub(super) fn vhost_settings() -> Vec<VhostSetting> {
     vec![
-        NamespaceSetting::Policy(policy().into()),
-        NamespaceSetting::NoPolicy(PolicyKind::User, "old".into()),
-        NamespaceSetting::QueuesMax(Some(5)),
-        NamespaceSetting::ConnectionsMax(Some(6)),
-        NamespaceSetting::Protected(true),
-        NamespaceSetting::DefaultQueueType(Some(QueueType::Classic)),
-        NamespaceSetting::Description("shop".into()),
-        NamespaceSetting::Tags(vec!["eu".into()]),
+        VhostSetting::Policy(policy().into()),
+        VhostSetting::NoPolicy(PolicyKind::User, "old".into()),
+        VhostSetting::QueuesMax(Some(5)),
+        VhostSetting::ConnectionsMax(Some(6)),
+        VhostSetting::Protected(true),
+        VhostSetting::DefaultQueueType(Some(QueueType::Classic)),
+        VhostSetting::Description("shop".into()),
+        VhostSetting::Tags(vec!["eu".into()]),
     ]
 }
 
-pub(super) fn namespace_properties() -> NamespaceProperties {
-    let mut config = NamespaceConfig::default();
-    for setting in namespace_settings() {
+pub(super) fn vhost_properties() -> VhostProperties {
+    let mut config = VhostConfig::default();
+    for setting in vhost_settings() {
         config.replace(setting);
     }
     config.properties

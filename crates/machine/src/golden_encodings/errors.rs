@@ -27,7 +27,7 @@ pub(super) fn examples() -> Vec<Example> {
         ("limit", Limit::Keys { topic: topic(), max: 70_000 }.into()),
         ("wrong_shard", WrongShard::Key { topic: topic(), shard: 1, home: 2, shards: 4 }.into()),
         ("restore", RestoreError::UnreadableRow(vec![5, 1]).into()),
-        ("entity", OpError::NamespaceClosed(Entity::Queue(queue()))),
+        ("entity", OpError::VhostClosed(Entity::Queue(queue()))),
         ("stale_lease", OpError::StaleLease { queue: queue(), position: 300, attempt: 2 }),
     ];
     let kinds = [

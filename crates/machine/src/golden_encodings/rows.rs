@@ -1,8 +1,8 @@
-//! Examples of the rows for sessions, topics, queues and namespaces.
+//! Examples of the rows for sessions, topics, queues and virtual hosts.
 
 use super::Example;
 use super::values::{
-    annotations, consumer, label, namespace, node_record, queue, queue_config, selector, topic, topic_config,
+    annotations, consumer, label, node_record, queue, queue_config, selector, topic, topic_config, vhost,
 };
 use crate::codec::{decode_row, encode_row};
 use crate::config::{QueueConfig, TopicConfig};
@@ -23,11 +23,11 @@ use crate::shard::{
     LatestEntry, Lease, Mark, MarkedOffset, MessageIdRecord, MessageIds, Origin, Pause, Queue, ReadyRun,
     RetainedEntry, SharedCopy, Topic,
 };
-use crate::system::{NamespaceView, Placement};
+use crate::system::{Placement, VhostView};
 use bytes::Bytes;
 use quorate_types::{
-    BootId, GroupId, Incarnation, Limits, LogId, MarkName, Millis, NamespaceId, NodeId, ProducerName,
-    QueueId, SessionId, ShardPlace, Shards, TopicId, UserName, Voter,
+    BootId, GroupId, Incarnation, Limits, LogId, MarkName, Millis, NodeId, ProducerName, QueueId, SessionId,
+    ShardPlace, Shards, TopicId, UserName, VhostId, Voter,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -47,7 +47,7 @@ fn group_rows() -> Vec<Example> {
         last_queue: 303,
         last_binding: 304,
         first_position: 70_000,
-        last_namespace: 305,
+        last_vhost: 305,
         last_group: 306,
     };
     let limits = Limits { credit_max: 7, transitions_max: 300, ..Limits::default() };
@@ -322,10 +322,7 @@ fn queue_rows() -> Vec<Example> {
     let decode = |bytes: &[u8]| decode_row(bytes).map(|(name, stored)| (name, Mark { number: 7, ..stored }));
     all.extend(Example::plain_row((RowKey::TopicAnnotations(TOPIC), ""), annotations()));
     all.extend(Example::plain_row((RowKey::QueueAnnotations(QUEUE), ""), annotations()));
-    all.extend(Example::plain_row(
-        (RowKey::NamespaceProperties, ""),
-        super::administration::namespace_properties(),
-    ));
+    all.extend(Example::plain_row((RowKey::VhostProperties, ""), super::administration::vhost_properties()));
     all.extend(Example::plain_row(
         (RowKey::Policy(KeyHash::of(b"cap")), ""),
         super::administration::policy(),
@@ -343,17 +340,17 @@ fn system_rows() -> Vec<Example> {
     let mut all = Vec::new();
     let node = node_record();
     all.extend(Example::plain_row((RowKey::Node(node.node), ""), node));
-    let view = NamespaceView {
-        id: NamespaceId::new(2),
-        name: namespace(),
+    let view = VhostView {
+        id: VhostId::new(2),
+        name: vhost(),
         groups: vec![GroupId::new(3), GroupId::new(300)],
         revision: 301,
         replicas: Some(crate::ReplicaCount::Five),
     };
-    all.extend(Example::plain_row((RowKey::Namespace(view.id), ""), view));
+    all.extend(Example::plain_row((RowKey::Vhost(view.id), ""), view));
     let placement = Placement {
         group: GroupId::new(300),
-        namespace: NamespaceId::new(2),
+        vhost: VhostId::new(2),
         initial_voters: vec![Voter { node: NodeId::new(1), incarnation: Incarnation::new(1 << 60) }],
         nodes: vec![NodeId::new(1), NodeId::new(300)],
         recovered_from: Some(crate::RecoverySource {

@@ -29,8 +29,8 @@ use bytes::Bytes;
 use quorate_types::message::{Header, Value};
 use quorate_types::{
     BootId, ConsumerId, Filter, FilterKind, GroupId, HeaderMatch, Incarnation, Kind, LogId, MarkName,
-    MatchRule, Millis, NamespaceId, NamespaceName, NodeId, ProducerName, QueueId, QueueName, Reason, Refusal,
-    RoutingKey, Selector, SessionId, ShardPlace, Shards, TopicId, TopicName, UserName,
+    MatchRule, Millis, NodeId, ProducerName, QueueId, QueueName, Reason, Refusal, RoutingKey, Selector,
+    SessionId, ShardPlace, Shards, TopicId, TopicName, UserName, VhostId, VhostName,
 };
 use std::time::Duration;
 
@@ -42,8 +42,8 @@ pub(super) fn queue() -> QueueName {
     QueueName::parse("billing").unwrap()
 }
 
-pub(super) fn namespace() -> NamespaceName {
-    NamespaceName::parse("shop").unwrap()
+pub(super) fn vhost() -> VhostName {
+    VhostName::parse("shop").unwrap()
 }
 
 pub(super) fn node_record() -> NodeRecord {
@@ -315,7 +315,7 @@ fn message_ops() -> Vec<ShardOp> {
             to: 70_000,
             matches: vec![Match { offset: 301, count: 2, options: options() }],
         },
-        ShardOp::ConfigureNamespace(super::administration::namespace_settings()),
+        ShardOp::ConfigureVhost(super::administration::vhost_settings()),
         ShardOp::ChangeLink(crate::LinkChange::Put(super::administration::link().into())),
         ShardOp::Measure {
             queue: QueueId::new(3),
@@ -354,9 +354,9 @@ fn system_ops() -> Vec<SystemOp> {
     vec![
         SystemOp::FormCluster { nodes: vec![node_record()] },
         SystemOp::RegisterNode { node: node_record() },
-        SystemOp::CreateNamespace { namespace: namespace(), shards: 4 },
-        SystemOp::CancelNamespaceDeletion { namespace: namespace(), id: NamespaceId::new(2) },
-        SystemOp::DeleteNamespace { namespace: namespace(), id: NamespaceId::new(2), revision: 300 },
+        SystemOp::CreateVhost { vhost: vhost(), shards: 4 },
+        SystemOp::CancelVhostDeletion { vhost: vhost(), id: VhostId::new(2) },
+        SystemOp::DeleteVhost { vhost: vhost(), id: VhostId::new(2), revision: 300 },
     ]
 }
 
@@ -394,8 +394,8 @@ fn answers() -> Vec<Answer> {
         Answer::Pulled { run: Some(lease_run()), remaining: 300 },
         Answer::Resumed { kept: 300 },
         Answer::Cancelled { queues: 2 },
-        Answer::NamespaceCreated {
-            id: NamespaceId::new(2),
+        Answer::VhostCreated {
+            id: VhostId::new(2),
             groups: vec![GroupId::new(3), GroupId::new(300)],
             revision: 7,
         },

@@ -1,7 +1,7 @@
 //! Lists the variants of every enum that is stored or sent, so that a test can check that each has an example.
 
-use crate::op::restore::NamespaceRestore;
 use crate::op::restore::RestoreStep;
+use crate::op::restore::VhostRestore;
 
 use crate::config::backlog::WhenFull;
 use crate::config::backoff::Backoff;
@@ -59,23 +59,23 @@ variants! {
         CreateTopic ConfigureTopic DeleteTopic CreateQueue ConfigureQueue DeleteQueue RenewQueue Bind Unbind
         BindTopic UnbindTopic Publish Commit Cancel Attach Detach SetCredit MakePassive Pull Settle SetPaused Purge Seek PreviewSeek Mark DeleteMark
         ResolveDeadLetters Backfill Rewrite MoveDeadLetters CloseShard CloseForRestore OpenShard Restore
-        ConfigureNamespace Measure ChangeLink Mqtt
+        ConfigureVhost Measure ChangeLink Mqtt
     }
     "system_op" SystemOp {
         FormCluster RegisterNode JoinNode RemoveNode ForgetNode KeepOnlyNode BeginDrain EndDrain SetReplicas
-        MoveGroup GroupMoved RecoverGroup CreateNamespace
-        CancelNamespaceDeletion DeleteNamespace RestoreNamespace Access PutQuota DeleteQuota RecordDefinitions
+        MoveGroup GroupMoved RecoverGroup CreateVhost
+        CancelVhostDeletion DeleteVhost RestoreVhost Access PutQuota DeleteQuota RecordDefinitions
     }
     "answer" Answer {
-        Done SessionOpened ProducerOpened Published Committed Settled Purged Cancelled NamespaceCreated Restored DeadLetters
+        Done SessionOpened ProducerOpened Published Committed Settled Purged Cancelled VhostCreated Restored DeadLetters
         Configured Created Pulled Resumed Connected
     }
     "key" RowKey {
-        Meta Limits Session ReplyPage Topic Binding Block Queue Leases Consumer Node Namespace Placement Backfill ShardStatus Mark
-        ExpiredProducers TopicBinding MessageIds KeyIndex BlockPage Restore RestoredNamespace User Role Quota NodeStatus GroupMove RemovedNode Drain
+        Meta Limits Session ReplyPage Topic Binding Block Queue Leases Consumer Node Vhost Placement Backfill ShardStatus Mark
+        ExpiredProducers TopicBinding MessageIds KeyIndex BlockPage Restore RestoredVhost User Role Quota NodeStatus GroupMove RemovedNode Drain
         FencedProducers Superseded DeadLetters TopicAnnotations QueueAnnotations Cancelled
         ReadyPage DelayedPage EntryPage
-        QueueMessageIds NamespaceProperties Policy Link MqttFilter Will Retained Replicas DefinitionFiles DefinitionEntries
+        QueueMessageIds VhostProperties Policy Link MqttFilter Will Retained Replicas DefinitionFiles DefinitionEntries
     }
     "mqtt_op" MqttOp {
         Connect Configure Subscribe Unsubscribe Publish Handshake PublishWill DeleteRetained
@@ -112,8 +112,8 @@ variants! {
     "party" SessionKind { Client Node Producer }
     "kind_of_reason" Kind { Refused Retryable Fatal }
     "restore_step" RestoreStep { Begin Rows Blocks End }
-    "namespace_restore" NamespaceRestore { Begin Open Abort }
+    "vhost_restore" VhostRestore { Begin Open Abort }
     "access" AccessChange { CreateUser ChangeUser DeleteUser PutRole DeleteRole }
-    "quota_of" QuotaTarget { Namespace User }
+    "quota_of" QuotaTarget { Vhost User }
     "permission" Permission { Publish Consume Configure Administer Observe }
 }

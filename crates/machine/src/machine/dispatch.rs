@@ -152,7 +152,7 @@ impl Machine {
                 self.require_shard()?.close_for_restore(*revision, *dry_run, ctx)
             }
             ShardOp::OpenShard { revision, place } => self.require_shard()?.open(*revision, *place, ctx),
-            ShardOp::ConfigureNamespace(settings) => self.require_shard()?.configure_namespace(settings, ctx),
+            ShardOp::ConfigureVhost(settings) => self.require_shard()?.configure_vhost(settings, ctx),
             ShardOp::ChangeLink(change) => self.require_shard()?.change_link(change, ctx),
             ShardOp::Measure { queue, runs } => self.require_shard()?.measure(*queue, runs, ctx),
             ShardOp::Restore(restore) => self.restore(restore, fragment, ctx),
@@ -255,9 +255,7 @@ impl Machine {
             SystemOp::BeginDrain { node, duration } => system.begin_drain(*node, *duration, ctx),
             SystemOp::EndDrain { node } => system.end_drain(*node, ctx),
 
-            SystemOp::SetReplicas { namespace, count } => {
-                system.set_replicas(namespace.as_ref(), *count, ctx)
-            }
+            SystemOp::SetReplicas { vhost, count } => system.set_replicas(vhost.as_ref(), *count, ctx),
             SystemOp::MoveGroup { group, from, to } => {
                 require_leader(origin)?;
                 system.move_group(*group, from, to, ctx)
@@ -265,16 +263,10 @@ impl Machine {
             SystemOp::GroupMoved { group, to } => system.group_moved(*group, to, ctx),
 
             SystemOp::RecoverGroup(source) => system.recover_group(*source, ctx),
-            SystemOp::CreateNamespace { namespace, shards } => {
-                system.create_namespace(namespace, *shards, None, ctx)
-            }
-            SystemOp::CancelNamespaceDeletion { namespace, id } => {
-                system.cancel_namespace_deletion(namespace, *id, ctx)
-            }
-            SystemOp::DeleteNamespace { namespace, id, revision } => {
-                system.delete_namespace(namespace, *id, *revision, ctx)
-            }
-            SystemOp::RestoreNamespace(restore) => system.restore_namespace(restore, ctx),
+            SystemOp::CreateVhost { vhost, shards } => system.create_vhost(vhost, *shards, None, ctx),
+            SystemOp::CancelVhostDeletion { vhost, id } => system.cancel_vhost_deletion(vhost, *id, ctx),
+            SystemOp::DeleteVhost { vhost, id, revision } => system.delete_vhost(vhost, *id, *revision, ctx),
+            SystemOp::RestoreVhost(restore) => system.restore_vhost(restore, ctx),
 
             SystemOp::Access(change) => system.change_access(change, ctx),
             SystemOp::PutQuota { target, quota } => system.put_quota(target, *quota, ctx),
@@ -331,7 +323,7 @@ fn check_shard_origin(op: &ShardOp, origin: Option<SessionId>, sessions: &Sessio
         | ShardOp::CloseShard { .. }
         | ShardOp::CloseForRestore { .. }
         | ShardOp::OpenShard { .. }
-        | ShardOp::ConfigureNamespace(_)
+        | ShardOp::ConfigureVhost(_)
         | ShardOp::ChangeLink(_)
         | ShardOp::Measure { .. }
         | ShardOp::Restore(_) => Ok(()),

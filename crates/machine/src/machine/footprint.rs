@@ -6,7 +6,7 @@
 use crate::sessions::Sessions;
 use crate::shard::{BindingCost, Queue, Shard, Topic};
 use crate::{
-    AnnotationChange, Machine, MqttOp, NamespaceSetting, Op, QueueType, SessionOp, ShardOp, SystemOp, codec,
+    AnnotationChange, Machine, MqttOp, Op, QueueType, SessionOp, ShardOp, SystemOp, VhostSetting, codec,
 };
 
 use quorate_types::{Selector, TopicName};
@@ -74,7 +74,7 @@ impl Machine {
         let Some(shard) = self.shard() else { return footprint };
 
         footprint.object_bytes +=
-            2 * shard.annotations.bytes() + shard.namespace.policies.len() as u64 * POLICY_BYTES;
+            2 * shard.annotations.bytes() + shard.vhost.policies.len() as u64 * POLICY_BYTES;
         footprint.object_bytes += shard.links.0.len() as u64 * LINK_BYTES;
         footprint.message_bytes +=
             shard.entries.memory_bytes() + shard.consumers.len() as u64 * CONSUMER_BYTES;
@@ -96,8 +96,8 @@ impl Machine {
         match op {
             Op::Shard(op) => self.shard().map_or(Growth::None, |shard| shard.growth(op)),
             Op::Session(SessionOp::OpenProducer { .. }) => objects(Sessions::BYTES_EACH),
-            Op::System(SystemOp::CreateNamespace { namespace, shards }) => {
-                let is_new = self.system().is_some_and(|system| !system.names.contains_key(namespace));
+            Op::System(SystemOp::CreateVhost { vhost, shards }) => {
+                let is_new = self.system().is_some_and(|system| !system.names.contains_key(vhost));
                 objects(u64::from(is_new) * u64::from(*shards) * REPLICA_BYTES)
             }
 
@@ -119,9 +119,9 @@ impl Machine {
                 | SystemOp::MoveGroup { .. }
                 | SystemOp::GroupMoved { .. }
                 | SystemOp::RecoverGroup(_)
-                | SystemOp::CancelNamespaceDeletion { .. }
-                | SystemOp::DeleteNamespace { .. }
-                | SystemOp::RestoreNamespace(_),
+                | SystemOp::CancelVhostDeletion { .. }
+                | SystemOp::DeleteVhost { .. }
+                | SystemOp::RestoreVhost(_),
             )
             | Op::Session(
                 SessionOp::OpenSession { .. }
@@ -174,7 +174,7 @@ impl Shard {
                 bindings(selectors.iter().filter(|selector| !self.forwards_by(from, to, selector)))
             }
             ShardOp::Mark { queue, .. } => objects(self.find_queue(queue.as_str()).map_or(0, mark_bytes)),
-            ShardOp::ConfigureNamespace(settings) => objects(settings.iter().map(setting_bytes).sum()),
+            ShardOp::ConfigureVhost(settings) => objects(settings.iter().map(setting_bytes).sum()),
             // Links have a fixed limit, and an operator needs them to move messages away.
             ShardOp::ChangeLink(_) => Growth::None,
             ShardOp::Mqtt(op) => self.mqtt_growth(op),
@@ -305,9 +305,9 @@ fn annotation_bytes(change: &AnnotationChange) -> u64 {
     change.value.as_ref().map_or(0, |value| 2 * (change.key.len() + value.len()) as u64)
 }
 
-fn setting_bytes(setting: &NamespaceSetting) -> u64 {
+fn setting_bytes(setting: &VhostSetting) -> u64 {
     match setting {
-        NamespaceSetting::Policy(policy) => POLICY_BYTES + codec::encoded_len(policy) as u64,
+        VhostSetting::Policy(policy) => POLICY_BYTES + codec::encoded_len(policy) as u64,
         _ => 0,
     }
 }

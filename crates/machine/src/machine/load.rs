@@ -163,9 +163,7 @@ impl Machine {
                 first_position: s.first_position,
                 ..meta
             },
-            GroupState::System(s) => {
-                Meta { last_namespace: s.last_namespace, last_group: s.last_group, ..meta }
-            }
+            GroupState::System(s) => Meta { last_vhost: s.last_vhost, last_group: s.last_group, ..meta },
         }
     }
 
@@ -216,9 +214,7 @@ impl Machine {
                 s.last_binding = meta.last_binding;
                 s.first_position = meta.first_position;
             }
-            GroupState::System(s) => {
-                (s.last_namespace, s.last_group) = (meta.last_namespace, meta.last_group)
-            }
+            GroupState::System(s) => (s.last_vhost, s.last_group) = (meta.last_vhost, meta.last_group),
         }
         Ok(())
     }

@@ -324,11 +324,11 @@ impl Machine {
         ctx: &mut Context,
     ) -> Reply {
         if self.shard().is_some_and(Shard::is_restoring) && !op.is_allowed_during_restore() {
-            return Err(OpError::NamespaceRestoring);
+            return Err(OpError::VhostRestoring);
         }
         // The shard is about to be replaced, so it must confirm no message.
         if self.shard().is_some_and(Shard::awaits_restore) && op.fragment_bytes() > 0 {
-            return Err(OpError::NamespaceRestoring);
+            return Err(OpError::VhostRestoring);
         }
 
         // A single message cannot be split. Its work is proportional to the bindings, which the memory limit bounds.

@@ -6,7 +6,7 @@ use crate::message::finished::FinishedRun;
 use crate::op::DeadLetterRange;
 use crate::op::restore::ContentHash;
 use crate::op_error::OpError;
-use quorate_types::{ConsumerId, GroupId, LogId, NamespaceId, NodeId, Refusal, SessionId, TopicId};
+use quorate_types::{ConsumerId, GroupId, LogId, NodeId, Refusal, SessionId, TopicId, VhostId};
 use serde::{Deserialize, Serialize};
 
 /// The result of applying one log entry.
@@ -82,13 +82,13 @@ pub enum Answer {
         /// Number of queues that the message was removed from. They count it as purged.
         queues: u32,
     },
-    /// The answer to `CreateNamespace`, to `CancelNamespaceDeletion` and to the start of a restore.
-    NamespaceCreated {
-        /// The id of the namespace.
-        id: NamespaceId,
+    /// The answer to `CreateVhost`, to `CancelVhostDeletion` and to the start of a restore.
+    VhostCreated {
+        /// The id of the virtual host.
+        id: VhostId,
         /// The Raft group of each shard, in shard order.
         groups: Vec<GroupId>,
-        /// The current revision of the namespace, at which the proposer must open its shards.
+        /// The current revision of the virtual host, at which the proposer must open its shards.
         revision: u64,
     },
     /// The answer to `Restore`.
@@ -197,7 +197,7 @@ pub enum Effect {
         /// The index of the log entry.
         index: u64,
     },
-    /// Nodes, namespaces, placement, the drain slot, users, roles or quotas changed (system group only).
+    /// Nodes, virtual hosts, placement, the drain slot, users, roles or quotas changed (system group only).
     PlacementChanged,
     /// Record the time of a consumer's last ack. Only the `Commit` operation has this effect: it can arrive through any
     /// node, so the consumer's node may not see the request.

@@ -57,7 +57,7 @@ pub struct CommitSettle {
     pub token: ConsumerToken,
     /// The epoch of the attach that received the messages (see [`crate::ConsumerIdentity::epoch`]); 0 if the client
     /// does not count its attaches. The leases of another attach are stale even if their positions and attempts match,
-    /// as they can in a namespace that was created again or restored.
+    /// as they can in a virtual host that was created again or restored.
     pub epoch: u64,
     /// The ranges of positions to settle, each with its verdict.
     pub settlements: Vec<Settlement>,

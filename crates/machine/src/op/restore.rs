@@ -5,7 +5,7 @@ pub use super::content_hash::ContentHash;
 use crate::Link;
 use crate::rows::{self, RowKey};
 use bytes::Bytes;
-use quorate_types::{Millis, NamespaceId, NamespaceName, ShardPlace};
+use quorate_types::{Millis, ShardPlace, VhostId, VhostName};
 use serde::{Deserialize, Serialize};
 
 /// A random id that distinguishes one restore from all others.
@@ -39,7 +39,7 @@ pub enum RestoreStep {
 /// The data that a shard needs before it can load the rows of a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardHeader {
-    /// The number of the source shard, and the shard count of its namespace. The restored shard must have the same.
+    /// The number of the source shard, and the shard count of its virtual host. The restored shard must have the same.
     pub place: ShardPlace,
     /// The log time of the backup. The restored shard's log time is advanced to at least this value.
     pub now: Millis,
@@ -73,34 +73,34 @@ pub struct RestoreEntry {
 
 /// The operations of the system group for a restore.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum NamespaceRestore {
-    /// Creates a namespace that stays closed until its restore is complete. Does nothing if this restore has already
-    /// created it. Answer: [`crate::Answer::NamespaceCreated`].
+pub enum VhostRestore {
+    /// Creates a virtual host that stays closed until its restore is complete. Does nothing if this restore has already
+    /// created it. Answer: [`crate::Answer::VhostCreated`].
     ///
-    /// If another namespace has this name, the operation is refused unless `replaces` identifies that namespace, which
+    /// If another virtual host has this name, the operation is refused unless `replaces` identifies that virtual host, which
     /// is then deleted first. The proposer must have closed its shards, as for a deletion.
     Begin {
-        /// The name of the namespace.
-        namespace: NamespaceName,
+        /// The name of the virtual host.
+        vhost: VhostName,
         /// The number of shards.
         shards: u32,
-        /// The restore that creates the namespace.
+        /// The restore that creates the virtual host.
         token: RestoreToken,
-        /// The id of the existing, empty namespace to replace, and the revision at which its shards were closed.
-        replaces: Option<(NamespaceId, u64)>,
+        /// The id of the existing, empty virtual host to replace, and the revision at which its shards were closed.
+        replaces: Option<(VhostId, u64)>,
     },
-    /// Opens the namespace after all of its shards have been restored.
+    /// Opens the virtual host after all of its shards have been restored.
     Open {
-        /// The namespace to open.
-        id: NamespaceId,
-        /// The restore that created the namespace.
+        /// The virtual host to open.
+        id: VhostId,
+        /// The restore that created the virtual host.
         token: RestoreToken,
     },
-    /// Aborts the restore and deletes the namespace with all of its data. If that is the `default` namespace, it is
-    /// created again, empty. Refused if the namespace has already been opened.
+    /// Aborts the restore and deletes the virtual host with all of its data. If that is the virtual host `/`, it is
+    /// created again, empty. Refused if the virtual host has already been opened.
     Abort {
-        /// The namespace that is being restored.
-        id: NamespaceId,
+        /// The virtual host that is being restored.
+        id: VhostId,
     },
 }
 
@@ -148,6 +148,6 @@ pub(crate) struct RestoreProgress {
     /// The hash of the rows that have been loaded so far.
     pub(crate) hash: ContentHash,
     pub(crate) is_complete: bool,
-    /// Whether a step had invalid or inconsistent rows. The only way forward is to delete the namespace.
+    /// Whether a step had invalid or inconsistent rows. The only way forward is to delete the virtual host.
     pub(crate) is_failed: bool,
 }

@@ -12,7 +12,7 @@ use crate::config::annotations::{AnnotationChange, Annotations};
 use crate::config::settings::{ConfigureMode, QueueSetting, TopicSetting};
 use crate::config::{QueueConfig, TopicConfig};
 use crate::op::restore::Restore;
-use crate::{LinkChange, MeasuredRun, NamespaceSetting};
+use crate::{LinkChange, MeasuredRun, VhostSetting};
 use quorate_types::{
     ConsumerId, MarkName, QueueId, QueueName, Selector, ShardPlace, TopicId, TopicName, UserName,
 };
@@ -318,38 +318,38 @@ pub enum ShardOp {
     },
 
     // The shard as a whole.
-    /// Closes an empty shard before its namespace is deleted. A closed shard accepts no new topics or queues.
+    /// Closes an empty shard before its virtual host is deleted. A closed shard accepts no new topics or queues.
     ///
-    /// Refused if the shard is not empty (`NAMESPACE_NOT_EMPTY`) or was opened at a later revision
-    /// (`NAMESPACE_CHANGED`).
+    /// Refused if the shard is not empty (`VHOST_NOT_EMPTY`) or was opened at a later revision
+    /// (`VHOST_CHANGED`).
     CloseShard {
-        /// The revision of the namespace that is to be deleted.
+        /// The revision of the virtual host that is to be deleted.
         revision: u64,
     },
-    /// Like [`Self::CloseShard`], before a restore replaces the namespace. The shard may have the topics and queues that
+    /// Like [`Self::CloseShard`], before a restore replaces the virtual host. The shard may have the topics and queues that
     /// reconnecting applications declare. It then refuses publishes too.
     ///
-    /// Refused (`NAMESPACE_NOT_EMPTY`) if the shard holds a message, or a permanent queue has had an ack.
+    /// Refused (`VHOST_NOT_EMPTY`) if the shard holds a message, or a permanent queue has had an ack.
     CloseForRestore {
-        /// The revision of the namespace that is to be replaced.
+        /// The revision of the virtual host that is to be replaced.
         revision: u64,
         /// Only checks whether the shard could be closed.
         dry_run: bool,
     },
-    /// Opens a shard because its namespace was created, or its deletion was cancelled. The shard then accepts topics
-    /// and queues, and refuses a [`Self::CloseShard`] with an earlier revision. Refused (`NAMESPACE_CHANGED`) if
+    /// Opens a shard because its virtual host was created, or its deletion was cancelled. The shard then accepts topics
+    /// and queues, and refuses a [`Self::CloseShard`] with an earlier revision. Refused (`VHOST_CHANGED`) if
     /// the shard was closed at this revision or a later one.
     OpenShard {
-        /// The revision to which the namespace was raised.
+        /// The revision to which the virtual host was raised.
         revision: u64,
-        /// The shard's index among the shards of its namespace. Once opened, the shard refuses topics and messages that
+        /// The shard's index among the shards of its virtual host. Once opened, the shard refuses topics and messages that
         /// belong on another shard.
         place: ShardPlace,
     },
     /// One step of restoring a shard from a backup. Answer: [`crate::Answer::Restored`].
     Restore(Box<Restore>),
-    /// Changes policies, limits or the description of the namespace, all in one step. The leader then assigns the policies.
-    ConfigureNamespace(Vec<NamespaceSetting>),
+    /// Changes policies, limits or the description of the virtual host, all in one step. The leader then assigns the policies.
+    ConfigureVhost(Vec<VhostSetting>),
     /// Records the sizes of [unmeasured](crate::Unmeasured) messages, which the leader has read.
     Measure {
         /// The queue with a limit in bytes.

@@ -1,12 +1,12 @@
 //! [`SystemOp`]: the operations of the system group.
 
 use super::{NodeRecord, Op};
-use crate::op::restore::NamespaceRestore;
+use crate::op::restore::VhostRestore;
 use crate::system::definitions::Fingerprint;
 use crate::system::quota::{Quota, QuotaTarget};
 use crate::system::users::AccessChange;
 use crate::system::{RecoverySource, ReplicaCount};
-use quorate_types::{GroupId, NamespaceId, NamespaceName, NodeId, Voter};
+use quorate_types::{GroupId, NodeId, VhostId, VhostName, Voter};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use std::time::Duration;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SystemOp {
     // Nodes.
-    /// Initializes a new cluster: records its nodes, and creates the `default` namespace with one shard.
+    /// Initializes a new cluster: records its nodes, and creates the virtual host `/` with one shard.
     FormCluster {
         /// The initial nodes, each with its own id.
         nodes: Vec<NodeRecord>,
@@ -72,9 +72,9 @@ pub enum SystemOp {
     // Placement.
     /// Sets a replica count. Groups then move until they have it. Five replicas are refused if fewer nodes can vote.
     SetReplicas {
-        /// The namespace whose count is set. `None` sets that of the cluster.
-        namespace: Option<NamespaceName>,
-        /// `None` gives a namespace the count of the cluster, and the cluster the default.
+        /// The virtual host whose count is set. `None` sets that of the cluster.
+        vhost: Option<VhostName>,
+        /// `None` gives a virtual host the count of the cluster, and the cluster the default.
         count: Option<ReplicaCount>,
     },
     /// Starts to move the replicas of a group to other nodes. Changes nothing if the group's placement is not `from`,
@@ -98,49 +98,49 @@ pub enum SystemOp {
     /// Gives a shard whose group has permanently lost its majority a new group, which starts from one surviving replica.
     RecoverGroup(RecoverySource),
 
-    // Namespaces.
-    /// Creates a namespace and places its shards on nodes. If the namespace already exists with the same number of
+    // Virtual hosts.
+    /// Creates a virtual host and places its shards on nodes. If the virtual host already exists with the same number of
     /// shards, its revision is raised, which makes a concurrent deletion fail. Answer:
-    /// [`crate::Answer::NamespaceCreated`].
-    CreateNamespace {
-        /// The name of the namespace.
-        namespace: NamespaceName,
+    /// [`crate::Answer::VhostCreated`].
+    CreateVhost {
+        /// The name of the virtual host.
+        vhost: VhostName,
         /// The number of shards. It cannot be changed later.
         shards: u32,
     },
-    /// Raises the revision of a namespace after its deletion was refused, so that the shards which the deletion had
-    /// closed can be opened again. Answer: [`crate::Answer::NamespaceCreated`].
-    CancelNamespaceDeletion {
-        /// The name of the namespace.
-        namespace: NamespaceName,
-        /// The id of the namespace. If it has been deleted in the meantime, it is not created again.
-        id: NamespaceId,
+    /// Raises the revision of a virtual host after its deletion was refused, so that the shards which the deletion had
+    /// closed can be opened again. Answer: [`crate::Answer::VhostCreated`].
+    CancelVhostDeletion {
+        /// The name of the virtual host.
+        vhost: VhostName,
+        /// The id of the virtual host. If it has been deleted in the meantime, it is not created again.
+        id: VhostId,
     },
-    /// Deletes a namespace. The proposer must have closed all of its shards at this revision.
-    DeleteNamespace {
-        /// The name of the namespace.
-        namespace: NamespaceName,
-        /// The id of the namespace. A namespace that was created again with the same name has a different id.
-        id: NamespaceId,
+    /// Deletes a virtual host. The proposer must have closed all of its shards at this revision.
+    DeleteVhost {
+        /// The name of the virtual host.
+        vhost: VhostName,
+        /// The id of the virtual host. A virtual host that was created again with the same name has a different id.
+        id: VhostId,
         /// The revision at which the deletion began. The deletion is refused if the revision has been raised since.
         revision: u64,
     },
-    /// Begins, completes or aborts the restore of a namespace.
-    RestoreNamespace(Box<NamespaceRestore>),
+    /// Begins, completes or aborts the restore of a virtual host.
+    RestoreVhost(Box<VhostRestore>),
 
     // Users and quotas.
     /// Changes users and roles.
     Access(AccessChange),
     /// Sets a quota, or replaces it.
     PutQuota {
-        /// The namespace or user that the quota applies to.
+        /// The virtual host or user that the quota applies to.
         target: QuotaTarget,
         /// The limits of the quota.
         quota: Quota,
     },
     /// Deletes a quota, if it exists.
     DeleteQuota {
-        /// The namespace or user that the quota applies to.
+        /// The virtual host or user that the quota applies to.
         target: QuotaTarget,
     },
 

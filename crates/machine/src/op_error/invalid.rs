@@ -14,7 +14,7 @@ use crate::Entity;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
 pub enum Invalid {
     // Operations that reach the wrong group or have the wrong origin.
-    #[error("group 0 holds no topics: send this operation to a shard of the namespace")]
+    #[error("group 0 holds no topics: send this operation to a shard of the virtual host")]
     NeedsShard,
     #[error("group {0} is a shard: send this operation to group 0")]
     NeedsSystemGroup(GroupId),
@@ -35,11 +35,11 @@ pub enum Invalid {
     #[error("session {0} belongs to a client, not to a node: close it instead")]
     ExpireClientSession(SessionId),
 
-    // Namespaces, topics and queues.
+    // Virtual hosts, topics and queues.
     #[error("{}", ShardsError(*.0))]
     ShardCount(u32),
-    #[error("the default namespace has one shard, but the backup has {0}: restore it under another name")]
-    DefaultNamespaceShards(u32),
+    #[error("the default virtual host has one shard, but the backup has {0}: restore it under another name")]
+    DefaultVhostShards(u32),
     #[error("the cluster has no nodes yet: wait until it has formed")]
     NoNodes,
     #[error("the topic name is invalid: use 1 to 255 bytes without control characters")]
@@ -60,7 +60,7 @@ pub enum Invalid {
         "topic {0} holds delayed messages, so it cannot be retained, compacted or replayed: bind another topic to it for that"
     )]
     ReplayWithDelays(TopicName),
-    #[error("topic {0} cannot hold delayed messages, because its namespace has several shards")]
+    #[error("topic {0} cannot hold delayed messages, because its virtual host has several shards")]
     DelaysWithShards(TopicName),
     #[error("{0} belongs to the broker, so it cannot be changed or used in this way")]
     Internal(Entity),
@@ -165,7 +165,7 @@ pub enum Invalid {
     CancelInCompactedTopic(TopicName),
 
     // MQTT.
-    #[error("MQTT needs a namespace with one shard, and this namespace has several")]
+    #[error("MQTT needs a virtual host with one shard, and this virtual host has several")]
     MqttWithShards,
     #[error("a message that is retained or has QoS 1 or 2 must be alone in its publish")]
     MqttPublishInBatch,
@@ -211,7 +211,7 @@ pub enum InvalidSetting {
     #[error("the message id window is less than 1 ms or holds no id; choose a larger one, or none")]
     ZeroMessageIdWindow,
     #[error(
-        "a queue cannot be deleted automatically in a namespace with several shards; use a namespace with one shard"
+        "a queue cannot be deleted automatically in a virtual host with several shards; use a virtual host with one shard"
     )]
     LifetimeWithShards,
 }

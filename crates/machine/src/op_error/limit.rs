@@ -12,8 +12,8 @@ pub enum Limit {
     // Limits of the cluster.
     #[error("the cluster has reached its limit of {max} nodes: remove a node first")]
     Nodes { max: usize },
-    #[error("the cluster has reached its limit of {max} namespaces: delete unused namespaces")]
-    Namespaces { max: usize },
+    #[error("the cluster has reached its limit of {max} virtual hosts: delete unused virtual hosts")]
+    Vhosts { max: usize },
     #[error("the cluster has reached its limit of {max} users: delete unused users")]
     Users { max: usize },
     #[error("the cluster has reached its limit of {max} roles: delete unused roles")]
@@ -64,10 +64,10 @@ pub enum Limit {
     )]
     Keys { topic: TopicName, max: u32 },
 
-    // Limits of a namespace.
+    // Limits of a virtual host.
     #[error("the queue limit ({max}) is reached: delete a queue, or raise max-queues")]
-    NamespaceQueues { max: i64 },
-    #[error("the policies of the namespace would have more than {max} bytes: delete unused policies")]
+    VhostQueues { max: i64 },
+    #[error("the policies of the virtual host would have more than {max} bytes: delete unused policies")]
     PolicyBytes { max: usize },
     #[error("a policy, a description or a list of tags has more than {max} bytes: shorten it")]
     SettingBytes { max: usize },
@@ -107,7 +107,9 @@ pub enum Limit {
     ComplexPatterns { max: u64 },
 
     // Limits of links.
-    #[error("a namespace can have at most {max} links, with {bytes_max} bytes in total: delete unused links")]
+    #[error(
+        "a virtual host can have at most {max} links, with {bytes_max} bytes in total: delete unused links"
+    )]
     Links { max: usize, bytes_max: usize },
     #[error("the link has more than {max} bytes: shorten its definition")]
     LinkBytes { max: usize },
@@ -119,20 +121,20 @@ pub enum Limit {
         "the MQTT session has reached its limit of {max} shared subscriptions: unsubscribe, or use wildcards"
     )]
     MqttShares { max: usize },
-    #[error("the namespace has reached its limit of {max} retained messages: delete unused ones")]
+    #[error("the virtual host has reached its limit of {max} retained messages: delete unused ones")]
     RetainedMessages { max: u64 },
-    #[error("the wills of the namespace would take more than {max} bytes: use smaller wills")]
+    #[error("the wills of the virtual host would take more than {max} bytes: use smaller wills")]
     WillBytes { max: u64 },
     #[error(
         "more than {max} retained messages wait in the MQTT session: receive them before subscribing again"
     )]
     RetainedCopies { max: u64 },
     #[error(
-        "the user has {sessions} MQTT sessions, which is its share of the namespace: delete unused ones, or use more users"
+        "the user has {sessions} MQTT sessions, which is its share of the virtual host: delete unused ones, or use more users"
     )]
     SessionsOfUser { sessions: u64 },
     #[error(
-        "the wills of the user take {bytes} bytes, which is its share of the namespace: use smaller wills, or more users"
+        "the wills of the user take {bytes} bytes, which is its share of the virtual host: use smaller wills, or more users"
     )]
     WillBytesOfUser { bytes: u64 },
 }

@@ -17,8 +17,8 @@ pub use version::UnsupportedVersion;
 use crate::LinkKey;
 use quorate_types::mqtt::{ClientId, TopicFilter};
 use quorate_types::{
-    BootId, ConsumerId, GroupId, MarkName, NamespaceName, NodeId, ProducerName, QueueId, QueueName, Reason,
-    Refusal, RoleName, Selector, SessionId, TopicId, TopicName, UserName,
+    BootId, ConsumerId, GroupId, MarkName, NodeId, ProducerName, QueueId, QueueName, Reason, Refusal,
+    RoleName, Selector, SessionId, TopicId, TopicName, UserName, VhostName,
 };
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -45,7 +45,7 @@ pub enum OpError {
     Limit(#[from] Limit),
     #[error(transparent)]
     WrongShard(#[from] WrongShard),
-    #[error("the namespace cannot be restored: {0}; delete the namespace before you try again")]
+    #[error("the virtual host cannot be restored: {0}; delete the virtual host before you try again")]
     Restore(#[from] RestoreError),
 
     // Sessions and producers.
@@ -82,43 +82,43 @@ pub enum OpError {
     )]
     ProducerExpired(SessionId),
 
-    // Namespaces.
-    #[error("namespace {0} does not exist")]
-    NamespaceNotFound(NamespaceName),
-    #[error("namespace {0} was deleted while this request was in progress")]
-    NamespaceDeleted(NamespaceName),
+    // Virtual hosts.
+    #[error("virtual host {0} does not exist")]
+    VhostNotFound(VhostName),
+    #[error("virtual host {0} was deleted while this request was in progress")]
+    VhostDeleted(VhostName),
     #[error(
-        "{0} cannot be created, because its namespace is being deleted: create the namespace again first"
+        "{0} cannot be created, because its virtual host is being deleted: create the virtual host again first"
     )]
-    NamespaceClosed(Entity),
+    VhostClosed(Entity),
     #[error(
-        "namespace {namespace} already exists with a shard count of {shards}, which cannot be changed: choose another name"
+        "virtual host {vhost} already exists with a shard count of {shards}, which cannot be changed: choose another name"
     )]
-    NamespaceExists { namespace: NamespaceName, shards: usize },
-    #[error("the namespace is not empty (topics: {topics}, queues: {queues}): delete them first")]
-    NamespaceNotEmpty { topics: usize, queues: usize },
-    #[error("the default namespace cannot be deleted")]
-    DefaultNamespace,
-    #[error("deleted topics or queues of the namespace are still being removed: try again in a moment")]
-    NamespaceCleanupPending,
+    VhostExists { vhost: VhostName, shards: usize },
+    #[error("the virtual host is not empty (topics: {topics}, queues: {queues}): delete them first")]
+    VhostNotEmpty { topics: usize, queues: usize },
+    #[error("the default virtual host cannot be deleted")]
+    DefaultVhost,
+    #[error("deleted topics or queues of the virtual host are still being removed: try again in a moment")]
+    VhostCleanupPending,
     #[error(
-        "the namespace was created again (revision {created}) after its deletion began (revision {deleted}): repeat the deletion if you still want it"
+        "the virtual host was created again (revision {created}) after its deletion began (revision {deleted}): repeat the deletion if you still want it"
     )]
     CreatedDuringDeletion { created: u64, deleted: u64 },
     #[error(
-        "the deletion of the namespace began (revision {deleted}) after its creation (revision {created}): create it again"
+        "the deletion of the virtual host began (revision {deleted}) after its creation (revision {created}): create it again"
     )]
     DeletedDuringCreation { created: u64, deleted: u64 },
-    #[error("the namespace is being restored from a backup: try again when the restore is complete")]
-    NamespaceRestoring,
+    #[error("the virtual host is being restored from a backup: try again when the restore is complete")]
+    VhostRestoring,
     #[error(
-        "the backup cannot be restored, because namespace {0} already exists or was just created again: choose another name"
+        "the backup cannot be restored, because virtual host {0} already exists or was just created again: choose another name"
     )]
-    RestoreTargetExists(NamespaceName),
-    #[error("the namespace was deleted before its restore was complete: restore it again")]
+    RestoreTargetExists(VhostName),
+    #[error("the virtual host was deleted before its restore was complete: restore it again")]
     RestoreTargetDeleted,
     #[error(
-        "the restore cannot be aborted, because it is already complete: delete the namespace again if you do not want it"
+        "the restore cannot be aborted, because it is already complete: delete the virtual host again if you do not want it"
     )]
     RestoreComplete,
 
@@ -292,9 +292,9 @@ pub enum OpError {
     #[error("topic {0} is internal: publish to a topic that forwards to it")]
     InternalTopic(TopicName),
     #[error(
-        "the namespace is protected from deletion: remove the protection through the management API first"
+        "the virtual host is protected from deletion: remove the protection through the management API first"
     )]
-    NamespaceProtected,
+    VhostProtected,
     #[error(
         "queue {queue} was not deleted, because it is not empty (messages: {messages}): consume or purge the messages first"
     )]
@@ -368,19 +368,19 @@ impl OpError {
             }
             Self::ProducerExpired(_) => Reason::ProducerExpired,
             Self::ProducerOfAnotherUser(_) | Self::SessionOfAnotherUser(_) => Reason::PermissionDenied,
-            Self::NamespaceNotFound(_)
-            | Self::NamespaceDeleted(_)
-            | Self::NamespaceClosed(_)
-            | Self::RestoreTargetDeleted => Reason::NamespaceNotFound,
-            Self::NamespaceExists { .. } | Self::RestoreTargetExists(_) => Reason::NamespaceExists,
-            Self::NamespaceNotEmpty { .. } | Self::RestoreTargetInUse | Self::DefaultNamespace => {
-                Reason::NamespaceNotEmpty
+            Self::VhostNotFound(_)
+            | Self::VhostDeleted(_)
+            | Self::VhostClosed(_)
+            | Self::RestoreTargetDeleted => Reason::VhostNotFound,
+            Self::VhostExists { .. } | Self::RestoreTargetExists(_) => Reason::VhostExists,
+            Self::VhostNotEmpty { .. } | Self::RestoreTargetInUse | Self::DefaultVhost => {
+                Reason::VhostNotEmpty
             }
-            Self::NamespaceCleanupPending | Self::BackfillPending { .. } => Reason::NotReady,
+            Self::VhostCleanupPending | Self::BackfillPending { .. } => Reason::NotReady,
             Self::CreatedDuringDeletion { .. }
             | Self::DeletedDuringCreation { .. }
-            | Self::RestoreComplete => Reason::NamespaceChanged,
-            Self::NamespaceRestoring => Reason::NamespaceRestoring,
+            | Self::RestoreComplete => Reason::VhostChanged,
+            Self::VhostRestoring => Reason::VhostRestoring,
             Self::TopicNotFound(_) => Reason::TopicNotFound,
             Self::TopicExists(_) => Reason::TopicExists,
             Self::UsedAsDeadLetterTopic { .. } | Self::UsedAsAlternateTopic { .. } => Reason::TopicInUse,
@@ -416,7 +416,7 @@ impl OpError {
             Self::OwnerNotFound { .. } => Reason::OwnerNotFound,
             Self::WrongOwner(_) => Reason::WrongOwner,
             Self::InternalTopic(_) => Reason::PermissionDenied,
-            Self::NamespaceProtected => Reason::NamespaceProtected,
+            Self::VhostProtected => Reason::VhostProtected,
             Self::QueueNotEmpty { .. } => Reason::QueueNotEmpty,
             Self::QueueInUse { .. } => Reason::QueueInUse,
             Self::NodeExpired(_) | Self::NodeRestarted(_) => Reason::Unavailable,

@@ -15,14 +15,14 @@ pub(crate) struct Meta {
     /// The version of the state machine.
     pub(crate) version: u32,
     /// The last session id that was assigned. Each other `last_` field is the last id of its kind. A shard has no
-    /// namespaces or groups, and the system group has no topics, queues or bindings; those fields are 0.
+    /// virtual hosts or groups, and the system group has no topics, queues or bindings; those fields are 0.
     pub(crate) last_session: u64,
     pub(crate) last_topic: u64,
     pub(crate) last_queue: u64,
     pub(crate) last_binding: u64,
     /// The position at which a new queue starts: above all positions of deleted queues.
     pub(crate) first_position: u64,
-    pub(crate) last_namespace: u64,
+    pub(crate) last_vhost: u64,
     pub(crate) last_group: u64,
 }
 

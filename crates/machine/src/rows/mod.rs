@@ -15,7 +15,7 @@ use crate::KeyHash;
 use crate::codec::{DecodeError, decode_key, decode_row, encode_key};
 use crate::op_error::UnsupportedVersion;
 
-use quorate_types::{ConsumerId, GroupId, NamespaceId, NodeId, QueueId, SessionId, TopicId};
+use quorate_types::{ConsumerId, GroupId, NodeId, QueueId, SessionId, TopicId, VhostId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -92,13 +92,13 @@ pub(crate) enum RowKey {
     Consumer(ConsumerId),
     /// A node of the cluster.
     Node(NodeId),
-    /// A namespace.
-    Namespace(NamespaceId),
+    /// A virtual host.
+    Vhost(VhostId),
     /// The placement of a group.
     Placement(GroupId),
     /// The progress of a queue's backfill from a topic.
     Backfill(TopicId, QueueId),
-    /// Whether the shard is open or closed, and its place in the namespace. Absent until the shard is first opened or
+    /// Whether the shard is open or closed, and its place in the virtual host. Absent until the shard is first opened or
     /// closed.
     ShardStatus,
     /// A mark of a queue, by its number.
@@ -115,8 +115,8 @@ pub(crate) enum RowKey {
     BlockPage(TopicId, u64),
     /// The progress of the restore that created the shard. Absent if the shard was not restored.
     Restore,
-    /// The token of the restore of a namespace that is not open yet (system group).
-    RestoredNamespace(NamespaceId),
+    /// The token of the restore of a virtual host that is not open yet (system group).
+    RestoredVhost(VhostId),
     /// A user, by its row number.
     User(u64),
     /// A role, by its row number.
@@ -152,8 +152,8 @@ pub(crate) enum RowKey {
     EntryPage(u64),
     /// A page of the message ids in a queue's deduplication window.
     QueueMessageIds(QueueId, u64),
-    /// The limits and the description of a shard's namespace. Absent if it has none.
-    NamespaceProperties,
+    /// The limits and the description of a shard's virtual host. Absent if it has none.
+    VhostProperties,
     /// A policy, by the hash of its kind and name.
     Policy(KeyHash),
     /// A link, by the hash of its kind and name, or of its ID once it is deleted.
@@ -224,7 +224,7 @@ mod tests {
             RowKey::Leases(QueueId::new(1), 0),
             RowKey::Consumer(consumer),
             RowKey::Node(NodeId::new(1)),
-            RowKey::Namespace(NamespaceId::new(1)),
+            RowKey::Vhost(VhostId::new(1)),
             RowKey::Placement(GroupId::new(1)),
             RowKey::Backfill(TopicId::new(1), QueueId::new(9)),
             RowKey::ShardStatus,
@@ -235,7 +235,7 @@ mod tests {
             RowKey::KeyIndex(TopicId::new(1), 8),
             RowKey::BlockPage(TopicId::new(1), 255),
             RowKey::Restore,
-            RowKey::RestoredNamespace(NamespaceId::new(1)),
+            RowKey::RestoredVhost(VhostId::new(1)),
             RowKey::User(300),
             RowKey::Role(1),
             RowKey::Quota(3),

@@ -1,13 +1,13 @@
-//! Closing a shard, which keeps it empty while its namespace is being deleted.
+//! Closing a shard, which keeps it empty while its virtual host is being deleted.
 //!
 //! The system group and the shards cannot be changed atomically, so deletion uses a *revision*: a counter in the system
-//! group that each create request for the namespace, and each cancelled deletion, increments. A delete reads the
-//! revision `r` and closes every shard at `r`. The system group then removes the namespace only if the revision is
+//! group that each create request for the virtual host, and each cancelled deletion, increments. A delete reads the
+//! revision `r` and closes every shard at `r`. The system group then removes the virtual host only if the revision is
 //! still `r`. A create first increments the revision and then opens the shards at the new one. A shard records the
 //! highest revision at which it was closed or opened. It refuses to close at a lower revision, and reopens only at a
 //! higher one.
 //!
-//! So when the system group removes a namespace at `r`, all its shards were empty when they closed at `r`, and none has
+//! So when the system group removes a virtual host at `r`, all its shards were empty when they closed at `r`, and none has
 //! reopened: that needs a revision above `r`, which was never issued. A request that is delayed, retried or abandoned
 //! by a crashed node causes at most a refusal, because a later revision supersedes it.
 
@@ -26,7 +26,7 @@ pub(crate) struct Closing {
 }
 
 impl Shard {
-    /// Whether the shard refuses new topics and queues because its namespace is being deleted.
+    /// Whether the shard refuses new topics and queues because its virtual host is being deleted.
     pub fn is_closed(&self) -> bool {
         self.closing.is_closed
     }
@@ -51,6 +51,6 @@ impl Shard {
 
     /// Refuses to create a topic or queue if the shard is closed.
     pub(crate) fn check_open(&self, entity: Entity) -> Result<(), OpError> {
-        if self.is_closed() { Err(OpError::NamespaceClosed(entity)) } else { Ok(()) }
+        if self.is_closed() { Err(OpError::VhostClosed(entity)) } else { Ok(()) }
     }
 }

@@ -42,8 +42,8 @@ impl Shard {
             RowKey::TopicAnnotations(id) => self.annotations.row(Annotated::Topic(id)),
             RowKey::QueueAnnotations(id) => self.annotations.row(Annotated::Queue(id)),
             RowKey::QueueMessageIds(id, page) => rows::topic::encode_id_page(&queue(id)?.message_ids, page),
-            RowKey::NamespaceProperties => self.properties_row(),
-            RowKey::Policy(key) => self.namespace.policies.get(&key).map(encode_row),
+            RowKey::VhostProperties => self.properties_row(),
+            RowKey::Policy(key) => self.vhost.policies.get(&key).map(encode_row),
             RowKey::Link(key) => self.links.0.get(&key).map(encode_row),
             RowKey::Restore => self.restoring.as_ref().map(encode_row),
             RowKey::MqttFilter(..) | RowKey::Will(_) | RowKey::Retained(_) => self.mqtt_row(key),
@@ -84,8 +84,8 @@ impl Shard {
             keys.extend(dead.map(|(number, _)| queue.dead_letter_page_key(number)));
         }
         keys.extend(self.entries.row_keys());
-        keys.extend(self.properties_row().map(|_| RowKey::NamespaceProperties));
-        keys.extend(self.namespace.policies.keys().copied().map(RowKey::Policy));
+        keys.extend(self.properties_row().map(|_| RowKey::VhostProperties));
+        keys.extend(self.vhost.policies.keys().copied().map(RowKey::Policy));
         keys.extend(self.links.0.keys().copied().map(RowKey::Link));
         keys.extend(self.annotations.row_keys());
         keys.extend(self.mqtt_row_keys());
@@ -148,9 +148,7 @@ impl Shard {
             RowKey::QueueAnnotations(id) => self.load_annotations(Annotated::Queue(id), bytes)?,
             RowKey::ShardStatus => (self.closing, self.place) = rows::decode(key, bytes)?,
             RowKey::Restore => self.restoring = Some(rows::decode(key, bytes)?),
-            RowKey::NamespaceProperties => {
-                Arc::make_mut(&mut self.namespace).properties = rows::decode(key, bytes)?
-            }
+            RowKey::VhostProperties => Arc::make_mut(&mut self.vhost).properties = rows::decode(key, bytes)?,
             RowKey::Policy(hash) => self.load_policy(hash, bytes)?,
             RowKey::Link(hash) => self.load_link(hash, bytes)?,
             RowKey::MqttFilter(..) | RowKey::Will(_) | RowKey::Retained(_) => {

@@ -34,7 +34,7 @@ use crate::context::Context;
 use crate::op::restore::RestoreProgress;
 use crate::op_error::OpError;
 use crate::paged::PagedMap;
-use crate::{Links, NamespaceConfig};
+use crate::{Links, VhostConfig};
 pub(crate) use annotations::Annotated;
 use annotations::AnnotationStore;
 pub use check::Violation;
@@ -104,7 +104,7 @@ use timers::TimerTask;
 use topic::names::TopicNames;
 use topic::users::TopicUsers;
 
-/// The state of a shard of a namespace.
+/// The state of a shard of a virtual host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Shard {
     /// All topics, including deleted ones that still have unsettled messages.
@@ -123,11 +123,11 @@ pub struct Shard {
     pub(crate) first_position: u64,
     pub(crate) consumers: BTreeMap<ConsumerId, Consumer>,
     pub(crate) annotations: AnnotationStore,
-    pub(crate) namespace: Arc<NamespaceConfig>,
+    pub(crate) vhost: Arc<VhostConfig>,
     pub(crate) links: Arc<Links>,
     pub(crate) mqtt: MqttState,
     pub(crate) closing: Closing,
-    /// This shard's number and the number of shards in its namespace.
+    /// This shard's number and the number of shards in its virtual host.
     pub(crate) place: ShardPlace,
     /// The restore that created this shard or is still filling it.
     pub(crate) restoring: Option<RestoreProgress>,

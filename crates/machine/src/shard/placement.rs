@@ -1,4 +1,4 @@
-//! Topic placement: which topics and messages belong on this shard of a namespace.
+//! Topic placement: which topics and messages belong on this shard of a virtual host.
 //!
 //! Forwarding and dead-lettering never cross shards, so each message is in one entry of one log. A shard
 //! learns its number when it is opened and enforces placement itself. A client with a wrong shard count or a
@@ -11,12 +11,12 @@ use crate::op_error::{Entity, OpError, WrongShard};
 use quorate_types::{ShardPlace, TopicId, TopicName};
 
 impl Shard {
-    /// This shard's number and the number of shards in its namespace.
+    /// This shard's number and the number of shards in its virtual host.
     pub fn place(&self) -> ShardPlace {
         self.place
     }
 
-    /// Whether a topic is spread by key over all shards of the namespace. `None` if the topic does not exist on this
+    /// Whether a topic is spread by key over all shards of the virtual host. `None` if the topic does not exist on this
     /// shard.
     pub fn is_spread(&self, name: &TopicName) -> Option<bool> {
         Some(self.find_topic(name.as_str())?.config.spread_by_key)

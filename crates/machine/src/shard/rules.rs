@@ -1,4 +1,4 @@
-//! The rules of a namespace that bind every protocol: its settings, its limit on queues, and its internal objects.
+//! The rules of a virtual host that bind every protocol: its settings, its limit on queues, and its internal objects.
 
 use std::sync::Arc;
 
@@ -11,9 +11,8 @@ use crate::names::{DELAY_PREFIX, STANDARD_EXCHANGES};
 use crate::op_error::refuse_if;
 use crate::rows::{self, RowKey};
 use crate::{
-    Answer, DEFAULT_EXCHANGE, Entity, Invalid, KeyHash, Limit, LoadError, NamespaceConfig,
-    NamespaceProperties, NamespaceSetting, OpError, Policy, QueueSetting, QueueType, Reply, Shard, ShardOp,
-    Verdict,
+    Answer, DEFAULT_EXCHANGE, Entity, Invalid, KeyHash, Limit, LoadError, OpError, Policy, QueueSetting,
+    QueueType, Reply, Shard, ShardOp, Verdict, VhostConfig, VhostProperties, VhostSetting,
 };
 
 /// Room for 10,000 policies of 300 bytes. All of them still fit into one log entry, and into one response.
@@ -26,13 +25,13 @@ const POLICY_BYTES_MIN: usize = 150;
 const SETTING_BYTES_MAX: usize = 16 << 10;
 
 impl Shard {
-    /// The settings of the namespace. A change replaces the allocation, so [`Arc::ptr_eq`] detects it.
-    pub fn namespace_config(&self) -> &Arc<NamespaceConfig> {
-        &self.namespace
+    /// The settings of the virtual host. A change replaces the allocation, so [`Arc::ptr_eq`] detects it.
+    pub fn vhost_config(&self) -> &Arc<VhostConfig> {
+        &self.vhost
     }
 
-    pub(crate) fn configure_namespace(&mut self, settings: &[NamespaceSetting], ctx: &mut Context) -> Reply {
-        let mut config = NamespaceConfig::clone(&self.namespace);
+    pub(crate) fn configure_vhost(&mut self, settings: &[VhostSetting], ctx: &mut Context) -> Reply {
+        let mut config = VhostConfig::clone(&self.vhost);
         ctx.count_steps((config.policies.len() + settings.len()) as u64);
 
         for setting in settings {
@@ -46,26 +45,26 @@ impl Shard {
             config.policies.values().map(|policy| encoded_len(policy).max(POLICY_BYTES_MIN)).sum();
         refuse_if!(bytes > POLICY_BYTES_MAX, Limit::PolicyBytes { max: POLICY_BYTES_MAX });
 
-        self.namespace = Arc::new(config);
+        self.vhost = Arc::new(config);
         for setting in settings {
             ctx.touch(match setting {
-                NamespaceSetting::Policy(policy) => RowKey::Policy(policy.kind.key(&policy.name)),
-                NamespaceSetting::NoPolicy(kind, name) => RowKey::Policy(kind.key(name)),
-                _ => RowKey::NamespaceProperties,
+                VhostSetting::Policy(policy) => RowKey::Policy(policy.kind.key(&policy.name)),
+                VhostSetting::NoPolicy(kind, name) => RowKey::Policy(kind.key(name)),
+                _ => RowKey::VhostProperties,
             });
         }
         Ok(Answer::Done)
     }
 
-    /// Checks that a new queue or stream has an unused name, and is within the limit of the namespace.
+    /// Checks that a new queue or stream has an unused name, and is within the limit of the virtual host.
     pub(crate) fn check_can_add_queue(&self, name: &str) -> Result<(), OpError> {
         let is_taken = self.queue_names.contains_key(name) || self.topic_names.streams().contains_key(name);
         refuse_if!(is_taken, Invalid::QueueAndStream(name.to_owned()));
 
-        let Some(max) = self.namespace.properties.queues_max else { return Ok(()) };
+        let Some(max) = self.vhost.properties.queues_max else { return Ok(()) };
         let queues =
             self.queue_names.len() - self.config_counts.internal as usize + self.topic_names.streams().len();
-        refuse_if!(usize::try_from(max).is_ok_and(|max| queues >= max), Limit::NamespaceQueues { max });
+        refuse_if!(usize::try_from(max).is_ok_and(|max| queues >= max), Limit::VhostQueues { max });
         Ok(())
     }
 
@@ -136,16 +135,16 @@ impl Shard {
     }
 
     pub(super) fn properties_row(&self) -> Option<Vec<u8>> {
-        let properties = &self.namespace.properties;
+        let properties = &self.vhost.properties;
 
-        (*properties != NamespaceProperties::default()).then(|| encode_row(properties))
+        (*properties != VhostProperties::default()).then(|| encode_row(properties))
     }
 
     pub(super) fn load_policy(&mut self, key: KeyHash, bytes: &[u8]) -> Result<(), LoadError> {
         let policy: Policy = rows::decode(RowKey::Policy(key), bytes)?;
         refuse_if!(policy.kind.key(&policy.name) != key, LoadError::contradiction(RowKey::Policy(key)));
 
-        Arc::make_mut(&mut self.namespace).policies.insert(key, Arc::new(policy));
+        Arc::make_mut(&mut self.vhost).policies.insert(key, Arc::new(policy));
         Ok(())
     }
 }

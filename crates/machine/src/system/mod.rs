@@ -1,4 +1,4 @@
-//! The state of the system group (Raft group 0): nodes, namespaces, users, quotas, and the *placement* of each shard's
+//! The state of the system group (Raft group 0): nodes, virtual hosts, users, quotas, and the *placement* of each shard's
 //! replicas on nodes.
 
 mod access;
@@ -20,25 +20,23 @@ use crate::op::restore::RestoreToken;
 use crate::rows::{self, LoadError, RowKey};
 use access::NamedRows;
 use definitions::AppliedDefinitions;
-use quorate_types::{
-    GroupId, Incarnation, Millis, NamespaceId, NamespaceName, NodeId, RoleName, UserName, Voter,
-};
+use quorate_types::{GroupId, Incarnation, Millis, NodeId, RoleName, UserName, VhostId, VhostName, Voter};
 use quota::{Quota, QuotaTarget};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use users::{RoleRecord, UserRecord};
 
-/// A namespace and its groups.
+/// A virtual host and its groups.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NamespaceView {
-    /// The namespace's ID.
-    pub id: NamespaceId,
-    /// The namespace's name.
-    pub name: NamespaceName,
+pub struct VhostView {
+    /// The virtual host's ID.
+    pub id: VhostId,
+    /// The virtual host's name.
+    pub name: VhostName,
     /// The Raft group of each shard, by shard number.
     pub groups: Vec<GroupId>,
-    /// Incremented by each request to create the namespace while it exists, and when a deletion is cancelled. A delete
+    /// Incremented by each request to create the virtual host while it exists, and when a deletion is cancelled. A delete
     /// must name the current revision.
     pub revision: u64,
     /// The replica count of its shards. `None` if it is [that of the cluster](System::default_replicas).
@@ -50,8 +48,8 @@ pub struct NamespaceView {
 pub struct Placement {
     /// The group's ID.
     pub group: GroupId,
-    /// The namespace of which the group is a shard.
-    pub namespace: NamespaceId,
+    /// The virtual host of which the group is a shard.
+    pub vhost: VhostId,
     /// The group's initial voters. Empty once the group has moved; a replica without data then waits to receive the
     /// log.
     pub initial_voters: Vec<Voter>,
@@ -94,11 +92,11 @@ pub struct Drain {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct System {
     pub(crate) nodes: BTreeMap<NodeId, NodeRecord>,
-    pub(crate) namespaces: BTreeMap<NamespaceId, NamespaceView>,
-    pub(crate) names: BTreeMap<NamespaceName, NamespaceId>,
+    pub(crate) vhosts: BTreeMap<VhostId, VhostView>,
+    pub(crate) names: BTreeMap<VhostName, VhostId>,
     pub(crate) placements: BTreeMap<GroupId, Placement>,
-    /// Namespaces that are closed until their restore ends.
-    pub(crate) restoring: BTreeMap<NamespaceId, RestoreToken>,
+    /// Virtual hosts that are closed until their restore ends.
+    pub(crate) restoring: BTreeMap<VhostId, RestoreToken>,
     /// Has an entry for each node that has reported a zone, is a standby or is being removed.
     pub(crate) node_statuses: BTreeMap<NodeId, NodeStatus>,
     /// Target nodes of each group that is moving.
@@ -108,7 +106,7 @@ pub struct System {
     pub(crate) drain: Option<Drain>,
     /// See [`Self::required_replicas`].
     pub(crate) replicas: Option<ReplicaCount>,
-    pub(crate) last_namespace: u64,
+    pub(crate) last_vhost: u64,
     pub(crate) last_group: u64,
     pub(crate) users: NamedRows<UserName, Arc<UserRecord>>,
     pub(crate) roles: NamedRows<RoleName, Arc<RoleRecord>>,
@@ -143,34 +141,34 @@ impl System {
         self.node_statuses.get(&node).is_some_and(|status| status.standby)
     }
 
-    /// Looks up a namespace by name.
-    pub fn namespace(&self, name: &NamespaceName) -> Option<NamespaceView> {
-        self.names.get(name).and_then(|id| self.namespaces.get(id)).cloned()
+    /// Looks up a virtual host by name.
+    pub fn vhost(&self, name: &VhostName) -> Option<VhostView> {
+        self.names.get(name).and_then(|id| self.vhosts.get(id)).cloned()
     }
 
-    /// Whether a namespace is closed because it is being restored.
-    pub fn is_restoring(&self, id: NamespaceId) -> bool {
+    /// Whether a virtual host is closed because it is being restored.
+    pub fn is_restoring(&self, id: VhostId) -> bool {
         self.restoring.contains_key(&id)
     }
 
-    /// All namespaces, ordered by name.
-    pub fn namespaces(&self) -> Vec<NamespaceView> {
-        self.names.values().filter_map(|id| self.namespaces.get(id)).cloned().collect()
+    /// All virtual hosts, ordered by name.
+    pub fn vhosts(&self) -> Vec<VhostView> {
+        self.names.values().filter_map(|id| self.vhosts.get(id)).cloned().collect()
     }
 
-    /// The namespaces that are not being restored, ordered by name.
-    pub fn usable_namespaces(&self) -> Vec<NamespaceView> {
-        self.namespaces().into_iter().filter(|namespace| !self.is_restoring(namespace.id)).collect()
+    /// The virtual hosts that are not being restored, ordered by name.
+    pub fn usable_vhosts(&self) -> Vec<VhostView> {
+        self.vhosts().into_iter().filter(|vhost| !self.is_restoring(vhost.id)).collect()
     }
 
-    /// The namespace of which a group is a shard.
-    pub fn namespace_of(&self, group: GroupId) -> Option<&NamespaceView> {
-        self.namespaces.get(&self.placements.get(&group)?.namespace)
+    /// The virtual host of which a group is a shard.
+    pub fn vhost_of(&self, group: GroupId) -> Option<&VhostView> {
+        self.vhosts.get(&self.placements.get(&group)?.vhost)
     }
 
-    /// Whether more than one namespace has a single shard.
-    pub fn has_several_unsharded_namespaces(&self) -> bool {
-        self.namespaces.values().filter(|namespace| namespace.groups.len() == 1).nth(1).is_some()
+    /// Whether more than one virtual host has a single shard.
+    pub fn has_several_unsharded_vhosts(&self) -> bool {
+        self.vhosts.values().filter(|vhost| vhost.groups.len() == 1).nth(1).is_some()
     }
 
     /// The placements of all groups except the system group, ordered by group.
@@ -178,7 +176,7 @@ impl System {
         self.placements.values().cloned().collect()
     }
 
-    /// The row number of the quota for this namespace or user.
+    /// The row number of the quota for this virtual host or user.
     pub(crate) fn quota_number(&self, target: &QuotaTarget) -> Option<u64> {
         self.quotas.iter().find(|(_, (scope, _))| scope == target).map(|(number, _)| *number)
     }
@@ -258,9 +256,9 @@ impl System {
     pub(crate) fn row(&self, key: RowKey) -> Option<Vec<u8>> {
         match key {
             RowKey::Node(id) => self.nodes.get(&id).map(encode_row),
-            RowKey::Namespace(id) => self.namespaces.get(&id).map(encode_row),
+            RowKey::Vhost(id) => self.vhosts.get(&id).map(encode_row),
             RowKey::Placement(id) => self.placements.get(&id).map(encode_row),
-            RowKey::RestoredNamespace(id) => self.restoring.get(&id).map(encode_row),
+            RowKey::RestoredVhost(id) => self.restoring.get(&id).map(encode_row),
             RowKey::User(number) => self.users.row(number).map(encode_row),
             RowKey::Role(number) => self.roles.row(number).map(encode_row),
             RowKey::Quota(number) => self.quotas.get(&number).map(encode_row),
@@ -280,9 +278,9 @@ impl System {
     /// The keys of all rows, in order.
     pub(crate) fn keys(&self) -> BTreeSet<RowKey> {
         let mut keys: BTreeSet<RowKey> = self.nodes.keys().copied().map(RowKey::Node).collect();
-        keys.extend(self.namespaces.keys().copied().map(RowKey::Namespace));
+        keys.extend(self.vhosts.keys().copied().map(RowKey::Vhost));
         keys.extend(self.placements.keys().copied().map(RowKey::Placement));
-        keys.extend(self.restoring.keys().copied().map(RowKey::RestoredNamespace));
+        keys.extend(self.restoring.keys().copied().map(RowKey::RestoredVhost));
         keys.extend(self.users.numbers().map(RowKey::User));
         keys.extend(self.roles.numbers().map(RowKey::Role));
         keys.extend(self.quotas.keys().copied().map(RowKey::Quota));
@@ -298,14 +296,14 @@ impl System {
     pub(crate) fn load_row(&mut self, key: RowKey, bytes: &[u8]) -> Result<(), LoadError> {
         match key {
             RowKey::Node(id) => _ = self.nodes.insert(id, rows::decode(key, bytes)?),
-            RowKey::Namespace(id) => {
-                let view: NamespaceView = rows::decode(key, bytes)?;
+            RowKey::Vhost(id) => {
+                let view: VhostView = rows::decode(key, bytes)?;
                 self.names.insert(view.name.clone(), id);
-                self.namespaces.insert(id, view);
+                self.vhosts.insert(id, view);
             }
             RowKey::Placement(id) => _ = self.placements.insert(id, rows::decode(key, bytes)?),
-            RowKey::RestoredNamespace(id) => {
-                if !self.namespaces.contains_key(&id) {
+            RowKey::RestoredVhost(id) => {
+                if !self.vhosts.contains_key(&id) {
                     return Err(LoadError::dangling(key));
                 }
                 self.restoring.insert(id, rows::decode(key, bytes)?);

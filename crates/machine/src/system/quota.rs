@@ -1,14 +1,14 @@
-//! Quotas, which limit the publish rate and the open streams of a namespace or a user.
+//! Quotas, which limit the publish rate and the open streams of a virtual host or a user.
 
-use quorate_types::NamespaceName;
+use quorate_types::VhostName;
 use serde::{Deserialize, Serialize};
 
-/// The namespace or user that a quota applies to.
+/// The virtual host or user that a quota applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum QuotaTarget {
-    /// All traffic to a namespace, from any user. The namespace does not have to exist.
-    Namespace(NamespaceName),
-    /// All traffic from a user, to any namespace. The name has 1 to 255 bytes.
+    /// All traffic to a virtual host, from any user. The virtual host does not have to exist.
+    Vhost(VhostName),
+    /// All traffic from a user, to any virtual host. The name has 1 to 255 bytes.
     User(String),
 }
 

@@ -1,7 +1,7 @@
 //! How many replicas the groups of a cluster should have.
 
 use super::System;
-use quorate_types::{GroupId, NamespaceId};
+use quorate_types::{GroupId, VhostId};
 use serde::{Deserialize, Serialize};
 
 /// The number of a group's voters, if the cluster has enough nodes. An even number would tolerate no more failures than the odd
@@ -41,7 +41,7 @@ impl ReplicaCount {
 }
 
 impl System {
-    /// The replica count of namespaces that have none of their own.
+    /// The replica count of virtual hosts that have none of their own.
     pub fn default_replicas(&self) -> ReplicaCount {
         self.replicas.unwrap_or_default()
     }
@@ -49,17 +49,12 @@ impl System {
     /// The replica count that an operator has chosen for a group, or that the group had before a recovery. Without one, the
     /// group has three replicas, or one in a smaller cluster.
     ///
-    /// The system group has the highest count of all, because every namespace depends on it.
+    /// The system group has the highest count of all, because every virtual host depends on it.
     pub fn required_replicas(&self, group: GroupId) -> Option<ReplicaCount> {
         if group == GroupId::SYSTEM {
-            return self
-                .namespaces
-                .values()
-                .filter_map(|namespace| namespace.replicas)
-                .chain(self.replicas)
-                .max();
+            return self.vhosts.values().filter_map(|vhost| vhost.replicas).chain(self.replicas).max();
         }
-        self.required_replicas_in(self.placements.get(&group)?.namespace)
+        self.required_replicas_in(self.placements.get(&group)?.vhost)
     }
 
     /// The number of voters that a group should have if the cluster has enough nodes.
@@ -67,7 +62,7 @@ impl System {
         self.required_replicas(group).unwrap_or_default()
     }
 
-    fn required_replicas_in(&self, namespace: NamespaceId) -> Option<ReplicaCount> {
-        self.namespaces.get(&namespace)?.replicas.or(self.replicas)
+    fn required_replicas_in(&self, vhost: VhostId) -> Option<ReplicaCount> {
+        self.vhosts.get(&vhost)?.replicas.or(self.replicas)
     }
 }

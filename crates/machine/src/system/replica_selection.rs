@@ -28,7 +28,7 @@ impl System {
             return wanted.limited_to(nodes);
         }
 
-        // The group of the first namespace. A group that is moving lists its old nodes until it has arrived.
+        // The group of the first virtual host. A group that is moving lists its old nodes until it has arrived.
         self.placements.values().next().map_or(nodes, |placement| placement.nodes.len())
     }
 

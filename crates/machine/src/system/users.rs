@@ -1,6 +1,6 @@
 //! Users, roles and the permissions that roles grant. They are stored in the system group.
 
-use quorate_types::{NamePattern, NamespaceName, Permission, RoleName, TopicName, UserName};
+use quorate_types::{NamePattern, Permission, RoleName, TopicName, UserName, VhostName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -25,14 +25,14 @@ pub struct UserRecord {
     pub password: Option<PasswordHash>,
     /// The user has the permissions of all of these roles.
     pub roles: Vec<RoleName>,
-    /// The user's own grants, without the grants of the roles. Each names a namespace.
+    /// The user's own grants, without the grants of the roles. Each names a virtual host.
     pub grants: Vec<Grant>,
     /// Labels that the state machine does not interpret. Nodes derive permissions from the tags of RabbitMQ.
     pub tags: Vec<String>,
     /// The index of the log entry that created the user, or last set a different password. Logins with a password end when it
     /// changes. The state machine sets it.
     pub password_epoch: u64,
-    /// The user's own topic permissions, sorted by namespace and topic. Each names a namespace.
+    /// The user's own topic permissions, sorted by virtual host and topic. Each names a virtual host.
     pub topic_permissions: Vec<TopicPermission>,
 }
 
@@ -50,16 +50,16 @@ impl UserRecord {
         }
     }
 
-    /// A copy to which a change is applied. Its grants are sorted by namespace.
+    /// A copy to which a change is applied. Its grants are sorted by virtual host.
     #[must_use]
     pub fn with(&self, change: &UserChange) -> Self {
         let UserChange { password, roles, tags, revoked, granted, topic_permissions: topic_changes, .. } =
             change.clone();
 
         let mut grants = self.grants.clone();
-        grants.retain(|grant| grant.namespace.as_ref().is_none_or(|namespace| !revoked.contains(namespace)));
+        grants.retain(|grant| grant.vhost.as_ref().is_none_or(|vhost| !revoked.contains(vhost)));
         grants.extend(granted);
-        grants.sort_by(|a, b| a.namespace.cmp(&b.namespace));
+        grants.sort_by(|a, b| a.vhost.cmp(&b.vhost));
 
         let mut topic_permissions = self.topic_permissions.clone();
         for change in topic_changes {
@@ -99,8 +99,8 @@ pub struct RoleRecord {
 /// The expressions follow the rules of [`NamePattern::Regex`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct TopicPermission {
-    /// The namespace of the topic. `None` means all namespaces.
-    pub namespace: Option<NamespaceName>,
+    /// The virtual host of the topic. `None` means all virtual hosts.
+    pub vhost: Option<VhostName>,
     /// The topic, which need not exist.
     pub topic: TopicName,
     /// The regular expression for the routing keys of published messages.
@@ -110,9 +110,9 @@ pub struct TopicPermission {
 }
 
 impl TopicPermission {
-    /// Whether the permission is for a topic of this namespace.
-    pub fn applies_in(&self, namespace: &str) -> bool {
-        self.namespace.as_ref().is_none_or(|name| name.as_str() == namespace)
+    /// Whether the permission is for a topic of this virtual host.
+    pub fn applies_in(&self, vhost: &str) -> bool {
+        self.vhost.as_ref().is_none_or(|name| name.as_str() == vhost)
     }
 }
 
@@ -123,8 +123,8 @@ pub enum TopicPermissionChange {
     Set(TopicPermission),
     /// Removes permissions, if they exist.
     Remove {
-        /// The namespace of the permissions.
-        namespace: NamespaceName,
+        /// The virtual host of the permissions.
+        vhost: VhostName,
         /// Their topic. `None` means all topics.
         topic: Option<TopicName>,
     },
@@ -133,10 +133,9 @@ pub enum TopicPermissionChange {
 impl TopicPermissionChange {
     fn replaces(&self, old: &TopicPermission) -> bool {
         match self {
-            Self::Set(new) => new.namespace == old.namespace && new.topic == old.topic,
-            Self::Remove { namespace, topic } => {
-                old.namespace.as_ref() == Some(namespace)
-                    && topic.as_ref().is_none_or(|topic| *topic == old.topic)
+            Self::Set(new) => new.vhost == old.vhost && new.topic == old.topic,
+            Self::Remove { vhost, topic } => {
+                old.vhost.as_ref() == Some(vhost) && topic.as_ref().is_none_or(|topic| *topic == old.topic)
             }
         }
     }
@@ -147,21 +146,21 @@ impl TopicPermissionChange {
 pub struct Grant {
     /// The permissions that are granted.
     pub permissions: Vec<Permission>,
-    /// The namespace in which the grant applies. `None` means all namespaces, including future ones.
-    pub namespace: Option<NamespaceName>,
+    /// The virtual host in which the grant applies. `None` means all virtual hosts, including future ones.
+    pub vhost: Option<VhostName>,
     /// The pattern that the name of a topic or queue must match.
     pub names: NamePattern,
 }
 
 impl Grant {
-    /// Whether the grant includes `permission` in the namespace, regardless of its names.
-    pub fn applies_in(&self, permission: Permission, namespace: &str) -> bool {
-        self.includes(permission) && self.namespace.as_ref().is_none_or(|n| n.as_str() == namespace)
+    /// Whether the grant includes `permission` in the virtual host, regardless of its names.
+    pub fn applies_in(&self, permission: Permission, vhost: &str) -> bool {
+        self.includes(permission) && self.vhost.as_ref().is_none_or(|n| n.as_str() == vhost)
     }
 
-    /// Whether the grant includes `permission` for all names in all namespaces.
+    /// Whether the grant includes `permission` for all names in all virtual hosts.
     pub fn permits_everywhere(&self, permission: Permission) -> bool {
-        self.includes(permission) && self.namespace.is_none() && self.names.matches_all()
+        self.includes(permission) && self.vhost.is_none() && self.names.matches_all()
     }
 
     fn includes(&self, permission: Permission) -> bool {
@@ -178,8 +177,8 @@ pub struct UserChange {
     pub roles: Option<Vec<RoleName>>,
     /// The new list of tags.
     pub tags: Option<Vec<String>>,
-    /// The user loses its own grants in these namespaces.
-    pub revoked: BTreeSet<NamespaceName>,
+    /// The user loses its own grants in these virtual hosts.
+    pub revoked: BTreeSet<VhostName>,
     /// The user then receives these grants.
     pub granted: Vec<Grant>,
     /// The new hash may be of the current password, so existing logins continue.

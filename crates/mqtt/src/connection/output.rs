@@ -85,7 +85,7 @@ impl Output {
 pub(super) fn code_for(refusal: &Refusal, is_allowed: impl Fn(ReasonCode) -> bool) -> ReasonCode {
     let candidates: &[ReasonCode] = match refusal.reason {
         Reason::Unauthenticated => &[ReasonCode::BAD_USER_NAME_OR_PASSWORD, ReasonCode::NOT_AUTHORIZED],
-        Reason::PermissionDenied | Reason::NamespaceNotFound => &[ReasonCode::NOT_AUTHORIZED],
+        Reason::PermissionDenied | Reason::VhostNotFound => &[ReasonCode::NOT_AUTHORIZED],
         Reason::BacklogFull
         | Reason::LimitReached
         | Reason::QuotaExceeded

@@ -1,7 +1,7 @@
 # A Prometheus rule file, also for machines without Kubernetes. docs/operations/alerts.md says what each alert means and what to do.
 #
 # A cluster is identified by the labels (namespace, job). In Kubernetes, Prometheus adds its own `namespace` label to each
-# target and renames the Quorate namespace in queue metrics to `exported_namespace`. A group belongs to one Quorate namespace.
+# target. A group belongs to one virtual host.
 #
 # A node names at most 1,000 queues. It combines the others of each group in series without the label `queue`.
 #
@@ -49,7 +49,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Group {{ $labels.group }} of {{ $labels.job }} has no leader with a majority"
-          description: "Publishes and deliveries have stopped in the namespace that this group serves."
+          description: "Publishes and deliveries have stopped in the virtual host that this group serves."
 
       - alert: QuorateGroupUnderReplicated
         expr: |
@@ -157,8 +157,8 @@ groups:
 
       - alert: QuorateDeadLettersGrow
         expr: |
-          max by (namespace, exported_namespace, job, group, queue) (delta(quorate_queue_messages{state=~"dead|dead_lettered"}[15m])) > 0
-          and max by (namespace, exported_namespace, job, group, queue) (delta(quorate_queue_failed_messages[15m])) > 0
+          max by (namespace, vhost, job, group, queue) (delta(quorate_queue_messages{state=~"dead|dead_lettered"}[15m])) > 0
+          and max by (namespace, vhost, job, group, queue) (delta(quorate_queue_failed_messages[15m])) > 0
         for: 30m
         labels: { severity: warning }
         annotations:
@@ -167,12 +167,12 @@ groups:
 
       - alert: QuorateQueueFailing
         expr: |
-          max by (namespace, exported_namespace, job, group, queue) (delta(quorate_queue_failed_messages[5m])) > 30
-          and max by (namespace, exported_namespace, job, group, queue) (delta(quorate_queue_failed_messages[5m]))
-          > max by (namespace, exported_namespace, job, group, queue) (delta(quorate_queue_messages{state="acked"}[5m]))
-          or max by (namespace, exported_namespace, job, group, queue) (increase(quorate_queue_redelivered_total[5m])) > 30
-          and max by (namespace, exported_namespace, job, group, queue) (increase(quorate_queue_redelivered_total[5m]))
-          > max by (namespace, exported_namespace, job, group, queue) (delta(quorate_queue_messages{state="acked"}[5m]))
+          max by (namespace, vhost, job, group, queue) (delta(quorate_queue_failed_messages[5m])) > 30
+          and max by (namespace, vhost, job, group, queue) (delta(quorate_queue_failed_messages[5m]))
+          > max by (namespace, vhost, job, group, queue) (delta(quorate_queue_messages{state="acked"}[5m]))
+          or max by (namespace, vhost, job, group, queue) (increase(quorate_queue_redelivered_total[5m])) > 30
+          and max by (namespace, vhost, job, group, queue) (increase(quorate_queue_redelivered_total[5m]))
+          > max by (namespace, vhost, job, group, queue) (delta(quorate_queue_messages{state="acked"}[5m]))
         for: 15m
         labels: { severity: warning }
         annotations:
@@ -181,7 +181,7 @@ groups:
 
       - alert: QuorateDeadLettersExpiring
         expr: |
-          min by (namespace, exported_namespace, job, group, queue) (
+          min by (namespace, vhost, job, group, queue) (
             quorate_queue_dead_letters_expiry_timestamp_seconds unless on (job, instance, group) quorate_group_role{role="learner"}
           ) - time() < 86400
         for: 10m
@@ -192,7 +192,7 @@ groups:
 
       - alert: QuorateDeadLettersFull
         expr: |
-          max by (namespace, exported_namespace, job, group, queue) (
+          max by (namespace, vhost, job, group, queue) (
             quorate_queue_dead_letters_full unless on (job, instance, group) quorate_group_role{role="learner"}
           ) > 0
         for: 10m
@@ -203,7 +203,7 @@ groups:
 
       - alert: QuorateQueueBehind
         expr: |
-          time() - min by (namespace, exported_namespace, job, group, queue) (
+          time() - min by (namespace, vhost, job, group, queue) (
             quorate_queue_oldest_due_timestamp_seconds unless on (job, instance, group) quorate_group_role{role="learner"}
           ) > 60
         for: 1h
@@ -214,7 +214,7 @@ groups:
 
       - alert: QuorateLinkBlocked
         expr: |
-          avg_over_time((max by (namespace, exported_namespace, job, link) (quorate_link_blocked))[5m:]) > 0.5
+          avg_over_time((max by (namespace, vhost, job, link) (quorate_link_blocked))[5m:]) > 0.5
         for: 10m
         labels: { severity: warning }
         annotations:

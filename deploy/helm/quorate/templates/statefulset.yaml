@@ -136,8 +136,8 @@ spec:
             {{- if .Values.definitions.secret }}
             - { name: definitions, mountPath: /etc/quorate-definitions, readOnly: true }
             {{- end }}
-            {{- range $index, $namespace := keys .Values.links.secrets | sortAlpha }}
-            - { name: links-{{ $index }}, mountPath: {{ printf "/etc/quorate-links/%s" $namespace | quote }}, readOnly: true }
+            {{- range $index, $vhost := keys .Values.links.secrets | sortAlpha }}
+            - { name: links-{{ $index }}, mountPath: {{ printf "/etc/quorate-links/%s" (urlquery $vhost) | quote }}, readOnly: true }
             {{- end }}
             {{- if .Values.tls.enabled }}
             - { name: client-tls, mountPath: /etc/quorate-tls/client, readOnly: true }
@@ -156,9 +156,9 @@ spec:
         - name: definitions
           secret: { secretName: {{ . }}, defaultMode: 0440 }
         {{- end }}
-        {{- range $index, $namespace := keys .Values.links.secrets | sortAlpha }}
+        {{- range $index, $vhost := keys .Values.links.secrets | sortAlpha }}
         - name: links-{{ $index }}
-          secret: { secretName: {{ get $.Values.links.secrets $namespace }}, defaultMode: 0440 }
+          secret: { secretName: {{ get $.Values.links.secrets $vhost }}, defaultMode: 0440 }
         {{- end }}
         {{- if .Values.tls.enabled }}
         # Mounted without subPath, so that a running pod sees a renewed certificate.

@@ -95,7 +95,7 @@ data:
           "id": 2,
           "type": "stat",
           "title": "Groups without a leader",
-          "description": "Publishes to the namespaces of these groups are not confirmed",
+          "description": "Publishes to the virtual hosts of these groups are not confirmed",
           "datasource": {
             "type": "prometheus",
             "uid": "${datasource}"
@@ -860,7 +860,7 @@ spec:
             severity: critical
           annotations:
             summary: Group {{ $labels.group }} of {{ $labels.job }} has no leader with a majority
-            description: Publishes and deliveries have stopped in the namespace that this group serves.
+            description: Publishes and deliveries have stopped in the virtual host that this group serves.
         - alert: QuorateGroupUnderReplicated
           expr: |
             max by (namespace, job, group) (quorate_group_voters unless on (job, instance, group) quorate_group_role{role="learner"})
@@ -973,8 +973,8 @@ spec:
             description: '{{ $value | humanize }} publishes per second are refused, which is more than 1%.'
         - alert: QuorateDeadLettersGrow
           expr: |
-            max by (namespace, exported_namespace, job, group, queue) (delta(quorate_queue_messages{state=~"dead|dead_lettered"}[15m])) > 0
-            and max by (namespace, exported_namespace, job, group, queue) (delta(quorate_queue_failed_messages[15m])) > 0
+            max by (namespace, vhost, job, group, queue) (delta(quorate_queue_messages{state=~"dead|dead_lettered"}[15m])) > 0
+            and max by (namespace, vhost, job, group, queue) (delta(quorate_queue_failed_messages[15m])) > 0
           for: 30m
           labels:
             severity: warning
@@ -984,12 +984,12 @@ spec:
               fit.
         - alert: QuorateQueueFailing
           expr: |
-            max by (namespace, exported_namespace, job, group, queue) (delta(quorate_queue_failed_messages[5m])) > 30
-            and max by (namespace, exported_namespace, job, group, queue) (delta(quorate_queue_failed_messages[5m]))
-            > max by (namespace, exported_namespace, job, group, queue) (delta(quorate_queue_messages{state="acked"}[5m]))
-            or max by (namespace, exported_namespace, job, group, queue) (increase(quorate_queue_redelivered_total[5m])) > 30
-            and max by (namespace, exported_namespace, job, group, queue) (increase(quorate_queue_redelivered_total[5m]))
-            > max by (namespace, exported_namespace, job, group, queue) (delta(quorate_queue_messages{state="acked"}[5m]))
+            max by (namespace, vhost, job, group, queue) (delta(quorate_queue_failed_messages[5m])) > 30
+            and max by (namespace, vhost, job, group, queue) (delta(quorate_queue_failed_messages[5m]))
+            > max by (namespace, vhost, job, group, queue) (delta(quorate_queue_messages{state="acked"}[5m]))
+            or max by (namespace, vhost, job, group, queue) (increase(quorate_queue_redelivered_total[5m])) > 30
+            and max by (namespace, vhost, job, group, queue) (increase(quorate_queue_redelivered_total[5m]))
+            > max by (namespace, vhost, job, group, queue) (delta(quorate_queue_messages{state="acked"}[5m]))
           for: 15m
           labels:
             severity: warning
@@ -999,7 +999,7 @@ spec:
               fit.
         - alert: QuorateDeadLettersExpiring
           expr: |
-            min by (namespace, exported_namespace, job, group, queue) (
+            min by (namespace, vhost, job, group, queue) (
               quorate_queue_dead_letters_expiry_timestamp_seconds unless on (job, instance, group) quorate_group_role{role="learner"}
             ) - time() < 86400
           for: 10m
@@ -1010,7 +1010,7 @@ spec:
             description: The oldest dead letter will be deleted in {{ $value | humanizeDuration }} unless it is redriven.
         - alert: QuorateDeadLettersFull
           expr: |
-            max by (namespace, exported_namespace, job, group, queue) (
+            max by (namespace, vhost, job, group, queue) (
               quorate_queue_dead_letters_full unless on (job, instance, group) quorate_group_role{role="learner"}
             ) > 0
           for: 10m
@@ -1021,7 +1021,7 @@ spec:
             description: The queue drops its oldest dead letters, or refuses publishes.
         - alert: QuorateQueueBehind
           expr: |
-            time() - min by (namespace, exported_namespace, job, group, queue) (
+            time() - min by (namespace, vhost, job, group, queue) (
               quorate_queue_oldest_due_timestamp_seconds unless on (job, instance, group) quorate_group_role{role="learner"}
             ) > 60
           for: 1h
@@ -1032,7 +1032,7 @@ spec:
             description: Its oldest ready or unacked message is {{ $value | humanizeDuration }} old.
         - alert: QuorateLinkBlocked
           expr: |
-            avg_over_time((max by (namespace, exported_namespace, job, link) (quorate_link_blocked))[5m:]) > 0.5
+            avg_over_time((max by (namespace, vhost, job, link) (quorate_link_blocked))[5m:]) > 0.5
           for: 10m
           labels:
             severity: warning

@@ -125,7 +125,7 @@ class Prometheus:
 
 def test_series_and_alerts_stay_exact_while_leaders_change(cluster, pytestconfig):
     """The steps form one test, because each depends on the counters that the earlier steps have left."""
-    cluster.run("namespace create shop")
+    cluster.run("vhost add shop")
     # A node counts the queues that are created between two scrapes only if it is the leader at both.
     cluster.balance_leaders()
 
@@ -220,7 +220,7 @@ def check_dashboard(prometheus, dashboard):
     [(labels, _), *_] = prometheus.query("rabbitmq_identity_info")
     variables = {
         "rabbitmq_cluster": labels["rabbitmq_cluster"],
-        "namespace": "",
+        "vhost": "",
         "endpoint": "aggregated",
         "__rate_interval": "1m",
         "__range": "5m",

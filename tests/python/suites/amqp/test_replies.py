@@ -50,14 +50,14 @@ def test_grpc_service_answers_an_amqp_request(cluster, channel):
 
 
 def test_request_is_answered_from_each_of_several_shards(cluster):
-    cluster.run("namespace create wide --shards 2")
-    cluster.run("queue create answering --namespace wide --lease-timeout 1m")
+    cluster.run("vhost add wide --shards 2")
+    cluster.run("queue create answering --vhost wide --lease-timeout 1m")
 
     for topic in "abcd":
-        cluster.run(f"topic create {topic} --namespace wide")
-        cluster.run(f"queue bind answering {topic} --namespace wide")
+        cluster.run(f"topic create {topic} --vhost wide")
+        cluster.run(f"queue bind answering {topic} --vhost wide")
 
         with ThreadPoolExecutor() as pool:
-            reply = pool.submit(cluster.run, f"request {topic} question --namespace wide")
-            cluster.run(f"consume answering --reply-with {topic} --count 1 --namespace wide")
+            reply = pool.submit(cluster.run, f"request {topic} question --vhost wide")
+            cluster.run(f"consume answering --reply-with {topic} --count 1 --vhost wide")
         assert json.loads(reply.result())["payload"] == topic

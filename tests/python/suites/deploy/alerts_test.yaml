@@ -31,15 +31,15 @@ tests:
       - { series: 'quorate_published_messages_total{namespace="q", job="quorate-peers", instance="a"}', values: 0+6000x200 }
       - { series: 'quorate_publish_refused_total{namespace="q", job="quorate-peers", instance="a", reason="TOPIC_NOT_FOUND"}', values: 0+6000x200 }
       - { series: 'quorate_publish_refused_total{namespace="q", job="quorate-peers", instance="a", reason="OVERLOADED"}', values: 0+6x200 }
-      - { series: 'quorate_queue_messages{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", queue="s", state="dead_lettered"}', values: 4x200 }
-      - { series: 'quorate_queue_messages{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", queue="s", state="acked"}', values: 0+5x200 }
-      - { series: 'quorate_queue_failed_messages{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", queue="s"}', values: 4x200 }
-      - { series: 'quorate_queue_messages{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", queue="delay", state="dead_lettered"}', values: 0+50x200 }
-      - { series: 'quorate_queue_messages{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", queue="delay", state="acked"}', values: 0x200 }
-      - { series: 'quorate_queue_failed_messages{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", queue="delay"}', values: 0x200 }
-      - { series: 'quorate_queue_dead_letters_full{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", queue="s"}', values: 0x200 }
-      - { series: 'quorate_queue_dead_letters_expiry_timestamp_seconds{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", queue="s"}', values: 604800x200 }
-      - { series: 'quorate_queue_oldest_due_timestamp_seconds{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", queue="s"}', values: 0+60x200 }
+      - { series: 'quorate_queue_messages{namespace="q", vhost="/", job="quorate-peers", instance="a", group="1", queue="s", state="dead_lettered"}', values: 4x200 }
+      - { series: 'quorate_queue_messages{namespace="q", vhost="/", job="quorate-peers", instance="a", group="1", queue="s", state="acked"}', values: 0+5x200 }
+      - { series: 'quorate_queue_failed_messages{namespace="q", vhost="/", job="quorate-peers", instance="a", group="1", queue="s"}', values: 4x200 }
+      - { series: 'quorate_queue_messages{namespace="q", vhost="/", job="quorate-peers", instance="a", group="1", queue="delay", state="dead_lettered"}', values: 0+50x200 }
+      - { series: 'quorate_queue_messages{namespace="q", vhost="/", job="quorate-peers", instance="a", group="1", queue="delay", state="acked"}', values: 0x200 }
+      - { series: 'quorate_queue_failed_messages{namespace="q", vhost="/", job="quorate-peers", instance="a", group="1", queue="delay"}', values: 0x200 }
+      - { series: 'quorate_queue_dead_letters_full{namespace="q", vhost="/", job="quorate-peers", instance="a", group="1", queue="s"}', values: 0x200 }
+      - { series: 'quorate_queue_dead_letters_expiry_timestamp_seconds{namespace="q", vhost="/", job="quorate-peers", instance="a", group="1", queue="s"}', values: 604800x200 }
+      - { series: 'quorate_queue_oldest_due_timestamp_seconds{namespace="q", vhost="/", job="quorate-peers", instance="a", group="1", queue="s"}', values: 0+60x200 }
       - { series: 'quorate_link_blocked{namespace="q", job="quorate-peers", instance="a", link="l"}', values: 0x170 1x2 0x28 }
       - { series: 'quorate_tls_certificate_expiry_seconds{namespace="q", job="quorate-peers", instance="a", port="client"}', values: 2592000x200 }
       - { series: 'quorate_build_info{namespace="q", job="quorate-peers", instance="a", version="1.0.0"}', values: 1x200 }
@@ -79,12 +79,12 @@ tests:
       - { series: 'quorate_publish_seconds_bucket{job="q", instance="a", le="+Inf"}', values: 0+600x200 }
       - { series: 'quorate_published_messages_total{job="q", instance="a"}', values: 0x200 }
       - { series: 'quorate_publish_refused_total{job="q", instance="a", reason="NO_QUORUM"}', values: 0+60x200 }
-      - { series: 'quorate_queue_messages{job="q", instance="a", namespace="default", group="1", queue="s", state="dead_lettered"}', values: 0+40x200 }
-      - { series: 'quorate_queue_messages{job="q", instance="a", namespace="default", group="1", queue="s", state="acked"}', values: 0+4x200 }
-      - { series: 'quorate_queue_failed_messages{job="q", instance="a", namespace="default", group="1", queue="s"}', values: 0+40x200 }
-      - { series: 'quorate_queue_dead_letters_full{job="q", instance="a", namespace="default", group="1", queue="s"}', values: 1x200 }
-      - { series: 'quorate_queue_dead_letters_expiry_timestamp_seconds{job="q", instance="a", namespace="default", group="1", queue="s"}', values: 80000x200 }
-      - { series: 'quorate_queue_oldest_due_timestamp_seconds{job="q", instance="a", namespace="default", group="1", queue="s"}', values: 0x200 }
+      - { series: 'quorate_queue_messages{job="q", instance="a", vhost="/", group="1", queue="s", state="dead_lettered"}', values: 0+40x200 }
+      - { series: 'quorate_queue_messages{job="q", instance="a", vhost="/", group="1", queue="s", state="acked"}', values: 0+4x200 }
+      - { series: 'quorate_queue_failed_messages{job="q", instance="a", vhost="/", group="1", queue="s"}', values: 0+40x200 }
+      - { series: 'quorate_queue_dead_letters_full{job="q", instance="a", vhost="/", group="1", queue="s"}', values: 1x200 }
+      - { series: 'quorate_queue_dead_letters_expiry_timestamp_seconds{job="q", instance="a", vhost="/", group="1", queue="s"}', values: 80000x200 }
+      - { series: 'quorate_queue_oldest_due_timestamp_seconds{job="q", instance="a", vhost="/", group="1", queue="s"}', values: 0x200 }
       - { series: 'quorate_link_blocked{job="q", instance="a", link="l"}', values: 1x200 }
       - { series: 'quorate_tls_certificate_expiry_seconds{job="q", instance="a", port="client"}', values: 86400x200 }
       - { series: 'quorate_build_info{job="q", instance="a", version="1.0.0"}', values: 1x200 }
@@ -134,9 +134,9 @@ tests:
       - { series: 'quorate_group_role{job="q", instance="s", group="2", role="learner"}', values: 1x70 }
       - { series: 'quorate_group_leader{job="q", instance="s", group="2"}', values: 0x70 }
       - { series: 'quorate_group_voters{job="q", instance="s", group="1"}', values: 3x70 }
-      - { series: 'quorate_queue_dead_letters_full{job="q", instance="s", namespace="default", group="1", queue="s"}', values: 1x70 }
-      - { series: 'quorate_queue_dead_letters_expiry_timestamp_seconds{job="q", instance="s", namespace="default", group="1", queue="s"}', values: 0x70 }
-      - { series: 'quorate_queue_oldest_due_timestamp_seconds{job="q", instance="s", namespace="default", group="1", queue="s"}', values: 0x70 }
+      - { series: 'quorate_queue_dead_letters_full{job="q", instance="s", vhost="/", group="1", queue="s"}', values: 1x70 }
+      - { series: 'quorate_queue_dead_letters_expiry_timestamp_seconds{job="q", instance="s", vhost="/", group="1", queue="s"}', values: 0x70 }
+      - { series: 'quorate_queue_oldest_due_timestamp_seconds{job="q", instance="s", vhost="/", group="1", queue="s"}', values: 0x70 }
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 7m

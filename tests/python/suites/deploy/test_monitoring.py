@@ -64,7 +64,7 @@ def test_queries_use_only_documented_metrics(subtests):
 def test_queries_use_only_documented_labels(subtests):
     text = (ROOT / "docs" / "reference" / "metrics.md").read_text()
     known = set(re.findall(r"`(\w+)`", " ".join(line for line in text.splitlines() if line[:3] == "| `")))
-    target = {"namespace", "exported_namespace", "job", "instance", "le"}
+    target = {"namespace", "job", "instance", "le"}
     for source, expression in expressions():
         named = re.findall(r"\b(?:by|on) \(([^)]*)\)", expression)
         matched = re.findall(r"(\w+)\s*(?:=~|!=|!~|=)\s*\"", expression)

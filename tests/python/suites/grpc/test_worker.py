@@ -59,7 +59,7 @@ def start_worker(cluster, stubs, cleanup):
 
 @pytest.fixture(scope="module", autouse=True)
 def create_objects(cluster):
-    cluster.run("role put worker consume@default:workers publish@default:results")
+    cluster.run("role put worker consume@/:workers publish@/:results")
     cluster.run(f"user add worker --role worker --new-password-file {cluster.password_file}")
     cluster.run("topic create jobs")
     cluster.run("topic create results")

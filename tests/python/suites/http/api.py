@@ -38,7 +38,7 @@ class Api:
             return Response(response.status, response.headers, json.loads(response.read() or "null"))
 
     def post(self, path, body=b"", headers=None, node=0):
-        return self.request("POST", f"/v1/namespaces/default/{path}", body, headers, node)
+        return self.request("POST", f"/v1/vhosts/%2F/{path}", body, headers, node)
 
     def publish(self, body, query="", headers=None, node=0):
         return ok(self.post(f"topics/{self.name}/messages?{query}", body, headers, node))

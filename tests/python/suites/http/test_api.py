@@ -147,7 +147,7 @@ def send_head(cluster, path, header):
 
     connection = socket.create_connection((host, port))
     connection.sendall(
-        f"POST /v1/namespaces/default/{path} HTTP/1.1\r\nHost: {host}\r\nAuthorization: {login}\r\n{header}\r\n\r\n".encode()
+        f"POST /v1/vhosts/%2F/{path} HTTP/1.1\r\nHost: {host}\r\nAuthorization: {login}\r\n{header}\r\n\r\n".encode()
     )
     return connection
 
@@ -257,11 +257,11 @@ def test_pull_from_a_stream_does_not_claim_that_it_is_missing(api, channel):
     assert_problem(api.post(f"queues/{api.name}/pull"), 400, "INVALID_ARGUMENT", "is a stream")
 
 
-def test_namespace_with_several_shards_is_refused_with_that_reason(cluster, api):
-    cluster.run("namespace create sharded --shards 2")
+def test_vhost_with_several_shards_is_refused_with_that_reason(cluster, api):
+    cluster.run("vhost add sharded --shards 2")
 
     def check():
-        response = api.request("POST", "/v1/namespaces/sharded/queues/jobs/pull")
+        response = api.request("POST", "/v1/vhosts/sharded/queues/jobs/pull")
         assert response.json["reason"] == "WRONG_SHARD", f"the answer is {response.json}"
         return response
 
@@ -310,5 +310,5 @@ def work(api, seed):
 def applied_index(cluster):
     groups = json.loads(cluster.run("cluster status"))["groups"]
     return max(
-        replica["applied_index"] for group in groups if group.get("namespace") == "default" for replica in group["replicas"]
+        replica["applied_index"] for group in groups if group.get("vhost") == "/" for replica in group["replicas"]
     )

@@ -12,7 +12,7 @@ CONFIGURATIONS = [
     "",
     """
     [parameters]
-    "path.namespace" = "default"
+    "path.vhost" = "/"
     "path.topic" = "orders"
     "path.queue" = "packing"
     """,

@@ -143,7 +143,7 @@ def test_key_and_authority_can_be_files_on_the_nodes(cluster, api, secrets_direc
     wait_for_state(api, "blocked", "signing-key")
 
     key = "whsec_" + base64.b64encode(os.urandom(32)).decode()
-    secrets = secrets_directory / "default"
+    secrets = secrets_directory / "%2F"
     secrets.mkdir(parents=True, exist_ok=True)
     shutil.copy(cluster.directory / "ca.crt", secrets)
     (secrets / "signing-key").write_text(key)

@@ -16,7 +16,7 @@ NOT_AUTHORIZED = "CONNACK 0x87"
 @pytest.fixture(scope="module")
 def cluster(start_cluster):
     with start_cluster(has_tls=True) as cluster:
-        cluster.run("namespace create shop")
+        cluster.run("vhost add shop")
         yield cluster
 
 

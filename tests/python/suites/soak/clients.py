@@ -163,7 +163,7 @@ def publish_grpc(node, stream):
 
 def consume_grpc(node, stream):
     requests = SimpleQueue()
-    attach = consumer_pb2.Attach(namespace=stream.namespace, queue=stream.name, credit=PREFETCH)
+    attach = consumer_pb2.Attach(vhost=stream.vhost, queue=stream.name, credit=PREFETCH)
     requests.put(consumer_pb2.ConsumeRequest(attach=attach))
 
     with connect_grpc(node) as channel, contextlib.ExitStack() as stack:
@@ -209,13 +209,13 @@ def consume_http(node, stream):
 
 @contextlib.contextmanager
 def http_connection(node):
-    """Yields a function that sends a request to the namespace `default`, and returns the JSON of the answer."""
+    """Yields a function that sends a request to the virtual host `/`, and returns the JSON of the answer."""
     context = node.cluster.tls_context()
     connection = http.client.HTTPSConnection(node.addresses["management"], context=context, timeout=TIMEOUT_S)
     login = {"Authorization": basic_login("admin", node.cluster.password)}
 
     def post(path, body=b"", headers=None):
-        connection.request("POST", f"/v1/namespaces/default/{path}", body, login | (headers or {}))
+        connection.request("POST", f"/v1/vhosts/%2F/{path}", body, login | (headers or {}))
         response = connection.getresponse()
         answer = response.read()
         if response.status != 200:

@@ -13,10 +13,10 @@ NUMBER_DIGITS = 10
 class Stream:
     """The name is the routing key of the messages, and the name of the queue or MQTT session that receives them."""
 
-    def __init__(self, name, payload_bytes, namespace="default"):
+    def __init__(self, name, payload_bytes, vhost="/"):
         self.name = name
-        # The namespace of the consumer. All publishers use `default`.
-        self.namespace = namespace
+        # The virtual host of the consumer. All publishers use `/`.
+        self.vhost = vhost
         # Messages are confirmed in order, so this is also the number of the next message.
         self.confirmed = 0
         self.is_publishing = True

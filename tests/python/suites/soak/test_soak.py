@@ -25,7 +25,7 @@ from .usage import DISK_TOLERANCE_BYTES, MEMORY_TOLERANCE_BYTES, MIB, WARM_UP_BY
 
 # The name of the shovel, of its stream, and of the queues at both of its ends.
 SHOVEL = "shovel"
-# The namespace at the shovel's destination.
+# The virtual host at the shovel's destination.
 ARCHIVE = "archive"
 
 # The publisher and the consumer of each stream. Only HTTP and gRPC can tell the shovel's duplicates from their own.
@@ -99,7 +99,7 @@ class Soak:
     def __init__(self, cluster, options):
         self.cluster = cluster
         self.options = options
-        self.streams = {name: Stream(name, options.payload_bytes, ARCHIVE if name == SHOVEL else "default") for name in ROUTES}
+        self.streams = {name: Stream(name, options.payload_bytes, ARCHIVE if name == SHOVEL else "/") for name in ROUTES}
         self.publishers = []
         self.consumers = []
         self.memory = Usage("memory", MEMORY_TOLERANCE_BYTES)
@@ -157,10 +157,10 @@ class Soak:
                     self.disk.samples.append(Sample(third, node.number, disk_bytes(node.data_directory)))
             time.sleep(SAMPLE_INTERVAL_S)
 
-    def inject(self, outage, node, namespace):
-        if namespace:
-            eventually(lambda: self.cluster.make_leader(node, namespace))
-        role = f", the leader of {namespace}," if namespace else ""
+    def inject(self, outage, node, vhost):
+        if vhost:
+            eventually(lambda: self.cluster.make_leader(node, vhost))
+        role = f", the leader of {vhost}," if vhost else ""
         print(f"{self.elapsed_s():5.0f} s: node {node.number}{role} is {outage.__name__}")
 
         with outage(node):
@@ -217,31 +217,31 @@ def create_topology(cluster):
 
 def check_settled(cluster):
     """Checks that the consumers have acked all messages, and that the cluster reports no problem."""
-    queues = [("default", name) for name in QUEUES]
+    queues = [("/", name) for name in QUEUES]
 
-    for namespace, name in [*queues, (ARCHIVE, SHOVEL)]:
-        queue = json.loads(cluster.run(f"queue describe {name} --namespace {namespace}"))
+    for vhost, name in [*queues, (ARCHIVE, SHOVEL)]:
+        queue = json.loads(cluster.run(f"queue describe {name} --vhost {vhost}"))
         backlog = queue["ready"] + queue["unacked"] + queue["delayed"]
-        assert not backlog, f"the queue {name} in {namespace} still has {backlog} messages"
+        assert not backlog, f"the queue {name} in {vhost} still has {backlog} messages"
 
     problems = json.loads(cluster.run("cluster status"))["problems"]
     assert not problems, f"the cluster reports problems: {problems}"
 
 
 def faults(cluster):
-    """Yields an outage, its node, and the namespace that the node must lead at that moment, if any."""
+    """Yields an outage, its node, and the virtual host that the node must lead at that moment, if any."""
     first, second, third = cluster.nodes
     # The third node is never killed, because a restart would hide a leak of memory.
     return itertools.cycle(
         [
-            (killed, first, "default"),
-            (frozen, third, "default"),
+            (killed, first, "/"),
+            (frozen, third, "/"),
             (killed, second, ARCHIVE),
             (frozen, first, ARCHIVE),
-            (killed, second, "default"),
+            (killed, second, "/"),
             (frozen, third, None),
             (killed, first, None),
-            (frozen, second, "default"),
+            (frozen, second, "/"),
         ]
     )
 

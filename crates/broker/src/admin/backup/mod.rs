@@ -34,7 +34,7 @@ pub(crate) async fn export(
     gateway: &Gateway,
     request: &v1::ExportShardRequest,
 ) -> Result<Responses<v1::BackupPart>, Refusal> {
-    let location = gateway.shard(&request.namespace, Some(request.shard)).await?;
+    let location = gateway.shard(&request.vhost, Some(request.shard)).await?;
     let local_group = gateway.local_group(location.group)?;
     if !(request.from_replica && gateway.is_standby()) {
         gateway.check_serving()?;

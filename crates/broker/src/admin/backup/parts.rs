@@ -104,7 +104,7 @@ pub(crate) fn parse_part(part: v1::BackupPart) -> Result<(RestoreStep, Rope), Re
 fn parse_header(head: &v1::BackupHeader) -> Result<ShardHeader, Refusal> {
     let shards = Shards::new(head.shards).map_err(|e| invalid_restore(&e.to_string()))?;
     if head.shard >= shards.count() {
-        return Err(invalid_restore("the shard number is out of range for its namespace"));
+        return Err(invalid_restore("the shard number is out of range for its virtual host"));
     }
     Ok(ShardHeader {
         place: ShardPlace { shard: head.shard, shards },

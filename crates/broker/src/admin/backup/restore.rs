@@ -1,16 +1,16 @@
-//! `quorate.v1.Backup`: restores a namespace from the backups of its shards.
+//! `quorate.v1.Backup`: restores a virtual host from the backups of its shards.
 //!
-//! `BeginRestore` creates the namespace in a state in which clients cannot use it. `RestorePart` writes one
-//! part. `EndRestore` checks that all shards are complete and opens the namespace. All calls of one restore
+//! `BeginRestore` creates the virtual host in a state in which clients cannot use it. `RestorePart` writes one
+//! part. `EndRestore` checks that all shards are complete and opens the virtual host. All calls of one restore
 //! carry the same *token*.
 
 use crate::admin::backup::parts::{hash_to_proto, invalid_restore, parse_part, parse_restore_token};
 use crate::admin::links;
-use crate::admin::topology::namespaces::{close_shards, open_shards, reopen_shards};
+use crate::admin::topology::vhosts::{close_shards, open_shards, reopen_shards};
 use crate::auth::Caller;
 use crate::data::forwarder::{Numbering, Operation};
-use crate::data::gateway::{Gateway, NamespaceShards, unexpected_answer};
-use quorate_machine::{Answer, NamespaceRestore, NamespaceView, Op, Restore, RestoreStep, ShardOp, SystemOp};
+use crate::data::gateway::{Gateway, VhostShards, unexpected_answer};
+use quorate_machine::{Answer, Op, Restore, RestoreStep, ShardOp, SystemOp, VhostRestore, VhostView};
 use quorate_types::{GroupId, Reason, Refusal};
 use quorate_wire::peer::query_request::Target;
 use quorate_wire::{self as wire, v1};
@@ -20,17 +20,17 @@ pub(crate) async fn begin_restore(
     request: &v1::BeginRestoreRequest,
 ) -> Result<v1::BeginRestoreResponse, Refusal> {
     if request.dry_run {
-        return close_existing_namespace(gateway, request).await.map(|_| v1::BeginRestoreResponse {});
+        return close_existing_vhost(gateway, request).await.map(|_| v1::BeginRestoreResponse {});
     }
 
-    let namespace = wire::namespace(&request.namespace)?;
+    let vhost = wire::vhost(&request.vhost)?;
     let token = parse_restore_token(&request.token)?;
     let deadline = gateway.deadline();
-    let closed_view = close_existing_namespace(gateway, request).await?;
+    let closed_view = close_existing_vhost(gateway, request).await?;
     let replaces = closed_view.as_ref().map(|view| (view.id, view.revision));
-    let begin = NamespaceRestore::Begin { namespace, shards: request.shards, token, replaces };
-    let begun = namespace_step(gateway, begin).await;
-    // The existing namespace is not replaced if the backup has a wrong number of shards, so it must stay usable.
+    let begin = VhostRestore::Begin { vhost, shards: request.shards, token, replaces };
+    let begun = vhost_step(gateway, begin).await;
+    // The existing virtual host is not replaced if the backup has a wrong number of shards, so it must stay usable.
     if let (Some(view), Err(refusal)) = (&closed_view, &begun)
         && refusal.reason == Reason::InvalidArgument
     {
@@ -47,12 +47,12 @@ pub(crate) async fn restore_part(
 ) -> Result<v1::RestorePartResponse, Refusal> {
     let token = parse_restore_token(&request.token)?;
     let (step, payload) = parse_part(request.part.ok_or_else(|| invalid_restore("the part is missing"))?)?;
-    let (view, is_restoring) = gateway.namespace_including_restoring(&request.namespace).await?;
+    let (view, is_restoring) = gateway.vhost_including_restoring(&request.vhost).await?;
     if !is_restoring {
-        let text = format!("namespace {} is not being restored", request.namespace);
-        return Err(Refusal::new(Reason::NamespaceExists, text));
+        let text = format!("virtual host {} is not being restored", request.vhost);
+        return Err(Refusal::new(Reason::VhostExists, text));
     }
-    let group = NamespaceShards::from_view(view)?.by_number(request.shard)?.group;
+    let group = VhostShards::from_view(view)?.by_number(request.shard)?.group;
     if matches!(step, RestoreStep::Blocks(_)) {
         gateway.pressure().check(group)?;
     }
@@ -72,9 +72,9 @@ pub(crate) async fn end_restore(
     request: &v1::EndRestoreRequest,
 ) -> Result<v1::EndRestoreResponse, Refusal> {
     let token = parse_restore_token(&request.token)?;
-    // An earlier attempt may already have opened the namespace.
-    let (view, _) = gateway.namespace_including_restoring(&request.namespace).await?;
-    let (id, shards) = (view.id, NamespaceShards::from_view(view)?);
+    // An earlier attempt may already have opened the virtual host.
+    let (view, _) = gateway.vhost_including_restoring(&request.vhost).await?;
+    let (id, shards) = (view.id, VhostShards::from_view(view)?);
     let mut content_hashes = Vec::new();
     for location in shards.all() {
         let target = Target::Restore(request.token.clone());
@@ -87,19 +87,19 @@ pub(crate) async fn end_restore(
             Refusal::invalid(text)
         })?);
     }
-    namespace_step(gateway, NamespaceRestore::Open { id, token }).await?;
+    vhost_step(gateway, VhostRestore::Open { id, token }).await?;
     Ok(v1::EndRestoreResponse { content_hashes })
 }
 
-/// If the namespace already exists, closes its shards , which succeeds only if they are unused.
-/// Returns the closed namespace, or `None` if it does not exist or is already being restored.
-async fn close_existing_namespace(
+/// If the virtual host already exists, closes its shards , which succeeds only if they are unused.
+/// Returns the closed virtual host, or `None` if it does not exist or is already being restored.
+async fn close_existing_vhost(
     gateway: &Gateway,
     request: &v1::BeginRestoreRequest,
-) -> Result<Option<NamespaceView>, Refusal> {
-    let namespace = &request.namespace;
-    let (view, is_restoring) = match gateway.namespace_including_restoring(namespace).await {
-        Err(refusal) if refusal.reason == Reason::NamespaceNotFound => return Ok(None),
+) -> Result<Option<VhostView>, Refusal> {
+    let vhost = &request.vhost;
+    let (view, is_restoring) = match gateway.vhost_including_restoring(vhost).await {
+        Err(refusal) if refusal.reason == Reason::VhostNotFound => return Ok(None),
         result => result?,
     };
     if is_restoring {
@@ -108,11 +108,11 @@ async fn close_existing_namespace(
 
     let close = ShardOp::CloseForRestore { revision: view.revision, dry_run: request.dry_run };
     close_shards(gateway, &view, close, gateway.deadline()).await.map_err(|refusal| {
-        Refusal::new(refusal.reason, format!("namespace {namespace} already exists: {}", refusal.message))
+        Refusal::new(refusal.reason, format!("virtual host {vhost} already exists: {}", refusal.message))
     })?;
     Ok(Some(view))
 }
 
-async fn namespace_step(gateway: &Gateway, step: NamespaceRestore) -> Result<Answer, Refusal> {
-    gateway.call(GroupId::SYSTEM, SystemOp::RestoreNamespace(Box::new(step)), gateway.deadline()).await
+async fn vhost_step(gateway: &Gateway, step: VhostRestore) -> Result<Answer, Refusal> {
+    gateway.call(GroupId::SYSTEM, SystemOp::RestoreVhost(Box::new(step)), gateway.deadline()).await
 }

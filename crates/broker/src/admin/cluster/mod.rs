@@ -81,7 +81,7 @@ impl ClusterService {
         &self,
         request: &v1::SetReplicasRequest,
     ) -> Result<v1::SetReplicasResponse, Refusal> {
-        let namespace = request.namespace.as_deref().map(quorate_wire::namespace).transpose()?;
+        let vhost = request.vhost.as_deref().map(quorate_wire::vhost).transpose()?;
         let count = ReplicaCount::new(request.replicas);
         if count.is_none() && request.replicas != 0 {
             return Err(Refusal::invalid(format!(
@@ -92,7 +92,7 @@ impl ClusterService {
 
         let gateway = &self.local.gateway;
         gateway
-            .call_as_node(GroupId::SYSTEM, SystemOp::SetReplicas { namespace, count }, gateway.deadline())
+            .call_as_node(GroupId::SYSTEM, SystemOp::SetReplicas { vhost, count }, gateway.deadline())
             .await?;
         Ok(v1::SetReplicasResponse {})
     }

@@ -103,8 +103,8 @@ fn node_problems(node: &Node) -> Vec<Problem> {
         let advice = "publish less, let consumers catch up, or give the node more memory; until then, publishes through this node and to groups that need it are refused";
         problems.push(problem(Severity::Critical, "MEMORY_HIGH", text, advice));
     }
-    for namespace in &node.namespaces_over_share {
-        let text = format!("namespace {namespace} has used up its share of the memory of node {id}");
+    for vhost in &node.vhosts_over_share {
+        let text = format!("virtual host {vhost} has used up its share of the memory of node {id}");
         let advice = "consume or purge its messages, delete queues or bindings, or give the node more memory; until then, its publishes through this node are refused";
         problems.push(problem(Severity::Critical, "SHARE_USED_UP", text, advice));
     }
@@ -163,9 +163,9 @@ fn expiring_certificate(node: &Node, now: Millis) -> Option<Problem> {
 }
 
 fn group_problems(status: &StatusResponse, group: &Group, nodes: &BTreeMap<u64, &Node>) -> Vec<Problem> {
-    let name = match group.namespace.as_str() {
+    let name = match group.vhost.as_str() {
         "" => format!("group {} (the system group)", group.id),
-        namespace => format!("group {} of namespace {namespace}", group.id),
+        vhost => format!("group {} of virtual host {vhost}", group.id),
     };
     let is_voting_target =
         |replica: &&Replica| replica.is_voting() && group.target_voters.contains(&replica.node);

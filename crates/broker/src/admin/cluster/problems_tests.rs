@@ -16,7 +16,7 @@ fn healthy() -> StatusResponse {
     let roles = [(1, Role::Leader), (2, Role::Follower), (3, Role::Follower)];
     let group = Group {
         id: 1,
-        namespace: "default".to_owned(),
+        vhost: "/".to_owned(),
         replicas: roles.into_iter().map(|(node, role)| replica(node, role)).collect(),
         target_voters: vec![1, 2, 3],
         ..Group::default()
@@ -68,7 +68,7 @@ fn planned_operations_are_only_notices() {
 fn each_problem_has_its_code() {
     assert_eq!(codes(|s| s.nodes[0].disk_low = true), ["DISK_LOW"]);
     assert_eq!(codes(|s| s.nodes[0].memory_high = true), ["MEMORY_HIGH"]);
-    assert_eq!(codes(|s| s.nodes[0].namespaces_over_share.push("shop".into())), ["SHARE_USED_UP"]);
+    assert_eq!(codes(|s| s.nodes[0].vhosts_over_share.push("shop".into())), ["SHARE_USED_UP"]);
     assert_eq!(codes(|s| s.nodes[0].damaged_entries = 1), ["LOG_DAMAGED"]);
     assert_eq!(codes(|s| s.nodes[0].not_ready_reason = "it starts".to_owned()), ["NODE_UNREADY"]);
     assert_eq!(codes(|s| s.groups[0].replicas[0].set_role(Role::Follower)), ["NO_LEADER"]);

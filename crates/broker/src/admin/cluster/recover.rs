@@ -43,7 +43,7 @@ fn plan(
 ) -> Result<(RecoverySource, v1::RecoverGroupResponse), Refusal> {
     let current = system.recovered_as(group).unwrap_or(group);
     let placement = system.placement(current).ok_or_else(|| not_found(group))?;
-    let namespace = system.namespaces().into_iter().find(|namespace| namespace.id == placement.namespace);
+    let vhost = system.vhosts().into_iter().find(|vhost| vhost.id == placement.vhost);
 
     let source = match placement.recovered_from.filter(|_| current != group) {
         Some(source) => source,
@@ -54,7 +54,7 @@ fn plan(
     };
 
     let response = v1::RecoverGroupResponse {
-        namespace: namespace.map(|namespace| namespace.name.to_string()).unwrap_or_default(),
+        vhost: vhost.map(|vhost| vhost.name.to_string()).unwrap_or_default(),
         node: source.survivor.node.get(),
         last_index: reports.replica(source.survivor.node, group).map_or(0, |replica| replica.last_index),
         new_group: 0,

@@ -171,7 +171,7 @@ pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
         memory_used_bytes: memory.used_bytes,
         memory_limit_bytes: pressure.memory_bytes_max().unwrap_or(0),
         memory_high: shortage.memory,
-        namespaces_over_share: status.namespaces_over_share(),
+        vhosts_over_share: status.vhosts_over_share(),
         damaged_entries: status.storage.log().damaged().len() as u64,
         lost_entries: status.storage.stats().lost_entries,
         diverged_groups: status.registry.diverged().borrow().iter().map(|group| group.get()).collect(),

@@ -62,7 +62,7 @@ pub(crate) fn stats_to_proto(status: &NodeStatus, limit: u32) -> v1::NodeStats {
 }
 
 /// Adds totals, topics and queues to the groups that this node leads. Followers have the same values, so they do
-/// not report them. The groups share `limit`, so that a large namespace cannot hide the others.
+/// not report them. The groups share `limit`, so that a large virtual host cannot hide the others.
 fn add_leader_stats(status: &NodeStatus, groups: &mut [v1::GroupStats], limit: usize) {
     let now = status.wall_clock();
     let led: Vec<&mut v1::GroupStats> = groups.iter_mut().filter(|g| g.role() == v1::Role::Leader).collect();
@@ -138,7 +138,7 @@ fn group_to_proto(group: &GroupStats) -> v1::GroupStats {
     let (status, shard) = (&group.status, &group.shard);
     v1::GroupStats {
         group: group.id(),
-        namespace: group.namespace.clone(),
+        vhost: group.vhost.clone(),
         role: role(status.role).into(),
         term: status.leadership.term,
         commit_index: status.committed.map_or(0, |id| id.index),

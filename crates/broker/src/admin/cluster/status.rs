@@ -26,7 +26,7 @@ impl ClusterService {
 
         for group in status.groups.iter_mut().filter(|group| !group.dead_letters_full.is_empty()) {
             let names = std::mem::take(&mut group.dead_letters_full);
-            group.dead_letters_full = as_seen_by(names, &caller, &group.namespace)?;
+            group.dead_letters_full = as_seen_by(names, &caller, &group.vhost)?;
         }
 
         status.failures_tolerated = u32::try_from(status.fewest_spare_voters()).unwrap_or(u32::MAX);
@@ -36,8 +36,8 @@ impl ClusterService {
 
     fn build_status(&self, system: &System, reports: &Reports) -> v1::StatusResponse {
         let records = system.nodes();
-        let namespaces = system.namespaces().into_iter();
-        let names: BTreeMap<_, _> = namespaces.map(|n| (n.id, n.name.to_string())).collect();
+        let vhosts = system.vhosts().into_iter();
+        let names: BTreeMap<_, _> = vhosts.map(|n| (n.id, n.name.to_string())).collect();
         let all_nodes: Vec<NodeId> = records.iter().map(|record| record.node).collect();
         let voters = self.local.registry.group(GroupId::SYSTEM).map(|group| group.voting_nodes());
         let target_voters = system.system_voters(&voters.unwrap_or_default());
@@ -47,7 +47,7 @@ impl ClusterService {
             let group = placement.group;
             let replica_nodes: Vec<NodeId> =
                 all_nodes.iter().copied().filter(|node| system.has_replica_on(group, *node)).collect();
-            let name = names.get(&placement.namespace).cloned().unwrap_or_default();
+            let name = names.get(&placement.vhost).cloned().unwrap_or_default();
             let target_voters = system.voters_of(group).unwrap_or_default();
             groups.push(v1::Group {
                 moving: system.moves().contains_key(&group),
@@ -70,7 +70,7 @@ impl ClusterService {
             nodes,
             groups,
             replicas: system.default_replicas().get().into(),
-            namespaces: u32::try_from(names.len()).unwrap_or(u32::MAX),
+            vhosts: u32::try_from(names.len()).unwrap_or(u32::MAX),
             ..v1::StatusResponse::default()
         }
     }
@@ -93,7 +93,7 @@ impl ClusterService {
             memory_used_bytes: report.memory_used_bytes,
             memory_limit_bytes: report.memory_limit_bytes,
             memory_high: report.memory_high,
-            namespaces_over_share: report.namespaces_over_share.clone(),
+            vhosts_over_share: report.vhosts_over_share.clone(),
             open_files: report.open_files,
             open_files_max: report.open_files_max,
             client_connections: report.client_connections,
@@ -135,7 +135,7 @@ fn lower_median(values: impl Iterator<Item = u64>) -> u64 {
 /// Describes a group. `nodes` have a replica of it, and `target_voters` should be its voters.
 fn group_to_proto(
     id: GroupId,
-    namespace: String,
+    vhost: String,
     nodes: &[NodeId],
     target_voters: &[NodeId],
     reports: &Reports,
@@ -161,7 +161,7 @@ fn group_to_proto(
     };
     v1::Group {
         id: id.get(),
-        namespace,
+        vhost,
         leader: leader.map_or_else(|| newest.map_or(0, |r| r.leader), NodeId::get),
         term: newest.map_or(0, |r| r.term),
         commit_index,

@@ -10,11 +10,10 @@ use super::users::{
 use crate::admin::access::{AccessService, parse_role, roles};
 use crate::admin::read_system;
 use crate::auth::{Digest, Passwords, tags};
-use quorate_amqp::topology::namespace_of;
 use quorate_machine::{
     AccessChange, Quota, QuotaTarget, RoleRecord, System, SystemOp, UserChange, UserRecord,
 };
-use quorate_types::{NamespaceName, Refusal, RoleName, UserName};
+use quorate_types::{Refusal, RoleName, UserName, VhostName};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -102,7 +101,7 @@ impl Planner<'_> {
     }
 
     fn quota(&mut self, fields: Fields<'_>) -> Option<Step> {
-        let scope = if fields.get("user").is_some() { "user" } else { "namespace" };
+        let scope = if fields.get("user").is_some() { "user" } else { "vhost" };
         let object = Object::new("quota", "", format!("{scope} {}", fields.label(scope)));
         let (target, quota) = self.report.unless_skipped(&object, parse_quota(fields))?;
 
@@ -163,11 +162,10 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// The change of the user that a permission names, and its namespace.
-    fn change_for(&mut self, fields: Fields<'_>) -> Result<(&mut UserChange, NamespaceName), Refusal> {
+    /// The change of the user that a permission names, and its virtual host.
+    fn change_for(&mut self, fields: Fields<'_>) -> Result<(&mut UserChange, VhostName), Refusal> {
         let name = UserName::parse(fields.text("user")?).map_err(Refusal::invalid)?;
-        let namespace =
-            NamespaceName::parse(namespace_of(fields.text("vhost")?)).map_err(Refusal::invalid)?;
+        let vhost = VhostName::parse(fields.text("vhost")?).map_err(Refusal::invalid)?;
 
         if self.skipped_users.contains(name.as_str()) {
             return Err(Refusal::invalid("its user is skipped"));
@@ -176,13 +174,13 @@ impl Planner<'_> {
             return Err(Refusal::invalid("its user does not exist"));
         }
 
-        Ok((self.users.entry(name).or_default(), namespace))
+        Ok((self.users.entry(name).or_default(), vhost))
     }
 
     fn add_permission(&mut self, fields: Fields<'_>) -> Result<(), Refusal> {
-        let (change, namespace) = self.change_for(fields)?;
+        let (change, vhost) = self.change_for(fields)?;
 
-        add_permissions(change, &namespace, fields)
+        add_permissions(change, &vhost, fields)
     }
 
     /// A user who lost a topic permission would gain access. So an invalid one is replaced by one that permits nothing.
@@ -192,11 +190,11 @@ impl Planner<'_> {
             return Ok(());
         }
 
-        let (change, namespace) = self.change_for(fields)?;
-        let Err(refusal) = add_topic_permission(change, &namespace, fields) else { return Ok(()) };
+        let (change, vhost) = self.change_for(fields)?;
+        let Err(refusal) = add_topic_permission(change, &vhost, fields) else { return Ok(()) };
 
         let nothing = json!({ "exchange": fields.label("exchange"), "write": "", "read": "" });
-        add_topic_permission(change, &namespace, Fields(&nothing))?;
+        add_topic_permission(change, &vhost, Fields(&nothing))?;
         Err(Refusal::invalid(format_args!(
             "{}; the user may use no routing key of this exchange",
             refusal.message

@@ -100,9 +100,7 @@ impl Entry {
         let fields = Fields(&self.value);
 
         match object.kind.as_str() {
-            "virtual host" => {
-                ["vhost", "namespace"].map(|field| fields.label(field)).contains(&object.name.as_str())
-            }
+            "virtual host" => fields.label("vhost") == object.name,
             "binding" => self.list.ends_with("bindings"),
             "user" => self.list == "/users" && fields.label("name") == object.name,
             "permission" => self.list.ends_with("permissions") && fields.label("user") == object.name,

@@ -21,9 +21,9 @@ use crate::admin::read_system;
 use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::data::gateway::Gateway;
 use crate::data::host_settings::HostSettings;
-use quorate_amqp::topology::{Route, is_declared, is_reserved, namespace_of, stream_name, virtual_host_of};
+use quorate_amqp::topology::{Route, is_declared, is_reserved, stream_name};
 use quorate_machine::PolicyKind;
-use quorate_machine::{NamespaceView, System};
+use quorate_machine::{System, VhostView};
 use quorate_types::{GroupId, Reason, Refusal};
 use quorate_wire::v1;
 use serde_json::{Value as Json, json};
@@ -43,7 +43,7 @@ pub(super) async fn build(
     let mut export = Export::new(request.virtual_host.is_some());
 
     if let Some(virtual_host) = &request.virtual_host {
-        export.add_namespace(gateway, &gateway.namespace(namespace_of(virtual_host)).await?).await?;
+        export.add_vhost(gateway, &gateway.vhost(virtual_host).await?).await?;
         return Ok(export.into_response());
     }
 
@@ -62,8 +62,8 @@ pub(super) async fn build(
     export.add_roles_and_quotas(&access);
 
     if !request.access_only {
-        for namespace in read_system(gateway, System::usable_namespaces).await? {
-            export.add_namespace(gateway, &namespace).await?;
+        for vhost in read_system(gateway, System::usable_vhosts).await? {
+            export.add_vhost(gateway, &vhost).await?;
         }
     }
 
@@ -133,13 +133,13 @@ impl Export {
         }
     }
 
-    async fn add_namespace(&mut self, gateway: &Gateway, view: &NamespaceView) -> Result<(), Refusal> {
-        let namespace = view.name.as_str();
-        let virtual_host = virtual_host_of(namespace);
+    async fn add_vhost(&mut self, gateway: &Gateway, view: &VhostView) -> Result<(), Refusal> {
+        let vhost = view.name.as_str();
+        let virtual_host = vhost;
 
         let mut catalog = Catalog::default();
         for (shard, _) in (0..).zip(&view.groups) {
-            let part = Catalog::fetch(gateway, namespace, shard, Names::All, Names::All).await?;
+            let part = Catalog::fetch(gateway, vhost, shard, Names::All, Names::All).await?;
             catalog.topics.extend(part.topics);
             catalog.queues.extend(part.queues);
         }
@@ -151,7 +151,7 @@ impl Export {
                 && !(is_declared(&queue.annotations) && is_reserved(name.as_str()))
         });
 
-        let settings = Catalog::fetch_settings(gateway, namespace).await?;
+        let settings = Catalog::fetch_settings(gateway, vhost).await?;
         if let [group] = view.groups[..] {
             self.add_host(virtual_host, &settings);
 
@@ -160,13 +160,13 @@ impl Export {
                 self.push("parameters", parameter);
             }
         } else {
-            self.push_native("namespaces", json!({ "name": namespace, "shards": view.groups.len() }));
+            self.push_native("vhosts", json!({ "name": vhost, "shards": view.groups.len() }));
         }
 
         let mut imported = Wanted::new(virtual_host, &[], &settings);
         imported.add_standard_exchanges();
         self.add_declarations(virtual_host, &catalog, &mut imported).await;
-        self.add_native_objects(namespace, &catalog, &imported);
+        self.add_native_objects(vhost, &catalog, &imported);
 
         Ok(())
     }
@@ -235,7 +235,7 @@ impl Export {
     }
 
     /// Writes the objects that `imported` lacks, or has with other settings.
-    fn add_native_objects(&mut self, namespace: &str, catalog: &Catalog, imported: &Wanted<'_>) {
+    fn add_native_objects(&mut self, vhost: &str, catalog: &Catalog, imported: &Wanted<'_>) {
         let mut objects = Vec::new();
 
         for (name, topic) in &catalog.topics {
@@ -263,7 +263,7 @@ impl Export {
         }
 
         for (list, mut json) in objects {
-            json["namespace"] = namespace.into();
+            json["vhost"] = vhost.into();
             self.push_native(list, json);
         }
     }

@@ -119,11 +119,11 @@ impl<'a> Fields<'a> {
         }))
     }
 
-    /// Converts an object of Quorate's own format, without its field `namespace`. Its errors can quote values.
+    /// Converts an object of Quorate's own format, without its field `vhost`. Its errors can quote values.
     pub(crate) fn deserialize<T: DeserializeOwned>(self) -> Result<T, Refusal> {
         let mut json = if self.0.is_null() { Map::new().into() } else { self.0.clone() };
         if let Some(object) = json.as_object_mut() {
-            object.remove("namespace");
+            object.remove("vhost");
         }
 
         serde_json::from_value(json).map_err(Refusal::invalid)

@@ -3,8 +3,7 @@
 use super::fields::Fields;
 use super::steps::{Object, Report};
 use crate::auth::Digest;
-use quorate_amqp::topology::virtual_host_of;
-use quorate_types::{NamespaceName, Refusal};
+use quorate_types::{Refusal, VhostName};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 
@@ -16,8 +15,9 @@ pub(super) const NATIVE_FORMAT: u32 = 1;
 const HOST_LISTS: [&str; 5] = ["parameters", "policies", "exchanges", "queues", "bindings"];
 const NATIVE_LISTS: [&str; 4] = ["topics", "queues", "queue_bindings", "topic_bindings"];
 
-/// Both sections have a list `queues`. A [`Part`] has that of the native section under this name.
+/// Both sections have the lists `queues` and `vhosts`. A [`Part`] has those of the native section under these names.
 pub(super) const NATIVE_QUEUES: &str = "quorate.queues";
+pub(super) const NATIVE_HOSTS: &str = "quorate.vhosts";
 
 /// The lists whose objects belong to the whole cluster.
 const CLUSTER_LISTS: [&str; 3] = ["users", "permissions", "topic_permissions"];
@@ -46,7 +46,7 @@ impl<'a> Part<'a> {
 
     fn push(&mut self, list: &'static str, item: Fields<'a>) {
         self.lists.entry(list).or_default().push(item);
-        self.is_listed |= matches!(list, "vhosts" | "namespaces");
+        self.is_listed |= matches!(list, "vhosts" | NATIVE_HOSTS);
     }
 }
 
@@ -90,7 +90,7 @@ impl<'a> File<'a> {
         );
         report_unknown_lists(
             native,
-            &[&NATIVE_LISTS[..], &NATIVE_CLUSTER_LISTS, &["namespaces"]].concat(),
+            &[&NATIVE_LISTS[..], &NATIVE_CLUSTER_LISTS, &["vhosts"]].concat(),
             report,
         );
 
@@ -163,14 +163,14 @@ fn split_by_host<'a>(
         }
     }
 
-    for item in native.list("namespaces")? {
-        push(forced.unwrap_or(virtual_host_of(item.label("name"))), "namespaces", item);
+    for item in native.list("vhosts")? {
+        push(forced.unwrap_or(item.label("name")), NATIVE_HOSTS, item);
     }
     for list in NATIVE_LISTS {
         for item in native.list(list)? {
-            let namespace = item.optional_text("namespace")?.unwrap_or(NamespaceName::DEFAULT);
+            let vhost = item.optional_text("vhost")?.unwrap_or(VhostName::DEFAULT);
             let name = if list == "queues" { NATIVE_QUEUES } else { list };
-            push(forced.unwrap_or(virtual_host_of(namespace)), name, item);
+            push(forced.unwrap_or(vhost), name, item);
         }
     }
 

@@ -8,7 +8,7 @@ use super::policies::parse_policy;
 use super::steps::{Line, Object, Report};
 use quorate_amqp::topology::problem_with_key;
 use quorate_machine::PolicyKind;
-use quorate_machine::{NamespaceConfig, NamespaceSetting};
+use quorate_machine::{VhostConfig, VhostSetting};
 use quorate_types::Refusal;
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ pub(super) const HOST_LIMITS: &str = "vhost-limits";
 /// The changes of a virtual host's settings, and the lines that report them.
 #[derive(Default)]
 pub(super) struct HostChanges {
-    pub(super) settings: Vec<NamespaceSetting>,
+    pub(super) settings: Vec<VhostSetting>,
     pub(super) lines: Vec<Line>,
 }
 
@@ -27,7 +27,7 @@ pub(super) struct HostChanges {
 pub(super) fn plan(
     virtual_host: &str,
     part: &Part<'_>,
-    current: &NamespaceConfig,
+    current: &VhostConfig,
     report: &mut Report,
 ) -> HostChanges {
     let mut planner = Planner { virtual_host, report, wanted: BTreeMap::new() };
@@ -49,7 +49,7 @@ pub(super) fn plan(
         for setting in settings {
             let old = changed.replace(setting.clone());
             if old != setting {
-                let is_new = old == NamespaceConfig::default().replace(setting.clone());
+                let is_new = old == VhostConfig::default().replace(setting.clone());
                 changes.lines.push(if is_new {
                     object.clone().created()
                 } else {
@@ -67,11 +67,11 @@ struct Planner<'a> {
     virtual_host: &'a str,
     report: &'a mut Report,
     /// The last of two entries with one name applies.
-    wanted: BTreeMap<Object, Vec<NamespaceSetting>>,
+    wanted: BTreeMap<Object, Vec<VhostSetting>>,
 }
 
 impl Planner<'_> {
-    fn add(&mut self, kind: &'static str, name: &str, changes: Result<Vec<NamespaceSetting>, Refusal>) {
+    fn add(&mut self, kind: &'static str, name: &str, changes: Result<Vec<VhostSetting>, Refusal>) {
         let object = Object::new(kind, self.virtual_host, name);
 
         if let Some(changes) = self.report.unless_skipped(&object, changes) {
@@ -121,6 +121,6 @@ impl Planner<'_> {
         }
 
         let label = if kind == PolicyKind::User { "policy" } else { "operator policy" };
-        self.add(label, name, policy.map(|policy| vec![NamespaceSetting::Policy(policy.into())]));
+        self.add(label, name, policy.map(|policy| vec![VhostSetting::Policy(policy.into())]));
     }
 }

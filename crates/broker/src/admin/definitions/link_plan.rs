@@ -2,13 +2,12 @@
 
 use super::fields::Fields;
 use super::file::Part;
-use super::namespace_plan::shard_count;
 use super::steps::{self, Object, Report, Step};
+use super::vhost_plan::shard_count;
 use crate::admin::links::{self, LinkList, LinkView, NewLink, Secrets};
 use crate::admin::outdated_links;
 use crate::auth::{Caller, Requirement};
 use crate::data::gateway::Gateway;
-use quorate_amqp::topology::namespace_of;
 use quorate_machine::{Link, LinkChange, LinkKey, LinkKind, ShardOp};
 use quorate_types::{Permission, Reason, Refusal, UserName};
 use serde_json::{Value as Json, json};
@@ -21,7 +20,7 @@ const OWNER: &str = "owner";
 
 /// The steps that import the links of one virtual host.
 pub(super) struct LinkPlan {
-    namespace: String,
+    vhost: String,
     pub(super) steps: Vec<Step>,
 }
 
@@ -67,8 +66,8 @@ impl LinkImport<'_> {
         part: &Part<'_>,
         report: &mut Report,
     ) -> Result<LinkPlan, Refusal> {
-        let namespace = namespace_of(virtual_host);
-        let mut plan = LinkPlan { namespace: namespace.to_owned(), steps: Vec::new() };
+        let vhost = virtual_host;
+        let mut plan = LinkPlan { vhost: vhost.to_owned(), steps: Vec::new() };
 
         // The last of two entries with one name applies.
         let entry_of = |fields: Fields<'_>| {
@@ -83,11 +82,11 @@ impl LinkImport<'_> {
             return Ok(plan);
         }
 
-        let stored = self.stored_links(namespace, part).await?;
+        let stored = self.stored_links(vhost, part).await?;
         for (key, fields) in wanted {
             let object = Object::new(key.kind.component(), virtual_host, &key.name);
             let Some(stored) = &stored else {
-                report.skip(object, "a link needs a namespace with one shard");
+                report.skip(object, "a link needs a virtual host with one shard");
                 continue;
             };
 
@@ -96,7 +95,7 @@ impl LinkImport<'_> {
                 continue;
             }
 
-            if let Some(op) = report.unless_skipped(&object, self.operation(namespace, key, fields, stored)) {
+            if let Some(op) = report.unless_skipped(&object, self.operation(vhost, key, fields, stored)) {
                 let line =
                     if existing.is_some() { object.changed("new definition") } else { object.created() };
                 plan.steps.push(Step::new(op, [line]));
@@ -105,10 +104,10 @@ impl LinkImport<'_> {
         Ok(plan)
     }
 
-    /// `None` if the namespace has several shards, or will have.
-    async fn stored_links(&self, namespace: &str, part: &Part<'_>) -> Result<Option<LinkList>, Refusal> {
-        let groups = match self.gateway.namespace(namespace).await {
-            Err(refusal) if refusal.reason == Reason::NamespaceNotFound => {
+    /// `None` if the virtual host has several shards, or will have.
+    async fn stored_links(&self, vhost: &str, part: &Part<'_>) -> Result<Option<LinkList>, Refusal> {
+        let groups = match self.gateway.vhost(vhost).await {
+            Err(refusal) if refusal.reason == Reason::VhostNotFound => {
                 return Ok((!shard_count(part, &[])?.is_sharded()).then(LinkList::default));
             }
             view => view?.groups,
@@ -120,7 +119,7 @@ impl LinkImport<'_> {
 
     fn operation(
         &self,
-        namespace: &str,
+        vhost: &str,
         key: LinkKey,
         fields: Fields<'_>,
         stored: &LinkList,
@@ -143,7 +142,7 @@ impl LinkImport<'_> {
         }
 
         let new = NewLink { key, definition: fields.0["value"].clone(), is_paused: Some(is_paused) };
-        let row = links::prepare(self.gateway, caller, namespace, &new)?;
+        let row = links::prepare(self.gateway, caller, vhost, &new)?;
         links::check_replacement(self.gateway, stored, &new)?;
 
         let owner = named.or_else(|| row.owner.clone()).or_else(|| existing?.owner.clone());
@@ -158,11 +157,11 @@ impl LinkPlan {
             return Ok(());
         }
 
-        let view = steps::final_outcome(gateway.namespace(&self.namespace).await)?;
+        let view = steps::final_outcome(gateway.vhost(&self.vhost).await)?;
         let Some(group) = view.ok().and_then(|view| view.groups.first().copied()) else { return Ok(()) };
         steps::apply(gateway, group, self.steps, report).await?;
 
-        outdated_links::wait_until_stopped(gateway, &self.namespace, group).await;
+        outdated_links::wait_until_stopped(gateway, &self.vhost, group).await;
         Ok(())
     }
 }

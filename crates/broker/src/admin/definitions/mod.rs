@@ -1,6 +1,6 @@
 //! `quorate.v1.Definitions`: exports and imports everything except messages. `docs/reference/definitions.md` describes the file.
 //!
-//! An import splits the `file` by virtual host, and compares each part with the cluster (`wanted`, `namespace_plan`,
+//! An import splits the `file` by virtual host, and compares each part with the cluster (`wanted`, `vhost_plan`,
 //! `link_plan` and `access_plan`). The result is a list of `steps`. The import changes nothing until all steps are known,
 //! so a dry run ends there. The management API reads and writes single `objects` and `users` in the same form as the file.
 
@@ -13,22 +13,22 @@ mod file;
 mod fuzz;
 mod host_plan;
 pub mod link_plan;
-mod namespace_plan;
 mod native;
 pub mod objects;
 pub mod policies;
 mod steps;
 pub mod users;
+mod vhost_plan;
 mod wanted;
 
 use crate::admin::access::AccessService;
 use crate::auth::Caller;
 use file::File;
 use link_plan::LinkImport;
-use namespace_plan::NamespacePlan;
 use quorate_types::{GroupId, Reason, Refusal};
 use quorate_wire::v1;
 use steps::Report;
+use vhost_plan::VhostPlan;
 
 pub(crate) use entries::Entries;
 pub(crate) use steps::call_all;
@@ -54,14 +54,14 @@ pub(crate) async fn import(
     let mut plans = Vec::new();
     let mut link_plans = Vec::new();
     for (name, part) in &file.virtual_hosts {
-        if let Some(plan) = Box::pin(NamespacePlan::new(gateway, name, part, &mut report)).await? {
+        if let Some(plan) = Box::pin(VhostPlan::new(gateway, name, part, &mut report)).await? {
             plans.push(plan);
             link_plans.push(Box::pin(links.plan(name, part, &mut report)).await?);
         }
     }
     let access_phases = Box::pin(access_plan::plan(service, &file, request.is_restore, &mut report)).await?;
 
-    let removed_messages = plans.iter().map(NamespacePlan::removed_messages).sum();
+    let removed_messages = plans.iter().map(VhostPlan::removed_messages).sum();
     if request.dry_run {
         plans.into_iter().for_each(|plan| plan.report(&mut report));
         access_phases.into_iter().for_each(|steps| report.add_steps(steps));

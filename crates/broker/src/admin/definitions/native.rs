@@ -59,7 +59,7 @@ pub(super) fn binding_json(source: &TopicName, route: &Route) -> (&'static str, 
 pub(super) fn quota_json(target: &QuotaTarget, quota: &Quota) -> Json {
     let mut json = json!(quota);
     match target {
-        QuotaTarget::Namespace(name) => json["namespace"] = json!(name),
+        QuotaTarget::Vhost(name) => json["vhost"] = json!(name),
         QuotaTarget::User(name) => json["user"] = json!(name),
     }
 
@@ -101,7 +101,7 @@ pub(super) fn parse_topic_binding(fields: Fields<'_>) -> Result<(TopicName, Rout
 pub(super) fn parse_quota(fields: Fields<'_>) -> Result<(QuotaTarget, Quota), Refusal> {
     let target = match fields.optional_text("user")? {
         Some(user) => QuotaTarget::User(user.to_owned()),
-        None => QuotaTarget::Namespace(wire::namespace(fields.text("namespace")?)?),
+        None => QuotaTarget::Vhost(wire::vhost(fields.text("vhost")?)?),
     };
 
     Ok((target, fields.deserialize()?))

@@ -9,7 +9,7 @@ use quorate_amqp::topology::{
     Arguments, Binding, DEFAULT_EXCHANGE, ExchangeDeclaration, Route, is_durable, stream_name,
 };
 use quorate_machine::QueueType;
-use quorate_machine::{Annotations, NamespaceSetting};
+use quorate_machine::{Annotations, VhostSetting};
 use quorate_types::{NAME_BYTES_MAX, Refusal};
 use serde_json::Map;
 use serde_json::{Value as Json, json};
@@ -151,7 +151,7 @@ pub fn host_json(name: &str, settings: &HostSettings) -> Json {
 }
 
 /// The changes that store the metadata of a virtual host. A missing field keeps its value, and an empty one is removed.
-pub fn metadata_changes(fields: Fields<'_>) -> Result<Vec<NamespaceSetting>, Refusal> {
+pub fn metadata_changes(fields: Fields<'_>) -> Result<Vec<VhostSetting>, Refusal> {
     let mut changes = Vec::new();
 
     for name in METADATA {
@@ -162,17 +162,17 @@ pub fn metadata_changes(fields: Fields<'_>) -> Result<Vec<NamespaceSetting>, Ref
         };
 
         changes.push(match name {
-            "tags" => NamespaceSetting::Tags(
+            "tags" => VhostSetting::Tags(
                 fields.words(name)?.into_iter().flatten().map(|tag| tag.to_string()).collect(),
             ),
-            IS_PROTECTED => NamespaceSetting::Protected(fields.flag(name)?.unwrap_or(false)),
-            DEFAULT_QUEUE_TYPE => NamespaceSetting::DefaultQueueType(match fields.text(name)? {
+            IS_PROTECTED => VhostSetting::Protected(fields.flag(name)?.unwrap_or(false)),
+            DEFAULT_QUEUE_TYPE => VhostSetting::DefaultQueueType(match fields.text(name)? {
                 "" | "undefined" => None,
                 "classic" => Some(QueueType::Classic),
                 "quorum" => Some(QueueType::Quorum),
                 _ => return Err(Refusal::invalid("default_queue_type must be classic or quorum")),
             }),
-            _ => NamespaceSetting::Description(fields.text(name)?.to_owned()),
+            _ => VhostSetting::Description(fields.text(name)?.to_owned()),
         });
     }
 
@@ -180,10 +180,10 @@ pub fn metadata_changes(fields: Fields<'_>) -> Result<Vec<NamespaceSetting>, Ref
 }
 
 /// The change that sets a limit of a virtual host, or that removes it with `None`.
-pub fn limit_change(name: &str, value: Option<i64>) -> Result<NamespaceSetting, Refusal> {
+pub fn limit_change(name: &str, value: Option<i64>) -> Result<VhostSetting, Refusal> {
     match name {
-        MAX_CONNECTIONS => Ok(NamespaceSetting::ConnectionsMax(value)),
-        MAX_QUEUES => Ok(NamespaceSetting::QueuesMax(value)),
+        MAX_CONNECTIONS => Ok(VhostSetting::ConnectionsMax(value)),
+        MAX_QUEUES => Ok(VhostSetting::QueuesMax(value)),
         _ => Err(Refusal::invalid(format!(
             "the limits of a virtual host are {MAX_CONNECTIONS} and {MAX_QUEUES}"
         ))),

@@ -153,7 +153,7 @@ impl Preview {
     ///
     /// # Errors
     /// A retryable refusal if there is no progress within the operation timeout. The leader continues anyway.
-    pub(crate) async fn wait_until_applied(&self, gateway: &Gateway, namespace: &str) -> Result<(), Refusal> {
+    pub(crate) async fn wait_until_applied(&self, gateway: &Gateway, vhost: &str) -> Result<(), Refusal> {
         if self.accepted.is_empty() {
             return Ok(());
         }
@@ -168,9 +168,9 @@ impl Preview {
             sleep(pause).await;
 
             let started_at = Instant::now();
-            let catalog = Catalog::fetch(gateway, namespace, 0, names(), names()).await?;
+            let catalog = Catalog::fetch(gateway, vhost, 0, names(), names()).await?;
             let left =
-                policy_operations(&catalog, &Catalog::fetch_settings(gateway, namespace).await?).await.len();
+                policy_operations(&catalog, &Catalog::fetch_settings(gateway, vhost).await?).await.len();
             if left == 0 {
                 return Ok(());
             }

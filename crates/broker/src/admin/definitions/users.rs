@@ -2,9 +2,8 @@
 
 use super::fields::Fields;
 use crate::auth::{Digest, NameMatcher, Passwords, RabbitMqHash};
-use quorate_amqp::topology::virtual_host_of;
 use quorate_machine::{Grant, PasswordHash, TopicPermission, TopicPermissionChange, UserChange, UserRecord};
-use quorate_types::{NamePattern, NamespaceName, Permission, Refusal};
+use quorate_types::{NamePattern, Permission, Refusal, VhostName};
 use serde_json::{Value as Json, json};
 
 /// RabbitMQ's name for each permission.
@@ -32,9 +31,9 @@ pub fn user_json(user: &UserRecord) -> Json {
 pub fn permissions_json(user: &UserRecord) -> Vec<Json> {
     let mut permissions = Vec::new();
 
-    for grants in user.grants.chunk_by(|a, b| a.namespace == b.namespace) {
-        let Some(namespace) = &grants[0].namespace else { continue };
-        let mut json = json!({ "user": user.name, "vhost": virtual_host_of(namespace.as_str()) });
+    for grants in user.grants.chunk_by(|a, b| a.vhost == b.vhost) {
+        let Some(vhost) = &grants[0].vhost else { continue };
+        let mut json = json!({ "user": user.name, "vhost": vhost.as_str() });
 
         for (field, permission) in PATTERN_FIELDS {
             json[field] = match grants.iter().find(|grant| grant.permissions.contains(&permission)) {
@@ -51,7 +50,7 @@ pub fn permissions_json(user: &UserRecord) -> Vec<Json> {
 /// Adds the permissions for one virtual host to a change, in place of the previous ones.
 pub fn add_permissions(
     change: &mut UserChange,
-    namespace: &NamespaceName,
+    vhost: &VhostName,
     fields: Fields<'_>,
 ) -> Result<(), Refusal> {
     let mut grants = Vec::new();
@@ -60,11 +59,11 @@ pub fn add_permissions(
         NameMatcher::check_regex(regex)?;
 
         let names = NamePattern::Regex(regex.to_owned());
-        grants.push(Grant { permissions: vec![permission], namespace: Some(namespace.clone()), names });
+        grants.push(Grant { permissions: vec![permission], vhost: Some(vhost.clone()), names });
     }
 
-    change.revoked.insert(namespace.clone());
-    change.granted.retain(|grant| grant.namespace.as_ref() != Some(namespace));
+    change.revoked.insert(vhost.clone());
+    change.granted.retain(|grant| grant.vhost.as_ref() != Some(vhost));
     change.granted.extend(grants);
 
     Ok(())
@@ -72,8 +71,8 @@ pub fn add_permissions(
 
 /// Describes the topic permissions of a user.
 pub fn topic_permissions_json(user: &UserRecord) -> Vec<Json> {
-    let describe = |TopicPermission { namespace, topic, write, read }: &TopicPermission| {
-        let virtual_host = virtual_host_of(namespace.as_ref()?.as_str());
+    let describe = |TopicPermission { vhost, topic, write, read }: &TopicPermission| {
+        let virtual_host = vhost.as_ref()?.as_str();
         Some(
             json!({ "user": user.name, "vhost": virtual_host, "exchange": topic, "write": write, "read": read }),
         )
@@ -85,11 +84,11 @@ pub fn topic_permissions_json(user: &UserRecord) -> Vec<Json> {
 /// Adds a topic permission to a change, in place of the previous one for its exchange.
 pub fn add_topic_permission(
     change: &mut UserChange,
-    namespace: &NamespaceName,
+    vhost: &VhostName,
     fields: Fields<'_>,
 ) -> Result<(), Refusal> {
     let permission = topic_permission(
-        Some(namespace.clone()),
+        Some(vhost.clone()),
         fields.text("exchange")?,
         fields.text("write")?,
         fields.text("read")?,
@@ -101,7 +100,7 @@ pub fn add_topic_permission(
 
 /// Validates a topic permission.
 pub(crate) fn topic_permission(
-    namespace: Option<NamespaceName>,
+    vhost: Option<VhostName>,
     topic: &str,
     write: &str,
     read: &str,
@@ -110,7 +109,7 @@ pub(crate) fn topic_permission(
     NameMatcher::check_regex(read)?;
 
     Ok(TopicPermission {
-        namespace,
+        vhost,
         topic: quorate_wire::topic(topic)?,
         write: write.to_owned(),
         read: read.to_owned(),

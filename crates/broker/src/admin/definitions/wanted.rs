@@ -103,7 +103,7 @@ impl<'a> Wanted<'a> {
             "queue_bindings" => native::parse_queue_binding(fields)?,
             "topic_bindings" => native::parse_topic_binding(fields)?,
             _ if self.catalogs.len() > 1 => {
-                return Err(Refusal::invalid("its namespace has several shards, and AMQP needs one"));
+                return Err(Refusal::invalid("its virtual host has several shards, and AMQP needs one"));
             }
             "exchanges" => return self.add_exchange(fields, object),
             "queues" => return self.add_queue(fields, object),

@@ -9,9 +9,9 @@ use crate::data::gateway::{Gateway, LocalGroup};
 use quorate_machine::Shard;
 use quorate_types::Refusal;
 
-/// The replica of the namespace's only shard, after it has applied all confirmed entries.
-async fn current_replica(gateway: &Gateway, namespace: &str) -> Result<LocalGroup, Refusal> {
-    let group = gateway.shard(namespace, None).await?.group;
+/// The replica of the virtual host's only shard, after it has applied all confirmed entries.
+async fn current_replica(gateway: &Gateway, vhost: &str) -> Result<LocalGroup, Refusal> {
+    let group = gateway.shard(vhost, None).await?.group;
     let replica = gateway.serving_group(group)?;
 
     gateway.caught_up_replica(group, gateway.deadline()).await?;

@@ -26,7 +26,7 @@ pub(crate) async fn list(
     request: &v1::ListRetainedMessagesRequest,
     admission: Arc<Admission>,
 ) -> Result<v1::ListRetainedMessagesResponse, Refusal> {
-    let replica = current_replica(gateway, &request.namespace).await?;
+    let replica = current_replica(gateway, &request.vhost).await?;
     let limit = page_size(request.limit);
 
     let mut reader = MessageReader::new(replica.delivery.replica()).for_client(admission);
@@ -86,7 +86,7 @@ pub(crate) async fn delete(
     request: &v1::DeleteRetainedMessagesRequest,
 ) -> Result<v1::DeleteRetainedMessagesResponse, Refusal> {
     let op = ShardOp::from(MqttOp::DeleteRetained { filter: parse_filter(&request.filter)? });
-    let group = gateway.shard(&request.namespace, None).await?.group;
+    let group = gateway.shard(&request.vhost, None).await?.group;
 
     match gateway.call(group, op, gateway.deadline()).await? {
         Answer::Purged { messages } => Ok(v1::DeleteRetainedMessagesResponse { messages }),

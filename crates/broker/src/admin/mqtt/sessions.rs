@@ -17,12 +17,12 @@ pub(crate) async fn list(
     request: &v1::ListMqttSessionsRequest,
     caller: Caller,
 ) -> Result<v1::ListMqttSessionsResponse, Refusal> {
-    let replica = current_replica(gateway, &request.namespace).await?;
+    let replica = current_replica(gateway, &request.vhost).await?;
     let all: Vec<MqttSessionView> = read(&replica, |shard| shard.mqtt_sessions(None).collect());
 
     let mut visible = Vec::new();
     for session in all {
-        if caller.may(AnyOnName(&request.namespace, session.client_id.queue_name().as_str())) {
+        if caller.may(AnyOnName(&request.vhost, session.client_id.queue_name().as_str())) {
             visible.push(session);
         }
         tokio::task::consume_budget().await;
@@ -36,7 +36,7 @@ pub(crate) async fn describe(
     request: &v1::DescribeMqttSessionRequest,
 ) -> Result<v1::DescribeMqttSessionResponse, Refusal> {
     let client_id = ClientId::parse(&request.client_id).map_err(Refusal::invalid)?;
-    let replica = current_replica(gateway, &request.namespace).await?;
+    let replica = current_replica(gateway, &request.vhost).await?;
 
     let found =
         read(&replica, |shard| Some((shard.mqtt_session(&client_id)?, shard.mqtt_subscriptions(&client_id))));
@@ -59,7 +59,7 @@ pub(crate) async fn delete(
     request: &v1::DeleteMqttSessionRequest,
 ) -> Result<v1::DeleteMqttSessionResponse, Refusal> {
     let client_id = ClientId::parse(&request.client_id).map_err(Refusal::invalid)?;
-    let group = gateway.shard(&request.namespace, None).await?.group;
+    let group = gateway.shard(&request.vhost, None).await?.group;
     let op = ShardOp::DeleteQueue { queue: client_id.queue_name(), conditions: DeleteConditions::default() };
 
     match gateway.call(group, op, gateway.deadline()).await {

@@ -29,7 +29,7 @@ pub(crate) async fn peek(
     let name = wire::queue(&request.queue)?;
     let limit = if request.limit == 0 { PEEK_DEFAULT } else { request.limit.min(PEEK_MAX) };
     let states = parse_states(&request.states)?;
-    let location = gateway.shard(&request.namespace, request.shard).await?;
+    let location = gateway.shard(&request.vhost, request.shard).await?;
     let local_group = Box::pin(replica(gateway, location, request.linearizable)).await?;
     let peek_replica = || {
         let peek = |m: &Machine| m.shard().map(|s| s.peek(&name, request.position, limit.into(), states));
@@ -72,7 +72,7 @@ pub(crate) async fn trace(
     caller: Caller,
 ) -> Result<v1::TraceResponse, Refusal> {
     let offset = request.offset;
-    let names = (request.namespace.as_str(), request.shard, request.topic.as_str());
+    let names = (request.vhost.as_str(), request.shard, request.topic.as_str());
     let is_ahead = |view: &TopicView| offset >= view.next_offset;
     let (local_group, topic) = Box::pin(find_topic(gateway, names, request.linearizable, is_ahead)).await?;
     if offset >= topic.next_offset {
@@ -100,7 +100,7 @@ pub(crate) async fn trace(
         routes,
         history_since_ms: since.get(),
     };
-    as_seen_by(trace, &caller, &request.namespace)
+    as_seen_by(trace, &caller, &request.vhost)
 }
 
 fn parse_states(requested: &[i32]) -> Result<PeekStates, Refusal> {

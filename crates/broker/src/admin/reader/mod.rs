@@ -33,12 +33,12 @@ const EMPTY_SCANS_MAX: u32 = 16;
 /// replica.
 async fn find_topic(
     gateway: &Gateway,
-    (namespace, shard, topic): (&str, Option<u32>, &str),
+    (vhost, shard, topic): (&str, Option<u32>, &str),
     linearizable: bool,
     is_ahead: impl Fn(&TopicView) -> bool,
 ) -> Result<(LocalGroup, TopicView), Refusal> {
     let topic = wire::topic(topic)?;
-    let shards = gateway.shards(namespace).await?;
+    let shards = gateway.shards(vhost).await?;
     let location = gateway.shard_of_topic(&shards, shard, &topic).await?;
     // Boxed, because the futures nest too deeply for the compiler to compute their size.
     let local_group = Box::pin(replica(gateway, location, linearizable)).await?;
@@ -89,7 +89,7 @@ pub(crate) async fn read(
 ) -> Result<Responses<v1::ReadResponse>, Refusal> {
     let is_ahead =
         |view: &TopicView| matches!(request.from, Some(From::Offset(offset)) if offset > view.next_offset);
-    let names = (request.namespace.as_str(), request.shard, request.topic.as_str());
+    let names = (request.vhost.as_str(), request.shard, request.topic.as_str());
     let (local_group, view) = Box::pin(find_topic(gateway, names, request.linearizable, is_ahead)).await?;
     let cursor = ReadCursor {
         next: start(&local_group, &view, request.from)?,

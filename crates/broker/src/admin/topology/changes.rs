@@ -1,4 +1,4 @@
-//! Applies changes of topics, queues and bindings to the affected shards of a namespace.
+//! Applies changes of topics, queues and bindings to the affected shards of a virtual host.
 //!
 //! A change of several shards is not atomic: if one shard fails, the earlier ones keep the change.
 
@@ -6,7 +6,7 @@ use super::listing::catalog::{Catalog, Names};
 use crate::admin::topology::operations::{ChangeContext, ShardChange};
 use crate::auth::Requirement;
 use crate::auth::{Caller, hide_in_refusal};
-use crate::data::gateway::{Gateway, NamespaceShards, ShardLocation};
+use crate::data::gateway::{Gateway, ShardLocation, VhostShards};
 use crate::data::session;
 use crate::messaging::standard_topic;
 use futures::future::try_join_all;
@@ -37,7 +37,7 @@ pub(crate) async fn delete_topic(
     caller: Caller,
 ) -> Result<v1::DeleteTopicResponse, Refusal> {
     change(gateway, request, caller.clone()).await.map_err(|mut refusal| {
-        hide_in_refusal(&mut refusal, &caller, &request.namespace);
+        hide_in_refusal(&mut refusal, &caller, &request.vhost);
         refusal
     })
 }
@@ -51,39 +51,39 @@ pub(crate) async fn change<Q: ShardChange>(
     let context = &ChangeContext {
         create_topics: gateway.limits().auto_create_topics,
         user: caller.user().and_then(|name| UserName::parse(name).ok()),
-        is_administrator: is_administrator(&caller, request.namespace()),
+        is_administrator: is_administrator(&caller, request.vhost()),
     };
     // Validate the request before contacting any shard.
     let operations = request.operations(context)?;
     for op in &operations {
         if let Op::Shard(op) = op {
-            caller.check_routes(request.namespace(), op)?;
+            caller.check_routes(request.vhost(), op)?;
         }
     }
     if let Some(name) = operations.first().and_then(changed_queue) {
-        check_unowned(gateway, &caller, request.namespace(), name.as_str()).await?;
+        check_unowned(gateway, &caller, request.vhost(), name.as_str()).await?;
     }
-    let namespace = gateway.shards(request.namespace()).await?;
-    let result = change_in(gateway, &namespace, request, context).await;
-    if !result.as_ref().is_err_and(|refusal| refusal.reason == Reason::NamespaceNotFound) {
+    let vhost = gateway.shards(request.vhost()).await?;
+    let result = change_in(gateway, &vhost, request, context).await;
+    if !result.as_ref().is_err_and(|refusal| refusal.reason == Reason::VhostNotFound) {
         return result;
     }
-    // The namespace was deleted. It may have been recreated since, with other shards than the ones that this node
+    // The virtual host was deleted. It may have been recreated since, with other shards than the ones that this node
     // knew.
-    let current = gateway.current_shards(request.namespace()).await?;
-    if current == namespace { result } else { change_in(gateway, &current, request, context).await }
+    let current = gateway.current_shards(request.vhost()).await?;
+    if current == vhost { result } else { change_in(gateway, &current, request, context).await }
 }
 
 async fn change_in<Q: ShardChange>(
     gateway: &Gateway,
-    namespace: &NamespaceShards,
+    vhost: &VhostShards,
     request: &Q,
     context: &ChangeContext,
 ) -> Result<Q::Response, Refusal> {
-    let is_sharded = namespace.shards().is_sharded();
+    let is_sharded = vhost.shards().is_sharded();
     let single_shard = match request.shard() {
         None if is_sharded => None,
-        shard => Some(namespace.given_or_only(shard)?),
+        shard => Some(vhost.given_or_only(shard)?),
     };
     if single_shard.is_none() && request.request_id().is_some() {
         let text =
@@ -91,16 +91,16 @@ async fn change_in<Q: ShardChange>(
         return Err(Refusal::new(Reason::WrongShard, text));
     }
     if let Scope::DeleteTopic(topic) = request.scope() {
-        check_unreferenced(gateway, namespace, topic).await?;
+        check_unreferenced(gateway, vhost, topic).await?;
     }
     if let Some(location) = single_shard {
         return change_shard(gateway, location, request, context).await;
     }
-    let is_spread = |topic: String| async move { query_spread(gateway, namespace, &topic).await };
+    let is_spread = |topic: String| async move { query_spread(gateway, vhost, &topic).await };
     let change_one = |shard, request: Q| async move {
-        change_shard(gateway, namespace.by_number(shard)?, &request, context).await
+        change_shard(gateway, vhost.by_number(shard)?, &request, context).await
     };
-    change_shards(request, namespace.shards(), is_spread, change_one).await
+    change_shards(request, vhost.shards(), is_spread, change_one).await
 }
 
 async fn change_shard<Q: ShardChange>(
@@ -156,7 +156,7 @@ async fn change_shard<Q: ShardChange>(
     Q::response(&answer)
 }
 
-/// Creates a standard exchange in a namespace that no AMQP client has opened yet. A binding would otherwise create it as an
+/// Creates a standard exchange in a virtual host that no AMQP client has opened yet. A binding would otherwise create it as an
 /// ordinary topic, or fail.
 async fn create_if_standard(
     gateway: &Gateway,
@@ -190,27 +190,27 @@ async fn undo_creation(
     deleted.err().filter(Refusal::is_retryable).unwrap_or(refusal)
 }
 
-/// Refuses a queue that is exclusive to an AMQP connection, unless the caller administers the namespace.
+/// Refuses a queue that is exclusive to an AMQP connection, unless the caller administers the virtual host.
 pub(crate) async fn check_unowned(
     gateway: &Gateway,
     caller: &Caller,
-    namespace: &str,
+    vhost: &str,
     queue: &str,
 ) -> Result<(), Refusal> {
-    if is_administrator(caller, namespace) {
+    if is_administrator(caller, vhost) {
         return Ok(());
     }
 
     let name = quorate_wire::queue(queue)?;
-    let catalog = Catalog::fetch(gateway, namespace, 0, Names::NONE, Names::of([queue])).await?;
+    let catalog = Catalog::fetch(gateway, vhost, 0, Names::NONE, Names::of([queue])).await?;
     match catalog.queues.get(&name) {
         Some(queue) if queue.config.lifetime.owner.is_some() => Err(OpError::WrongOwner(name).into()),
         _ => Ok(()),
     }
 }
 
-fn is_administrator(caller: &Caller, namespace: &str) -> bool {
-    caller.may(Requirement::OnAllNames(Permission::Administer, namespace))
+fn is_administrator(caller: &Caller, vhost: &str) -> bool {
+    caller.may(Requirement::OnAllNames(Permission::Administer, vhost))
 }
 
 fn changed_queue(op: &Op) -> Option<&QueueName> {
@@ -236,10 +236,10 @@ fn changed_queue(op: &Op) -> Option<&QueueName> {
 /// home shard instead of a cache, because a change must not miss a shard.
 pub(crate) async fn query_spread(
     gateway: &Gateway,
-    namespace: &NamespaceShards,
+    vhost: &VhostShards,
     topic: &str,
 ) -> Result<Option<bool>, Refusal> {
-    let home = namespace.by_number(namespace.shards().home_shard(topic))?.group;
+    let home = vhost.by_number(vhost.shards().home_shard(topic))?.group;
     Ok(gateway.query(home, Target::Topic(topic.to_owned()), gateway.deadline()).await?.spread)
 }
 
@@ -285,15 +285,10 @@ async fn check_target_exists(
 }
 
 /// Refuses to delete a topic while it is an alternate or dead-letter topic on any shard.
-async fn check_unreferenced(
-    gateway: &Gateway,
-    namespace: &NamespaceShards,
-    topic: &str,
-) -> Result<(), Refusal> {
+async fn check_unreferenced(gateway: &Gateway, vhost: &VhostShards, topic: &str) -> Result<(), Refusal> {
     let deadline = gateway.deadline();
-    let queries = namespace
-        .all()
-        .map(|location| gateway.query(location.group, Target::Topic(topic.to_owned()), deadline));
+    let queries =
+        vhost.all().map(|location| gateway.query(location.group, Target::Topic(topic.to_owned()), deadline));
     match try_join_all(queries).await?.into_iter().find_map(|response| response.in_use_reason) {
         Some(text) => Err(Refusal::new(Reason::TopicInUse, text)),
         None => Ok(()),

@@ -13,7 +13,7 @@ use quorate_machine::{
 };
 use quorate_types::message::{Header, HeaderValue};
 use quorate_types::{
-    ClusterId, Filter, FilterKind, GroupId, HeaderMatch, MatchRule, Millis, NamespaceId, Selector,
+    ClusterId, Filter, FilterKind, GroupId, HeaderMatch, MatchRule, Millis, Selector, VhostId,
 };
 use quorate_wire::v1;
 
@@ -69,9 +69,9 @@ pub(crate) fn topic_binding_to_proto(
     v1::Binding { topic: from.to_string(), ..selector_to_proto(selector) }.into_topic_binding(to.as_str())
 }
 
-pub(crate) fn namespace_to_proto(name: &str, id: NamespaceId, groups: &[GroupId]) -> v1::Namespace {
+pub(crate) fn vhost_to_proto(name: &str, id: VhostId, groups: &[GroupId]) -> v1::Vhost {
     let groups = groups.iter().map(|g| g.get()).collect();
-    v1::Namespace { name: name.to_owned(), id: id.get(), groups, ..v1::Namespace::default() }
+    v1::Vhost { name: name.to_owned(), id: id.get(), groups, ..v1::Vhost::default() }
 }
 
 fn policy_names(annotations: &Annotations) -> Vec<String> {

@@ -1,4 +1,4 @@
-//! Merges the responses of a namespace's shards to an admin query into one response, and splits listings into pages.
+//! Merges the responses of a virtual host's shards to an admin query into one response, and splits listings into pages.
 
 use super::convert::FIRST_BINDINGS_MAX;
 use crate::data::gateway::ShardLocation;

@@ -46,7 +46,7 @@ pub(crate) async fn fetch_topic(
     let remote = |mut admin: RemoteAdmin, shard| async move {
         admin.describe_topic(v1::DescribeTopicRequest { shard, ..request.clone() }).await
     };
-    let shards = shards_of_topic(gateway, &request.namespace, request.shard, &name).await?;
+    let shards = shards_of_topic(gateway, &request.vhost, request.shard, &name).await?;
     let responses = query_shards(gateway, shards, request.shard, local, remote).await;
     let shard_responses = skip_not_found(responses, Reason::TopicNotFound)?;
     // The bindings are the same on all shards. Take them from the home shard, which is first.
@@ -58,7 +58,7 @@ pub(crate) async fn fetch_topic(
 
     let details =
         v1::DescribeTopicResponse { topic: Some(merge::topic(parts)), ..merged.unwrap_or_default() };
-    as_seen_by(details, &caller, &request.namespace)
+    as_seen_by(details, &caller, &request.vhost)
 }
 
 pub(crate) async fn fetch_queue(
@@ -85,13 +85,13 @@ pub(crate) async fn fetch_queue(
     let remote = |mut admin: RemoteAdmin, shard| async move {
         admin.describe_queue(v1::DescribeQueueRequest { shard, ..request.clone() }).await
     };
-    let shards = shards(gateway, &request.namespace, request.shard).await?;
+    let shards = shards(gateway, &request.vhost, request.shard).await?;
     let responses = query_shards(gateway, shards, request.shard, local, remote).await;
     // After an interrupted change, a queue may exist on only some of the shards.
     let mut details = merge::queue_details(skip_not_found(responses, Reason::QueueNotFound)?);
-    mark_queues(gateway, &request.namespace, details.queue.as_mut_slice()).await;
+    mark_queues(gateway, &request.vhost, details.queue.as_mut_slice()).await;
 
-    as_seen_by(details, &caller, &request.namespace)
+    as_seen_by(details, &caller, &request.vhost)
 }
 
 pub(crate) async fn fetch_producers(
@@ -107,7 +107,7 @@ pub(crate) async fn fetch_producers(
     let remote = |mut admin: RemoteAdmin, shard| async move {
         admin.list_producers(v1::ListProducersRequest { shard, ..request.clone() }).await
     };
-    let shards = shards(gateway, &request.namespace, request.shard).await?;
+    let shards = shards(gateway, &request.vhost, request.shard).await?;
     let mut pages = Vec::new();
     for response in query_shards(gateway, shards, request.shard, local, remote).await {
         let (_, page) = response?;
@@ -132,7 +132,7 @@ pub(crate) async fn fetch_producer(
     let remote = |mut admin: RemoteAdmin, shard| async move {
         admin.describe_producer(v1::DescribeProducerRequest { shard, ..request.clone() }).await
     };
-    let shards = shards(gateway, &request.namespace, request.shard).await?;
+    let shards = shards(gateway, &request.vhost, request.shard).await?;
     let responses = query_shards(gateway, shards, request.shard, local, remote).await;
     let shard_responses = skip_not_found(responses, Reason::ProducerNotFound)?;
     if let [(one, _), (other, _), ..] = &shard_responses[..] {
@@ -143,16 +143,16 @@ pub(crate) async fn fetch_producer(
     Ok(shard_responses.into_iter().next().map(|(_, response)| response).unwrap_or_default())
 }
 
-/// The shard that a request names, or all shards of the namespace.
+/// The shard that a request names, or all shards of the virtual host.
 pub(super) async fn shards(
     gateway: &Gateway,
-    namespace: &str,
+    vhost: &str,
     named_shard: Option<u32>,
 ) -> Result<Vec<ShardLocation>, Refusal> {
-    let namespace_shards = gateway.shards(namespace).await?;
+    let vhost_shards = gateway.shards(vhost).await?;
     match named_shard {
-        Some(shard) => Ok(vec![namespace_shards.by_number(shard)?]),
-        None => Ok(namespace_shards.all().collect()),
+        Some(shard) => Ok(vec![vhost_shards.by_number(shard)?]),
+        None => Ok(vhost_shards.all().collect()),
     }
 }
 
@@ -160,16 +160,16 @@ pub(super) async fn shards(
 /// its name, comes first.
 async fn shards_of_topic(
     gateway: &Gateway,
-    namespace: &str,
+    vhost: &str,
     named_shard: Option<u32>,
     topic: &TopicName,
 ) -> Result<Vec<ShardLocation>, Refusal> {
-    let namespace_shards = gateway.shards(namespace).await?;
-    if named_shard.is_some() || !namespace_shards.shards().is_sharded() {
-        return Ok(vec![namespace_shards.given_or_only(named_shard)?]);
+    let vhost_shards = gateway.shards(vhost).await?;
+    if named_shard.is_some() || !vhost_shards.shards().is_sharded() {
+        return Ok(vec![vhost_shards.given_or_only(named_shard)?]);
     }
-    let mut shards = namespace_shards.home_first(topic);
-    if query_spread(gateway, &namespace_shards, topic.as_str()).await? != Some(true) {
+    let mut shards = vhost_shards.home_first(topic);
+    if query_spread(gateway, &vhost_shards, topic.as_str()).await? != Some(true) {
         shards.truncate(1);
     }
     Ok(shards)

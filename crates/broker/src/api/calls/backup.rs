@@ -13,20 +13,20 @@ calls! {
     |admin, request|
 
     begin_restore(v1::BeginRestoreRequest) -> v1::BeginRestoreResponse {
-        needs: [OnAllNames(Administer, &request.namespace)],
-        audit: Some(request.namespace.clone()),
+        needs: [OnAllNames(Administer, &request.vhost)],
+        audit: Some(request.vhost.clone()),
         handler: restore::begin_restore(admin.gateway(), request),
     }
 
     end_restore(v1::EndRestoreRequest) -> v1::EndRestoreResponse {
-        needs: [OnAllNames(Administer, &request.namespace)],
-        audit: Some(request.namespace.clone()),
+        needs: [OnAllNames(Administer, &request.vhost)],
+        audit: Some(request.vhost.clone()),
         handler: restore::end_restore(admin.gateway(), request),
     }
 
     // A restore has thousands of parts, so only its beginning and its end are logged.
     restore_part(v1::RestorePartRequest) -> v1::RestorePartResponse {
-        needs: [OnAllNames(Administer, &request.namespace)],
+        needs: [OnAllNames(Administer, &request.vhost)],
         audit: None,
         handler: restore::restore_part(admin.gateway(), &admin.client.caller, request.clone()),
     }
@@ -34,7 +34,7 @@ calls! {
     // A backup contains the messages of all topics, whatever their names.
     export_shard(v1::ExportShardRequest) -> Responses<v1::BackupPart> {
         needs: [Global(Administer)],
-        audit: Some(request.namespace.clone()),
+        audit: Some(request.vhost.clone()),
         handler: export_while_permitted(admin, request),
     }
 }

@@ -15,7 +15,7 @@ calls! {
         handler: admin.cluster().status(request, admin.caller()),
     }
 
-    // The statistics name the topics and queues of all namespaces.
+    // The statistics name the topics and queues of all virtual hosts.
     stats(v1::StatsRequest) -> v1::StatsResponse {
         needs: [Global(Observe)],
         audit: None,
@@ -54,7 +54,7 @@ calls! {
 
     set_replicas(v1::SetReplicasRequest) -> v1::SetReplicasResponse {
         needs: [Global(Administer)],
-        audit: Some(format!("{} in {}", request.replicas, request.namespace.as_deref().unwrap_or("the cluster"))),
+        audit: Some(format!("{} in {}", request.replicas, request.vhost.as_deref().unwrap_or("the cluster"))),
         handler: admin.cluster().set_replicas(request),
     }
 
@@ -78,11 +78,11 @@ calls! {
 }
 
 /// A list for one queue shows the users and addresses of its consumers, which a publisher must not see. The full
-/// list names the queues of all namespaces.
+/// list names the queues of all virtual hosts.
 fn to_list_connections(request: &v1::ListConnectionsRequest) -> Requirement<'_> {
     match request.queue.as_str() {
         "" => Global(Observe),
         _ if request.with_publishers => Global(Observe),
-        queue => OneOfOnName(&[Consume, Configure, Observe], &request.namespace, queue),
+        queue => OneOfOnName(&[Consume, Configure, Observe], &request.vhost, queue),
     }
 }

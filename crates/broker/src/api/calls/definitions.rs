@@ -3,7 +3,6 @@
 use super::calls;
 use crate::admin::definitions;
 use crate::auth::{Caller, Requirement};
-use quorate_amqp::topology::namespace_of;
 use quorate_types::Permission;
 use quorate_wire::v1;
 
@@ -23,14 +22,14 @@ calls! {
     }
 }
 
-/// An import can bind any exchange to any queue, so a user who administers only one namespace needs all permissions in it.
+/// An import can bind any exchange to any queue, so a user who administers only one virtual host needs all permissions in it.
 pub fn definitions_requirements<'a>(caller: &Caller, virtual_host: Option<&'a str>) -> Vec<Requirement<'a>> {
     let global = Requirement::Global(Permission::Administer);
 
-    match virtual_host.filter(|_| !caller.may(global)).map(namespace_of) {
-        Some(namespace) => {
-            let grants = Permission::ALL.map(|permission| Requirement::OnAllNames(permission, namespace));
-            grants.into_iter().chain([Requirement::Unrestricted(namespace)]).collect()
+    match virtual_host.filter(|_| !caller.may(global)) {
+        Some(vhost) => {
+            let grants = Permission::ALL.map(|permission| Requirement::OnAllNames(permission, vhost));
+            grants.into_iter().chain([Requirement::Unrestricted(vhost)]).collect()
         }
         None => vec![global],
     }

@@ -3,8 +3,8 @@
 use super::{Admin, VirtualHost, calls, moves};
 use crate::admin::link_messages::{report_to_proto, row_to_proto, without_destination, without_ends};
 use crate::admin::links::{self, LinkList, LinkView, NewLink, Secrets};
-use crate::auth::Requirement::{AnyInNamespace, ChangePolicies, OnAllNames};
-use crate::auth::{VisibleNames, hide_in_refusal, namespace_or_default};
+use crate::auth::Requirement::{AnyInVhost, ChangePolicies, OnAllNames};
+use crate::auth::{VisibleNames, hide_in_refusal, vhost_or_default};
 use quorate_machine::{LinkChange, LinkKey, LinkKind, LinkPause, OpError};
 use quorate_types::Permission::Administer;
 use quorate_types::Refusal;
@@ -17,38 +17,38 @@ calls! {
     |admin, request|
 
     save_link(v1::PutLinkRequest) -> v1::PutLinkResponse {
-        needs: [ChangePolicies(&request.namespace)],
-        audit: (!request.dry_run).then(|| audited_name(&request.namespace, request.key.as_ref())),
+        needs: [ChangePolicies(&request.vhost)],
+        audit: (!request.dry_run).then(|| audited_name(&request.vhost, request.key.as_ref())),
         handler: put(admin, request),
     }
 
     // This call and the next leave out what the caller may not see.
     list_links(v1::ListLinksRequest) -> v1::ListLinksResponse {
-        needs: [AnyInNamespace(&request.namespace)],
+        needs: [AnyInVhost(&request.vhost)],
         audit: None,
         handler: list(admin, request),
     }
 
     describe_link(v1::DescribeLinkRequest) -> v1::DescribeLinkResponse {
-        needs: request.with_secrets.then_some(OnAllNames(Administer, &request.namespace)),
-        audit: request.with_secrets.then(|| audited_name(&request.namespace, request.key.as_ref())),
+        needs: request.with_secrets.then_some(OnAllNames(Administer, &request.vhost)),
+        audit: request.with_secrets.then(|| audited_name(&request.vhost, request.key.as_ref())),
         handler: describe(admin, request),
     }
 
     // The handlers of the remaining calls check permissions that depend on the link.
     control_link(v1::ControlLinkRequest) -> v1::ControlLinkResponse {
-        needs: [AnyInNamespace(&request.namespace)],
+        needs: [AnyInVhost(&request.vhost)],
         audit: Some(format!(
             "{} ({})",
-            audited_name(&request.namespace, request.key.as_ref()),
+            audited_name(&request.vhost, request.key.as_ref()),
             request.action().as_str_name().trim_start_matches("LINK_ACTION_").to_lowercase()
         )),
         handler: control(admin, request),
     }
 
     remove_link(v1::DeleteLinkRequest) -> v1::DeleteLinkResponse {
-        needs: [AnyInNamespace(&request.namespace)],
-        audit: Some(audited_name(&request.namespace, request.key.as_ref())),
+        needs: [AnyInVhost(&request.vhost)],
+        audit: Some(audited_name(&request.vhost, request.key.as_ref())),
         handler: delete(admin, request),
     }
 
@@ -70,23 +70,23 @@ async fn put(admin: &Admin, request: &v1::PutLinkRequest) -> Result<v1::PutLinkR
     let link = NewLink { key: parse_key(request.key.as_ref())?, definition, is_paused: request.paused };
 
     if request.dry_run {
-        admin.check_link(namespace_or_default(&request.namespace), &link)?;
+        admin.check_link(vhost_or_default(&request.vhost), &link)?;
         return Ok(v1::PutLinkResponse::default());
     }
 
-    let host = admin.require_virtual_host(&request.namespace).await?;
+    let host = admin.require_virtual_host(&request.vhost).await?;
     Ok(v1::PutLinkResponse { is_new: admin.put_link(&host, link).await? })
 }
 
 async fn list(admin: &Admin, request: &v1::ListLinksRequest) -> Result<v1::ListLinksResponse, Refusal> {
-    let host = admin.require_virtual_host(&request.namespace).await?;
+    let host = admin.require_virtual_host(&request.vhost).await?;
     let LinkList { links: rows, others } = fetch(admin, &host, Secrets::Hidden).await?;
     let sees_all = sees_all_links(admin, &host);
     let wanted_queue = request.source_queue.as_deref();
 
     let mut links = Vec::new();
     for row in &rows {
-        let link = row_to_proto(row, &host.namespace);
+        let link = row_to_proto(row, &host.name);
         if wanted_queue.is_some_and(|queue| queue != link.source_queue) {
             continue;
         }
@@ -109,14 +109,14 @@ async fn describe(
     admin: &Admin,
     request: &v1::DescribeLinkRequest,
 ) -> Result<v1::DescribeLinkResponse, Refusal> {
-    let host = admin.require_virtual_host(&request.namespace).await?;
+    let host = admin.require_virtual_host(&request.vhost).await?;
     let key = parse_key(request.key.as_ref())?;
     let secrets = if request.with_secrets { Secrets::Shown } else { Secrets::Hidden };
     let list = fetch(admin, &host, secrets).await?;
     let sees_all = sees_all_links(admin, &host);
 
     if let Some(row) = list.links.iter().find(|row| row.key == key && (sees_all || is_own_move(admin, row))) {
-        let link = v1::Link { definition: row.definition.to_string(), ..row_to_proto(row, &host.namespace) };
+        let link = v1::Link { definition: row.definition.to_string(), ..row_to_proto(row, &host.name) };
         let may_change = may_change_all(admin, &host) || is_own_move(admin, row);
         return Ok(v1::DescribeLinkResponse { link: Some(link), may_change });
     }
@@ -141,23 +141,23 @@ async fn control(
         v1::LinkAction::Unspecified => return Err(Refusal::invalid("the request has no action")),
     };
 
-    change(admin, &request.namespace, &key, wanted).await?;
+    change(admin, &request.vhost, &key, wanted).await?;
     Ok(v1::ControlLinkResponse {})
 }
 
 async fn delete(admin: &Admin, request: &v1::DeleteLinkRequest) -> Result<v1::DeleteLinkResponse, Refusal> {
     let key = parse_key(request.key.as_ref())?;
 
-    change(admin, &request.namespace, &key, LinkChange::Delete(key.clone())).await?;
+    change(admin, &request.vhost, &key, LinkChange::Delete(key.clone())).await?;
     Ok(v1::DeleteLinkResponse {})
 }
 
 /// Applies a change if the caller may change all links, or has started the move `key`.
-async fn change(admin: &Admin, namespace: &str, key: &LinkKey, change: LinkChange) -> Result<(), Refusal> {
-    let host = admin.require_virtual_host(namespace).await?;
+async fn change(admin: &Admin, vhost: &str, key: &LinkKey, change: LinkChange) -> Result<(), Refusal> {
+    let host = admin.require_virtual_host(vhost).await?;
     let gateway = admin.gateway();
 
-    if let Err(refusal) = admin.check([ChangePolicies(namespace)]) {
+    if let Err(refusal) = admin.check([ChangePolicies(vhost)]) {
         let rows = links::fetch(gateway, host.group, Secrets::Hidden).await?.links;
         match rows.iter().find(|row| row.key == *key) {
             Some(row) if is_own_move(admin, row) => {}
@@ -166,7 +166,7 @@ async fn change(admin: &Admin, namespace: &str, key: &LinkKey, change: LinkChang
         }
     }
 
-    links::change(gateway, host.namespace.as_str(), host.group, change).await.map(drop)
+    links::change(gateway, host.name.as_str(), host.group, change).await.map(drop)
 }
 
 /// A move has all permissions, so its refusal can name a queue that the caller may not see.
@@ -177,14 +177,14 @@ async fn fetch(admin: &Admin, host: &VirtualHost, secrets: Secrets) -> Result<Li
         let Some(code) = status.code else { continue };
         let mut refusal = Refusal::new(code, std::mem::take(&mut status.reason));
 
-        hide_in_refusal(&mut refusal, &admin.client.caller, host.namespace.as_str());
+        hide_in_refusal(&mut refusal, &admin.client.caller, host.name.as_str());
         status.reason = refusal.message;
     }
     Ok(list)
 }
 
 fn may_change_all(admin: &Admin, host: &VirtualHost) -> bool {
-    admin.client.caller.may(ChangePolicies(host.namespace.as_str()))
+    admin.client.caller.may(ChangePolicies(host.name.as_str()))
 }
 
 /// A link names queues and exchanges, as a policy does.
@@ -207,8 +207,8 @@ fn parse_key(key: Option<&v1::LinkKey>) -> Result<LinkKey, Refusal> {
     Ok(LinkKey::new(kind, key.name.as_str()))
 }
 
-fn audited_name(namespace: &str, key: Option<&v1::LinkKey>) -> String {
+fn audited_name(vhost: &str, key: Option<&v1::LinkKey>) -> String {
     let name = key.map(|key| format!("{}/{}", key.component, key.name)).unwrap_or_default();
 
-    format!("{}/{name}", namespace_or_default(namespace))
+    format!("{}/{name}", vhost_or_default(vhost))
 }

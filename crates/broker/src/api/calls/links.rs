@@ -10,9 +10,9 @@ use quorate_types::Refusal;
 
 /// A change of a link needs the same permission as a change of a policy. A missing link is `LINK_NOT_FOUND`.
 impl Admin {
-    /// Checks a definition as [`Self::put_link`] does, and changes nothing. The namespace and the queues need not exist yet.
-    pub fn check_link(&self, namespace: &str, link: &NewLink) -> Result<(), Refusal> {
-        links::prepare(self.gateway(), &self.client.caller, namespace, link).map(drop)
+    /// Checks a definition as [`Self::put_link`] does, and changes nothing. The virtual host and the queues need not exist yet.
+    pub fn check_link(&self, vhost: &str, link: &NewLink) -> Result<(), Refusal> {
+        links::prepare(self.gateway(), &self.client.caller, vhost, link).map(drop)
     }
 
     /// Stores a link, or replaces its definition. The client becomes its owner. Returns whether the link is new.
@@ -21,7 +21,7 @@ impl Admin {
     /// `INVALID_ARGUMENT` for an invalid definition, a host that is not allowed or a queue that would be left behind. `QUEUE_NOT_FOUND`
     /// for the queue of a webhook, or `LIMIT_REACHED`.
     pub async fn put_link(&self, host: &VirtualHost, link: NewLink) -> Result<bool, Refusal> {
-        let row = links::prepare(self.gateway(), &self.client.caller, host.namespace.as_str(), &link)?;
+        let row = links::prepare(self.gateway(), &self.client.caller, host.name.as_str(), &link)?;
         let stored = links::fetch(self.gateway(), host.group, Secrets::Shown).await?;
         links::check_replacement(self.gateway(), &stored, &link)?;
         if !row.is_paused() {
@@ -61,12 +61,10 @@ impl Admin {
 
     /// Lists the links of a virtual host. They name queues and exchanges, so the client must see all of those, or may change links.
     pub async fn links(&self, host: &VirtualHost, secrets: Secrets) -> Result<LinkList, Refusal> {
-        let namespace = host.namespace.as_str();
+        let vhost = host.name.as_str();
         self.check(match secrets {
-            Secrets::Shown => Some(OnAllNames(Administer, namespace)),
-            Secrets::Hidden => {
-                (!self.client.caller.sees_all_names(namespace)).then_some(ChangePolicies(namespace))
-            }
+            Secrets::Shown => Some(OnAllNames(Administer, vhost)),
+            Secrets::Hidden => (!self.client.caller.sees_all_names(vhost)).then_some(ChangePolicies(vhost)),
         })?;
 
         links::fetch(self.gateway(), host.group, secrets).await
@@ -86,8 +84,8 @@ impl Admin {
     }
 
     async fn change_link(&self, host: &VirtualHost, change: LinkChange) -> Result<Answer, Refusal> {
-        self.check([ChangePolicies(host.namespace.as_str())])?;
+        self.check([ChangePolicies(host.name.as_str())])?;
 
-        links::change(self.gateway(), host.namespace.as_str(), host.group, change).await
+        links::change(self.gateway(), host.name.as_str(), host.group, change).await
     }
 }

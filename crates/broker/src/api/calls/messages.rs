@@ -16,45 +16,45 @@ calls! {
 
     // Publishing need not be permitted, because admin changes use sessions too.
     open_session(v1::OpenSessionRequest) -> v1::OpenSessionResponse {
-        needs: [MessagingIn(&request.namespace)],
+        needs: [MessagingIn(&request.vhost)],
         audit: None,
         handler: sessions::open_session(admin.gateway(), request, &admin.client),
     }
 
     open_producer(v1::OpenProducerRequest) -> v1::OpenProducerResponse {
-        needs: [OnSomeName(Publish, &request.namespace)],
+        needs: [OnSomeName(Publish, &request.vhost)],
         audit: None,
         handler: sessions::open_producer(admin.gateway(), request, &admin.client),
     }
 
     close_session(v1::CloseSessionRequest) -> v1::CloseSessionResponse {
-        needs: [MessagingIn(&request.namespace)],
+        needs: [MessagingIn(&request.vhost)],
         audit: None,
         handler: sessions::close_session(admin.gateway(), request, &admin.client),
     }
 
     peek(v1::PeekRequest) -> v1::PeekResponse {
-        needs: [OnName(Consume, &request.namespace, &request.queue)],
+        needs: [OnName(Consume, &request.vhost, &request.queue)],
         audit: None,
         handler: peek_unless_owned(admin, request),
     }
 
     trace(v1::TraceRequest) -> v1::TraceResponse {
-        needs: to_read(&request.namespace, &request.topic),
+        needs: to_read(&request.vhost, &request.topic),
         audit: None,
         handler: inspect::trace(admin.gateway(), request, admin.admission(), admin.caller()),
     }
 
     read(v1::ReadRequest) -> Responses<v1::ReadResponse> {
-        needs: to_read(&request.namespace, &request.topic),
+        needs: to_read(&request.vhost, &request.topic),
         audit: None,
         handler: read_while_permitted(admin, request.clone()),
     }
 }
 
 /// Reading a topic shows the messages of all routing keys.
-fn to_read<'a>(namespace: &'a str, topic: &'a str) -> [Requirement<'a>; 2] {
-    [OnName(Consume, namespace, topic), AllRoutingKeys(Consume, namespace, topic)]
+fn to_read<'a>(vhost: &'a str, topic: &'a str) -> [Requirement<'a>; 2] {
+    [OnName(Consume, vhost, topic), AllRoutingKeys(Consume, vhost, topic)]
 }
 
 async fn read_while_permitted(
@@ -63,12 +63,12 @@ async fn read_while_permitted(
 ) -> Result<Responses<v1::ReadResponse>, Refusal> {
     let messages = reader::read(admin.gateway(), &request, admin.admission()).await?;
     Ok(while_permitted(messages, admin.caller(), move |caller| {
-        to_read(&request.namespace, &request.topic).into_iter().try_for_each(|need| caller.check(need))
+        to_read(&request.vhost, &request.topic).into_iter().try_for_each(|need| caller.check(need))
     }))
 }
 
 async fn peek_unless_owned(admin: &Admin, request: &v1::PeekRequest) -> Result<v1::PeekResponse, Refusal> {
-    check_unowned(admin.gateway(), &admin.client.caller, &request.namespace, &request.queue).await?;
+    check_unowned(admin.gateway(), &admin.client.caller, &request.vhost, &request.queue).await?;
 
     inspect::peek(admin.gateway(), request, admin.admission()).await
 }

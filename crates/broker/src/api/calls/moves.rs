@@ -7,7 +7,7 @@ use super::{Admin, VirtualHost};
 use crate::admin::links::{self, Secrets};
 use crate::admin::topology::listing::catalog::{Catalog, Names, QueueEntry};
 use crate::auth::Requirement::{self, AllRoutingKeys, Impersonate, OnAllNames, OnName};
-use crate::auth::namespace_or_default;
+use crate::auth::vhost_or_default;
 use quorate_amqp::topology::{DEFAULT_EXCHANGE, Route, stream_topic};
 use quorate_machine::{Link, LinkChange, LinkKey, LinkKind, OpError, QueueKind, QueueType, ShardOp};
 use quorate_types::Permission::{Administer, Consume, Publish};
@@ -30,15 +30,15 @@ enum Target {
 }
 
 pub(super) fn requirements(request: &v1::StartMoveRequest) -> Vec<Requirement<'_>> {
-    let namespace = request.namespace.as_str();
+    let vhost = request.vhost.as_str();
     let topic = request.destination.as_ref().map(|destination| match destination {
         Destination::ToQueue(_) => DEFAULT_EXCHANGE,
         Destination::ToTopic(topic) => topic,
     });
 
-    let mut needs = vec![OnName(Consume, namespace, &request.queue)];
+    let mut needs = vec![OnName(Consume, vhost, &request.queue)];
     if let Some(topic) = topic {
-        needs.extend([OnName(Publish, namespace, topic), AllRoutingKeys(Publish, namespace, topic)]);
+        needs.extend([OnName(Publish, vhost, topic), AllRoutingKeys(Publish, vhost, topic)]);
     }
     needs
 }
@@ -49,14 +49,14 @@ pub(super) fn audited_route(request: &v1::StartMoveRequest) -> String {
         .as_ref()
         .map_or("", |(Destination::ToQueue(name) | Destination::ToTopic(name))| name);
 
-    format!("{}/{} to {to}", namespace_or_default(&request.namespace), request.queue)
+    format!("{}/{} to {to}", vhost_or_default(&request.vhost), request.queue)
 }
 
 pub(super) async fn start(
     admin: &Admin,
     request: &v1::StartMoveRequest,
 ) -> Result<v1::StartMoveResponse, Refusal> {
-    let host = admin.require_virtual_host(&request.namespace).await?;
+    let host = admin.require_virtual_host(&request.vhost).await?;
     let source = wire::queue(&request.queue)?;
     let target = request.destination.as_ref().map(|to| Target::parse(to, &source)).transpose()?;
     if request.credit > CREDIT_MAX {
@@ -231,9 +231,8 @@ fn is_stream(catalog: &Catalog, name: &QueueName) -> bool {
 
 fn definition(admin: &Admin, host: &VirtualHost, source: &QueueName, target: &Target) -> Json {
     let caller = &admin.client.caller;
-    let may_impersonate =
-        caller.may(OnAllNames(Administer, host.namespace.as_str())) || caller.may(Impersonate);
-    let uri = wire::local_uri(&host.name);
+    let may_impersonate = caller.may(OnAllNames(Administer, host.name.as_str())) || caller.may(Impersonate);
+    let uri = wire::local_uri(host.name.as_str());
 
     let mut definition = json!({
         "src-uri": uri,

@@ -3,7 +3,7 @@
 use super::calls;
 use super::topology::audit_name;
 use crate::admin::mqtt::{retained, sessions};
-use crate::auth::Requirement::{AllRoutingKeys, AnyInNamespace, AnyOnName, OnName};
+use crate::auth::Requirement::{AllRoutingKeys, AnyInVhost, AnyOnName, OnName};
 use quorate_types::Permission::{Configure, Consume, Publish};
 use quorate_types::mqtt::{ClientId, TOPIC};
 use quorate_wire::v1;
@@ -12,32 +12,32 @@ calls! {
     |admin, request|
 
     list_mqtt_sessions(v1::ListMqttSessionsRequest) -> v1::ListMqttSessionsResponse {
-        needs: [AnyInNamespace(&request.namespace)],
+        needs: [AnyInVhost(&request.vhost)],
         audit: None,
         handler: sessions::list(admin.gateway(), request, admin.caller()),
     }
 
     describe_mqtt_session(v1::DescribeMqttSessionRequest) -> v1::DescribeMqttSessionResponse {
-        needs: [AnyOnName(&request.namespace, &queue_of(&request.client_id))],
+        needs: [AnyOnName(&request.vhost, &queue_of(&request.client_id))],
         audit: None,
         handler: sessions::describe(admin.gateway(), request),
     }
 
     delete_mqtt_session(v1::DeleteMqttSessionRequest) -> v1::DeleteMqttSessionResponse {
-        needs: [OnName(Configure, &request.namespace, &queue_of(&request.client_id))],
-        audit: audit_name(&request.namespace, &request.client_id),
+        needs: [OnName(Configure, &request.vhost, &queue_of(&request.client_id))],
+        audit: audit_name(&request.vhost, &request.client_id),
         handler: sessions::delete(admin.gateway(), request),
     }
 
     list_retained_messages(v1::ListRetainedMessagesRequest) -> v1::ListRetainedMessagesResponse {
-        needs: [OnName(Consume, &request.namespace, TOPIC), AllRoutingKeys(Consume, &request.namespace, TOPIC)],
+        needs: [OnName(Consume, &request.vhost, TOPIC), AllRoutingKeys(Consume, &request.vhost, TOPIC)],
         audit: None,
         handler: retained::list(admin.gateway(), request, admin.admission()),
     }
 
     delete_retained_messages(v1::DeleteRetainedMessagesRequest) -> v1::DeleteRetainedMessagesResponse {
-        needs: [OnName(Configure, &request.namespace, TOPIC), AllRoutingKeys(Publish, &request.namespace, TOPIC)],
-        audit: audit_name(&request.namespace, &request.filter),
+        needs: [OnName(Configure, &request.vhost, TOPIC), AllRoutingKeys(Publish, &request.vhost, TOPIC)],
+        audit: audit_name(&request.vhost, &request.filter),
         handler: retained::delete(admin.gateway(), request),
     }
 }

@@ -32,7 +32,7 @@ calls! {
 /// Describes the owner of a quota for the audit log.
 fn quota_owner(quota: Option<&v1::Quota>) -> String {
     match quota.and_then(|quota| quota.scope.as_ref()) {
-        Some(Scope::Namespace(name)) => format!("namespace {name}"),
+        Some(Scope::Vhost(name)) => format!("virtual host {name}"),
         Some(Scope::User(name)) => format!("user {name}"),
         None => "nobody".to_owned(),
     }

@@ -1,4 +1,4 @@
-//! The calls of `quorate.v1.VirtualHosts`. They translate protobuf messages for the calls that the management API uses.
+//! The calls for virtual hosts and their policies. They translate protobuf messages for the calls that the management API uses.
 
 use super::{Admin, calls};
 use crate::admin::definitions::fields::{Fields, decode_json};
@@ -6,8 +6,9 @@ use crate::admin::definitions::objects::{metadata_changes, queue_type_name};
 use crate::admin::definitions::policies::parse_single_policy;
 use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::admin::topology::listing::search;
-use crate::auth::Requirement::{AnyInNamespace, OnAllNames};
-use crate::auth::namespace_or_default;
+use crate::admin::topology::vhosts::close_and_delete_vhost;
+use crate::auth::Requirement::{AnyInVhost, OnAllNames};
+use crate::auth::vhost_or_default;
 use quorate_amqp::topology::{definition_json, is_reserved, is_stream_reader, is_stream_topic};
 use quorate_machine::{ConfigureMode, Policy, PolicyKind, QueueType};
 use quorate_types::Permission::{Administer, Observe};
@@ -22,7 +23,7 @@ calls! {
     |admin, request|
 
     // This call and the next leave out what the caller may not see.
-    list_virtual_hosts(v1::ListVirtualHostsRequest) -> v1::ListVirtualHostsResponse {
+    summarize_vhosts(v1::SummarizeVhostsRequest) -> v1::SummarizeVhostsResponse {
         needs: [],
         audit: None,
         handler: search::summarize(admin.gateway(), request, admin.caller()),
@@ -34,63 +35,64 @@ calls! {
         handler: search::search(admin.gateway(), request, admin.caller()),
     }
 
-    put_virtual_host(v1::PutVirtualHostRequest) -> v1::PutVirtualHostResponse {
-        needs: [OnAllNames(Administer, &request.namespace)],
-        audit: Some(request.namespace.clone()),
+    create_vhost(v1::CreateVhostRequest) -> v1::CreateVhostResponse {
+        needs: [OnAllNames(Administer, &request.vhost)],
+        audit: Some(request.vhost.clone()),
         handler: put(admin, request),
     }
 
     // A policy names queues and exchanges, so only a user who sees all of them sees it.
-    describe_virtual_host(v1::DescribeVirtualHostRequest) -> v1::DescribeVirtualHostResponse {
-        needs: (!admin.client.caller.sees_all_names(&request.namespace))
-            .then_some(OnAllNames(Observe, &request.namespace)),
+    get_vhost_settings(v1::GetVhostSettingsRequest) -> v1::GetVhostSettingsResponse {
+        needs: (!admin.client.caller.sees_all_names(&request.vhost))
+            .then_some(OnAllNames(Observe, &request.vhost)),
         audit: None,
         handler: describe(admin, request),
     }
 
-    remove_virtual_host(v1::DeleteVirtualHostRequest) -> v1::DeleteVirtualHostResponse {
-        needs: [OnAllNames(Administer, &request.namespace)],
-        audit: (!request.dry_run).then(|| request.namespace.clone()),
+    delete_vhost(v1::DeleteVhostRequest) -> v1::DeleteVhostResponse {
+        needs: [OnAllNames(Administer, &request.vhost)],
+        audit: (!request.dry_run).then(|| request.vhost.clone()),
         handler: delete(admin, request),
     }
 
     // The handler checks the permission for the kind of the policy.
     edit_policy(v1::ChangePolicyRequest) -> v1::ChangePolicyResponse {
-        needs: [AnyInNamespace(&request.namespace)],
+        needs: [AnyInVhost(&request.vhost)],
         audit: request.policy.as_ref().filter(|_| !request.dry_run)
-            .map(|policy| format!("{}/{}", namespace_or_default(&request.namespace), policy.name)),
+            .map(|policy| format!("{}/{}", vhost_or_default(&request.vhost), policy.name)),
         handler: change_policy(admin, request),
     }
 }
 
-async fn put(
-    admin: &Admin,
-    request: &v1::PutVirtualHostRequest,
-) -> Result<v1::PutVirtualHostResponse, Refusal> {
+async fn put(admin: &Admin, request: &v1::CreateVhostRequest) -> Result<v1::CreateVhostResponse, Refusal> {
     let metadata =
         json!({ "description": request.description, "default_queue_type": request.default_queue_type });
     let changes = metadata_changes(Fields(&metadata))?;
+    if request.shards > 1 && !changes.is_empty() {
+        return Err(Refusal::invalid("a description and a default queue type need a single shard"));
+    }
 
-    admin.create_virtual_host(&wire::namespace(&request.namespace)?).await?;
-    admin.configure_virtual_host(&admin.require_virtual_host(&request.namespace).await?, changes).await?;
-
-    Ok(v1::PutVirtualHostResponse {})
+    let created = admin.create_virtual_host(&wire::vhost(&request.vhost)?, request.shards).await?;
+    if !changes.is_empty() {
+        admin.configure_virtual_host(&admin.require_virtual_host(&request.vhost).await?, changes).await?;
+    }
+    Ok(created)
 }
 
 async fn describe(
     admin: &Admin,
-    request: &v1::DescribeVirtualHostRequest,
-) -> Result<v1::DescribeVirtualHostResponse, Refusal> {
-    let host = admin.require_virtual_host(&request.namespace).await?;
+    request: &v1::GetVhostSettingsRequest,
+) -> Result<v1::GetVhostSettingsResponse, Refusal> {
+    let host = admin.require_virtual_host(&request.vhost).await?;
     let settings = admin.host_settings(&host).await?;
     let properties = settings.properties();
 
     let policies = [PolicyKind::User, PolicyKind::Operator]
         .into_iter()
         .flat_map(|kind| settings.config().policies(kind));
-    let may_change = |kind| admin.check_may_change_policies(host.namespace.as_str(), kind).is_ok();
+    let may_change = |kind| admin.check_may_change_policies(host.name.as_str(), kind).is_ok();
 
-    Ok(v1::DescribeVirtualHostResponse {
+    Ok(v1::GetVhostSettingsResponse {
         description: properties.description.clone(),
         default_queue_type: queue_type_name(properties.default_queue_type.unwrap_or(QueueType::Classic))
             .to_owned(),
@@ -111,11 +113,16 @@ fn policy_to_proto(policy: &Policy) -> v1::Policy {
     }
 }
 
-async fn delete(
-    admin: &Admin,
-    request: &v1::DeleteVirtualHostRequest,
-) -> Result<v1::DeleteVirtualHostResponse, Refusal> {
-    let host = admin.require_virtual_host(&request.namespace).await?;
+async fn delete(admin: &Admin, request: &v1::DeleteVhostRequest) -> Result<v1::DeleteVhostResponse, Refusal> {
+    let (view, is_restoring) = admin.gateway().vhost_including_restoring(&request.vhost).await?;
+    if !request.with_contents || is_restoring || view.groups.len() > 1 {
+        if !request.dry_run {
+            close_and_delete_vhost(admin.gateway(), view.name).await?;
+        }
+        return Ok(v1::DeleteVhostResponse::default());
+    }
+
+    let host = admin.require_virtual_host(&request.vhost).await?;
     admin.check_may_delete(&host).await?;
 
     let contents = count_contents(&admin.catalog(&host, Names::All, Names::All).await?);
@@ -126,8 +133,8 @@ async fn delete(
     Ok(contents)
 }
 
-fn count_contents(catalog: &Catalog) -> v1::DeleteVirtualHostResponse {
-    let mut contents = v1::DeleteVirtualHostResponse::default();
+fn count_contents(catalog: &Catalog) -> v1::DeleteVhostResponse {
+    let mut contents = v1::DeleteVhostResponse::default();
 
     // A stream's reader shares its messages with the stream.
     for (_, queue) in catalog.queues.iter().filter(|(name, _)| !is_stream_reader(name.as_str())) {
@@ -156,16 +163,16 @@ async fn change_policy(
 ) -> Result<v1::ChangePolicyResponse, Refusal> {
     let given = request.policy.as_ref().ok_or_else(|| Refusal::invalid("the request has no policy"))?;
     let kind = if given.is_operator { PolicyKind::Operator } else { PolicyKind::User };
-    admin.check_may_change_policies(&request.namespace, kind)?;
+    admin.check_may_change_policies(&request.vhost, kind)?;
 
-    let host = admin.require_virtual_host(&request.namespace).await?;
+    let host = admin.require_virtual_host(&request.vhost).await?;
     let policy = if request.delete {
         if admin.host_settings(&host).await?.config().policy(kind, &given.name).is_none() {
             return Err(Refusal::invalid(format_args!("virtual host {} has no such policy", host.name)));
         }
         None
     } else {
-        Some(parse_policy(&host.name, kind, given)?)
+        Some(parse_policy(host.name.as_str(), kind, given)?)
     };
 
     let mode = match (request.dry_run, request.allow_deletion) {

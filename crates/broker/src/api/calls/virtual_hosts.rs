@@ -7,19 +7,18 @@ use crate::admin::definitions::fields::Fields;
 use crate::admin::definitions::policies::{Preview, policy_operations};
 use crate::admin::definitions::users::add_permissions;
 use crate::admin::topology::listing::catalog::{Catalog, Names};
-use crate::admin::topology::namespaces::{close_and_delete_namespace, create_and_open_namespace};
+use crate::admin::topology::vhosts::{close_and_delete_vhost, create_and_open_vhost};
 use crate::admin::{outdated_links, read_system};
-use crate::auth::Requirement::{AnyInNamespace, ChangePolicies, OnAllNames};
+use crate::auth::Requirement::{AnyInVhost, ChangePolicies, OnAllNames};
 use crate::auth::VisibleNames;
 use crate::data::host_settings::HostSettings;
-use quorate_amqp::topology::virtual_host_of;
 use quorate_machine::{
-    AccessChange, ConfigureMode, DeleteConditions, NamespaceSetting, NamespaceView, Op, OpError, ShardOp,
-    System, SystemOp, TopicPermissionChange, UserChange,
+    AccessChange, ConfigureMode, DeleteConditions, Op, OpError, ShardOp, System, SystemOp,
+    TopicPermissionChange, UserChange, VhostSetting, VhostView,
 };
 use quorate_machine::{LinkChange, Policy, PolicyKind};
 use quorate_types::Permission::Administer;
-use quorate_types::{GroupId, NamespaceName, NodeId, Reason, Refusal};
+use quorate_types::{GroupId, NodeId, Reason, Refusal, VhostName};
 use quorate_wire::v1;
 use serde_json::json;
 use std::time::Duration;
@@ -28,12 +27,10 @@ use tokio::time::{Instant, sleep};
 /// The pause before a deletion is tried again, while the shard removes the messages of the deleted queues.
 const DELETE_RETRY_AFTER: Duration = Duration::from_millis(50);
 
-/// A namespace with one shard, in which the client has a permission.
+/// A virtual host with one shard, in which the client has a permission.
 pub struct VirtualHost {
-    /// The name that RabbitMQ's clients use.
-    pub name: String,
-    /// The name that all other clients use.
-    pub namespace: NamespaceName,
+    /// Its name.
+    pub name: VhostName,
     /// The queues and exchanges that the client may see.
     pub visible: VisibleNames,
     /// The group of the shard. A virtual host that is created again has another one.
@@ -51,25 +48,25 @@ pub struct HostReplicas {
 }
 
 impl Admin {
-    /// Looks up a virtual host. Returns `None` for a namespace with several shards.
+    /// Looks up a virtual host. Returns `None` if it has several shards.
     ///
     /// # Errors
-    /// `NAMESPACE_NOT_FOUND`. The permission is checked first, so that strangers cannot learn which virtual hosts exist.
-    pub async fn virtual_host(&self, namespace: &NamespaceName) -> Result<Option<VirtualHost>, Refusal> {
-        self.check([AnyInNamespace(namespace.as_str())])?;
-        self.to_host(self.gateway().namespace(namespace.as_str()).await?)
+    /// `VHOST_NOT_FOUND`. The permission is checked first, so that strangers cannot learn which virtual hosts exist.
+    pub async fn virtual_host(&self, vhost: &VhostName) -> Result<Option<VirtualHost>, Refusal> {
+        self.check([AnyInVhost(vhost.as_str())])?;
+        self.to_host(self.gateway().vhost(vhost.as_str()).await?)
     }
 
-    /// Like [`Self::virtual_host`], for the namespace of a protobuf request.
+    /// Like [`Self::virtual_host`], for the virtual host of a protobuf request.
     ///
     /// # Errors
-    /// Also `INVALID_ARGUMENT` for a namespace with several shards.
-    pub async fn require_virtual_host(&self, namespace: &str) -> Result<VirtualHost, Refusal> {
-        let namespace = quorate_wire::namespace(namespace)?;
+    /// Also `INVALID_ARGUMENT` for a virtual host with several shards.
+    pub async fn require_virtual_host(&self, vhost: &str) -> Result<VirtualHost, Refusal> {
+        let vhost = quorate_wire::vhost(vhost)?;
 
-        self.virtual_host(&namespace).await?.ok_or_else(|| {
+        self.virtual_host(&vhost).await?.ok_or_else(|| {
             Refusal::invalid(format_args!(
-                "namespace {namespace} has several shards, so it is not a virtual host"
+                "virtual host {vhost} has several shards, and this needs one with a single shard"
             ))
         })
     }
@@ -77,8 +74,8 @@ impl Admin {
     /// The virtual hosts that the client may see, sorted by name.
     pub async fn virtual_hosts(&self) -> Result<Vec<VirtualHost>, Refusal> {
         let mut hosts = Vec::new();
-        for view in read_system(self.gateway(), System::usable_namespaces).await? {
-            if self.client.caller.may(AnyInNamespace(view.name.as_str())) {
+        for view in read_system(self.gateway(), System::usable_vhosts).await? {
+            if self.client.caller.may(AnyInVhost(view.name.as_str())) {
                 hosts.extend(self.to_host(view)?);
             }
         }
@@ -94,7 +91,7 @@ impl Admin {
         topics: Names,
         queues: Names,
     ) -> Result<Catalog, Refusal> {
-        Catalog::fetch(self.gateway(), host.namespace.as_str(), 0, topics, queues).await
+        Catalog::fetch(self.gateway(), host.name.as_str(), 0, topics, queues).await
     }
 
     /// The replicas of a virtual host. This asks no other node, so a failed one does not delay it.
@@ -115,7 +112,7 @@ impl Admin {
 
     /// Reads the policies, limits and description of a virtual host.
     pub async fn host_settings(&self, host: &VirtualHost) -> Result<HostSettings, Refusal> {
-        Catalog::fetch_settings(self.gateway(), host.namespace.as_str()).await
+        Catalog::fetch_settings(self.gateway(), host.name.as_str()).await
     }
 
     /// Checks that a majority of the replicas answers, and accepts publishes.
@@ -124,32 +121,35 @@ impl Admin {
         self.gateway().pressure().check(host.group)
     }
 
-    /// Creates a virtual host unless it exists. Returns whether it is new.
-    pub async fn create_virtual_host(&self, namespace: &NamespaceName) -> Result<bool, Refusal> {
-        self.check([OnAllNames(Administer, namespace.as_str())])?;
+    /// Creates a virtual host unless it exists.
+    pub async fn create_virtual_host(
+        &self,
+        vhost: &VhostName,
+        shards: u32,
+    ) -> Result<v1::CreateVhostResponse, Refusal> {
+        self.check([OnAllNames(Administer, vhost.as_str())])?;
 
-        let is_new = read_system(self.gateway(), |system| system.namespace(namespace).is_none()).await?;
-        let request = v1::CreateNamespaceRequest { namespace: namespace.to_string(), shards: 1 };
-        create_and_open_namespace(self.gateway(), &request).await?;
+        let is_new = read_system(self.gateway(), |system| system.vhost(vhost).is_none()).await?;
+        let created = create_and_open_vhost(self.gateway(), vhost, shards).await?;
 
         if let Some(user) = self.user().filter(|_| is_new && self.client.caller.owns_new_virtual_hosts()) {
             let mut change = UserChange::default();
             let everything = json!({ "configure": ".*", "write": ".*", "read": ".*" });
-            add_permissions(&mut change, namespace, Fields(&everything))?;
+            add_permissions(&mut change, vhost, Fields(&everything))?;
             self.access().change::<()>(AccessChange::ChangeUser { user, change }).await?;
         }
-        Ok(is_new)
+        Ok(v1::CreateVhostResponse { is_new, ..created })
     }
 
     /// Fails if [`Self::delete_virtual_host`] would refuse.
     pub(super) async fn check_may_delete(&self, host: &VirtualHost) -> Result<(), Refusal> {
-        self.check([OnAllNames(Administer, host.namespace.as_str())])?;
+        self.check([OnAllNames(Administer, host.name.as_str())])?;
 
-        if host.namespace.as_str() == NamespaceName::DEFAULT {
-            return Err(OpError::DefaultNamespace.into());
+        if host.name.as_str() == VhostName::DEFAULT {
+            return Err(OpError::DefaultVhost.into());
         }
         if self.host_settings(host).await?.properties().is_protected {
-            return Err(OpError::NamespaceProtected.into());
+            return Err(OpError::VhostProtected.into());
         }
         Ok(())
     }
@@ -157,16 +157,16 @@ impl Admin {
     /// Deletes a virtual host with its queues, their messages, its links, and all permissions for it, as RabbitMQ does.
     ///
     /// # Errors
-    /// `NAMESPACE_PROTECTED`, or `NAMESPACE_NOT_EMPTY` for the default one. The virtual host is then unchanged.
+    /// `VHOST_PROTECTED`, or `VHOST_NOT_EMPTY` for the default one. The virtual host is then unchanged.
     pub async fn delete_virtual_host(&self, host: &VirtualHost) -> Result<(), Refusal> {
         self.check_may_delete(host).await?;
 
         // This also closes the connections of the applications, which would declare their queues again.
-        self.revoke_all(&host.namespace).await?;
+        self.revoke_all(&host.name).await?;
 
         let deadline = self.gateway().deadline();
         while let Err(refusal) = self.delete_with_contents(host).await {
-            let may_pass = refusal.is_retryable() || refusal.reason == Reason::NamespaceNotEmpty;
+            let may_pass = refusal.is_retryable() || refusal.reason == Reason::VhostNotEmpty;
             if !may_pass || Instant::now() >= deadline {
                 return Err(refusal);
             }
@@ -179,17 +179,17 @@ impl Admin {
     pub async fn configure_virtual_host(
         &self,
         host: &VirtualHost,
-        changes: Vec<NamespaceSetting>,
+        changes: Vec<VhostSetting>,
     ) -> Result<(), Refusal> {
-        self.check([OnAllNames(Administer, host.namespace.as_str())])?;
+        self.check([OnAllNames(Administer, host.name.as_str())])?;
         self.store_settings(host, changes).await
     }
 
     /// Checks that the client may change the policies of this kind.
-    pub fn check_may_change_policies(&self, namespace: &str, kind: PolicyKind) -> Result<(), Refusal> {
+    pub fn check_may_change_policies(&self, vhost: &str, kind: PolicyKind) -> Result<(), Refusal> {
         self.check([match kind {
-            PolicyKind::User => ChangePolicies(namespace),
-            PolicyKind::Operator => OnAllNames(Administer, namespace),
+            PolicyKind::User => ChangePolicies(vhost),
+            PolicyKind::Operator => OnAllNames(Administer, vhost),
         }])
     }
 
@@ -206,11 +206,11 @@ impl Admin {
         policy: Option<&Policy>,
         mode: ConfigureMode,
     ) -> Result<u64, Refusal> {
-        self.check_may_change_policies(host.namespace.as_str(), kind)?;
+        self.check_may_change_policies(host.name.as_str(), kind)?;
 
         let change = policy.map_or_else(
-            || NamespaceSetting::NoPolicy(kind, name.to_owned()),
-            |policy| NamespaceSetting::Policy(policy.clone().into()),
+            || VhostSetting::NoPolicy(kind, name.to_owned()),
+            |policy| VhostSetting::Policy(policy.clone().into()),
         );
         let catalog = self.catalog(host, Names::All, Names::All).await?;
         let old = self.host_settings(host).await?;
@@ -237,20 +237,16 @@ impl Admin {
 
         if mode != ConfigureMode::DryRun {
             self.store_settings(host, vec![change]).await?;
-            preview.wait_until_applied(self.gateway(), host.namespace.as_str()).await?;
-            outdated_links::wait_until_stopped(self.gateway(), host.namespace.as_str(), host.group).await;
+            preview.wait_until_applied(self.gateway(), host.name.as_str()).await?;
+            outdated_links::wait_until_stopped(self.gateway(), host.name.as_str(), host.group).await;
         }
         Ok(removed)
     }
 
-    async fn store_settings(
-        &self,
-        host: &VirtualHost,
-        changes: Vec<NamespaceSetting>,
-    ) -> Result<(), Refusal> {
+    async fn store_settings(&self, host: &VirtualHost, changes: Vec<VhostSetting>) -> Result<(), Refusal> {
         let gateway = self.gateway();
 
-        gateway.call(host.group, ShardOp::ConfigureNamespace(changes), gateway.deadline()).await.map(drop)
+        gateway.call(host.group, ShardOp::ConfigureVhost(changes), gateway.deadline()).await.map(drop)
     }
 
     async fn delete_with_contents(&self, host: &VirtualHost) -> Result<(), Refusal> {
@@ -269,17 +265,13 @@ impl Admin {
         let ops: Vec<Op> = queues.chain(exchanges).map(Op::from).collect();
         call_all(self.gateway(), host.group, &ops).await?;
 
-        let delete = v1::DeleteNamespaceRequest { namespace: host.namespace.to_string() };
-        Box::pin(close_and_delete_namespace(self.gateway(), &delete)).await.map(drop)
+        Box::pin(close_and_delete_vhost(self.gateway(), host.name.clone())).await.map(drop)
     }
 
-    async fn revoke_all(&self, namespace: &NamespaceName) -> Result<(), Refusal> {
+    async fn revoke_all(&self, vhost: &VhostName) -> Result<(), Refusal> {
         let change = UserChange {
-            revoked: [namespace.clone()].into(),
-            topic_permissions: vec![TopicPermissionChange::Remove {
-                namespace: namespace.clone(),
-                topic: None,
-            }],
+            revoked: [vhost.clone()].into(),
+            topic_permissions: vec![TopicPermissionChange::Remove { vhost: vhost.clone(), topic: None }],
             ..UserChange::default()
         };
 
@@ -299,16 +291,11 @@ impl Admin {
         self.gateway().caught_up_replica(GroupId::SYSTEM, self.gateway().deadline()).await.map(drop)
     }
 
-    /// A namespace with several shards is not a virtual host.
-    fn to_host(&self, view: NamespaceView) -> Result<Option<VirtualHost>, Refusal> {
+    /// `None` if it has several shards.
+    fn to_host(&self, view: VhostView) -> Result<Option<VirtualHost>, Refusal> {
         let [group] = view.groups[..] else { return Ok(None) };
         let visible = VisibleNames::new(self.client.caller.grants()?, view.name.as_str());
 
-        Ok(Some(VirtualHost {
-            name: virtual_host_of(view.name.as_str()).to_owned(),
-            namespace: view.name,
-            group,
-            visible,
-        }))
+        Ok(Some(VirtualHost { name: view.name, group, visible }))
     }
 }

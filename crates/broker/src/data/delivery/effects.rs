@@ -19,7 +19,7 @@ pub(crate) struct EffectRouter {
 
 impl EffectRouter {
     /// Returns a watch that is notified when the system group's state changes (not only the placement, but also nodes,
-    /// namespaces, users, roles or quotas), and when its replica catches up or installs a snapshot.
+    /// virtual hosts, users, roles or quotas), and when its replica catches up or installs a snapshot.
     pub(crate) fn placement_changed(&self) -> watch::Receiver<u64> {
         self.placement.subscribe()
     }

@@ -79,7 +79,7 @@ impl Gateway {
                 Origin::Unnumbered => Numbering::Gateway,
             };
 
-            if let Op::Shard(ShardOp::ConfigureNamespace(changes)) = &op {
+            if let Op::Shard(ShardOp::ConfigureVhost(changes)) = &op {
                 local_group.settings().check_cost_of(changes)?;
             }
             if let Op::Shard(op) = &mut op {

@@ -340,7 +340,7 @@ impl Gateway {
         &self.inner.parts.traces
     }
 
-    /// The quotas of namespaces and users on this node.
+    /// The quotas of virtual hosts and users on this node.
     pub(crate) fn quotas(&self) -> &Quotas {
         &self.inner.quotas
     }

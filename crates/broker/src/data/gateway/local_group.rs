@@ -2,8 +2,8 @@
 //! delivery. Together they are the group's *data plane*.
 
 use super::GatewayParts;
-use super::namespace_rules::NamespaceRules;
 use super::shared_reads::SharedReads;
+use super::vhost_rules::VhostRules;
 use crate::data::active_consumers::ActiveConsumers;
 use crate::data::batcher::{Batcher, BatcherOptions, GroupProposer};
 use crate::data::delivery::{Delivery, GroupReplica};
@@ -43,7 +43,7 @@ pub(crate) struct LocalGroup {
     pub(crate) mqtt_setups: Arc<Semaphore>,
     /// The read indexes with which new clients catch up.
     pub(crate) reads: Arc<SharedReads>,
-    pub(super) rules: Arc<NamespaceRules>,
+    pub(super) rules: Arc<VhostRules>,
     /// Client sessions that were opened through this node and that the local replica may not have applied yet.
     pub(super) client_sessions: Arc<Mutex<BTreeMap<SessionId, SessionOwner>>>,
     /// Stops the group's tasks. Its consumers are closed, and unanswered operations fail with an unknown outcome.

@@ -10,7 +10,7 @@ use crate::environment::Environment;
 use crate::net::Outgoing;
 use parking_lot::Mutex;
 use quorate_machine::{Link, LinkId, LinkKey, LinkKind};
-use quorate_types::{Clock, Entropy, GroupId, NamespaceName, NodeId, Refusal};
+use quorate_types::{Clock, Entropy, GroupId, NodeId, Refusal, VhostName};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use status::Monitored;
@@ -37,20 +37,20 @@ pub struct LinkSummary {
     pub source: String,
     /// Describes the destination for people.
     pub destination: String,
-    /// The namespace of the source, if that is in this cluster.
-    pub source_namespace: Option<String>,
-    /// Whether `source_namespace` must be the namespace of the link.
-    pub needs_own_namespace: bool,
+    /// The virtual host of the source, if that is in this cluster.
+    pub source_vhost: Option<String>,
+    /// Whether `source_vhost` must be the virtual host of the link.
+    pub needs_own_vhost: bool,
     /// The queue that the definition names as the source.
     pub source_queue: Option<String>,
-    /// Whether that queue must exist in the link's namespace, because the link cannot declare it.
+    /// Whether that queue must exist in the link's virtual host, because the link cannot declare it.
     pub needs_source_queue: bool,
     /// Whether the link consumes a queue of its own instead.
     pub owns_queue: bool,
     /// The servers that the link connects to.
     pub endpoints: Vec<Endpoint>,
-    /// The namespaces of the ends that are in this cluster.
-    pub namespaces: Vec<String>,
+    /// The virtual hosts of the ends that are in this cluster.
+    pub vhosts: Vec<String>,
     /// The upstreams that an upstream set names.
     pub members: Vec<String>,
 }
@@ -107,11 +107,10 @@ impl LinkServices {
     }
 
     /// Lists a new status for a link. It replaces any earlier one.
-    pub(crate) fn monitor(&self, namespace: NamespaceName, group: GroupId, key: LinkKey) -> LinkMonitor {
+    pub(crate) fn monitor(&self, vhost: VhostName, group: GroupId, key: LinkKey) -> LinkMonitor {
         let status = LinkStatus { since: self.clock.now(), node: self.node, ..LinkStatus::default() };
         let clock = Arc::clone(&self.clock);
-        let monitored =
-            Arc::new(Monitored { namespace, group, key: key.clone(), clock, status: status.into() });
+        let monitored = Arc::new(Monitored { vhost, group, key: key.clone(), clock, status: status.into() });
 
         let mut monitors = self.monitors.lock();
         monitors.retain(|_, monitored| monitored.strong_count() > 0);
@@ -121,7 +120,7 @@ impl LinkServices {
     }
 
     /// The statuses of all links that this node runs.
-    pub(crate) fn reports(&self) -> Vec<(NamespaceName, LinkReport)> {
+    pub(crate) fn reports(&self) -> Vec<(VhostName, LinkReport)> {
         self.reports_of_groups(|_| true)
     }
 
@@ -130,14 +129,14 @@ impl LinkServices {
         self.reports_of_groups(|other| other == group).into_iter().map(|(_, report)| report).collect()
     }
 
-    fn reports_of_groups(&self, is_wanted: impl Fn(GroupId) -> bool) -> Vec<(NamespaceName, LinkReport)> {
+    fn reports_of_groups(&self, is_wanted: impl Fn(GroupId) -> bool) -> Vec<(VhostName, LinkReport)> {
         let monitors = self.monitors.lock();
         let running = monitors.values().filter_map(Weak::upgrade).filter(|link| is_wanted(link.group));
 
         running
             .map(|link| {
                 let status = link.status.lock().clone();
-                (link.namespace.clone(), LinkReport { key: link.key.clone(), status })
+                (link.vhost.clone(), LinkReport { key: link.key.clone(), status })
             })
             .collect()
     }

@@ -2,7 +2,7 @@
 
 use parking_lot::Mutex;
 use quorate_machine::{KeyHash, Link, LinkKey};
-use quorate_types::{Clock, GroupId, Millis, NamespaceName, NodeId, Reason};
+use quorate_types::{Clock, GroupId, Millis, NodeId, Reason, VhostName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -77,7 +77,7 @@ pub struct LinkEnds {
     pub source: String,
     /// Describes the destination for people.
     pub destination: String,
-    /// The queue that the link consumes, if that is in the link's own namespace.
+    /// The queue that the link consumes, if that is in the link's own virtual host.
     pub local_queue: Option<String>,
 }
 
@@ -95,7 +95,7 @@ pub struct LinkReport {
 pub struct LinkMonitor(pub(super) Arc<Monitored>);
 
 pub(super) struct Monitored {
-    pub(super) namespace: NamespaceName,
+    pub(super) vhost: VhostName,
     pub(super) group: GroupId,
     pub(super) key: LinkKey,
     pub(super) clock: Arc<dyn Clock>,
@@ -141,11 +141,11 @@ impl LinkMonitor {
 
     /// Records a state that has no reason.
     pub fn set_state(&self, state: LinkState) {
-        let Monitored { namespace, key, .. } = &*self.0;
+        let Monitored { vhost, key, .. } = &*self.0;
 
         if self.change(state, String::new(), None) == Some(LinkState::Blocked) && state == LinkState::Running
         {
-            tracing::info!(%namespace, link = %key, "a link is no longer blocked");
+            tracing::info!(%vhost, link = %key, "a link is no longer blocked");
         }
     }
 
@@ -156,12 +156,12 @@ impl LinkMonitor {
 
     /// Like [`Self::set_blocked`], with the code of a refusal. Only the first reason is logged, until the link works again.
     pub fn set_refused(&self, reason: impl Into<String>, code: Option<Reason>) {
-        let Monitored { namespace, key, .. } = &*self.0;
+        let Monitored { vhost, key, .. } = &*self.0;
         let mut reason = reason.into().replace(char::is_control, " ");
         reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
 
         if self.change(LinkState::Blocked, reason.clone(), code).is_some() {
-            tracing::warn!(%namespace, link = %key, reason, "a link is blocked");
+            tracing::warn!(%vhost, link = %key, reason, "a link is blocked");
         }
     }
 

@@ -37,7 +37,7 @@ impl Pressure {
         (limits.steps_max / steps).clamp(1, limits.publish_messages_max)
     }
 
-    /// The groups whose namespace has used up its share.
+    /// The groups whose virtual host has used up its share.
     pub(crate) fn groups_over_share(&self) -> Vec<GroupId> {
         self.state.lock().over_share.keys().copied().collect()
     }
@@ -129,17 +129,17 @@ impl Pressure {
         self.state.lock().shares.get(&group).is_none_or(Share::may_multiply_messages)
     }
 
-    /// Compares all shares with the current free memory. The shards of one namespace count together.
+    /// Compares all shares with the current free memory. The shards of one virtual host count together.
     pub(super) fn update_shares(&self, registry: &Registry) {
-        let namespaces = registry
+        let vhosts = registry
             .group(GroupId::SYSTEM)
-            .and_then(|system| system.read(|machine| Some(machine.system()?.namespaces())))
+            .and_then(|system| system.read(|machine| Some(machine.system()?.vhosts())))
             .unwrap_or_default();
 
         self.update_state(|state| {
             state.update_siblings(vec![GroupId::SYSTEM]);
-            for namespace in namespaces {
-                state.update_siblings(namespace.groups);
+            for vhost in vhosts {
+                state.update_siblings(vhost.groups);
             }
         });
     }
@@ -161,7 +161,7 @@ impl Pressure {
             return Ok(());
         }
 
-        let text = "too little memory is left for this namespace: delete queues or bindings, consume messages, or add memory";
+        let text = "too little memory is left for this virtual host: delete queues or bindings, consume messages, or add memory";
         Err(Refusal::new(Reason::LimitReached, text))
     }
 
@@ -200,7 +200,7 @@ impl State {
         let shortage = share.shortage();
         if shortage.memory && !self.over_share.contains_key(&group) {
             let bytes = share.footprint.bytes();
-            tracing::warn!(%group, bytes, free_bytes, "a namespace has used up its share of the memory");
+            tracing::warn!(%group, bytes, free_bytes, "a virtual host has used up its share of the memory");
         }
 
         insert_or_clear(&mut self.over_share, group, shortage);

@@ -6,8 +6,8 @@
 //! arrive through it. Consuming and settling continue, because they free space. So do commits that settle
 //! messages, until the shortage is *critical*.
 //!
-//! A namespace that has used up its [share](shares) of the memory has a shortage of its own, which affects no other. If the
-//! node passes its limit all the same, small namespaces continue until the shortage is critical.
+//! A virtual host that has used up its [share](shares) of the memory has a shortage of its own, which affects no other. If the
+//! node passes its limit all the same, small virtual hosts continue until the shortage is critical.
 
 mod groups;
 mod shares;
@@ -237,7 +237,7 @@ impl Pressure {
         let own = state.own();
         let leader = state.leaders.get(&group).copied().unwrap_or_default();
         let is_over_share = state.over_share.contains_key(&group);
-        // Another namespace has caused the shortage, and is already stopped.
+        // Another virtual host has caused the shortage, and is already stopped.
         let is_spared = !is_over_share && !state.over_share.is_empty() && !own.critical && !leader.critical;
         drop(state);
 
@@ -258,7 +258,7 @@ impl Pressure {
             return Err(Refusal::new(Reason::MemoryHigh, text));
         }
         if is_over_share {
-            let text = "the namespace has used up its share of this node's memory: consume or purge messages, delete queues or bindings, or add memory";
+            let text = "the virtual host has used up its share of this node's memory: consume or purge messages, delete queues or bindings, or add memory";
             return Err(Refusal::new(Reason::MemoryHigh, text));
         }
         Ok(())
@@ -296,7 +296,7 @@ impl Pressure {
         }
     }
 
-    /// Whether the node uses much more than the state of its groups, as it does after a large namespace was deleted.
+    /// Whether the node uses much more than the state of its groups, as it does after a large virtual host was deleted.
     fn has_unexplained_memory(&self) -> bool {
         let state = self.state.lock();
         let state_bytes: u64 = state.shares.values().map(|share| share.footprint.bytes()).sum();

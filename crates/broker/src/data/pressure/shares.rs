@@ -1,7 +1,7 @@
-//! Divides a node's memory among the namespaces.
+//! Divides a node's memory among the virtual hosts.
 //!
-//! A namespace may grow while its state is smaller than the memory that is still free below the limit. So one namespace can take
-//! half of the room, and it is stopped long before any smaller one. No setting is needed, and idle namespaces reserve nothing.
+//! A virtual host may grow while its state is smaller than the memory that is still free below the limit. So one virtual host can take
+//! half of the room, and it is stopped long before any smaller one. No setting is needed, and idle virtual hosts reserve nothing.
 //! Switches divide their buffers in the same way (Choudhury and Hahne, *Dynamic Queue Length Thresholds*, 1998).
 
 use super::Shortage;
@@ -64,7 +64,7 @@ pub(super) enum Reservation {
 pub(super) struct Share {
     /// The last measurement, plus the objects that were admitted since.
     pub(super) footprint: Footprint,
-    /// The memory of the other shards of the same namespace.
+    /// The memory of the other shards of the same virtual host.
     pub(super) sibling_bytes: u64,
     in_flight: InFlight,
     /// The memory of the leases that were allowed since the last measurement.
@@ -83,7 +83,7 @@ impl Share {
 
     /// `free_bytes` is 0 while the node as a whole is short of memory.
     pub(super) fn update(&mut self, free_bytes: u64) {
-        let bytes = self.namespace_bytes();
+        let bytes = self.vhost_bytes();
 
         self.watermark.check_max(bytes, free_bytes.max(SMALL_STATE_BYTES));
         self.is_critical = bytes / 2 > free_bytes.max(SMALL_STATE_BYTES);
@@ -100,7 +100,7 @@ impl Share {
         let has_room = match self.at_shortage {
             Some(before) => self.footprint.object_bytes + bytes <= before.object_bytes + reserve_bytes,
             // The new objects also reduce the free memory.
-            None => bytes <= reserve_bytes || self.namespace_bytes() + 2 * bytes <= free_bytes,
+            None => bytes <= reserve_bytes || self.vhost_bytes() + 2 * bytes <= free_bytes,
         };
 
         if has_room {
@@ -116,7 +116,7 @@ impl Share {
             return Reservation::EndOfShortage;
         }
 
-        let unused = free_bytes.saturating_sub(self.namespace_bytes());
+        let unused = free_bytes.saturating_sub(self.vhost_bytes());
         let room = (unused / IN_FLIGHT_DIVISOR).max(IN_FLIGHT_BYTES_MIN);
         let bytes = (route_bytes + payload_bytes * PAYLOAD_COPIES).min(room);
         let count = u128::from(bytes) * u128::from(IN_FLIGHT_PERMITS) / u128::from(room);
@@ -132,7 +132,7 @@ impl Share {
     pub(super) fn reserve_leases(&mut self, count: u64, free_bytes: u64) -> u64 {
         let critical_bytes = free_bytes.max(SMALL_STATE_BYTES).saturating_mul(2);
         // Each new byte also reduces the free memory, so it closes the gap by three.
-        let room = critical_bytes.saturating_sub(self.namespace_bytes()) / 3;
+        let room = critical_bytes.saturating_sub(self.vhost_bytes()) / 3;
         let unreserved = (room / LEASES_DIVISOR).saturating_sub(self.new_lease_bytes);
         let count = count.min(unreserved / Footprint::LEASE_BYTES);
 
@@ -144,7 +144,7 @@ impl Share {
         self.at_shortage.is_none_or(|before| self.footprint.messages < before.messages + RESERVE_MESSAGES)
     }
 
-    fn namespace_bytes(&self) -> u64 {
+    fn vhost_bytes(&self) -> u64 {
         self.footprint.bytes() + self.sibling_bytes
     }
 }

@@ -134,7 +134,7 @@ fn memory_that_no_state_explains_is_returned_before_it_causes_a_shortage() {
 }
 
 #[test]
-fn large_namespace_is_stopped_alone_and_keeps_a_reserve() {
+fn large_vhost_is_stopped_alone_and_keeps_a_reserve() {
     let pressure = pressure(0, 100 << 20);
     let [large, small] = [1, 2].map(GroupId::new);
     let backlog = |megabytes: u64, messages| Footprint {
@@ -190,7 +190,7 @@ async fn publishes_to_many_queues_wait_for_each_other() {
 }
 
 #[tokio::test]
-async fn small_namespace_publishes_to_many_queues_while_the_node_is_short() {
+async fn small_vhost_publishes_to_many_queues_while_the_node_is_short() {
     let pressure = pressure(0, 100 << 20);
     let [large, small] = [1, 2].map(GroupId::new);
     let wide = |object_bytes| Footprint { object_bytes, fan_out: 1_000, ..Footprint::default() };

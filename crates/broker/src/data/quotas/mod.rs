@@ -1,4 +1,4 @@
-//! Enforces the quotas of namespaces and users on this node.
+//! Enforces the quotas of virtual hosts and users on this node.
 //!
 //! Quotas are replicated state of group 0. Each node enforces the full quota independently, so a limit applies per node
 //! and nodes need no coordination.
@@ -12,7 +12,7 @@ mod bucket;
 use bucket::Bucket;
 use parking_lot::Mutex;
 use quorate_machine::{Quota, QuotaTarget};
-use quorate_types::{NamespaceName, Reason, Refusal};
+use quorate_types::{Reason, Refusal, VhostName};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -39,7 +39,7 @@ struct Inner {
 #[derive(Debug, Default)]
 struct State {
     quotas: BTreeMap<QuotaTarget, QuotaUsage>,
-    /// Number of open streams per namespace and user, also for those without a quota, because one may be set later.
+    /// Number of open streams per virtual host and user, also for those without a quota, because one may be set later.
     streams: BTreeMap<QuotaTarget, u32>,
 }
 
@@ -57,10 +57,10 @@ pub(crate) struct Exceeded {
     pub(crate) refusal: Refusal,
 }
 
-/// Returns the keys of the quotas that a request counts towards: its namespace and, if known, its user.
-pub(crate) fn quota_keys(namespace: &NamespaceName, user: Option<&str>) -> Vec<QuotaTarget> {
+/// Returns the keys of the quotas that a request counts towards: its virtual host and, if known, its user.
+pub(crate) fn quota_keys(vhost: &VhostName, user: Option<&str>) -> Vec<QuotaTarget> {
     let user = user.map(|user| QuotaTarget::User(user.to_owned()));
-    std::iter::once(QuotaTarget::Namespace(namespace.clone())).chain(user).collect()
+    std::iter::once(QuotaTarget::Vhost(vhost.clone())).chain(user).collect()
 }
 
 impl Quotas {
@@ -202,7 +202,7 @@ impl QuotaUsage {
 
 fn describe(key: &QuotaTarget) -> String {
     match key {
-        QuotaTarget::Namespace(name) => format!("namespace {name}"),
+        QuotaTarget::Vhost(name) => format!("virtual host {name}"),
         QuotaTarget::User(name) => format!("user {name}"),
     }
 }

@@ -4,7 +4,7 @@ use super::*;
 use tokio::time::advance;
 
 fn shop() -> QuotaTarget {
-    QuotaTarget::Namespace(NamespaceName::parse("shop").unwrap())
+    QuotaTarget::Vhost(VhostName::parse("shop").unwrap())
 }
 
 fn anna() -> QuotaTarget {
@@ -31,7 +31,7 @@ async fn tightest_quota_applies_and_refused_publish_is_not_charged() {
     let exceeded = quotas.charge_publish(&both, 1, 1).unwrap_err();
     assert_eq!((exceeded.wait.as_millis(), exceeded.refusal.reason), (2_000, Reason::QuotaExceeded));
     assert!(exceeded.refusal.message.contains("user anna may publish 1000 bytes a second"), "{exceeded:?}");
-    // Another user of the namespace can use the rest of the namespace's quota.
+    // Another user of the virtual host can use the rest of the virtual host's quota.
     assert_eq!(wait(quotas.charge_publish(&[shop()], 19, 1)), 0);
     assert_eq!(wait(quotas.charge_publish(&[shop()], 1, 1)), 1_000);
     advance(Duration::from_millis(2_000)).await;
@@ -83,7 +83,7 @@ fn stream_above_limit_is_refused_until_another_ends() {
     let second = quotas.open_stream(vec![shop(), anna()]).unwrap();
     let refused = quotas.open_stream(vec![shop()]).unwrap_err();
     assert_eq!(refused.reason, Reason::QuotaExceeded);
-    assert!(refused.message.contains("namespace shop has 2 streams"), "{refused}");
+    assert!(refused.message.contains("virtual host shop has 2 streams"), "{refused}");
     drop(before);
     let third = quotas.open_stream(vec![shop()]).unwrap();
     drop((second, third));

@@ -168,7 +168,7 @@ impl ShardClient {
 
         let details = ConsumerDetails {
             id,
-            namespace: self.namespace.clone(),
+            vhost: self.vhost.clone(),
             queue,
             permission_name,
             shard: self.location.place.shard,

@@ -123,7 +123,7 @@ impl Consumer {
         self.details().id
     }
 
-    /// The consumer's namespace, queue and client.
+    /// The consumer's virtual host, queue and client.
     fn details(&self) -> &ConsumerDetails {
         self.listed.details()
     }

@@ -30,7 +30,7 @@ impl ShardClient {
 
     fn check_mqtt_queue(&self, client_id: &ClientId) -> Result<(), Refusal> {
         let queue = client_id.queue_name();
-        let configure = Requirement::OnName(Permission::Configure, self.namespace.as_str(), queue.as_str());
+        let configure = Requirement::OnName(Permission::Configure, self.vhost.as_str(), queue.as_str());
 
         self.authorize("create_queue", queue.as_str(), configure)?;
         self.check_consume(&queue)

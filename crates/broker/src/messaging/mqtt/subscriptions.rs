@@ -60,7 +60,7 @@ impl MqttSession {
     /// messages.
     ///
     /// # Errors
-    /// `UNAUTHENTICATED` or `PERMISSION_DENIED` if the client may no longer use the namespace, or has lost a subscription. MQTT
+    /// `UNAUTHENTICATED` or `PERMISSION_DENIED` if the client may no longer use the virtual host, or has lost a subscription. MQTT
     /// can report that only by closing the connection.
     pub async fn check_access(&mut self) -> Result<(), Refusal> {
         let is_forbidden =

@@ -6,7 +6,7 @@ use std::fmt;
 /// The state and the counters of one link.
 #[derive(Debug, Default)]
 pub(crate) struct LinkStats {
-    pub(crate) namespace: String,
+    pub(crate) vhost: String,
     pub(crate) component: &'static str,
     pub(crate) name: String,
     pub(crate) is_blocked: bool,
@@ -20,11 +20,8 @@ pub(crate) struct LinkStats {
 pub(super) fn write(page: &mut Page<'_>, links: &[LinkStats]) -> fmt::Result {
     let each = |value: fn(&LinkStats) -> u64| {
         links.iter().map(move |link| {
-            let labels = [
-                ("namespace", link.namespace.as_str()),
-                ("component", link.component),
-                ("link", link.name.as_str()),
-            ];
+            let labels =
+                [("vhost", link.vhost.as_str()), ("component", link.component), ("link", link.name.as_str())];
             (labels, value(link))
         })
     };

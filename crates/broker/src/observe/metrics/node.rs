@@ -30,7 +30,7 @@ pub(super) fn write(page: &mut Page<'_>, stats: &NodeStats) -> fmt::Result {
     page.gauge("quorate_disk_free_bytes", "Free bytes on the data disk", stats.free_bytes)?;
     let help = "1 while this node has too little free disk for new messages";
     page.gauge("quorate_disk_low", help, u64::from(stats.disk_low))?;
-    let help = "1 while this node or one of its namespaces uses too much memory for new messages";
+    let help = "1 while this node or one of its virtual hosts uses too much memory for new messages";
     page.gauge("quorate_memory_high", help, u64::from(stats.memory_high))?;
     let help = "Bytes of operations submitted through this node that their groups have not answered yet";
     page.gauge("quorate_pending_bytes", help, stats.pending_bytes)?;

@@ -56,7 +56,7 @@ fn full() -> NodeStats {
     let group = GroupStats {
         mqtt: quorate_machine::MqttStats::default(),
         status,
-        namespace: "shop".to_owned(),
+        vhost: "shop".to_owned(),
         time_ahead: Duration::ZERO,
         pending_operations: 2,
         memory_bytes: 4_096,
@@ -154,9 +154,9 @@ fn stats_are_rendered_with_their_values() {
         r#"quorate_group_replication_lag_entries{group="1",node="1"} 2"#,
         r#"quorate_group_quorum_age_seconds{group="1"} 1.5"#,
         r#"quorate_group_role{group="1",role="leader"} 1"#,
-        r#"quorate_topic_published_total{group="1",namespace="shop",topic="Shop:\"new\"\\orders"} 7"#,
-        r#"quorate_queue_messages{group="1",namespace="shop",queue="packing",state="acked"} 6"#,
-        r#"quorate_queue_oldest_due_timestamp_seconds{group="1",namespace="shop",queue="packing"} 5"#,
+        r#"quorate_topic_published_total{group="1",vhost="shop",topic="Shop:\"new\"\\orders"} 7"#,
+        r#"quorate_queue_messages{group="1",vhost="shop",queue="packing",state="acked"} 6"#,
+        r#"quorate_queue_oldest_due_timestamp_seconds{group="1",vhost="shop",queue="packing"} 5"#,
         "quorate_fsync_seconds_sum 1.5",
         r#"quorate_fsync_seconds_bucket{le="+Inf"} 0"#,
         r#"quorate_publish_refused_total{reason="DISK_LOW"} 1"#,
@@ -210,10 +210,10 @@ fn queues_in_trouble_are_named_first_and_the_others_are_combined() {
 
     let page = Scrape { stats: Some(stats), ..Scrape::default() }.render(&DataMetrics::default()).unwrap();
     for line in [
-        r#"quorate_queue_messages{group="1",namespace="shop",queue="failing",state="dead"} 2"#,
-        r#"quorate_queue_messages{group="1",namespace="shop",queue="",state="dead"} 3"#,
-        r#"quorate_queue_oldest_due_timestamp_seconds{group="1",namespace="shop",queue=""} 7"#,
-        r#"quorate_queue_failed_messages{group="1",namespace="shop",queue=""} 3"#,
+        r#"quorate_queue_messages{group="1",vhost="shop",queue="failing",state="dead"} 2"#,
+        r#"quorate_queue_messages{group="1",vhost="shop",queue="",state="dead"} 3"#,
+        r#"quorate_queue_oldest_due_timestamp_seconds{group="1",vhost="shop",queue=""} 7"#,
+        r#"quorate_queue_failed_messages{group="1",vhost="shop",queue=""} 3"#,
         r#"quorate_group_unnamed_queues{group="1"} 3"#,
     ] {
         assert!(page.lines().any(|l| l == line), "{line} is not in\n{page}");

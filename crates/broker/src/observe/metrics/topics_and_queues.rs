@@ -19,7 +19,7 @@ const UNNAMED: &str = "";
 type Labels<'a> = [Label<'a>; 3];
 
 fn labels<'a>(group: &'a GroupStats, kind: &'static str, name: &'a str) -> Labels<'a> {
-    [groups::label(group), ("namespace", group.namespace.as_str().into()), (kind, name.into())]
+    [groups::label(group), ("vhost", group.vhost.as_str().into()), (kind, name.into())]
 }
 
 /// One sample for each topic or queue that has a value.

@@ -75,8 +75,8 @@ pub(crate) enum ClusterCommand {
     },
     /// Show or set the number of replicas, which is 3 or 5.
     ///
-    /// Sets the count of the cluster, which applies to all namespaces without their own. With --namespace or --vhost on the
-    /// command line, it sets the count of that namespace; a profile or QUORATE_NAMESPACE does not select one. Waits until the
+    /// Sets the count of the cluster, which applies to all virtual hosts without their own. With --vhost on the
+    /// command line, it sets the count of that virtual host; a profile or QUORATE_VHOST does not select one. Waits until the
     /// groups have their new voters. They keep serving during the change.
     Replicas(replicas::ReplicasArgs),
     /// Recover from the loss of most disks, or promote a standby.
@@ -121,10 +121,10 @@ pub(crate) struct WaitArgs {
     client: ClientArgs,
 }
 
-/// `typed_namespace` is the namespace that the command line itself names.
+/// `typed_vhost` is the virtual host that the command line itself names.
 pub(crate) async fn run(
     command: ClusterCommand,
-    typed_namespace: Option<&str>,
+    typed_vhost: Option<&str>,
     output: Output,
 ) -> Result<(), Failure> {
     match command {
@@ -151,7 +151,7 @@ pub(crate) async fn run(
             let document = json!({ "removed": lost, "node": new });
             output.result(format!("replaced node {lost} with node {new}"), &document)
         }
-        ClusterCommand::Replicas(args) => replicas::run(args, typed_namespace, output).await,
+        ClusterCommand::Replicas(args) => replicas::run(args, typed_vhost, output).await,
         ClusterCommand::Init(args) => setup::init(&args, output),
         ClusterCommand::InitNode(args) => setup::init_node(&args, output),
         ClusterCommand::RenewCertificates(args) => setup::renew_certificates(&args, output),

@@ -1,7 +1,7 @@
 //! `quorate cluster recover`: rebuilds a cluster that has lost its majority from the data directory of one stopped
 //! node, promotes a standby, or recovers one shard of a running cluster.
 //!
-//! Group 0 is the system group, which holds the cluster's metadata and has no namespace.
+//! Group 0 is the system group, which holds the cluster's metadata and has no virtual host.
 
 use crate::commands::time;
 use crate::config::{RawSettings, Settings, Tls, read};
@@ -92,19 +92,19 @@ fn node_config(args: &RecoverArgs) -> Result<Config, Failure> {
 
 async fn recover_group(group: u64, args: RecoverArgs, output: Output) -> Result<(), Failure> {
     let plan = args.client.connect().await?.recover_group(group, !args.yes).await?;
-    let v1::RecoverGroupResponse { namespace, node, last_index, new_group } = plan;
-    let document = json!({ "group": group, "namespace": namespace, "node": node, "last_index": last_index, "new_group": new_group });
+    let v1::RecoverGroupResponse { vhost, node, last_index, new_group } = plan;
+    let document = json!({ "group": group, "vhost": vhost, "node": node, "last_index": last_index, "new_group": new_group });
 
     if args.yes {
         let text = format!(
-            "group {group} of namespace {namespace} continues as group {new_group}, with the data of node {node}.\n\
+            "group {group} of virtual host {vhost} continues as group {new_group}, with the data of node {node}.\n\
              Watch `quorate cluster status` until it has all its replicas."
         );
         return output.result(text, &document);
     }
 
     let text = format!(
-        "group {group} of namespace {namespace} has no majority. Node {node} has its newest replica, up to entry {last_index}.\n\n\
+        "group {group} of virtual host {vhost} has no majority. Node {node} has its newest replica, up to entry {last_index}.\n\n\
          With --yes, the shard continues as a new group with that data. All other shards keep running.\n\
          - Confirmed messages that did not reach node {node} are lost.\n\
          - Messages whose ack did not reach node {node} are delivered again.\n\
@@ -170,12 +170,12 @@ fn format_plan(recovery: &Recovery, options: RecoveryOptions) -> String {
     let rows = recovery.groups().iter().map(|group| {
         vec![
             group.id.to_string(),
-            if group.id.get() == 0 { "(system)" } else { &group.namespace }.to_owned(),
+            if group.id.get() == 0 { "(system)" } else { &group.vhost }.to_owned(),
             group.last_index.to_string(),
             group.written.map_or_else(String::new, |at| time::format_seconds(at.get())),
         ]
     });
-    let groups = table(&["GROUP", "NAMESPACE", "LAST ENTRY", "WRITTEN"], rows.collect());
+    let groups = table(&["GROUP", "VHOST", "LAST ENTRY", "WRITTEN"], rows.collect());
     let (node, cluster) = (recovery.node(), recovery.cluster().map(|id| id.to_string()).unwrap_or_default());
     let role = if recovery.is_promotion() { "standby" } else { "node" };
     let forgets_others = recovery.forgets_others(options);
@@ -193,10 +193,10 @@ fn format_plan(recovery: &Recovery, options: RecoveryOptions) -> String {
          - Messages whose ack did not reach this disk are delivered again.\n\
          - {other_nodes}"
     );
-    for RecoverableGroup { id, namespace, damaged_entries, cut_entries, .. } in recovery.groups() {
-        if id.get() != 0 && namespace.is_empty() {
+    for RecoverableGroup { id, vhost, damaged_entries, cut_entries, .. } in recovery.groups() {
+        if id.get() != 0 && vhost.is_empty() {
             text += &format!(
-                "\n- Group {id} belongs to no namespace known to this node. It is deleted with all its messages."
+                "\n- Group {id} belongs to no virtual host known to this node. It is deleted with all its messages."
             );
         }
         if *damaged_entries > 0 {
@@ -212,9 +212,8 @@ fn format_plan(recovery: &Recovery, options: RecoveryOptions) -> String {
         }
     }
     let fate = if forgets_others { "starts empty" } else { "cannot be recovered" };
-    for (group, namespace) in recovery.missing() {
-        text +=
-            &format!("\n- Group {group} of namespace {namespace} has no replica on this node and {fate}.");
+    for (group, vhost) in recovery.missing() {
+        text += &format!("\n- Group {group} of virtual host {vhost} has no replica on this node and {fate}.");
     }
     text
 }
@@ -243,7 +242,7 @@ fn document(recovery: &Recovery, probes: &[NodeProbe]) -> Value {
     let group = |group: &RecoverableGroup| {
         json!({
             "id": group.id.get(),
-            "namespace": group.namespace,
+            "vhost": group.vhost,
             "last_index": group.last_index,
             "written_ms": group.written.map(quorate_types::Millis::get),
             "damaged_entries": group.damaged_entries,

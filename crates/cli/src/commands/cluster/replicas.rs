@@ -1,4 +1,4 @@
-//! `quorate cluster replicas`: shows or sets the replica count of the cluster or of a namespace.
+//! `quorate cluster replicas`: shows or sets the replica count of the cluster or of a virtual host.
 
 use super::WaitArgs;
 use super::membership::poll_until;
@@ -27,7 +27,7 @@ enum Count {
     /// Survive the failure of two nodes. Needs five nodes.
     #[value(name = "5")]
     Five,
-    /// For a namespace, the cluster's count. For the cluster, 3.
+    /// For a virtual host, the cluster's count. For the cluster, 3.
     Default,
 }
 
@@ -41,14 +41,14 @@ impl Count {
     }
 }
 
-/// `namespace` is `None` for the whole cluster.
-pub(super) async fn run(args: ReplicasArgs, namespace: Option<&str>, output: Output) -> Result<(), Failure> {
+/// `vhost` is `None` for the whole cluster.
+pub(super) async fn run(args: ReplicasArgs, vhost: Option<&str>, output: Output) -> Result<(), Failure> {
     let client = args.waiting.client.connect().await?;
-    let Some(count) = args.count else { return show(&client, namespace, output).await };
+    let Some(count) = args.count else { return show(&client, vhost, output).await };
 
-    client.set_replicas(namespace, count.number().unwrap_or_default()).await?;
+    client.set_replicas(vhost, count.number().unwrap_or_default()).await?;
 
-    let change = Change { namespace, count };
+    let change = Change { vhost, count };
     let status = poll_until(args.waiting.wait, async || {
         let status = client.status().await?;
         Ok(change.pending(&status).map_or(Ok(status), Err))
@@ -56,7 +56,7 @@ pub(super) async fn run(args: ReplicasArgs, namespace: Option<&str>, output: Out
     .await?;
 
     let replicas = change.replicas(&status);
-    let owner = namespace.map_or_else(|| "the cluster".to_owned(), |name| format!("namespace {name}"));
+    let owner = vhost.map_or_else(|| "the cluster".to_owned(), |name| format!("virtual host {name}"));
     let nodes = eligible_nodes(&status);
     let shortage = if nodes < replicas as usize {
         format!(", but only {} can vote; add nodes to reach it", counted(nodes as u64, "node"))
@@ -65,59 +65,58 @@ pub(super) async fn run(args: ReplicasArgs, namespace: Option<&str>, output: Out
     };
 
     let text = format!("the replica count of {owner} is {replicas}{shortage}");
-    output.result(text, &json!({ "namespace": namespace, "replicas": replicas }))
+    output.result(text, &json!({ "vhost": vhost, "replicas": replicas }))
 }
 
 async fn show(client: &Client, only: Option<&str>, output: Output) -> Result<(), Failure> {
-    let mut namespaces = client.namespaces().await?;
+    let mut vhosts = client.vhosts().await?;
     if let Some(name) = only {
-        namespaces.retain(|namespace| namespace.name == name);
-        if namespaces.is_empty() {
-            let text = format!("namespace {name} does not exist");
-            return Err(Failure::Refused(Refusal::new(Reason::NamespaceNotFound, text)));
+        vhosts.retain(|vhost| vhost.name == name);
+        if vhosts.is_empty() {
+            let text = format!("virtual host {name} does not exist");
+            return Err(Failure::Refused(Refusal::new(Reason::VhostNotFound, text)));
         }
     }
     let status = client.status().await?;
 
     let mut rows = Vec::new();
     let mut documents: Vec<Value> = Vec::new();
-    for namespace in namespaces {
-        let is_inherited = namespace.replicas == 0;
-        let replicas = if is_inherited { status.replicas } else { namespace.replicas };
-        let source = if is_inherited { "cluster" } else { "namespace" };
-        let shards = status.groups.iter().filter(|group| namespace.groups.contains(&group.id));
+    for vhost in vhosts {
+        let is_inherited = vhost.replicas == 0;
+        let replicas = if is_inherited { status.replicas } else { vhost.replicas };
+        let source = if is_inherited { "cluster" } else { "vhost" };
+        let shards = status.groups.iter().filter(|group| vhost.groups.contains(&group.id));
         let fewest = shards.map(|group| group.current_voters().len()).min().unwrap_or_default();
 
-        documents.push(
-            json!({ "namespace": namespace.name, "replicas": replicas, "source": source, "voters": fewest }),
-        );
-        rows.push(vec![namespace.name, replicas.to_string(), source.to_owned(), fewest.to_string()]);
+        documents
+            .push(json!({ "vhost": vhost.name, "replicas": replicas, "source": source, "voters": fewest }));
+        rows.push(vec![vhost.name, replicas.to_string(), source.to_owned(), fewest.to_string()]);
     }
 
-    let rows = table(&["NAMESPACE", "REPLICAS", "SOURCE", "VOTERS"], rows);
+    let rows = table(&["VHOST", "REPLICAS", "SOURCE", "VOTERS"], rows);
     let text = format!("the replica count of the cluster is {}\n\n{rows}", status.replicas);
-    output.result(text, &json!({ "replicas": status.replicas, "namespaces": documents }))
+    output.result(text, &json!({ "replicas": status.replicas, "vhosts": documents }))
 }
 
 /// A replica count that the cluster has stored.
 struct Change<'a> {
-    namespace: Option<&'a str>,
+    vhost: Option<&'a str>,
     count: Count,
 }
 
 impl Change<'_> {
     /// The count that results from the change.
     fn replicas(&self, status: &v1::StatusResponse) -> u32 {
-        let inherited = if self.namespace.is_some() { status.replicas } else { REPLICAS_DEFAULT };
+        let inherited = if self.vhost.is_some() { status.replicas } else { REPLICAS_DEFAULT };
         self.count.number().unwrap_or(inherited)
     }
 
     /// Describes what has not happened yet. `None` if the affected groups and group 0 have their voters.
     fn pending(&self, status: &v1::StatusResponse) -> Option<String> {
         let replicas = self.replicas(status);
-        let is_known = match self.namespace {
+        let is_known = match self.vhost {
             Some(name) => {
-                status.groups.iter().any(|group| group.namespace == name && wanted_voters(group) == replicas)
+                status.groups.iter().any(|group| group.vhost == name && wanted_voters(group) == replicas)
             }
             None => status.replicas == replicas,
         };
@@ -129,7 +128,7 @@ impl Change<'_> {
         let unsettled: Vec<u64> = status
             .groups
             .iter()
-            .filter(|group| group.id == 0 || self.namespace.is_none_or(|name| group.namespace == name))
+            .filter(|group| group.id == 0 || self.vhost.is_none_or(|name| group.vhost == name))
             .filter(|group| !is_settled(group, nodes))
             .map(|group| group.id)
             .collect();
@@ -167,14 +166,14 @@ fn is_settled(group: &v1::Group, nodes: usize) -> bool {
 mod tests {
     use super::*;
 
-    const SHOP_TO_FIVE: Change<'_> = Change { namespace: Some("shop"), count: Count::Five };
-    const CLUSTER_TO_THREE: Change<'_> = Change { namespace: None, count: Count::Three };
+    const SHOP_TO_FIVE: Change<'_> = Change { vhost: Some("shop"), count: Count::Five };
+    const CLUSTER_TO_THREE: Change<'_> = Change { vhost: None, count: Count::Three };
 
     /// Group 0 and the shard of `shop` both have `voters` voters, and should have `required_replicas`.
     fn cluster(nodes: u64, voters: u64, required_replicas: u32) -> v1::StatusResponse {
-        let group = |id, namespace: &str| v1::Group {
+        let group = |id, vhost: &str| v1::Group {
             id,
-            namespace: namespace.to_owned(),
+            vhost: vhost.to_owned(),
             voters: (1..=voters).collect(),
             target_voters: (1..=voters).collect(),
             required_replicas,
@@ -206,7 +205,7 @@ mod tests {
         let stale = cluster(5, 3, 0);
 
         assert!(SHOP_TO_FIVE.pending(&stale).is_some());
-        assert!(Change { namespace: None, count: Count::Five }.pending(&stale).is_some());
+        assert!(Change { vhost: None, count: Count::Five }.pending(&stale).is_some());
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! `quorate cluster status`: formats the nodes, replicas and problems of a cluster, and derives the exit status.
 //!
-//! Group 0 is the system group, which holds the cluster's metadata and has no namespace.
+//! Group 0 is the system group, which holds the cluster's metadata and has no virtual host.
 
 use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::output::{counted, table};
@@ -38,7 +38,7 @@ pub(super) fn text(status: &v1::StatusResponse) -> String {
             let if_known = |text: String| if r.role() == v1::Role::Unknown { String::new() } else { text };
             vec![
                 group.id.to_string(),
-                if group.id == 0 { "(system)" } else { &group.namespace }.to_owned(),
+                if group.id == 0 { "(system)" } else { &group.vhost }.to_owned(),
                 r.node.to_string(),
                 role_name(r.role()).to_owned(),
                 if_known(group.term.to_string()),
@@ -48,7 +48,7 @@ pub(super) fn text(status: &v1::StatusResponse) -> String {
             ]
         })
     });
-    let header = ["GROUP", "NAMESPACE", "NODE", "ROLE", "TERM", "APPLIED", "LAG", "STATE HASH"];
+    let header = ["GROUP", "VHOST", "NODE", "ROLE", "TERM", "APPLIED", "LAG", "STATE HASH"];
     let replicas = table(&header, replicas.collect());
 
     let title = format!("cluster {id}, as seen by node {}", status.node);
@@ -144,7 +144,7 @@ pub(super) fn document(status: &v1::StatusResponse) -> Value {
     json!({
         "cluster_id": status.cluster_id,
         "node": status.node,
-        "namespaces": status.namespaces,
+        "vhosts": status.vhosts,
         "replicas": status.replicas,
         "failures_tolerated": status.failures_tolerated,
         "nodes": status.nodes.iter().map(node_document).collect::<Value>(),
@@ -185,7 +185,7 @@ fn node_document(node: &v1::Node) -> Value {
 fn group_document(group: &v1::Group) -> Value {
     json!({
         "id": group.id,
-        "namespace": group.namespace,
+        "vhost": group.vhost,
         "leader": group.leader,
         "term": group.term,
         "commit_index": group.commit_index,
@@ -221,7 +221,7 @@ mod tests {
             nodes: vec![v1::Node { id: 2, reachable: false, ..Default::default() }],
             groups: vec![v1::Group {
                 id: 1,
-                namespace: "default".to_owned(),
+                vhost: "/".to_owned(),
                 replicas: vec![v1::Replica { node: 2, role: v1::Role::Unknown.into(), ..Default::default() }],
                 ..Default::default()
             }],

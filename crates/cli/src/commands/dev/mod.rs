@@ -211,7 +211,7 @@ fn print_welcome(
          Try, in another terminal:\n\n{exports}  \
          quorate queue create packing orders '*.paid'\n  \
          quorate publish orders 'a book' --routing-key 7.paid\n  \
-         curl{curl_login} -d 'a pen' '{web}/v1/namespaces/default/topics/orders/messages?routing_key=8.paid'\n  \
+         curl{curl_login} -d 'a pen' '{web}/v1/vhosts/%2F/topics/orders/messages?routing_key=8.paid'\n  \
          quorate consume packing --count 2\n  \
          quorate cluster status\n\nCtrl-C stops it.",
         pids.join(", ")

@@ -1,7 +1,6 @@
 //! `quorate link create`: creates a shovel from options that are named after RabbitMQ's keys.
 
 use clap::Args;
-use quorate_amqp::topology::virtual_host_of;
 use quorate_cli_core::output::Output;
 use quorate_cli_core::output::failure::Failure;
 use quorate_cli_core::process::input;
@@ -64,13 +63,13 @@ pub(crate) struct CreateArgs {
 }
 
 impl CreateArgs {
-    pub(super) async fn run(&self, client: &Client, namespace: &str, output: Output) -> Result<(), Failure> {
-        let definition = self.definition(virtual_host_of(namespace)).await?;
+    pub(super) async fn run(&self, client: &Client, vhost: &str, output: Output) -> Result<(), Failure> {
+        let definition = self.definition(vhost).await?;
         let key = v1::LinkKey::shovel(&self.link);
         let is_new = client.put_link(&key, &definition, self.paused.then_some(true)).await?;
 
         let verb = if is_new { "created" } else { "saved" };
-        let describe = Command::new("link describe").argument(&self.link).namespace(namespace);
+        let describe = Command::new("link describe").argument(&self.link).vhost(vhost);
         output.result(
             format!("{verb} shovel {}; check it with `{describe}`", self.link),
             &json!({ "link": self.link, "is_new": is_new }),

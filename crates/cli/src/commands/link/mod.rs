@@ -89,7 +89,7 @@ pub(crate) async fn run(command: LinkCommand, args: ClientArgs, output: Output) 
     let client = args.connect().await?;
 
     let (target, action, verb) = match command {
-        LinkCommand::Create(create) => return create.run(&client, args.namespace(), output).await,
+        LinkCommand::Create(create) => return create.run(&client, args.vhost(), output).await,
         LinkCommand::List => return output.list(&client.links().await?.links, show::COLUMNS, document),
         LinkCommand::Describe(target) => {
             return show::describe(&client, &target.key(&client).await?, output).await;

@@ -9,7 +9,6 @@ use super::progress::{HostProgress, QueueProgress};
 use super::snapshot::{HostSnapshot, SourceQueue};
 use super::treatment::{Circumstances, Treatment, evicts};
 use super::{NAME_PREFIX, fingerprint};
-use quorate_amqp::topology::namespace_of;
 use quorate_cli_core::output::failure::Failure;
 use quorate_client::{CallError, Client, Reason, v1};
 use serde_json::json;
@@ -41,7 +40,7 @@ pub(super) struct Source {
 
 pub(super) struct Host {
     pub(super) name: String,
-    /// A client for the namespace of this virtual host.
+    /// A client for this virtual host.
     pub(super) client: Client,
     /// The definitions that this process has stored, by the name of the link. Storing one again would change nothing.
     stored: BTreeMap<String, String>,
@@ -66,7 +65,7 @@ impl Host {
     pub(super) fn new(name: &str, client: &Client) -> Self {
         Self {
             name: name.to_owned(),
-            client: client.namespace(namespace_of(name)),
+            client: client.vhost(name),
             stored: BTreeMap::new(),
             missing: BTreeSet::new(),
             unused_since: None,
@@ -79,7 +78,7 @@ impl Host {
     pub(super) async fn links(&self) -> Result<Option<BTreeMap<String, v1::Link>>, Failure> {
         let links = match self.client.links().await {
             Ok(list) => list.links,
-            Err(CallError::Refused(refusal)) if refusal.reason == Reason::NamespaceNotFound => {
+            Err(CallError::Refused(refusal)) if refusal.reason == Reason::VhostNotFound => {
                 return Ok(None);
             }
             Err(error) => return Err(error.into()),

@@ -9,7 +9,7 @@ use crate::commands::definitions::check_complete;
 use quorate_cli_core::output::failure::{Exit, Failure};
 use quorate_cli_core::output::{Output, counted};
 use quorate_client::{Client, Reason, Refusal, v1};
-use quorate_types::NamespaceName;
+use quorate_types::VhostName;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -231,8 +231,7 @@ impl Migration {
     /// Fails if the nodes would refuse the links, for example because RabbitMQ is not on their allow-list. A virtual host that
     /// does not exist yet is represented by the default one.
     async fn check_link(&self, host: Option<&Host>) -> Result<(), Failure> {
-        let client =
-            host.map_or_else(|| self.client.namespace(NamespaceName::DEFAULT), |host| host.client.clone());
+        let client = host.map_or_else(|| self.client.vhost(VhostName::DEFAULT), |host| host.client.clone());
         let virtual_host = host.map_or("/", |host| &host.name);
 
         let definition = link_definition(&self.source.amqp, virtual_host, "check", LinkOptions::default());

@@ -79,7 +79,7 @@ pub(crate) struct MigrateArgs {
     client: ClientArgs,
 }
 
-pub(crate) async fn run(args: MigrateArgs, output: Output) -> Result<(), Failure> {
+pub(crate) async fn run(args: MigrateArgs, vhost: Option<&str>, output: Output) -> Result<(), Failure> {
     // The definitions and the links contain passwords.
     args.client.lazy_client()?.check_can_send_password()?;
 
@@ -87,7 +87,7 @@ pub(crate) async fn run(args: MigrateArgs, output: Output) -> Result<(), Failure
     let client = args.client.connect().await?;
 
     let definitions = Definitions::fetch(&source.api).await?;
-    let mut migration = Migration::new(source, &definitions, args.client.vhost.clone(), client, output)?;
+    let mut migration = Migration::new(source, &definitions, vhost.map(str::to_owned), client, output)?;
     if args.cancel {
         return migration.cancel().await;
     }

@@ -89,7 +89,7 @@ async fn find_or_declare(client: &Client, name: &str, may_declare: bool) -> Resu
             let config = details.queue.and_then(|queue| queue.config).unwrap_or_default();
             Ok(is_declared(&config.annotations.into_iter().collect()))
         }
-        // AMQP needs a namespace with one shard.
+        // AMQP needs a virtual host with one shard.
         Err(error)
             if error.refusal().reason == Reason::QueueNotFound
                 && may_declare

@@ -68,7 +68,7 @@ pub(crate) enum QueueCommand {
     /// is no AMQP exchange, it has the defaults for gRPC clients instead: it delays retries, and keeps rejected messages.
     #[command(alias = "declare")]
     Create(create::CreateArgs),
-    /// List the queues and streams of the namespace.
+    /// List the queues and streams of the virtual host.
     List(list::ListArgs),
     /// Show a queue's settings, bindings, consumers and counters.
     Describe {
@@ -121,7 +121,7 @@ pub(crate) enum QueueCommand {
         /// Delete only messages below this position.
         ///
         /// `describe` shows the next position, and `peek` shows the position of each message. Requires --shard if the
-        /// namespace has several shards.
+        /// virtual host has several shards.
         #[arg(long, value_name = "N")]
         before_position: Option<u64>,
         /// Delete the messages, instead of only counting them.

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Failure> {
     let description = client.describe_queue(name).await?;
     let clients = ConsumerClients::fetch(client, name, &description.consumers).await;
-    // A namespace with several shards has no links, and the description is useful without them.
+    // A virtual host with several shards has no links, and the description is useful without them.
     let links = client.links_of_queue(name).await.unwrap_or_default();
     let queue = description.queue.clone().unwrap_or_default();
     let counters = queue.counters.unwrap_or_default();

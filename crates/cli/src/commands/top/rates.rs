@@ -38,7 +38,7 @@ pub(super) struct NodeRow {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(super) struct GroupRow {
     pub(super) group: u64,
-    pub(super) namespace: String,
+    pub(super) vhost: String,
     /// Id of the leader, or 0 if the group has no leader or no majority.
     pub(super) leader: u64,
     pub(super) term: u64,
@@ -52,14 +52,14 @@ pub(super) struct GroupRow {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct TopicRow {
-    pub(super) namespace: String,
+    pub(super) vhost: String,
     pub(super) stats: v1::TopicStats,
     pub(super) published: f64,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct QueueRow {
-    pub(super) namespace: String,
+    pub(super) vhost: String,
     pub(super) backlog: Backlog,
     pub(super) routed: f64,
     pub(super) acked: f64,
@@ -97,17 +97,17 @@ impl Frame {
             frame.nodes.push(node_row(previous, node, groups_led));
         }
 
-        for (name, namespace) in &current.namespaces {
-            frame.topics.extend(namespace.topics.iter().map(|stats| TopicRow {
-                namespace: name.clone(),
+        for (name, vhost) in &current.vhosts {
+            frame.topics.extend(vhost.topics.iter().map(|stats| TopicRow {
+                vhost: name.clone(),
                 stats: stats.clone(),
                 published: latest_rate(current, Key::Topic(name, &stats.name), Counter::Published),
             }));
 
-            for stats in &namespace.queues {
+            for stats in &vhost.queues {
                 let key = Key::Queue(name, &stats.name);
                 frame.queues.push(QueueRow {
-                    namespace: name.clone(),
+                    vhost: name.clone(),
                     backlog: Backlog::new(stats.clone(), name, current),
                     routed: latest_rate(current, key, Counter::Routed),
                     acked: latest_rate(current, key, Counter::Acked),
@@ -165,7 +165,7 @@ fn group_rows(before: &ClusterSample, current: &ClusterSample) -> Vec<GroupRow> 
         let applied_min = replicas.iter().map(|replica| replica.applied_index).min()?;
         Some(GroupRow {
             group: id,
-            namespace: replica.namespace.clone(),
+            vhost: replica.vhost.clone(),
             leader: current.leaders.get(&id).copied().unwrap_or(0),
             term: replica.term,
             entries: rate(previous.get(&id).and_then(committed), commit, interval_seconds),
@@ -196,7 +196,7 @@ mod tests {
     fn frame(before: &[NodeStats], now: &[NodeStats], seconds: u64) -> Frame {
         let group = v1::Group {
             id: 1,
-            namespace: "shop".to_owned(),
+            vhost: "shop".to_owned(),
             voters: vec![1],
             replicas: vec![v1::Replica { node: 1, role: Role::Leader.into(), ..Default::default() }],
             ..Default::default()

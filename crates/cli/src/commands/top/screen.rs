@@ -102,7 +102,7 @@ const NODE_COLUMNS: &[Column<NodeRow>] = &[
 
 const GROUP_COLUMNS: &[Column<GroupRow>] = &[
     ("GROUP", |row| row.group.to_string()),
-    ("NAMESPACE", |row| if row.group == 0 { "(system)".to_owned() } else { row.namespace.clone() }),
+    ("VHOST", |row| if row.group == 0 { "(system)".to_owned() } else { row.vhost.clone() }),
     ("LEADER", |row| if row.leader == 0 { "NONE".to_owned() } else { row.leader.to_string() }),
     ("TERM", |row| row.term.to_string()),
     ("ENTRIES/S", |row| format_rate(row.entries)),
@@ -113,7 +113,7 @@ const GROUP_COLUMNS: &[Column<GroupRow>] = &[
 
 const TOPIC_COLUMNS: &[Column<TopicRow>] = &[
     ("TOPIC", |row| row.stats.name.clone()),
-    ("NAMESPACE", |row| row.namespace.clone()),
+    ("VHOST", |row| row.vhost.clone()),
     ("PUBLISHED/S", |row| format_rate(row.published)),
     ("PUBLISHED", |row| row.stats.published.to_string()),
     ("STORED", |row| row.stats.messages.to_string()),
@@ -122,7 +122,7 @@ const TOPIC_COLUMNS: &[Column<TopicRow>] = &[
 
 const QUEUE_COLUMNS: &[Column<QueueRow>] = &[
     ("QUEUE", |row| row.backlog.stats.name.clone()),
-    ("NAMESPACE", |row| row.namespace.clone()),
+    ("VHOST", |row| row.vhost.clone()),
     ("OLDEST", |row| row.backlog.age_ms.map_or_else(|| "-".to_owned(), format_rounded_ms)),
     ("READY", |row| row.backlog.stats.ready.to_string()),
     ("UNACKED", |row| row.backlog.stats.leased.to_string()),
@@ -162,7 +162,7 @@ fn document(frame: &Frame, rows: usize) -> Value {
     let topic = |row: &TopicRow| {
         json!({
             "topic": row.stats.name,
-            "namespace": row.namespace,
+            "vhost": row.vhost,
             "published_per_second": row.published,
             "published": row.stats.published,
             "messages": row.stats.messages,
@@ -172,7 +172,7 @@ fn document(frame: &Frame, rows: usize) -> Value {
     let queue = |row: &QueueRow| {
         json!({
             "queue": row.backlog.stats.name,
-            "namespace": row.namespace,
+            "vhost": row.vhost,
             "consumers": row.backlog.stats.consumers,
             "routed_per_second": row.routed,
             "acked_per_second": row.acked,

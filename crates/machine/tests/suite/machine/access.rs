@@ -27,7 +27,7 @@ fn create_user(user: &str, role_names: &[&str], only_if_first: bool) -> Op {
 fn put_role(role: &str, grants: usize) -> Op {
     let grant = Grant {
         permissions: vec![Permission::Publish],
-        namespace: None,
+        vhost: None,
         names: NamePattern::Filter(Filter::parse("orders.#").unwrap()),
     };
     let role = RoleRecord {
@@ -146,16 +146,16 @@ fn access_changes_notify_nodes_and_survive_a_reload() {
 
 #[test]
 fn topic_permission_replaces_only_the_one_for_its_topic() {
-    let set = |namespace: &str, topic: &str, write: &str| {
+    let set = |vhost: &str, topic: &str, write: &str| {
         TopicPermissionChange::Set(TopicPermission {
-            namespace: Some(namespace.parse().unwrap()),
+            vhost: Some(vhost.parse().unwrap()),
             topic: topic.parse().unwrap(),
             write: write.to_owned(),
             read: String::new(),
         })
     };
     let remove = |topic: Option<&str>| TopicPermissionChange::Remove {
-        namespace: "shop".parse().unwrap(),
+        vhost: "shop".parse().unwrap(),
         topic: topic.map(|topic| topic.parse().unwrap()),
     };
     let mut user = UserRecord::new(name("ann"), None, Vec::new());

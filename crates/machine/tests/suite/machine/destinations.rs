@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use quorate_machine::{
-    Appended, BacklogLimit, DeadLetterRange, KeyHash, MessageOptions, NamespaceSetting, NewMessage, Op,
-    PublishBatch, QueueConfig, QueueType, Routing, ShardOp, TopicConfig,
+    Appended, BacklogLimit, DeadLetterRange, KeyHash, MessageOptions, NewMessage, Op, PublishBatch,
+    QueueConfig, QueueType, Routing, ShardOp, TopicConfig, VhostSetting,
 };
 use quorate_types::{Reason, SessionId};
 
@@ -337,7 +337,7 @@ fn quorum_queue_delivers_two_urgent_messages_for_each_normal_one() {
 #[test]
 fn queue_limit_counts_streams_but_no_internal_queues() {
     let mut host = Host::new(TopicConfig { has_delays: true, ..Default::default() });
-    host.run(ShardOp::ConfigureNamespace(vec![NamespaceSetting::QueuesMax(Some(1))]));
+    host.run(ShardOp::ConfigureVhost(vec![VhostSetting::QueuesMax(Some(1))]));
     host.run(common::create_topic("amq.stream.s", TopicConfig::default()));
     host.wait(0);
 

@@ -308,5 +308,5 @@ fn restore_does_not_replace_a_shard_that_works_with_expiring_queues() {
     driver.settle(ConsumerId { session, number: 1 }, 0, 0, 1, Verdict::Ack);
 
     let close = ShardOp::CloseForRestore { revision: 1, dry_run: false };
-    assert_eq!(driver.run(session, close).0.unwrap_err().reason(), Reason::NamespaceNotEmpty);
+    assert_eq!(driver.run(session, close).0.unwrap_err().reason(), Reason::VhostNotEmpty);
 }

@@ -1,20 +1,20 @@
 //! Tests of the replica count and of standbys in the system group.
 
-use super::membership::{create_namespace, id, ids, join, rebalance, system};
+use super::membership::{create_vhost, id, ids, join, rebalance, system};
 use crate::common::{Driver, node_record, reason};
 use proptest::prelude::*;
 use quorate_fuzz::cases;
-use quorate_machine::{Move, NamespaceRestore, ReplicaCount, Reply, SystemOp};
-use quorate_types::{NamespaceName, NodeId, Reason};
+use quorate_machine::{Move, ReplicaCount, Reply, SystemOp, VhostRestore};
+use quorate_types::{NodeId, Reason, VhostName};
 
 const FIVE: Option<ReplicaCount> = Some(ReplicaCount::Five);
 
-fn name(namespace: &str) -> NamespaceName {
-    NamespaceName::parse(namespace).unwrap()
+fn name(vhost: &str) -> VhostName {
+    VhostName::parse(vhost).unwrap()
 }
 
-fn set_replicas(driver: &mut Driver, namespace: Option<&str>, count: Option<ReplicaCount>) -> Reply {
-    driver.run_leader(SystemOp::SetReplicas { namespace: namespace.map(name), count }).0
+fn set_replicas(driver: &mut Driver, vhost: Option<&str>, count: Option<ReplicaCount>) -> Reply {
+    driver.run_leader(SystemOp::SetReplicas { vhost: vhost.map(name), count }).0
 }
 
 fn join_as_standby(driver: &mut Driver, node: u64) -> Reply {
@@ -26,8 +26,8 @@ fn remove(driver: &mut Driver, node: u64) -> Reply {
     driver.run_leader(SystemOp::RemoveNode { node: id(node) }).0
 }
 
-fn voters(driver: &Driver, namespace: &str) -> Vec<NodeId> {
-    let group = *system(driver).namespace(&name(namespace)).unwrap().groups.first().unwrap();
+fn voters(driver: &Driver, vhost: &str) -> Vec<NodeId> {
+    let group = *system(driver).vhost(&name(vhost)).unwrap().groups.first().unwrap();
     system(driver).voters_of(group).unwrap().to_vec()
 }
 
@@ -42,17 +42,17 @@ fn five_replicas_need_five_nodes_that_can_vote() {
     assert_eq!(reason(&remove(&mut driver, 5)), Some(Reason::QuorumAtRisk));
 
     rebalance(&mut driver, &[1, 2, 3, 4, 5, 9]);
-    assert_eq!(voters(&driver, "default"), ids(&[1, 2, 3, 4, 5]));
+    assert_eq!(voters(&driver, "/"), ids(&[1, 2, 3, 4, 5]));
 }
 
 #[test]
-fn system_group_has_five_voters_while_one_namespace_has() {
+fn system_group_has_five_voters_while_one_vhost_has() {
     let mut driver = Driver::formed_cluster(5);
-    create_namespace(&mut driver, "orders", 1);
+    create_vhost(&mut driver, "orders", 1);
     set_replicas(&mut driver, Some("orders"), FIVE).unwrap();
     rebalance(&mut driver, &[1, 2, 3, 4, 5]);
 
-    assert_eq!((voters(&driver, "default").len(), voters(&driver, "orders").len()), (3, 5));
+    assert_eq!((voters(&driver, "/").len(), voters(&driver, "orders").len()), (3, 5));
     assert_eq!(system(&driver).system_voters(&ids(&[2, 3, 4])).len(), 5);
 
     set_replicas(&mut driver, Some("orders"), None).unwrap();
@@ -69,20 +69,20 @@ fn shrinking_group_keeps_only_nodes_that_answer() {
 
     assert_eq!(rebalance(&mut driver, &[4, 5]), 0);
     rebalance(&mut driver, &[2, 4, 5]);
-    assert_eq!(voters(&driver, "default"), ids(&[2, 4, 5]));
+    assert_eq!(voters(&driver, "/"), ids(&[2, 4, 5]));
 }
 
 #[test]
-fn restore_keeps_the_replica_count_of_the_namespace_that_it_replaces() {
+fn restore_keeps_the_replica_count_of_the_vhost_that_it_replaces() {
     let mut driver = Driver::formed_cluster(5);
-    set_replicas(&mut driver, Some("default"), FIVE).unwrap();
-    let replaced = system(&driver).namespace(&name("default")).unwrap();
+    set_replicas(&mut driver, Some("/"), FIVE).unwrap();
+    let replaced = system(&driver).vhost(&name("/")).unwrap();
 
     let replaces = Some((replaced.id, replaced.revision));
-    let begin = NamespaceRestore::Begin { namespace: replaced.name, shards: 1, token: [1; 16], replaces };
-    driver.run_leader(SystemOp::RestoreNamespace(Box::new(begin))).0.unwrap();
+    let begin = VhostRestore::Begin { vhost: replaced.name, shards: 1, token: [1; 16], replaces };
+    driver.run_leader(SystemOp::RestoreVhost(Box::new(begin))).0.unwrap();
 
-    assert_eq!(voters(&driver, "default").len(), 5);
+    assert_eq!(voters(&driver, "/").len(), 5);
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn standby_does_not_replace_a_voter_and_can_always_be_removed() {
 enum Change {
     Join { node: u64, standby: bool },
     Remove(u64),
-    CreateNamespace(&'static str),
+    CreateVhost(&'static str),
     SetReplicas(Option<&'static str>, Option<ReplicaCount>),
     StartMove,
     FinishMove,
@@ -119,14 +119,14 @@ enum Change {
 }
 
 fn any_change() -> impl Strategy<Value = Change> {
-    let namespace = || prop::sample::select(&["default", "a", "b"][..]);
+    let vhost = || prop::sample::select(&["/", "a", "b"][..]);
     let count = prop::sample::select(&[None, Some(ReplicaCount::Three), FIVE, FIVE][..]);
 
     prop_oneof![
         6 => (1..10_u64, prop::bool::weighted(0.2)).prop_map(|(node, standby)| Change::Join { node, standby }),
         3 => (1..10_u64).prop_map(Change::Remove),
-        2 => namespace().prop_map(Change::CreateNamespace),
-        5 => (prop::option::of(namespace()), count).prop_map(|(name, count)| Change::SetReplicas(name, count)),
+        2 => vhost().prop_map(Change::CreateVhost),
+        5 => (prop::option::of(vhost()), count).prop_map(|(name, count)| Change::SetReplicas(name, count)),
         6 => Just(Change::StartMove),
         4 => Just(Change::FinishMove),
         1 => (1..10_u64).prop_map(Change::KeepOnly),
@@ -143,12 +143,8 @@ fn apply(driver: &mut Driver, change: &Change) -> bool {
             standby,
         },
         Change::Remove(node) => SystemOp::RemoveNode { node: id(node) },
-        Change::CreateNamespace(namespace) => {
-            SystemOp::CreateNamespace { namespace: name(namespace), shards: 2 }
-        }
-        Change::SetReplicas(namespace, count) => {
-            SystemOp::SetReplicas { namespace: namespace.map(name), count }
-        }
+        Change::CreateVhost(vhost) => SystemOp::CreateVhost { vhost: name(vhost), shards: 2 },
+        Change::SetReplicas(vhost, count) => SystemOp::SetReplicas { vhost: vhost.map(name), count },
         Change::StartMove => {
             let Some(Move { group, from, to }) = system(driver).next_move(|_| true) else { return false };
             SystemOp::MoveGroup { group, from, to }
@@ -186,10 +182,10 @@ proptest! {
         let system = system(&driver);
         let staying = system.serving_nodes().iter().filter(|record| !system.is_leaving(record.node)).count();
         let system_voters = system.system_voters(&[]).len();
-        for namespace in system.namespaces() {
-            let wanted = usize::from(namespace.replicas.unwrap_or(system.default_replicas()).get());
+        for vhost in system.vhosts() {
+            let wanted = usize::from(vhost.replicas.unwrap_or(system.default_replicas()).get());
 
-            for group in namespace.groups {
+            for group in vhost.groups {
                 let voters = system.voters_of(group).unwrap();
                 prop_assert!(voters.iter().all(|node| !system.is_leaving(*node)));
                 prop_assert!(voters.len() == wanted || (staying < wanted && voters.len() + 1 >= staying), "{voters:?}");

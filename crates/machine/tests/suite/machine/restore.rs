@@ -7,11 +7,11 @@ use crate::common::{self, Driver, SHARD, Step};
 use crate::properties::backup::backup_and_restore;
 use bytes::Bytes;
 use quorate_machine::{
-    Answer, EncodedRow, Envelope, KeyHash, MessageOptions, NamespaceRestore, Op, Origin, QueueConfig,
-    QueueKind, Reply, Restore, RestoreError, RestoreStep, RestoreToken, SessionOp, SessionOwner, ShardBackup,
-    ShardOp, SystemOp, TopicConfig, Verdict,
+    Answer, EncodedRow, Envelope, KeyHash, MessageOptions, Op, Origin, QueueConfig, QueueKind, Reply,
+    Restore, RestoreError, RestoreStep, RestoreToken, SessionOp, SessionOwner, ShardBackup, ShardOp,
+    SystemOp, TopicConfig, Verdict, VhostRestore,
 };
-use quorate_types::{ConsumerId, NamespaceId, NamespaceName, ProducerName, Reason, ShardPlace};
+use quorate_types::{ConsumerId, ProducerName, Reason, ShardPlace, VhostId, VhostName};
 use std::time::Duration;
 
 const TOKEN: RestoreToken = [1; 16];
@@ -52,8 +52,8 @@ fn restoring_shard_accepts_only_its_restore_steps_in_order() {
     let session = target.open_node_session(1, 1);
     step(&mut target, TOKEN, 0, RestoreStep::Begin(backup.header.clone())).unwrap();
     let create = common::create_topic("other", TopicConfig::default());
-    assert_eq!(reason(target.run(session, create).0), Reason::NamespaceRestoring);
-    assert_eq!(reason(target.run_leader(ShardOp::CloseShard { revision: 9 }).0), Reason::NamespaceRestoring);
+    assert_eq!(reason(target.run(session, create).0), Reason::VhostRestoring);
+    assert_eq!(reason(target.run_leader(ShardOp::CloseShard { revision: 9 }).0), Reason::VhostRestoring);
     assert_eq!(reason(step(&mut target, OTHER, 1, RestoreStep::End)), Reason::InvalidArgument);
     assert_eq!(reason(step(&mut target, TOKEN, 2, RestoreStep::End)), Reason::InvalidArgument);
     assert_eq!(
@@ -261,95 +261,85 @@ fn restore_into_a_used_or_different_shard_is_refused() {
     assert_eq!(reason(step(&mut target, TOKEN, 0, RestoreStep::Begin(head))), Reason::InvalidArgument);
 }
 
-fn name(name: &str) -> NamespaceName {
-    NamespaceName::parse(name).unwrap()
+fn name(name: &str) -> VhostName {
+    VhostName::parse(name).unwrap()
 }
 
-fn begin(
-    system: &mut Driver,
-    namespace: &str,
-    token: RestoreToken,
-    emptied: Option<(NamespaceId, u64)>,
-) -> Reply {
-    begin_with(system, namespace, 2 - u32::from(namespace == NamespaceName::DEFAULT), token, emptied)
+fn begin(system: &mut Driver, vhost: &str, token: RestoreToken, emptied: Option<(VhostId, u64)>) -> Reply {
+    begin_with(system, vhost, 2 - u32::from(vhost == VhostName::DEFAULT), token, emptied)
 }
 
 fn begin_with(
     system: &mut Driver,
-    namespace: &str,
+    vhost: &str,
     shards: u32,
     token: RestoreToken,
-    replaces: Option<(NamespaceId, u64)>,
+    replaces: Option<(VhostId, u64)>,
 ) -> Reply {
-    run_restore(system, NamespaceRestore::Begin { namespace: name(namespace), shards, token, replaces })
+    run_restore(system, VhostRestore::Begin { vhost: name(vhost), shards, token, replaces })
 }
 
-fn run_restore(system: &mut Driver, restore: NamespaceRestore) -> Reply {
-    let reply = system.run_leader(SystemOp::RestoreNamespace(Box::new(restore))).0;
+fn run_restore(system: &mut Driver, restore: VhostRestore) -> Reply {
+    let reply = system.run_leader(SystemOp::RestoreVhost(Box::new(restore))).0;
     system.check();
     reply
 }
 
 #[test]
-fn namespace_is_closed_until_its_restore_opens_it() {
+fn vhost_is_closed_until_its_restore_opens_it() {
     let mut system = Driver::formed_cluster(1);
-    let Answer::NamespaceCreated { id, .. } = begin(&mut system, "shop", TOKEN, None).unwrap() else {
-        panic!()
-    };
+    let Answer::VhostCreated { id, .. } = begin(&mut system, "shop", TOKEN, None).unwrap() else { panic!() };
     let is_restoring = |system: &Driver| system.machine.system().unwrap().is_restoring(id);
     assert!(is_restoring(&system));
     assert_eq!(begin(&mut system, "shop", TOKEN, None).map(drop), Ok(()), "a retry must succeed");
-    assert_eq!(reason(begin(&mut system, "shop", OTHER, None)), Reason::NamespaceRestoring);
-    let create = Op::System(SystemOp::CreateNamespace { namespace: name("shop"), shards: 2 });
-    assert_eq!(reason(system.run_leader(create).0), Reason::NamespaceRestoring);
-    let delete = Op::System(SystemOp::DeleteNamespace { namespace: name("shop"), id, revision: 1 });
-    assert_eq!(reason(system.run_leader(delete).0), Reason::NamespaceRestoring);
+    assert_eq!(reason(begin(&mut system, "shop", OTHER, None)), Reason::VhostRestoring);
+    let create = Op::System(SystemOp::CreateVhost { vhost: name("shop"), shards: 2 });
+    assert_eq!(reason(system.run_leader(create).0), Reason::VhostRestoring);
+    let delete = Op::System(SystemOp::DeleteVhost { vhost: name("shop"), id, revision: 1 });
+    assert_eq!(reason(system.run_leader(delete).0), Reason::VhostRestoring);
     assert_eq!(
-        reason(run_restore(&mut system, NamespaceRestore::Open { id, token: OTHER })),
-        Reason::NamespaceRestoring
+        reason(run_restore(&mut system, VhostRestore::Open { id, token: OTHER })),
+        Reason::VhostRestoring
     );
-    run_restore(&mut system, NamespaceRestore::Open { id, token: TOKEN }).unwrap();
+    run_restore(&mut system, VhostRestore::Open { id, token: TOKEN }).unwrap();
     assert!(!is_restoring(&system));
-    run_restore(&mut system, NamespaceRestore::Open { id, token: TOKEN }).unwrap();
-    assert_eq!(reason(run_restore(&mut system, NamespaceRestore::Abort { id })), Reason::NamespaceChanged);
-    assert_eq!(reason(begin(&mut system, "shop", OTHER, None)), Reason::NamespaceExists);
+    run_restore(&mut system, VhostRestore::Open { id, token: TOKEN }).unwrap();
+    assert_eq!(reason(run_restore(&mut system, VhostRestore::Abort { id })), Reason::VhostChanged);
+    assert_eq!(reason(begin(&mut system, "shop", OTHER, None)), Reason::VhostExists);
 }
 
 #[test]
-fn aborted_restore_removes_the_namespace() {
+fn aborted_restore_removes_the_vhost() {
     let mut system = Driver::formed_cluster(1);
-    let Answer::NamespaceCreated { id, .. } = begin(&mut system, "shop", TOKEN, None).unwrap() else {
-        panic!()
-    };
-    run_restore(&mut system, NamespaceRestore::Abort { id }).unwrap();
-    run_restore(&mut system, NamespaceRestore::Abort { id }).unwrap();
-    assert_eq!(system.machine.system().unwrap().namespace(&name("shop")), None);
+    let Answer::VhostCreated { id, .. } = begin(&mut system, "shop", TOKEN, None).unwrap() else { panic!() };
+    run_restore(&mut system, VhostRestore::Abort { id }).unwrap();
+    run_restore(&mut system, VhostRestore::Abort { id }).unwrap();
+    assert_eq!(system.machine.system().unwrap().vhost(&name("shop")), None);
     assert_eq!(
-        reason(run_restore(&mut system, NamespaceRestore::Open { id, token: TOKEN })),
-        Reason::NamespaceNotFound
+        reason(run_restore(&mut system, VhostRestore::Open { id, token: TOKEN })),
+        Reason::VhostNotFound
     );
     begin(&mut system, "shop", OTHER, None).unwrap();
 }
 
 #[test]
-fn default_namespace_is_restored_only_when_empty_and_is_recreated_on_abort() {
+fn default_vhost_is_restored_only_when_empty_and_is_recreated_on_abort() {
     let mut system = Driver::formed_cluster(1);
-    let default_namespace =
-        |system: &Driver| system.machine.system().unwrap().namespace(&name("default")).unwrap();
-    let before = default_namespace(&system);
-    assert_eq!(reason(begin(&mut system, "default", TOKEN, None)), Reason::NamespaceExists);
-    // A client creates the namespace again after its shards were closed, which raises its revision.
-    system.run_leader(SystemOp::CreateNamespace { namespace: name("default"), shards: 1 }).0.unwrap();
+    let default_vhost = |system: &Driver| system.machine.system().unwrap().vhost(&name("/")).unwrap();
+    let before = default_vhost(&system);
+    assert_eq!(reason(begin(&mut system, "/", TOKEN, None)), Reason::VhostExists);
+    // A client creates the virtual host again after its shards were closed, which raises its revision.
+    system.run_leader(SystemOp::CreateVhost { vhost: name("/"), shards: 1 }).0.unwrap();
     let stale = Some((before.id, before.revision));
-    assert_eq!(reason(begin(&mut system, "default", TOKEN, stale)), Reason::NamespaceExists);
-    let closed = default_namespace(&system);
+    assert_eq!(reason(begin(&mut system, "/", TOKEN, stale)), Reason::VhostExists);
+    let closed = default_vhost(&system);
     let closed_now = Some((closed.id, closed.revision));
-    assert_eq!(reason(begin_with(&mut system, "default", 2, TOKEN, closed_now)), Reason::InvalidArgument);
-    begin(&mut system, "default", TOKEN, closed_now).unwrap();
-    let restored = default_namespace(&system);
+    assert_eq!(reason(begin_with(&mut system, "/", 2, TOKEN, closed_now)), Reason::InvalidArgument);
+    begin(&mut system, "/", TOKEN, closed_now).unwrap();
+    let restored = default_vhost(&system);
     assert!(restored.id != closed.id && system.machine.system().unwrap().is_restoring(restored.id));
-    run_restore(&mut system, NamespaceRestore::Abort { id: restored.id }).unwrap();
-    let recreated = default_namespace(&system);
+    run_restore(&mut system, VhostRestore::Abort { id: restored.id }).unwrap();
+    let recreated = default_vhost(&system);
     assert!(recreated.id != restored.id && !system.machine.system().unwrap().is_restoring(recreated.id));
 }
 
@@ -362,13 +352,13 @@ fn restore_replaces_declarations_but_no_shard_in_which_work_was_done() {
 
     driver.run_ok(session, ShardOp::CloseForRestore { revision: 1, dry_run: false });
     let publish = driver.publish_step(session, "t", &[("a", 1)]);
-    assert_eq!(reason(driver.run_step(&publish).0), Reason::NamespaceRestoring);
+    assert_eq!(reason(driver.run_step(&publish).0), Reason::VhostRestoring);
 
     driver.run_ok(session, ShardOp::OpenShard { revision: 2, place: Default::default() });
     driver.publish(session, "t", &[("a", 1)]);
     let close = ShardOp::CloseForRestore { revision: 2, dry_run: false };
-    assert_eq!(reason(driver.run(session, close.clone()).0), Reason::NamespaceNotEmpty);
+    assert_eq!(reason(driver.run(session, close.clone()).0), Reason::VhostNotEmpty);
 
     driver.settle(ConsumerId { session, number: 1 }, 0, 0, 1, Verdict::Ack);
-    assert_eq!(reason(driver.run(session, close).0), Reason::NamespaceNotEmpty);
+    assert_eq!(reason(driver.run(session, close).0), Reason::VhostNotEmpty);
 }

@@ -457,18 +457,18 @@ impl Model {
     }
 
     pub(crate) fn check_open(&self) -> Result<(), Reason> {
-        if self.closing.1 { Err(Reason::NamespaceNotFound) } else { Ok(()) }
+        if self.closing.1 { Err(Reason::VhostNotFound) } else { Ok(()) }
     }
 
     fn close(&mut self, revision: u64) -> Result<Answer, Reason> {
         if revision < self.closing.0 {
-            return Err(Reason::NamespaceChanged);
+            return Err(Reason::VhostChanged);
         }
         if !self.topics.is_empty() || !self.queues.is_empty() {
-            return Err(Reason::NamespaceNotEmpty);
+            return Err(Reason::VhostNotEmpty);
         }
         if !self.deleted_queues.is_empty() {
-            return Err(OpError::NamespaceCleanupPending.reason());
+            return Err(OpError::VhostCleanupPending.reason());
         }
         self.closing = (revision, true);
         Ok(Answer::Done)
@@ -476,7 +476,7 @@ impl Model {
 
     fn open(&mut self, revision: u64) -> Result<Answer, Reason> {
         if self.closing.1 && revision <= self.closing.0 {
-            return Err(Reason::NamespaceChanged);
+            return Err(Reason::VhostChanged);
         }
         self.closing = (revision.max(self.closing.0), false);
         Ok(Answer::Done)

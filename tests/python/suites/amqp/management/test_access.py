@@ -108,7 +108,7 @@ def test_observer_and_neighbour_cannot_change_or_read(admin, watcher, monitor, n
             assert user.request(method, path, body).status == 401, f"{user.name}: {method} {path}"
 
     for words in FORBIDDEN_COMMANDS:
-        assert_command_fails(watcher.try_command(words, "--namespace=vault"), "PERMISSION_DENIED")
+        assert_command_fails(watcher.try_command(words, "--vhost=vault"), "PERMISSION_DENIED")
     assert watcher.request("DELETE", "connections/username/admin").status == 401
 
     assert admin.get("definitions") == before
@@ -116,7 +116,7 @@ def test_observer_and_neighbour_cannot_change_or_read(admin, watcher, monitor, n
 
 
 def test_dashboard_shows_the_observer_no_payload(admin, watcher):
-    path = "/queue?namespace=vault&name=gold"
+    path = "/queue?vhost=vault&name=gold"
     assert PAYLOAD in open_page(admin, path).text
 
     page = open_page(watcher, path)

@@ -11,17 +11,17 @@ from support.user import User
 from .helpers import read_file
 
 NATIVE_OBJECTS = [
-    "namespace create wide --shards 2",
-    "topic create clicks --spread --retention-age 1d --namespace wide",
-    "queue create counting clicks --kind key-shared --namespace wide",
+    "vhost add wide --shards 2",
+    "topic create clicks --spread --retention-age 1d --vhost wide",
+    "queue create counting clicks --kind key-shared --vhost wide",
     "topic create failed --retention-age 7d",
     "topic create orders --alternate-topic failed --message-id-window 1h --annotation team=shop",
     "topic bind orders failed *.lost",
     "queue create packing orders *.paid --max-attempts 5 --dead-letter-topic failed",
     "queue bind packing orders *.sent --header region=eu",
-    "queue configure bed.beans --max-attempts 3 --namespace garden",
-    "role put clerk publish,consume@default observe@wide~^c",
-    "quota set --of-namespace wide --messages-per-second 1000",
+    "queue configure bed.beans --max-attempts 3 --vhost garden",
+    "role put clerk publish,consume@/ observe@wide~^c",
+    "quota set --of-vhost wide --messages-per-second 1000",
     "quota set --of-user ann --streams-max 10",
 ]
 
@@ -65,7 +65,7 @@ def test_export_of_messages_is_private(admin):
 
 def test_export_of_an_imported_export_is_identical(start_cluster, cluster, admin):
     first = write_private_file(admin, "definitions export", "definitions.json").read_text()
-    lists = ["namespaces", "topics", "queues", "queue_bindings", "topic_bindings", "roles", "quotas"]
+    lists = ["vhosts", "topics", "queues", "queue_bindings", "topic_bindings", "roles", "quotas"]
     assert sorted(json.loads(first)["quorate"]) == sorted(["format", *lists])
 
     with start_cluster(has_tls=True) as copy:

@@ -73,7 +73,7 @@ def test_largest_link_does_not_survive_the_deletion_of_its_owner(admin, add_host
     assert "padder (deleted)" in admin.command("link describe large --vhost=padded")
 
 
-def test_administrator_of_one_namespace_restores_only_links_that_it_owns(admin, add_host, cleanup):
+def test_administrator_of_one_vhost_restores_only_links_that_it_owns(admin, add_host, cleanup):
     add_host("tenancy")
     tenant = add_user(admin, "tenant", "management")
     admin.command("role put tenant administer,consume@tenancy administer@tenancy-copy administer@tenancy-theft")

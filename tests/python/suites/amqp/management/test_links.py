@@ -170,7 +170,7 @@ def test_password_is_shown_only_to_an_administrator_who_asks_for_one_link_or_an_
     for words in ("link list", "link describe secret", "link describe secret --output=json"):
         outputs.append(admin.command(words, HOST))
     for path in ("/links?", "/link?name=secret&", "/actions/delete-link?name=secret&"):
-        outputs.append(open_page(admin, f"{path}namespace=links").text)
+        outputs.append(open_page(admin, f"{path}vhost=links").text)
 
     for uri in (
         f"amqp://a:{PASSWORD}@192.0.2.1",

@@ -12,7 +12,7 @@ from support.user import User
 
 from .helpers import assert_command_fails, open_page
 
-HOST = "--namespace=messages"
+HOST = "--vhost=messages"
 PROPERTIES = {"content_type": "text/plain", "message_id": "m-7", "correlation_id": "order-42", "timestamp": 1_700_000_000}
 
 
@@ -61,7 +61,7 @@ def test_dead_letter_is_found_by_its_properties_and_moved_back_with_them(admin, 
     assert found["properties"] == PROPERTIES
     assert (death["queue"], death["reason"], death["count"]) == ("emails", "rejected", 1)
     assert "rejected in emails" in admin.command("queue peek emails_error --contains=order-42", HOST)
-    page = open_page(admin, f"/message?namespace=messages&name={found['topic']}&offset={found['offset']}").text
+    page = open_page(admin, f"/message?vhost=messages&name={found['topic']}&offset={found['offset']}").text
     assert re.search(re.compile('correlation_id.*order-42.*id="deaths".*emails.*rejected', re.DOTALL), page)
 
     assert_command_fails(admin.try_command("move emails_error emails", HOST), "would move 2 messages")

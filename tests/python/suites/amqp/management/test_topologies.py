@@ -147,7 +147,7 @@ def test_virtual_host_survives_a_restore(start_cluster, cluster, admin, open_cha
     wait_for_lengths(open_channel(admin, "all"), {"source": 0})
     assert admin.get("queues/all/source")["messages_dlx"] == 2
     backup = cluster.directory / "topologies.backup"
-    admin.command("backup --namespace all --file", backup)
+    admin.command("backup --vhost all --file", backup)
 
     with start_cluster(has_tls=True) as copy:
         copy_admin = User(copy)
@@ -157,7 +157,7 @@ def test_virtual_host_survives_a_restore(start_cluster, cluster, admin, open_cha
 
         channel = open_channel(copy_admin, "all")
         channel.queue_declare("target")
-        copy_admin.command("redrive source --namespace all --yes")
+        copy_admin.command("redrive source --vhost all --yes")
         channel.basic_publish("", "once", "again", ONCE)
         channel.basic_publish("sorter", "", "x", BasicProperties(headers={"n": 1, "x-delay": 10}))
         wait_for_lengths(channel, {"target": 2, "once": 1, "events": 3})

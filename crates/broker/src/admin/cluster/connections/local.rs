@@ -4,7 +4,7 @@ use super::id::ConnectionId;
 use super::page::Page;
 use crate::admin::millis;
 use crate::net::{ConnectionDetails, ConnectionTable, ConsumerDetails};
-use quorate_types::{ConsumerId, GroupId, Millis, NamespaceName, NodeId, QueueName, Refusal};
+use quorate_types::{ConsumerId, GroupId, Millis, NodeId, QueueName, Refusal, VhostName};
 use quorate_wire::v1::ConnectionRanking;
 use quorate_wire::{self as wire, v1};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +23,7 @@ type AddressFilter = dyn Fn(&v1::PublishAddress) -> bool + Send + Sync;
 
 /// A validated request for a list.
 pub(super) struct Query {
-    queue: Option<(NamespaceName, QueueName)>,
+    queue: Option<(VhostName, QueueName)>,
     /// Tells whether an address leads to `queue`. `None` if only its consumers are wanted.
     pub(super) reaches_queue: Option<Box<AddressFilter>>,
     pub(super) id: Option<ConnectionId>,
@@ -41,7 +41,7 @@ impl Query {
     pub(super) fn new(request: &v1::ListConnectionsRequest) -> Result<Self, Refusal> {
         let queue = match request.queue.as_str() {
             "" => None,
-            name => Some((wire::namespace(&request.namespace)?, wire::queue(name)?)),
+            name => Some((wire::vhost(&request.vhost)?, wire::queue(name)?)),
         };
         let id = |text: &str| (!text.is_empty()).then(|| text.parse::<ConnectionId>()).transpose();
 
@@ -67,22 +67,22 @@ impl Query {
             return None;
         }
         let mut consumers = connection.consumers();
-        let Some((namespace, queue)) = &self.queue else {
+        let Some((vhost, queue)) = &self.queue else {
             return self.has_text(connection, &consumers).then_some(consumers);
         };
         consumers.retain(|consumer| {
-            consumer.namespace == *namespace
+            consumer.vhost == *vhost
                 && (consumer.queue == *queue || consumer.permission_name.as_ref() == Some(queue))
         });
-        (!consumers.is_empty() || self.is_publisher(connection, namespace)).then_some(consumers)
+        (!consumers.is_empty() || self.is_publisher(connection, vhost)).then_some(consumers)
     }
 
-    fn is_publisher(&self, connection: &ConnectionDetails, namespace: &NamespaceName) -> bool {
+    fn is_publisher(&self, connection: &ConnectionDetails, vhost: &VhostName) -> bool {
         let Some(reaches_queue) = &self.reaches_queue else { return false };
 
         connection
             .last_publish()
-            .is_some_and(|address| address.namespace == namespace.as_str() && reaches_queue(&address))
+            .is_some_and(|address| address.vhost == vhost.as_str() && reaches_queue(&address))
     }
 
     fn has_text(&self, connection: &ConnectionDetails, consumers: &[Arc<ConsumerDetails>]) -> bool {
@@ -238,7 +238,7 @@ fn connection_to_proto(
 ) -> v1::ClientConnection {
     let consumers =
         held.iter().take(CONSUMERS_SHOWN_MAX).map(|&(consumer, outstanding)| v1::ConnectedConsumer {
-            namespace: consumer.namespace.to_string(),
+            vhost: consumer.vhost.to_string(),
             queue: consumer.queue.to_string(),
             consumer: consumer.id.to_string(),
             outstanding,

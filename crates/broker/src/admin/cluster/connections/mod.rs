@@ -136,9 +136,9 @@ fn routes_to_queue(
     status: &NodeStatus,
     request: &v1::ListConnectionsRequest,
 ) -> impl Fn(&v1::PublishAddress) -> bool + use<> {
-    let namespace = quorate_wire::namespace(&request.namespace).ok();
-    let groups = namespace
-        .and_then(|name| status.state.read(|system| Some(system.namespace(&name)?.groups)).flatten());
+    let vhost = quorate_wire::vhost(&request.vhost).ok();
+    let groups =
+        vhost.and_then(|name| status.state.read(|system| Some(system.vhost(&name)?.groups)).flatten());
     let replicas: Vec<_> = groups.into_iter().flatten().filter_map(|id| status.registry.group(id)).collect();
     let queue = request.queue.clone();
 

@@ -24,11 +24,11 @@ fn connect(node: &LocalConnections) -> Arc<Admission> {
     admission
 }
 
-fn consumer(number: u64, namespace: &str, queue: &str) -> ConsumerDetails {
+fn consumer(number: u64, vhost: &str, queue: &str) -> ConsumerDetails {
     ConsumerDetails {
         permission_name: None,
         id: ConsumerId { session: SessionId::NONE, number },
-        namespace: quorate_wire::namespace(namespace).unwrap(),
+        vhost: quorate_wire::vhost(vhost).unwrap(),
         queue: quorate_wire::queue(queue).unwrap(),
         shard: 0,
         group: GroupId::new(1),
@@ -111,13 +111,13 @@ async fn each_group_is_read_once_for_all_its_consumers() {
 async fn queue_filter_hides_other_queues() {
     let nodes = [node(1)];
     let open = [connect(&nodes[0]), connect(&nodes[0]), connect(&nodes[0])];
-    let mailer = consumer(1, "default", "mailer");
+    let mailer = consumer(1, "/", "mailer");
     tokio::time::advance(Duration::from_secs(3)).await;
     mailer.last_ack.record();
     tokio::time::advance(Duration::from_secs(2)).await;
     let _listed = [
         open[0].details().list_consumer(mailer),
-        open[0].details().list_consumer(consumer(20, "default", "billing")),
+        open[0].details().list_consumer(consumer(20, "/", "billing")),
         open[1].details().list_consumer(consumer(300, "other", "mailer")),
     ];
     let request = v1::ListConnectionsRequest { queue: "mailer".to_owned(), ..Default::default() };

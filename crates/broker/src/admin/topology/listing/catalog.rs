@@ -10,9 +10,7 @@ use quorate_consensus::run_blocking;
 use quorate_machine::{
     Annotations, ConsumerMode, MessageCounters, QueueBytes, QueueConfig, Shard, TopicConfig,
 };
-use quorate_machine::{
-    NamespaceConfig, NamespaceProperties, NamespaceSetting, Policy, PolicyKind, delay_queue,
-};
+use quorate_machine::{Policy, PolicyKind, VhostConfig, VhostProperties, VhostSetting, delay_queue};
 use quorate_types::mqtt::is_reserved_queue;
 use quorate_types::{Millis, QueueName, Reason, Refusal, TopicName};
 use quorate_wire::peer::ListResponse;
@@ -35,8 +33,8 @@ pub struct Catalog {
     pub topics: BTreeMap<TopicName, TopicEntry>,
     /// The queues that were read, by name.
     pub queues: BTreeMap<QueueName, QueueEntry>,
-    /// Set only in the answer to a query for the settings of the namespace.
-    namespace: Option<(NamespaceProperties, Vec<Arc<Policy>>)>,
+    /// Set only in the answer to a query for the settings of the virtual host.
+    vhost: Option<(VhostProperties, Vec<Arc<Policy>>)>,
 }
 
 /// A topic in a [`Catalog`].
@@ -112,16 +110,16 @@ impl Catalog {
     /// permissions.
     ///
     /// # Errors
-    /// `NAMESPACE_NOT_FOUND`, `NAMESPACE_RESTORING`, or a retryable refusal.
+    /// `VHOST_NOT_FOUND`, `VHOST_RESTORING`, or a retryable refusal.
     pub(crate) fn fetch<'a>(
         gateway: &'a Gateway,
-        namespace: &'a str,
+        vhost: &'a str,
         shard: u32,
         topics: Names,
         queues: Names,
     ) -> BoxFuture<'a, Result<Self, Refusal>> {
         Box::pin(async move {
-            let source = Box::pin(sources(gateway, namespace, Some(shard))).await?;
+            let source = Box::pin(sources(gateway, vhost, Some(shard))).await?;
 
             let topics = match topics {
                 Names::Only(names) => names,
@@ -151,26 +149,25 @@ impl Catalog {
     }
 
     /// Reads the settings of a virtual host, with the guarantee and the errors of [`Self::fetch`].
-    pub(crate) async fn fetch_settings(gateway: &Gateway, namespace: &str) -> Result<HostSettings, Refusal> {
-        let source = Box::pin(sources(gateway, namespace, Some(0))).await?;
-        let catalog =
-            Self::decode(&Box::pin(ask(gateway, &source, Kind::NamespaceCatalog, &[])).await?.catalog)?;
-        let (properties, policies) = catalog.namespace.unwrap_or_default();
+    pub(crate) async fn fetch_settings(gateway: &Gateway, vhost: &str) -> Result<HostSettings, Refusal> {
+        let source = Box::pin(sources(gateway, vhost, Some(0))).await?;
+        let catalog = Self::decode(&Box::pin(ask(gateway, &source, Kind::VhostCatalog, &[])).await?.catalog)?;
+        let (properties, policies) = catalog.vhost.unwrap_or_default();
 
-        let mut config = NamespaceConfig::default();
+        let mut config = VhostConfig::default();
         config.properties = properties;
         for policy in policies {
-            config.replace(NamespaceSetting::Policy(policy));
+            config.replace(VhostSetting::Policy(policy));
         }
         Ok(HostSettings::new(Arc::new(config)))
     }
 
-    pub(super) fn of_namespace(shard: &Shard) -> Self {
-        let config = shard.namespace_config();
+    pub(super) fn of_vhost(shard: &Shard) -> Self {
+        let config = shard.vhost_config();
         let policies =
             [PolicyKind::User, PolicyKind::Operator].into_iter().flat_map(|kind| config.policies(kind));
 
-        Self { namespace: Some((config.properties.clone(), policies.cloned().collect())), ..Self::default() }
+        Self { vhost: Some((config.properties.clone(), policies.cloned().collect())), ..Self::default() }
     }
 
     pub(crate) fn decode(json: &[u8]) -> Result<Self, Refusal> {

@@ -41,8 +41,8 @@ pub(crate) fn fetch_topics<'a>(
     caller: Caller,
 ) -> BoxFuture<'a, Result<v1::ListTopicsResponse, Refusal>> {
     Box::pin(async move {
-        let visible = VisibleNames::new(caller.grants()?, &request.namespace);
-        let sources = sources(gateway, &request.namespace, request.shard).await?;
+        let visible = VisibleNames::new(caller.grants()?, &request.vhost);
+        let sources = sources(gateway, &request.vhost, request.shard).await?;
         let kind =
             if request.dead_letter_topics_only { Kind::DeadLetterTopicNames } else { Kind::TopicNames };
         let responses =
@@ -52,7 +52,7 @@ pub(crate) fn fetch_topics<'a>(
         let page = selection::topics(&names, request);
         let parts =
             fetch_page(gateway, &sources, Kind::Topics, &page, |r| r.topics, |topic| &topic.name).await?;
-        let topics = as_seen_by(parts.into_iter().map(merge::topic).collect(), &caller, &request.namespace)?;
+        let topics = as_seen_by(parts.into_iter().map(merge::topic).collect(), &caller, &request.vhost)?;
         Ok(v1::ListTopicsResponse {
             topics,
             has_more: page.has_more(),
@@ -69,8 +69,8 @@ pub(crate) fn fetch_queues<'a>(
 ) -> BoxFuture<'a, Result<v1::ListQueuesResponse, Refusal>> {
     Box::pin(async move {
         let query = query(Kind::Summaries, &request.name_contains, distinct_names(&request.names)?);
-        let visible = VisibleNames::new(caller.grants()?, &request.namespace);
-        let sources = sources(gateway, &request.namespace, request.shard).await?;
+        let visible = VisibleNames::new(caller.grants()?, &request.vhost);
+        let sources = sources(gateway, &request.vhost, request.shard).await?;
         let is_listed =
             |name: &str| (!request.names.is_empty() || !is_mqtt_session(name)) && visible.contains(name);
 
@@ -85,10 +85,10 @@ pub(crate) fn fetch_queues<'a>(
         let parts = fetch_page(gateway, &sources, Kind::Queues, &page, |r| r.queues, |s| &s.name).await?;
 
         let mut queues: Vec<v1::Queue> = parts.into_iter().map(merge::queue).collect();
-        mark_queues(gateway, &request.namespace, &mut queues).await;
+        mark_queues(gateway, &request.vhost, &mut queues).await;
 
         Ok(v1::ListQueuesResponse {
-            queues: as_seen_by(queues, &caller, &request.namespace)?,
+            queues: as_seen_by(queues, &caller, &request.vhost)?,
             has_more: page.has_more(),
             total: page.total,
             skipped: page.skipped,
@@ -96,10 +96,10 @@ pub(crate) fn fetch_queues<'a>(
     })
 }
 
-/// The source of the shard that a request names, or of every shard of the namespace.
+/// The source of the shard that a request names, or of every shard of the virtual host.
 async fn sources(
     gateway: &Gateway,
-    namespace: &str,
+    vhost: &str,
     named_shard: Option<u32>,
 ) -> Result<Vec<(ShardLocation, Source)>, Refusal> {
     let deadline = gateway.deadline();
@@ -110,7 +110,7 @@ async fn sources(
         };
         Ok((location, source))
     };
-    try_join_all(shards(gateway, namespace, named_shard).await?.into_iter().map(source)).await
+    try_join_all(shards(gateway, vhost, named_shard).await?.into_iter().map(source)).await
 }
 
 /// Queries the shards concurrently, and returns their responses in the order of `sources`.

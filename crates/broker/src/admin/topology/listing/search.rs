@@ -1,30 +1,30 @@
-//! Reads all namespaces at once, to find a name or to count their messages.
+//! Reads all virtual hosts at once, to find a name or to count their messages.
 //!
 //! It reads each replica as it is. Asking a majority first would wake a thousand idle groups for one search.
 
 use super::{query, shard};
 use crate::admin::read_system;
 use crate::admin::topology::merge::PAGE_MAX;
-use crate::auth::Requirement::AnyInNamespace;
+use crate::auth::Requirement::AnyInVhost;
 use crate::auth::{Caller, VisibleNames};
 use crate::data::gateway::Gateway;
 use crate::observe::sessions::is_mqtt_session;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, StreamExt};
-use quorate_amqp::topology::{is_stream_reader, stream_name, virtual_host_of};
-use quorate_machine::{NamespaceView, System};
+use quorate_amqp::topology::{is_stream_reader, stream_name};
+use quorate_machine::{System, VhostView};
 use quorate_types::{GroupId, Refusal};
 use quorate_wire::peer::list_query::Kind;
 use quorate_wire::peer::{ListQuery, ListResponse};
 use quorate_wire::v1::{self, ObjectKind};
 use std::collections::BTreeMap;
 
-/// The namespaces that are read at the same time. It hides the latency of other nodes, and bounds the memory.
+/// The virtual hosts that are read at the same time. It hides the latency of other nodes, and bounds the memory.
 const IN_FLIGHT_MAX: usize = 8;
 
-/// The matching objects of one namespace.
+/// The matching objects of one virtual host.
 struct Found {
-    namespace: String,
+    vhost: String,
     objects: Result<Objects, Refusal>,
 }
 
@@ -41,9 +41,9 @@ pub(crate) async fn search(
     let mut response = v1::SearchResponse::default();
     let mut all = scan(gateway, &caller, &request.text).await?;
 
-    while let Some(Found { namespace, objects }) = all.next().await {
+    while let Some(Found { vhost, objects }) = all.next().await {
         let Ok(objects) = objects else {
-            response.unavailable_namespaces.push(namespace);
+            response.unavailable_vhosts.push(vhost);
             continue;
         };
 
@@ -52,7 +52,7 @@ pub(crate) async fn search(
                 return Ok(v1::SearchResponse { has_more: true, ..response });
             }
             response.results.push(v1::SearchResult {
-                namespace: namespace.clone(),
+                vhost: vhost.clone(),
                 kind: kind.into(),
                 name,
                 messages,
@@ -63,50 +63,50 @@ pub(crate) async fn search(
     Ok(response)
 }
 
-/// Serves `VirtualHosts.ListVirtualHosts`.
+/// Serves `VirtualHosts.SummarizeVhosts`.
 pub(crate) async fn summarize(
     gateway: &Gateway,
-    _: &v1::ListVirtualHostsRequest,
+    _: &v1::SummarizeVhostsRequest,
     caller: Caller,
-) -> Result<v1::ListVirtualHostsResponse, Refusal> {
+) -> Result<v1::SummarizeVhostsResponse, Refusal> {
     let mut virtual_hosts = Vec::new();
     let mut all = scan(gateway, &caller, "").await?;
 
-    while let Some(Found { namespace, objects }) = all.next().await {
+    while let Some(Found { vhost, objects }) = all.next().await {
         let is_available = objects.is_ok();
         let queues: Vec<u64> = objects.unwrap_or_default().into_values().flatten().collect();
 
         virtual_hosts.push(v1::VirtualHostSummary {
-            namespace,
+            vhost,
             is_available,
             queues: queues.len() as u64,
             messages: queues.iter().sum(),
         });
     }
 
-    Ok(v1::ListVirtualHostsResponse { virtual_hosts })
+    Ok(v1::SummarizeVhostsResponse { virtual_hosts })
 }
 
-/// Finds the visible names that contain `text`, in the order of the namespaces.
+/// Finds the visible names that contain `text`, in the order of the virtual hosts.
 async fn scan<'a>(
     gateway: &'a Gateway,
     caller: &'a Caller,
     text: &'a str,
 ) -> Result<BoxStream<'a, Found>, Refusal> {
-    let mut views = read_system(gateway, System::usable_namespaces).await?;
-    views.retain(|view| caller.may(AnyInNamespace(view.name.as_str())));
+    let mut views = read_system(gateway, System::usable_vhosts).await?;
+    views.retain(|view| caller.may(AnyInVhost(view.name.as_str())));
     views.sort_by(|a, b| a.name.cmp(&b.name));
 
     let grants = caller.grants()?;
     let mut scans: Vec<BoxFuture<'a, Found>> = Vec::new();
     for view in views {
         let applying =
-            grants.iter().filter(|grant| grant.namespace.as_ref().is_none_or(|name| *name == view.name));
+            grants.iter().filter(|grant| grant.vhost.as_ref().is_none_or(|name| *name == view.name));
         let visible = VisibleNames::new(applying.cloned().collect(), view.name.as_str());
 
         scans.push(Box::pin(async move {
             let objects = find(gateway, &view, &visible, text).await;
-            Found { namespace: view.name.to_string(), objects }
+            Found { vhost: view.name.to_string(), objects }
         }));
         tokio::task::consume_budget().await;
     }
@@ -116,13 +116,13 @@ async fn scan<'a>(
 
 async fn find(
     gateway: &Gateway,
-    view: &NamespaceView,
+    view: &VhostView,
     visible: &VisibleNames,
     text: &str,
 ) -> Result<Objects, Refusal> {
     let mut objects = Objects::new();
 
-    let virtual_host = virtual_host_of(view.name.as_str());
+    let virtual_host = view.name.as_str();
     if virtual_host.contains(text) {
         objects.insert((ObjectKind::VirtualHost, virtual_host.to_owned()), None);
     }

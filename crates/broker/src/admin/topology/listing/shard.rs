@@ -69,12 +69,12 @@ fn build_response(replica: &Group, query: &ListQuery) -> Result<ListResponse, Re
                 .map(|(view, annotations)| topic_to_proto(replica.id(), view, annotations))
                 .collect();
         }
-        Kind::TopicCatalog | Kind::QueueCatalog | Kind::NamespaceCatalog => {
+        Kind::TopicCatalog | Kind::QueueCatalog | Kind::VhostCatalog => {
             let catalog = replica.read(|machine| {
                 machine.shard().map(|shard| match query.kind() {
                     Kind::TopicCatalog => Catalog::of_topics(shard, &query.names),
                     Kind::QueueCatalog => Catalog::of_queues(shard, &query.names),
-                    _ => Catalog::of_namespace(shard),
+                    _ => Catalog::of_vhost(shard),
                 })
             });
             response.catalog =

@@ -32,9 +32,9 @@
 //! | `settle N VERDICT FIRST-LAST@ATTEMPT / …` | settle with several verdicts in one operation |
 //! | `commit PART / PART…` | commit; a part is `ack S IDENTITY[:EPOCH] FIRST-LAST@ATTEMPT…`, `nack …`, `reject …` or `T ROUTING_KEY[*COUNT]… [auto]` |
 //! | `commit-stored PART / PART…` | a commit that must store each of its messages |
-//! | `form NODE…`, `register NODE INCARNATION`, `create-namespace NAME SHARDS`, `delete-namespace NAME ID REVISION` | operations of the system group |
-//! | `cancel-namespace-deletion NAME ID` | system group: abort a deletion after a shard refused to close |
-//! | `close-shard REVISION`, `open-shard REVISION [SHARD/SHARDS]` | the shard's part of deleting and creating its namespace |
+//! | `form NODE…`, `register NODE INCARNATION`, `create-vhost NAME SHARDS`, `delete-vhost NAME ID REVISION` | operations of the system group |
+//! | `cancel-vhost-deletion NAME ID` | system group: abort a deletion after a shard refused to close |
+//! | `close-shard REVISION`, `open-shard REVISION [SHARD/SHARDS]` | the shard's part of deleting and creating its virtual host |
 //! | `wait MS` | no entry: advance the clock |
 //! | `tick` | run the timer tasks that are due |
 //! | `compact` | propose the prepared compaction, or else a new one if any block is worth compacting |
@@ -62,8 +62,8 @@ use quorate_machine::{
     SeekTo, SessionOp, SessionOwner, Settlement, ShardOp, Start, SystemOp, TopicConfig, Verdict, WhenFull,
 };
 use quorate_types::{
-    BootId, ConsumerId, GroupId, Millis, NamespaceId, NamespaceName, NodeId, QueueId, RoutingKey, SessionId,
-    ShardPlace, Shards, TopicId, UserName,
+    BootId, ConsumerId, GroupId, Millis, NodeId, QueueId, RoutingKey, SessionId, ShardPlace, Shards, TopicId,
+    UserName, VhostId, VhostName,
 };
 use std::time::Duration;
 
@@ -209,9 +209,9 @@ fn needs_no_session(op: &Op) -> bool {
             | Op::Shard(ShardOp::Backfill { .. })
             | Op::System(SystemOp::FormCluster { .. })
             | Op::System(SystemOp::RegisterNode { .. })
-            | Op::System(SystemOp::CreateNamespace { .. })
-            | Op::System(SystemOp::CancelNamespaceDeletion { .. })
-            | Op::System(SystemOp::DeleteNamespace { .. })
+            | Op::System(SystemOp::CreateVhost { .. })
+            | Op::System(SystemOp::CancelVhostDeletion { .. })
+            | Op::System(SystemOp::DeleteVhost { .. })
             | Op::System(SystemOp::PutQuota { .. })
             | Op::System(SystemOp::DeleteQuota { .. })
     )
@@ -463,7 +463,7 @@ fn delivery_op(name: &str, args: &[&str], session: SessionId) -> Option<Op> {
 }
 
 fn system_op(name: &str, args: &[&str]) -> Option<Op> {
-    let namespace = |n: &str| NamespaceName::parse(n).unwrap();
+    let vhost = |n: &str| VhostName::parse(n).unwrap();
     Some(match (name, args) {
         ("form", nodes) => Op::System(SystemOp::FormCluster {
             nodes: nodes.iter().map(|n| node_record(number(n), number(n))).collect(),
@@ -471,18 +471,17 @@ fn system_op(name: &str, args: &[&str]) -> Option<Op> {
         ("register", [node, incarnation]) => {
             Op::System(SystemOp::RegisterNode { node: node_record(number(node), number(incarnation)) })
         }
-        ("create-namespace", [n, shards]) => {
-            Op::System(SystemOp::CreateNamespace { namespace: namespace(n), shards: number_u32(shards) })
+        ("create-vhost", [n, shards]) => {
+            Op::System(SystemOp::CreateVhost { vhost: vhost(n), shards: number_u32(shards) })
         }
-        ("delete-namespace", [n, id, revision]) => {
-            let id = NamespaceId::new(number(id));
-            Op::System(SystemOp::DeleteNamespace { namespace: namespace(n), id, revision: number(revision) })
+        ("delete-vhost", [n, id, revision]) => {
+            let id = VhostId::new(number(id));
+            Op::System(SystemOp::DeleteVhost { vhost: vhost(n), id, revision: number(revision) })
         }
         ("close-shard", [revision]) => Op::Shard(ShardOp::CloseShard { revision: number(revision) }),
-        ("cancel-namespace-deletion", [n, id]) => Op::System(SystemOp::CancelNamespaceDeletion {
-            namespace: namespace(n),
-            id: NamespaceId::new(number(id)),
-        }),
+        ("cancel-vhost-deletion", [n, id]) => {
+            Op::System(SystemOp::CancelVhostDeletion { vhost: vhost(n), id: VhostId::new(number(id)) })
+        }
         ("open-shard", [revision, place @ ..]) => Op::Shard(ShardOp::OpenShard {
             revision: number(revision),
             place: place.first().map_or(ShardPlace::ONLY, |p| shard_place(p)),

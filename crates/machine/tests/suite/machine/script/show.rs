@@ -55,8 +55,8 @@ fn reply(reply: &Reply) -> String {
         Ok(Answer::Connected { is_resumed, .. }) => format!("connected, resumed: {is_resumed}"),
         Ok(Answer::Purged { messages }) => format!("purged {messages}"),
         Ok(Answer::Cancelled { queues }) => format!("cancelled in {queues} queues"),
-        Ok(Answer::NamespaceCreated { id, groups, revision }) => {
-            format!("namespace {id}: groups {} revision {revision}", join(groups, " "))
+        Ok(Answer::VhostCreated { id, groups, revision }) => {
+            format!("virtual host {id}: groups {} revision {revision}", join(groups, " "))
         }
         Ok(Answer::DeadLetters { messages, remaining }) => {
             let more =
@@ -366,13 +366,13 @@ fn system(system: &System, lines: &mut Vec<String>) {
             .iter()
             .map(|n| format!("node {}/{:x} at {}", n.node, n.incarnation.get(), n.peer_address)),
     );
-    for namespace in system.namespaces() {
+    for vhost in system.vhosts() {
         lines.push(format!(
-            "namespace {} {}: groups {} revision {}",
-            namespace.id,
-            namespace.name,
-            join(namespace.groups, " "),
-            namespace.revision
+            "virtual host {} {}: groups {} revision {}",
+            vhost.id,
+            vhost.name,
+            join(vhost.groups, " "),
+            vhost.revision
         ));
     }
     for placement in system.groups() {

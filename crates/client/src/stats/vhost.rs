@@ -1,11 +1,11 @@
-//! The statistics of a namespace, summed over its shards.
+//! The statistics of a virtual host, summed over its shards.
 
 use quorate_wire::v1;
 use std::collections::BTreeMap;
 
-/// The statistics of a namespace, summed over the shards that have a leader.
+/// The statistics of a virtual host, summed over the shards that have a leader.
 #[derive(Debug, Default)]
-pub struct NamespaceSample {
+pub struct VhostSample {
     /// Number of shards.
     pub shards: u32,
     /// If this is not 0, the other fields are incomplete.
@@ -24,7 +24,7 @@ pub struct NamespaceSample {
     pub topics: Vec<v1::TopicStats>,
 }
 
-impl NamespaceSample {
+impl VhostSample {
     /// `stats` is the report of the shard's leader, if it has one.
     pub(super) fn add_shard(&mut self, stats: Option<&v1::GroupStats>) {
         self.shards += 1;
@@ -46,7 +46,7 @@ impl NamespaceSample {
     }
 }
 
-/// The topics and queues that the shards of one namespace have reported, by name.
+/// The topics and queues that the shards of one virtual host have reported, by name.
 #[derive(Default)]
 pub(super) struct Reported {
     pub(super) queues: BTreeMap<String, Sum<v1::QueueStats>>,

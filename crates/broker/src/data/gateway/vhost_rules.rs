@@ -1,4 +1,4 @@
-//! The connections of a namespace on this node, and their limit.
+//! The connections of a virtual host on this node, and their limit.
 
 use super::LocalGroup;
 use crate::data::host_settings::HostSettings;
@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// The settings of a shard's namespace, and this node's use of their limits.
+/// The settings of a shard's virtual host, and this node's use of their limits.
 #[derive(Default)]
-pub(super) struct NamespaceRules {
+pub(super) struct VhostRules {
     /// Cached, so that the patterns of policies are compiled once.
     settings: Mutex<Arc<HostSettings>>,
     /// The addresses of the clients that publish or consume.
@@ -50,7 +50,7 @@ impl<K: Ord> Drop for Reservation<K> {
 }
 
 impl LocalGroup {
-    /// The settings of the namespace on the local replica.
+    /// The settings of the virtual host on the local replica.
     pub(crate) fn settings(&self) -> Arc<HostSettings> {
         // The state machine is locked first, because only the wait for that lock lets other tasks continue.
         self.group.read(|machine| {

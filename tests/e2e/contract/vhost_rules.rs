@@ -1,4 +1,4 @@
-//! The rules of a namespace, for the callers that no adapter covers.
+//! The rules of a virtual host, for the callers that no adapter covers.
 
 use super::fixture::Fixture;
 use crate::access::IntoRefusal;
@@ -21,14 +21,14 @@ async fn import_creates_queues_only_up_to_the_limit() -> Result<()> {
 }
 
 #[tokio::test]
-async fn protected_namespace_cannot_be_deleted_over_grpc() -> Result<()> {
+async fn protected_vhost_cannot_be_deleted_over_grpc() -> Result<()> {
     let node = Fixture::start().await?;
 
     node.import(json!({ "vhosts": [{ "name": "shop", "metadata": { "protected_from_deletion": true } }] }))
         .await?;
 
     ensure!(node.admin.delete_topic("amq.default").await.into_refusal()?.reason == Reason::InvalidArgument);
-    ensure!(node.admin.delete_namespace("shop").await.into_refusal()?.reason == Reason::NamespaceProtected);
+    ensure!(node.admin.delete_vhost("shop").await.into_refusal()?.reason == Reason::VhostProtected);
     node.finish().await
 }
 

@@ -1,6 +1,6 @@
-//! Compares the wanted contents of a namespace with each of its shards, and applies the differences.
+//! Compares the wanted contents of a virtual host with each of its shards, and applies the differences.
 
-use super::file::Part;
+use super::file::{NATIVE_HOSTS, Part};
 use super::host_plan::{self, HostChanges};
 use super::native::user_annotations;
 use super::policies::{Preview, policy_operations};
@@ -8,20 +8,19 @@ use super::steps::{self, Object, Report, Step, final_outcome};
 use super::wanted::{Wanted, WantedObject};
 use crate::admin::outdated_links;
 use crate::admin::topology::listing::catalog::{Catalog, Names};
-use crate::admin::topology::namespaces::create_and_open_namespace;
+use crate::admin::topology::vhosts::create_and_open_vhost;
 use crate::data::gateway::Gateway;
 use crate::data::host_settings::{HostSettings, NewObject};
-use quorate_amqp::topology::{is_reserved, namespace_of};
+use quorate_amqp::topology::is_reserved;
 use quorate_machine::{AnnotationChange, Annotations, ConfigureMode, Op, ShardOp};
 use quorate_machine::{QueueConfig, TopicConfig};
-use quorate_types::{GroupId, NamespaceName, Reason, Refusal, ShardPlace, Shards, TopicName};
-use quorate_wire::v1;
+use quorate_types::{GroupId, Reason, Refusal, ShardPlace, Shards, TopicName, VhostName};
 
 /// The steps that import one virtual host.
-pub(super) struct NamespacePlan {
+pub(super) struct VhostPlan {
     object: Object,
-    namespace: NamespaceName,
-    /// Empty if the namespace must be created.
+    vhost: VhostName,
+    /// Empty if the virtual host must be created.
     groups: Vec<GroupId>,
     shards: Vec<ShardPlan>,
 }
@@ -39,7 +38,7 @@ struct ShardPlan {
     removed_by_settings: u64,
 }
 
-impl NamespacePlan {
+impl VhostPlan {
     /// Returns `None`, and reports it, if the whole virtual host is skipped.
     pub(super) async fn new(
         gateway: &Gateway,
@@ -58,28 +57,28 @@ impl NamespacePlan {
         part: &Part<'_>,
         report: &mut Report,
     ) -> Result<Self, Refusal> {
-        let namespace = NamespaceName::parse(namespace_of(virtual_host)).map_err(Refusal::invalid)?;
-        let groups = match gateway.namespace(namespace.as_str()).await {
-            Err(refusal) if refusal.reason == Reason::NamespaceNotFound && part.is_listed => Vec::new(),
+        let vhost = VhostName::parse(virtual_host).map_err(Refusal::invalid)?;
+        let groups = match gateway.vhost(vhost.as_str()).await {
+            Err(refusal) if refusal.reason == Reason::VhostNotFound && part.is_listed => Vec::new(),
             view => view?.groups,
         };
         let shards = shard_count(part, &groups)?;
 
         let mut catalogs = Vec::new();
         for shard in shards.numbers() {
-            let fetch = Catalog::fetch(gateway, namespace.as_str(), shard, Names::All, Names::All);
+            let fetch = Catalog::fetch(gateway, vhost.as_str(), shard, Names::All, Names::All);
             catalogs.push(if groups.is_empty() { Catalog::default() } else { fetch.await? });
         }
 
         let current = if groups.is_empty() {
             HostSettings::default()
         } else {
-            Catalog::fetch_settings(gateway, namespace.as_str()).await?
+            Catalog::fetch_settings(gateway, vhost.as_str()).await?
         };
         let HostChanges { settings: changes, lines } =
             host_plan::plan(virtual_host, part, current.config(), report);
         if shards.is_sharded() && !changes.is_empty() {
-            return Err(Refusal::invalid("policies and limits need a namespace with one shard"));
+            return Err(Refusal::invalid("policies and limits need a virtual host with one shard"));
         }
         current.check_cost_of(&changes)?;
         let settings = current.with(&changes);
@@ -105,10 +104,10 @@ impl NamespacePlan {
             plans.push(plan);
         }
         if !changes.is_empty() {
-            plans[0].policies.push(Step::new(ShardOp::ConfigureNamespace(changes), lines));
+            plans[0].policies.push(Step::new(ShardOp::ConfigureVhost(changes), lines));
         }
 
-        Ok(Self { object: Object::new("virtual host", "", virtual_host), namespace, groups, shards: plans })
+        Ok(Self { object: Object::new("virtual host", "", virtual_host), vhost, groups, shards: plans })
     }
 
     pub(super) fn removed_messages(&self) -> u64 {
@@ -129,19 +128,17 @@ impl NamespacePlan {
     pub(super) async fn apply(mut self, gateway: &Gateway, report: &mut Report) -> Result<(), Refusal> {
         if self.groups.is_empty() {
             let shards = u32::try_from(self.shards.len()).unwrap_or(u32::MAX);
-            let request = v1::CreateNamespaceRequest { namespace: self.namespace.to_string(), shards };
             let created = final_outcome(
-                steps::with_retries(|| Box::pin(create_and_open_namespace(gateway, &request))).await,
+                steps::with_retries(|| Box::pin(create_and_open_vhost(gateway, &self.vhost, shards))).await,
             )?;
             let Some(created) = report.unless_skipped(&self.object, created) else { return Ok(()) };
 
             report.add([self.object.created()]);
-            self.groups =
-                created.namespace.unwrap_or_default().groups.into_iter().map(GroupId::new).collect();
+            self.groups = created.vhost.unwrap_or_default().groups.into_iter().map(GroupId::new).collect();
         }
 
         for (group, plan) in self.groups.into_iter().zip(self.shards) {
-            plan.apply(gateway, &self.namespace, group, report).await?;
+            plan.apply(gateway, &self.vhost, group, report).await?;
         }
 
         Ok(())
@@ -252,7 +249,7 @@ impl ShardPlan {
     async fn apply(
         self,
         gateway: &Gateway,
-        namespace: &NamespaceName,
+        vhost: &VhostName,
         group: GroupId,
         report: &mut Report,
     ) -> Result<(), Refusal> {
@@ -271,18 +268,18 @@ impl ShardPlan {
             steps::apply(gateway, group, steps, report).await?;
         }
         if changes_policies {
-            policy_preview.wait_until_applied(gateway, namespace.as_str()).await?;
-            outdated_links::wait_until_stopped(gateway, namespace.as_str(), group).await;
+            policy_preview.wait_until_applied(gateway, vhost.as_str()).await?;
+            outdated_links::wait_until_stopped(gateway, vhost.as_str(), group).await;
         }
 
         steps::apply(gateway, group, settings, report).await
     }
 }
 
-/// The number of shards that the namespace has, or is created with.
+/// The number of shards that the virtual host has, or is created with.
 pub(super) fn shard_count(part: &Part<'_>, groups: &[GroupId]) -> Result<Shards, Refusal> {
     let listed: Option<u32> =
-        part.list("namespaces").last().map(|entry| entry.integer("shards")).transpose()?.flatten();
+        part.list(NATIVE_HOSTS).last().map(|entry| entry.integer("shards")).transpose()?.flatten();
     let existing = u32::try_from(groups.len()).ok().filter(|count| *count > 0);
 
     match (listed, existing) {
@@ -293,7 +290,7 @@ pub(super) fn shard_count(part: &Part<'_>, groups: &[GroupId]) -> Result<Shards,
     }
 }
 
-/// Whether the file needs the standard exchanges. A namespace for gRPC clients is not cluttered with them.
+/// Whether the file needs the standard exchanges. A virtual host for gRPC clients is not cluttered with them.
 fn uses_amqp(part: &Part<'_>) -> bool {
     let has_amqp_object = ["exchanges", "queues", "bindings"].iter().any(|list| !part.list(list).is_empty());
     let mut native =

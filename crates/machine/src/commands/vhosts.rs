@@ -1,7 +1,7 @@
-//! Creates and deletes namespaces in the system group, and opens and closes their shards.
+//! Creates and deletes virtual hosts in the system group, and opens and closes their shards.
 //!
-//! A shard is closed before its namespace is deleted, and then accepts no new topics or queues.
-//! Creating an existing namespace raises its [revision](crate::shard::closing), which makes a deletion in
+//! A shard is closed before its virtual host is deleted, and then accepts no new topics or queues.
+//! Creating an existing virtual host raises its [revision](crate::shard::closing), which makes a deletion in
 //! progress fail.
 
 use crate::context::Context;
@@ -11,118 +11,108 @@ use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
 use crate::shard::{Closing, Shard};
-use crate::system::{NamespaceView, Placement, ReplicaCount, System};
-use quorate_types::{GroupId, NamespaceId, NamespaceName, ShardPlace, Shards};
+use crate::system::{Placement, ReplicaCount, System, VhostView};
+use quorate_types::{GroupId, ShardPlace, Shards, VhostId, VhostName};
 
-/// The most namespaces in a cluster.
-const NAMESPACES_MAX: usize = 2_000;
-/// The revision of a new namespace. It is above 0, the revision of a new shard, so that the first open takes effect.
+/// The most virtual hosts in a cluster.
+const VHOSTS_MAX: usize = 2_000;
+/// The revision of a new virtual host. It is above 0, the revision of a new shard, so that the first open takes effect.
 const FIRST_REVISION: u64 = 1;
 
 impl System {
-    /// Creates a namespace and places its shards on nodes. If it exists with the same number of shards, only its
-    /// revision is raised. Without `replicas`, a new namespace has the replica count of the cluster.
-    pub(crate) fn create_namespace(
+    /// Creates a virtual host and places its shards on nodes. If it exists with the same number of shards, only its
+    /// revision is raised. Without `replicas`, a new virtual host has the replica count of the cluster.
+    pub(crate) fn create_vhost(
         &mut self,
-        name: &NamespaceName,
+        name: &VhostName,
         shards: u32,
         replicas: Option<ReplicaCount>,
         ctx: &mut Context,
     ) -> Reply {
         self.check_not_restoring(name)?;
-        if let Some(existing) = self.names.get(name).and_then(|id| self.namespaces.get_mut(id)) {
-            let (namespace, count) = (name.clone(), existing.groups.len());
-            refuse_if!(count != shards as usize, OpError::NamespaceExists { namespace, shards: count });
+        if let Some(existing) = self.names.get(name).and_then(|id| self.vhosts.get_mut(id)) {
+            let (vhost, count) = (name.clone(), existing.groups.len());
+            refuse_if!(count != shards as usize, OpError::VhostExists { vhost, shards: count });
             return Ok(raise_revision(existing, ctx));
         }
         Shards::new(shards).map_err(|_| Invalid::ShardCount(shards))?;
         refuse_if!(self.nodes.is_empty(), Invalid::NoNodes);
-        refuse_if!(self.namespaces.len() >= NAMESPACES_MAX, Limit::Namespaces { max: NAMESPACES_MAX });
-        self.last_namespace += 1;
-        let id = NamespaceId::new(self.last_namespace);
+        refuse_if!(self.vhosts.len() >= VHOSTS_MAX, Limit::Vhosts { max: VHOSTS_MAX });
+        self.last_vhost += 1;
+        let id = VhostId::new(self.last_vhost);
         let wanted = replicas.unwrap_or(self.default_replicas());
         let groups: Vec<GroupId> = (0..shards).map(|_| self.place_new_group(id, wanted, ctx)).collect();
         self.names.insert(name.clone(), id);
-        let view = NamespaceView {
-            id,
-            name: name.clone(),
-            groups: groups.clone(),
-            revision: FIRST_REVISION,
-            replicas,
-        };
-        self.namespaces.insert(id, view);
-        ctx.touch_and_notify(RowKey::Namespace(id));
-        Ok(Answer::NamespaceCreated { id, groups, revision: FIRST_REVISION })
+        let view =
+            VhostView { id, name: name.clone(), groups: groups.clone(), revision: FIRST_REVISION, replicas };
+        self.vhosts.insert(id, view);
+        ctx.touch_and_notify(RowKey::Vhost(id));
+        Ok(Answer::VhostCreated { id, groups, revision: FIRST_REVISION })
     }
 
     /// Creates a group on nodes in as many zones as possible, preferring the nodes with the fewest replicas.
-    fn place_new_group(
-        &mut self,
-        namespace: NamespaceId,
-        wanted: ReplicaCount,
-        ctx: &mut Context,
-    ) -> GroupId {
+    fn place_new_group(&mut self, vhost: VhostId, wanted: ReplicaCount, ctx: &mut Context) -> GroupId {
         let nodes = self.choose_nodes(self.new_group_replica_count(wanted));
         self.last_group += 1;
         let group = GroupId::new(self.last_group);
         let initial_voters =
             nodes.iter().filter_map(|node| self.nodes.get(node)).map(NodeRecord::voter).collect();
         self.placements
-            .insert(group, Placement { group, namespace, initial_voters, nodes, recovered_from: None });
+            .insert(group, Placement { group, vhost, initial_voters, nodes, recovered_from: None });
         ctx.touch(RowKey::Placement(group));
         group
     }
 
-    /// Deletes a namespace whose shards are all closed: they are empty and accept no new topics or queues.
+    /// Deletes a virtual host whose shards are all closed: they are empty and accept no new topics or queues.
     ///
     /// An unchanged revision proves that the shards are still closed, because the revision is always raised before they
     /// are opened again.
-    pub(crate) fn delete_namespace(
+    pub(crate) fn delete_vhost(
         &mut self,
-        name: &NamespaceName,
-        id: NamespaceId,
+        name: &VhostName,
+        id: VhostId,
         revision: u64,
         ctx: &mut Context,
     ) -> Reply {
-        refuse_if!(self.names.get(name) != Some(&id), OpError::NamespaceDeleted(name.clone()));
-        refuse_if!(name.as_str() == NamespaceName::DEFAULT, OpError::DefaultNamespace);
+        refuse_if!(self.names.get(name) != Some(&id), OpError::VhostDeleted(name.clone()));
+        refuse_if!(name.as_str() == VhostName::DEFAULT, OpError::DefaultVhost);
         self.check_not_restoring(name)?;
-        let created = self.namespaces.get(&id).map_or(revision, |view| view.revision);
+        let created = self.vhosts.get(&id).map_or(revision, |view| view.revision);
         refuse_if!(created != revision, OpError::CreatedDuringDeletion { created, deleted: revision });
-        self.remove_namespace(id, ctx);
+        self.remove_vhost(id, ctx);
         Ok(Answer::Done)
     }
 
-    /// Removes a namespace and all of its groups, without checks.
-    pub(crate) fn remove_namespace(&mut self, id: NamespaceId, ctx: &mut Context) {
+    /// Removes a virtual host and all of its groups, without checks.
+    pub(crate) fn remove_vhost(&mut self, id: VhostId, ctx: &mut Context) {
         self.names.retain(|_, other_id| *other_id != id);
-        for group in self.namespaces.remove(&id).map(|view| view.groups).unwrap_or_default() {
+        for group in self.vhosts.remove(&id).map(|view| view.groups).unwrap_or_default() {
             self.placements.remove(&group);
             ctx.touch(RowKey::Placement(group));
             if self.moves.remove(&group).is_some() {
                 ctx.touch(RowKey::GroupMove(group));
             }
         }
-        ctx.touch_and_notify(RowKey::Namespace(id));
+        ctx.touch_and_notify(RowKey::Vhost(id));
     }
 
-    /// Cancels the deletion of a namespace that one of its shards refused, by raising the namespace's revision.
+    /// Cancels the deletion of a virtual host that one of its shards refused, by raising the virtual host's revision.
     ///
     /// A deletion closes the shards one by one. If a shard refuses, the proposer reopens the closed shards at the new
     /// revision. That is safe even during a concurrent deletion, which then fails because the revision has changed.
-    pub(crate) fn cancel_namespace_deletion(
+    pub(crate) fn cancel_vhost_deletion(
         &mut self,
-        name: &NamespaceName,
-        id: NamespaceId,
+        name: &VhostName,
+        id: VhostId,
         ctx: &mut Context,
     ) -> Reply {
-        let namespace = self.namespaces.get_mut(&id).filter(|namespace| namespace.name == *name);
-        Ok(raise_revision(namespace.ok_or_else(|| OpError::NamespaceDeleted(name.clone()))?, ctx))
+        let vhost = self.vhosts.get_mut(&id).filter(|vhost| vhost.name == *name);
+        Ok(raise_revision(vhost.ok_or_else(|| OpError::VhostDeleted(name.clone()))?, ctx))
     }
 }
 
 impl Shard {
-    /// Opens a shard, because its namespace was created or its deletion was cancelled.
+    /// Opens a shard, because its virtual host was created or its deletion was cancelled.
     ///
     /// A retried or outdated request changes nothing. A shard that was closed at this revision stays closed: the
     /// deletion that closed it began after the creation that sent this request, and so takes precedence.
@@ -137,18 +127,18 @@ impl Shard {
         Ok(Answer::Done)
     }
 
-    /// Closes an empty shard before its namespace is deleted. A closed shard accepts no new topics or queues.
+    /// Closes an empty shard before its virtual host is deleted. A closed shard accepts no new topics or queues.
     ///
     /// Idempotent. If the shard was opened at a later revision, the request is outdated and the shard stays open.
     pub(crate) fn close(&mut self, revision: u64, ctx: &mut Context) -> Reply {
         self.check_revision(revision)?;
-        refuse_if!(self.namespace.properties.is_protected, OpError::NamespaceProtected);
+        refuse_if!(self.vhost.properties.is_protected, OpError::VhostProtected);
 
         let standard: Vec<_> =
             STANDARD_EXCHANGES.iter().filter_map(|name| self.topic_names.get(name)).collect();
         let topics = self.topic_names.len() - standard.len();
         let queues = self.queue_names.len();
-        refuse_if!(topics > 0 || queues > 0, OpError::NamespaceNotEmpty { topics, queues });
+        refuse_if!(topics > 0 || queues > 0, OpError::VhostNotEmpty { topics, queues });
 
         self.clear_mqtt_state(ctx);
         for id in standard {
@@ -159,7 +149,7 @@ impl Shard {
         // Deleted topics and queues are still being removed. Later ticks finish that, so the refusal is
         // retryable.
         if !self.topics.is_empty() || !self.queues.is_empty() {
-            return Err(OpError::NamespaceCleanupPending);
+            return Err(OpError::VhostCleanupPending);
         }
         self.closing = Closing { revision, is_closed: true };
         ctx.touch(RowKey::ShardStatus);
@@ -169,7 +159,7 @@ impl Shard {
     /// Closes a shard in which no application has worked yet, before a restore replaces it.
     pub(crate) fn close_for_restore(&mut self, revision: u64, dry_run: bool, ctx: &mut Context) -> Reply {
         self.check_revision(revision)?;
-        refuse_if!(self.namespace.properties.is_protected, OpError::NamespaceProtected);
+        refuse_if!(self.vhost.properties.is_protected, OpError::VhostProtected);
         refuse_if!(self.holds_messages() || self.has_processed_messages(), OpError::RestoreTargetInUse);
 
         if !dry_run {
@@ -186,9 +176,9 @@ impl Shard {
     }
 }
 
-fn raise_revision(namespace: &mut NamespaceView, ctx: &mut Context) -> Answer {
-    namespace.revision += 1;
-    ctx.touch(RowKey::Namespace(namespace.id));
-    let NamespaceView { id, groups, revision, .. } = namespace.clone();
-    Answer::NamespaceCreated { id, groups, revision }
+fn raise_revision(vhost: &mut VhostView, ctx: &mut Context) -> Answer {
+    vhost.revision += 1;
+    ctx.touch(RowKey::Vhost(vhost.id));
+    let VhostView { id, groups, revision, .. } = vhost.clone();
+    Answer::VhostCreated { id, groups, revision }
 }

@@ -1,21 +1,21 @@
-//! Property tests of concurrent creation and deletion of a namespace, with delayed, duplicated and lost requests.
+//! Property tests of concurrent creation and deletion of a virtual host, with delayed, duplicated and lost requests.
 //!
-//! A deletion closes every shard and then removes the namespace from the system group. A creation adds the namespace
-//! and then opens every shard. The shards of a removed namespace must be closed and empty, and stay so.
+//! A deletion closes every shard and then removes the virtual host from the system group. A creation adds the virtual host
+//! and then opens every shard. The shards of a removed virtual host must be closed and empty, and stay so.
 
 use crate::common::{self, Driver, create_topic, topic};
 use proptest::prelude::*;
 use quorate_fuzz::cases;
 use quorate_machine::{
-    Annotations, Answer, NamespaceView, Op, QueueConfig, QueueView, Reply, ShardOp, SystemOp, TopicConfig,
+    Annotations, Answer, Op, QueueConfig, QueueView, Reply, ShardOp, SystemOp, TopicConfig, VhostView,
 };
-use quorate_types::{GroupId, NamespaceName, ShardPlace};
+use quorate_types::{GroupId, ShardPlace, VhostName};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One step of a test case. Indexes are taken modulo the number of candidates.
 #[derive(Clone, Debug)]
 enum Action {
-    /// A client starts a deletion, based on a view of the namespace that is this many changes old.
+    /// A client starts a deletion, based on a view of the virtual host that is this many changes old.
     Delete(usize),
     /// A client starts a creation.
     Create,
@@ -52,24 +52,24 @@ type Workflow = Vec<(GroupId, Op)>;
 struct Cluster {
     system: Driver,
     shards: BTreeMap<GroupId, Driver>,
-    /// The history of the namespace, for clients with a stale view.
-    views: Vec<NamespaceView>,
+    /// The history of the virtual host, for clients with a stale view.
+    views: Vec<VhostView>,
     workflows: Vec<Workflow>,
     sent: Vec<(GroupId, Op)>,
-    /// Groups whose namespace the system group has removed. Their shards still run, as on a node that learns of the
+    /// Groups whose virtual host the system group has removed. Their shards still run, as on a node that learns of the
     /// removal late.
     removed: BTreeSet<GroupId>,
 }
 
-fn name() -> NamespaceName {
-    NamespaceName::parse("n").unwrap()
+fn name() -> VhostName {
+    VhostName::parse("n").unwrap()
 }
 
 fn create() -> (GroupId, Op) {
-    (GroupId::SYSTEM, Op::System(SystemOp::CreateNamespace { namespace: name(), shards: 2 }))
+    (GroupId::SYSTEM, Op::System(SystemOp::CreateVhost { vhost: name(), shards: 2 }))
 }
 
-/// Opens a shard as the only one of its namespace, so that it accepts every topic name.
+/// Opens a shard as the only one of its virtual host, so that it accepts every topic name.
 fn open(revision: u64) -> Op {
     Op::Shard(ShardOp::OpenShard { revision, place: ShardPlace::ONLY })
 }
@@ -96,7 +96,7 @@ impl Cluster {
         for group in after {
             self.shards.entry(group).or_insert_with(|| Driver::new(group));
         }
-        if let Some(view) = self.system.machine.system().unwrap().namespace(&name()) {
+        if let Some(view) = self.system.machine.system().unwrap().vhost(&name()) {
             self.views.push(view);
         }
         reply
@@ -114,8 +114,7 @@ impl Cluster {
             Action::Delete(ago) => {
                 let view = self.views[self.views.len().saturating_sub(ago + 1)].clone();
                 let revision = view.revision;
-                let delete =
-                    Op::System(SystemOp::DeleteNamespace { namespace: name(), id: view.id, revision });
+                let delete = Op::System(SystemOp::DeleteVhost { vhost: name(), id: view.id, revision });
                 let closes =
                     view.groups.iter().map(|group| (*group, Op::Shard(ShardOp::CloseShard { revision })));
                 self.workflows.push(closes.chain([(GroupId::SYSTEM, delete)]).collect());
@@ -126,21 +125,18 @@ impl Cluster {
                 let message = self.workflows[at].remove(0);
                 self.sent.push(message.clone());
                 match self.deliver(&message) {
-                    Ok(Answer::NamespaceCreated { groups, revision, .. }) => {
+                    Ok(Answer::VhostCreated { groups, revision, .. }) => {
                         self.workflows[at].extend(groups.iter().map(|group| (*group, open(revision))));
                     }
                     Ok(_) => {}
                     Err(_) => {
-                        // When a shard refuses to close, the client keeps the namespace, which reopens the shards
+                        // When a shard refuses to close, the client keeps the virtual host, which reopens the shards
                         // before it.
                         let keep = match (message.1, self.workflows[at].pop()) {
                             (
                                 Op::Shard(ShardOp::CloseShard { .. }),
-                                Some((system, Op::System(SystemOp::DeleteNamespace { namespace, id, .. }))),
-                            ) => Some((
-                                system,
-                                Op::System(SystemOp::CancelNamespaceDeletion { namespace, id }),
-                            )),
+                                Some((system, Op::System(SystemOp::DeleteVhost { vhost, id, .. }))),
+                            ) => Some((system, Op::System(SystemOp::CancelVhostDeletion { vhost, id }))),
                             _ => None,
                         };
                         self.workflows[at] = keep.into_iter().collect();
@@ -212,7 +208,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: cases(4_000), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn shards_of_a_deleted_namespace_stay_closed_and_empty(actions in prop::collection::vec(any_action(), 1..80)) {
+    fn shards_of_a_deleted_vhost_stay_closed_and_empty(actions in prop::collection::vec(any_action(), 1..80)) {
         let mut cluster = Cluster::new();
         for act in &actions {
             cluster.act(act);
@@ -220,9 +216,9 @@ proptest! {
         }
     }
 
-    /// After any interrupted work, a creation opens all shards, and a deletion of the emptied namespace removes them.
+    /// After any interrupted work, a creation opens all shards, and a deletion of the emptied virtual host removes them.
     #[test]
-    fn namespace_can_be_created_and_deleted_after_interrupted_attempts(actions in prop::collection::vec(any_action(), 1..40)) {
+    fn vhost_can_be_created_and_deleted_after_interrupted_attempts(actions in prop::collection::vec(any_action(), 1..40)) {
         let mut cluster = Cluster::new();
         actions.iter().for_each(|act| cluster.act(act));
         cluster.finish(&Action::Create);

@@ -1,28 +1,28 @@
-//! A namespace that a client may use.
+//! A virtual host that a client may use.
 
 use super::{OpenOptions, ShardClient};
 use crate::auth::Requirement;
-use crate::data::gateway::{Gateway, NamespaceShards, ShardLocation};
+use crate::data::gateway::{Gateway, ShardLocation, VhostShards};
 use crate::net::Client;
 use futures::future::BoxFuture;
-use quorate_types::{NamespaceName, Reason, Refusal, TopicName};
+use quorate_types::{Reason, Refusal, TopicName, VhostName};
 use std::sync::Arc;
 
-/// A namespace in which a client has a permission to publish, consume or configure.
-pub struct Namespace {
+/// A virtual host in which a client has a permission to publish, consume or configure.
+pub struct Vhost {
     pub(crate) gateway: Gateway,
     pub(crate) client: Client,
-    pub(crate) name: NamespaceName,
-    shards: NamespaceShards,
+    pub(crate) name: VhostName,
+    shards: VhostShards,
 }
 
-impl Namespace {
-    /// The permission is checked first, so that strangers cannot learn which namespaces exist, or use up their quotas.
+impl Vhost {
+    /// The permission is checked first, so that strangers cannot learn which virtual hosts exist, or use up their quotas.
     pub(crate) async fn find(gateway: Gateway, client: Client, name: &str) -> Result<Self, Refusal> {
-        let name = quorate_wire::namespace(name)?;
+        let name = quorate_wire::vhost(name)?;
         if let Err(refusal) = client.caller.check(Requirement::MessagingIn(name.as_str())) {
             if refusal.reason == Reason::PermissionDenied {
-                client.audit("open_namespace", name.as_str(), Some(&refusal));
+                client.audit("open_vhost", name.as_str(), Some(&refusal));
             }
             return Err(refusal);
         }
@@ -32,7 +32,7 @@ impl Namespace {
     }
 
     /// The shards, as this node last knew them.
-    pub fn shards(&self) -> &NamespaceShards {
+    pub fn shards(&self) -> &VhostShards {
         &self.shards
     }
 
@@ -47,7 +47,7 @@ impl Namespace {
     /// Opens a shard that has a replica on this node.
     ///
     /// # Errors
-    /// `QUOTA_EXCEEDED` at the namespace's limit on connections. Other retryable refusals mean that the client should use
+    /// `QUOTA_EXCEEDED` at the virtual host's limit on connections. Other retryable refusals mean that the client should use
     /// another node.
     pub fn open(
         self,

@@ -1,4 +1,4 @@
-//! The settings that belong to a namespace as a whole: its policies, its limits and its description.
+//! The settings that belong to a virtual host as a whole: its policies, its limits and its description.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,23 +7,23 @@ use serde::{Deserialize, Serialize};
 
 use crate::{KeyHash, QueueType};
 
-/// The settings of a namespace with one shard. A copy shares the policies.
+/// The settings of a virtual host with one shard. A copy shares the policies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct NamespaceConfig {
+pub struct VhostConfig {
     /// The settings other than policies. They share one row.
-    pub properties: NamespaceProperties,
+    pub properties: VhostProperties,
     /// By [`PolicyKind::key`]. Each has a row of its own.
     pub(crate) policies: BTreeMap<KeyHash, Arc<Policy>>,
 }
 
-/// The limits and the description of a namespace.
+/// The limits and the description of a virtual host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NamespaceProperties {
+pub struct VhostProperties {
     /// The most queues and streams, without [internal](QueueType::is_internal) ones. A negative number means no limit.
     pub queues_max: Option<i64>,
     /// The most connections to each node. A negative number means no limit.
     pub connections_max: Option<i64>,
-    /// Whether the namespace cannot be deleted, or replaced by a restore.
+    /// Whether the virtual host cannot be deleted, or replaced by a restore.
     pub is_protected: bool,
     /// The type of an AMQP queue whose declaration names none.
     pub default_queue_type: Option<QueueType>,
@@ -33,24 +33,24 @@ pub struct NamespaceProperties {
     pub tags: Vec<String>,
 }
 
-/// A change of a [`NamespaceConfig`].
+/// A change of a [`VhostConfig`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum NamespaceSetting {
+pub enum VhostSetting {
     /// Adds a policy, or replaces the one with the same kind and name.
     Policy(Arc<Policy>),
     /// Deletes the policy with this kind and name, if it exists.
     NoPolicy(PolicyKind, String),
-    /// Sets [`NamespaceProperties::queues_max`].
+    /// Sets [`VhostProperties::queues_max`].
     QueuesMax(Option<i64>),
-    /// Sets [`NamespaceProperties::connections_max`].
+    /// Sets [`VhostProperties::connections_max`].
     ConnectionsMax(Option<i64>),
-    /// Sets [`NamespaceProperties::is_protected`].
+    /// Sets [`VhostProperties::is_protected`].
     Protected(bool),
-    /// Sets [`NamespaceProperties::default_queue_type`].
+    /// Sets [`VhostProperties::default_queue_type`].
     DefaultQueueType(Option<QueueType>),
-    /// Sets [`NamespaceProperties::description`].
+    /// Sets [`VhostProperties::description`].
     Description(String),
-    /// Sets [`NamespaceProperties::tags`].
+    /// Sets [`VhostProperties::tags`].
     Tags(Vec<String>),
 }
 
@@ -91,7 +91,7 @@ pub enum PolicyValue {
     Text(String),
 }
 
-impl NamespaceConfig {
+impl VhostConfig {
     /// The policies of one kind, sorted by name.
     pub fn policies(&self, kind: PolicyKind) -> Vec<&Arc<Policy>> {
         let mut policies: Vec<_> = self.policies.values().filter(|policy| policy.kind == kind).collect();
@@ -105,8 +105,8 @@ impl NamespaceConfig {
     }
 
     /// Applies a change, and returns the change that would undo it.
-    pub fn replace(&mut self, setting: NamespaceSetting) -> NamespaceSetting {
-        use NamespaceSetting as Setting;
+    pub fn replace(&mut self, setting: VhostSetting) -> VhostSetting {
+        use VhostSetting as Setting;
         use std::mem::replace;
 
         let own = &mut self.properties;

@@ -1,7 +1,7 @@
-//! Scenarios that delete a namespace while another client uses it. In every interleaving, confirmed messages must
+//! Scenarios that delete a virtual host while another client uses it. In every interleaving, confirmed messages must
 //! survive.
 //!
-//! A delete has two steps: it closes the namespace's empty shard, then removes the namespace from the system group.
+//! A delete has two steps: it closes the virtual host's empty shard, then removes the virtual host from the system group.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 use crate::{first_seeds, one_core};
@@ -46,14 +46,14 @@ async fn read(client: &Client, topic: &str) -> Vec<StoredMessage> {
     messages
 }
 
-/// The roles of the three nodes, in a cluster where the system group and the namespace's shard have different leaders.
+/// The roles of the three nodes, in a cluster where the system group and the virtual host's shard have different leaders.
 struct Roles {
-    namespace: String,
+    vhost: String,
     /// Leader of the system group.
     system: u64,
-    /// Leader of the namespace's shard.
+    /// Leader of the virtual host's shard.
     shard: u64,
-    /// The third node, through which the namespace is deleted.
+    /// The third node, through which the virtual host is deleted.
     deleter: u64,
     group: GroupId,
 }
@@ -61,10 +61,10 @@ struct Roles {
 impl Roles {
     fn set_up(scenario: &mut Scenario) -> Self {
         for n in 1..20 {
-            let namespace = format!("n{n}");
-            let name = namespace.clone();
+            let vhost = format!("n{n}");
+            let name = vhost.clone();
             let created =
-                scenario.run_client(async move |client| client.create_namespace(&name, 1).await).unwrap();
+                scenario.run_client(async move |client| client.create_vhost(&name, 1).await).unwrap();
             let group = GroupId::new(created.groups[0]);
             scenario.wait_until(|scenario| {
                 scenario.leader(group).is_some() && (1..=3).all(|node| scenario.groups(node).contains(&group))
@@ -74,7 +74,7 @@ impl Roles {
                 (scenario.leader(GroupId::SYSTEM).unwrap(), scenario.leader(group).unwrap());
             let deleter = (1..=3).find(|node| *node != system && *node != shard).unwrap();
             if system != shard {
-                return Self { namespace, system, shard, deleter, group };
+                return Self { vhost, system, shard, deleter, group };
             }
             // A new group is led by its first voter, so move the system group's leadership to another node.
             scenario.kill(system);
@@ -96,9 +96,8 @@ fn new_shard_serves_before_the_next_regular_heartbeat() {
         |config: &mut quorate_node::Config| config.session_timeout = Duration::from_secs(30);
 
     Scenario::run(1, rare_heartbeats, |scenario| {
-        for namespace in ["first", "second"] {
-            let created =
-                scenario.run_client(async move |client| client.create_namespace(namespace, 1).await);
+        for vhost in ["first", "second"] {
+            let created = scenario.run_client(async move |client| client.create_vhost(vhost, 1).await);
             let group = GroupId::new(created.unwrap().groups[0]);
             scenario.wait_until(|scenario| {
                 scenario.leader(group).is_some() && (1..=3).all(|node| scenario.groups(node).contains(&group))
@@ -113,7 +112,7 @@ fn new_shard_serves_before_the_next_regular_heartbeat() {
 }
 
 #[test]
-fn client_waits_for_its_namespace_while_the_cluster_forms() {
+fn client_waits_for_its_vhost_while_the_cluster_forms() {
     let _core = one_core();
     for seed in first_seeds(4) {
         Scenario::run_unformed(seed, long_operation_timeout, |scenario| {
@@ -131,74 +130,70 @@ fn client_waits_for_its_namespace_while_the_cluster_forms() {
 }
 
 #[test]
-fn message_confirmed_during_a_namespace_delete_is_not_lost() {
+fn message_confirmed_during_a_vhost_delete_is_not_lost() {
     let _core = one_core();
     Scenario::run(1, long_operation_timeout, |scenario| {
-        let Roles { namespace, system, shard, deleter, .. } = Roles::set_up(scenario);
+        let Roles { vhost, system, shard, deleter, .. } = Roles::set_up(scenario);
         // The deleting node can reach the shard's leader, but not the leader of the system group.
         scenario.hold(deleter, system);
-        let name = namespace.clone();
-        let deleting =
-            scenario.spawn(Some(deleter), async move |client| client.delete_namespace(&name).await);
+        let name = vhost.clone();
+        let deleting = scenario.spawn(Some(deleter), async move |client| client.delete_vhost(&name).await);
         scenario.advance(Duration::from_millis(200));
-        let name = namespace.clone();
+        let name = vhost.clone();
         let creating = scenario
-            .spawn(Some(shard), async move |client| create_and_publish(&client.namespace(&name), "t").await);
+            .spawn(Some(shard), async move |client| create_and_publish(&client.vhost(&name), "t").await);
         let created = scenario.finish(&creating);
         scenario.release(deleter, system);
         let deleted = scenario.finish(&deleting);
         scenario.advance(Duration::from_secs(1));
         match created {
             Ok(()) => {
-                let read =
-                    scenario.run_client(async move |client| read(&client.namespace(&namespace), "t").await);
+                let read = scenario.run_client(async move |client| read(&client.vhost(&vhost), "t").await);
                 assert_eq!(read.len(), 1);
-                assert_eq!(reason(&deleted), Some(Reason::NamespaceNotEmpty));
+                assert_eq!(reason(&deleted), Some(Reason::VhostNotEmpty));
             }
-            refused => assert_eq!(reason(&refused), Some(Reason::NamespaceNotFound)),
+            refused => assert_eq!(reason(&refused), Some(Reason::VhostNotFound)),
         }
     });
 }
 
 /// Starts a delete and returns as soon as the shard is closed, before the deleting node learns of that.
 fn start_delete(scenario: &mut Scenario, roles: &Roles) -> ClientTask<Result<(), CallError>> {
-    let name = roles.namespace.clone();
-    let deleting =
-        scenario.spawn(Some(roles.deleter), async move |client| client.delete_namespace(&name).await);
+    let name = roles.vhost.clone();
+    let deleting = scenario.spawn(Some(roles.deleter), async move |client| client.delete_vhost(&name).await);
     let (shard, group) = (roles.shard, roles.group);
     scenario.wait_until(|scenario| scenario.is_closed(shard, group));
     deleting
 }
 
 #[test]
-fn namespace_recreated_during_its_delete_keeps_confirmed_messages() {
+fn vhost_recreated_during_its_delete_keeps_confirmed_messages() {
     let _core = one_core();
     Scenario::run(1, long_operation_timeout, |scenario| {
         let roles = Roles::set_up(scenario);
         let deleting = start_delete(scenario, &roles);
         scenario.hold(roles.deleter, roles.system);
-        let name = roles.namespace.clone();
+        let name = roles.vhost.clone();
         let creating = scenario.spawn(Some(roles.shard), async move |client| {
-            let inside = client.namespace(&name);
+            let inside = client.vhost(&name);
             let refused = inside.create_topic("t", retain_all()).await;
-            client.create_namespace(&name, 1).await.unwrap();
+            client.create_vhost(&name, 1).await.unwrap();
             create_and_publish(&inside, "t").await.unwrap();
             refused
         });
         let refused = scenario.finish(&creating);
-        assert_eq!(reason(&refused), Some(Reason::NamespaceNotFound));
+        assert_eq!(reason(&refused), Some(Reason::VhostNotFound));
         scenario.release(roles.deleter, roles.system);
         let deleted = scenario.finish(&deleting);
-        // The client retries after NAMESPACE_CHANGED, and then finds the new topic.
-        assert_eq!(reason(&deleted), Some(Reason::NamespaceNotEmpty));
+        // The client retries after VHOST_CHANGED, and then finds the new topic.
+        assert_eq!(reason(&deleted), Some(Reason::VhostNotEmpty));
         scenario.advance(Duration::from_secs(1));
-        let read =
-            scenario.run_client(async move |client| read(&client.namespace(&roles.namespace), "t").await);
+        let read = scenario.run_client(async move |client| read(&client.vhost(&roles.vhost), "t").await);
         assert_eq!(read.len(), 1);
     });
 }
 
-/// Kills the deleting node after it has closed the shard. The namespace then still exists, but is closed.
+/// Kills the deleting node after it has closed the shard. The virtual host then still exists, but is closed.
 fn interrupt_delete(scenario: &mut Scenario) -> Roles {
     let roles = Roles::set_up(scenario);
     let deleting = start_delete(scenario, &roles);
@@ -210,12 +205,12 @@ fn interrupt_delete(scenario: &mut Scenario) -> Roles {
     // The shard must still be closed after a restart.
     scenario.restart(roles.shard);
     scenario.wait_until(|scenario| (1..=3).all(|node| scenario.is_ready(node)));
-    let (name, group) = (roles.namespace.clone(), roles.group.get());
+    let (name, group) = (roles.vhost.clone(), roles.group.get());
     scenario.run_client(async move |client| {
-        let listed = client.namespaces().await.unwrap();
+        let listed = client.vhosts().await.unwrap();
         assert!(listed.iter().any(|n| n.name == name && n.groups == [group]), "{listed:?}");
-        let refused = client.namespace(&name).create_topic("t", retain_all()).await;
-        assert_eq!(reason(&refused), Some(Reason::NamespaceNotFound));
+        let refused = client.vhost(&name).create_topic("t", retain_all()).await;
+        assert_eq!(reason(&refused), Some(Reason::VhostNotFound));
     });
     roles
 }
@@ -227,13 +222,12 @@ fn interrupted_delete_can_be_retried() {
         1,
         |_| {},
         |scenario| {
-            let Roles { namespace, group, .. } = interrupt_delete(scenario);
-            let name = namespace.clone();
-            scenario.run_client(async move |client| client.delete_namespace(&name).await).unwrap();
-            let refused = scenario.run_client(async move |client| {
-                client.namespace(&namespace).create_topic("t", retain_all()).await
-            });
-            assert_eq!(reason(&refused), Some(Reason::NamespaceNotFound));
+            let Roles { vhost, group, .. } = interrupt_delete(scenario);
+            let name = vhost.clone();
+            scenario.run_client(async move |client| client.delete_vhost(&name).await).unwrap();
+            let refused = scenario
+                .run_client(async move |client| client.vhost(&vhost).create_topic("t", retain_all()).await);
+            assert_eq!(reason(&refused), Some(Reason::VhostNotFound));
             scenario.wait_until(|scenario| (1..=3).all(|node| !scenario.groups(node).contains(&group)));
         },
     );
@@ -246,11 +240,11 @@ fn interrupted_delete_is_undone_by_a_create() {
         1,
         |_| {},
         |scenario| {
-            let Roles { namespace, group, .. } = interrupt_delete(scenario);
+            let Roles { vhost, group, .. } = interrupt_delete(scenario);
             let read = scenario.run_client(async move |client| {
-                let created = client.create_namespace(&namespace, 1).await.unwrap();
-                assert_eq!(created.groups, [group.get()], "the namespace must keep its group");
-                let inside = client.namespace(&namespace);
+                let created = client.create_vhost(&vhost, 1).await.unwrap();
+                assert_eq!(created.groups, [group.get()], "the virtual host must keep its group");
+                let inside = client.vhost(&vhost);
                 create_and_publish(&inside, "t").await.unwrap();
                 read(&inside, "t").await
             });
@@ -259,7 +253,7 @@ fn interrupted_delete_is_undone_by_a_create() {
     );
 }
 
-/// One client keeps deleting a namespace while another keeps creating it and publishing, through different nodes.
+/// One client keeps deleting a virtual host while another keeps creating it and publishing, through different nodes.
 /// Returns the numbers of confirmed publishes, refusals and successful deletes.
 fn race_delete_and_create(scenario: &mut Scenario) -> [u32; 3] {
     let finished = Rc::new(Cell::new(false));
@@ -267,10 +261,10 @@ fn race_delete_and_create(scenario: &mut Scenario) -> [u32; 3] {
     let deleting = scenario.spawn(Some(1), async move |client: Client| {
         let mut deleted = 0;
         for round in 0.. {
-            let result = client.delete_namespace("n").await;
+            let result = client.delete_vhost("n").await;
             match reason(&result) {
                 None => deleted += 1,
-                Some(Reason::NamespaceNotEmpty | Reason::NamespaceNotFound) => {}
+                Some(Reason::VhostNotEmpty | Reason::VhostNotFound) => {}
                 Some(_) => panic!("{result:?}"),
             }
             if should_stop.get() {
@@ -284,15 +278,15 @@ fn race_delete_and_create(scenario: &mut Scenario) -> [u32; 3] {
     let creating = scenario.spawn(Some(2), async move |client: Client| {
         let (mut confirmed, mut refused) = (0, 0);
         for _ in 0..60 {
-            if client.create_namespace("n", 1).await.is_err() {
+            if client.create_vhost("n", 1).await.is_err() {
                 refused += 1;
                 continue;
             }
-            let client = client.namespace("n");
+            let client = client.vhost("n");
             let created = create_and_publish(&client, "t").await;
             match reason(&created) {
                 None => confirmed += 1,
-                Some(Reason::NamespaceNotFound) => {
+                Some(Reason::VhostNotFound) => {
                     refused += 1;
                     continue;
                 }
