@@ -26,7 +26,6 @@ pub const ALL: &[&str] = &[
     "dashboard",
     "processes",
     "bench",
-    "cli-core",
     "cli",
     "fuzz",
     "tests",
@@ -73,8 +72,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     // Manages arbitrary processes from outside. It only knows the command line that starts a node.
     ("processes", &[]),
     ("bench", &["types", "amqp", "mqtt", "client", "processes"]),
-    ("cli-core", &["types", "amqp", "mqtt", "node", "client", "processes", "bench"]),
-    ("cli", &["types", "amqp", "node", "client", "dashboard", "processes", "cli-core"]),
+    ("cli", &["types", "amqp", "mqtt", "node", "client", "dashboard", "processes", "bench"]),
     // Helpers shared by fuzz targets, independent of the formats under test.
     ("fuzz", &[]),
     ("tests", ALL),

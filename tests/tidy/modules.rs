@@ -26,8 +26,7 @@ const FOLDERS: &[(&str, &[&str])] = &[
             "lifecycle",
         ],
     ),
-    ("cli-core", &["output", "process", "connect", "prove", "commands"]),
-    ("cli", &["config", "commands", "app", "main.rs"]),
+    ("cli", &["output", "process", "connect", "prove", "config", "commands", "app", "main.rs"]),
     ("dashboard", &["view", "monitor", "diagnosis", "visit", "pages", "actions", "server"]),
 ];
 

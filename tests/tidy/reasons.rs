@@ -32,8 +32,7 @@ pub fn documented(document: &Document, reasons: &[Reason]) -> Vec<Violation> {
 }
 
 /// The files that define the command line's own error codes.
-pub const FILES_WITH_CODES: [&str; 2] =
-    ["cli-core/src/output/failure.rs", "cli-core/src/output/config_failure.rs"];
+pub const FILES_WITH_CODES: [&str; 2] = ["cli/src/output/failure.rs", "cli/src/output/config_failure.rs"];
 
 /// Reports error codes in `source` that the document does not mention.
 pub fn codes_documented(source: &Source, document: &Document) -> Vec<Violation> {
@@ -59,8 +58,8 @@ impl<'ast> Visit<'ast> for CodeFinder {
 #[test]
 fn undocumented_code_is_reported() {
     let source = Source::snippet(
-        "cli-core",
-        "crates/cli-core/src/output/failure.rs",
+        "cli",
+        "crates/cli/src/output/failure.rs",
         "fn code(known: bool) -> &'static str { if known { \"NO_REPLY\" } else { \"NO_PORTS\" } }",
     );
     let document = |text: &str| Document { path: "errors.md".into(), text: text.to_owned() };

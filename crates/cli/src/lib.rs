@@ -1,10 +1,14 @@
 //! The `quorate` command line: runs nodes, manages clusters, and publishes and consumes messages.
 //!
-//! `app` is the entry point, and `commands` implements the commands. Commands that handle many messages are in the crate
-//! `cli-core`. `config` has the settings of `serve`.
+//! `app` is the entry point, and `commands` implements the commands. They use `connect` to reach a cluster, `process` for the
+//! operating system, and `output` for results and errors. `config` has the settings of `serve`, and `prove` the test of that name.
 
 mod app;
 mod commands;
 mod config;
+mod connect;
+mod output;
+mod process;
+mod prove;
 
 pub use app::main;

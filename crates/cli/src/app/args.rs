@@ -1,14 +1,14 @@
 //! The list of commands, and the option `--output`. Each command declares its own arguments next to its code.
 
 use crate::commands::{
-    backup, binding, cluster, completion, connection, dead_letters, definitions, dev, health, link, migrate,
-    mqtt, permission, policy, producer, profile, queue, quota, request, restore, role, search, serve, token,
-    top, topic, user, vhost, webhook,
+    backup, bench, binding, cluster, completion, connection, consume, dead_letters, definitions, dev, export,
+    health, import, link, migrate, move_messages, mqtt, permission, policy, producer, profile, prove,
+    publish, queue, quota, read, request, restore, role, search, serve, token, top, topic, user, vhost,
+    webhook,
 };
+use crate::connect::clients::ClientArgs;
+use crate::output::{COMMON_OPTIONS, Format};
 use clap::{Parser, Subcommand};
-use quorate_cli_core::commands::{bench, consume, export, import, move_messages, prove, publish, read};
-use quorate_cli_core::connect::clients::ClientArgs;
-use quorate_cli_core::output::{COMMON_OPTIONS, Format};
 
 /// A clustered, durable publish/subscribe broker.
 #[derive(Debug, Parser)]

@@ -1,8 +1,8 @@
 //! Detects mistyped `QUORATE_*` environment variables.
 
 use crate::app::args::Cli;
+use crate::output::Output;
 use clap::CommandFactory;
-use quorate_cli_core::output::Output;
 use std::collections::BTreeSet;
 
 const PREFIX: &str = "QUORATE_";
@@ -22,7 +22,7 @@ pub(crate) fn warn_about_unknown_variables(output: Output) {
 /// sets for a service called `quorate`, such as `QUORATE_SERVICE_HOST` and `QUORATE_PORT`, are not returned.
 fn unknown_variables(names: impl Iterator<Item = String>) -> Vec<String> {
     let mut known_names = known_variables(&Cli::command());
-    known_names.insert(quorate_cli_core::connect::profiles::FILE_VARIABLE.to_owned());
+    known_names.insert(crate::connect::profiles::FILE_VARIABLE.to_owned());
     let is_from_kubernetes = |name: &str| {
         name.starts_with("QUORATE_PORT") || name.contains("_SERVICE_") || name.contains("_PORT_")
     };

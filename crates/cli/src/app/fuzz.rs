@@ -1,9 +1,9 @@
 //! Fuzz targets for the files that users supply: import lines, configuration and profiles. See docs/development/fuzzing.md.
 
 use crate::config::{RawSettings, Settings};
+use crate::connect::profiles::{self, Profile};
+use crate::output::json_line::{self, LineError};
 use bytes::Bytes;
-use quorate_cli_core::connect::profiles::{self, Profile};
-use quorate_cli_core::output::json_line::{self, LineError};
 use quorate_client::{Message, StoredMessage};
 use quorate_fuzz::{Codec, Source, Target, run};
 use quorate_types::Millis;

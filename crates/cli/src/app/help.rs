@@ -1,9 +1,9 @@
 //! The layout of `--help`: an overview that fits on one screen, and a single list of the common options.
 
 use crate::app::args::Cli;
+use crate::connect::clients::ClientArgs;
+use crate::output::COMMON_OPTIONS;
 use clap::{Arg, Args, Command, CommandFactory};
-use quorate_cli_core::connect::clients::ClientArgs;
-use quorate_cli_core::output::COMMON_OPTIONS;
 
 /// The commands in the overview, in 80 columns. The left half has the commands that a beginner needs first.
 const COMMANDS: &str = "\

@@ -4,9 +4,9 @@
 //! list after the command has failed, with the same credentials, so users see only names that they may list anyway.
 
 use crate::app::parse::Invocation;
-use quorate_cli_core::connect::clients::ClientArgs;
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::output::suggest;
+use crate::connect::clients::ClientArgs;
+use crate::output::failure::Failure;
+use crate::output::suggest;
 use quorate_client::syntax::Command;
 use quorate_client::{Reason, Refusal};
 use quorate_types::VhostName;

@@ -5,12 +5,12 @@
 
 use crate::app::args::Cli;
 use crate::app::help;
+use crate::connect::clients::ClientArgs;
+use crate::connect::profiles::{Profile, Profiles};
+use crate::output::failure::{Exit, Failure};
+use crate::output::{Format, Output};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, FromArgMatches};
-use quorate_cli_core::connect::clients::ClientArgs;
-use quorate_cli_core::connect::profiles::{Profile, Profiles};
-use quorate_cli_core::output::failure::{Exit, Failure};
-use quorate_cli_core::output::{Format, Output};
 use std::ffi::{OsStr, OsString};
 
 /// The id of `--profile`.

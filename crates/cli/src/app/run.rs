@@ -9,11 +9,10 @@ use crate::commands;
 use crate::commands::binding::BindingCommand;
 use crate::commands::cluster::ClusterCommand;
 use crate::commands::profile::ProfileCommand;
+use crate::output::Output;
+use crate::output::failure::{Exit, Failure};
+use crate::process::runtime::{Work, block_on};
 use clap::CommandFactory;
-use quorate_cli_core::commands::{bench, consume, export, import, move_messages, prove, publish, read};
-use quorate_cli_core::output::Output;
-use quorate_cli_core::output::failure::{Exit, Failure};
-use quorate_cli_core::process::runtime::{Work, block_on};
 use std::process::ExitCode;
 
 /// Parses the command line, runs the command and returns its exit status.
@@ -69,13 +68,13 @@ fn run(cli: Cli, invocation: &Invocation, output: Output) -> Result<(), Failure>
         Command::Connection(args) => Box::pin(commands::connection::run(args, client()?, output)),
         Command::User(args) => Box::pin(commands::user::run(args, client()?, output)),
         Command::Role(args) => Box::pin(commands::role::run(args, client()?, output)),
-        Command::Publish(args) => publish::run(args, output),
+        Command::Publish(args) => commands::publish::run(args, output),
         Command::Request(args) => Box::pin(commands::request::run(args, output)),
-        Command::Consume(args) => consume::run(args, output),
+        Command::Consume(args) => commands::consume::run(args, output),
         Command::Redrive(args) => Box::pin(commands::dead_letters::redrive(args, output)),
         Command::Discard(args) => Box::pin(commands::dead_letters::discard(args, output)),
-        Command::Move(args) => move_messages::run(args, output),
-        Command::Read(args) => read::run(args, output),
+        Command::Move(args) => commands::move_messages::run(args, output),
+        Command::Read(args) => commands::read::run(args, output),
         Command::Cluster(args) => Box::pin(commands::cluster::run(args, invocation.typed_vhost(), output)),
         Command::Backup(args) => Box::pin(commands::backup::run(args, output)),
         Command::Restore(args) => Box::pin(commands::restore::run(args, output)),
@@ -83,10 +82,10 @@ fn run(cli: Cli, invocation: &Invocation, output: Output) -> Result<(), Failure>
             Box::pin(commands::definitions::run(args, client()?, invocation.typed_vhost(), output))
         }
         Command::Migrate(args) => Box::pin(commands::migrate::run(args, invocation.typed_vhost(), output)),
-        Command::Export(args) => export::run(args, output),
-        Command::Import(args) => import::run(args, output),
-        Command::Bench(args) => bench::run(args, output),
-        Command::Prove(args) => prove::run(args, output),
+        Command::Export(args) => commands::export::run(args, output),
+        Command::Import(args) => commands::import::run(args, output),
+        Command::Bench(args) => commands::bench::run(args, output),
+        Command::Prove(args) => commands::prove::run(args, output),
     };
     block_on(
         None,

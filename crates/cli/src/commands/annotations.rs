@@ -1,8 +1,8 @@
 //! The options and the output for the annotations of topics and queues.
 
+use crate::output::terminal::escape_line;
 use clap::Args;
 use quorate_amqp::topology::label_annotations;
-use quorate_cli_core::output::terminal::escape_line;
 use std::collections::BTreeMap;
 
 #[derive(Args, Debug, Default, PartialEq)]

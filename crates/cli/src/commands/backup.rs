@@ -1,13 +1,13 @@
 //! `quorate backup`: writes a copy of virtual hosts to a file or to standard output.
 
 use super::restore::verify;
+use crate::connect::clients::ClientArgs;
+use crate::output::failure::Failure;
+use crate::output::{Output, terminal};
+use crate::process::input;
+use crate::process::output_file::{OutputFile, PartialFile};
 use clap::Args;
 use futures::TryFutureExt;
-use quorate_cli_core::connect::clients::ClientArgs;
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::output::{Output, terminal};
-use quorate_cli_core::process::input;
-use quorate_cli_core::process::output_file::{OutputFile, PartialFile};
 use quorate_client::syntax::format_rounded_size;
 use quorate_client::{BackupError, BackupSource, BackupWriter, Client, ShardSummary, VhostSummary, v1};
 use quorate_node::SystemClock;

@@ -2,10 +2,10 @@
 
 use super::queue::binding::bindings_document;
 use super::topic::forwarding_document;
+use crate::connect::clients::ClientArgs;
+use crate::output::failure::Failure;
+use crate::output::{Output, table};
 use clap::Subcommand;
-use quorate_cli_core::connect::clients::ClientArgs;
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::output::{Output, table};
 use quorate_client::Reason;
 use quorate_client::syntax::{format_binding, format_topic_binding};
 use serde_json::{Value, json};

@@ -1,9 +1,9 @@
 //! `quorate completion`: prints a tab completion script for a shell.
 
+use crate::output::Output;
+use crate::output::failure::Failure;
 use clap::{Args, Command};
 use clap_complete::Shell;
-use quorate_cli_core::output::Output;
-use quorate_cli_core::output::failure::Failure;
 
 const EXAMPLES: &str = "\
 Examples:

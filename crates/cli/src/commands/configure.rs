@@ -1,8 +1,8 @@
 //! Shared by `topic configure` and `queue configure`: the confirmation of a change that deletes messages.
 
+use crate::output::failure::Failure;
+use crate::output::{Output, counted};
 use clap::Args;
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::output::{Output, counted};
 use quorate_client::syntax::format_rounded_size;
 use quorate_client::{CallError, ConfigureMode, Reason, Refusal, v1};
 use serde_json::json;

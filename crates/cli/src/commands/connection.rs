@@ -2,10 +2,10 @@
 
 use super::choices::{Choices, one_of};
 use super::time;
+use crate::connect::clients::ClientArgs;
+use crate::output::failure::Failure;
+use crate::output::{Column, Output};
 use clap::Subcommand;
-use quorate_cli_core::connect::clients::ClientArgs;
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::output::{Column, Output};
 use quorate_client::syntax::format_address;
 use quorate_client::{CallError, Client, Reason, v1};
 use serde_json::{Value, json};

@@ -6,11 +6,11 @@
 //! locally.
 
 use super::time;
+use crate::connect::clients::{ClientArgs, clients_by_shard};
+use crate::connect::peeker::Peeker;
+use crate::output::failure::Failure;
+use crate::output::{Output, counted};
 use clap::Args;
-use quorate_cli_core::connect::clients::{ClientArgs, clients_by_shard};
-use quorate_cli_core::connect::peeker::Peeker;
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::output::{Output, counted};
 use quorate_client::{Client, PeekOptions, PeekedMessage, PeekedState, RedriveResult, v1};
 use quorate_types::{Filter, Millis, Reason};
 use serde_json::json;

@@ -1,8 +1,8 @@
 //! The options with which `queue create` and `topic create` declare an object as an AMQP client does.
 
+use crate::output::Output;
+use crate::output::failure::Failure;
 use clap::Args;
-use quorate_cli_core::output::Output;
-use quorate_cli_core::output::failure::Failure;
 use quorate_client::syntax::parse_arguments;
 use quorate_client::{Client, v1};
 use serde_json::json;

@@ -1,12 +1,12 @@
 //! `quorate definitions`: exports and imports everything except messages.
 
 use super::configure::suggest_yes;
+use crate::connect::clients::ClientArgs;
+use crate::output::failure::Failure;
+use crate::output::{Column, Output, counted, table_of};
+use crate::process::input;
+use crate::process::output_file::OutputFile;
 use clap::Subcommand;
-use quorate_cli_core::connect::clients::ClientArgs;
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::output::{Column, Output, counted, table_of};
-use quorate_cli_core::process::input;
-use quorate_cli_core::process::output_file::OutputFile;
 use quorate_client::Client;
 use quorate_client::v1;
 use quorate_types::Refusal;

@@ -1,8 +1,8 @@
 //! `quorate health`: queries a node's HTTP health endpoint, for containers that have neither a shell nor curl.
 
+use crate::output::Output;
+use crate::output::failure::Failure;
 use clap::Args;
-use quorate_cli_core::output::Output;
-use quorate_cli_core::output::failure::Failure;
 use quorate_client::syntax;
 use quorate_processes::http_get;
 use serde_json::json;

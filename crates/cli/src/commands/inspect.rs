@@ -6,12 +6,12 @@
 use super::choices::{Choices, one_of, word_for};
 use super::dead_letters::{dead_letter_cause, has_only_queued_dead_letters};
 use super::time;
+use crate::connect::clients::clients_by_shard;
+use crate::connect::peeker::Peeker;
+use crate::output::Output;
+use crate::output::failure::Failure;
+use crate::output::message_text::{message_document, message_line};
 use clap::Args;
-use quorate_cli_core::connect::clients::clients_by_shard;
-use quorate_cli_core::connect::peeker::Peeker;
-use quorate_cli_core::output::Output;
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::output::message_text::{message_document, message_line};
 use quorate_client::{
     Client, ClientNames, Message, MessageTrace, PeekOptions, PeekedMessage, PeekedState, ReadFrom,
     ReadOptions, TraceRoute, v1,

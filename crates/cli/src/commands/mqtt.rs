@@ -1,10 +1,10 @@
 //! `quorate mqtt`: shows and deletes the sessions and retained messages of MQTT clients.
 
 use super::time::format_seconds;
+use crate::connect::clients::ClientArgs;
+use crate::output::failure::Failure;
+use crate::output::{Column, Output, counted, insert_bytes_field, table_of};
 use clap::{Args, Subcommand};
-use quorate_cli_core::connect::clients::ClientArgs;
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::output::{Column, Output, counted, insert_bytes_field, table_of};
 use quorate_client::{Client, v1};
 use quorate_types::units::format_duration_ms;
 use serde_json::{Value, json};

@@ -1,10 +1,10 @@
 //! `quorate policy`: manages the policies and operator policies of a virtual host.
 
 use super::configure::{Confirmation, suggest_yes};
+use crate::connect::clients::ClientArgs;
+use crate::output::failure::Failure;
+use crate::output::{Column, Output, counted};
 use clap::{Args, Subcommand};
-use quorate_cli_core::connect::clients::ClientArgs;
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::output::{Column, Output, counted};
 use quorate_client::syntax::{format_arguments, parse_arguments};
 use quorate_client::{ConfigureMode, v1};
 use serde_json::{Value, json};

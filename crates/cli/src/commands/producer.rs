@@ -1,10 +1,10 @@
 //! `quorate producer`: lists, shows and deletes producers, which are named publishers with sequence numbers.
 
 use super::time;
+use crate::connect::clients::ClientArgs;
+use crate::output::failure::Failure;
+use crate::output::{Column, Output};
 use clap::Subcommand;
-use quorate_cli_core::connect::clients::ClientArgs;
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::output::{Column, Output};
 use quorate_client::v1;
 use serde_json::{Value, json};
 

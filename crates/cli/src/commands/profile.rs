@@ -1,9 +1,9 @@
 //! `quorate profile`: lists the saved connection settings.
 
+use crate::connect::profiles::{Profile, Profiles};
+use crate::output::failure::Failure;
+use crate::output::{Output, table};
 use clap::Subcommand;
-use quorate_cli_core::connect::profiles::{Profile, Profiles};
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::output::{Output, table};
 use serde_json::json;
 
 const EXAMPLES: &str = "\

@@ -1,9 +1,9 @@
 //! `quorate quota`: sets, lists and deletes the limits on the publish rate and streams of a virtual host or user.
 
+use crate::connect::clients::ClientArgs;
+use crate::output::failure::Failure;
+use crate::output::{Column, Output};
 use clap::{Args, Subcommand};
-use quorate_cli_core::connect::clients::ClientArgs;
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::output::{Column, Output};
 use quorate_client::syntax::{format_size, parse_size};
 use quorate_client::v1;
 use quorate_client::v1::quota::Scope;

@@ -1,10 +1,10 @@
 //! `quorate request`: publishes a message and prints the consumer's reply.
 
+use crate::connect::clients::ClientArgs;
+use crate::output::Output;
+use crate::output::failure::Failure;
+use crate::output::message_text::{content_document, raw_line};
 use clap::Args;
-use quorate_cli_core::connect::clients::ClientArgs;
-use quorate_cli_core::output::Output;
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::output::message_text::{content_document, raw_line};
 use quorate_client::Message;
 
 const EXAMPLES: &str = "\

@@ -2,11 +2,11 @@
 
 use super::backup::shard_lines;
 use super::definitions::format_report;
+use crate::connect::clients::ClientArgs;
+use crate::output::Output;
+use crate::output::failure::Failure;
+use crate::process::input;
 use clap::Args;
-use quorate_cli_core::connect::clients::ClientArgs;
-use quorate_cli_core::output::Output;
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::process::input;
 use quorate_client::{BackupItem, BackupReader, Client, RestoreError, VhostSummary, v1};
 use quorate_node::BackupCheck;
 use serde_json::{Value, json};

@@ -1,10 +1,10 @@
 //! `quorate role`: manages roles. A role is a named list of grants, each of which gives permissions on the topics and
 //! queues that match a filter or a regular expression.
 
+use crate::connect::clients::ClientArgs;
+use crate::output::failure::Failure;
+use crate::output::{Column, Output};
 use clap::Subcommand;
-use quorate_cli_core::connect::clients::ClientArgs;
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::output::{Column, Output};
 use quorate_client::{Reason, Refusal, v1};
 use quorate_types::{Permission, RoleName};
 use serde_json::{Value, json};

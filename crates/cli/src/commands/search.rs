@@ -1,9 +1,9 @@
 //! `quorate search`: finds a name in all virtual hosts.
 
+use crate::connect::clients::ClientArgs;
+use crate::output::failure::Failure;
+use crate::output::{Column, Output};
 use clap::Args;
-use quorate_cli_core::connect::clients::ClientArgs;
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::output::{Column, Output};
 use quorate_client::syntax::format_object_kind;
 use quorate_client::v1;
 use serde_json::{Value, json};

@@ -1,12 +1,12 @@
 //! `quorate serve`: loads the configuration and runs one node until it is stopped or fails.
 
 use crate::config::{LogFormat, RawSettings, Settings, default_user, read};
+use crate::output::Output;
+use crate::output::SLOW_BUILD_WARNING;
+use crate::output::failure::Failure;
+use crate::process::runtime::block_on;
+use crate::process::signals::Signals;
 use clap::Args;
-use quorate_cli_core::output::Output;
-use quorate_cli_core::output::SLOW_BUILD_WARNING;
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::process::runtime::block_on;
-use quorate_cli_core::process::signals::Signals;
 use quorate_node::{Environment, Node, Protocol};
 use std::convert::Infallible;
 use std::path::PathBuf;

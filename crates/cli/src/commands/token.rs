@@ -1,12 +1,12 @@
 //! `quorate token`: creates Ed25519 signing keys, and signs and decodes JSON Web Tokens. Works without a cluster.
 
 use super::time;
+use crate::output::Output;
+use crate::output::failure::Failure;
+use crate::process::secrets;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use clap::{Args, Subcommand};
-use quorate_cli_core::output::Output;
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::process::secrets;
 use quorate_node::SystemClock;
 use quorate_types::{Clock, UserName};
 use ring::rand::SystemRandom;
@@ -163,10 +163,10 @@ mod tests {
         use std::os::unix::fs::PermissionsExt;
         let dir = tempfile::tempdir().unwrap();
         let (key_file, jwks) = (dir.path().join("key.pem"), dir.path().join("jwks.json"));
-        create_keys(&key_file, &jwks, Output::new(quorate_cli_core::output::Format::Json)).unwrap();
+        create_keys(&key_file, &jwks, Output::new(crate::output::Format::Json)).unwrap();
         assert_eq!(key_file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
         assert!(
-            create_keys(&key_file, &jwks, Output::new(quorate_cli_core::output::Format::Json)).is_err(),
+            create_keys(&key_file, &jwks, Output::new(crate::output::Format::Json)).is_err(),
             "existing files must not be overwritten"
         );
         let create = Create {

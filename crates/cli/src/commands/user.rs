@@ -1,11 +1,11 @@
 //! `quorate user`: manages users, with their passwords, roles, tags and personal grants.
 
 use super::role::{format_grant, grant_document};
+use crate::connect::clients::ClientArgs;
+use crate::output::failure::Failure;
+use crate::output::{Column, Output};
+use crate::process::secrets;
 use clap::{Args, Subcommand};
-use quorate_cli_core::connect::clients::ClientArgs;
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::output::{Column, Output};
-use quorate_cli_core::process::secrets;
 use quorate_client::{Client, v1};
 use quorate_types::Refusal;
 use serde_json::{Value, json};

@@ -1,9 +1,9 @@
 //! `quorate vhost`: creates, lists and deletes virtual hosts.
 
+use crate::connect::clients::ClientArgs;
+use crate::output::failure::Failure;
+use crate::output::{Column, Output, counted};
 use clap::Subcommand;
-use quorate_cli_core::connect::clients::ClientArgs;
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::output::{Column, Output, counted};
 use quorate_client::{Client, v1};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

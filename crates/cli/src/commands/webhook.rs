@@ -1,12 +1,12 @@
 //! `quorate webhook`: creates webhooks, and replaces their signing keys. `quorate link` does everything else.
 
+use crate::connect::clients::ClientArgs;
+use crate::output::Output;
+use crate::output::failure::Failure;
+use crate::process::secrets;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::{Args, Subcommand};
-use quorate_cli_core::connect::clients::ClientArgs;
-use quorate_cli_core::output::Output;
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::process::secrets;
 use quorate_client::syntax::{parse_duration, shovel_definition};
 use quorate_client::{Client, Reason, v1};
 use serde_json::{Value as Json, json};

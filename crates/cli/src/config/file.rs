@@ -1,7 +1,7 @@
 //! Reads a node's TOML configuration file, and defines the error type for all sources of settings.
 
 use super::raw::RawSettings;
-use quorate_cli_core::output::config_failure::ConfigFailure;
+use crate::output::config_failure::ConfigFailure;
 use std::path::Path;
 
 /// Reads a configuration file. An unknown key is an error.

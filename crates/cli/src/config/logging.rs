@@ -1,8 +1,8 @@
 //! Sets up the logging of a node. Logs are written to standard error, as text or as one JSON object per line.
 
 use crate::config::{LogFormat, LogSettings};
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::output::terminal;
+use crate::output::failure::Failure;
+use crate::output::terminal;
 use std::fmt;
 use std::io::IsTerminal;
 use tracing::field::Field;

@@ -2,8 +2,8 @@
 
 use super::raw::{Auth, Listen, Peer, RawSettings, Tls};
 use super::units::{ByteSize, Milliseconds};
+use crate::output::config_failure::ConfigFailure;
 use clap::ValueEnum;
-use quorate_cli_core::output::config_failure::ConfigFailure;
 use quorate_node::{AuthConfig, Config, ListenConfig, TlsConfig};
 use quorate_types::NodeId;
 use serde::{Deserialize, Serialize};

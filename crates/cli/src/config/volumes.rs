@@ -1,6 +1,6 @@
 //! Finds the volume that the user of a container has mounted. Data in any other place is deleted with the container.
 
-use quorate_cli_core::output::config_failure::ConfigFailure;
+use crate::output::config_failure::ConfigFailure;
 use std::path::{Path, PathBuf};
 
 /// The data directory within a volume, which may also hold the files of RabbitMQ.

@@ -2,10 +2,10 @@
 //! safely.
 
 use crate::config::{RawSettings, Settings, read};
+use crate::connect::clients::ClientArgs;
+use crate::output::Output;
+use crate::output::failure::Failure;
 use clap::{Args, Command, FromArgMatches};
-use quorate_cli_core::connect::clients::ClientArgs;
-use quorate_cli_core::output::Output;
-use quorate_cli_core::output::failure::Failure;
 use quorate_client::{Client, ClientOptions, is_certificate_error, v1};
 use quorate_node::{WAITING_TO_DRAIN, connect_as_node};
 use serde_json::json;

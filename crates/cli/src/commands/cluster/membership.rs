@@ -2,7 +2,7 @@
 //!
 //! The cluster moves replicas in the background, and these functions poll its status until it has finished.
 
-use quorate_cli_core::output::failure::Failure;
+use crate::output::failure::Failure;
 use quorate_client::{Client, v1};
 use serde_json::{Value, json};
 use std::time::Duration;

@@ -8,10 +8,10 @@ mod replicas;
 mod setup;
 mod status;
 
+use crate::connect::clients::ClientArgs;
+use crate::output::Output;
+use crate::output::failure::Failure;
 use clap::{Args, Subcommand};
-use quorate_cli_core::connect::clients::ClientArgs;
-use quorate_cli_core::output::Output;
-use quorate_cli_core::output::failure::Failure;
 use serde_json::json;
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! `quorate cluster rebuild`: makes a stopped node replace its data with that of the other nodes.
 
+use crate::output::Output;
+use crate::output::failure::Failure;
 use clap::Args;
-use quorate_cli_core::output::Output;
-use quorate_cli_core::output::failure::Failure;
 use quorate_node::{Config, Environment, cancel_rebuild, request_rebuild};
 use serde_json::json;
 use std::path::PathBuf;

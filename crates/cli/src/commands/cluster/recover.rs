@@ -5,10 +5,10 @@
 
 use crate::commands::time;
 use crate::config::{RawSettings, Settings, Tls, read};
+use crate::connect::clients::ClientArgs;
+use crate::output::failure::Failure;
+use crate::output::{Output, table};
 use clap::Args;
-use quorate_cli_core::connect::clients::ClientArgs;
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::output::{Output, table};
 use quorate_client::v1;
 use quorate_node::{
     Config, Environment, EnvironmentError, Mirror, NodeProbe, RecoverableGroup, Recovery, RecoveryOptions,

@@ -2,9 +2,9 @@
 
 use super::WaitArgs;
 use super::membership::poll_until;
+use crate::output::failure::Failure;
+use crate::output::{Output, counted, table};
 use clap::{Args, ValueEnum};
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::output::{Output, counted, table};
 use quorate_client::{Client, Reason, Refusal, v1};
 use serde_json::{Value, json};
 

@@ -2,8 +2,8 @@
 //!
 //! Group 0 is the system group, which holds the cluster's metadata and has no virtual host.
 
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::output::{counted, table};
+use crate::output::failure::Failure;
+use crate::output::{counted, table};
 use quorate_client::syntax::{format_rounded_ms, format_rounded_size};
 use quorate_client::v1;
 use serde_json::{Value, json};

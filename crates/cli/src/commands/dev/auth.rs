@@ -1,8 +1,8 @@
 //! The certificates and the password of `quorate dev --auth`.
 
 use crate::commands::authority::Authority;
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::process::secrets;
+use crate::output::failure::Failure;
+use crate::process::secrets;
 use quorate_client::{Client, ClientOptions, Credentials};
 use std::io;
 use std::path::{Path, PathBuf};

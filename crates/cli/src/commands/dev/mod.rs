@@ -3,13 +3,13 @@
 mod auth;
 mod ports;
 
+use crate::output::failure::{Failure, describe_process_error};
+use crate::output::{Output, counted};
+use crate::process::signals::Signals;
+use crate::process::temp_cluster::{READY_TIMEOUT, STOP_TIMEOUT, current_binary};
 use auth::AuthFiles;
 use clap::Args;
 use ports::DEFAULT_BASE_PORT;
-use quorate_cli_core::output::failure::{Failure, describe_process_error};
-use quorate_cli_core::output::{Output, counted};
-use quorate_cli_core::process::signals::Signals;
-use quorate_cli_core::process::temp_cluster::{READY_TIMEOUT, STOP_TIMEOUT, current_binary};
 use quorate_processes::{ClusterSpec, LocalCluster, ProcessError};
 use serde_json::json;
 use std::collections::BTreeMap;

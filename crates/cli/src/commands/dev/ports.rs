@@ -1,6 +1,6 @@
 //! Chooses the ports of `quorate dev`.
 
-use quorate_cli_core::output::failure::Failure;
+use crate::output::failure::Failure;
 use quorate_processes::Ports;
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener};

@@ -1,9 +1,9 @@
 //! `quorate link create`: creates a shovel from options that are named after RabbitMQ's keys.
 
+use crate::output::Output;
+use crate::output::failure::Failure;
+use crate::process::input;
 use clap::Args;
-use quorate_cli_core::output::Output;
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::process::input;
 use quorate_client::syntax::{Command, shovel_definition};
 use quorate_client::{Client, v1};
 use serde_json::json;

@@ -5,11 +5,11 @@ mod show;
 
 pub(super) use show::{document, summary};
 
+use crate::connect::clients::ClientArgs;
+use crate::output::failure::Failure;
+use crate::output::{Output, counted};
 use clap::{Args, Subcommand};
 use create::CreateArgs;
-use quorate_cli_core::connect::clients::ClientArgs;
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::output::{Output, counted};
 use quorate_client::Client;
 use quorate_client::v1::{self, LinkAction};
 use serde_json::json;

@@ -1,8 +1,8 @@
 //! `quorate link describe`, and the text and JSON forms of a link that other commands also use.
 
 use crate::commands::time;
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::output::{Column, Output, terminal};
+use crate::output::failure::Failure;
+use crate::output::{Column, Output, terminal};
 use quorate_client::syntax::{format_arguments, parse_value};
 use quorate_client::{Client, v1};
 use serde_json::{Value, json};

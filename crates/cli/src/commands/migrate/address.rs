@@ -1,8 +1,8 @@
 //! The addresses of RabbitMQ, and the login. No error repeats an address as it was typed, because it can contain a password.
 
+use crate::output::failure::Failure;
 use http::Uri;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
-use quorate_cli_core::output::failure::Failure;
 use serde_json::Value as Json;
 use std::net::IpAddr;
 

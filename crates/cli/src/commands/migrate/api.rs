@@ -1,6 +1,7 @@
 //! A client for RabbitMQ's management API. Each request has a time limit, and each response a size limit.
 
 use super::address::{ApiAddress, Login};
+use crate::output::failure::Failure;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -9,7 +10,6 @@ use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use quorate_cli_core::output::failure::Failure;
 use quorate_client::syntax::format_duration;
 use quorate_node::{ExternalTls, decode_json_value};
 use serde_json::Value as Json;

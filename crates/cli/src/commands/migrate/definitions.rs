@@ -2,7 +2,7 @@
 
 use super::api::Api;
 use super::delivery_limits::is_override;
-use quorate_cli_core::output::failure::Failure;
+use crate::output::failure::Failure;
 use quorate_client::{Client, v1};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;

@@ -6,7 +6,7 @@
 use super::address::encode;
 use super::api::Api;
 use super::snapshot::SourceQueue;
-use quorate_cli_core::output::failure::Failure;
+use crate::output::failure::Failure;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -10,7 +10,7 @@ use super::address::encode;
 use super::api::Api;
 use super::snapshot::{SourceQueue, text};
 use super::{NAME_PREFIX, fingerprint};
-use quorate_cli_core::output::failure::Failure;
+use crate::output::failure::Failure;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 

@@ -9,7 +9,7 @@ use super::progress::{HostProgress, QueueProgress};
 use super::snapshot::{HostSnapshot, SourceQueue};
 use super::treatment::{Circumstances, Treatment, evicts};
 use super::{NAME_PREFIX, fingerprint};
-use quorate_cli_core::output::failure::Failure;
+use crate::output::failure::Failure;
 use quorate_client::{CallError, Client, Reason, v1};
 use serde_json::json;
 use std::cmp::Reverse;

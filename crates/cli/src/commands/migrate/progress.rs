@@ -3,8 +3,8 @@
 use super::host::Step;
 use super::snapshot::{Application, HostSnapshot};
 use super::treatment::{Obstacle, Treatment};
-use quorate_cli_core::output::terminal::escape_line;
-use quorate_cli_core::output::{Column, counted, table_of};
+use crate::output::terminal::escape_line;
+use crate::output::{Column, counted, table_of};
 use quorate_client::v1::LinkState;
 use serde::Serialize;
 

@@ -3,7 +3,7 @@
 use super::NAME_PREFIX;
 use super::address::encode;
 use super::api::Api;
-use quorate_cli_core::output::failure::Failure;
+use crate::output::failure::Failure;
 use serde::Serialize;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;

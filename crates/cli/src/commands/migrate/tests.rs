@@ -7,7 +7,7 @@ use super::delivery_limits::{Layer, missing_overrides, needs_lifting};
 use super::host::{Step, choose_linked, link_name};
 use super::snapshot::{Snapshot, SourceQueue};
 use super::treatment::{Circumstances, Obstacle, Treatment};
-use quorate_cli_core::output::failure::Failure;
+use crate::output::failure::Failure;
 use quorate_client::v1;
 use serde_json::{Value as Json, json};
 use std::time::Duration;

@@ -4,10 +4,10 @@
 use super::stream::or_stream;
 use crate::commands::choices::{Choices, one_of, word_for};
 use crate::commands::topic::{add_forwarding, remove_forwarding};
+use crate::output::Output;
+use crate::output::failure::Failure;
+use crate::output::message_text::parse_header;
 use clap::{ArgGroup, Args};
-use quorate_cli_core::output::Output;
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::output::message_text::parse_header;
 use quorate_client::syntax::format_binding;
 use quorate_client::{Client, Start, v1};
 use quorate_node::{exchange_kind, typed_binding};

@@ -1,11 +1,11 @@
 //! `quorate queue list`: its filters, and the loop over the pages of the result.
 
 use crate::commands::choices::{Choices, one_of};
+use crate::output::Output;
+use crate::output::counters::unsettled;
+use crate::output::failure::Failure;
 use clap::Args;
 use quorate_amqp::topology::stream_name;
-use quorate_cli_core::output::Output;
-use quorate_cli_core::output::counters::unsettled;
-use quorate_cli_core::output::failure::Failure;
 use quorate_client::Client;
 use quorate_client::v1::{self, QueueOrder, QueueState};
 use std::num::NonZeroU32;

@@ -14,12 +14,12 @@ mod stream;
 
 use super::choices::Choices;
 use super::inspect::{self, PeekArgs};
+use crate::connect::clients::ClientArgs;
+use crate::output::counters::{counters_of, unsettled};
+use crate::output::failure::Failure;
+use crate::output::{Output, counted};
 use binding::Binding;
 use clap::Subcommand;
-use quorate_cli_core::connect::clients::ClientArgs;
-use quorate_cli_core::output::counters::{counters_of, unsettled};
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::output::{Output, counted};
 use quorate_client::syntax::{Command, parse_seek_target, parse_start};
 use quorate_client::{Client, SeekTo, Start, v1};
 use serde_json::json;

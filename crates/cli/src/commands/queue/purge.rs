@@ -1,7 +1,7 @@
 //! `quorate queue purge`: deletes the ready and delayed messages of a queue.
 
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::output::{Output, counted};
+use crate::output::failure::Failure;
+use crate::output::{Output, counted};
 use quorate_client::Client;
 use serde_json::json;
 

@@ -3,9 +3,9 @@
 //! After a seek, the cluster routes the retained messages of each bound topic to the queue again. This
 //! is called a backfill.
 
-use quorate_cli_core::output::counters::{counters_of, unsettled};
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::output::{Output, counted};
+use crate::output::counters::{counters_of, unsettled};
+use crate::output::failure::Failure;
+use crate::output::{Output, counted};
 use quorate_client::syntax::Command;
 use quorate_client::{Client, SeekTo, v1};
 use serde_json::json;

@@ -3,9 +3,9 @@
 use crate::commands::annotations::AnnotationArgs;
 use crate::commands::configure::{Confirmation, suggest_yes};
 use crate::commands::setting_args::SettingArgs;
+use crate::output::Output;
+use crate::output::failure::Failure;
 use clap::Args;
-use quorate_cli_core::output::Output;
-use quorate_cli_core::output::failure::Failure;
 use quorate_client::syntax::format_binding;
 use quorate_client::{Client, QueueSettings, Start};
 use quorate_node::{exchange_kind, typed_binding};

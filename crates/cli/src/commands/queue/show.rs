@@ -7,8 +7,8 @@ use crate::commands::annotations::{format_annotations, policies_cell};
 use crate::commands::choices::word_for;
 use crate::commands::queue_state::current_state;
 use crate::commands::{link, time};
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::output::{Column, Output, counted};
+use crate::output::failure::Failure;
+use crate::output::{Column, Output, counted};
 use quorate_client::{Client, QueueSettings, SettingTable, syntax, v1};
 use serde_json::{Value, json};
 

@@ -1,8 +1,8 @@
 //! Lets the commands for queues work on a stream, which is stored as a topic.
 
 use crate::commands::topic;
-use quorate_cli_core::output::Output;
-use quorate_cli_core::output::failure::Failure;
+use crate::output::Output;
+use crate::output::failure::Failure;
 use quorate_client::{Client, Reason};
 use serde_json::json;
 

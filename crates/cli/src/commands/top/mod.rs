@@ -3,11 +3,11 @@
 mod rates;
 mod screen;
 
+use crate::connect::clients::ClientArgs;
+use crate::output::Output;
+use crate::output::failure::Failure;
+use crate::process::signals::Signals;
 use clap::Args;
-use quorate_cli_core::connect::clients::ClientArgs;
-use quorate_cli_core::output::Output;
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::process::signals::Signals;
 use quorate_client::stats::{ClusterSample, History};
 use rates::Frame;
 use screen::Screen;

@@ -2,8 +2,8 @@
 
 use super::rates::{Frame, GroupRow, NodeRow, QueueRow, TopicRow};
 use crate::commands::queue_state::format_state;
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::output::{Column, Output, table, table_of, terminal};
+use crate::output::failure::Failure;
+use crate::output::{Column, Output, table, table_of, terminal};
 use quorate_client::syntax::{format_rounded_ms, format_rounded_size};
 use serde_json::{Value, json};
 use std::io::IsTerminal;

@@ -3,8 +3,8 @@
 use super::host::Host;
 use super::node::{DIRECTORY_PREFIX, Node, Role};
 use crate::commands::authority::{Authority, CertifiedKey};
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::process::secrets::{self, PRIVATE, write_new};
+use crate::output::failure::Failure;
+use crate::process::secrets::{self, PRIVATE, write_new};
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt;

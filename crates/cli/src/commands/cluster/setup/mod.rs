@@ -5,12 +5,12 @@ mod host;
 mod node;
 
 use crate::commands::authority::NODE_VALIDITY_DAYS;
+use crate::output::failure::Failure;
+use crate::output::{Output, counted};
 use clap::Args;
 use directory::ClusterDirectory;
 use host::Host;
 use node::{CLIENT_PORT, Node, Role};
-use quorate_cli_core::output::failure::Failure;
-use quorate_cli_core::output::{Output, counted};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 

@@ -1,0 +1,114 @@
+//! The common options for connecting to a cluster, and the clients that commands create from them.
+
+use crate::connect::access::{AccessArgs, ClusterTarget};
+use crate::output::COMMON_OPTIONS;
+use crate::output::failure::Failure;
+use crate::process::random::SplitMix64;
+use clap::{Args, Command};
+use parking_lot::Mutex;
+use quorate_client::{Client, ClientOptions};
+use quorate_types::{Entropy, VhostName};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The common options for connecting to a cluster.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct ClientArgs {
+    /// Addresses of nodes; one reachable node is enough.
+    #[arg(long, value_name = "HOST:PORT,…", env = "QUORATE_NODES", value_delimiter = ',')]
+    #[arg(default_value = "127.0.0.1:7411,127.0.0.1:7412,127.0.0.1:7413", help_heading = COMMON_OPTIONS)]
+    pub(crate) nodes: Vec<String>,
+    /// Virtual host of the topics and queues.
+    #[arg(short = 'p', long, value_name = "NAME", env = "QUORATE_VHOST", default_value = VhostName::DEFAULT)]
+    #[arg(help_heading = COMMON_OPTIONS)]
+    vhost: String,
+    /// Use only this shard of the virtual host, counted from 0 [default: all].
+    #[arg(long, value_name = "N", help_heading = COMMON_OPTIONS)]
+    pub(crate) shard: Option<u32>,
+    /// How long to retry before the command fails.
+    #[arg(long, value_name = "DURATION", env = "QUORATE_TIMEOUT", default_value = "15s",
+          value_parser = quorate_client::syntax::parse_duration, help_heading = COMMON_OPTIONS)]
+    pub(crate) timeout: Duration,
+    /// Name to show in lists of connections and consumers.
+    #[arg(long, value_name = "NAME", env = "QUORATE_CLIENT_NAME", help_heading = COMMON_OPTIONS)]
+    client_name: Option<String>,
+    #[command(flatten)]
+    pub(crate) access: AccessArgs,
+}
+
+impl ClientArgs {
+    /// Adds these options to a subcommand, for a command such as `topic`, whose subcommands all connect to a cluster.
+    /// `Invocation::client` holds the parsed values.
+    pub(crate) fn add_to(subcommand: Command) -> Command {
+        // `augment_args` on the subcommand itself would also replace its description.
+        subcommand.args(Self::augment_args(Command::default()).get_arguments())
+    }
+
+    /// The virtual host that the options select.
+    pub(crate) fn vhost(&self) -> &str {
+        &self.vhost
+    }
+
+    /// Whether the user allows passwords to be sent to other machines without TLS.
+    pub(crate) fn is_insecure(&self) -> bool {
+        self.access.insecure
+    }
+
+    /// Returns a client for one command, after a node has answered.
+    pub(crate) async fn connect(&self) -> Result<Client, Failure> {
+        let client = self.lazy_client()?;
+        client.status().await?;
+        Ok(client)
+    }
+
+    /// Returns a client that connects on first use.
+    pub(crate) fn lazy_client(&self) -> Result<Client, Failure> {
+        let options = ClientOptions {
+            vhost: self.vhost().to_owned(),
+            name: self.client_name.clone().unwrap_or_default(),
+            call_timeout: self.timeout,
+            attempt_timeout: self.timeout.min(ClientOptions::default().attempt_timeout),
+            ..self.access.options()?
+        };
+        let client = Client::new(&self.nodes, options)?;
+        Ok(self.shard.map_or_else(|| client.clone(), |shard| client.on_shard(shard)))
+    }
+}
+
+/// Returns a client for each shard of the virtual host, or only for the shard that `--shard` selected.
+///
+/// The shard number is `None` if the virtual host has a single shard and none was selected.
+pub(crate) async fn clients_by_shard(client: &Client) -> Result<Vec<(Option<u32>, Client)>, Failure> {
+    if let Some(shard) = client.shard() {
+        return Ok(vec![(Some(shard), client.clone())]);
+    }
+    let shards = client.shards().await?;
+    if !shards.is_sharded() {
+        return Ok(vec![(None, client.clone())]);
+    }
+    Ok(shards.numbers().map(|shard| (Some(shard), client.on_shard(shard))).collect())
+}
+
+/// Returns a client whose first call goes to the node at `index`, and fails over to the other nodes. Later calls and
+/// streams start at pseudo-random nodes.
+pub(crate) fn client_starting_at(
+    cluster: &ClusterTarget,
+    index: usize,
+    vhost: &str,
+) -> Result<Client, Failure> {
+    let first = index as u64;
+    let entropy = Arc::new(FixedFirstEntropy(Mutex::new((Some(first), SplitMix64::new(first)))));
+    let vhost = vhost.to_owned();
+    Ok(Client::new(&cluster.nodes, ClientOptions { entropy, vhost, ..cluster.options.clone() })?)
+}
+
+/// A source of randomness whose first value is fixed. A client draws a value to choose the first node of each call or
+/// stream.
+struct FixedFirstEntropy(Mutex<(Option<u64>, SplitMix64)>);
+
+impl Entropy for FixedFirstEntropy {
+    fn next_u64(&self) -> u64 {
+        let mut state = self.0.lock();
+        state.0.take().unwrap_or_else(|| state.1.next_u64())
+    }
+}

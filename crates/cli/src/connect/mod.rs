@@ -1,0 +1,6 @@
+//! Connecting to a cluster: the common options, profiles, and the clients that commands use.
+
+pub(crate) mod access;
+pub(crate) mod clients;
+pub(crate) mod peeker;
+pub(crate) mod profiles;

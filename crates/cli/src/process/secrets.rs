@@ -1,0 +1,114 @@
+//! Reads passwords and tokens from files or from the terminal, and writes new files for keys and passwords.
+//!
+//! Secrets are never passed as arguments, because arguments are visible in the process list and the shell's history.
+
+use crate::output::failure::Failure;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::rand::{SecureRandom, SystemRandom};
+use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
+use std::io::{BufRead, IsTerminal, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+/// The permissions of a file that only its owner can read and write.
+pub(crate) const PRIVATE: u32 = 0o600;
+
+/// Random bytes in a password: 144 bits, which are 24 characters in base64.
+const PASSWORD_BYTES: usize = 18;
+
+/// Returns the content of a new password file.
+pub(crate) fn random_password() -> std::io::Result<String> {
+    Ok(format!("{}\n", URL_SAFE_NO_PAD.encode(random_bytes::<PASSWORD_BYTES>()?)))
+}
+
+/// Returns bytes that are random enough for a key.
+pub(crate) fn random_bytes<const COUNT: usize>() -> std::io::Result<[u8; COUNT]> {
+    let mut bytes = [0; COUNT];
+    SystemRandom::new()
+        .fill(&mut bytes)
+        .map_err(|_| std::io::Error::other("no random numbers are available"))?;
+    Ok(bytes)
+}
+
+/// Creates a file with the permissions `mode`. Fails if the file exists.
+pub(crate) fn write_new(path: &Path, content: &str, mode: u32) -> std::io::Result<()> {
+    let mut file = std::fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
+    file.write_all(content.as_bytes())?;
+    file.sync_all()
+}
+
+/// Reads a secret from a file, without the trailing line break that editors add.
+pub(crate) fn from_file(path: &Path) -> Result<String, Failure> {
+    let text = std::fs::read_to_string(path).map_err(Failure::cannot_read(path))?;
+    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+}
+
+/// Reads a new password from `file`. Without a file, prompts twice if standard input is a terminal, and otherwise reads
+/// the first line of standard input.
+pub(crate) fn new_password(user: &str, file: Option<&Path>) -> Result<String, Failure> {
+    if let Some(file) = file {
+        return from_file(file);
+    }
+    if !std::io::stdin().is_terminal() {
+        return read_stdin_line();
+    }
+    let first = prompt_without_echo(&format!("New password for {user}: "))?;
+    if prompt_without_echo("Repeat the password: ")? == first {
+        Ok(first)
+    } else {
+        Err(Failure::Usage("the passwords do not match".to_owned()))
+    }
+}
+
+/// Reads an existing password as [`new_password`] does, but prompts only once.
+pub(crate) fn password(question: &str, file: Option<&Path>) -> Result<String, Failure> {
+    match file {
+        Some(file) => from_file(file),
+        None if std::io::stdin().is_terminal() => prompt_without_echo(question),
+        None => read_stdin_line(),
+    }
+}
+
+/// Writes a question to standard error, and reads one line of standard input.
+pub(crate) fn prompt(question: &str) -> Result<String, Failure> {
+    // A failure to write to standard error cannot be reported anywhere.
+    let _ = write!(std::io::stderr(), "{question}").and_then(|()| std::io::stderr().flush());
+    read_stdin_line()
+}
+
+fn prompt_without_echo(question: &str) -> Result<String, Failure> {
+    let _guard = EchoGuard::disable_echo();
+    let answer = prompt(question);
+    let _ = writeln!(std::io::stderr());
+    answer
+}
+
+fn read_stdin_line() -> Result<String, Failure> {
+    let mut text = String::new();
+    let input = |source| Failure::Input { path: "standard input".into(), source };
+    std::io::stdin().lock().read_line(&mut text).map_err(input)?;
+    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+}
+
+/// Disables the terminal's echo until it is dropped.
+struct EchoGuard(Option<Termios>);
+
+impl EchoGuard {
+    fn disable_echo() -> Self {
+        let Ok(original) = tcgetattr(std::io::stdin()) else { return Self(None) };
+        let mut silent = original.clone();
+        silent.local_modes.remove(LocalModes::ECHO);
+        let set = tcsetattr(std::io::stdin(), OptionalActions::Flush, &silent);
+        Self(set.ok().map(|()| original))
+    }
+}
+
+impl Drop for EchoGuard {
+    fn drop(&mut self) {
+        if let Some(original) = &self.0 {
+            // If the terminal was closed, there is nothing to restore.
+            let _ = tcsetattr(std::io::stdin(), OptionalActions::Flush, original);
+        }
+    }
+}
