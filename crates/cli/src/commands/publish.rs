@@ -304,9 +304,13 @@ pub(super) fn not_stored(which: &str, topic: &str) -> Failure {
     Failure::Refused(Refusal::new(Reason::Unroutable, text))
 }
 
-/// Suggests a similar topic after a message was discarded. With `auto_create_topics`, a mistyped name creates a topic
+/// Suggests a queue or a similar topic after a message was discarded. With `auto_create_topics`, a mistyped name creates a topic
 /// without queues instead of failing.
 async fn suggest_similar_topic(client: &Client, topic: &str, output: Output) {
+    if client.describe_queue(topic).await.is_ok() {
+        return output.note(format!("{topic} is also a queue: to publish to that queue, add --queue"));
+    }
+
     let Ok(topics) = client.topics().await else { return };
     let others: Vec<String> =
         topics.into_iter().map(|other| other.name).filter(|name| name != topic).collect();

@@ -89,3 +89,11 @@ fn message_that_no_header_filter_matches_is_not_reported_as_stored() {
     dev.assert_refused(&format!("import t --producer p --file {lines}"), "UNROUTABLE");
     dev.run("publish t x --header a=1");
 }
+
+#[test]
+fn publish_with_the_name_of_a_queue_suggests_the_option() {
+    let dev = Dev::prepare(&["topic create t", "queue create s", "queue bind s t --header a=1"]);
+    dev.run("queue create jobs");
+
+    dev.assert_refused("publish jobs hello", "add --queue");
+}
