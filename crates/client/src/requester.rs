@@ -193,7 +193,7 @@ fn reply_fields(message: &Message) -> Properties<'_> {
     }
 }
 
-/// Replaces both fields, because a forwarded message still has those of its first requester.
+/// Replaces both fields, because a forwarded message still has the values of its first requester.
 fn with_reply_fields(
     mut message: Message,
     reply_to: Option<&[u8]>,

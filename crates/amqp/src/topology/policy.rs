@@ -30,7 +30,7 @@ struct Key {
     is_limit: bool,
 }
 
-/// The exclusions are those of RabbitMQ 4.2.
+/// The exclusions follow RabbitMQ 4.2.
 const KEYS: &[Key] = &[
     limit("delivery-limit", QUORUM).excludes(CLASSIC | STREAM),
     limit("expires", CLASSIC | QUORUM).excludes(STREAM),

@@ -1,4 +1,4 @@
-//! What the cluster remembers of the nodes' definitions files, so that each change of a file is applied once.
+//! Remembers the nodes' definitions files, so that each change of a file is applied once.
 
 use crate::context::Context;
 use crate::op::applied::{Answer, Reply};

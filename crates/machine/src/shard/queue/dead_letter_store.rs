@@ -58,7 +58,7 @@ impl DeadRun {
         (self.run.topic, self.run.count.max(1).ilog2(), self.run.offset, number)
     }
 
-    /// How many of its messages exceed a size limit, if it is the oldest of so many dead letters with so many bytes.
+    /// The number of its messages above a size limit, if it is the oldest run. `messages` and `bytes` count all kept runs.
     fn excess(&self, messages: u64, bytes: u64, limits: &DeadLetterLimits) -> u64 {
         if limits.keeps_all || limits.messages_max == 0 {
             return 0;
