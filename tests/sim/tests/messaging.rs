@@ -686,10 +686,14 @@ fn reply_is_routed_through_any_node_and_refused_after_the_requester_left() {
             }
             // The requester times out and disconnects before its request is consumed.
             let late = scenario.run_client(async |client: Client| {
-                client.request("t", Message::new("late"), Duration::from_secs(1)).await
+                let late = client.request("t", Message::new("late"), Duration::from_secs(1)).await;
+
+                // A simulated host stops with this task, and could not detach afterwards.
+                drop(client);
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                late
             });
             assert!(matches!(late, Err(RequestError::TimedOut { stored: true, .. })), "{late:?}");
-            scenario.advance(Duration::from_secs(1));
             let refused = scenario.run_client(async |client: Client| {
                 let mut consumer = client.consume("s", ConsumerOptions::default()).await.unwrap();
                 let delivery = consumer.next().await.unwrap().unwrap();
