@@ -2,7 +2,7 @@
 
 use super::Violation;
 use quorate_client::{BackupReader, BackupSource, BackupWriter, Client, v1};
-use quorate_types::simulation;
+use quorate_types::{DIRECT_REPLY_TO, simulation};
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::time::Duration;
@@ -23,6 +23,10 @@ enum Entity {
 }
 
 impl Entity {
+    fn is_reply_queue(&self) -> bool {
+        matches!(self, Self::Queue(queue) if queue.name.starts_with(DIRECT_REPLY_TO))
+    }
+
     fn has_settings_of(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Topic(a), Self::Topic(b)) => a.name == b.name && a.config == b.config,
@@ -57,10 +61,15 @@ async fn missing_in_copy(client: &Client, copy: &str) -> Result<Option<String>, 
     back_up_and_restore(client, copy).await?;
     let restored = entities(client, copy).await?;
 
+    // A reply queue belongs to a connection, and the copy has no connections.
+    if let Some(orphan) = restored.iter().find(|entity| entity.is_reply_queue()) {
+        return Ok(Some(format!("{orphan:?} is in the copy without its requester")));
+    }
+
     // Messages and IDs expire even in an idle cluster, so only what has not changed can be compared.
     let after = entities(client, ORIGINAL).await?;
     let mut missing = before;
-    missing.retain(|entity| after.contains(entity) && !restored.contains(entity));
+    missing.retain(|entity| !entity.is_reply_queue() && after.contains(entity) && !restored.contains(entity));
 
     if !missing.is_empty() {
         tokio::time::sleep(CLOCK_DIFFERENCE_MAX).await;
