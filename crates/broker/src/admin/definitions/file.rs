@@ -15,7 +15,7 @@ pub(super) const NATIVE_FORMAT: u32 = 1;
 const HOST_LISTS: [&str; 5] = ["parameters", "policies", "exchanges", "queues", "bindings"];
 const NATIVE_LISTS: [&str; 4] = ["topics", "queues", "queue_bindings", "topic_bindings"];
 
-/// Both sections have the lists `queues` and `vhosts`. A [`Part`] has those of the native section under these names.
+/// Both sections have the lists `queues` and `vhosts`. A [`Part`] stores the native lists under these names.
 pub(super) const NATIVE_QUEUES: &str = "quorate.queues";
 pub(super) const NATIVE_HOSTS: &str = "quorate.vhosts";
 
