@@ -25,12 +25,6 @@ const PEER: &[&str] = &["quorate/peer/v1/peer.proto"];
 
 /// The messages that appear in a definitions file, or in the report of its import.
 const IN_DEFINITIONS: &[&str] = &[
-    "TopicConfig",
-    "QueueConfig",
-    "DeadLetterLimits",
-    "BacklogLimit",
-    "LinearBackoff",
-    "ExponentialBackoff",
     "Binding",
     "TopicBinding",
     "HeaderMatch",
@@ -43,9 +37,6 @@ const IN_DEFINITIONS: &[&str] = &[
 
 /// Their fields that are written by the module of the same name in `enum_names`.
 const NAMED_FIELDS: &[(&str, &str)] = &[
-    ("TopicConfig", "routing"),
-    ("QueueConfig", "kind"),
-    ("BacklogLimit", "when_full"),
     ("Binding", "filter_kind"),
     ("TopicBinding", "filter_kind"),
     ("HeaderMatch", "rule"),
@@ -77,7 +68,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// Derives serde's traits for a definitions file, so that a new setting appears there without further code.
+/// Derives serde's traits for a definitions file.
 fn with_serde(mut builder: Builder) -> Builder {
     let derive = |options| format!("#[derive(serde::Serialize, serde::Deserialize)] #[serde({options})]");
 
@@ -91,8 +82,6 @@ fn with_serde(mut builder: Builder) -> Builder {
     }
 
     builder
-        .message_attribute(".quorate.v1.Backoff", derive("transparent"))
-        .enum_attribute(".quorate.v1.Backoff.kind", derive(r#"rename_all = "snake_case""#))
 }
 
 /// Generates the table of the module `decode_limits`: every request type that has repeated fields, with these fields.

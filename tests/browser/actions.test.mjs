@@ -11,7 +11,7 @@ const [shop, sharded] = await Promise.all([cluster.vhost("shop"), cluster.vhost(
 test("selected messages of a dead-letter topic are discarded, and the others return to their origin", async (t) => {
   await shop.run("topic create failed");
   await shop.run("queue create failures failed");
-  await createTopic(shop, "payments", "receipts --dead-letter-topic failed", "ledger");
+  await createTopic(shop, "payments", "receipts --dead-letter-exchange failed", "ledger");
   await shop.publish("payments", ...numbered("payment", 4));
   await shop.consume("ledger", 4);
   await shop.consume("receipts --reject --failure <b>declined --credit 1", 4);
@@ -197,14 +197,14 @@ test("form saves only the edited settings", async (t) => {
   const tab = await newTab(t, shop);
   await tab.open("/queue?name=refunds");
   await tab.press("Change settings");
-  await tab.fill({ "Max attempts": "many" });
+  await tab.fill({ "delivery-limit": "many" });
   await tab.press("Change settings", { status: 422 });
-  await tab.notice(/Max attempts/);
+  await tab.notice(/delivery-limit/);
   await shop.run("queue configure refunds --lease-timeout 2m");
-  await tab.fill({ "Max attempts": "7" });
+  await tab.fill({ "delivery-limit": "7" });
   await tab.press("Change settings");
-  const { max_attempts, lease_timeout_ms } = await shop.queue("refunds");
-  assert.deepEqual([max_attempts, lease_timeout_ms], [7, 120_000]);
+  const { settings } = await shop.queue("refunds");
+  assert.deepEqual([settings["delivery-limit"], settings["lease-timeout"]], [7, 120_000]);
 });
 
 test("setting that would delete messages asks first", async (t) => {

@@ -52,11 +52,11 @@ test("queues and exchanges from forms and commands equal an application's declar
   await tab.press("Create");
   await host.paste(await tab.text(".notice .cmd"));
 
-  await cli.run("queue create overflow -p declared --type classic --transient");
+  await cli.run("queue create overflow -p declared --type classic --durable=false");
   await cli.run("exchange create events --vhost declared --type topic --argument alternate-exchange=failed");
   await host.run("queue bind overflow failed");
   await assert.rejects(host.run("queue create emails --type quorum"), /inequivalent arg/);
-  await assert.rejects(host.run("queue create mixed --ttl 1h --type quorum"), /cannot have Quorate's own settings/);
+  await assert.rejects(host.run("queue create mixed --message-ttl 1h --type quorum"), /cannot have Quorate's own settings/);
 
   const channel = await openChannel(t, "declared");
   await channel.assertExchange("failed", "fanout");

@@ -52,7 +52,7 @@ for (const [name, variant] of Object.entries(VARIANTS)) {
 
   test(`${name}: retried dead letter is consumed once, and only by the queue where it failed`, async (t) => {
     const [topic, mailer, archive] = [`emails-${name}`, `mailer-${name}`, `archive-${name}`];
-    await createTopic(shop, topic, `${mailer} --max-attempts 2 --backoff none`, archive);
+    await createTopic(shop, topic, `${mailer} --delivery-limit 1 --backoff none`, archive);
     await shop.publish(topic, "welcome");
     await shop.consume(archive, 1);
     await shop.consume(`${mailer} --nack --failure mailbox-full`, 2);

@@ -10,7 +10,7 @@ use quorate_client::v1::publish_response::Outcome as Published;
 use quorate_client::v1::publisher_client::PublisherClient;
 use quorate_client::{
     CallError, Client, ClientOptions, ConsumeError, ConsumerOptions, Credentials, Message, PublishError,
-    PublisherOptions, ReadOptions, Reason, Refusal, v1,
+    PublisherOptions, ReadOptions, Reason, Refusal, Settings, v1,
 };
 use std::path::Path;
 use std::time::Duration;
@@ -169,7 +169,7 @@ async fn unauthenticated_clients_are_refused() -> Result<()> {
         let reason = Reason::Unauthenticated;
         expect_refusal(reason, client.status().await)?;
         expect_refusal(reason, client.who_am_i().await)?;
-        expect_refusal(reason, client.create_topic("bills", v1::TopicConfig::default()).await)?;
+        expect_refusal(reason, client.create_topic("bills", Settings::new()).await)?;
         expect_refusal(reason, client.users().await)?;
         expect_refusal(reason, publish_one(&client, "orders").await)?;
         expect_refusal(reason, client.consume("orders", ConsumerOptions::default()).await)?;
@@ -260,7 +260,7 @@ async fn proxied_call_keeps_the_permissions_and_address_of_its_client() -> Resul
     let refused = create("bills").await;
     ensure!(matches!(&refused, Err(status) if status.code() == tonic::Code::PermissionDenied), "{refused:?}");
     let admin = cluster.client(0)?;
-    admin.create_queue("orders", v1::QueueConfig::default(), &[]).await?;
+    admin.create_queue("orders", Settings::new(), &[]).await?;
     let pause = v1::PauseQueueRequest { queue: "orders".to_owned(), ..Default::default() };
     client.clone().pause_queue(request_as("Basic Y2xlcms6YS1wYXNzd29yZC1vZi10aGUtY2xlcms=", pause)).await?;
     let pause = admin.describe_queue("orders").await?.queue.and_then(|s| s.pause);
@@ -342,7 +342,7 @@ async fn user_can_do_only_what_its_role_permits() -> Result<()> {
         denied,
         clerk.read("orders.eu", ReadOptions::default()).next().await.context("no response")?,
     )?;
-    expect_refusal(denied, clerk.create_topic("orders.us", v1::TopicConfig::default()).await)?;
+    expect_refusal(denied, clerk.create_topic("orders.us", Settings::new()).await)?;
     expect_refusal(denied, clerk.delete_topic("orders.eu").await)?;
     expect_refusal(denied, clerk.purge_queue("bills").await)?;
     expect_refusal(denied, clerk.pause_queue("bills").await)?;
@@ -530,7 +530,7 @@ async fn token_is_checked_for_signature_audience_and_expiry() -> Result<()> {
         (me.user.as_str(), me.roles.as_slice()) == ("ann@example.com", &["admin".to_owned()][..]),
         "{me:?}"
     );
-    ann.create_topic("orders", v1::TopicConfig::default()).await?;
+    ann.create_topic("orders", Settings::new()).await?;
     // A token with fewer permissions than its user must not gain the rest by setting the user's password.
     ann.create_user("ann@example.com", None, &["admin".to_owned()]).await?;
     let viewer = cluster.client_as(Some(token(&key, "quorate", "1h", "viewer").await?))?;
@@ -591,7 +591,7 @@ async fn client_certificate_identifies_the_user() -> Result<()> {
     let robot = as_robot()?;
     let me = wait_until("the node to know the robot", async || Ok(robot.who_am_i().await?)).await?;
     ensure!(me.user == "robot", "{me:?}");
-    expect_refusal(Reason::PermissionDenied, robot.create_topic("orders", v1::TopicConfig::default()).await)?;
+    expect_refusal(Reason::PermissionDenied, robot.create_topic("orders", Settings::new()).await)?;
     expect_refusal(Reason::PermissionDenied, robot.change_password("robot", Some(CLERK_PASSWORD)).await)?;
     cluster.finish().await
 }

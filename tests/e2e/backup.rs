@@ -2,15 +2,15 @@
 
 use crate::harness::{Cluster, WAIT_TIMEOUT, consume, numbered_payloads, publish, run, wait_until};
 use anyhow::{Context, Result, ensure};
-use quorate_client::v1::{QueueConfig, TopicConfig};
 use quorate_client::{
-    Client, ConsumerOptions, Message, ProducerOptions, PublishError, PublisherOptions, ReadOptions,
+    Client, ConsumerOptions, Message, ProducerOptions, PublishError, PublisherOptions, ReadOptions, Settings,
 };
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 use tokio::time::timeout;
 
 const SHARDS: u32 = 2;
@@ -67,9 +67,9 @@ fn number(payload: &[u8]) -> Result<u64> {
 async fn prepare(client: &Client) -> Result<BTreeSet<u64>> {
     client.create_vhost("shop", SHARDS).await?;
     let shop = client.vhost("shop");
-    let spread = TopicConfig { spread_by_key: true, ..Default::default() };
+    let spread = Settings::new().spread(true);
     shop.create_topic("clicks", spread).await?;
-    shop.create_queue("packing", QueueConfig::default(), &[("clicks", "#")]).await?;
+    shop.create_queue("packing", Settings::new(), &[("clicks", "#")]).await?;
     let publisher = shop.publisher(PublisherOptions::default());
     for n in 0..MESSAGES {
         let message = Message::new(payload(n)).key(format!("k{}", n % 24)).header("n", n.to_string());
@@ -89,7 +89,7 @@ async fn prepare(client: &Client) -> Result<BTreeSet<u64>> {
     }
     // Leak the consumer and its deliveries, so that the messages stay leased until the cluster stops.
     std::mem::forget((consumer, leased));
-    let retained = TopicConfig { retention_ms: Some(3_600_000), ..Default::default() };
+    let retained = Settings::new().retention_age(Duration::from_secs(3_600));
     shop.create_topic("ledger", retained).await?;
     let home = shop.shards().await?.home_shard("ledger");
     let producer = shop.on_shard(home).producer("ingest", ProducerOptions::default()).await?;
@@ -259,19 +259,16 @@ async fn refused_restore_leaves_the_existing_vhost_usable() -> Result<()> {
 
     // The restore closes shard 0, which is empty, before it finds the message on shard 1.
     let topic = topic_on(1)?;
-    shop.create_topic(&topic, TopicConfig::default()).await?;
+    shop.create_topic(&topic, Settings::new()).await?;
     run_json(&cluster, &["queue", "create", "s", &topic, "--vhost", "shop"]).await?;
     run_json(&cluster, &["publish", &topic, "kept", "--vhost", "shop"]).await?;
     let (_, reason) = run_failing(&cluster, &["restore", "--file", file]).await?;
     assert_eq!(reason, "VHOST_NOT_EMPTY");
-    shop.create_topic(&topic_on(0)?, TopicConfig::default()).await.context("shard 0 must be open")?;
+    shop.create_topic(&topic_on(0)?, Settings::new()).await.context("shard 0 must be open")?;
 
     // The restore closes the empty default virtual host before it learns that the backup has too many shards.
     let (_, reason) = run_failing(&cluster, &["restore", "shop=/", "--file", file]).await?;
     assert_eq!(reason, "INVALID_ARGUMENT");
-    client
-        .create_topic("orders", TopicConfig::default())
-        .await
-        .context("the default virtual host must be open")?;
+    client.create_topic("orders", Settings::new()).await.context("the default virtual host must be open")?;
     cluster.finish().await
 }

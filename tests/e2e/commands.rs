@@ -3,9 +3,9 @@
 
 use crate::harness::{Cluster, WAIT_TIMEOUT, run, wait_until};
 use anyhow::{Context, Result, ensure};
-use quorate_client::v1::{BacklogLimit, QueueConfig, Routing, TopicConfig};
-use quorate_client::{ConsumerOptions, Message, PublisherOptions};
+use quorate_client::{ConsumerOptions, Message, PublisherOptions, Settings};
 use serde_json::{Value, json};
+use std::time::Duration;
 use tokio::time::timeout;
 
 /// Runs a `quorate` command. Returns its exit status and its JSON lines: the results on success, otherwise the error.
@@ -39,7 +39,7 @@ async fn commands_report_the_real_outcome_of_messages() -> Result<()> {
 
 async fn message_id_covers_one_message_and_duplicates_are_reported(cluster: &Cluster) -> Result<()> {
     let client = cluster.client(0)?;
-    let window = TopicConfig { message_id_window_ms: Some(60_000), ..Default::default() };
+    let window = Settings::new().deduplication_window(Duration::from_secs(60));
     client.create_topic("payments", window).await?;
     client.create_queue("payments", Default::default(), &[("payments", "#")]).await?;
     let lines = cluster.directory()?.join("lines");
@@ -69,7 +69,7 @@ async fn mandatory_applies_to_producers(cluster: &Cluster) -> Result<()> {
 async fn no_ack_and_count_use_up_no_extra_attempts(cluster: &Cluster) -> Result<()> {
     let client = cluster.client(0)?;
     client.create_topic("orders", Default::default()).await?;
-    let once = QueueConfig { max_attempts: Some(1), ..Default::default() };
+    let once = Settings::new().delivery_limit(0);
     client.create_queue("orders", once, &[("orders", "#")]).await?;
     let publisher = client.publisher(PublisherOptions::default());
     let payloads = ["a", "b", "c"];
@@ -91,8 +91,7 @@ async fn no_ack_and_count_use_up_no_extra_attempts(cluster: &Cluster) -> Result<
 async fn repeated_import_continues_with_the_refused_line(cluster: &Cluster) -> Result<()> {
     let client = cluster.client(0)?;
     client.create_topic("copies", Default::default()).await?;
-    let backlog = BacklogLimit { messages_max: Some(3), ..Default::default() };
-    let three = QueueConfig { backlog: Some(backlog), ..Default::default() };
+    let three = Settings::new().max_length(3);
     client.create_queue("copies", three, &[("copies", "#")]).await?;
     let path = |name: &str| Ok::<_, anyhow::Error>(cluster.directory()?.join(name).display().to_string());
     let lines = path("lines.jsonl")?;
@@ -145,10 +144,10 @@ async fn rejected_message_stays_until_it_is_redriven(cluster: &Cluster) -> Resul
 /// The target topic has already seen the message ID, so it would drop the moved message as a duplicate.
 async fn move_acks_only_stored_messages(cluster: &Cluster) -> Result<()> {
     let client = cluster.client(0)?;
-    let window = TopicConfig { message_id_window_ms: Some(600_000), ..Default::default() };
+    let window = Settings::new().deduplication_window(Duration::from_secs(600));
     client.create_topic("books", window).await?;
     client.create_topic("failed", Default::default()).await?;
-    let config = QueueConfig { dead_letter_topic: "failed".to_owned(), ..Default::default() };
+    let config = Settings::new().dead_letter_exchange("failed");
     client.create_queue("shipping", config, &[("books", "#")]).await?;
     client.create_queue("failed", Default::default(), &[("failed", "#")]).await?;
     run_json(cluster, &["publish", "books", "a book", "--message-id", "order-1"]).await?;
@@ -216,14 +215,14 @@ async fn configure_keeps_other_settings_and_asks_before_it_deletes(cluster: &Clu
     succeed(cluster, &["topic", "configure", "prices", "--ttl", "5m"]).await?;
     let (code, json) = run_json(cluster, &["topic", "configure", "prices", "--compact=false"]).await?;
     assert_eq!((code, &json[0]["error"]["code"]), (Some(1), &Value::from("WOULD_DELETE_MESSAGES")));
-    let plain = TopicConfig { routing: Routing::Filters.into(), ..Default::default() };
-    let both = TopicConfig { compacted: true, ttl_ms: Some(300_000), ..plain.clone() };
-    assert_eq!((topic().await?.config, topic().await?.messages), (Some(both), 1));
+    let plain = Settings::new();
+    let both = plain.clone().compact(true).ttl(Duration::from_secs(300));
+    assert_eq!((topic().await?.settings().current, topic().await?.messages), (both, 1));
     let (_, json) =
         run_json(cluster, &["topic", "configure", "prices", "--compact=false", "--ttl", "none", "--yes"])
             .await?;
     assert_eq!(json[0]["deleted"]["messages"], 1);
-    assert_eq!((topic().await?.config, topic().await?.messages), (Some(plain), 0));
+    assert_eq!((topic().await?.settings().current, topic().await?.messages), (plain, 0));
     Ok(())
 }
 
@@ -235,12 +234,12 @@ async fn queue_is_configured_while_a_consumer_is_attached(cluster: &Cluster) -> 
         let command = format!("queue configure jobs {options}");
         succeed(cluster, &command.split(' ').collect::<Vec<_>>()).await
     };
-    configure("--max-attempts 1 --topic jobs --filter urgent").await?;
+    configure("--delivery-limit 0 --topic jobs --filter urgent").await?;
     let (_, described) = run_json(cluster, &["queue", "describe", "jobs"]).await?;
     assert_eq!(described[0]["backoff"], "exponential:100ms:1m");
-    configure("--backoff none --lease-timeout 1m --dead-letter-topic none --dead-letter-expired").await?;
+    configure("--backoff none --lease-timeout 1m --dead-letter-exchange none --dead-letter-expired").await?;
     configure("--dead-letter-age 1d --dead-letter-messages-max 5 --dead-letter-bytes-max 1MB").await?;
-    configure("--backlog-messages-max 9 --backlog-bytes-max 1MB --when-full drop-oldest").await?;
+    configure("--max-length 9 --max-length-bytes 1MB --overflow drop-head").await?;
     let publisher = client.publisher(PublisherOptions::default());
     for routing_key in ["routine", "urgent"] {
         publisher.publish("jobs", Message::new("x").routing_key(routing_key)).await?;
@@ -253,8 +252,8 @@ async fn queue_is_configured_while_a_consumer_is_attached(cluster: &Cluster) -> 
 
 async fn unused_queues_are_deleted(cluster: &Cluster) -> Result<()> {
     succeed(cluster, &["topic", "create", "news"]).await?;
-    succeed(cluster, &["queue", "create", "screen", "news", "--delete-when-unused"]).await?;
-    succeed(cluster, &["queue", "create", "report", "news", "--expires-after", "1h"]).await?;
+    succeed(cluster, &["queue", "create", "screen", "news", "--auto-delete"]).await?;
+    succeed(cluster, &["queue", "create", "report", "news", "--expires", "1h"]).await?;
 
     let (_, screen) = run_json(cluster, &["queue", "describe", "screen"]).await?;
     let (_, report) = run_json(cluster, &["queue", "describe", "report"]).await?;
@@ -263,7 +262,7 @@ async fn unused_queues_are_deleted(cluster: &Cluster) -> Result<()> {
 
     let client = cluster.client(0)?;
     client.consume("screen", ConsumerOptions::default()).await?.close().await;
-    succeed(cluster, &["queue", "configure", "report", "--expires-after", "100ms"]).await?;
+    succeed(cluster, &["queue", "configure", "report", "--expires", "100ms"]).await?;
 
     wait_until("the deletion of the unused queues", async || {
         let remaining = client.describe_topic("news").await?.bindings;

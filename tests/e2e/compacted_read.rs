@@ -2,8 +2,7 @@
 
 use crate::harness::Cluster;
 use anyhow::{Context, Result, ensure};
-use quorate_client::v1::TopicConfig;
-use quorate_client::{Message, PublisherOptions, ReadOptions};
+use quorate_client::{Message, PublisherOptions, ReadOptions, Settings};
 
 /// Together more than the flow-control window of a stream, so that the node cannot send them all at once.
 const KEYS: usize = 40;
@@ -14,7 +13,7 @@ const VALUE_BYTES: usize = 600_000;
 async fn read_returns_a_key_that_is_overwritten_during_the_read() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(0)?;
-    client.create_topic("stock", TopicConfig { compacted: true, ..TopicConfig::default() }).await?;
+    client.create_topic("stock", Settings::new().compact(true)).await?;
     let publisher = client.publisher(PublisherOptions::default());
     let put = async |key: usize| {
         publisher.publish("stock", Message::new(vec![1; VALUE_BYTES]).key(key.to_string())).await

@@ -2,8 +2,10 @@
 
 use crate::harness::{Cluster, WAIT_TIMEOUT, wait_until};
 use anyhow::{Context, Result, ensure};
-use quorate_client::v1::{Backoff, QueueConfig, TopicConfig, backoff::Kind};
-use quorate_client::{Client, ConsumerOptions, Delivery, Message, PublisherOptions, ReadFrom, ReadOptions};
+use quorate_client::Backoff;
+use quorate_client::{
+    Client, ConsumerOptions, Delivery, Message, PublisherOptions, ReadFrom, ReadOptions, Settings,
+};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
@@ -12,16 +14,14 @@ const BACKOFF: Duration = Duration::from_millis(300);
 
 /// Creates the queue `packing` of `orders`, which moves a message to `failed` after two attempts.
 async fn create_packing(client: &Client) -> Result<()> {
-    client.create_topic("orders", TopicConfig::default()).await?;
-    let retained = TopicConfig { retention_ms: Some(3_600_000), ..Default::default() };
+    client.create_topic("orders", Settings::new()).await?;
+    let retained = Settings::new().retention_age(Duration::from_secs(3_600));
     client.create_topic("failed", retained).await?;
 
-    let config = QueueConfig {
-        max_attempts: Some(2),
-        backoff: Some(Backoff { kind: Some(Kind::FixedMs(u64::try_from(BACKOFF.as_millis())?)) }),
-        dead_letter_topic: "failed".to_owned(),
-        ..QueueConfig::default()
-    };
+    let config = Settings::new()
+        .delivery_limit(1)
+        .backoff(Backoff::Fixed { delay: BACKOFF })
+        .dead_letter_exchange("failed");
     Ok(client.create_queue("packing", config, &[("orders", "#")]).await?)
 }
 

@@ -4,7 +4,8 @@ use crate::access::{ADMIN_PASSWORD, no_extra_arguments, start_with_auth};
 use crate::harness::{Cluster, WAIT_TIMEOUT, get, run, wait_until};
 use anyhow::{Context, Result, bail, ensure};
 use quorate_client::{
-    CallError, Client, ClientOptions, Credentials, Message, PublisherOptions, ReadOptions, Reason, v1,
+    CallError, Client, ClientOptions, Credentials, Message, PublisherOptions, ReadOptions, Reason, Settings,
+    v1,
 };
 use quorate_mqtt::client::{ClientError, ConnectOptions, Event};
 use quorate_mqtt::codec::{Publish, Qos, ReasonCode, Will};
@@ -199,7 +200,7 @@ async fn refused_repetition_frees_its_packet_identifier() -> Result<()> {
 async fn topic_permission_cannot_be_bypassed_over_grpc() -> Result<()> {
     let cluster = start_with_auth(1, no_extra_arguments).await?;
     create_devices(&cluster, "{username}", &["ann"]).await?;
-    cluster.client(0)?.create_topic(TOPIC, v1::TopicConfig::default()).await?;
+    cluster.client(0)?.create_topic(TOPIC, Settings::new()).await?;
     let ann = grpc_client(&cluster, "ann")?;
 
     let publisher = ann.publisher(PublisherOptions::default());
@@ -207,13 +208,13 @@ async fn topic_permission_cannot_be_bypassed_over_grpc() -> Result<()> {
     let refused = publisher.publish(TOPIC, Message::new("").routing_key("up.bob.x")).await;
     ensure!(refused.is_err_and(|error| error.to_string().contains("a topic permission excludes")));
 
-    ann.create_queue("own", v1::QueueConfig::default(), &[(TOPIC, "down.ann.#")]).await?;
-    ensure!(is_denied(ann.create_queue("all", v1::QueueConfig::default(), &[(TOPIC, "#")]).await));
+    ann.create_queue("own", Settings::new(), &[(TOPIC, "down.ann.#")]).await?;
+    ensure!(is_denied(ann.create_queue("all", Settings::new(), &[(TOPIC, "#")]).await));
     ensure!(is_denied(ann.read(TOPIC, ReadOptions::default()).next().await.context("no answer")?));
 
-    let forging = v1::QueueConfig { dead_letter_topic: TOPIC.to_owned(), ..Default::default() };
+    let forging = Settings::new().dead_letter_exchange(TOPIC);
     ensure!(is_denied(ann.create_queue("forging", forging, &[]).await));
-    let forging = v1::TopicConfig { alternate_topic: TOPIC.to_owned(), ..Default::default() };
+    let forging = Settings::new().alternate_exchange(TOPIC);
     ensure!(is_denied(ann.create_topic("forging", forging).await));
 
     cluster.finish().await
@@ -233,7 +234,7 @@ async fn sleeping_devices_do_not_bury_the_queues() -> Result<()> {
     for first in (0..SESSIONS).step_by(100) {
         futures::future::try_join_all((first..first + 100).map(&sleep)).await?;
     }
-    admin.create_queue("work", v1::QueueConfig::default(), &[(TOPIC, "work")]).await?;
+    admin.create_queue("work", Settings::new(), &[(TOPIC, "work")]).await?;
     admin.publisher(PublisherOptions::default()).publish(TOPIC, Message::new("").routing_key("all")).await?;
 
     assert_eq!(admin.queues().await?.len(), 1);

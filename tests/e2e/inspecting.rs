@@ -4,12 +4,13 @@ use crate::access::{IntoRefusal, no_extra_arguments, start_with_auth};
 use crate::harness::{Cluster, WAIT_TIMEOUT, run, wait_until};
 use anyhow::{Context, Result, ensure};
 use quorate_client::v1::reader_client::ReaderClient;
-use quorate_client::{Client, ClientOptions, ConsumerOptions, Message, PublisherOptions, v1};
+use quorate_client::{Client, ClientOptions, ConsumerOptions, Message, PublisherOptions, Settings, v1};
 use quorate_types::HIDDEN_NAME;
+use std::time::Duration;
 use tokio::time::timeout;
 
-fn retained() -> v1::TopicConfig {
-    v1::TopicConfig { retention_ms: Some(3_600_000), ..Default::default() }
+fn retained() -> Settings {
+    Settings::new().retention_age(Duration::from_secs(3_600))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -56,15 +57,10 @@ async fn names_without_a_permission_are_hidden() -> Result<()> {
 
     admin.create_topic("secret.topic", retained()).await?;
     admin.create_topic("own.failed", retained()).await?;
-    admin
-        .create_topic("own.topic", v1::TopicConfig { alternate_topic: "secret.topic".into(), ..retained() })
-        .await?;
+    admin.create_topic("own.topic", retained().alternate_exchange("secret.topic")).await?;
 
-    let moving_to =
-        |topic: &str| v1::QueueConfig { dead_letter_topic: topic.to_owned(), ..Default::default() };
-    let dead_letters =
-        Some(v1::DeadLetterLimits { messages_max: Some(1), keeps_all: true, ..Default::default() });
-    let limited = v1::QueueConfig { dead_letters, ..Default::default() };
+    let moving_to = |topic: &str| Settings::new().dead_letter_exchange(topic);
+    let limited = Settings::new().dead_letter_messages_max(1).keep_dead_letters(true);
     admin.create_queue("own.work", moving_to("secret.topic"), &[("secret.topic", "#")]).await?;
     admin.create_queue("secret.moving", moving_to("own.failed"), &[("own.topic", "#")]).await?;
     admin.create_queue("secret.full", limited, &[("own.topic", "#")]).await?;

@@ -4,7 +4,7 @@ use crate::harness::{Cluster, run, wait_until};
 use anyhow::{Context, Result, ensure};
 use quorate_client::v1::{LinkAction, LinkKey, LinkState};
 use quorate_client::{
-    Client, ConfigureMode, Destination, Message, MoveOptions, PeekOptions, PublisherOptions, QueueSettings,
+    Client, ConfigureMode, Destination, Message, MoveOptions, PeekOptions, PublisherOptions, Settings,
 };
 use serde_json::json;
 
@@ -20,8 +20,7 @@ async fn create_queue_with(client: &Client, name: &str, messages: u64) -> Result
 }
 
 async fn limit_length(client: &Client, queue: &str, messages: Option<u64>) -> Result<()> {
-    let mut settings = QueueSettings::default();
-    settings.backlog_messages_max(messages);
+    let settings = Settings::new().with("max-length", messages);
 
     client.configure_queue(queue, &settings, ConfigureMode::KeepMessages).await?;
     Ok(())

@@ -2,8 +2,7 @@
 
 use crate::harness::{Cluster, WAIT_TIMEOUT, get};
 use anyhow::{Context, Result, ensure};
-use quorate_client::v1::QueueConfig;
-use quorate_client::{ConsumerOptions, Message, PublisherOptions};
+use quorate_client::{ConsumerOptions, Message, PublisherOptions, Settings};
 use std::time::Duration;
 use tokio::time::{interval, timeout};
 
@@ -22,7 +21,7 @@ async fn slow_worker_prefetches_few_large_messages_and_uses_up_no_attempts() -> 
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(0)?;
     client.create_topic("videos", Default::default()).await?;
-    let config = QueueConfig { lease_timeout_ms: Some(LEASE_TIMEOUT_MS), ..QueueConfig::default() };
+    let config = Settings::new().lease_timeout(Duration::from_millis(LEASE_TIMEOUT_MS));
     client.create_queue("videos", config, &[("videos", "#")]).await?;
     let publisher = client.publisher(PublisherOptions::default());
     for _ in 0..MESSAGES {

@@ -3,12 +3,14 @@
 use crate::harness::{Cluster, WAIT_TIMEOUT, wait_until};
 use anyhow::{Context, Result, ensure};
 use quorate_client::v1::publisher_client::PublisherClient;
-use quorate_client::v1::{self, QueueConfig, QueueKind, TopicConfig};
+use quorate_client::v1::{self};
 use quorate_client::{
     Client, Commit, Consumer, ConsumerOptions, Message, PublishError, PublisherOptions, ReadOptions, Reason,
+    Settings,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -21,11 +23,11 @@ type FirstDeliveries = Arc<Mutex<BTreeMap<String, BTreeMap<String, Vec<u64>>>>>;
 
 async fn prepare(client: &Client) -> Result<()> {
     client.create_vhost("shop", SHARDS).await?;
-    let spread = TopicConfig { spread_by_key: true, retention_ms: Some(3_600_000), ..Default::default() };
+    let spread = Settings::new().spread(true).retention_age(Duration::from_secs(3_600));
     client.create_topic("clicks", spread).await?;
-    let keyed = QueueConfig { kind: QueueKind::KeyShared.into(), ..Default::default() };
+    let keyed = Settings::new().key_ordered(true);
     client.create_queue("keyed", keyed, &[("clicks", "#")]).await?;
-    client.create_queue("shared", QueueConfig::default(), &[("clicks", "#")]).await?;
+    client.create_queue("shared", Settings::new(), &[("clicks", "#")]).await?;
     Ok(())
 }
 
@@ -151,8 +153,8 @@ async fn queue_spans_all_shards_and_sums_their_counters() -> Result<()> {
     let client = cluster.client(0)?.vhost("shop");
     prepare(&client).await?;
     // With four shards, the home shards of these topics are 1 and 2.
-    client.create_topic("orders", TopicConfig::default()).await?;
-    client.create_topic("invoices", TopicConfig::default()).await?;
+    client.create_topic("orders", Settings::new()).await?;
+    client.create_topic("invoices", Settings::new()).await?;
     client.bind("orders", "shared", "#").await?;
     client.mark_queue("shared", "begin").await?;
     let publisher = client.publisher(PublisherOptions::default());
@@ -187,7 +189,7 @@ async fn queue_spans_all_shards_and_sums_their_counters() -> Result<()> {
     // If one shard refuses the delete, the other shards must stay unchanged.
     let refused = client.delete_vhost("shop").await.map_err(|e| e.refusal().reason);
     assert_eq!(refused, Err(Reason::VhostNotEmpty));
-    client.create_topic("dead", TopicConfig::default()).await?;
+    client.create_topic("dead", Settings::new()).await?;
     for queue in ["keyed", "shared"] {
         client.delete_queue(queue).await?;
     }
@@ -203,9 +205,9 @@ async fn cross_shard_commit_is_refused_by_client_and_node() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(0)?.vhost("shop");
     prepare(&client).await?;
-    client.create_topic("orders", TopicConfig::default()).await?;
-    client.create_topic("invoices", TopicConfig::default()).await?;
-    client.create_queue("packing", QueueConfig::default(), &[("orders", "#")]).await?;
+    client.create_topic("orders", Settings::new()).await?;
+    client.create_topic("invoices", Settings::new()).await?;
+    client.create_queue("packing", Settings::new(), &[("orders", "#")]).await?;
     let publisher = client.publisher(PublisherOptions::default());
     publisher.publish("orders", Message::new("a book")).await?;
     let mut consumer = client.consume("packing", ConsumerOptions::default()).await?;
@@ -227,7 +229,7 @@ async fn cross_shard_commit_is_refused_by_client_and_node() -> Result<()> {
     // A commit within one shard succeeds.
     let same_shard = Commit::new().ack(&delivery).publish("orders", Message::new("another book"));
     publisher.commit(same_shard).await?;
-    let dead = QueueConfig { dead_letter_topic: "orders".to_owned(), ..Default::default() };
+    let dead = Settings::new().dead_letter_exchange("orders");
     let refused = client.create_queue("careful", dead, &[]).await.map_err(|e| e.refusal().reason);
     assert_eq!(refused, Err(Reason::CrossShard));
     let queues: Vec<v1::Queue> = client.queues().await?;
@@ -242,7 +244,7 @@ async fn topic_determines_the_shard_although_no_node_has_all_shards() -> Result<
     let cluster = Cluster::start(5).await?;
     let client = cluster.client(0)?.vhost("shop");
     prepare(&client).await?;
-    client.create_topic("orders", TopicConfig::default()).await?;
+    client.create_topic("orders", Settings::new()).await?;
 
     for address in cluster.addresses() {
         let mut publisher = PublisherClient::connect(format!("http://{address}")).await?;

@@ -7,8 +7,8 @@ use futures::stream;
 use quorate_client::v1::consume_request::Request;
 use quorate_client::v1::consume_response::Response;
 use quorate_client::v1::consumer_client::ConsumerClient;
-use quorate_client::v1::{Attach, ConsumeRequest, QueueConfig, TopicConfig};
-use quorate_client::{ConsumerOptions, Message, PublisherOptions};
+use quorate_client::v1::{Attach, ConsumeRequest};
+use quorate_client::{ConsumerOptions, Message, PublisherOptions, Settings};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -26,9 +26,9 @@ async fn rule_2_message_acked_elsewhere_is_not_sent_to_slow_consumer() -> Result
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(0)?;
     // Retain acked messages. Otherwise the node could not send them by mistake, and the test could not fail.
-    let retained = TopicConfig { retention_ms: Some(3_600_000), ..Default::default() };
+    let retained = Settings::new().retention_age(Duration::from_secs(3_600));
     client.create_topic("orders", retained).await?;
-    let config = QueueConfig { lease_timeout_ms: Some(1_000), ..QueueConfig::default() };
+    let config = Settings::new().lease_timeout(Duration::from_secs(1));
     client.create_queue("orders", config, &[("orders", "#")]).await?;
 
     // The slow consumer attaches first and leases all messages, but reads only the `Attached` response.

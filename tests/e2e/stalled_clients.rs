@@ -7,8 +7,9 @@ use futures::stream::{self, StreamExt};
 use quorate_client::v1::consume_request::Request;
 use quorate_client::v1::consumer_client::ConsumerClient;
 use quorate_client::v1::reader_client::ReaderClient;
-use quorate_client::v1::{Attach, ConsumeRequest, ConsumeResponse, QueueConfig, ReadRequest};
+use quorate_client::v1::{Attach, ConsumeRequest, ConsumeResponse, ReadRequest};
 use quorate_client::{Message, PublisherOptions};
+use quorate_topology::Settings;
 use tokio::time::timeout;
 use tonic::Streaming;
 use tonic::transport::Endpoint;
@@ -46,7 +47,7 @@ async fn stall(cluster: &Cluster, node: usize, consumers: usize) -> Result<Vec<S
     let mut streams = Vec::new();
     for number in 0..consumers {
         let queue = format!("stalled-{number}");
-        admin.create_queue(&queue, QueueConfig::default(), &[("orders", "#")]).await?;
+        admin.create_queue(&queue, Settings::new(), &[("orders", "#")]).await?;
         let attach = ConsumeRequest { request: Some(Request::Attach(Attach { queue, ..Attach::default() })) };
         let mut responses =
             client.consume(stream::iter([attach]).chain(stream::pending())).await?.into_inner();

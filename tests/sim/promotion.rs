@@ -11,7 +11,7 @@ use crate::run::{advance, wait_for};
 use crate::trace;
 use crate::workload::HOSTS;
 use crate::world::World;
-use quorate_client::{Client, ConsumerOptions, Message, PublisherOptions, v1};
+use quorate_client::{Client, ConsumerOptions, Message, PublisherOptions, Settings};
 use quorate_consensus::Group;
 use quorate_consensus::recovery::GroupRecovery;
 use quorate_machine::Machine;
@@ -196,8 +196,8 @@ fn check_serves(world: &mut World<'_>, standby: &SimNode) -> Result<(), String> 
 }
 
 async fn round_trip(client: Client) -> Result<(), Box<dyn Error>> {
-    client.create_topic("after", v1::TopicConfig::default()).await?;
-    client.create_queue("after", v1::QueueConfig::default(), &[("after", "#")]).await?;
+    client.create_topic("after", Settings::new()).await?;
+    client.create_queue("after", Settings::new(), &[("after", "#")]).await?;
     client.publisher(PublisherOptions::default()).publish("after", Message::new("x")).await?;
 
     let mut consumer = client.consume("after", ConsumerOptions::default()).await?;

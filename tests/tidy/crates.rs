@@ -7,6 +7,7 @@ use crate::workspace::{Dependency, short_name};
 /// Every member of the workspace, lowest first.
 pub const ALL: &[&str] = &[
     "types",
+    "topology",
     "machine",
     "storage",
     "wire",
@@ -19,7 +20,6 @@ pub const ALL: &[&str] = &[
     "http-api",
     "links",
     "mqtt-server",
-    "grpc-admin",
     "management",
     "node",
     "client",
@@ -35,21 +35,21 @@ pub const ALL: &[&str] = &[
 /// Each crate with the workspace members that it may depend on. Test and build dependencies are not restricted.
 const ALLOWED: &[(&str, &[&str])] = &[
     ("types", &[]),
-    ("machine", &["types"]),
+    ("topology", &["types"]),
+    ("machine", &["types", "topology"]),
     // Only for `GroupId` and `LogId`: storage does not interpret the bytes that it stores.
     ("storage", &["types"]),
-    ("wire", &["types"]),
-    ("amqp", &["types", "machine", "wire"]),
+    ("wire", &["types", "topology"]),
+    ("amqp", &["types", "topology", "machine", "wire"]),
     ("mqtt", &["types", "wire"]),
     ("consensus", &["types", "machine", "storage", "wire"]),
-    ("broker", &["types", "machine", "storage", "wire", "amqp", "consensus"]),
+    ("broker", &["types", "topology", "machine", "storage", "wire", "consensus"]),
     ("grpc", &["types", "machine", "wire", "broker"]),
-    ("amqp-server", &["types", "machine", "wire", "amqp", "broker"]),
-    ("http-api", &["types", "machine", "wire", "amqp", "broker"]),
-    ("links", &["types", "machine", "wire", "amqp", "broker", "amqp-server", "http-api"]),
+    ("amqp-server", &["types", "topology", "machine", "wire", "amqp", "broker"]),
+    ("http-api", &["types", "topology", "machine", "wire", "amqp", "broker"]),
+    ("links", &["types", "topology", "machine", "wire", "amqp", "broker", "amqp-server", "http-api"]),
     ("mqtt-server", &["types", "wire", "mqtt", "broker"]),
-    ("grpc-admin", &["types", "wire", "amqp", "broker", "grpc", "amqp-server"]),
-    ("management", &["types", "machine", "wire", "amqp", "broker", "amqp-server"]),
+    ("management", &["types", "topology", "machine", "wire", "amqp", "broker", "amqp-server"]),
     (
         "node",
         &[
@@ -58,7 +58,6 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "consensus",
             "broker",
             "grpc",
-            "grpc-admin",
             "amqp-server",
             "http-api",
             "links",
@@ -66,13 +65,13 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "management",
         ],
     ),
-    ("client", &["types", "wire"]),
+    ("client", &["types", "topology", "wire"]),
     // Uses the broker only for its port, logins and grants. It gets all data through the client, as the command line does.
-    ("dashboard", &["types", "amqp", "broker", "client"]),
+    ("dashboard", &["types", "topology", "broker", "client"]),
     // Manages arbitrary processes from outside. It only knows the command line that starts a node.
     ("processes", &[]),
     ("bench", &["types", "amqp", "mqtt", "client", "processes"]),
-    ("cli", &["types", "amqp", "mqtt", "node", "client", "dashboard", "processes", "bench"]),
+    ("cli", &["types", "topology", "amqp", "mqtt", "node", "client", "dashboard", "processes", "bench"]),
     // Helpers shared by fuzz targets, independent of the formats under test.
     ("fuzz", &[]),
     ("tests", ALL),

@@ -10,7 +10,7 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("openraft", &["consensus"]),
     ("sled", &["storage"]),
     // The simulator supplies its own network.
-    ("tonic", &["wire", "broker", "grpc", "grpc-admin", "client", "consensus", "tests"]),
+    ("tonic", &["wire", "broker", "grpc", "client", "consensus", "tests"]),
     ("prost", &["wire", "amqp", "broker", "grpc", "amqp-server", "http-api", "client", "consensus"]),
     ("rustls", &["wire"]),
     ("tokio-rustls", &["wire"]),

@@ -8,7 +8,7 @@ use quorate_client::v1::quota::Scope;
 use quorate_client::v1::{Grant, Quota};
 use quorate_client::{
     BackupReader, BackupSource, BackupWriter, Client, Commit, ConsumerOptions, Message, PublisherOptions,
-    ReadFrom, ReadOptions, Reason, RestoreError,
+    ReadFrom, ReadOptions, Reason, RestoreError, Settings,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,7 +31,7 @@ pub(crate) async fn check_each_node(cluster: &Cluster, stage: &str) -> Result<()
 }
 
 async fn exercise(client: &Client, name: &str) -> Result<()> {
-    let retained = quorate_client::v1::TopicConfig { retention_ms: Some(86_400_000), ..Default::default() };
+    let retained = Settings::new().retention_age(Duration::from_secs(86_400));
     let out = format!("{name}-out");
     for topic in [name, &out] {
         client.create_topic(topic, retained.clone()).await?;

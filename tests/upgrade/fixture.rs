@@ -1,10 +1,9 @@
 //! Creates one example of each kind of stored state before the upgrade, and checks afterwards that all of it survived.
 
 use anyhow::{Context, Result, ensure};
-use quorate_client::v1::{QueueConfig, TopicConfig};
 use quorate_client::{
     Client, ConsumerOptions, Message, ProducerOptions, PublisherOptions, ReadFrom, ReadOptions, Receipt,
-    SeekTo,
+    SeekTo, Settings,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -30,8 +29,8 @@ pub(crate) struct Fixture {
     receipts: Vec<Receipt>,
 }
 
-fn retained() -> TopicConfig {
-    TopicConfig { retention_ms: Some(86_400_000), ..TopicConfig::default() }
+fn retained() -> Settings {
+    Settings::new().retention_age(Duration::from_secs(86_400))
 }
 
 fn text(payload: &[u8]) -> String {
@@ -46,11 +45,10 @@ impl Fixture {
         for topic in ["dead", "archive", "ledger"] {
             shop.create_topic(topic, retained()).await?;
         }
-        shop.create_topic("orders", TopicConfig { message_id_window_ms: Some(86_400_000), ..retained() })
-            .await?;
-        shop.create_topic("newest", TopicConfig { compacted: true, ..TopicConfig::default() }).await?;
+        shop.create_topic("orders", retained().deduplication_window(Duration::from_secs(86_400))).await?;
+        shop.create_topic("newest", Settings::new().compact(true)).await?;
         shop.bind_topic("orders", "archive", "order.#").await?;
-        let config = QueueConfig { dead_letter_topic: "dead".to_owned(), ..QueueConfig::default() };
+        let config = Settings::new().dead_letter_exchange("dead");
         shop.create_queue("packing", config, &[("orders", "order.#")]).await?;
         let publisher = shop.publisher(PublisherOptions::default());
         for number in 0..ORDERS {

@@ -139,8 +139,8 @@ impl OpenConnection {
             Call::PreparePublish(exchange) => {
                 async move { host.prepare_publish(exchange).await.map(Reply::Target) }.boxed()
             }
-            Call::DeclareExchange(declaration) => {
-                async move { done(host.declare_exchange(&declaration).await) }.boxed()
+            Call::DeclareExchange(name, declaration) => {
+                async move { done(host.declare_exchange(name, *declaration).await) }.boxed()
             }
             Call::InspectExchange(exchange) => {
                 async move { done(host.inspect_exchange(&exchange).await) }.boxed()
@@ -150,9 +150,6 @@ impl OpenConnection {
             }
             Call::DeclareQueue(declaration) => {
                 async move { host.declare_queue(&declaration).await.map(Reply::Queue) }.boxed()
-            }
-            Call::DeclareStream(declaration) => {
-                async move { host.declare_stream(&declaration).await.map(Reply::Queue) }.boxed()
             }
             Call::InspectQueue(queue) => {
                 async move { host.inspect_queue(&queue).await.map(Reply::Queue) }.boxed()

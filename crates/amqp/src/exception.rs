@@ -122,23 +122,6 @@ impl Exception {
             .because(format_args!("this version of Quorate does not support {feature}"))
     }
 
-    /// Hides the current value in the error about a different dead-letter or alternate exchange. Other errors are unchanged.
-    #[must_use]
-    pub fn without_current_exchange(self) -> Self {
-        let is_about_exchange = ["arg 'x-dead-letter-exchange'", "arg 'alternate-exchange'"]
-            .iter()
-            .any(|argument| self.text.contains(argument));
-        let explanation =
-            self.text.split_once(" - ").and_then(|(_, text)| text.split_once(" but current is "));
-
-        match explanation {
-            Some((start, current)) if is_about_exchange && current != "none" => {
-                self.code.because(format_args!("{start} but current is {}", quorate_types::HIDDEN_NAME))
-            }
-            _ => self,
-        }
-    }
-
     /// Replaces the reason that is usual for the reply code.
     #[must_use]
     pub fn with_reason(self, reason: Reason) -> Self {
@@ -155,21 +138,6 @@ impl Exception {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_the_name_of_another_exchange_is_hidden() {
-        for (argument, expected) in
-            [("alternate-exchange", "(hidden)"), ("x-dead-letter-exchange", "(hidden)"), ("type", "'secret'")]
-        {
-            let start = format!("inequivalent arg '{argument}' for x: received none but current is");
-            let exception = ReplyCode::PreconditionFailed.because(format_args!("{start} 'secret'"));
-
-            assert_eq!(
-                exception.without_current_exchange().text,
-                format!("PRECONDITION_FAILED - {start} {expected}")
-            );
-        }
-    }
 
     #[test]
     fn long_text_is_cut_between_characters() {

@@ -11,24 +11,16 @@ pub mod codec;
 pub mod topology;
 
 mod connection;
-mod death_headers;
 mod exception;
 mod message;
 mod native_fields;
 mod publish_options;
 mod request;
-mod routing_keys;
 
-pub use connection::{
-    Activity, ActivityCounts, Block, CLOSE_PAUSE, ChannelTraffic, ChannelUse, Connection, Failure, Outcomes,
-    Settings,
-};
-pub use death_headers::first_and_last_death;
+pub use connection::{Block, Connection, Failure, Outcomes, Settings};
 pub use exception::{Exception, ReplyCode};
-pub use message::properties_with_deaths;
 pub use publish_options::{EXPIRATION_MS_MAX, IncomingMessage, PublishOptions};
 pub use request::{
     AttachedConsumer, Call, ConsumeRequest, Credentials, Deliveries, KeyCheck, LinkConsumer, PublishTarget,
     Pulled, QueueStatus, Reply, Request, Secret,
 };
-pub use routing_keys::append_further_routing_keys;

@@ -4,18 +4,18 @@
 //! they set are repeated in their own fields, because a leader reads them there when it replays a topic.
 
 use crate::codec::{Properties, Table, TableBuilder, Value};
-use crate::death_headers::push_death_headers;
 use crate::exception::{Exception, ReplyCode};
 use crate::publish_options::{EXPIRATION_MS_MAX, PublishOptions};
 use crate::request::Deliveries;
-use crate::routing_keys::BCC;
-use crate::topology::{DEFAULT_EXCHANGE, STREAM_OFFSET, exchange_of_topic, parse_exchange_name};
+use crate::topology::STREAM_OFFSET;
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::encoding::{WireType, encode_key, encode_varint};
-use quorate_machine::Death;
-use quorate_types::message::{CORRELATION_ID_HEADER, KEY_HEADER, REPLY_TO_HEADER, is_death_header};
+use quorate_machine::{AddedHeaders, Counter, Death};
+use quorate_topology::exchange_name;
+use quorate_types::DEFAULT_EXCHANGE;
+use quorate_types::message::BCC;
+use quorate_types::message::{CORRELATION_ID_HEADER, KEY_HEADER, REPLY_TO_HEADER};
 use quorate_wire::{MessageView, headers};
-use std::borrow::Cow;
 use std::fmt::Write;
 
 /// The numbers of the fields of `quorate.v1.Message`.
@@ -35,9 +35,6 @@ const HEADER_OVERHEAD_BYTES: usize = 6;
 
 /// Room in a content header frame for its fixed fields, and for the built properties other than the headers.
 const OTHER_PROPERTIES_BYTES: usize = 320;
-
-/// The size of a content header frame without its properties.
-const HEADER_FRAME_OVERHEAD_BYTES: usize = 20;
 
 /// Appends the first field of a message. Returns the position of the routing key in `stored`.
 pub(crate) fn store_routing_key(routing_key: &str, stored: &mut Vec<u8>) -> usize {
@@ -92,26 +89,8 @@ fn put_number(field: u32, number: u64, stored: &mut Vec<u8>) {
     }
 }
 
-/// The encoded properties of a stored dead letter, as an AMQP consumer with this frame size receives them. `None` if the
-/// message was published without properties.
-pub fn properties_with_deaths(stored: &Bytes, deaths: &[Death], frame_max: usize) -> Option<Bytes> {
-    let message = StoredMessage { deaths, ..StoredMessage::parse(stored).ok()? };
-    if message.view.amqp_properties.is_empty() {
-        return None;
-    }
-
-    Some(Bytes::copy_from_slice(message.properties(&mut PropertiesBuilder::default(), frame_max)))
-}
-
 const DELIVERY_COUNT: &str = "x-delivery-count";
 const ACQUIRED_COUNT: &str = "x-acquired-count";
-
-/// A header that the type of the queue adds: the offset in a stream, or the number of earlier deliveries by a quorum queue.
-#[derive(Clone, Copy)]
-struct Counter {
-    name: &'static str,
-    value: u64,
-}
 
 /// A stored message that is about to be sent to a client.
 pub(crate) struct StoredMessage<'a> {
@@ -156,25 +135,7 @@ impl<'a> StoredMessage<'a> {
     pub(crate) fn exchange(&self, topic: &'a str) -> &'a [u8] {
         let original =
             self.view.original_exchange.filter(|_| topic == DEFAULT_EXCHANGE && self.deaths.is_empty());
-        original.unwrap_or(exchange_of_topic(topic))
-    }
-
-    /// The deaths as they would be if a link had published the message to its original exchange.
-    fn with_original_exchange<'d>(&self, deaths: &'d [Death]) -> Cow<'d, [Death]> {
-        let original = self.view.original_exchange.and_then(|name| parse_exchange_name(name).ok());
-        let Some(original) = original else { return Cow::Borrowed(deaths) };
-
-        let mut deaths = deaths.to_vec();
-        for death in deaths
-            .iter_mut()
-            .filter(|death| death.is_first && death.first_address.topic.as_str() == DEFAULT_EXCHANGE)
-        {
-            death.first_address.topic = original.clone();
-            if death.count == 1 {
-                death.address.topic = original.clone();
-            }
-        }
-        Cow::Owned(deaths)
+        original.unwrap_or(exchange_name(topic).as_bytes())
     }
 
     pub(crate) fn routing_key(&self) -> &'a [u8] {
@@ -200,56 +161,11 @@ impl<'a> StoredMessage<'a> {
         }
         let Ok(properties) = Properties::decode(published) else { return published };
 
-        // A client would drop its connection after an oversized frame. So leave out the oldest deaths, and then the counters.
-        let additions = (0..=self.deaths.len()).rev().map(|count| (&self.deaths[..count], self.counters));
-        for (deaths, counters) in additions.chain([(&[][..], [None; 2])]) {
-            amended.clear();
-            self.amend(properties, deaths, counters, amended);
-
-            if amended.len() + HEADER_FRAME_OVERHEAD_BYTES <= frame_max {
-                break;
-            }
-        }
+        let MessageView { routing_key, original_exchange, .. } = self.view;
+        AddedHeaders { routing_key, original_exchange, deaths: self.deaths, counters: self.counters }
+            .encode(properties, frame_max, amended);
 
         amended
-    }
-
-    /// Encodes the properties without `BCC`, and with the headers that the server adds.
-    fn amend(
-        &self,
-        published: Properties<'_>,
-        deaths: &[Death],
-        counters: [Option<Counter>; 2],
-        encoded: &mut BytesMut,
-    ) {
-        let is_dead_letter = !self.deaths.is_empty();
-        let is_removed = |name: &[u8]| {
-            name == BCC.as_bytes()
-                || (is_dead_letter && is_death_header(name))
-                || self.counters.iter().flatten().any(|counter| name == counter.name.as_bytes())
-        };
-
-        let mut headers = TableBuilder::default();
-        headers.copy_from(published.headers.unwrap_or_default(), |name| !is_removed(name));
-        if !deaths.is_empty() {
-            push_death_headers(
-                &self.with_original_exchange(deaths),
-                self.view.routing_key.as_bytes(),
-                &published,
-                &mut headers,
-            );
-        }
-        for Counter { name, value } in counters.into_iter().flatten() {
-            headers.push(name, Value::Integer(value.cast_signed()));
-        }
-
-        let has_headers = published.headers.is_some() || headers.table() != Table::default();
-        let properties = Properties {
-            headers: has_headers.then(|| headers.table()),
-            expiration: published.expiration.filter(|_| !is_dead_letter),
-            ..published
-        };
-        properties.encode(encoded);
     }
 }
 
@@ -396,7 +312,7 @@ mod tests {
         let mut builder = PropertiesBuilder::default();
         let sent = message.properties(&mut builder, FRAME_MAX);
 
-        assert!(sent.len() + HEADER_FRAME_OVERHEAD_BYTES <= FRAME_MAX);
+        assert!(sent.len() + 20 <= FRAME_MAX);
         let headers = Properties::decode(sent).unwrap().headers.unwrap();
         assert!(headers.get("trace").is_some() && headers.get("x-death").is_some());
     }

@@ -2,10 +2,10 @@
 
 use crate::codec::{Entry, Properties, Value};
 use crate::exception::{Exception, ReplyCode};
-use crate::routing_keys::{BCC, CC, append_further_routing_keys};
-use crate::topology::PublishRules;
 use quorate_machine::{KeyHash, MessageOptions};
+use quorate_topology::PublishRules;
 use quorate_types::ROUTING_KEY_LIST_BYTES_MAX;
+use quorate_types::message::{BCC, CC, append_further_routing_keys};
 use quorate_types::message::{DELAY_HEADER, ID_HEADER, KEY_HEADER, parse_delay_ms};
 use std::borrow::Cow;
 

@@ -1,11 +1,10 @@
 //! The requests of a [`crate::Connection`], and the node's replies.
 
 use crate::exception::Exception;
-use crate::topology::{
-    Binding, ExchangeDeclaration, PublishRules, QueueDeclaration, StreamDeclaration, StreamStart,
-};
+use crate::topology::{QueueDeclaration, StreamStart};
 use bytes::Bytes;
 use quorate_machine::{ConsumerMode, ConsumerToken, Death, QueueProgress, ShardOp};
+use quorate_topology::{Binding, Declaration, PublishRules};
 use quorate_types::{ConsumerId, QueueName, TopicName};
 use std::fmt;
 use std::sync::Arc;
@@ -84,7 +83,7 @@ pub enum Call {
     /// Check that the client may publish to an exchange; `None` is the default exchange. Reply: [`Reply::Target`].
     PreparePublish(Option<TopicName>),
     /// Create an exchange, or compare the existing one.
-    DeclareExchange(ExchangeDeclaration),
+    DeclareExchange(TopicName, Box<Declaration>),
     /// Check that an exchange exists.
     InspectExchange(TopicName),
     /// Delete an exchange if it exists.
@@ -94,10 +93,8 @@ pub enum Call {
         /// Fail if the exchange is the source of a binding.
         if_unused: bool,
     },
-    /// Create a queue, or compare the existing one. Reply: [`Reply::Queue`].
+    /// Create a queue or a stream, or compare the existing one. Reply: [`Reply::Queue`].
     DeclareQueue(QueueDeclaration),
-    /// Create a stream, or compare the existing one. Reply: [`Reply::Queue`].
-    DeclareStream(StreamDeclaration),
     /// Check that a queue exists. Reply: [`Reply::Queue`].
     InspectQueue(QueueName),
     /// Remove the ready messages of a queue. Reply: [`Reply::Removed`].
@@ -120,7 +117,7 @@ pub enum Call {
     Consume(ConsumeRequest),
     /// Create the queue for the channel's direct replies, and consume from it as for [`Self::Consume`]. Needs no permission.
     ConsumeReplies {
-        /// The exclusive queue, whose name is a [reply address](crate::topology::is_reply_address).
+        /// The exclusive queue, whose name is a [reply address](quorate_topology::is_reply_address).
         queue: QueueDeclaration,
         /// The most messages that are on their way to the client.
         credit: u32,
@@ -268,7 +265,7 @@ pub struct AttachedConsumer {
     pub stream_reader: Option<QueueName>,
     /// Whether redelivered messages get a [count](Deliveries::delivery_count).
     pub counts_deliveries: bool,
-    /// Whether the queue has a [`quorate_machine::RetryType`].
+    /// Whether the queue has a [`quorate_topology::RetryType`].
     pub has_retry_type: bool,
     /// The highest priority of a classic queue. 0 for all other queues.
     pub priority_max: u8,

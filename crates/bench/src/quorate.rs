@@ -5,7 +5,7 @@ use bytes::Bytes;
 use futures::future::{FutureExt, Map};
 use quorate_client::{
     CallError, Client, Confirmation, ConsumeError, ConsumerOptions, Message, PublishError, Publisher,
-    PublisherOptions, v1,
+    PublisherOptions, Settings,
 };
 use thiserror::Error;
 
@@ -74,9 +74,9 @@ impl Target for Quorate {
         let client = self.client(0)?;
         let retention_bytes = (self.retain_unconsumed && layout.queues == 0).then_some(RETENTION_BYTES);
         for topic in &layout.topics {
-            client.create_topic(topic, v1::TopicConfig { retention_bytes, ..Default::default() }).await?;
+            client.create_topic(topic, Settings::new().with("retention-bytes", retention_bytes)).await?;
             for queue in layout.queues(topic) {
-                let config = v1::QueueConfig::default();
+                let config = Settings::new();
                 client.create_queue(&queue, config, &[(topic, "#")]).await?;
             }
         }

@@ -7,8 +7,9 @@
 use futures::stream::{FuturesUnordered, StreamExt};
 use quorate_client::{
     Client, ClientOptions, Commit, ConsumerOptions, Delivery, Message, PublishError, PublisherOptions,
-    Reason, v1,
+    Reason, Settings,
 };
+use std::time::Duration;
 
 const ORDERS: &str = "orders-to-bill";
 const INVOICES: &str = "invoices";
@@ -24,7 +25,7 @@ async fn main() -> anyhow::Result<()> {
     }
     let client = Client::connect(&nodes, ClientOptions::default()).await?;
     client.create_topic(ORDERS, Default::default()).await?;
-    let config = v1::TopicConfig { retention_ms: Some(RETENTION_MS), ..Default::default() };
+    let config = Settings::new().retention_age(Duration::from_millis(RETENTION_MS));
     client.create_topic(INVOICES, config).await?;
     client.create_queue(QUEUE, Default::default(), &[(ORDERS, "#")]).await?;
     let publisher = client.publisher(PublisherOptions::default());

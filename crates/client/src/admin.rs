@@ -4,6 +4,7 @@ use crate::channel::Channel;
 use crate::client::Client;
 use crate::error::{CallError, is_refused};
 use crate::options::{SeekTo, Start};
+use quorate_topology::Settings;
 use quorate_types::Reason;
 use quorate_wire::v1;
 
@@ -64,9 +65,10 @@ impl Client {
     ///
     /// # Errors
     /// [`CallError`]: `TOPIC_EXISTS`, `LIMIT_REACHED`, `VHOST_NOT_FOUND`, `INVALID_ARGUMENT`, or no answer.
-    pub async fn create_topic(&self, topic: &str, config: v1::TopicConfig) -> Result<(), CallError> {
+    pub async fn create_topic(&self, topic: &str, settings: Settings) -> Result<(), CallError> {
         let (vhost, topic) = self.full_name(topic);
-        let request = v1::CreateTopicRequest { vhost, topic, config: Some(config), ..Default::default() };
+        let request =
+            v1::CreateTopicRequest { vhost, topic, settings: settings.to_texts(), ..Default::default() };
         self.change(request, async |node, r| node.admin().create_topic(r).await).await.map(drop)
     }
 
@@ -149,19 +151,18 @@ impl Client {
         all_pages(|item: &v1::Topic| &item.name, page).await
     }
 
-    /// Creates a queue with initial bindings, given as (topic, filter). If the queue already exists with
-    /// the same settings, the bindings are added to it. The call is not atomic: if a binding is refused, the
-    /// queue and the earlier bindings remain.
+    /// Creates a queue with initial bindings, given as (topic, filter). Each shard does all of that or nothing. The type is
+    /// `standard` unless the settings name another. If the queue already has the given settings, it only gets the bindings.
     ///
     /// # Errors
     /// [`CallError`]: `QUEUE_EXISTS`, `TOPIC_NOT_FOUND`, `LIMIT_REACHED`, `INVALID_ARGUMENT`, or no answer.
     pub async fn create_queue(
         &self,
         queue: &str,
-        config: v1::QueueConfig,
+        settings: Settings,
         bindings: &[(&str, &str)],
     ) -> Result<(), CallError> {
-        self.create_queue_from(queue, config, bindings, Start::Latest).await
+        self.create_queue_from(queue, settings, bindings, Start::Latest).await
     }
 
     /// Like [`Client::create_queue`], but all bindings start at `start`.
@@ -171,61 +172,34 @@ impl Client {
     pub async fn create_queue_from(
         &self,
         queue: &str,
-        config: v1::QueueConfig,
+        settings: Settings,
         bindings: &[(&str, &str)],
         start: Start,
     ) -> Result<(), CallError> {
         let bindings = bindings.iter().map(|&(topic, filter)| binding(topic, queue, filter)).collect();
-        self.create_queue_with(queue, config, bindings, start).await
+        self.create_queue_with(queue, settings, bindings, start).await
     }
 
-    async fn create_queue_with(
+    /// Like [`Client::create_queue_from`], for bindings with any kind of filter.
+    ///
+    /// # Errors
+    /// [`CallError`]: as `create_queue_from`.
+    pub async fn create_queue_with(
         &self,
         queue: &str,
-        config: v1::QueueConfig,
+        settings: Settings,
         bindings: Vec<v1::Binding>,
         start: Start,
     ) -> Result<(), CallError> {
         let request = v1::CreateQueueRequest {
             vhost: self.vhost_name(),
             queue: queue.to_owned(),
-            config: Some(config),
+            settings: settings.to_texts(),
             bindings,
             start: start.to_proto(),
             ..Default::default()
         };
         self.change(request, async |node, r| node.admin().create_queue(r).await).await.map(drop)
-    }
-
-    /// Creates the queue of `binding` as [`Client::create_queue_from`] does, but deletes it again if the binding is
-    /// refused and the queue is still unused. These are separate steps, so do not use this method if other clients
-    /// create the same queue at the same moment.
-    ///
-    /// # Errors
-    /// [`CallError`]: as `create_queue_from`.
-    pub async fn create_bound_queue(
-        &self,
-        config: v1::QueueConfig,
-        binding: v1::Binding,
-        start: Start,
-    ) -> Result<(), CallError> {
-        let queue = binding.queue.as_str();
-        let is_new = match self.describe_queue(queue).await {
-            Ok(_) => false,
-            Err(CallError::Refused(refusal)) => refusal.reason == Reason::QueueNotFound,
-            Err(error) => return Err(error),
-        };
-
-        let created = self.create_queue_with(queue, config, vec![binding.clone()], start).await;
-
-        if is_new
-            && matches!(&created, Err(CallError::Refused(refusal)) if refusal.reason != Reason::QueueExists)
-            && self.describe_queue(queue).await.is_ok_and(|described| is_unused(&described))
-            && let Err(error) = self.delete_empty_queue(queue).await
-        {
-            tracing::warn!(queue, %error, "cannot delete the queue whose binding was refused");
-        }
-        created
     }
 
     /// Deletes a queue unless it has consumers or waiting messages. The check and the deletion are one step on each
@@ -489,15 +463,6 @@ impl Client {
 pub(crate) fn binding(topic: &str, queue: &str, filter: &str) -> v1::Binding {
     let (topic, queue, filter) = (topic.to_owned(), queue.to_owned(), filter.to_owned());
     v1::Binding { topic, queue, filter, ..Default::default() }
-}
-
-/// Whether a queue has no bindings or consumers, and has never received a message.
-fn is_unused(described: &v1::DescribeQueueResponse) -> bool {
-    let counters = described.queue.as_ref().and_then(|queue| queue.counters);
-
-    described.bindings.is_empty()
-        && described.consumers.is_empty()
-        && counters.is_some_and(|counters| counters.routed == 0)
 }
 
 /// Fetches all pages of a listing. `fetch_page` returns the items after a name, and whether more follow.

@@ -96,7 +96,7 @@ impl Client {
             match &result {
                 Ok(_) => {
                     state.abandoned = None;
-                    let next_sequence = session.next_sequence + request.sequence_numbers();
+                    let next_sequence = session.next_sequence + 1;
                     state.open = Some(Session { next_sequence, last_used: Instant::now(), ..session });
                 }
                 Err(CallError::Refused(refusal)) if refusal.reason == Reason::SessionNotFound => {

@@ -149,7 +149,7 @@ impl Client {
         topic: &str,
     ) -> Result<Option<bool>, CallError> {
         match self.shard_client(shards.home_shard(topic)).describe_topic(topic).await {
-            Ok(response) => Ok(Some(response.topic.and_then(|t| t.config).is_some_and(|c| c.spread_by_key))),
+            Ok(response) => Ok(Some(response.topic.is_some_and(|topic| topic.config().spread_by_key))),
             Err(CallError::Refused(refusal)) if refusal.reason == Reason::TopicNotFound => Ok(None),
             Err(error) => Err(error),
         }

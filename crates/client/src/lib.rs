@@ -98,6 +98,7 @@ pub use message_content::Death;
 pub use moving::{Move, MoveOptions, MoveOutcome};
 pub use options::{ClientOptions, ConsumerOptions, ProducerOptions, PublisherOptions, SeekTo, Start};
 pub use publisher::{BatchConfirmation, CommitConfirmation, Confirmation, Producer, Publisher, Sequenced};
+pub use quorate_topology::{self as topology, Backoff, Settings};
 pub use quorate_types::message::Properties;
 pub use quorate_types::{
     Entropy, GroupId, Kind, LogId, Millis, NodeId, Reason, Refusal, Shards, ShardsError, TraceParent,
@@ -110,6 +111,6 @@ pub use quorate_wire::{
 };
 pub use reader::{ReadFrom, ReadOptions, Reader, StoredMessage};
 pub use routing::Headers;
-pub use settings::{ConfigureMode, QueueSettings, Setting, SettingTable, TopicSettings, ValueForm};
+pub use settings::ConfigureMode;
 pub use topic_contents::TopicContents;
 pub use topic_ttls::TopicTtls;

@@ -41,9 +41,6 @@ impl Client {
     /// Binds a queue to the messages from `start` on that match both the filter and the headers. Succeeds if the
     /// binding already exists.
     ///
-    /// The queue receives the topic's messages one log entry later than without a header filter, because the
-    /// leader checks the headers after a message is stored.
-    ///
     /// # Errors
     /// [`CallError`]: as [`Client::bind_from`].
     pub async fn bind_headers(
@@ -74,7 +71,7 @@ impl Client {
     /// Forwards matching messages from one topic to another, from now on. Succeeds if the binding already exists.
     ///
     /// # Errors
-    /// [`CallError`]: `TOPIC_NOT_FOUND`, `BINDING_LOOP`, `LIMIT_REACHED`, `INVALID_ARGUMENT`, or no answer.
+    /// [`CallError`]: `TOPIC_NOT_FOUND`, `LIMIT_REACHED`, `INVALID_ARGUMENT`, or no answer.
     pub async fn bind_topic(&self, from: &str, to: &str, filter: &str) -> Result<(), CallError> {
         self.add_topic_binding(topic_binding(from, to, filter)).await
     }

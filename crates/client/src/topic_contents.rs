@@ -17,10 +17,8 @@ impl TopicContents {
     pub fn of(details: &v1::DescribeTopicResponse) -> Self {
         // Without retention, a topic stores only the messages that its queues need.
         let retaining = details.topic.as_ref().filter(|topic| {
-            let config = topic.config.as_ref();
-            config.is_some_and(|one| {
-                one.retention_ms.is_some() || one.retention_bytes.is_some() || one.compacted
-            })
+            let config = topic.config();
+            config.has_retention() || config.compacted
         });
 
         Self { retained: retaining.map_or(0, |topic| topic.messages), delayed: details.delayed_messages }

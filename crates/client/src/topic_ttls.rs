@@ -25,8 +25,8 @@ impl TopicTtls {
     pub async fn apply(&mut self, topic: &str, message: Message) -> Message {
         if !self.known.contains_key(topic) {
             let description = self.client.describe_topic(topic).await.ok();
-            let ttl_ms = description.and_then(|description| description.topic?.config?.ttl_ms);
-            self.known.insert(topic.to_owned(), ttl_ms.map(Duration::from_millis));
+            let ttl = description.and_then(|description| description.topic?.config().ttl);
+            self.known.insert(topic.to_owned(), ttl);
         }
 
         match self.known.get(topic).copied().flatten() {

@@ -1,4 +1,4 @@
-//! [`Client`] methods for virtual hosts, and for their policies and declarations.
+//! [`Client`] methods for virtual hosts, and for their policies.
 //!
 //! Except for the first two, they apply to the client's virtual host.
 
@@ -97,24 +97,6 @@ impl Client {
         let change = self.call(request, async |node, r| node.virtual_hosts().change_policy(r).await).await?;
 
         Ok(change.removed_messages)
-    }
-
-    /// Declares a queue or a stream as an AMQP client does. The virtual host of `request` is ignored.
-    ///
-    /// # Errors
-    /// [`CallError`]: `INVALID_ARGUMENT`, also if a different queue has the name; `PERMISSION_DENIED`, or no answer.
-    pub async fn declare_queue(&self, request: v1::DeclareQueueRequest) -> Result<(), CallError> {
-        let request = v1::DeclareQueueRequest { vhost: self.vhost_name(), ..request };
-        self.call(request, async |node, r| node.virtual_hosts().declare_queue(r).await).await.map(drop)
-    }
-
-    /// Declares an exchange as an AMQP client does. The virtual host of `request` is ignored.
-    ///
-    /// # Errors
-    /// [`CallError`]: `INVALID_ARGUMENT`, also if a different exchange has the name; `PERMISSION_DENIED`, or no answer.
-    pub async fn declare_exchange(&self, request: v1::DeclareExchangeRequest) -> Result<(), CallError> {
-        let request = v1::DeclareExchangeRequest { vhost: self.vhost_name(), ..request };
-        self.call(request, async |node, r| node.virtual_hosts().declare_exchange(r).await).await.map(drop)
     }
 
     fn policy_request(&self, policy: v1::Policy, mode: ConfigureMode) -> v1::ChangePolicyRequest {

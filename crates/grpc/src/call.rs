@@ -20,7 +20,7 @@ pub(crate) const STREAM: OpenOptions = OpenOptions {
 pub(crate) const REQUEST: OpenOptions = OpenOptions { is_long_lived: false, ..STREAM };
 
 /// The result of a gRPC method.
-pub type RpcResult<T> = Result<Response<T>, Status>;
+pub(crate) type RpcResult<T> = Result<Response<T>, Status>;
 
 /// The response stream of a gRPC method.
 pub(crate) type Responses<T> = BoxStream<'static, Result<T, Status>>;
@@ -28,7 +28,6 @@ pub(crate) type Responses<T> = BoxStream<'static, Result<T, Status>>;
 /// Implements a gRPC service for a type with the field `broker`. The braces hold handwritten items. Each line after them
 /// passes a call to the method of [`Admin`] with the same name, or with the name after `=`. The reason after `|` is an ordinary
 /// answer, which is neither counted nor logged: programs describe an object to learn whether it exists.
-#[macro_export]
 macro_rules! service {
     (
         impl $service:ident for $type:ident { $($handwritten:tt)* }
@@ -41,14 +40,14 @@ macro_rules! service {
             $(async fn $method(
                 &self,
                 request: tonic::Request<quorate_wire::v1::$request>,
-            ) -> $crate::RpcResult<quorate_wire::v1::$response> {
-                let admin = $crate::admin(&self.broker, &request)?;
-                let result = $crate::service!(@call admin, request, $($target)? $method).await;
+            ) -> $crate::call::RpcResult<quorate_wire::v1::$response> {
+                let admin = $crate::call::admin(&self.broker, &request)?;
+                let result = $crate::call::service!(@call admin, request, $($target)? $method).await;
                 result.map(tonic::Response::new).map_err(|refusal| {
                     $(if refusal.reason == quorate_types::Reason::$answer {
                         return quorate_wire::status_of(&refusal);
                     })?
-                    $crate::refuse(admin.client(), &refusal)
+                    $crate::call::refuse(admin.client(), &refusal)
                 })
             })*
         }
@@ -57,12 +56,13 @@ macro_rules! service {
         $admin.$target($request.get_ref())
     };
 }
+pub(crate) use service;
 
 /// The broker's calls, on behalf of the sender of a request.
 ///
 /// # Errors
 /// `NOT_READY` or `UNAUTHENTICATED`.
-pub fn admin<R>(broker: &Broker, request: &Request<R>) -> Result<Admin, Status> {
+pub(crate) fn admin<R>(broker: &Broker, request: &Request<R>) -> Result<Admin, Status> {
     broker.admin(client_of(request.metadata(), request.extensions())).map_err(|refusal| status_of(&refusal))
 }
 
@@ -74,7 +74,7 @@ pub(crate) fn admit<R>(broker: &Broker, request: &Request<R>) -> Result<Client, 
 }
 
 /// Reports a refusal, and converts it to the status that ends the call.
-pub fn refuse(client: &Client, refusal: &Refusal) -> Status {
+pub(crate) fn refuse(client: &Client, refusal: &Refusal) -> Status {
     client.report_refusal(refusal);
     status_of(refusal)
 }

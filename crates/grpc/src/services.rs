@@ -1,13 +1,12 @@
 //! The services that move messages.
 
-use crate::call::{Responses, RpcResult, admin, admit, respond_with_stream};
-use crate::{consumer, publisher, service};
+use crate::call::{Responses, RpcResult, admin, admit, respond_with_stream, service};
+use crate::{consumer, publisher};
 use quorate_broker::Broker;
-use quorate_wire::unbuffered_stream;
 use quorate_wire::v1::backup_server::{Backup, BackupServer};
 use quorate_wire::v1::publisher_server::{Publisher, PublisherServer};
 use quorate_wire::v1::reader_server::{Reader, ReaderServer};
-use quorate_wire::{CLIENT_BYTES_MAX, v1};
+use quorate_wire::{CLIENT_BYTES_MAX, unbuffered_stream, v1};
 use tonic::body::Body;
 use tonic::codegen::http;
 use tonic::server::NamedService;

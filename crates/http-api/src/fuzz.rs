@@ -3,8 +3,8 @@
 use crate::lease::Lease;
 use crate::message::Received;
 use crate::settle::SettleRequest;
-use quorate_amqp::topology::PublishRules;
 use quorate_fuzz::{Source, run};
+use quorate_topology::PublishRules;
 use serde_json::json;
 
 fn lease(source: &mut Source<'_>) -> Lease {

@@ -4,12 +4,12 @@ use crate::message::Outgoing;
 use crate::problem::{Problem, Reply, ok};
 use axum::http::request::Parts as Head;
 use bytes::Bytes;
-use quorate_amqp::topology::{DEFAULT_EXCHANGE, PublishRules};
 use quorate_broker::{EncodedPublish, ShardClient};
 use quorate_machine::{
     Appended, OpError, PublishView, Publishes, PublishesBuilder, RunView, Runs, Shard, ShardOp, block,
 };
-use quorate_types::{Parts, Refusal, Rope, TopicName};
+use quorate_topology::{PublishRules, TopicConfig};
+use quorate_types::{DEFAULT_EXCHANGE, Parts, Refusal, Rope, TopicName};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -113,10 +113,9 @@ fn rules_in(shard: &Shard, message: &Outgoing, may_create: bool) -> Result<Publi
         let (kind, name) =
             if is_default { ("queue", message.routing_key.as_str()) } else { ("topic", topic) };
         return Err(Refusal::invalid(format_args!(
-            "{kind} {name} does not remember idempotency keys: run `quorate {kind} configure {name} --message-id-window 10m`"
+            "{kind} {name} does not remember idempotency keys: run `quorate {kind} configure {name} --deduplication-window 10m`"
         )));
     }
 
-    let rules = config.zip(shard.topic_annotations(topic));
-    Ok(rules.map(|(config, annotations)| PublishRules::of(config, annotations)).unwrap_or_default())
+    Ok(config.map(TopicConfig::publish_rules).unwrap_or_default())
 }

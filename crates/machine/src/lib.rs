@@ -45,30 +45,23 @@ pub use op::split_publish::SplitPublish;
 pub use sessions::SEQUENCES_SKIPPED;
 pub use source_entry::SourceEntry;
 
-pub use config::annotations::{AnnotationChange, Annotations};
-pub use config::backlog::{BacklogLimit, WhenFull};
-pub use config::backoff::{Backoff, RetryType};
-pub use config::lifetime::{Lifetime, Owner};
+pub use config::deletion::{ConfigureMode, Deletion};
 pub use config::link::{Link, LinkChange, LinkId, LinkKey, LinkKind, LinkPause, Links};
-pub use config::policy::{QueuePolicy, TopicPolicy};
-pub use config::queue_type::QueueType;
-pub use config::settings::{ConfigureMode, Deletion, QueueSetting, TopicSetting};
-pub use config::vhost::{Policy, PolicyKind, PolicyValue, VhostConfig, VhostProperties, VhostSetting};
-pub use config::{
-    DeadLetterLimits, HashInput, InvalidHashInput, QueueConfig, QueueKind, Routing, TopicConfig,
-};
+pub use config::vhost::{VhostConfig, VhostProperties, VhostSetting};
 pub use machine::{Footprint, Growth, Machine};
+pub use message::added_headers::{AddedHeaders, Counter, first_and_last_death};
 pub use message::counters::MessageCounters;
 pub use message::finished::{FinishedRun, Outcome};
 pub use message::history::History;
 pub use message::mqtt_options::{MqttOptions, RetainedChange};
 pub use message::options::{KeyHash, MessageOptions};
 pub use message::provenance::{Address, Death, DeathReason, Provenance};
-pub use names::{DEFAULT_EXCHANGE, STREAM_PREFIX, delay_queue, delayed_topic, stream_name, stream_topic};
+pub use names::{DEFAULT_EXCHANGE, STREAM_PREFIX, delay_queue, delayed_topic};
 pub use op::applied::{
     Answer, Appended, Applied, Deliver, Discarded, Effect, LeaseRun, RenderedReply, Reply, SettleResult,
 };
 pub use op::batch::{Batch, Envelope, Origin};
+pub use op::declare::{Conflict, Declare};
 pub use op::mqtt::{HandshakeStep, MqttConnect, MqttOp, MqttWill};
 pub use op::publishes::{MalformedPublishes, PublishView, Publishes, PublishesBuilder, RunView, Runs};
 pub use op::settlement::{LeaseRange, Settlement, Verdict};
@@ -79,8 +72,7 @@ pub use op::{
     RunLocation, RunRef, SeekTo, SessionOp, ShardOp, Start, SystemOp,
 };
 pub use op_error::{
-    Entity, Invalid, InvalidMessage, InvalidSetting, Limit, OpError, RestoreError, UnsupportedVersion,
-    WrongShard,
+    Entity, Invalid, InvalidMessage, Limit, OpError, RestoreError, UnsupportedVersion, WrongShard,
 };
 pub use rows::{LoadError, is_page_row};
 pub use sessions::NodeSession;

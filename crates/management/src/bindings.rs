@@ -14,11 +14,12 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use quorate_amqp::codec::method::{ExchangeBind, ExchangeUnbind, QueueBind, QueueUnbind};
 use quorate_amqp::codec::{Method, Table};
-use quorate_amqp::topology::{Binding, DEFAULT_EXCHANGE, Destination, ExchangeKind, Route};
 use quorate_broker::definitions::fields::Fields;
-use quorate_broker::definitions::objects::{arguments_of, binding_json, exchange_name, short_string};
+use quorate_broker::definitions::objects::{arguments_of, binding_json, short_string};
 use quorate_broker::{Catalog, Names, VirtualHost};
-use quorate_types::Filter;
+use quorate_topology::exchange_name;
+use quorate_topology::{Binding, Destination, Route};
+use quorate_types::{DEFAULT_EXCHANGE, Filter};
 use quorate_wire as wire;
 use ring::digest::{SHA256, digest};
 use serde_json::Value as Json;
@@ -167,7 +168,7 @@ pub(crate) async fn create(request: &ApiRequest<'_>, ends: Ends<'_>) -> Reply {
         key.to_owned(),
         arguments.table(),
     );
-    let selector = binding.selector(ExchangeKind::of(&source.annotations)).map_err(ApiError::invalid)?;
+    let selector = binding.selector(source.config.kind)?;
 
     let key = properties_key(&binding_json(
         host.name.as_str(),

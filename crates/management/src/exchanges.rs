@@ -5,11 +5,13 @@ use crate::list::{List, with_fields};
 use crate::rates::{Counted, counters_json};
 use crate::request::ApiRequest;
 use crate::{channel, policies};
-use quorate_amqp::codec::method::ExchangeDelete;
-use quorate_amqp::topology::{DEFAULT_EXCHANGE, is_stream_topic};
+use quorate_amqp::codec::TableBuilder;
+use quorate_amqp::codec::method::{ExchangeDeclare, ExchangeDelete};
 use quorate_broker::definitions::fields::Fields;
-use quorate_broker::definitions::objects::{arguments_of, exchange_json, exchange_method, exchange_name};
+use quorate_broker::definitions::objects::{arguments_of, object_json, short_string};
 use quorate_broker::{HideNames, Names, TopicEntry, VirtualHost};
+use quorate_topology::{Family, exchange_name, is_stream_topic};
+use quorate_types::{DEFAULT_EXCHANGE, Refusal};
 use serde_json::Value as Json;
 
 /// Whether the user sees the topic as an exchange.
@@ -76,8 +78,8 @@ fn describe(request: &ApiRequest<'_>, host: &VirtualHost, name: &str, topic: &To
     let counters = request.api.rates.observe(Counted::Exchange(host.group, name.to_owned()), totals);
 
     let mut json = with_fields(
-        exchange_json(host.name.as_str(), name, topic),
-        policies::applied_json(&topic.annotations),
+        object_json(host.name.as_str(), name, Family::Topic, &topic.declaration),
+        policies::applied_json(&topic.declaration),
     );
     json.hide_names(&host.visible);
     if topic.config.has_delays {
@@ -86,4 +88,21 @@ fn describe(request: &ApiRequest<'_>, host: &VirtualHost, name: &str, topic: &To
     json["message_stats"] = counters_json(&["publish_in", "publish_out"], &counters);
 
     json
+}
+
+/// The `exchange.declare` that creates the exchange with these fields.
+fn exchange_method<'a>(
+    name: &'a str,
+    fields: Fields<'a>,
+    arguments: &'a TableBuilder,
+) -> Result<ExchangeDeclare<'a>, Refusal> {
+    Ok(ExchangeDeclare {
+        exchange: short_string(name)?,
+        kind: short_string(fields.optional_text("type")?.unwrap_or("direct"))?,
+        durable: fields.flag("durable")?.unwrap_or(true),
+        auto_delete: fields.flag("auto_delete")?.unwrap_or(false),
+        internal: fields.flag("internal")?.unwrap_or(false),
+        arguments: arguments.table(),
+        ..ExchangeDeclare::default()
+    })
 }

@@ -10,7 +10,8 @@ use quorate_amqp::client::{Delivery, Event};
 use quorate_amqp::codec::method::{BasicAck, BasicNack, BasicPublish, ConfirmSelect};
 use quorate_amqp::codec::{Method, Properties, TableBuilder};
 use quorate_broker::definitions::fields::Fields;
-use quorate_broker::definitions::objects::{exchange_name, short_string};
+use quorate_broker::definitions::objects::short_string;
+use quorate_topology::exchange_name;
 use quorate_types::{Reason, Refusal};
 use serde_json::{Value as Json, json};
 

@@ -1,21 +1,21 @@
 //! `/api/policies` and `/api/operator-policies`.
 
 use crate::error::{ApiError, Reply, no_content, ok, stored};
+use quorate_topology::{Declaration, PolicyKind};
 
 use crate::list::List;
 use crate::request::ApiRequest;
-use quorate_amqp::topology::EffectivePolicy;
 use quorate_broker::definitions::fields::Fields;
 use quorate_broker::definitions::policies::{parse_single_policy, policy_json};
 use quorate_broker::{VirtualHost, VisibleNames};
-use quorate_machine::{Annotations, ConfigureMode, PolicyKind};
+use quorate_machine::ConfigureMode;
 use serde_json::{Value as Json, json};
 
 /// The fields of a queue or exchange that name its policies. NServiceBus needs the definition even if it is empty.
-pub(crate) fn applied_json(annotations: &Annotations) -> Json {
-    let applied = EffectivePolicy::stored(annotations).unwrap_or_default();
+pub(crate) fn applied_json(declaration: &Declaration) -> Json {
+    let applied = &declaration.policies;
 
-    json!({ "policy": applied.policy, "operator_policy": applied.operator_policy, "effective_policy_definition": applied.definition })
+    json!({ "policy": applied.policy, "operator_policy": applied.operator_policy, "effective_policy_definition": applied.definition.to_json() })
 }
 
 pub(crate) async fn list(request: &ApiRequest<'_>, kind: PolicyKind, host: Option<&str>) -> Reply {
@@ -30,7 +30,7 @@ pub(crate) async fn get(request: &ApiRequest<'_>, kind: PolicyKind, host: &str, 
 
 pub(crate) async fn put(request: &ApiRequest<'_>, kind: PolicyKind, host: &str, name: &str) -> Reply {
     let host = host_to_change(request, kind, host).await?;
-    let policy = parse_single_policy(host.name.as_str(), kind, name, Fields(&request.json().await?))?;
+    let policy = parse_single_policy(kind, name, Fields(&request.json().await?))?;
 
     let is_new = request.admin.host_settings(&host).await?.config().policy(kind, name).is_none();
     request.wait_for_large_read().await;

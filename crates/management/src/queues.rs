@@ -6,12 +6,13 @@ use crate::list::{List, with_fields};
 use crate::rates::{Counted, Counter, counters_json};
 use crate::request::{ApiRequest, node_name};
 use crate::{channel, policies};
-use quorate_amqp::codec::method::{QueueDelete, QueuePurge};
-use quorate_amqp::topology::{QueueDeclaration, stream_name, stream_topic};
+use quorate_amqp::codec::TableBuilder;
+use quorate_amqp::codec::method::{QueueDeclare, QueueDelete, QueuePurge};
 use quorate_broker::definitions::fields::Fields;
-use quorate_broker::definitions::objects::{arguments_of, queue_json, queue_method, queue_type_name};
+use quorate_broker::definitions::objects::{arguments_of, object_json, short_string};
 use quorate_broker::{Catalog, HideNames, Names, QueueEntry, TopicEntry, VirtualHost};
-use quorate_machine::{Annotations, MessageCounters, QueueBytes};
+use quorate_machine::{MessageCounters, QueueBytes};
+use quorate_topology::{Declaration, Family, stream_name, stream_topic};
 use quorate_types::{QueueName, Refusal};
 use serde_json::{Value as Json, json};
 use tokio::time::{Instant, sleep_until};
@@ -23,8 +24,7 @@ const EVENTS: [&str; 5] = ["publish", "deliver_get", "deliver", "ack", "redelive
 /// A queue or a stream that the user may see.
 pub(crate) struct Queue<'a> {
     pub(crate) name: &'a str,
-    type_name: &'static str,
-    annotations: &'a Annotations,
+    declaration: &'a Declaration,
     counters: MessageCounters,
     bytes: QueueBytes,
     consumers: u64,
@@ -83,8 +83,7 @@ pub(crate) fn visible_queues<'a>(host: &VirtualHost, catalog: &'a Catalog) -> Ve
     for (name, entry) in catalog.queues.iter().filter(|(_, entry)| !entry.config.queue_type.is_internal()) {
         queues.push(Queue {
             name: name.as_str(),
-            type_name: queue_type_name(entry.config.queue_type),
-            annotations: &entry.annotations,
+            declaration: &entry.declaration,
             counters: entry.counters,
             bytes: entry.bytes,
             consumers: entry.consumers.into(),
@@ -107,8 +106,7 @@ impl<'a> Queue<'a> {
     fn of_stream(name: &'a str, topic: &'a TopicEntry) -> Self {
         Self {
             name,
-            type_name: "stream",
-            annotations: &topic.annotations,
+            declaration: &topic.declaration,
             counters: MessageCounters {
                 routed: topic.received,
                 ready: topic.messages,
@@ -128,24 +126,19 @@ impl<'a> Queue<'a> {
         let mut stats = QueueTotals::default();
         stats.add(request, host, self);
 
-        let mut json =
-            queue_json(host.name.as_str(), self.name, lifetime.delete_when_unused, self.annotations);
-        json["type"] = self.type_name.into();
+        let mut json = object_json(host.name.as_str(), self.name, Family::Queue, self.declaration);
+        json["type"] = self.declaration.type_name(Family::Queue).into();
         json["state"] =
             if self.entry.is_some_and(|entry| entry.is_paused) { "paused" } else { "running" }.into();
         json["messages_dlx"] = self.entry.map_or(0, |entry| entry.unmoved).into();
         json["messages_dead"] = self.entry.map_or(0, |entry| self.counters.dead - entry.unmoved).into();
         json["exclusive"] = lifetime.owner.is_some().into();
         json["consumers"] = self.consumers.into();
-        if let Some(attempts) = config.and_then(|config| config.effective().max_attempts) {
+        if let Some(attempts) = config.and_then(|config| config.max_attempts) {
             json["delivery_limit"] = (attempts - 1).into();
         }
 
-        if let Some(config) = config {
-            json["arguments"] = json!(QueueDeclaration::current_arguments(config, self.annotations));
-        }
-
-        let mut json = with_fields(json, policies::applied_json(self.annotations));
+        let mut json = with_fields(json, policies::applied_json(self.declaration));
         json.hide_names(&host.visible);
 
         [placement.clone(), self.backlog_json(), stats.to_json()].into_iter().fold(json, with_fields)
@@ -303,4 +296,19 @@ async fn read_catalog(
     let stream = QueueName::parse(name).ok().and_then(|name| stream_topic(&name));
     let topics = Names::of(stream.iter().map(|topic| topic.as_str()));
     request.catalog(host, topics, Names::of([name])).await
+}
+
+/// The `queue.declare` that creates the queue with these fields.
+fn queue_method<'a>(
+    name: &'a str,
+    fields: Fields<'_>,
+    arguments: &'a TableBuilder,
+) -> Result<QueueDeclare<'a>, Refusal> {
+    Ok(QueueDeclare {
+        queue: short_string(name)?,
+        durable: fields.flag("durable")?.unwrap_or(true),
+        auto_delete: fields.flag("auto_delete")?.unwrap_or(false),
+        arguments: arguments.table(),
+        ..QueueDeclare::default()
+    })
 }

@@ -5,11 +5,11 @@ use crate::error::ApiError;
 use axum::body::Body;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_amqp::topology::ExchangeDeclaration;
 use quorate_broker::definitions::fields::decode_json;
 use quorate_broker::{
     Admin, Caller, Catalog, Charge, Names, RequestBody, Requirement, TopicEntry, VirtualHost,
 };
+use quorate_topology::{Declaration, STANDARD_EXCHANGES};
 use quorate_types::{NodeId, Permission, Refusal, VhostName};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
@@ -129,13 +129,11 @@ impl<'a> ApiRequest<'a> {
     ) -> Result<Catalog, Refusal> {
         let mut catalog = self.stored_catalog(host, topics, queues).await?;
 
-        for exchange in ExchangeDeclaration::standard() {
-            let entry = TopicEntry {
-                config: exchange.config(),
-                annotations: exchange.annotations(),
-                ..TopicEntry::default()
-            };
-            catalog.topics.entry(exchange.name).or_insert(entry);
+        for (name, _) in STANDARD_EXCHANGES {
+            let declaration = Declaration::of_standard_exchange(name).unwrap_or_default();
+            let entry =
+                TopicEntry { config: declaration.topic_config(), declaration, ..TopicEntry::default() };
+            catalog.topics.entry(quorate_wire::topic(name)?).or_insert(entry);
         }
 
         Ok(catalog)

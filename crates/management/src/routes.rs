@@ -10,7 +10,7 @@ use axum::http::{Method, StatusCode};
 use connections::Selection;
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
-use quorate_machine::PolicyKind::{Operator, User};
+use quorate_topology::PolicyKind::{Operator, User};
 use serde_json::json;
 
 type Handler<'a> = BoxFuture<'a, Reply>;

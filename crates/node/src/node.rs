@@ -42,9 +42,9 @@ impl Node {
         let amqp = AmqpServer::new(broker.clone(), Arc::clone(&environment.entropy));
         let mqtt = MqttServer::new(broker.clone(), Arc::clone(&environment.entropy));
 
-        let admin_routes = quorate_grpc_admin::routes(&broker, Arc::clone(&amqp));
+        let admin_routes = quorate_grpc::admin_routes(&broker);
         let (routes, health_reports) =
-            quorate_grpc_admin::with_health_and_reflection(admin_routes.clone(), &broker);
+            quorate_grpc::with_health_and_reflection(admin_routes.clone(), &broker);
         let grpc = Grpc::new(&broker, routes);
 
         let management = ManagementApi::new(broker.clone(), Arc::clone(&amqp));

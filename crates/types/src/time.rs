@@ -54,3 +54,7 @@ pub trait Entropy: Send + Sync + 'static {
     /// The next 64 random bits.
     fn next_u64(&self) -> u64;
 }
+
+/// The pause between the last confirm of a drained connection and its close. pika reports a publish as failed if it reads both at
+/// once, and the application then publishes the message again.
+pub const CLOSE_PAUSE: Duration = Duration::from_millis(250);

@@ -6,7 +6,9 @@
 
 use crate::scope::Scope;
 use crate::v1;
+use quorate_topology::table;
 use quorate_types::{Reason, Refusal, Shards};
+use std::collections::btree_map::{BTreeMap, Entry};
 
 /// A request of `quorate.v1.Admin` that changes topics, queues or bindings.
 pub trait ChangeRequest: prost::Message + Clone {
@@ -33,14 +35,9 @@ pub trait ChangeRequest: prost::Message + Clone {
     /// The object that is changed, which determines the affected shards.
     fn scope(&self) -> Scope<'_>;
 
-    /// How many sequence numbers the change uses.
-    fn sequence_numbers(&self) -> u64 {
-        1
-    }
-
-    /// Splits the change into ordered steps, each with its own scope.
-    fn steps(&self) -> Vec<Self> {
-        vec![self.clone()]
+    /// The bindings of a new queue, and their start. Each shard gets only the bindings of its own topics.
+    fn new_bindings(&mut self) -> Option<(&mut Vec<v1::Binding>, Option<v1::Start>)> {
+        None
     }
 
     /// Merges the responses of several shards into one. The default returns the first response.
@@ -82,23 +79,42 @@ where
     S: Future<Output = Result<Option<bool>, E>>,
     C: Future<Output = Result<Q::Response, E>>,
 {
-    let (mut responses, mut already_deleted) = (Vec::new(), None);
-    for step in request.steps() {
-        let scope = step.scope();
-        let spread = match scope.topic() {
-            Some(topic) => is_spread(topic.to_owned()).await?,
-            None => None,
-        };
-        for shard in scope.shards(shards, spread)? {
-            match change_shard(shard, step.clone().with_shard(Some(shard))).await {
-                Ok(response) => responses.push(response),
-                Err(error) if error.refusal_reason().is_some_and(|r| scope.is_already_deleted(r)) => {
-                    already_deleted = Some(error);
-                }
-                Err(error) => return Err(error),
+    let scope = request.scope();
+    let spread = match scope.topic() {
+        Some(topic) => is_spread(topic.to_owned()).await?,
+        None => None,
+    };
+    let mut order = scope.shards(shards, spread)?;
+
+    let mut shards_of_topics = BTreeMap::new();
+    if let Some((bindings, start)) = request.clone().new_bindings() {
+        for binding in &*bindings {
+            if let Entry::Vacant(entry) = shards_of_topics.entry(binding.topic.clone()) {
+                let spread = is_spread(binding.topic.clone()).await?;
+                let own = entry.insert(binding_scope(Some(binding), start).shards(shards, spread)?);
+                // A missing topic must fail before another shard has created the queue.
+                order.sort_by_key(|shard| spread.is_some() || !own.contains(shard));
             }
         }
     }
+
+    let mut responses = Vec::new();
+    let mut already_deleted = None;
+    for shard in order {
+        let mut part = request.clone().with_shard(Some(shard));
+        if let Some((bindings, _)) = part.new_bindings() {
+            bindings.retain(|binding| shards_of_topics[&binding.topic].contains(&shard));
+        }
+
+        match change_shard(shard, part).await {
+            Ok(response) => responses.push(response),
+            Err(error) if error.refusal_reason().is_some_and(|reason| scope.is_already_deleted(reason)) => {
+                already_deleted = Some(error)
+            }
+            Err(error) => return Err(error),
+        }
+    }
+
     match already_deleted {
         Some(error) if responses.is_empty() => Err(error),
         _ => Ok(Q::merge_responses(responses)),
@@ -144,7 +160,7 @@ macro_rules! change_requests {
 
 change_requests! {
     CreateTopicRequest -> CreateTopicResponse, |r| {
-        let spread = r.config.as_ref().is_some_and(|config| config.spread_by_key);
+        let spread = r.settings.get(table::SPREAD.key).is_some_and(|value| value == "true");
         Scope::CreateTopic { name: &r.topic, spread }
     };
     ConfigureTopicRequest -> ConfigureTopicResponse, |r| Scope::Topic(&r.topic), {
@@ -154,29 +170,12 @@ change_requests! {
     };
     DeleteTopicRequest -> DeleteTopicResponse, |r| Scope::DeleteTopic(&r.topic);
 
-    CreateQueueRequest -> CreateQueueResponse, |r| match r.bindings.first() {
-        Some(binding) => binding_scope(Some(binding), r.start),
-        None => queue_scope(r.config.as_ref()),
-    }, {
-        fn sequence_numbers(&self) -> u64 {
-            1 + self.bindings.len() as u64
-        }
-
-        /// First creates the queue without bindings, then adds the bindings of each topic.
-        fn steps(&self) -> Vec<Self> {
-            let unbound = Self { bindings: Vec::new(), ..self.clone() };
-            let mut steps = vec![unbound.clone()];
-            for binding in &self.bindings {
-                let is_same = |step: &&mut Self| step.bindings.first().is_some_and(|b| b.topic == binding.topic);
-                match steps.iter_mut().find(is_same) {
-                    Some(step) => step.bindings.push(binding.clone()),
-                    None => steps.push(Self { bindings: vec![binding.clone()], ..unbound.clone() }),
-                }
-            }
-            steps
+    CreateQueueRequest -> CreateQueueResponse, |r| queue_scope(&r.settings), {
+        fn new_bindings(&mut self) -> Option<(&mut Vec<v1::Binding>, Option<v1::Start>)> {
+            Some((&mut self.bindings, self.start))
         }
     };
-    ConfigureQueueRequest -> ConfigureQueueResponse, |r| queue_scope(r.config.as_ref()), {
+    ConfigureQueueRequest -> ConfigureQueueResponse, |r| queue_scope(&r.settings), {
         fn merge_responses(responses: Vec<Self::Response>) -> Self::Response {
             v1::ConfigureQueueResponse { deleted: Some(total(responses.iter().filter_map(|r| r.deleted))) }
         }
@@ -226,8 +225,8 @@ fn total(deletions: impl Iterator<Item = v1::Deletion>) -> v1::Deletion {
     })
 }
 
-fn queue_scope(config: Option<&v1::QueueConfig>) -> Scope<'_> {
-    let dead_letter_topic = config.map(|config| config.dead_letter_topic.as_str());
+fn queue_scope(settings: &BTreeMap<String, String>) -> Scope<'_> {
+    let dead_letter_topic = settings.get(table::DEAD_LETTER_EXCHANGE.key).map(String::as_str);
     Scope::Queue(dead_letter_topic.filter(|name| !name.is_empty()))
 }
 
@@ -299,7 +298,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn queue_is_created_on_all_shards_before_its_bindings() {
+    async fn each_shard_creates_the_queue_together_with_its_own_bindings() {
         let binding = |topic: &str, filter: &str| v1::Binding {
             topic: topic.to_owned(),
             filter: filter.to_owned(),
@@ -310,14 +309,18 @@ mod tests {
             bindings: vec![binding("a", "x"), binding("b", "y"), binding("a", "z")],
             ..Default::default()
         };
-        assert_eq!(create.sequence_numbers(), 4);
-        let (done, asked) = change(create, Some(false), |_| Ok(Default::default())).await;
+        let (done, asked) = change(create.clone(), Some(false), |_| Ok(Default::default())).await;
         assert!(done.is_ok());
-        let home = |topic| Shards::new(3).unwrap().home_shard(topic);
-        assert_eq!(order(&asked), [0, 1, 2, home("a"), home("b")]);
-        let filters: Vec<Vec<&str>> =
-            asked.iter().map(|(_, r)| r.bindings.iter().map(|b| b.filter.as_str()).collect()).collect();
-        assert_eq!(filters, [vec![], vec![], vec![], vec!["x", "z"], vec!["y"]]);
+        let home = |topic: &str| Shards::new(3).unwrap().home_shard(topic);
+        assert_eq!(order(&asked), [0, 1, 2]);
+        for (shard, request) in &asked {
+            assert!(
+                request.bindings.iter().eq(create.bindings.iter().filter(|one| home(&one.topic) == *shard))
+            );
+        }
+
+        let (_, asked) = change(create.clone(), None, |_| Err(Reason::TopicNotFound)).await;
+        assert_eq!(order(&asked), [home("b")]);
     }
 
     #[tokio::test]

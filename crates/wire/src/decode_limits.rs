@@ -92,9 +92,8 @@ mod tests {
 
     #[test]
     fn update_masks_and_dead_letter_ranges_are_limited() {
-        let mask = |count| Some(v1::FieldMask { paths: vec![String::new(); count] });
-        assert_limited(|n| v1::ConfigureTopicRequest { update_mask: mask(n), ..Default::default() });
-        assert_limited(|n| v1::ConfigureQueueRequest { update_mask: mask(n), ..Default::default() });
+        assert_limited(|n| v1::ConfigureTopicRequest { reset: vec![String::new(); n], ..Default::default() });
+        assert_limited(|n| v1::ConfigureQueueRequest { reset: vec![String::new(); n], ..Default::default() });
         let ranges = |count| vec![v1::DeadLetterRange::default(); count];
         assert_limited(|n| v1::RedriveDeadLettersRequest { ranges: ranges(n), ..Default::default() });
         assert_limited(|n| v1::DiscardDeadLettersRequest { ranges: ranges(n), ..Default::default() });

@@ -1,4 +1,4 @@
-//! Writes the enum fields of generated types as words, such as `key_shared`, in a definitions file. prost stores them as numbers.
+//! Writes the enum fields of generated types as words, such as `exact`, in a definitions file. prost stores them as numbers.
 
 /// Defines a module for `#[serde(with = …)]` from an enum and the common prefix of its values.
 macro_rules! enum_names {
@@ -24,9 +24,6 @@ macro_rules! enum_names {
 }
 
 enum_names! {
-    routing: Routing "ROUTING_",
-    kind: QueueKind "QUEUE_KIND_",
-    when_full: WhenFull "WHEN_FULL_",
     filter_kind: FilterKind "FILTER_KIND_",
     rule: MatchRule "MATCH_RULE_",
 }

@@ -12,6 +12,7 @@ pub mod unbuffered_stream;
 pub mod v1;
 pub mod vectored_body;
 
+mod activity;
 mod binding;
 mod buffered_socket;
 mod change;
@@ -35,6 +36,7 @@ mod ping;
 mod queue_health;
 mod quorum;
 mod scope;
+mod settings;
 mod status;
 mod tcp;
 mod tls;
@@ -42,6 +44,7 @@ mod token;
 mod vectored_message;
 mod view;
 
+pub use activity::{Activity, ActivityCounts, ChannelTraffic, ChannelUse};
 pub use buffered_socket::BufferedSocket;
 pub use change::{ChangeError, ChangeRequest, change_shards};
 pub use client_name::{CLIENT_NAME_BYTES_MAX, CLIENT_NAME_KEY, is_control, sanitize_client_name};

@@ -12,7 +12,6 @@
 )]
 
 pub use crate::raw_messages::{PublishRequest, Run, TopicMessages};
-pub use prost_types::FieldMask;
 
 tonic::include_proto!("quorate.v1");
 

@@ -85,6 +85,7 @@ export class Tab {
   async fill(values) {
     for (const [label, value] of Object.entries(values)) {
       const field = this.page.getByLabel(label, { exact: true });
+      if (await field.isHidden()) await this.page.getByText("More settings").click();
       const isChoice = await field.evaluate((element) => element.tagName === "SELECT");
       await (isChoice ? field.selectOption(value) : field.fill(value));
     }

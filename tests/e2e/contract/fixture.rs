@@ -5,7 +5,7 @@ use crate::access::start_with_auth;
 use crate::harness::{Cluster, get, wait_until};
 use crate::traces::Collector;
 use anyhow::{Context, Result, bail, ensure};
-use quorate_client::{Client, Message, Reason, TraceParent, v1};
+use quorate_client::{Client, Message, Reason, Settings, TraceParent, v1};
 use serde_json::{Value as Json, json};
 
 /// An application that may use all names that begin with `app.`.
@@ -87,10 +87,7 @@ impl Fixture {
 
     /// Adds a queue that receives one job, and refuses all further ones.
     pub async fn add_full_queue(&self, name: &str) -> Result<()> {
-        let backlog = Some(v1::BacklogLimit { messages_max: Some(1), ..Default::default() });
-        self.admin
-            .create_queue(name, v1::QueueConfig { backlog, ..Default::default() }, &[(JOBS, "#")])
-            .await?;
+        self.admin.create_queue(name, Settings::new().max_length(1), &[(JOBS, "#")]).await?;
         self.add_job().await
     }
 

@@ -36,9 +36,10 @@ async fn protected_vhost_cannot_be_deleted_over_grpc() -> Result<()> {
 async fn streams_count_against_the_queue_limit() -> Result<()> {
     let node = Fixture::start().await?;
     node.import(json!({ "vhosts": [{ "name": "shop", "limits": { "max-queues": 4 } }] })).await?;
-    node.admin.create_topic("amq.stream.fourth", Default::default()).await?;
+    let settings = quorate_client::Settings::new().queue_type("stream");
+    node.admin.create_queue("fourth", settings.clone(), &[]).await?;
 
-    let stream = node.admin.create_topic("amq.stream.fifth", Default::default()).await;
+    let stream = node.admin.create_queue("fifth", settings, &[]).await;
     let queue = node.admin.create_queue("fifth", Default::default(), &[]).await;
 
     ensure!(stream.into_refusal()?.reason == Reason::LimitReached);

@@ -3,8 +3,8 @@
 //! The messages pass a chain of links. Another queue receives a copy of each message that enters the chain.
 
 use super::Violation;
-use quorate_amqp::topology::is_link_queue;
 use quorate_machine::Shard;
+use quorate_topology::is_link_queue;
 
 const NAME: &str = "links";
 

@@ -29,9 +29,9 @@ impl Entity {
 
     fn has_settings_of(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Topic(a), Self::Topic(b)) => a.name == b.name && a.config == b.config,
+            (Self::Topic(a), Self::Topic(b)) => a.name == b.name && a.declaration == b.declaration,
             (Self::Queue(a), Self::Queue(b)) => {
-                a.name == b.name && a.config == b.config && a.pause == b.pause
+                a.name == b.name && a.declaration == b.declaration && a.pause == b.pause
             }
             _ => false,
         }
@@ -103,8 +103,8 @@ async fn entities(client: &Client, vhost: &str) -> Result<Vec<Entity>, Box<dyn E
         entities.push(Entity::Topic(Box::new(topic)));
     }
     for queue in client.queues().await? {
-        let v1::Queue { name, config, counters, dead_letters, pause, .. } = queue;
-        let kept = v1::Queue { name, config, counters, dead_letters, pause, ..Default::default() };
+        let v1::Queue { name, declaration, counters, dead_letters, pause, .. } = queue;
+        let kept = v1::Queue { name, declaration, counters, dead_letters, pause, ..Default::default() };
         entities.push(Entity::Queue(Box::new(kept)));
     }
     Ok(entities)

@@ -2,8 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use crate::one_core;
-use quorate_client::v1::WhenFull;
-use quorate_client::{Client, ConsumerOptions, Headers, Message, PublisherOptions, Start, v1};
+use quorate_client::{Client, ConsumerOptions, Headers, Message, PublisherOptions, Settings, Start};
 use quorate_sim::Scenario;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -19,12 +18,10 @@ fn run(script: impl AsyncFnOnce(Client) + Send + 'static) {
 }
 
 /// Creates the topic `t` and the queue `s`, without a binding.
-async fn create_limited_queue(client: &Client, when_full: WhenFull) {
-    let limit =
-        v1::BacklogLimit { bytes_max: Some(LIMIT_BYTES), when_full: when_full.into(), ..Default::default() };
-    let config = v1::QueueConfig { backlog: Some(limit), ..Default::default() };
+async fn create_limited_queue(client: &Client, overflow: &str) {
+    let config = Settings::new().max_length_bytes(LIMIT_BYTES).overflow(overflow);
 
-    client.create_topic("t", v1::TopicConfig::default()).await.unwrap();
+    client.create_topic("t", Settings::new()).await.unwrap();
     client.create_queue("s", config, &[]).await.unwrap();
 }
 
@@ -52,7 +49,7 @@ async fn expect_all_small_messages(client: &Client) {
 #[test]
 fn eviction_of_a_large_message_keeps_the_small_ones_of_its_request() {
     run(async |client| {
-        create_limited_queue(&client, WhenFull::DropOldest).await;
+        create_limited_queue(&client, "drop-head").await;
         client.bind("t", "s", "#").await.unwrap();
 
         publish_mixed_sizes(&client, "t").await;
@@ -63,7 +60,7 @@ fn eviction_of_a_large_message_keeps_the_small_ones_of_its_request() {
 #[test]
 fn message_with_another_routing_key_does_not_fill_the_backlog() {
     run(async |client| {
-        create_limited_queue(&client, WhenFull::RejectPublish).await;
+        create_limited_queue(&client, "reject-publish").await;
         client.bind("t", "s", "small").await.unwrap();
 
         publish_mixed_sizes(&client, "t").await;
@@ -74,7 +71,7 @@ fn message_with_another_routing_key_does_not_fill_the_backlog() {
 #[test]
 fn message_with_other_headers_does_not_fill_the_backlog() {
     run(async |client| {
-        create_limited_queue(&client, WhenFull::DropOldest).await;
+        create_limited_queue(&client, "drop-head").await;
         let headers = Headers::all([("size", "small")]);
         client.bind_headers("t", "s", ("#", &headers), Start::Latest).await.unwrap();
 
@@ -86,16 +83,14 @@ fn message_with_other_headers_does_not_fill_the_backlog() {
 #[test]
 fn dead_letters_count_with_their_own_size() {
     run(async |client| {
-        create_limited_queue(&client, WhenFull::DropOldest).await;
+        create_limited_queue(&client, "drop-head").await;
         client.bind("t", "s", "#").await.unwrap();
 
-        let expiring = v1::QueueConfig {
-            ttl_ms: Some(1),
-            dead_letter_expired: true,
-            dead_letter_topic: "t".to_owned(),
-            ..Default::default()
-        };
-        client.create_topic("source", v1::TopicConfig::default()).await.unwrap();
+        let expiring = Settings::new()
+            .message_ttl(Duration::from_millis(1))
+            .dead_letter_expired(true)
+            .dead_letter_exchange("t");
+        client.create_topic("source", Settings::new()).await.unwrap();
         client.create_queue("expiring", expiring, &[("source", "#")]).await.unwrap();
 
         publish_mixed_sizes(&client, "source").await;
@@ -106,13 +101,13 @@ fn dead_letters_count_with_their_own_size() {
 #[test]
 fn messages_for_an_alternate_topic_count_with_their_own_size() {
     run(async |client| {
-        create_limited_queue(&client, WhenFull::DropOldest).await;
+        create_limited_queue(&client, "drop-head").await;
         client.bind("t", "s", "#").await.unwrap();
 
-        let source = v1::TopicConfig { alternate_topic: "t".to_owned(), ..Default::default() };
+        let source = Settings::new().alternate_exchange("t");
         let headers = Headers::all([("size", "medium")]);
         client.create_topic("source", source).await.unwrap();
-        client.create_queue("other", v1::QueueConfig::default(), &[]).await.unwrap();
+        client.create_queue("other", Settings::new(), &[]).await.unwrap();
         client.bind_headers("source", "other", ("#", &headers), Start::Latest).await.unwrap();
 
         publish_mixed_sizes(&client, "source").await;

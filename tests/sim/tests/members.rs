@@ -3,7 +3,7 @@
 
 use crate::{first_seeds, one_core};
 use quorate_client::{
-    CallError, Client, ConsumerOptions, Kind, Message, PublishError, PublisherOptions, Reason, v1,
+    CallError, Client, ConsumerOptions, Kind, Message, PublishError, PublisherOptions, Reason, Settings,
 };
 use quorate_sim::Scenario;
 use quorate_types::{GroupId, NodeId};
@@ -14,7 +14,7 @@ use std::time::Duration;
 const DRAIN_DURATION: Duration = Duration::from_secs(600);
 
 pub(crate) async fn prepare(client: Client) -> Result<(), CallError> {
-    client.create_topic("t", v1::TopicConfig::default()).await?;
+    client.create_topic("t", Settings::new()).await?;
     client.create_queue("s", Default::default(), &[("t", "#")]).await?;
     client.create_vhost("n", 3).await.map(drop)
 }

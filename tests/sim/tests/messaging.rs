@@ -6,7 +6,7 @@ use futures::future::join_all;
 use quorate_client::{
     CallError, Client, Commit, ConsumeError, ConsumerOptions, Message, PeekOptions, PeekedState,
     ProducerOptions, PublishError, PublisherOptions, ReadFrom, ReadOptions, Reason, Receipt, RequestError,
-    SeekTo, Start, v1,
+    SeekTo, Settings, Start, v1,
 };
 use quorate_sim::Scenario;
 use quorate_types::GroupId;
@@ -26,8 +26,8 @@ async fn publish(client: Client, count: u32) -> Result<u64, PublishError> {
 }
 
 /// The configuration of a topic that retains every message.
-fn retain_all() -> v1::TopicConfig {
-    v1::TopicConfig { retention_bytes: Some(1 << 40), ..Default::default() }
+fn retain_all() -> Settings {
+    Settings::new().retention_bytes(1 << 40)
 }
 
 #[test]
@@ -62,9 +62,7 @@ fn read_on_a_lagging_replica_waits_for_the_offset() {
 fn candidate_with_a_shorter_log_barely_delays_the_election() {
     let _core = one_core();
     let script = |scenario: &mut Scenario| {
-        scenario
-            .run_client(async |client| client.create_topic("t", v1::TopicConfig::default()).await)
-            .unwrap();
+        scenario.run_client(async |client| client.create_topic("t", Settings::new()).await).unwrap();
         let publishing = scenario.spawn(None, |client| publish_steadily(client, 200));
         scenario.advance(Duration::from_millis(200));
         let shard = GroupId::new(1);
@@ -141,8 +139,8 @@ fn assert_consumer_fails_over(seed: u64, within: Duration, lose: fn(&mut Scenari
     Scenario::run(seed, long, move |scenario| {
         scenario
             .run_client(async |client: Client| {
-                client.create_topic("t", v1::TopicConfig::default()).await?;
-                client.create_queue("s", v1::QueueConfig::default(), &[("t", "#")]).await
+                client.create_topic("t", Settings::new()).await?;
+                client.create_queue("s", Settings::new(), &[("t", "#")]).await
             })
             .unwrap();
         let seen = Rc::new(ConsumerStats::default());
@@ -237,7 +235,7 @@ fn backfill_delivers_once_and_in_order_across_failover() {
             let publishing = scenario.spawn(None, |client| publish_even_and_odd(client, BEFORE..ALL));
             scenario
                 .run_client(async |client: Client| {
-                    let (config, bindings) = (v1::QueueConfig::default(), [("t", "even")]);
+                    let (config, bindings) = (Settings::new(), [("t", "even")]);
                     client.create_queue_from("s", config.clone(), &bindings, Start::Earliest).await?;
                     client.create_queue_from("all", config, &[("t", "#")], Start::Offset(100)).await
                 })
@@ -272,7 +270,7 @@ fn seek_delivers_once_and_in_order_across_failover() {
                 .run_client(async |client: Client| {
                     client.create_topic("t", retain_all()).await?;
                     // The filter makes the leader scan the messages. A new leader must continue that scan.
-                    client.create_queue("s", v1::QueueConfig::default(), &[("t", "even")]).await
+                    client.create_queue("s", Settings::new(), &[("t", "even")]).await
                 })
                 .unwrap();
             scenario.run_client(|client| publish_even_and_odd(client, 0..ALL)).unwrap();
@@ -334,9 +332,9 @@ fn peek_and_trace_work_through_every_node() {
         |_| {},
         |scenario| {
             let holding = scenario.run_client(async |client: Client| {
-                client.create_topic("t", v1::TopicConfig::default()).await.unwrap();
+                client.create_topic("t", Settings::new()).await.unwrap();
                 for (name, filter) in [("s", "#"), ("odd", "odd")] {
-                    let config = v1::QueueConfig::default();
+                    let config = Settings::new();
                     client.create_queue(name, config, &[("t", filter)]).await.unwrap();
                 }
                 let publisher = client.publisher(PublisherOptions::default());
@@ -447,9 +445,9 @@ fn second_consumer_takes_over_if_failover_and_is_refused_if_exclusive() {
         |scenario| {
             scenario
                 .run_client(async |client: Client| {
-                    client.create_topic("t", v1::TopicConfig::default()).await?;
-                    for (name, kind) in [("f", v1::QueueKind::Failover), ("x", v1::QueueKind::Exclusive)] {
-                        let config = v1::QueueConfig { kind: kind.into(), ..Default::default() };
+                    client.create_topic("t", Settings::new()).await?;
+                    for (name, kind) in [("f", "single-active-consumer"), ("x", "exclusive-consumer")] {
+                        let config = Settings::new().with(kind, true);
                         client.create_queue(name, config, &[("t", "#")]).await?;
                     }
                     Ok::<_, CallError>(())
@@ -523,10 +521,10 @@ fn rule_5_publishes_to_several_topics_are_stored_once_and_in_order_across_failov
             |_| {},
             |scenario| {
                 let create = async |client: Client| {
-                    client.create_topic("a", v1::TopicConfig::default()).await?;
-                    client.create_topic("b", v1::TopicConfig::default()).await?;
+                    client.create_topic("a", Settings::new()).await?;
+                    client.create_topic("b", Settings::new()).await?;
                     let bindings = [("a", "#"), ("b", "#")];
-                    client.create_queue("s", v1::QueueConfig::default(), &bindings).await
+                    client.create_queue("s", Settings::new(), &bindings).await
                 };
                 scenario.run_client(create).unwrap();
                 let seen = Rc::new(ConsumerStats::default());
@@ -663,8 +661,8 @@ fn reply_is_routed_through_any_node_and_refused_after_the_requester_left() {
         |scenario| {
             scenario
                 .run_client(async |client: Client| {
-                    client.create_topic("t", v1::TopicConfig::default()).await?;
-                    client.create_queue("s", v1::QueueConfig::default(), &[("t", "#")]).await
+                    client.create_topic("t", Settings::new()).await?;
+                    client.create_queue("s", Settings::new(), &[("t", "#")]).await
                 })
                 .unwrap();
             // Vary the node of the requester and the node to which the reply is sent.
@@ -709,12 +707,8 @@ fn reply_is_routed_through_any_node_and_refused_after_the_requester_left() {
 
 /// Creates a topic and a queue that allows only one attempt per message.
 async fn create_single_attempt_queue(client: Client, lease_timeout_ms: u64) -> Result<(), CallError> {
-    client.create_topic("t", v1::TopicConfig::default()).await?;
-    let config = v1::QueueConfig {
-        max_attempts: Some(1),
-        lease_timeout_ms: Some(lease_timeout_ms),
-        ..v1::QueueConfig::default()
-    };
+    client.create_topic("t", Settings::new()).await?;
+    let config = Settings::new().delivery_limit(0).lease_timeout(Duration::from_millis(lease_timeout_ms));
     client.create_queue("s", config, &[("t", "#")]).await
 }
 
@@ -766,9 +760,7 @@ fn killed_leader_is_replaced_before_its_lease_expires() {
     };
     Scenario::run(1, long, |scenario| {
         let group = GroupId::new(1);
-        scenario
-            .run_client(async |client: Client| client.create_topic("t", v1::TopicConfig::default()).await)
-            .unwrap();
+        scenario.run_client(async |client: Client| client.create_topic("t", Settings::new()).await).unwrap();
         for _ in 0..3 {
             let leader = scenario.leader(group).unwrap();
             scenario.kill(leader);
@@ -787,9 +779,7 @@ fn follower_with_the_longest_log_replaces_a_killed_leader_without_waiting_for_it
     let _core = one_core();
     let script = |scenario: &mut Scenario| {
         let group = GroupId::new(1);
-        scenario
-            .run_client(async |client: Client| client.create_topic("t", v1::TopicConfig::default()).await)
-            .unwrap();
+        scenario.run_client(async |client: Client| client.create_topic("t", Settings::new()).await).unwrap();
         scenario.advance(Duration::from_secs(1));
         let leader = scenario.leader(group).unwrap();
         let followers: Vec<u64> = (1..=3).filter(|node| *node != leader).collect();
@@ -817,7 +807,7 @@ fn killed_leader_is_replaced_during_a_dns_outage() {
         |scenario| {
             let group = GroupId::new(1);
             scenario
-                .run_client(async |client: Client| client.create_topic("t", v1::TopicConfig::default()).await)
+                .run_client(async |client: Client| client.create_topic("t", Settings::new()).await)
                 .unwrap();
             let leader = scenario.leader(group).unwrap();
             scenario.set_names_resolve(false);
@@ -840,9 +830,7 @@ fn failed_candidate_retries_soon_when_the_leader_hangs() {
     let long = move |config: &mut quorate_node::Config| config.consensus.election_timeout_max = lease;
     Scenario::run(1, long, move |scenario| {
         let group = GroupId::new(1);
-        scenario
-            .run_client(|client| async move { client.create_topic("t", v1::TopicConfig::default()).await })
-            .unwrap();
+        scenario.run_client(|client| async move { client.create_topic("t", Settings::new()).await }).unwrap();
         let leader = scenario.leader(group).unwrap();
         let others: Vec<u64> = (1..=3).filter(|node| *node != leader).collect();
         others.iter().for_each(|other| scenario.hold(leader, *other));

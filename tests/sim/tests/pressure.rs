@@ -3,7 +3,8 @@
 
 use crate::one_core;
 use quorate_client::{
-    Client, Commit, ConsumerOptions, Headers, Message, PublishError, PublisherOptions, Reason, Start, v1,
+    Client, Commit, ConsumerOptions, Headers, Message, PublishError, PublisherOptions, Reason, Settings,
+    Start,
 };
 use quorate_node::{Config, ConsensusOptions};
 use quorate_sim::Scenario;
@@ -29,8 +30,8 @@ fn memory_shortage_on_a_majority_blocks_publishes_but_not_consumers() {
     let _core = one_core();
     let script = |scenario: &mut Scenario| {
         let prepared = scenario.run_client(async |client: Client| {
-            client.create_topic("t", v1::TopicConfig::default()).await?;
-            client.create_queue("s", v1::QueueConfig::default(), &[("t", "#")]).await
+            client.create_topic("t", Settings::new()).await?;
+            client.create_queue("s", Settings::new(), &[("t", "#")]).await
         });
         prepared.unwrap();
         assert_eq!(scenario.run_client(publish).unwrap(), 0);
@@ -70,8 +71,8 @@ fn worker_can_commit_until_a_memory_shortage_is_critical() {
     let _core = one_core();
     let script = |scenario: &mut Scenario| {
         scenario.run_client(async |client: Client| {
-            client.create_topic("t", v1::TopicConfig::default()).await.unwrap();
-            client.create_queue("s", v1::QueueConfig::default(), &[("t", "#")]).await.unwrap();
+            client.create_topic("t", Settings::new()).await.unwrap();
+            client.create_queue("s", Settings::new(), &[("t", "#")]).await.unwrap();
             publish(client).await.unwrap();
         });
 
@@ -95,7 +96,7 @@ fn replay_advances_only_for_a_waiting_consumer_while_memory_is_short() {
     let _core = one_core();
     let script = |scenario: &mut Scenario| {
         scenario.run_client(async |client: Client| {
-            let config = v1::TopicConfig { retention_ms: Some(3_600_000), ..v1::TopicConfig::default() };
+            let config = Settings::new().retention_age(Duration::from_secs(3_600));
             client.create_topic("t", config).await.unwrap();
 
             let publisher = client.publisher(PublisherOptions::default());
@@ -106,7 +107,7 @@ fn replay_advances_only_for_a_waiting_consumer_while_memory_is_short() {
 
         scenario.run_client(async |client: Client| {
             let filter = Headers::all([("mark", "x")]);
-            client.create_queue("s", v1::QueueConfig::default(), &[]).await.unwrap();
+            client.create_queue("s", Settings::new(), &[]).await.unwrap();
             client.bind_headers("t", "s", ("#", &filter), Start::Earliest).await.unwrap();
         });
         scenario.advance(Duration::from_secs(3));
@@ -129,9 +130,7 @@ const SHARD: GroupId = GroupId::new(1);
 /// leader after the first one has recovered.
 fn assert_leader_hands_over(set_shortage: impl Fn(&Scenario, u64, bool) + Send + 'static) {
     let script = move |scenario: &mut Scenario| {
-        scenario
-            .run_client(async |client: Client| client.create_topic("t", v1::TopicConfig::default()).await)
-            .unwrap();
+        scenario.run_client(async |client: Client| client.create_topic("t", Settings::new()).await).unwrap();
         scenario.wait_until(|scenario| scenario.leader(SHARD).is_some());
         let first = scenario.leader(SHARD).unwrap();
         set_shortage(scenario, first, true);
@@ -186,8 +185,8 @@ async fn fill_vhosts(client: Client) {
     for number in 0..8 {
         client.create_vhost(&format!("n{number}"), 1).await.unwrap();
         let client = client.vhost(&format!("n{number}"));
-        client.create_topic("t", v1::TopicConfig::default()).await.unwrap();
-        client.create_queue("s", v1::QueueConfig::default(), &[("t", "#")]).await.unwrap();
+        client.create_topic("t", Settings::new()).await.unwrap();
+        client.create_queue("s", Settings::new(), &[("t", "#")]).await.unwrap();
 
         let publisher = client.publisher(PublisherOptions::default());
         for _ in 0..8 {

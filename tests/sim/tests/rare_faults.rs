@@ -4,7 +4,7 @@
 
 use crate::one_core;
 use quorate_client::{
-    Client, Headers, Message, Publisher, PublisherOptions, ReadFrom, ReadOptions, Start, v1,
+    Client, Headers, Message, Publisher, PublisherOptions, ReadFrom, ReadOptions, Settings, Start,
 };
 use quorate_node::{Config, ConsensusOptions};
 use quorate_sim::Scenario;
@@ -43,7 +43,7 @@ fn small_segments(config: &mut Config) {
 }
 
 async fn create_topic_with_retention(client: &Client) {
-    let config = v1::TopicConfig { retention_ms: Some(3_600_000), ..v1::TopicConfig::default() };
+    let config = Settings::new().retention_age(Duration::from_secs(3_600));
     client.create_topic("t", config).await.unwrap();
 }
 
@@ -138,7 +138,7 @@ fn routes_everything_after_unbind(scenario: &mut Scenario) -> bool {
 
     scenario.run_client(async |client: Client| {
         let filter = Headers::all([("mark", "x")]);
-        client.create_queue("s", v1::QueueConfig::default(), &[]).await.unwrap();
+        client.create_queue("s", Settings::new(), &[]).await.unwrap();
         client.bind_headers("t", "s", ("#", &filter), Start::Earliest).await.unwrap();
         client.unbind_headers("t", "s", ("#", &filter)).await.unwrap();
     });

@@ -2,15 +2,15 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use crate::one_core;
-use quorate_client::{Client, Commit, Consumer, ConsumerOptions, Message, PublisherOptions, v1};
+use quorate_client::{Client, Commit, Consumer, ConsumerOptions, Message, PublisherOptions, Settings, v1};
 use quorate_sim::Scenario;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
 async fn consume_three_jobs(client: &Client) -> Consumer {
-    client.create_topic("t", v1::TopicConfig::default()).await.unwrap();
-    client.create_queue("s", v1::QueueConfig::default(), &[("t", "#")]).await.unwrap();
+    client.create_topic("t", Settings::new()).await.unwrap();
+    client.create_queue("s", Settings::new(), &[("t", "#")]).await.unwrap();
     let jobs = ["acked", "committed", "prefetched"].map(Message::new);
     client.publisher(PublisherOptions::default()).publish_batch("t", jobs).await.unwrap();
 

@@ -4,7 +4,7 @@
 use crate::one_core;
 use quorate_client::{
     BackupReader, BackupSource, BackupWriter, CallError, Client, ConsumerOptions, Message, PublisherOptions,
-    RestoreError, v1,
+    RestoreError, Settings,
 };
 use quorate_sim::{ClientTask, Scenario};
 use quorate_types::{GroupId, Reason};
@@ -25,8 +25,8 @@ fn long_operation_timeout(config: &mut quorate_node::Config) {
 async fn prepare(client: Client) -> Vec<u8> {
     client.create_vhost("shop", 1).await.unwrap();
     let shop = client.vhost("shop");
-    shop.create_topic("t", v1::TopicConfig::default()).await.unwrap();
-    shop.create_queue("s", v1::QueueConfig::default(), &[("t", "#")]).await.unwrap();
+    shop.create_topic("t", Settings::new()).await.unwrap();
+    shop.create_queue("s", Settings::new(), &[("t", "#")]).await.unwrap();
     let publisher = shop.publisher(PublisherOptions::default());
     for n in 0..MESSAGES {
         publisher.publish("t", Message::new(vec![n; PAYLOAD])).await.unwrap();
@@ -131,7 +131,7 @@ fn interrupted_restore_is_unusable_and_can_be_retried_after_a_delete() {
         let refused = |result: Result<(), CallError>| result.unwrap_err().refusal().reason;
         let reason = scenario.run_client(async move |client| {
             let copy = client.vhost("copy");
-            refused(copy.create_topic("mine", v1::TopicConfig::default()).await)
+            refused(copy.create_topic("mine", Settings::new()).await)
         });
         assert_eq!(reason, Reason::VhostRestoring);
         scenario.run_client(async |client| client.delete_vhost("copy").await.unwrap());

@@ -4,7 +4,7 @@
 use crate::one_core;
 use quorate_client::{
     CallError, Client, ConsumeError, ConsumerOptions, Headers, Message, PublishError, PublisherOptions,
-    Reason, Start, v1,
+    Reason, Settings, Start, v1,
 };
 use quorate_sim::Scenario;
 use quorate_types::GroupId;
@@ -66,8 +66,8 @@ fn header_binding_delivers_once_and_in_order_across_failover() {
     let script = |scenario: &mut Scenario| {
         scenario
             .run_client(async |client: Client| {
-                client.create_topic("t", v1::TopicConfig::default()).await?;
-                client.create_queue("s", v1::QueueConfig::default(), &[]).await?;
+                client.create_topic("t", Settings::new()).await?;
+                client.create_queue("s", Settings::new(), &[]).await?;
                 let wanted = Headers::all([("mark", "x")]);
                 client.bind_headers("t", "s", ("#", &wanted), Start::Latest).await?;
                 client.bind("t", "s", "third").await
@@ -96,10 +96,9 @@ fn forwarded_messages_arrive_once_and_in_order_across_failover() {
         scenario
             .run_client(async |client: Client| {
                 for topic in ["rest", "bottom", "t"] {
-                    client.create_topic(topic, v1::TopicConfig::default()).await?;
+                    client.create_topic(topic, Settings::new()).await?;
                 }
-                let between =
-                    v1::TopicConfig { alternate_topic: "rest".to_owned(), ..v1::TopicConfig::default() };
+                let between = Settings::new().alternate_exchange("rest");
                 client.create_topic("between", between).await?;
                 // Every third message reaches `bottom` by two paths.
                 for (from, to, filter) in
@@ -109,7 +108,7 @@ fn forwarded_messages_arrive_once_and_in_order_across_failover() {
                 }
                 client.bind_topic("bottom", "t", "#").await?;
                 for (name, topic) in [("b", "bottom"), ("r", "rest")] {
-                    let config = v1::QueueConfig::default();
+                    let config = Settings::new();
                     client.create_queue(name, config, &[(topic, "#")]).await?;
                 }
                 Ok::<_, CallError>(())
@@ -154,15 +153,15 @@ fn header_binding_adds_only_one_log_entry_of_latency() {
     let script = |scenario: &mut Scenario| {
         scenario
             .run_client(async |client: Client| {
-                client.create_topic("t", v1::TopicConfig::default()).await?;
-                client.create_queue("plain", v1::QueueConfig::default(), &[("t", "#")]).await
+                client.create_topic("t", Settings::new()).await?;
+                client.create_queue("plain", Settings::new(), &[("t", "#")]).await
             })
             .unwrap();
         let plain = scenario.run_client(|client| mean_latency(client, "plain", 30));
         // Create this queue only now, so that it has no backlog from the first measurement.
         scenario
             .run_client(async |client: Client| {
-                client.create_queue("s", v1::QueueConfig::default(), &[]).await?;
+                client.create_queue("s", Settings::new(), &[]).await?;
                 let wanted = Headers::any([("mark", "x"), ("other", "y")]);
                 client.bind_headers("t", "s", ("#", &wanted), Start::Latest).await
             })
@@ -181,8 +180,8 @@ fn unroutable_mandatory_message_is_refused_alone_but_fails_its_whole_commit() {
     let script = |scenario: &mut Scenario| {
         scenario
             .run_client(async |client: Client| {
-                client.create_topic("t", v1::TopicConfig::default()).await.unwrap();
-                let config = v1::QueueConfig::default();
+                client.create_topic("t", Settings::new()).await.unwrap();
+                let config = Settings::new();
                 client.create_queue("s", config, &[("t", "third")]).await.unwrap();
                 let options = PublisherOptions { mandatory: true, ..PublisherOptions::default() };
                 let publisher = client.publisher(options);
@@ -216,8 +215,8 @@ fn mandatory_message_with_unmatched_headers_is_refused() {
     let script = |scenario: &mut Scenario| {
         scenario.run_client(async |client: Client| {
             let wanted = Headers::all([("mark", "x")]);
-            client.create_topic("t", v1::TopicConfig::default()).await.unwrap();
-            client.create_queue("s", v1::QueueConfig::default(), &[]).await.unwrap();
+            client.create_topic("t", Settings::new()).await.unwrap();
+            client.create_queue("s", Settings::new(), &[]).await.unwrap();
             client.bind_headers("t", "s", ("#", &wanted), Start::Latest).await.unwrap();
 
             let publisher = client.publisher(PublisherOptions { mandatory: true, ..PublisherOptions::default() });
@@ -247,11 +246,11 @@ fn services_refuse_missing_targets_and_protect_targets_in_use() {
     let _core = one_core();
     let script = |scenario: &mut Scenario| {
         scenario.run_client(async |client: Client| {
-            let topic = v1::TopicConfig { alternate_topic: "rest".to_owned(), ..Default::default() };
-            let worker = v1::QueueConfig { dead_letter_topic: "rest".to_owned(), ..Default::default() };
+            let topic = Settings::new().alternate_exchange("rest");
+            let worker = Settings::new().dead_letter_exchange("rest");
             assert_refused(client.create_topic("t", topic.clone()).await, Reason::TopicNotFound);
 
-            client.create_topic("rest", v1::TopicConfig::default()).await.unwrap();
+            client.create_topic("rest", Settings::new()).await.unwrap();
             client.create_topic("t", topic).await.unwrap();
             assert_refused(client.delete_topic("rest").await, Reason::TopicInUse);
 
@@ -272,7 +271,7 @@ fn message_of_an_unused_topic_is_delivered_with_its_name_after_the_topic_is_dele
     let _core = one_core();
     let script = |scenario: &mut Scenario| {
         scenario.run_client(async |client: Client| {
-            let config = v1::TopicConfig { delete_when_unused: true, ..Default::default() };
+            let config = Settings::new().auto_delete(true);
             let binding = v1::Binding {
                 topic: TOPIC.to_owned(),
                 queue: QUEUE.to_owned(),
@@ -282,7 +281,7 @@ fn message_of_an_unused_topic_is_delivered_with_its_name_after_the_topic_is_dele
                 arguments: String::new(),
             };
             client.create_topic(TOPIC, config).await.unwrap();
-            client.create_queue(QUEUE, v1::QueueConfig::default(), &[]).await.unwrap();
+            client.create_queue(QUEUE, Settings::new(), &[]).await.unwrap();
             client.add_binding(binding.clone(), Start::Latest).await.unwrap();
             assert_eq!(client.describe_topic(TOPIC).await.unwrap().bindings, std::slice::from_ref(&binding));
 

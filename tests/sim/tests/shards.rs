@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use crate::one_core;
-use quorate_client::{Client, ConsumerOptions, Message, PublisherOptions, v1};
+use quorate_client::{Client, ConsumerOptions, Message, PublisherOptions, Settings};
 use quorate_sim::Scenario;
 use quorate_types::GroupId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,9 +15,9 @@ const PER_KEY: u64 = 60;
 async fn prepare(client: Client) -> Vec<GroupId> {
     let client = client.vhost("many");
     let vhost = client.create_vhost("many", 3).await.unwrap();
-    let spread = v1::TopicConfig { spread_by_key: true, ..Default::default() };
+    let spread = Settings::new().spread(true);
     client.create_topic("t", spread).await.unwrap();
-    let keyed = v1::QueueConfig { kind: v1::QueueKind::KeyShared.into(), ..Default::default() };
+    let keyed = Settings::new().key_ordered(true);
     client.create_queue("s", keyed, &[("t", "#")]).await.unwrap();
     vhost.groups.into_iter().map(GroupId::new).collect()
 }

@@ -6,7 +6,7 @@
 
 use crate::{first_seeds, one_core};
 use quorate_client::{
-    CallError, Client, Message, PublisherOptions, ReadFrom, ReadOptions, StoredMessage, v1,
+    CallError, Client, Message, PublisherOptions, ReadFrom, ReadOptions, Settings, StoredMessage,
 };
 use quorate_sim::{ClientTask, Scenario};
 use quorate_types::{GroupId, Reason};
@@ -23,8 +23,8 @@ fn reason<T>(result: &Result<T, CallError>) -> Option<Reason> {
     result.as_ref().err().map(|error| error.refusal().reason)
 }
 
-fn retain_all() -> v1::TopicConfig {
-    v1::TopicConfig { retention_bytes: Some(1 << 40), ..Default::default() }
+fn retain_all() -> Settings {
+    Settings::new().retention_bytes(1 << 40)
 }
 
 /// Creates a topic and publishes one confirmed message to it.

@@ -5,8 +5,8 @@
 
 use super::{Phase, Shared, now, routes};
 use crate::rng::Rng;
-use quorate_client::v1::{self, QueueKind, WhenFull, backoff::Kind};
-use quorate_client::{CallError, Client, Start};
+use quorate_client::{CallError, Client, Settings, Start};
+use quorate_topology::{Declaration, QueueKind};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ const DEAD_LETTER_TOPIC: &str = "d0";
 /// The cluster's default lease timeout.
 pub(super) const DEFAULT_LEASE: Duration = Duration::from_secs(30 * 60);
 const KINDS: [QueueKind; 6] = [
-    QueueKind::Unspecified,
+    QueueKind::Shared,
     QueueKind::KeyShared,
     QueueKind::KeyShared,
     QueueKind::Exclusive,
@@ -73,7 +73,7 @@ async fn create_dead_letter_topic(shared: &Shared, client: &Client) {
     }
     retry_until_ok(async || client.create_topic(DEAD_LETTER_TOPIC, topic_config()).await).await;
     let name = "graves";
-    let config = v1::QueueConfig::default();
+    let config = Settings::new();
     let bindings = [(DEAD_LETTER_TOPIC, "#")];
     retry_until_ok(async || client.create_queue(name, config.clone(), &bindings).await).await;
     let mut oracle = shared.oracle.borrow_mut();
@@ -115,14 +115,14 @@ async fn subscribe(shared: &Shared, client: &Client, rng: &mut Rng) {
     let kind = settings_rng.pick(&KINDS).filter(|_| shared.workload.queue_kinds).unwrap_or_default();
     let has_priorities =
         shared.workload.delays_and_priorities && kind != QueueKind::KeyShared && settings_rng.percent(40);
-    let config = v1::QueueConfig {
-        kind: kind.into(),
-        priority_max: if has_priorities { 9 } else { 0 },
-        ..choose_redelivery(shared.workload.dead_letters, lease_timeout_ms, &mut settings_rng)
-    };
-    let backlog = choose_backlog_limit(shared, &name, !config.dead_letter_topic.is_empty());
-    let config = v1::QueueConfig { backlog, ..config };
-    if !config.dead_letter_topic.is_empty() {
+    let settings = choose_redelivery(shared.workload.dead_letters, lease_timeout_ms, &mut settings_rng)
+        .key_ordered(kind == QueueKind::KeyShared)
+        .exclusive_consumer(kind == QueueKind::Exclusive)
+        .single_active_consumer(kind == QueueKind::Failover)
+        .max_priority(if has_priorities { 9 } else { 0 })
+        .changed_by(&choose_backlog_limit(shared, &name));
+    let config = Declaration::new(&settings).queue_config();
+    if config.dead_letter_topic.is_some() {
         shared.oracle.borrow_mut().history.dead_letter_sources.insert(name.clone());
     }
     // If there is a results topic, consumers publish a result to it in the same commit as each ack.
@@ -139,7 +139,7 @@ async fn subscribe(shared: &Shared, client: &Client, rng: &mut Rng) {
     let filters: Vec<&str> = [filter].into_iter().chain(second).collect();
     let all = || bound.iter().flat_map(|topic| filters.iter().map(move |filter| (topic, *filter)));
     let bindings: Vec<(&str, &str)> = all().map(|((_, topic), filter)| (topic.as_str(), filter)).collect();
-    retry_until_ok(async || client.create_queue_from(&name, config.clone(), &bindings, start).await).await;
+    retry_until_ok(async || client.create_queue_from(&name, settings.clone(), &bindings, start).await).await;
     let numbered = all().map(|((topic, _), filter)| (*topic, filter.to_owned())).collect();
     let mut oracle = shared.oracle.borrow_mut();
     let number = oracle.history.add_queue(&name, numbered);
@@ -150,11 +150,11 @@ async fn subscribe(shared: &Shared, client: &Client, rng: &mut Rng) {
         queue.lease_timeout = Duration::from_millis(lease_timeout_ms);
         queue.results = results;
         queue.limits_attempts = config.max_attempts.is_some();
-        queue.has_dead_letter_topic = !config.dead_letter_topic.is_empty();
-        let evicts = backlog.is_some_and(|limit| limit.when_full() != WhenFull::RejectPublish);
+        queue.has_dead_letter_topic = config.dead_letter_topic.is_some();
+        let evicts = config.backlog.evicts_oldest();
         queue.evicts = evicts;
         // A backfill is never refused, so it can exceed the limit.
-        queue.has_strict_limit = backlog.is_some() && (evicts || !from_earliest);
+        queue.has_strict_limit = config.backlog.is_set() && (evicts || !from_earliest);
         queue.key_shared = kind == QueueKind::KeyShared;
         queue.in_order = !shared.workload.delays_and_priorities && kind != QueueKind::KeyShared;
     }
@@ -164,49 +164,32 @@ async fn subscribe(shared: &Shared, client: &Client, rng: &mut Rng) {
 }
 
 /// Chooses a backlog limit. In runs with limits, about two thirds of the queues have one.
-fn choose_backlog_limit(
-    shared: &Shared,
-    name: &str,
-    has_dead_letter_topic: bool,
-) -> Option<v1::BacklogLimit> {
+fn choose_backlog_limit(shared: &Shared, name: &str) -> Settings {
     // A separate random stream, so that limits do not shift the other choices.
     let mut rng = Rng::new(shared.seed, &format!("backlog {name}"));
     if !shared.workload.backlog_limits || rng.percent(35) {
-        return None;
+        return Settings::new();
     }
-    let when_full = match rng.below(4) {
-        0 | 1 => WhenFull::RejectPublish,
-        2 if has_dead_letter_topic => WhenFull::DeadLetterOldest,
-        _ => WhenFull::DropOldest,
-    };
+    let overflow = if rng.below(4) < 2 { "reject-publish" } else { "drop-head" };
     let (messages, bytes) = (rng.between(3, 90), rng.between(1_500, 20_000));
     let by_bytes = rng.percent(40);
-    Some(v1::BacklogLimit {
-        messages_max: (!by_bytes || rng.percent(30)).then_some(messages),
-        bytes_max: by_bytes.then_some(bytes),
-        when_full: when_full.into(),
-        excludes_leased: false,
-    })
+    Settings::new()
+        .with("max-length", (!by_bytes || rng.percent(30)).then_some(messages))
+        .with("max-length-bytes", by_bytes.then_some(bytes))
+        .overflow(overflow)
 }
 
 /// Chooses the redelivery settings of a queue. Backoffs are short because the end of a run waits for them.
-fn choose_redelivery(dead_letters: bool, lease_timeout_ms: u64, settings_rng: &mut Rng) -> v1::QueueConfig {
-    let kinds = [
-        Some(Kind::FixedMs(0)),
-        Some(Kind::FixedMs(200)),
-        Some(Kind::Linear(v1::LinearBackoff { step_ms: 100, max_ms: 500 })),
-        Some(Kind::Exponential(v1::ExponentialBackoff { first_ms: 50, max_ms: 2_000 })),
-    ];
-    let kind = kinds.into_iter().nth(settings_rng.index(4)).flatten();
+fn choose_redelivery(dead_letters: bool, lease_timeout_ms: u64, settings_rng: &mut Rng) -> Settings {
+    let backoff = ["none", "fixed:200ms", "linear:100ms:500ms", "exponential:50ms:2s"][settings_rng.index(4)];
     let has_dead_letter_topic = settings_rng.percent(70) && dead_letters;
-    let max_attempts = settings_rng.pick(&[None, Some(1), Some(2), Some(4)]).flatten();
-    v1::QueueConfig {
-        lease_timeout_ms: Some(lease_timeout_ms),
-        max_attempts: max_attempts.filter(|_| has_dead_letter_topic),
-        backoff: kind.map(|kind| v1::Backoff { kind: Some(kind) }),
-        dead_letter_topic: if has_dead_letter_topic { DEAD_LETTER_TOPIC.to_owned() } else { String::new() },
-        ..v1::QueueConfig::default()
-    }
+    let delivery_limit: Option<i64> = settings_rng.pick(&[None, Some(0), Some(1), Some(3)]).flatten();
+
+    Settings::new()
+        .lease_timeout(Duration::from_millis(lease_timeout_ms))
+        .with("delivery-limit", delivery_limit.filter(|_| has_dead_letter_topic))
+        .with("backoff", backoff)
+        .with("dead-letter-exchange", has_dead_letter_topic.then_some(DEAD_LETTER_TOPIC))
 }
 
 /// Purges queues and creates short-lived topics until the fault phase ends.
@@ -250,8 +233,8 @@ async fn purge(shared: &Shared, client: &Client, rng: &mut Rng) {
 /// other tests cover. The purpose is to check that the permanent topics are not affected.
 async fn churn(shared: &Shared, client: &Client, round: u64, rng: &mut Rng) {
     let (topic, queue) = (format!("x{round}"), format!("y{round}"));
-    drop(client.create_topic(&topic, v1::TopicConfig::default()).await);
-    drop(client.create_queue(&queue, v1::QueueConfig::default(), &[(&topic, "#")]).await);
+    drop(client.create_topic(&topic, Settings::new()).await);
+    drop(client.create_queue(&queue, Settings::new(), &[(&topic, "#")]).await);
     let publisher = client.publisher(quorate_client::PublisherOptions {
         timeout: Duration::from_secs(1),
         ..Default::default()
@@ -279,12 +262,10 @@ async fn churn(shared: &Shared, client: &Client, round: u64, rng: &mut Rng) {
     }
 }
 
-pub(super) fn topic_config() -> v1::TopicConfig {
-    v1::TopicConfig {
-        retention_bytes: Some(RETENTION_BYTES),
-        message_id_window_ms: Some(MESSAGE_ID_WINDOW_MS),
-        ..Default::default()
-    }
+pub(super) fn topic_config() -> Settings {
+    Settings::new()
+        .retention_bytes(RETENTION_BYTES)
+        .deduplication_window(Duration::from_millis(MESSAGE_ID_WINDOW_MS))
 }
 
 /// Retries a call until it succeeds. Creating an object that already exists with the same settings counts as success.

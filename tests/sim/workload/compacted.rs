@@ -8,7 +8,7 @@ use super::publisher::{TIMEOUT, report_outcome};
 use super::{Phase, Shared, now};
 use crate::oracle::{MessageUid, Outcome, SentMessage, Violation, payload, uid_of};
 use crate::plan::NODES;
-use quorate_client::{Client, Message, PublisherOptions, ReadFrom, ReadOptions, v1};
+use quorate_client::{Client, Message, PublisherOptions, ReadFrom, ReadOptions, Settings};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -73,7 +73,7 @@ async fn set_up(shared: &Shared, client: &Client) -> u64 {
     if let Some(topic) = shared.compacted_topic.get() {
         return topic;
     }
-    let config = v1::TopicConfig { compacted: true, ..v1::TopicConfig::default() };
+    let config = Settings::new().compact(true);
     retry_until_ok(async || client.create_topic(TOPIC, config.clone()).await).await;
     let topic = shared.oracle.borrow_mut().history.add_topic(TOPIC);
     shared.compacted_topic.set(Some(topic));

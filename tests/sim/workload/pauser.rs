@@ -4,7 +4,7 @@
 use super::Shared;
 use super::rounds::{RoundResult, Rounds, next_delivery};
 use crate::rng::Rng;
-use quorate_client::{Client, ConsumerOptions, Message, PublisherOptions, v1};
+use quorate_client::{Client, ConsumerOptions, Message, PublisherOptions, Settings};
 use quorate_types::simulation;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -15,8 +15,8 @@ pub(super) async fn run(shared: Rc<Shared>) {
 }
 
 async fn pause_and_resume(client: &Client, name: &str, rng: &mut Rng) -> RoundResult {
-    client.create_topic(name, v1::TopicConfig::default()).await.ok()?;
-    client.create_queue(name, v1::QueueConfig::default(), &[(name, "#")]).await.ok()?;
+    client.create_topic(name, Settings::new()).await.ok()?;
+    client.create_queue(name, Settings::new(), &[(name, "#")]).await.ok()?;
     let mut consumer = client.consume(name, ConsumerOptions::default()).await.ok()?;
     client.pause_queue(name).await.ok()?;
 

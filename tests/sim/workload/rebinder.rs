@@ -4,7 +4,7 @@
 use super::Shared;
 use super::rounds::{RoundResult, Rounds};
 use crate::rng::Rng;
-use quorate_client::{Client, Headers, Message, PublisherOptions, Start, v1};
+use quorate_client::{Client, Headers, Message, PublisherOptions, Settings, Start};
 use quorate_types::simulation;
 use std::rc::Rc;
 use std::time::Duration;
@@ -17,9 +17,9 @@ pub(super) async fn run(shared: Rc<Shared>) {
 }
 
 async fn replace_filters(client: &Client, name: &str, rng: &mut Rng) -> RoundResult {
-    let config = v1::TopicConfig { retention_bytes: Some(1 << 20), ..v1::TopicConfig::default() };
+    let config = Settings::new().retention_bytes(1 << 20);
     client.create_topic(name, config).await.ok()?;
-    client.create_queue(name, v1::QueueConfig::default(), &[]).await.ok()?;
+    client.create_queue(name, Settings::new(), &[]).await.ok()?;
 
     let publisher = client.publisher(PublisherOptions::default());
     let mut confirmed = 0;

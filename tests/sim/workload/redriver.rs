@@ -3,7 +3,7 @@
 use super::Shared;
 use super::rounds::{RoundResult, Rounds, next_delivery};
 use crate::rng::Rng;
-use quorate_client::{Client, ConfigureMode, ConsumerOptions, Message, PublisherOptions, QueueSettings, v1};
+use quorate_client::{Client, ConfigureMode, ConsumerOptions, Message, PublisherOptions, Settings};
 use quorate_types::simulation;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -23,13 +23,15 @@ fn payload(offset: u64) -> String {
 }
 
 async fn fail_and_redrive(client: &Client, name: &str, rng: &mut Rng) -> RoundResult {
-    client.create_topic(name, v1::TopicConfig::default()).await.ok()?;
-    client.create_queue(name, v1::QueueConfig::default(), &[(name, "#")]).await.ok()?;
+    client.create_topic(name, Settings::new()).await.ok()?;
+    client.create_queue(name, Settings::new(), &[(name, "#")]).await.ok()?;
     let batch = (0..MESSAGES).map(|offset| Message::new(payload(offset)));
     client.publisher(PublisherOptions::default()).publish_batch(name, batch).await.ok()?;
     let mut consumer = client.consume(name, ConsumerOptions::default()).await.ok()?;
-    let mut settings = QueueSettings::default();
-    client.configure_queue(name, settings.max_attempts(Some(1)), ConfigureMode::KeepMessages).await.ok()?;
+    client
+        .configure_queue(name, &Settings::new().delivery_limit(0), ConfigureMode::KeepMessages)
+        .await
+        .ok()?;
 
     let failing: BTreeSet<u64> = (0..3).map(|_| rng.below(MESSAGES)).collect();
     let mut next = async || next_delivery(&mut consumer).await.filter(|d| d.attempt == 1);

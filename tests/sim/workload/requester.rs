@@ -8,7 +8,7 @@ use super::{Phase, Shared, now};
 use crate::oracle::{MessageUid, Outcome, SentMessage, Violation, payload};
 use crate::rng::Rng;
 use crate::trace;
-use quorate_client::{Client, Delivery, Message, RequestError, v1};
+use quorate_client::{Client, Delivery, Message, RequestError, Settings};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ pub(super) async fn run(shared: Rc<Shared>, host: u64) {
 async fn set_up(shared: &Shared) {
     let Some(client) = shared.client(&mut shared.rng("requests"), None) else { return };
     retry_until_ok(async || client.create_topic(NAME, topic_config()).await).await;
-    let settings = v1::QueueConfig::default();
+    let settings = Settings::new();
     retry_until_ok(async || client.create_queue(NAME, settings.clone(), &[(NAME, "#")]).await).await;
     if topic(shared).is_some() {
         return;

@@ -10,7 +10,7 @@
 
 use super::admin::{DEFAULT_LEASE, retry_until_ok, topic_config};
 use super::{Shared, now};
-use quorate_client::{Client, Headers, Start, v1};
+use quorate_client::{Client, Headers, Settings, Start};
 
 /// The marker header, which half of the messages have.
 pub(super) const MARKER_HEADER: (&str, &str) = ("mark", "x");
@@ -24,7 +24,7 @@ pub(super) async fn set_up_forwarding(shared: &Shared, client: &Client, first: &
     for (topic, _) in [MATCHED, UNMATCHED] {
         retry_until_ok(async || client.create_topic(topic, topic_config()).await).await;
     }
-    let intermediate = v1::TopicConfig { alternate_topic: UNMATCHED.0.to_owned(), ..topic_config() };
+    let intermediate = topic_config().alternate_exchange(UNMATCHED.0);
     retry_until_ok(async || client.create_topic(INTERMEDIATE, intermediate.clone()).await).await;
     let bindings = [
         (first, INTERMEDIATE, "#"),
@@ -36,7 +36,7 @@ pub(super) async fn set_up_forwarding(shared: &Shared, client: &Client, first: &
         retry_until_ok(async || client.bind_topic(from, to, filter).await).await;
     }
     for ((topic, routing_keys), name) in [(MATCHED, "m"), (UNMATCHED, "e")] {
-        let settings = v1::QueueConfig::default();
+        let settings = Settings::new();
         let bound = [(topic, "#")];
         retry_until_ok(async || client.create_queue(name, settings.clone(), &bound).await).await;
         let known = shared.queues.borrow().iter().any(|(_, known)| known == name);
@@ -57,7 +57,7 @@ pub(super) async fn set_up_forwarding(shared: &Shared, client: &Client, first: &
 /// Creates a queue for the first topic's messages that have the marker header or the routing key `c`.
 pub(super) async fn set_up_header_binding(shared: &Shared, client: &Client, first: &str) {
     let (name, other) = ("h", ("other", "y"));
-    retry_until_ok(async || client.create_queue(name, v1::QueueConfig::default(), &[]).await).await;
+    retry_until_ok(async || client.create_queue(name, Settings::new(), &[]).await).await;
     let wanted = Headers::any([other, MARKER_HEADER]);
     retry_until_ok(async || client.bind_headers(first, name, ("#", &wanted), Start::Latest).await).await;
     retry_until_ok(async || client.bind(first, name, "c").await).await;

@@ -4,7 +4,9 @@
 use super::Shared;
 use super::rounds::{RoundResult, Rounds, next_delivery};
 use crate::rng::Rng;
-use quorate_client::{Client, Consumer, ConsumerOptions, Delivery, Message, PublisherOptions, SeekTo, v1};
+use quorate_client::{
+    Client, Consumer, ConsumerOptions, Delivery, Message, PublisherOptions, SeekTo, Settings,
+};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -16,9 +18,9 @@ pub(super) async fn run(shared: Rc<Shared>) {
 async fn seek(client: &Client, name: &str, rng: &mut Rng) -> RoundResult {
     let count = 5 + rng.below(60);
     let filter = rng.pick(&["#", "a.*"])?;
-    let config = v1::TopicConfig { retention_bytes: Some(1 << 40), ..Default::default() };
+    let config = Settings::new().retention_bytes(1 << 40);
     client.create_topic(name, config).await.ok()?;
-    client.create_queue(name, v1::QueueConfig::default(), &[(name, filter)]).await.ok()?;
+    client.create_queue(name, Settings::new(), &[(name, filter)]).await.ok()?;
     let publisher = client.publisher(PublisherOptions::default());
     let messages =
         Vec::from_iter((0..count).map(|number| Message::new("x").routing_key(format!("a.{number}"))));

@@ -15,7 +15,7 @@ use futures::future::LocalBoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use quorate_client::{
     Client, Commit, Consumer, ConsumerOptions, Delivery, Message, PublishError, Publisher, PublisherOptions,
-    ReadOptions, Reason, Shards, v1,
+    ReadOptions, Reason, Settings, Shards,
 };
 use std::rc::Rc;
 use std::time::Duration;
@@ -104,14 +104,14 @@ async fn set_up(shared: &Shared, client: &Client) -> ShardedVhost {
             _ => tokio::time::sleep(POLL_INTERVAL).await,
         }
     };
-    let spread = v1::TopicConfig { spread_by_key: true, ..topic_config() };
+    let spread = topic_config().spread(true);
     for (topic, config) in [(SPREAD, &spread), (RESULTS, &spread), (SINGLE_SHARD, &topic_config())] {
         retry_until_ok(async || client.create_topic(topic, config.clone()).await).await;
     }
-    let keyed = v1::QueueConfig { kind: v1::QueueKind::KeyShared.into(), ..Default::default() };
+    let keyed = Settings::new().key_ordered(true);
     let bindings = [(SPREAD, "#"), (SINGLE_SHARD, "#")];
     retry_until_ok(async || client.create_queue(KEY_SHARED, keyed.clone(), &bindings).await).await;
-    let work = v1::QueueConfig::default();
+    let work = Settings::new();
     retry_until_ok(async || client.create_queue(WORK, work.clone(), &[(SPREAD, "#")]).await).await;
     let shards = Shards::new(count).unwrap_or(Shards::ONE);
     let history = &mut shared.oracle.borrow_mut().history;

@@ -3,7 +3,7 @@
 use super::Shared;
 use super::rounds::{RoundResult, Rounds, next_delivery};
 use crate::rng::Rng;
-use quorate_client::{Client, ConsumerOptions, Message, ProducerOptions, PublisherOptions, v1};
+use quorate_client::{Client, ConsumerOptions, Message, ProducerOptions, PublisherOptions, Settings};
 use std::rc::Rc;
 use tokio::time::timeout;
 
@@ -20,7 +20,7 @@ pub(super) async fn of_consumers(shared: Rc<Shared>) {
 }
 
 async fn replace_producer(client: &Client, name: &str, _: &mut Rng) -> RoundResult {
-    client.create_topic(name, v1::TopicConfig::default()).await.ok()?;
+    client.create_topic(name, Settings::new()).await.ok()?;
     let fenced = client.producer(name, ProducerOptions::default()).await.ok()?;
     fenced.publish(name, [Message::new("before")]).await.ok()?;
 
@@ -32,8 +32,8 @@ async fn replace_producer(client: &Client, name: &str, _: &mut Rng) -> RoundResu
 }
 
 async fn replace_consumer(client: &Client, name: &str, rng: &mut Rng) -> RoundResult {
-    let config = v1::QueueConfig { kind: v1::QueueKind::Failover.into(), ..Default::default() };
-    client.create_topic(name, v1::TopicConfig::default()).await.ok()?;
+    let config = Settings::new().single_active_consumer(true);
+    client.create_topic(name, Settings::new()).await.ok()?;
     client.create_queue(name, config, &[(name, "#")]).await.ok()?;
     let batch = [Message::new("first"), Message::new("second")];
     client.publisher(PublisherOptions::default()).publish_batch(name, batch).await.ok()?;

@@ -3,9 +3,9 @@
 use super::permissions::Access;
 use super::queues::QueueOrStream;
 use super::{VirtualHost, refused};
-use quorate_amqp::topology::{Binding, Destination, ExchangeKind, Route};
 use quorate_amqp::{Exception, ReplyCode};
 use quorate_machine::ShardOp;
+use quorate_topology::{Binding, Destination, Route};
 use quorate_types::{Reason, Refusal};
 
 impl VirtualHost {
@@ -14,7 +14,7 @@ impl VirtualHost {
         let (Route::ToQueue(_, selector) | Route::ToTopic(_, selector)) = &route;
         self.check_may_bind(&binding.source, &selector.filter)?;
 
-        let op = route.bind(binding.source.clone());
+        let op = ShardOp::add_route(binding.source.clone(), route);
 
         self.call(op).await?.map(drop).map_err(|refusal| self.binding_exception(binding, &refusal))
     }
@@ -48,11 +48,13 @@ impl VirtualHost {
         self.check_permission(act, Access::Write, destination)?;
         self.check_permission(act, Access::Read, self.exchange(&binding.source))?;
 
-        let kind =
-            self.look_up(|shard| self.find_exchange(shard, &binding.source).map(ExchangeKind::of)).await?;
+        let kind = self
+            .look_up(|shard| self.find_exchange(shard, &binding.source).map(|config| config.kind))
+            .await?;
+        let selector = binding.selector(kind).map_err(|refusal| refused(&refusal));
         let topic = match &binding.destination {
             Destination::Queue(queue) => match self.check_usable(queue).await? {
-                QueueOrStream::Queue => return Ok(Route::ToQueue(queue.clone(), binding.selector(kind)?)),
+                QueueOrStream::Queue => return Ok(Route::ToQueue(queue.clone(), selector?)),
                 QueueOrStream::Stream(topic) => topic,
             },
             Destination::Exchange(exchange) => {
@@ -61,7 +63,7 @@ impl VirtualHost {
             }
         };
 
-        Ok(Route::ToTopic(topic, binding.selector(kind)?))
+        Ok(Route::ToTopic(topic, selector?))
     }
 
     fn binding_exception(&self, binding: &Binding, refusal: &Refusal) -> Exception {

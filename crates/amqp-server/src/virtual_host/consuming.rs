@@ -4,13 +4,13 @@ use super::queues::QueueOrStream;
 use super::streams::find_stream;
 use super::{VirtualHost, unavailable};
 use crate::event::Attachment;
-use quorate_amqp::topology::{QueueDeclaration, is_stream_topic};
+use quorate_amqp::topology::QueueDeclaration;
 use quorate_amqp::{
     AttachedConsumer, ConsumeRequest, Deliveries, Exception, LinkConsumer, Pulled, Reply, ReplyCode,
 };
 use quorate_broker::{AttachRequest, DeliveryRun, ReadLimits};
-use quorate_machine::QueueType;
-use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, ConsumerToken, QueueKind, Shard, ShardOp};
+use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, ConsumerToken, Shard, ShardOp};
+use quorate_topology::{QueueKind, QueueType, is_stream_topic};
 use quorate_types::{ConsumerId, QueueName, Reason, Refusal};
 use tokio::time::timeout;
 
@@ -86,10 +86,7 @@ impl VirtualHost {
         queue: &QueueDeclaration,
         credit: u32,
     ) -> Result<Attachment, Exception> {
-        // The check of permissions must not be skipped for a queue that somebody else has created.
-        if !self.create_queue(queue).await? {
-            return Err(self.queue(&queue.name).locked());
-        }
+        self.create_internal_queue(queue).await?;
 
         self.attach(&queue.name, None, credit, 0, ConsumerMode::Exclusive).await
     }
@@ -224,9 +221,7 @@ impl VirtualHost {
                 id: consumer.id(),
                 token,
                 may_lose_leases: config.lease_timeout.is_some() || config.kind == QueueKind::KeyShared,
-                ack_timeout: shard
-                    .queue_annotations(queue.as_str())
-                    .and_then(|annotations| QueueDeclaration::ack_timeout(config.queue_type, annotations)),
+                ack_timeout: config.consumer_timeout,
                 counts_deliveries: config.queue_type == QueueType::Quorum,
                 has_retry_type: config.retry_type.is_some(),
                 priority_max: if config.queue_type == QueueType::Classic { config.priority_max } else { 0 },

@@ -5,6 +5,7 @@
 
 mod bindings;
 mod consuming;
+mod declarations;
 mod exchanges;
 mod exclusive;
 

@@ -22,15 +22,6 @@ pub(super) enum Access {
 }
 
 impl VirtualHost {
-    /// Removes the name of another exchange from the refusal of a declaration, unless the user may see all names.
-    pub(super) fn hide_names(&self, exception: Exception) -> Exception {
-        if self.shard.client().caller.sees_all_names(self.shard.vhost().as_str()) {
-            exception
-        } else {
-            exception.without_current_exchange()
-        }
-    }
-
     pub(crate) fn check_may_consume(&self, queue: &QueueName) -> Result<(), Exception> {
         self.shard.check_consume(queue).map_err(|refusal| self.denial("read", self.queue(queue), &refusal))
     }

@@ -1,13 +1,11 @@
-//! Declares, inspects, purges and deletes queues.
+//! Inspects, purges and deletes queues.
 
 use super::permissions::Access;
 use super::streams::{find_stream, stream_status};
 use super::{VirtualHost, refused};
-use quorate_amqp::topology::QueueDeclaration;
 use quorate_amqp::{Exception, QueueStatus, ReplyCode};
 use quorate_broker::Holders;
 use quorate_machine::{Answer, DeleteConditions, QueueState, RenderedReply, Shard, ShardOp};
-use quorate_machine::{Limit, OpError};
 use quorate_types::{QueueName, Reason, Refusal, TopicName};
 
 /// The object that a client names as a queue.
@@ -18,69 +16,19 @@ pub(super) enum QueueOrStream {
 }
 
 /// The facts about an existing queue that a declaration needs.
-struct ExistingQueue {
-    status: QueueStatus,
+#[derive(Default)]
+pub(super) struct ExistingQueue {
+    pub(super) status: QueueStatus,
     /// Whether the queue has `x-expires`, which every declaration restarts.
     expires: bool,
 }
 
-impl From<QueueState<'_>> for ExistingQueue {
-    fn from(state: QueueState<'_>) -> Self {
-        Self {
-            status: QueueStatus { messages: state.ready, consumers: state.consumers.into() },
-            expires: state.config.lifetime.expires_after.is_some(),
-        }
-    }
-}
-
 impl VirtualHost {
-    pub(crate) async fn declare_queue(
-        &self,
-        declaration: &QueueDeclaration,
-    ) -> Result<QueueStatus, Exception> {
-        let name = &declaration.name;
-        self.check_permission("create_queue", Access::Configure, self.queue(name))?;
-        if let Some(exchange) = declaration.dead_letter_exchange() {
-            self.check_permission("create_queue", Access::Read, self.queue(name))?;
-            self.check_permission("create_queue", Access::Write, self.exchange(exchange))?;
-        }
-
-        // Applications declare their queues again and again. That needs no log entry.
-        let mut may_exist = self.read(|shard| {
-            Ok(shard.queue_state(name.as_str()).is_some() || find_stream(shard, name).is_some())
-        })?;
-
-        // Another connection can create or delete the queue between the two steps.
-        loop {
-            if may_exist {
-                self.shard.wait_for_failed_holders(Holders::OfQueue(name)).await;
-
-                let existing = self.read_current(|shard| self.compare_queue(shard, declaration)).await?;
-                if let Some(existing) = existing
-                    && self.renew(name, &existing).await?
-                {
-                    return Ok(existing.status);
-                }
-            }
-
-            if self.create_queue(declaration).await? {
-                return Ok(QueueStatus::default());
-            }
-            may_exist = true;
-        }
-    }
-
     pub(crate) async fn inspect_queue(&self, name: &QueueName) -> Result<QueueStatus, Exception> {
         self.check_permission("describe_queue", Access::Inspect, self.queue(name))?;
         self.shard.wait_for_failed_holders(Holders::Owner(name)).await;
 
-        let existing = self.read_current(|shard| match self.kind_of(shard, name)? {
-            QueueOrStream::Queue => self.find_queue(shard, name).map(ExistingQueue::from),
-            QueueOrStream::Stream(topic) => {
-                Ok(ExistingQueue { status: stream_status(shard, &topic), expires: false })
-            }
-        });
-        let existing = existing.await?;
+        let existing = self.read_current(|shard| self.existing_queue(shard, name)).await?;
         if self.renew(name, &existing).await? {
             Ok(existing.status)
         } else {
@@ -192,80 +140,25 @@ impl VirtualHost {
         exception.with_reason(refusal.reason)
     }
 
-    /// Uses RabbitMQ's words for the limit of a virtual host.
-    pub(super) fn creation_exception(&self, name: &QueueName, refusal: &Refusal) -> Exception {
-        let limit = self.shard.settings().properties().queues_max;
-        let Some(limit) =
-            limit.filter(|limit| *refusal == OpError::from(Limit::VhostQueues { max: *limit }).into())
-        else {
-            return refused(refusal);
-        };
+    pub(super) fn existing_queue(&self, shard: &Shard, name: &QueueName) -> Result<ExistingQueue, Exception> {
+        if let QueueOrStream::Stream(topic) = self.kind_of(shard, name)? {
+            return Ok(ExistingQueue { status: stream_status(shard, &topic), expires: false });
+        }
 
-        let text = format!(
-            "cannot declare queue '{name}': queue limit in vhost '{}' ({limit}) is reached",
-            self.name
-        );
-        ReplyCode::PreconditionFailed.because(text).with_reason(refusal.reason)
-    }
-
-    /// Returns `None` if the queue does not exist, and fails if it differs from the declaration.
-    fn compare_queue(
-        &self,
-        shard: &Shard,
-        declaration: &QueueDeclaration,
-    ) -> Result<Option<ExistingQueue>, Exception> {
-        let name = declaration.name.as_str();
-        let (Some(state), Some(annotations)) = (shard.queue_state(name), shard.queue_annotations(name))
-        else {
-            return match find_stream(shard, &declaration.name) {
-                Some(_) => Err(declaration.differs_from_stream(&self.name)),
-                None => Ok(None),
-            };
-        };
-
-        let declared = shard.declared_queue_config(name).unwrap_or(state.config);
-        declaration
-            .check_equivalent(declared, annotations, self.shard.owner(), &self.name)
-            .map_err(|exception| self.hide_names(exception))?;
-        Ok(Some(state.into()))
+        let state = self.find_queue(shard, name)?;
+        Ok(ExistingQueue {
+            status: QueueStatus { messages: state.ready, consumers: state.consumers.into() },
+            expires: state.config.lifetime.expires_after.is_some(),
+        })
     }
 
     /// Restarts the `x-expires` of a queue. Returns `false` if the queue has expired since it was read.
-    async fn renew(&self, name: &QueueName, queue: &ExistingQueue) -> Result<bool, Exception> {
+    pub(super) async fn renew(&self, name: &QueueName, queue: &ExistingQueue) -> Result<bool, Exception> {
         if !queue.expires {
             return Ok(true);
         }
 
         Ok(self.call(ShardOp::RenewQueue { queue: name.clone() }).await?.is_ok())
-    }
-
-    /// Returns `false` if a queue with this name exists.
-    pub(super) async fn create_queue(&self, declaration: &QueueDeclaration) -> Result<bool, Exception> {
-        let name = &declaration.name;
-        let _creation =
-            if declaration.exclusive { Some(self.begin_exclusive_queue(name).await?) } else { None };
-
-        let queue = self.shard.settings().new_queue(
-            name,
-            declaration.config(self.shard.owner()),
-            declaration.annotations(),
-        );
-        let op = ShardOp::CreateQueue {
-            queue: name.clone(),
-            config: Box::new(queue.config),
-            annotations: queue.annotations,
-            create_topic: false,
-        };
-        let is_new = match self.call(op).await? {
-            Ok(answer) => answer == Answer::Created { is_new: true },
-            Err(refusal) if refusal.reason == Reason::QueueExists => false,
-            Err(refusal) => return Err(self.creation_exception(name, &refusal)),
-        };
-
-        if is_new {
-            self.created_queues.lock().record_created(name);
-        }
-        Ok(is_new)
     }
 }
 

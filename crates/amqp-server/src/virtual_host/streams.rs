@@ -1,11 +1,15 @@
-//! Declares, reads and deletes streams. [`quorate_amqp::topology::StreamDeclaration`] describes how a stream is stored.
+//! Reads and deletes streams (<https://www.rabbitmq.com/docs/streams>).
+//!
+//! The stream `NAME` is the topic `amq.stream.NAME`, which retains its messages. Exchanges forward messages to it, and the
+//! default exchange does so for the routing key `NAME`. Each consumer has a *reader*: an exclusive queue that is bound to that
+//! topic from the consumer's offset on.
 
-use super::permissions::Access;
 use super::{VirtualHost, refused};
 use crate::event::Attachment;
-use quorate_amqp::topology::{StreamDeclaration, StreamStart, stream_topic};
+use quorate_amqp::topology::{QueueDeclaration, StreamStart};
 use quorate_amqp::{ConsumeRequest, Exception, QueueStatus, ReplyCode};
 use quorate_machine::{ConsumerMode, DeleteConditions, Shard, ShardOp, Start};
+use quorate_topology::{Declaration, QueueType, STREAM_READER_PREFIX, Settings, stream_topic};
 use quorate_types::{Filter, Millis, QueueName, Reason, TopicName};
 
 /// The topic of the stream with this name, if it exists.
@@ -21,27 +25,6 @@ pub(super) fn stream_status(shard: &Shard, topic: &TopicName) -> QueueStatus {
 }
 
 impl VirtualHost {
-    pub(crate) async fn declare_stream(
-        &self,
-        declaration: &StreamDeclaration,
-    ) -> Result<QueueStatus, Exception> {
-        let StreamDeclaration { name, topic, config, .. } = declaration;
-        self.check_permission("create_topic", Access::Configure, self.queue(name))?;
-        self.read_current(|shard| self.compare_stream(shard, declaration)).await?;
-
-        let new = self.shard.settings().new_topic(topic, config.clone(), declaration.annotations());
-        let create =
-            ShardOp::CreateTopic { topic: topic.clone(), config: new.config, annotations: new.annotations };
-        if let Err(refusal) = self.call(create).await?
-            && refusal.reason != Reason::TopicExists
-        {
-            return Err(self.creation_exception(name, &refusal));
-        }
-
-        // Another connection may have created the stream first.
-        self.read_current(|shard| self.compare_stream(shard, declaration)).await
-    }
-
     /// Creates a reader that starts at the requested message, and attaches the consumer to it.
     pub(super) async fn consume_stream(
         &self,
@@ -58,10 +41,9 @@ impl VirtualHost {
                 .because(format_args!("consumer prefetch count is not set for stream {stream}")));
         }
 
-        let reader = StreamDeclaration::reader(&*self.entropy, &self.name)?;
-        if !self.create_queue(&reader).await? {
-            return Err(self.queue(&reader.name).locked());
-        }
+        let declaration = Declaration::internal(QueueType::StreamReader, Settings::new().auto_delete(true));
+        let reader = QueueDeclaration::internal(STREAM_READER_PREFIX, declaration, &*self.entropy)?;
+        self.create_internal_queue(&reader).await?;
 
         let attached = self.attach_reader(request, topic, &reader.name).await;
         if attached.is_err() {
@@ -101,22 +83,6 @@ impl VirtualHost {
     pub(super) fn refuse_for_stream(&self, method: &str, name: &QueueName) -> Exception {
         ReplyCode::NotImplemented
             .because(format_args!("{method} not supported by stream queues {}", self.queue(name)))
-    }
-
-    /// Fails if a queue or a different stream has the name.
-    fn compare_stream(
-        &self,
-        shard: &Shard,
-        declaration: &StreamDeclaration,
-    ) -> Result<QueueStatus, Exception> {
-        if let Some(annotations) = shard.queue_annotations(declaration.name.as_str()) {
-            return Err(declaration.differs_from_queue(annotations, &self.name));
-        }
-        if let Some(annotations) = shard.topic_annotations(declaration.topic.as_str()) {
-            declaration.check_equivalent(annotations, &self.name)?;
-        }
-
-        Ok(stream_status(shard, &declaration.topic))
     }
 
     async fn attach_reader(

@@ -8,14 +8,11 @@ use super::{Connection, State};
 use crate::codec::method::{ConnectionClose, ConnectionCloseOk};
 use crate::exception::{Exception, ReplyCode};
 use crate::request::Request;
+use quorate_types::CLOSE_PAUSE;
 use std::time::Duration;
 
 /// How long the server waits for `connection.close-ok`, or for the client to close its socket.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The pause between the last confirm of a drained connection and its close. pika reports a publish as failed if it reads both at
-/// once, and the application then publishes the message again.
-pub const CLOSE_PAUSE: Duration = Duration::from_millis(250);
 
 /// Why a connection accepts no more input.
 #[derive(Debug)]

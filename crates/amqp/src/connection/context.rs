@@ -1,7 +1,6 @@
 //! The state that the channels of a connection share.
 
 use super::Settings;
-use super::activity::ActivityCounts;
 use super::handshake::{ClientProperties, INITIAL_FRAME_MAX};
 use super::operations::Operations;
 use super::targets::Targets;
@@ -11,23 +10,13 @@ use crate::exception::{Exception, ReplyCode};
 use crate::message::{PropertiesBuilder, StoredMessage};
 use crate::request::Request;
 use quorate_types::{Parts, Reason, Refusal, TopicName};
+use quorate_wire::{ActivityCounts, ChannelTraffic};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// How often a held publish counts as refused again, as the retries of other clients do. An alert needs a steady rate.
 const BLOCK_REPORT_INTERVAL: Duration = Duration::from_secs(10);
-
-/// The numbers of messages that a channel has carried.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ChannelTraffic {
-    /// Received from the client.
-    pub published: u64,
-    /// Sent to a consumer, or in reply to `basic.get`.
-    pub delivered: u64,
-    /// Acked by the client.
-    pub acked: u64,
-}
 
 /// A shortage during which the node accepts no publishes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,7 +3,6 @@
 //! This file has the methods that the node calls. `frames` passes each frame to the handshake or to its channel,
 //! `answers` handles the answers of the shard, and `closing` ends the connection.
 
-mod activity;
 mod answers;
 mod batch;
 mod channel;
@@ -20,10 +19,8 @@ mod targets;
 mod tests;
 mod timers;
 
-pub use activity::{Activity, ActivityCounts, ChannelUse};
 pub use answers::Outcomes;
-pub use closing::CLOSE_PAUSE;
-pub use context::{Block, ChannelTraffic, Failure};
+pub use context::{Block, Failure};
 pub use settings::Settings;
 
 use crate::codec::Frame;
@@ -34,6 +31,7 @@ use closing::Ending;
 use context::Context;
 use handshake::{HANDSHAKE_TIMEOUT, Step};
 use quorate_types::{ConsumerId, Parts};
+use quorate_wire::{ActivityCounts, ChannelTraffic, ChannelUse};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,12 +1,16 @@
 //! The arguments of `basic.consume`. Unknown arguments are ignored, as in RabbitMQ.
 
-use super::argument_reader::ArgumentReader;
-use super::queue_arguments::CONSUMER_TIMEOUT;
-use super::{Resource, StreamStart};
+use super::Resource;
+use super::declarations::rabbitmq_problem;
 use crate::codec::{Table, Value};
 use crate::exception::Exception;
+use quorate_topology::{Problem, parse_age, table};
+use quorate_types::Millis;
 use std::time::Duration;
 
+/// The consumer argument with the start, and the header with the offset of a message.
+pub(crate) const STREAM_OFFSET: &str = "x-stream-offset";
+const TIMEOUT: &str = "x-consumer-timeout";
 const PRIORITY: &str = "x-priority";
 
 /// The valid arguments of a consumer.
@@ -16,25 +20,67 @@ pub(crate) struct ConsumerArguments {
     pub(crate) stream_start: StreamStart,
 }
 
+/// The first message that a consumer of a stream receives.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum StreamStart {
+    /// The next message that is published.
+    #[default]
+    Next,
+    /// The newest message.
+    Last,
+    /// The message at this offset, or the oldest one after it. It need not be published yet.
+    Offset(u64),
+    /// The first message that was stored at or after this time.
+    Time(Millis),
+    /// The first message that is at most this old.
+    Age(Duration),
+}
+
 impl ConsumerArguments {
     pub(crate) fn parse(table: Table<'_>, queue: Resource<'_>) -> Result<Self, Exception> {
-        let arguments = ArgumentReader { table, resource: queue };
-
         Ok(Self {
-            priority: parse_priority(arguments)?,
-            ack_timeout: arguments.duration(CONSUMER_TIMEOUT)?,
-            stream_start: StreamStart::parse(arguments)?,
+            priority: parse_priority(table, queue)?,
+            ack_timeout: parse_timeout(table, queue)?,
+            stream_start: StreamStart::parse(table, queue)?,
         })
     }
 }
 
-fn parse_priority(arguments: ArgumentReader<'_>) -> Result<i32, Exception> {
-    let Some(argument) = arguments.table.entry(PRIORITY) else { return Ok(0) };
+fn parse_priority(table: Table<'_>, queue: Resource<'_>) -> Result<i32, Exception> {
+    let Some(argument) = table.entry(PRIORITY) else { return Ok(0) };
     let Value::Integer(priority) = argument.value else {
-        return Err(
-            arguments.invalid(PRIORITY, format_args!("\"expected integer, got {}\"", argument.type_name))
-        );
+        return Err(queue
+            .invalid_argument(PRIORITY, format_args!("\"expected integer, got {}\"", argument.type_name)));
     };
 
     Ok(i32::try_from(priority).unwrap_or(if priority < 0 { i32::MIN } else { i32::MAX }))
+}
+
+fn parse_timeout(table: Table<'_>, queue: Resource<'_>) -> Result<Option<Duration>, Exception> {
+    let Some(argument) = table.entry(TIMEOUT) else { return Ok(None) };
+    let parsed = match argument.value {
+        Value::Integer(ms) => {
+            table::CONSUMER_TIMEOUT.check(&ms.into()).map(|()| Duration::from_millis(ms.unsigned_abs()))
+        }
+        _ => Err(Problem::WrongType),
+    };
+    parsed.map(Some).map_err(|problem| {
+        queue.invalid_argument(TIMEOUT, rabbitmq_problem(&problem, argument).unwrap_or_default())
+    })
+}
+
+impl StreamStart {
+    fn parse(table: Table<'_>, queue: Resource<'_>) -> Result<Self, Exception> {
+        let start = match table.get(STREAM_OFFSET) {
+            None | Some(Value::String(b"next")) => Some(Self::Next),
+            Some(Value::String(b"first")) => Some(Self::Offset(0)),
+            Some(Value::String(b"last")) => Some(Self::Last),
+            Some(Value::String(age)) => parse_age(&String::from_utf8_lossy(age)).map(Self::Age),
+            Some(Value::Integer(offset)) => u64::try_from(offset).ok().map(Self::Offset),
+            Some(Value::Timestamp(seconds)) => Some(Self::Time(Millis::new(seconds.saturating_mul(1_000)))),
+            Some(_) => None,
+        };
+
+        start.ok_or_else(|| queue.invalid_argument(STREAM_OFFSET, "invalid_stream_offset_arg"))
+    }
 }

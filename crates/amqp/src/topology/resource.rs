@@ -1,7 +1,9 @@
 //! A queue or an exchange as error texts name it, and RabbitMQ's errors about one.
 
 use crate::exception::{Exception, ReplyCode};
-use quorate_types::Reason;
+use quorate_machine::Conflict;
+use quorate_topology::{Difference, Form, Setting, SettingValue, ValueKind};
+use quorate_types::{HIDDEN_NAME, Reason};
 use std::fmt::{self, Display};
 
 /// A queue or an exchange. It is displayed as `queue 'orders' in vhost '/'`.
@@ -23,11 +25,6 @@ impl<'a> Resource<'a> {
         Self { kind: "exchange", name, virtual_host }
     }
 
-    /// A policy, whose keys are checked like arguments.
-    pub(super) fn policy(name: &'a str, virtual_host: &'a str) -> Self {
-        Self { kind: "policy", name, virtual_host }
-    }
-
     /// The name of the queue or exchange.
     pub fn name(self) -> &'a str {
         self.name
@@ -47,7 +44,7 @@ impl<'a> Resource<'a> {
         ))
     }
 
-    /// A client tried to create the resource, but its name is [reserved](super::is_reserved).
+    /// A client tried to create the resource, but its name is [reserved](quorate_topology::is_reserved).
     pub fn reserved(self) -> Exception {
         let Self { kind, name, .. } = self;
         ReplyCode::AccessRefused
@@ -59,28 +56,22 @@ impl<'a> Resource<'a> {
         ReplyCode::PreconditionFailed.because(format_args!("invalid arg '{argument}' for {self}: {problem}"))
     }
 
-    /// Checks that a flag or the type in a declaration equals that of the existing resource.
-    pub(super) fn check_equal<T: PartialEq + Display>(
-        self,
-        field: &str,
-        received: T,
-        current: T,
-    ) -> Result<(), Exception> {
-        if received == current {
-            return Ok(());
-        }
+    /// A declaration differs from the existing resource. Unless `shows_names` is set, the text hides the names of other exchanges.
+    pub fn conflict(self, conflict: &Conflict, shows_names: bool) -> Exception {
+        let Conflict::Setting(Difference { setting, received, current }) = conflict else {
+            return self.locked();
+        };
+        let name = match setting.form {
+            Form::Field(name) => name.to_owned(),
+            _ => setting.argument().unwrap_or_default(),
+        };
 
-        Err(self.inequivalent(field, format_args!("'{received}'"), format_args!("'{current}'")))
-    }
-
-    pub(super) fn inequivalent(
-        self,
-        field: &str,
-        received: impl Display,
-        current: impl Display,
-    ) -> Exception {
+        let is_hidden = !shows_names && setting.kind == ValueKind::Topic && *current != SettingValue::Unset;
+        let current_text =
+            if is_hidden { HIDDEN_NAME.to_owned() } else { describe(setting, current, received) };
         ReplyCode::PreconditionFailed.because(format_args!(
-            "inequivalent arg '{field}' for {self}: received {received} but current is {current}"
+            "inequivalent arg '{name}' for {self}: received {} but current is {current_text}",
+            describe(setting, received, current)
         ))
     }
 }
@@ -89,4 +80,18 @@ impl Display for Resource<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} '{}' in vhost '{}'", self.kind, self.name, self.virtual_host)
     }
+}
+
+/// RabbitMQ names the type of an argument only if the `other` value is missing.
+fn describe(setting: &Setting, value: &SettingValue, other: &SettingValue) -> String {
+    let is_field = matches!(setting.form, Form::Field(_));
+    let type_name = match value {
+        SettingValue::Unset if is_field => return format!("'{}'", setting.default),
+        SettingValue::Unset => return "none".to_owned(),
+        _ if is_field || *other != SettingValue::Unset => return format!("'{value}'"),
+        SettingValue::Flag(_) => "bool",
+        SettingValue::Integer(_) => "signedint",
+        SettingValue::Text(_) => "longstr",
+    };
+    format!("the value '{value}' of type '{type_name}'")
 }

@@ -8,7 +8,7 @@ use anyhow::{Context, Error, Result, ensure};
 use bytes::Bytes;
 use clap::ValueEnum;
 use quorate_bench::{Load, StopCondition, Target, run};
-use quorate_client::{Client, ClientOptions, Message, PublisherOptions, v1};
+use quorate_client::{Client, ClientOptions, Message, PublisherOptions, Settings};
 use quorate_processes::{Command, LocalCluster, Process};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -85,11 +85,8 @@ impl Kind {
     }
 
     async fn create_queues(self, client: &Client) -> Result<()> {
-        let mut config = v1::QueueConfig::default();
-        if self == Self::KeyShared {
-            config.set_kind(v1::QueueKind::KeyShared);
-        }
-        client.create_topic(TOPIC, v1::TopicConfig::default()).await?;
+        let config = Settings::new().key_ordered(self == Self::KeyShared);
+        client.create_topic(TOPIC, Settings::new()).await?;
 
         for queue in 0..if self == Self::Alternating { QUEUES } else { 1 } {
             let name = format!("queue-{queue}");

@@ -8,7 +8,7 @@ use crate::report::cell;
 use crate::results::Spread;
 use anyhow::{Result, ensure};
 use quorate_bench::{Load, Quorate, StopCondition, run};
-use quorate_client::{Client, ClientOptions, v1};
+use quorate_client::{Client, ClientOptions, Settings};
 use quorate_processes::{ClusterSpec, LocalCluster, Ports};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -76,8 +76,7 @@ async fn measure(size: Size, duration: Duration, paths: &Paths) -> Result<Cost> 
 
     let load = Load { producers: size.shards, until: StopCondition::Elapsed(duration), ..Load::default() };
     for topic in &load.layout().topics {
-        let config =
-            v1::TopicConfig { spread_by_key: true, retention_bytes: Some(1 << 40), ..Default::default() };
+        let config = Settings::new().spread(true).retention_bytes(1 << 40);
         client.create_topic(topic, config).await?;
     }
 

@@ -3,12 +3,10 @@
 use crate::admin::access::{grant, grant_to_proto};
 use crate::admin::backup::parts::{parse_part, parse_restore_token};
 use crate::admin::topology::parse::{parse_seek, parse_selector, parse_start};
-use crate::admin::topology::settings::{
-    parse_queue_config, parse_topic_config, queue_config_to_proto, topic_config_to_proto,
-};
 use prost::Message;
 use quorate_fuzz::{InputStats, Source, peak_bytes, run};
 use quorate_machine::RestoreStep;
+use quorate_topology::{Declaration, Family, Settings};
 use quorate_types::Refusal;
 use quorate_wire::v1;
 use quorate_wire::v1::backup_part::Part;
@@ -27,29 +25,35 @@ fn record_result<T>(seen: &InputStats, read: &Result<T, Refusal>) {
     }
 }
 
+/// Whatever gRPC accepts can be shown, and has the same meaning as arguments.
+fn fuzz_settings(family: Family, source: &mut Source<'_>, seen: &InputStats) {
+    let rows = Vec::from_iter(family.settings().filter(|setting| setting.argument().is_some()));
+    let mut texts = std::collections::BTreeMap::new();
+    for _ in 0..source.byte() % 4 {
+        let key = rows[usize::from(source.byte()) % rows.len()].key;
+        let value = match source.byte() % 3 {
+            0 => source.text(),
+            1 => source.boolean().to_string(),
+            _ => (i64::MAX >> (source.byte() % 64)).to_string(),
+        };
+        texts.insert(key.to_owned(), value);
+    }
+
+    let declaration = Declaration::new(&Settings::from_texts(family, &texts, &[]));
+    let checked = declaration.check(family).map_err(Refusal::from);
+    record_result(seen, &checked);
+    if checked.is_ok() {
+        assert!(declaration.shown(family).iter().all(|shown| !shown.to_string().is_empty()));
+        assert_eq!(Settings::from_arguments(family, &declaration.arguments(family)), Ok(declaration.current));
+    }
+}
+
 #[test]
 fn fuzz_admin_request() {
     run!(|source, seen| {
         match source.byte() % 6 {
-            0 => {
-                let read = parse_topic_config(Some(any(source)));
-                record_result(seen, &read);
-                if let Ok(read) = read {
-                    assert_eq!(parse_topic_config(Some(topic_config_to_proto(&read))), Ok(read));
-                }
-            }
-            1 => {
-                let read = parse_queue_config(Some(any(source)));
-                record_result(seen, &read);
-                if let Ok(read) = read {
-                    // Compare the messages, because the `when_full` policy of an unlimited backlog does not survive the
-                    // round trip.
-                    let message = queue_config_to_proto(&read);
-                    let again =
-                        parse_queue_config(Some(message.clone())).map(|read| queue_config_to_proto(&read));
-                    assert_eq!(again, Ok(message));
-                }
-            }
+            0 => fuzz_settings(Family::Topic, source, seen),
+            1 => fuzz_settings(Family::Queue, source, seen),
             2 => record_result(seen, &parse_selector(&any::<v1::Binding>(source))),
             3 => {
                 let to = any::<v1::SeekQueueRequest>(source).to.unwrap_or(To::Mark(source.text()));

@@ -3,12 +3,11 @@
 //! A list omits these objects. Where a permitted object refers to one, the name becomes [`HIDDEN_NAME`] instead. Omitting a
 //! binding or a route would tell the caller that messages go nowhere.
 
-use crate::admin::topology::annotations::{AnnotationMap, RESERVED_PREFIX};
 use crate::auth::{Caller, VisibleNames};
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_amqp::topology::DEFAULT_EXCHANGE;
-use quorate_types::{HIDDEN_NAME, Refusal};
+use quorate_topology::{ValueKind, exchange_name, table};
+use quorate_types::{DEFAULT_EXCHANGE, HIDDEN_NAME, Refusal};
 use quorate_wire::v1;
 use serde_json::Value as Json;
 
@@ -108,42 +107,38 @@ impl HideNames for v1::Binding {
 
 impl HideNames for v1::Topic {
     fn hide_names(&mut self, visible: &VisibleNames) {
-        let Some(config) = &mut self.config else { return };
-
-        config.alternate_topic.hide_names(visible);
-        config.annotations.hide_names(visible);
-
-        // These annotations are the policies of the whole virtual host, whose patterns contain names.
-        if self.name == DEFAULT_EXCHANGE {
-            config.annotations.clear();
-        }
+        self.declaration.hide_names(visible);
     }
 }
 
 impl HideNames for v1::Queue {
     fn hide_names(&mut self, visible: &VisibleNames) {
         self.first_bindings.hide_names(visible);
+        self.declaration.hide_names(visible);
+    }
+}
 
-        let Some(config) = &mut self.config else { return };
-        config.dead_letter_topic.hide_names(visible);
-        config.annotations.hide_names(visible);
+impl HideNames for v1::Declaration {
+    fn hide_names(&mut self, visible: &VisibleNames) {
+        let exchanges =
+            [&self.settings, &self.policy_settings].map(|map| map.get(table::DEAD_LETTER_EXCHANGE.key));
+        let routes_by_name = exchanges == [None; 2]
+            || exchanges.into_iter().flatten().any(|name| exchange_name(name).is_empty());
 
-        // The default exchange routes by the name of the queue.
-        if config.dead_letter_topic == DEFAULT_EXCHANGE {
-            config.dead_letter_routing_key.hide_names(visible);
+        for (key, value) in self.settings.iter_mut().chain(&mut self.policy_settings) {
+            if holds_name(key, routes_by_name) {
+                value.hide_names(visible);
+            }
         }
     }
 }
 
-impl HideNames for AnnotationMap {
-    fn hide_names(&mut self, visible: &VisibleNames) {
-        for (_, value) in self.iter_mut().filter(|(key, _)| key.starts_with(RESERVED_PREFIX)) {
-            if let Ok(mut json) = serde_json::from_str::<Json>(value) {
-                json.hide_names(visible);
-                *value = json.to_string();
-            }
-        }
-    }
+/// Whether the value of a setting names an object. The default exchange routes by the name of a queue.
+fn holds_name(key: &str, routes_by_name: bool) -> bool {
+    table::ALL.iter().any(|setting| {
+        setting.key == key
+            && (setting.kind == ValueKind::Topic || (setting.kind == ValueKind::RoutingKey && routes_by_name))
+    })
 }
 
 /// JSON that contains the arguments or the policy of an AMQP queue or exchange.
@@ -152,15 +147,15 @@ impl HideNames for Json {
         let Self::Object(fields) = self else { return };
 
         let exchange = fields.get("x-dead-letter-exchange").or(fields.get("dead-letter-exchange"));
-        let routes_by_name = exchange.and_then(Self::as_str).is_none_or(str::is_empty);
+        let routes_by_name =
+            exchange.and_then(Self::as_str).is_none_or(|name| exchange_name(name).is_empty());
 
         for (key, value) in fields {
-            match (key.trim_start_matches("x-"), value) {
-                ("dead-letter-exchange" | "alternate-exchange", Self::String(name)) => {
+            match value {
+                Self::String(name) if holds_name(key.trim_start_matches("x-"), routes_by_name) => {
                     name.hide_names(visible)
                 }
-                ("dead-letter-routing-key", Self::String(name)) if routes_by_name => name.hide_names(visible),
-                (_, nested) => nested.hide_names(visible),
+                nested => nested.hide_names(visible),
             }
         }
     }
@@ -212,29 +207,26 @@ fn hide_origin(encoded: &mut Bytes, visible: &VisibleNames) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate_topology::Declaration;
+    use quorate_topology::Family;
+    use quorate_topology::Settings;
     use serde_json::json;
 
     #[test]
-    fn fuzz_hidden_annotations() {
-        quorate_fuzz::run!(|source, stats| {
-            let name = format!("secret{}", source.text());
-            let policy = json!({
-                "definition": { "alternate-exchange": name, "dead-letter-exchange": name },
-                "arguments": { "x-dead-letter-exchange": "", "x-dead-letter-routing-key": name, "x-expires": 7 },
-            });
-            let mut damaged = policy.to_string().into_bytes();
-            source.damage(&mut damaged);
+    fn settings_and_policies_name_no_hidden_object() {
+        let mut declaration = Declaration::new(
+            &Settings::new().dead_letter_exchange("").dead_letter_routing_key("secret").max_length(7),
+        );
+        declaration.policies.definition =
+            Settings::new().alternate_exchange("secret").dead_letter_exchange("secret");
+        let mut proto = v1::Declaration::from(&declaration);
+        let mut json = json!({ "arguments": declaration.arguments(Family::Queue), "policy": declaration.policies.definition.to_json() });
 
-            let mut annotations = AnnotationMap::from([
-                ("amqp.policy".to_owned(), policy.to_string()),
-                ("amqp.arguments".to_owned(), String::from_utf8_lossy(&damaged).into_owned()),
-            ]);
-            annotations.hide_names(&VisibleNames::Matching(Vec::new()));
+        proto.hide_names(&VisibleNames::Matching(Vec::new()));
+        json.hide_names(&VisibleNames::Matching(Vec::new()));
 
-            let shown = &annotations["amqp.policy"];
-            assert!(!shown.contains("secret") && shown.contains(r#""x-expires":7"#), "{shown}");
-            stats.count_valid();
-            stats.count_damaged(annotations["amqp.arguments"].contains(HIDDEN_NAME));
-        });
+        for shown in [format!("{proto:?}"), json.to_string()] {
+            assert!(!shown.contains("secret") && shown.contains('7'), "{shown}");
+        }
     }
 }

@@ -3,8 +3,8 @@
 use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::data::gateway::Gateway;
 use crate::data::links::{LinkStatus, ShardLinks};
-use quorate_amqp::topology::Upstreams;
 use quorate_machine::LinkKind;
+use quorate_topology::Upstreams;
 use quorate_types::{GroupId, Refusal};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -68,11 +68,11 @@ fn names(links: &[&LinkStatus], label: &str) -> Names {
 impl<'a> Federation<'a> {
     fn new(gateway: &Gateway, links: &'a ShardLinks, catalog: &'a Catalog) -> Self {
         let exchanges =
-            catalog.topics.iter().map(|(name, topic)| ((EXCHANGE, name.as_str()), &topic.annotations));
-        let queues = catalog.queues.iter().map(|(name, queue)| ((QUEUE, name.as_str()), &queue.annotations));
+            catalog.topics.iter().map(|(name, topic)| ((EXCHANGE, name.as_str()), &topic.declaration));
+        let queues = catalog.queues.iter().map(|(name, queue)| ((QUEUE, name.as_str()), &queue.declaration));
         let objects = exchanges
             .chain(queues)
-            .filter_map(|(object, annotations)| Some((object, Upstreams::of(annotations)?)));
+            .filter_map(|(object, declaration)| Some((object, declaration.policies.upstreams()?)));
 
         let mut sets = BTreeMap::new();
         for row in links.rows.iter().filter(|row| row.key.kind == LinkKind::FederationUpstreamSet) {

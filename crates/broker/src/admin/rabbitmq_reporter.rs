@@ -7,9 +7,9 @@ use crate::observe::metrics::rabbitmq::{
     Churn, Endpoint, QueueFigures, QueueTable, RabbitMqScrape, Resources,
 };
 use parking_lot::Mutex;
-use quorate_amqp::topology::stream_name;
 use quorate_consensus::Group;
 use quorate_machine::Shard;
+use quorate_topology::stream_name;
 use quorate_types::GroupId;
 use std::collections::BTreeMap;
 use std::sync::Arc;

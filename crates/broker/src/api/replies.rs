@@ -2,8 +2,8 @@
 
 use super::Broker;
 use crate::messaging::ShardClient;
-use quorate_amqp::topology::QueueDeclaration;
-use quorate_machine::ShardOp;
+use quorate_machine::Declare;
+use quorate_topology::{Declaration, REPLY_ADDRESS_PREFIX, generate_queue_name};
 use quorate_types::{DEFAULT_EXCHANGE, QueueName, Reason, Refusal};
 
 impl Broker {
@@ -22,16 +22,13 @@ impl Broker {
             ));
         }
 
-        let queue = QueueDeclaration::for_replies(&*self.0.entropy, shard.vhost().as_str())
-            .map_err(Refusal::invalid)?;
-        let op = ShardOp::CreateQueue {
-            queue: queue.name.clone(),
-            config: Box::new(queue.config(shard.owner())),
-            annotations: queue.annotations(),
-            create_topic: false,
-        };
-
-        shard.change(op).await?;
-        Ok(queue.name)
+        let name = generate_queue_name(REPLY_ADDRESS_PREFIX, &*self.0.entropy)?;
+        shard
+            .change(
+                Declare { owner: shard.owner(), ..Declare::queue(name.clone(), Declaration::for_replies()) }
+                    .into(),
+            )
+            .await?;
+        Ok(name)
     }
 }

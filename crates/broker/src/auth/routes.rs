@@ -1,7 +1,8 @@
 //! Checks topic permissions for the changes that make messages flow: bindings, alternate topics and dead-letter topics.
 
 use super::caller::{Caller, Requirement};
-use quorate_machine::{QueueSetting, ShardOp, TopicSetting};
+use quorate_machine::{Entity, ShardOp};
+use quorate_topology::Settings;
 use quorate_types::Permission::{Consume, Publish};
 use quorate_types::{Filter, FilterKind, Refusal, Selector, TopicName};
 
@@ -28,31 +29,22 @@ impl Caller {
                 .iter()
                 .try_for_each(|selector| self.check_filter(vhost, topic.as_str(), &selector.filter))
         };
-        let forward = |from: &TopicName, to: &TopicName| all(Consume, from).and_then(|()| all(Publish, to));
+        let forward = |from: &Entity, settings: &Settings| match (from, settings.target()) {
+            (_, None) => Ok(()),
+            (Entity::Topic(from), Some(to)) => all(Consume, from).and_then(|()| all(Publish, &to)),
+            (Entity::Queue(_), Some(to)) => all(Publish, &to),
+        };
 
         match op {
             ShardOp::Bind { topic, selectors, .. } => bind(topic, selectors),
             ShardOp::BindTopic { from, to, selectors } => {
                 bind(from, selectors).and_then(|()| all(Publish, to))
             }
-            ShardOp::CreateTopic { topic, config, .. } => {
-                config.alternate_topic.iter().try_for_each(|to| forward(topic, to))
+            ShardOp::Declare(declare) => {
+                declare.bindings.iter().try_for_each(|(topic, selectors)| bind(topic, selectors))?;
+                forward(&declare.object, &declare.declaration.current)
             }
-            ShardOp::ConfigureTopic { topic, settings, .. } => {
-                settings.iter().try_for_each(|setting| match setting {
-                    TopicSetting::AlternateTopic(Some(to)) => forward(topic, to),
-                    _ => Ok(()),
-                })
-            }
-            ShardOp::CreateQueue { config, .. } => {
-                config.dead_letter_topic.iter().try_for_each(|to| all(Publish, to))
-            }
-            ShardOp::ConfigureQueue { settings, .. } => {
-                settings.iter().try_for_each(|setting| match setting {
-                    QueueSetting::DeadLetterTopic(Some(to)) => all(Publish, to),
-                    _ => Ok(()),
-                })
-            }
+            ShardOp::Configure { object, changes, .. } => forward(object, changes),
             _ => Ok(()),
         }
     }

@@ -4,12 +4,12 @@
 //! clients cannot read that encoding, so the AMQP headers are added to the message's own headers
 //! when it is read.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use prost::Message as _;
-use quorate_amqp::codec::Properties;
-use quorate_amqp::{append_further_routing_keys, properties_with_deaths};
-use quorate_machine::Death;
+use quorate_machine::{AddedHeaders, Death};
+use quorate_types::message::Properties;
 use quorate_types::message::amqp_properties;
+use quorate_types::message::append_further_routing_keys;
 use quorate_types::{Reason, Refusal, RoutingKey};
 use quorate_wire::{self as wire, MessageView, v1};
 use std::borrow::Cow;
@@ -55,7 +55,19 @@ pub(crate) fn user_id(message: &[u8]) -> Option<&[u8]> {
 
 /// Gives an encoded dead letter the properties that AMQP consumers receive, which include `x-death`.
 pub(crate) fn add_deaths(message: &mut Bytes, deaths: &[Death]) {
-    let Some(amqp_properties) = properties_with_deaths(message, deaths, FRAME_BYTES_MAX) else { return };
+    let Ok(MessageView { routing_key, original_exchange, amqp_properties, .. }) = MessageView::parse(message)
+    else {
+        return;
+    };
+    let Ok(published) = Properties::decode(amqp_properties) else { return };
+
+    let mut encoded = BytesMut::new();
+    AddedHeaders { routing_key, original_exchange, deaths, counters: [None; 2] }.encode(
+        published,
+        FRAME_BYTES_MAX,
+        &mut encoded,
+    );
+    let amqp_properties = encoded.freeze();
 
     // The last occurrence of a field wins.
     let replacement = v1::Message { amqp_properties, ..v1::Message::default() }.encode_to_vec();
@@ -110,7 +122,7 @@ pub(crate) fn routing_key_list<'a>(view: &MessageView<'a>) -> Cow<'a, str> {
 mod tests {
     use super::*;
     use bytes::BytesMut;
-    use quorate_amqp::codec::{TableBuilder, Value};
+    use quorate_types::message::{TableBuilder, Value};
 
     fn encode(properties: Properties<'_>) -> Bytes {
         let mut buffer = BytesMut::new();

@@ -2,22 +2,21 @@
 
 use std::sync::Arc;
 
-use quorate_amqp::topology::{
-    DEFAULT_EXCHANGE, EffectivePolicy, ObjectType, PolicyChange, QueueDeclaration, is_declared,
-    is_link_queue, stream_name,
-};
 use quorate_machine::{
-    Annotations, ConfigureMode, Policy, PolicyKind, PolicyValue, QueueConfig, QueueType, Shard, ShardOp,
-    TopicConfig, VhostConfig, VhostProperties, VhostSetting,
+    ConfigureMode, Declare, Entity, Shard, ShardOp, VhostConfig, VhostProperties, VhostSetting,
 };
-use quorate_types::{QueueName, Refusal, TopicName};
+use quorate_topology::{
+    AppliedPolicies, Declaration, Family, Policy, PolicyKind, QueueType, Settings, is_link_queue,
+    stream_name, table,
+};
+use quorate_types::{DEFAULT_EXCHANGE, Refusal};
 
 use super::ranked_policies::RankedPolicies;
 
 /// Twice the size of a link's largest checkpoint.
-const CHECKPOINT_QUEUE_BYTES_MAX: i64 = 1 << 20;
+const CHECKPOINT_QUEUE_BYTES_MAX: u64 = 1 << 20;
 /// The limit counts only ready messages. A link consumes before it publishes, and then has one or two.
-const CHECKPOINT_QUEUE_MESSAGES_MAX: i64 = 10;
+const CHECKPOINT_QUEUE_MESSAGES_MAX: u64 = 10;
 
 /// The settings of one virtual host at one moment.
 #[derive(Default)]
@@ -25,15 +24,6 @@ pub struct HostSettings {
     config: Arc<VhostConfig>,
     policies: RankedPolicies,
     operator_policies: RankedPolicies,
-}
-
-/// The settings and annotations with which a topic or queue is created.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct NewObject<C> {
-    /// The declared settings, with the policies attached.
-    pub config: C,
-    /// The declaration, and the names of the applied policies.
-    pub annotations: Annotations,
 }
 
 impl HostSettings {
@@ -83,149 +73,73 @@ impl HostSettings {
         &self.config.properties
     }
 
-    /// Applies the default type and the policies to an AMQP queue that is about to be created.
-    pub fn new_queue(
-        &self,
-        name: &QueueName,
-        mut config: QueueConfig,
-        annotations: Annotations,
-    ) -> NewObject<QueueConfig> {
-        if QueueDeclaration::takes_default_type(&config, &annotations) {
-            config.queue_type = self.properties().default_queue_type.unwrap_or(config.queue_type);
+    /// Gives a declaration the default type of the virtual host and its policies, unless it is complete already.
+    pub(crate) fn complete(&self, declare: &mut Declare) {
+        if std::mem::replace(&mut declare.is_complete, true) {
+            return;
         }
-        config.kind = self.policy_of_queue(name, &config, &annotations).kind_of_new_queue(&config);
 
-        self.apply_policies(name, config, annotations)
-    }
-
-    /// Applies the policies to a queue whose type and kind are decided.
-    pub(crate) fn apply_policies(
-        &self,
-        name: &QueueName,
-        config: QueueConfig,
-        annotations: Annotations,
-    ) -> NewObject<QueueConfig> {
-        match self.policy_of_queue(name, &config, &annotations).change_queue(&config, &annotations) {
-            Some(change) => NewObject {
-                config: config.with(&change.settings),
-                annotations: annotations.with(&change.annotations),
-            },
-            None => NewObject { config, annotations },
+        let family = declare.object.family();
+        let mut declaration = std::mem::take(&mut declare.declaration);
+        if family == Family::Queue {
+            // As in RabbitMQ, a temporary queue stays a classic one.
+            let is_temporary =
+                declare.owner.is_some() || declaration.is_auto_delete() || !declaration.is_durable();
+            let default = self.properties().default_queue_type.filter(|_| !is_temporary);
+            declaration = declaration.or_type(default.unwrap_or(QueueType::Classic).name());
         }
+
+        let policies = self.policies_of(&declare.object, &declaration);
+        declare.declaration = declaration.with_first_policies(family, policies);
     }
 
-    /// Applies the policies to an exchange or a stream that is about to be created.
-    pub fn new_topic(
-        &self,
-        name: &TopicName,
-        config: TopicConfig,
-        annotations: Annotations,
-    ) -> NewObject<TopicConfig> {
-        match self.policy_of_topic(name, &annotations).change_topic(name.as_str(), &config, &annotations) {
-            Some(change) => NewObject {
-                config: config.with(&change.settings),
-                annotations: annotations.with(&change.annotations),
-            },
-            None => NewObject { config, annotations },
-        }
-    }
+    /// The operation that assigns the policies to an existing object. `None` if it is up to date.
+    pub(crate) fn assign_policies(&self, object: Entity, declaration: &Declaration) -> Option<ShardOp> {
+        let policies = self.policies_of(&object, declaration);
 
-    /// Applies the policies to an object that an operation creates without an AMQP declaration.
-    pub(crate) fn add_policies(&self, op: &mut ShardOp) {
-        match op {
-            ShardOp::CreateTopic { topic, config, annotations } if !is_declared(annotations) => {
-                NewObject { config: *config, annotations: *annotations } =
-                    self.new_topic(topic, config.clone(), annotations.clone());
-            }
-            ShardOp::CreateQueue { queue, config, annotations, .. } if !is_declared(annotations) => {
-                NewObject { config: **config, annotations: *annotations } =
-                    self.apply_policies(queue, *config.clone(), annotations.clone());
-            }
-            _ => {}
-        }
-    }
-
-    /// The operation that applies the policies to an existing queue. `None` if the queue is up to date.
-    pub(crate) fn configure_queue(
-        &self,
-        name: &QueueName,
-        declared: &QueueConfig,
-        annotations: &Annotations,
-    ) -> Option<ShardOp> {
-        let PolicyChange { settings, annotations } =
-            self.policy_of_queue(name, declared, annotations).change_queue(declared, annotations)?;
-
-        Some(ShardOp::ConfigureQueue {
-            queue: name.clone(),
-            settings,
-            annotations,
-            mode: ConfigureMode::AllowDeletion,
-        })
-    }
-
-    /// The operation that applies the policies to an existing exchange or stream. `None` if it is up to date.
-    pub(crate) fn configure_topic(
-        &self,
-        name: &TopicName,
-        declared: &TopicConfig,
-        annotations: &Annotations,
-    ) -> Option<ShardOp> {
-        let PolicyChange { settings, annotations } =
-            self.policy_of_topic(name, annotations).change_topic(name.as_str(), declared, annotations)?;
-
-        Some(ShardOp::ConfigureTopic {
-            topic: name.clone(),
-            settings,
-            annotations,
-            mode: ConfigureMode::AllowDeletion,
-        })
-    }
-
-    /// A queue without an AMQP type counts as a classic queue.
-    fn policy_of_queue(
-        &self,
-        name: &QueueName,
-        config: &QueueConfig,
-        annotations: &Annotations,
-    ) -> EffectivePolicy {
-        match config.queue_type {
-            _ if is_link_queue(name.as_str()) => {
-                EffectivePolicy::new(ObjectType::ClassicQueue, annotations, None, Some(&checkpoint_policy()))
-            }
-            QueueType::Native | QueueType::Classic | QueueType::MqttSession | QueueType::MqttShare => {
-                self.policy_of(name.as_str(), ObjectType::ClassicQueue, annotations)
-            }
-            QueueType::Quorum => self.policy_of(name.as_str(), ObjectType::QuorumQueue, annotations),
-            QueueType::Reply | QueueType::StreamReader | QueueType::Delay => EffectivePolicy::default(),
-        }
-    }
-
-    fn policy_of_topic(&self, name: &TopicName, annotations: &Annotations) -> EffectivePolicy {
-        match stream_name(name.as_str()) {
-            Some(stream) => self.policy_of(stream, ObjectType::Stream, annotations),
-            None if name.as_str() == DEFAULT_EXCHANGE => EffectivePolicy::default(),
-            None => self.policy_of(name.as_str(), ObjectType::Exchange, annotations),
-        }
-    }
-
-    fn policy_of(&self, name: &str, object: ObjectType, annotations: &Annotations) -> EffectivePolicy {
-        EffectivePolicy::new(
+        (policies != declaration.policies).then(|| ShardOp::Configure {
             object,
-            annotations,
-            self.policies.find(name, object),
-            self.operator_policies.find(name, object),
-        )
+            changes: Settings::new(),
+            policies: Some(Box::new(policies)),
+            mode: ConfigureMode::AllowDeletion,
+        })
+    }
+
+    fn policies_of(&self, object: &Entity, declaration: &Declaration) -> AppliedPolicies {
+        let object_type = declaration.object_type(object.family());
+        let queue_type = declaration.queue_type();
+        let name = match object {
+            Entity::Topic(name) if name.as_str() == DEFAULT_EXCHANGE => return AppliedPolicies::default(),
+            Entity::Topic(name) => stream_name(name.as_str()).unwrap_or(name.as_str()),
+            Entity::Queue(name) if is_link_queue(name.as_str()) => {
+                return AppliedPolicies::new(object_type, None, Some(&checkpoint_policy()));
+            }
+            Entity::Queue(_) if queue_type.is_internal() && !queue_type.is_mqtt() => {
+                return AppliedPolicies::default();
+            }
+            Entity::Queue(name) => name.as_str(),
+        };
+
+        let mut policies = AppliedPolicies::new(
+            object_type,
+            self.policies.find(name, object_type),
+            self.operator_policies.find(name, object_type),
+        );
+        // A policy for all exchanges also matches the alternate exchange itself.
+        if policies.definition.text(table::ALTERNATE_EXCHANGE) == Some(name) {
+            policies.definition = policies.definition.filtered(|key| key != table::ALTERNATE_EXCHANGE.key);
+        }
+        policies
     }
 }
 
 /// Replaces the policies of a checkpoint queue, because their limits or a time to live would remove the checkpoint. Any client can
 /// declare such a queue, so it must be too small to be of other use.
 fn checkpoint_policy() -> Policy {
-    let definition = [
-        ("max-length-bytes".to_owned(), PolicyValue::Integer(CHECKPOINT_QUEUE_BYTES_MAX)),
-        ("max-length".to_owned(), PolicyValue::Integer(CHECKPOINT_QUEUE_MESSAGES_MAX)),
-        ("overflow".to_owned(), PolicyValue::Text("reject-publish".into())),
-    ];
+    let definition = Settings::new()
+        .max_length_bytes(CHECKPOINT_QUEUE_BYTES_MAX)
+        .max_length(CHECKPOINT_QUEUE_MESSAGES_MAX)
+        .overflow("reject-publish");
 
     Policy {
         kind: PolicyKind::Operator,
@@ -233,6 +147,6 @@ fn checkpoint_policy() -> Policy {
         pattern: String::new(),
         apply_to: "queues".to_owned(),
         priority: 0,
-        definition: definition.into(),
+        definition,
     }
 }

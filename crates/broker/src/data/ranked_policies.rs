@@ -7,9 +7,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_amqp::topology::ObjectType;
 use quorate_consensus::run_blocking;
-use quorate_machine::{Policy, PolicyKind, VhostConfig};
+use quorate_machine::VhostConfig;
+use quorate_topology::{ObjectType, Policy, PolicyKind};
 use quorate_types::{NamePattern, Reason, Refusal};
 
 use crate::auth::{NameMatcher, RegexCost};
@@ -65,7 +65,7 @@ impl RankedPolicies {
         let candidates = self
             .0
             .iter()
-            .filter(|(policy, pattern)| name.starts_with(&pattern.prefix) && object.accepts(policy));
+            .filter(|(policy, pattern)| name.starts_with(&pattern.prefix) && policy.fits(object));
         let has_regex = candidates.clone().any(|(_, pattern)| pattern.steps() > 0);
         let search =
             || candidates.into_iter().find(|(_, pattern)| pattern.matches(name)).map(|(policy, _)| &**policy);
@@ -147,6 +147,7 @@ fn split_literal(text: &str) -> Option<(char, &str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate_topology::Settings;
 
     #[test]
     fn pattern_agrees_with_its_regular_expression() {
@@ -174,7 +175,7 @@ mod tests {
                     pattern: pattern(number),
                     apply_to: "all".to_owned(),
                     priority: 0,
-                    definition: BTreeMap::new(),
+                    definition: Settings::new(),
                 };
                 config.replace(quorate_machine::VhostSetting::Policy(policy.into()));
             }

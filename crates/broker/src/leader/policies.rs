@@ -6,9 +6,9 @@
 use super::block_work::LeaderTerm;
 use crate::data::host_settings::HostSettings;
 use futures::future::join_all;
-use quorate_machine::{Annotations, Shard, ShardOp};
-use quorate_machine::{QueueConfig, TopicConfig};
-use quorate_types::{QueueId, QueueName, Reason, TopicId, TopicName};
+use quorate_machine::{Entity, Shard};
+use quorate_topology::Declaration;
+use quorate_types::{QueueId, Reason, TopicId};
 use std::time::Duration;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -54,12 +54,6 @@ struct Visit {
     restart_at: Option<Instant>,
 }
 
-/// A copy of what the policies of an object depend on. Patterns are not matched while the state machine is locked.
-enum Object {
-    Topic(TopicName, Box<TopicConfig>, Annotations),
-    Queue(QueueName, Box<QueueConfig>, Annotations),
-}
-
 impl Visit {
     /// Visits the next objects. Returns whether there were any.
     async fn step(&mut self, term: &LeaderTerm) -> bool {
@@ -69,9 +63,11 @@ impl Visit {
         let Some(objects) = objects.filter(|objects| !objects.is_empty()) else { return false };
 
         let mut proposals = Vec::new();
-        for object in &objects {
+        for (object, declaration) in objects {
             proposals.extend(
-                self.change_of(object).map(|op| term.gateway.propose_as_leader(term.group.id(), op.into())),
+                self.settings
+                    .assign_policies(object, &declaration)
+                    .map(|op| term.gateway.propose_as_leader(term.group.id(), op.into())),
             );
             yield_now().await;
         }
@@ -91,7 +87,8 @@ impl Visit {
         true
     }
 
-    fn next_objects(&mut self, shard: &Shard) -> Vec<Object> {
+    /// Returns copies, so that no pattern is matched while the state machine is locked.
+    fn next_objects(&mut self, shard: &Shard) -> Vec<(Entity, Declaration)> {
         if let Some(settings) = self.settings.updated(shard) {
             *self = Self { settings, ..Self::default() };
         } else if self.restart_at.is_some_and(|at| at <= Instant::now()) {
@@ -102,33 +99,22 @@ impl Visit {
         for (id, name) in shard.topics_after(self.last_topic).take(STEP_OBJECTS_MAX) {
             self.last_topic = id;
 
-            let topic =
-                shard.declared_topic_config(name.as_str()).zip(shard.topic_annotations(name.as_str()));
-            objects.extend(topic.map(|(config, annotations)| {
-                Object::Topic(name.clone(), config.clone().into(), annotations.clone())
-            }));
+            objects.extend(
+                shard
+                    .topic_declaration(name.as_str())
+                    .map(|found| (Entity::Topic(name.clone()), found.clone())),
+            );
         }
         for (id, name) in shard.queues_after(self.last_queue).take(STEP_OBJECTS_MAX) {
             self.last_queue = id;
 
-            let queue =
-                shard.declared_queue_config(name.as_str()).zip(shard.queue_annotations(name.as_str()));
-            objects.extend(queue.map(|(config, annotations)| {
-                Object::Queue(name.clone(), config.clone().into(), annotations.clone())
-            }));
+            objects.extend(
+                shard
+                    .queue_declaration(name.as_str())
+                    .map(|found| (Entity::Queue(name.clone()), found.clone())),
+            );
         }
 
         objects
-    }
-
-    fn change_of(&self, object: &Object) -> Option<ShardOp> {
-        match object {
-            Object::Topic(name, config, annotations) => {
-                self.settings.configure_topic(name, config, annotations)
-            }
-            Object::Queue(name, config, annotations) => {
-                self.settings.configure_queue(name, config, annotations)
-            }
-        }
     }
 }

@@ -4,7 +4,7 @@ use super::ShardClient;
 use crate::auth::hide_in_refusal;
 use crate::data::forwarder::Operation;
 use futures::future::BoxFuture;
-use quorate_machine::{Answer, Op, ShardOp};
+use quorate_machine::{Answer, Entity, Op, ShardOp};
 use quorate_types::{Refusal, Rope};
 
 impl ShardClient {
@@ -33,8 +33,12 @@ impl ShardClient {
         })
     }
 
-    async fn apply(&self, op: ShardOp) -> Result<Answer, Refusal> {
+    async fn apply(&self, mut op: ShardOp) -> Result<Answer, Refusal> {
         self.client.caller.check_routes(self.vhost.as_str(), &op)?;
+
+        if let ShardOp::Declare(declare) = &mut op {
+            self.settings().complete(declare);
+        }
 
         let op = Op::from(op);
         self.gateway.pressure().admit(&self.local_group.group, &op)?;
@@ -49,12 +53,14 @@ impl ShardClient {
 /// some applications create one for each request.
 fn audited_act(op: &ShardOp) -> Option<(&'static str, &str)> {
     Some(match op {
-        ShardOp::CreateTopic { topic, .. } => ("create_topic", topic.as_str()),
+        ShardOp::Declare(declare) if declare.owner.is_some() => return None,
+        ShardOp::Declare(declare) => match &declare.object {
+            Entity::Topic(topic) => ("create_topic", topic.as_str()),
+            Entity::Queue(queue) => ("create_queue", queue.as_str()),
+        },
         ShardOp::DeleteTopic { topic, .. } => ("delete_topic", topic.as_str()),
         ShardOp::BindTopic { from, .. } => ("bind_topic", from.as_str()),
         ShardOp::UnbindTopic { from, .. } => ("unbind_topic", from.as_str()),
-        ShardOp::CreateQueue { config, .. } if config.lifetime.owner.is_some() => return None,
-        ShardOp::CreateQueue { queue, .. } => ("create_queue", queue.as_str()),
         ShardOp::DeleteQueue { conditions, .. } if conditions.owner.is_some() => return None,
         ShardOp::DeleteQueue { queue, .. } => ("delete_queue", queue.as_str()),
         ShardOp::Purge { queue, .. } => ("purge_queue", queue.as_str()),

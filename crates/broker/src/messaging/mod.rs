@@ -26,5 +26,4 @@ pub use outcome::{PendingPublish, Published};
 pub use publish::{EncodedPublish, Sequence, Shortage};
 pub use settle::PendingSettle;
 pub use shard_client::ShardClient;
-pub(crate) use standard_topics::standard_topic;
 pub use vhost::Vhost;

@@ -1,20 +1,9 @@
 //! Creates the standard exchanges when they are first used, in a virtual host that no AMQP client has opened yet.
 
 use super::ShardClient;
-use quorate_amqp::topology::{ExchangeDeclaration, is_reserved};
-use quorate_machine::{Publishes, ShardOp};
+use quorate_machine::{Declare, Publishes};
+use quorate_topology::is_reserved;
 use quorate_types::{Reason, Refusal};
-
-/// The operation that creates the standard exchange with this name. `None` for other names.
-pub(crate) fn standard_topic(name: &str) -> Option<ShardOp> {
-    let exchange = ExchangeDeclaration::standard().find(|one| one.name.as_str() == name)?;
-
-    Some(ShardOp::CreateTopic {
-        config: exchange.config(),
-        annotations: exchange.annotations(),
-        topic: exchange.name,
-    })
-}
 
 impl ShardClient {
     /// The standard exchange with which the publishes begin, if the local replica does not have its topic.
@@ -28,9 +17,9 @@ impl ShardClient {
 
     /// Needs no permission, because the topic belongs to the broker.
     pub(super) async fn create_standard_topic(&self, name: &str) -> Result<(), Refusal> {
-        let Some(create) = standard_topic(name) else { return Ok(()) };
+        let Some(create) = Declare::standard_exchange(name) else { return Ok(()) };
 
-        match self.change(create).await {
+        match self.change(create.into()).await {
             Err(refusal) if refusal.reason != Reason::TopicExists => Err(refusal),
             _ => Ok(()),
         }

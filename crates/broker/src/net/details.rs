@@ -3,11 +3,10 @@
 use super::meter::Meter;
 use crate::config::ports::Protocol;
 use parking_lot::Mutex;
-use quorate_amqp::ChannelTraffic;
 use quorate_machine::Publishes;
 use quorate_types::{ConsumerId, GroupId, QueueName, VhostName, routing_keys};
-use quorate_wire::sanitize_client_name;
 use quorate_wire::v1::{AmqpChannel, MessageCount, PublishAddress};
+use quorate_wire::{ChannelTraffic, sanitize_client_name};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};

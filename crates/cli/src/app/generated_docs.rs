@@ -1,4 +1,4 @@
-//! Generates the command reference and the list of settings in `docs/`, and checks that both are up to date.
+//! Generates the command reference and the lists of settings in `docs/`, and checks that they are up to date.
 //!
 //! Each page starts with a hand-written introduction. Everything below [`MARKER`] is generated. To update the pages:
 //!
@@ -8,6 +8,8 @@ use crate::app::help;
 use crate::config::{RawSettings, Settings};
 use clap::error::ErrorKind;
 use clap::{Arg, Args, Command};
+use quorate_topology::table::IGNORED_POLICY_KEYS;
+use quorate_topology::{Combine, Family, Form, Setting, ValueKind};
 use std::path::Path;
 use toml::Table;
 
@@ -49,6 +51,52 @@ fn list_of_settings_is_up_to_date() {
         text += &setting_row(argument, key, default);
     }
     check_page("operations/configuration.md", &text);
+}
+
+#[test]
+fn settings_of_queues_and_topics_are_up_to_date() {
+    let mut text = String::new();
+
+    for (heading, family) in [("Queues", Family::Queue), ("Topics", Family::Topic)] {
+        text += &format!("\n## {heading}\n\n");
+        text += "| Key | In AMQP | Value | Default | Types | With a policy | Description |\n|---|---|---|---|---|---|---|\n";
+        text.extend(family.settings().map(|setting| object_setting_row(setting, family)));
+    }
+
+    let ignored = Vec::from_iter(IGNORED_POLICY_KEYS.iter().map(|(key, _)| format!("- `{key}`\n")));
+    text += &format!("\n## Policy keys without an effect\n\n{}", ignored.concat());
+    check_page("reference/settings.md", &text);
+}
+
+fn object_setting_row(setting: &Setting, family: Family) -> String {
+    let Setting { key, summary, details, .. } = setting;
+    let in_amqp = match setting.form {
+        Form::Field(name) => format!("field `{name}`"),
+        _ => setting.argument().map_or("only in policies".to_owned(), |name| format!("`{name}`")),
+    };
+    let value = if let ValueKind::Choice(words) = setting.kind {
+        words.join(", ")
+    } else {
+        setting.kind.placeholder().to_owned()
+    };
+    let types = Vec::from_iter(
+        setting.types.iter().filter(|object| object.family() == family).map(|object| object.name()),
+    );
+    let policy = match setting.policy {
+        None => "-",
+        Some(Combine::Lower) => "lower",
+        Some(Combine::Own) => "own",
+        Some(Combine::Policy) => "policy",
+    };
+    let description = format!("{summary}. {details}");
+    let fixed = if setting.is_fixed { " Cannot be changed." } else { "" };
+
+    format!(
+        "| `{key}` | {in_amqp} | {value} | {} | {} | {policy} | {}{fixed} |\n",
+        setting.describe_defaults(),
+        types.join(", "),
+        description.trim_end()
+    )
 }
 
 /// Compares the generated part of a page with `generated`, or replaces it if `QUORATE_BLESS` is set.

@@ -1,4 +1,4 @@
-//! Options that take one word from a fixed list, such as `--kind failover`.
+//! Options that take one word from a fixed list, such as `--match any`.
 //!
 //! The words stand for values of protobuf enums, which cannot derive clap's `ValueEnum`.
 

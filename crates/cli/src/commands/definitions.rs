@@ -7,8 +7,7 @@ use crate::output::{Column, Output, counted, table_of};
 use crate::process::input;
 use crate::process::output_file::OutputFile;
 use clap::Subcommand;
-use quorate_client::Client;
-use quorate_client::v1;
+use quorate_client::{Client, v1};
 use quorate_types::Refusal;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
@@ -148,12 +147,13 @@ async fn write_export(
     let json: Value = serde_json::from_slice(definitions).map_err(|error| Failure::Output(error.into()))?;
     let text = format!("{json:#}\n");
 
-    let [queues, topics] =
-        ["queues", "topics"].map(|list| json["quorate"][list].as_array().map_or(0, Vec::len) as u64);
+    let [queues, topics] = ["queues", "exchanges"].map(|list| {
+        json[list].as_array().into_iter().flatten().filter(|object| object.get("settings").is_some()).count()
+            as u64
+    });
     if queues + topics > 0 {
         output.note(format!(
-            "warning: the section `quorate` has {} and {}, which were created or changed with Quorate's own settings; \
-             RabbitMQ ignores that section",
+            "warning: RabbitMQ would ignore the field `settings` of {} and {}, which has the type standard or later changes",
             counted(queues, "queue"),
             counted(topics, "topic")
         ));

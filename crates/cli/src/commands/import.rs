@@ -136,7 +136,7 @@ impl<'a> Importer<'a> {
         let home_shard = shards.home_shard(&args.topic);
         let home_client = if shards.is_sharded() { client.on_shard(home_shard) } else { client.clone() };
         let description = home_client.describe_topic(&args.topic).await?;
-        let config = description.topic.and_then(|topic| topic.config).unwrap_or_default();
+        let config = description.topic.unwrap_or_default().config();
         let home_shard = (!config.spread_by_key || !shards.is_sharded()).then_some(home_shard);
         Ok(Self {
             args,

@@ -2,7 +2,6 @@
 //! `run` function. `choices`, `configure` and `time` are shared helpers, and `inspect` implements `queue peek`
 //! and `topic trace`.
 
-mod annotations;
 mod authority;
 pub(crate) mod backup;
 pub(crate) mod bench;
@@ -14,7 +13,6 @@ mod configure;
 pub(crate) mod connection;
 pub(crate) mod consume;
 pub(crate) mod dead_letters;
-mod declaration;
 pub(crate) mod definitions;
 pub(crate) mod dev;
 pub(crate) mod export;
@@ -41,6 +39,7 @@ pub(crate) mod role;
 pub(crate) mod search;
 pub(crate) mod serve;
 mod setting_args;
+mod setting_output;
 mod time;
 pub(crate) mod token;
 pub(crate) mod top;

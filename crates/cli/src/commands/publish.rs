@@ -12,8 +12,9 @@ use futures::future::Either;
 use quorate_client::syntax::Metadata;
 use quorate_client::{
     Client, Destination, Message, OsEntropy, Producer, ProducerOptions, PublishError, Publisher,
-    PublisherOptions, Reason, Receipt, Refusal, TraceParent, syntax, v1,
+    PublisherOptions, Reason, Receipt, Refusal, TraceParent, syntax,
 };
+use quorate_topology::Routing;
 use quorate_types::{Entropy, Millis};
 use serde::Serialize;
 use serde_json::json;
@@ -35,7 +36,7 @@ Examples:
   quorate publish --queue emails '{}' --property content_type=application/json --header retries:=3
   seq 1000 | quorate publish numbers                each line is a message
   quorate publish numbers --file numbers.txt --lines
-  quorate publish payments '100' --message-id invoice-7     stored once if the topic has --message-id-window
+  quorate publish payments '100' --message-id invoice-7     stored once if the topic has --deduplication-window
   quorate publish reminders 'call back' --delay 1h          `quorate topic cancel` cancels it
   quorate publish numbers --file numbers.txt --lines --producer ingest --sequence 1
 
@@ -83,7 +84,7 @@ pub(crate) struct PublishArgs {
     properties: Vec<String>,
     /// Id for detecting duplicates; only for a single message.
     ///
-    /// A topic with --message-id-window stores a message with the same id only once.
+    /// A topic with --deduplication-window stores a message with the same id only once.
     #[arg(long, value_name = "ID", default_value = "")]
     message_id: String,
     /// Expire the message if it waits longer than this.
@@ -97,7 +98,7 @@ pub(crate) struct PublishArgs {
     deliver_at: Option<Millis>,
     /// Priority from 0 to 255; higher priorities are delivered first.
     ///
-    /// Applies only to queues that were created with --priority-max.
+    /// Applies only to queues that were created with --max-priority.
     #[arg(long, value_name = "N", default_value_t = 0)]
     priority: u8,
     /// Publish as this producer, which stores each sequence number once.
@@ -285,11 +286,11 @@ async fn describe_unrouted(client: &Client, destination: &Destination) -> String
     }
 
     let topic = client.find_topic(destination.topic()).await.ok().flatten().unwrap_or_default();
-    let config = topic.config.unwrap_or_default();
-    let is_kept_here = config.retention_ms.is_some() || config.retention_bytes.is_some() || config.compacted;
+    let config = topic.config();
+    let is_kept_here = config.has_retention() || config.compacted;
 
     let has_other_ways =
-        topic.bound_topics > 0 || !config.alternate_topic.is_empty() || config.routing() == v1::Routing::Name;
+        topic.bound_topics > 0 || config.alternate_topic.is_some() || config.routing == Routing::Name;
     match (has_other_ways, is_kept_here) {
         (true, false) => "forwarded to another topic",
         (true, true) => "no queue of this topic matched",

@@ -1,70 +1,50 @@
 //! `quorate topic`: creates, describes, configures, binds and deletes topics, and cancels scheduled messages.
 
-use super::annotations::{AnnotationArgs, format_annotations, policies_cell};
-use super::choices::{Choices, one_of, word_for};
 use super::configure::{Confirmation, nothing_to_change, suggest_yes};
-use super::declaration::{ExchangeDeclarationArgs, mixed_with_settings};
 use super::inspect::{self, TraceArgs};
 use super::queue::binding::{ConditionArgs, bindings_document, filter_kind_word, with_headers};
-use super::setting_args::SettingArgs;
+use super::setting_args::{NewTopicArgs, SettingArgs, TopicChangeArgs};
+use super::setting_output::{note_ineffective, policies_cell, settings_text, with_settings};
 use crate::connect::clients::ClientArgs;
 use crate::output::failure::Failure;
 use crate::output::{Column, Output, counted};
 use clap::{Args, Subcommand};
 use quorate_client::syntax::{self, format_rounded_size};
-use quorate_client::{Client, TopicContents, TopicSettings, v1};
+use quorate_client::{Client, TopicContents, v1};
+use quorate_topology::{Family, Routing, Settings, TopicConfig};
 use serde_json::{Value, json};
 use std::time::Duration;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate exchange create events --type fanout                an exchange, as AMQP declares it
+  quorate exchange create events --type fanout                send every message to all bound queues
   quorate topic create orders
   quorate topic create audit --retention-age 7d --retention-bytes 10GB
   quorate topic create prices --compact                       keep the newest price of each key
-  quorate topic create payments --message-id-window 2m        store each message id only once
+  quorate topic create payments --deduplication-window 2m     store each message id only once
   quorate topic list --output json
   quorate topic configure audit --retention-age 30d --retention-bytes none
   quorate topic trace orders 1000
-  quorate topic create clicks --vhost shop --spread       on all shards of the virtual host, by key
-  quorate topic create incoming --alternate-topic audit       send unmatched messages to audit
+  quorate topic create clicks --vhost shop --spread           on all shards of the virtual host, by key
+  quorate topic create incoming --alternate-exchange audit    send unmatched messages to audit
   quorate topic bind orders audit '*.paid'                    also send paid orders to audit
   quorate topic unbind orders audit '*.paid'";
 
 /// `describe` waits this long to learn which queues are paused. That is enough for an election.
 const PAUSED_LIST_TIMEOUT: Duration = Duration::from_secs(3);
 
-const ROUTINGS: Choices<v1::Routing> = &[
-    ("filters", v1::Routing::Filters, "To each queue that has a matching binding"),
-    ("name", v1::Routing::Name, "To the queue whose name equals the routing key"),
-    ("hash", v1::Routing::Hash, "To one binding, which a hash of the routing key selects"),
-];
-
 #[derive(Debug, Subcommand)]
 #[command(after_help = EXAMPLES, mut_subcommands = ClientArgs::add_to)]
 pub(crate) enum TopicCommand {
     /// Create a topic.
     ///
-    /// Does nothing if the topic already exists with the same settings. For an AMQP exchange, give --type.
+    /// Does nothing if the topic already exists with the same settings. A topic is an AMQP exchange.
     #[command(alias = "declare")]
     Create {
         /// Name of the topic.
         topic: String,
         #[command(flatten)]
-        settings: Settings,
-        /// Spread the topic over all shards of its virtual host, by key.
-        #[arg(long)]
-        spread: bool,
-        /// Where the topic sends a message; cannot be changed later.
-        #[arg(long, default_value = "filters", value_parser = one_of(ROUTINGS))]
-        routing: v1::Routing,
-        /// The part of a message that --routing hash uses.
-        ///
-        /// One of routing key (the default), header:NAME, message_id, correlation_id and timestamp.
-        #[arg(long, value_name = "PART")]
-        hash_input: Option<String>,
-        #[command(flatten)]
-        declaration: ExchangeDeclarationArgs,
+        settings: NewTopicArgs,
     },
     /// List the topics of the virtual host.
     List {
@@ -78,11 +58,13 @@ pub(crate) enum TopicCommand {
         topic: String,
     },
     /// Change the given settings of a topic, and keep all others.
+    ///
+    /// The value `none` switches a limit off, and `default` restores the initial value.
     Configure {
         /// Name of the topic.
         topic: String,
         #[command(flatten)]
-        settings: Settings,
+        settings: TopicChangeArgs,
         #[command(flatten)]
         confirmation: Confirmation,
     },
@@ -116,23 +98,6 @@ pub(crate) enum TopicCommand {
         /// Requires --shard if the topic is spread over several shards.
         offset: u64,
     },
-}
-
-/// The settings that can be changed after creation.
-#[derive(Args, Debug, Default, PartialEq)]
-pub(crate) struct Settings {
-    #[command(flatten)]
-    values: SettingArgs<TopicSettings>,
-    #[command(flatten)]
-    annotations: AnnotationArgs,
-}
-
-impl From<Settings> for TopicSettings {
-    fn from(args: Settings) -> Self {
-        let SettingArgs(mut settings) = args.values;
-        args.annotations.apply(&mut settings, Self::annotation);
-        settings
-    }
 }
 
 #[derive(Args, Debug)]
@@ -195,31 +160,14 @@ fn report_forwarding(verb: &str, binding: &v1::TopicBinding, output: Output) -> 
 
 pub(crate) async fn run(command: TopicCommand, args: ClientArgs, output: Output) -> Result<(), Failure> {
     // Wrong usage is reported even if no node is reachable.
-    if matches!(&command, TopicCommand::Configure { settings, .. } if *settings == Settings::default()) {
+    if matches!(&command, TopicCommand::Configure { settings, .. } if settings.0.is_empty()) {
         return Err(nothing_to_change("topic"));
     }
     let client = args.connect().await?;
     match command {
-        TopicCommand::Create { topic, settings, spread, routing, hash_input, declaration }
-            if declaration.is_given() =>
-        {
-            if settings != Settings::default()
-                || spread
-                || routing != v1::Routing::Filters
-                || hash_input.is_some()
-            {
-                return Err(mixed_with_settings());
-            }
-            declaration.declare(&client, &topic, output).await
-        }
-        TopicCommand::Create { topic, settings, spread, routing, hash_input, .. } => {
-            let config = v1::TopicConfig {
-                spread_by_key: spread,
-                routing: routing.into(),
-                hash_input: hash_input.unwrap_or_default(),
-                ..TopicSettings::from(settings).into()
-            };
-            client.create_topic(&topic, config).await?;
+        TopicCommand::Create { topic, settings: SettingArgs(settings) } => {
+            client.create_topic(&topic, settings.clone()).await?;
+            note_effect(&client, &topic, &settings, output).await;
             output.result(format!("topic {topic} is ready"), &json!({ "topic": topic }))
         }
         TopicCommand::List { contains } => {
@@ -227,8 +175,10 @@ pub(crate) async fn run(command: TopicCommand, args: ClientArgs, output: Output)
         }
         TopicCommand::Describe { topic } => describe(&client, &topic, output).await,
         TopicCommand::Configure { topic, settings, confirmation } => {
-            let deleted = client.configure_topic(&topic, &settings.into(), confirmation.mode()).await;
-            confirmation.report(("topic", &topic), deleted.map_err(suggest_yes)?, output)
+            let deleted = client.configure_topic(&topic, &settings.0, confirmation.mode()).await;
+            let deleted = deleted.map_err(suggest_yes)?;
+            note_effect(&client, &topic, &settings.0, output).await;
+            confirmation.report(("topic", &topic), deleted, output)
         }
         TopicCommand::Trace(trace) => inspect::trace(&client, trace, output).await,
         TopicCommand::Bind(binding) => {
@@ -253,6 +203,14 @@ pub(crate) async fn run(command: TopicCommand, args: ClientArgs, output: Output)
             let text = format!("cancelled message {topic}@{offset} in {}", counted(queues, "queue"));
             output.result(text, &json!({ "topic": topic, "offset": offset, "queues": queues }))
         }
+    }
+}
+
+async fn note_effect(client: &Client, name: &str, given: &Settings, output: Output) {
+    if !given.is_empty()
+        && let Ok(Some(topic)) = client.find_topic(name).await
+    {
+        note_ineffective(given, &topic.settings(), Family::Topic, output);
     }
 }
 
@@ -284,9 +242,10 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
     let description = client.describe_topic(name).await?;
     let topic = description.topic.unwrap_or_default();
     let bindings = &description.bindings;
-    let config = topic.config.clone().unwrap_or_default();
+    let config = topic.config();
     let v1::Topic { messages, bytes, first_offset, .. } = topic;
     let mut text = format!("topic        {}", topic.name);
+    text += &format!("\ntype         {}", topic.type_name());
     text += &format!("\npublished    {}", topic.next_offset);
     text += &format!(
         "\nretained     {messages} messages, {}, from offset {first_offset}",
@@ -294,8 +253,6 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
     );
     text += &format!("\nunrouted     {}", topic.unrouted);
     text += &format!("\nretention    {}", format_retention(&topic));
-    text +=
-        &format!("\ntime to live {}", config.ttl_ms.map_or("none".to_owned(), syntax::format_duration_ms));
     text += &format!("\ngroup        {}", format_groups(&topic));
     let paused = paused_queues(client).await;
     for binding in bindings {
@@ -308,21 +265,15 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
         text += &format!("\nbinding      {}", format_forwarding(binding));
     }
     text += &format_routing(&topic.name, &config);
-    if config.delete_when_unused {
-        text += "\nlifetime     until its last binding is removed";
-    }
     if config.compacted {
         text +=
             &format!("\ncompacted    {} keys, about {}", topic.keys, format_rounded_size(topic.live_bytes));
     }
-    if let Some(window) = config.message_id_window_ms.map(syntax::format_duration_ms) {
+    if let Some(window) = config.message_id_window.map(syntax::format_duration) {
         text += &format!("\nmessage ids  {} within {window}", topic.message_ids);
     }
-    if let Some(to) = alternate(&topic) {
+    if let Some(to) = &config.alternate_topic {
         text += &format!("\nunmatched    -> topic {to}");
-    }
-    for (label, value) in format_annotations(&config.annotations) {
-        text += &format!("\n{label:<13}{value}");
     }
     for shard in &topic.shards {
         text += &format!(
@@ -335,28 +286,23 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
             shard.group
         );
     }
+    text += &format!("\n\n{}", settings_text(&topic.settings(), Family::Topic, &topic.policies));
+
     let mut document = document(&topic);
-    document["annotations"] = json!(config.annotations);
+    document["annotations"] = topic.settings().current.annotations().collect();
     document["bindings"] = bindings_document(bindings);
     document["topic_bindings"] = description.topic_bindings.iter().map(forwarding_document).collect();
     output.result(text, &document)
 }
 
 /// The lines about routing that differ from the defaults. Each begins with a line break.
-fn format_routing(name: &str, config: &v1::TopicConfig) -> String {
+fn format_routing(name: &str, config: &TopicConfig) -> String {
     let mut text = String::new();
 
-    if config.routing() == v1::Routing::Name {
+    if config.routing == Routing::Name {
         text += "\nrouting      to the queue whose name equals the routing key";
     }
-    if config.routing() == v1::Routing::Hash {
-        let input = if config.hash_input.is_empty() { "the routing key" } else { &config.hash_input };
-        text += &format!("\nrouting      to one binding, which a hash of {input} selects");
-    }
-    if config.internal {
-        text += "\ninternal     refuses publishes";
-    }
-    if config.delayed {
+    if config.has_delays {
         text += &format!("\ndelayed      messages wait in the queue amq.delayed.{name}");
     }
     text
@@ -364,7 +310,7 @@ fn format_routing(name: &str, config: &v1::TopicConfig) -> String {
 
 const COLUMNS: &[Column<v1::Topic>] = &[
     ("TOPIC", |topic| topic.name.clone()),
-    ("TYPE", |topic| topic.type_name.clone()),
+    ("TYPE", |topic| topic.type_name()),
     ("POLICY", |topic| policies_cell(&topic.policies)),
     ("PUBLISHED", |topic| topic.next_offset.to_string()),
     ("STORED", |topic| topic.messages.to_string()),
@@ -382,43 +328,25 @@ fn format_groups(topic: &v1::Topic) -> String {
     topic.shards.iter().map(|shard| shard.group.to_string()).collect::<Vec<_>>().join(",")
 }
 
-fn alternate(topic: &v1::Topic) -> Option<&str> {
-    topic.config.as_ref().map(|config| config.alternate_topic.as_str()).filter(|to| !to.is_empty())
-}
-
 /// Formats a topic for `--output json`.
 fn document(topic: &v1::Topic) -> Value {
-    let config = topic.config.clone().unwrap_or_default();
-    json!({
+    let document = json!({
         "topic": topic.name,
-        "type": topic.type_name,
         "policies": topic.policies,
         "first_offset": topic.first_offset,
         "next_offset": topic.next_offset,
         "messages": topic.messages,
         "bytes": topic.bytes,
         "unrouted": topic.unrouted,
-        "retention_ms": config.retention_ms,
-        "retention_bytes": config.retention_bytes,
-        "ttl_ms": config.ttl_ms,
-        "message_id_window_ms": config.message_id_window_ms,
-        "message_ids_max": config.message_ids_max,
-        "internal": config.internal,
-        "delayed": config.delayed,
         "message_ids": topic.message_ids,
-        "compacted": config.compacted,
         "keys": topic.keys,
         "live_bytes": topic.live_bytes,
-        "alternate_topic": alternate(topic),
-        "spread_by_key": config.spread_by_key,
-        "routing": word_for(ROUTINGS, config.routing()),
-        "hash_input": Some(&config.hash_input).filter(|input| !input.is_empty()),
-        "delete_when_unused": config.delete_when_unused,
         "bound_queues": topic.bound_queues,
         "bound_topics": topic.bound_topics,
         "group": topic.group,
         "shards": topic.shards.iter().map(shard_document).collect::<Vec<_>>(),
-    })
+    });
+    with_settings(document, &topic.settings(), Family::Topic)
 }
 
 fn shard_document(shard: &v1::TopicShard) -> Value {
@@ -434,8 +362,8 @@ fn shard_document(shard: &v1::TopicShard) -> Value {
 }
 
 fn format_retention(topic: &v1::Topic) -> String {
-    let config = topic.config.clone().unwrap_or_default();
-    let age = config.retention_ms.map(syntax::format_duration_ms);
+    let config = topic.config();
+    let age = config.retention_age.map(syntax::format_duration);
     let bytes = config.retention_bytes.map(|bytes| match bytes {
         u64::MAX => "any size".to_owned(),
         _ => syntax::format_size(bytes),

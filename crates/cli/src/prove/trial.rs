@@ -19,7 +19,8 @@ use crate::output::Output;
 use crate::output::failure::Failure;
 use clap::{Args, ValueEnum};
 use indicatif::ProgressBar;
-use quorate_client::{Client, OsEntropy, v1};
+use quorate_client::{Client, OsEntropy};
+use quorate_topology::Settings;
 use quorate_types::mqtt::ClientId;
 use quorate_types::{Entropy, Shards, VhostName};
 use std::path::Path;
@@ -265,7 +266,7 @@ impl Trial {
             client.create_vhost(&self.vhost, self.options.shards).await?;
         }
         // A moved message keeps its key and therefore its shard, so a worker can publish and ack it in one commit.
-        let topic_config = v1::TopicConfig { retention_ms, spread_by_key, ..Default::default() };
+        let topic_config = Settings::new().with("retention-age", retention_ms).spread(spread_by_key);
         client.create_topic(&self.topic, topic_config.clone()).await?;
         if self.options.protocol == Protocol::Mqtt {
             return mqtt::subscribe(self).await;
@@ -273,11 +274,11 @@ impl Trial {
 
         if self.options.exactly_once {
             client.create_topic(&self.worker_route.1, topic_config).await?;
-            let config = v1::QueueConfig::default();
+            let config = Settings::new();
             client.create_queue(&self.worker_route.0, config, &[(&self.topic, "#")]).await?;
         }
         for queue in &self.queues {
-            let config = v1::QueueConfig::default();
+            let config = Settings::new();
             client.create_queue(queue, config, &[(&self.topic, "#")]).await?;
         }
         Ok(())

@@ -32,7 +32,7 @@ fn binding_matches_as_the_type_of_its_exchange_says() {
 
 #[test]
 fn standard_exchange_has_its_type_before_an_amqp_client_has_connected() {
-    let dev = Dev::prepare(&["queue create q --ttl 1h", "queue bind q amq.direct #"]);
+    let dev = Dev::prepare(&["queue create q --message-ttl 1h", "queue bind q amq.direct #"]);
 
     dev.assert_refused("publish amq.direct x --routing-key paid", "UNROUTABLE");
     dev.assert_refused("publish amq.fanout x", "UNROUTABLE");
@@ -42,33 +42,50 @@ fn standard_exchange_has_its_type_before_an_amqp_client_has_connected() {
 }
 
 #[test]
-fn plain_queue_equals_a_declared_one() {
+fn only_the_type_decides_the_defaults_of_a_queue() {
     let dev = Dev::prepare(&[
-        "queue create plain",
-        "queue create bound amq.direct key",
-        "queue create declared --argument {}",
+        "topic create plain",
+        "exchange create typed --type topic",
+        "queue create a plain --max-length 2",
+        "queue create b typed --argument x-max-length=2",
+        "queue create c",
+        "queue configure c --max-length 2",
     ]);
-    let settings =
-        |name| dev.run(&format!("queue describe {name}")).split_once("settings").unwrap().1.to_owned();
 
-    assert_eq!([settings("plain"), settings("bound")], [settings("declared"), settings("declared")]);
+    for name in ["a", "b", "c"] {
+        let publish = format!("publish {name} x --queue");
+        dev.run(&publish);
+        dev.run(&publish);
+        dev.assert_refused(&publish, "BACKLOG_FULL");
+        dev.run(&format!("consume {name} --reject --count 1"));
 
-    let warning = || stderr(&dev.command("definitions export").output().unwrap());
-    assert_eq!(warning(), "");
-    dev.run("queue create native orders");
-    assert!(warning().contains("1 queue and 1 topic"), "{}", warning());
+        let queue = json(&dev, &format!("queue describe {name}"));
+        assert_eq!((&queue["type"], &queue["dead"]), (&"standard".into(), &1.into()), "{name}");
+    }
+
+    let warning = stderr(&dev.command("definitions export").output().unwrap());
+    assert!(warning.contains("3 queues and 0 topics"), "{warning}");
+}
+
+#[test]
+fn setting_without_an_effect_is_pointed_out() {
+    let dev = Dev::prepare(&[]);
+    let note = stderr(
+        &dev.command("queue create q --overflow drop-head --argument x-max-lenght=1").output().unwrap(),
+    );
+
+    assert!(note.contains("overflow is drop-head (No effect.") && note.contains("x-max-lenght"), "{note}");
+    assert_eq!(json(&dev, "queue describe q")["no_effect"][0], "overflow");
+    dev.assert_refused("queue configure q --max-age 1d", "does not allow the setting max-age");
 }
 
 #[test]
 fn queue_is_declared_again_with_its_first_or_its_current_arguments() {
-    let dev = Dev::prepare(&[
-        "queue create q --argument x-max-length=5",
-        "queue configure q --backlog-messages-max 9",
-    ]);
+    let dev = Dev::prepare(&["queue create q --argument x-max-length=5", "queue configure q --max-length 9"]);
 
     dev.run("queue create q --argument x-max-length=5");
     dev.run("queue create q --argument x-max-length=9");
-    dev.assert_refused("queue create q --argument x-max-length=7", "current is '9'");
+    dev.assert_refused("queue create q --argument x-max-length=7", "another value of max-length");
 }
 
 #[test]

@@ -50,7 +50,7 @@ fn publish_to_a_mistyped_topic_that_is_created_automatically_suggests_the_right_
 fn text_output_shows_key_and_dead_letter_reason() {
     let dev = Dev::start(&["--nodes=1"]);
     dev.run("queue create repair failed");
-    dev.run("queue create packing orders --dead-letter-topic failed");
+    dev.run("queue create packing orders --dead-letter-exchange failed");
     dev.run("publish orders book --routing-key paid --key c7");
     assert_eq!(dev.run("consume packing --reject --count 1"), "orders@0  paid  key=c7  book\n");
     for command in ["read failed", "queue peek repair", "consume repair --count 1"] {
@@ -92,7 +92,7 @@ fn peek_without_messages_says_so_and_points_to_dead_letters() {
 fn pause_holds_messages_and_purge_and_discard_delete_only_selected_ones() {
     let dev = Dev::start(&["--nodes=1", "--auth"]);
     dev.run("queue create repair failed");
-    dev.run("queue create packing orders --dead-letter-topic failed");
+    dev.run("queue create packing orders --dead-letter-exchange failed");
     dev.run("queue pause packing");
     let lines = crate::write_file(dev.dir(), "lines", "a\nb\nc\nd\n");
     dev.run(&format!("publish orders --lines --file {lines}"));
@@ -127,7 +127,7 @@ fn move_to_a_topic_asks_first_and_ends_although_its_messages_return() {
 #[test]
 fn move_refuses_a_topic_that_would_block_it_or_repeat_a_message() {
     let dev = Dev::start(&["--nodes=1"]);
-    dev.run("queue create urgent t --priority-max 5");
+    dev.run("queue create urgent t --max-priority 5");
     dev.run("queue create elsewhere u");
     dev.run("topic create inner --type fanout --internal");
     dev.run("topic create outer --type fanout --argument alternate-exchange=t");
@@ -141,12 +141,8 @@ fn move_refuses_a_topic_that_would_block_it_or_repeat_a_message() {
 
 #[test]
 fn refused_move_gives_the_reason_without_amqp_codes() {
-    let dev = Dev::prepare(&[
-        "queue create a t",
-        "queue create b --backlog-messages-max 1",
-        "publish t x",
-        "publish t y",
-    ]);
+    let dev =
+        Dev::prepare(&["queue create a t", "queue create b --max-length 1", "publish t x", "publish t y"]);
 
     dev.assert_refused("move a b --yes", "error: BACKLOG_FULL: nothing was stored");
 }

@@ -28,7 +28,7 @@ fn repeated_commands_describe_the_state_that_exists() {
 #[test]
 fn refused_commands_change_nothing() {
     let dev = Dev::start(&["--nodes=1"]);
-    dev.run("queue create s --backlog-messages-max 5");
+    dev.run("queue create s --max-length 5");
     let state = || ["topic list", "queue list --output json"].map(|line| dev.run(line));
     let before = state();
 
@@ -36,8 +36,8 @@ fn refused_commands_change_nothing() {
         ("queue bind s new --start offset:5", "OFFSET_OUT_OF_RANGE"),
         ("queue bind s new --json-header a=b", "INVALID_ARGUMENT"),
         ("queue create other new --start offset:5", "OFFSET_OUT_OF_RANGE"),
-        ("queue create s new --start offset:5 --backlog-messages-max 5", "OFFSET_OUT_OF_RANGE"),
-        ("queue configure s --max-attempts 3 --topic new --filter a", "TOPIC_NOT_FOUND"),
+        ("queue create s new --start offset:5 --max-length 5", "OFFSET_OUT_OF_RANGE"),
+        ("queue configure s --delivery-limit 2 --topic new --filter a", "TOPIC_NOT_FOUND"),
         ("queue create other new orders.>", "'orders.*.#'"),
         ("queue bind s new orders/+/x", "'orders.*.x'"),
         ("redrive s --reason max-attempts", "max_attempts"),

@@ -28,7 +28,7 @@ fn seek_after_a_change_of_the_filter_keeps_redriven_messages_and_asks_about_the_
 fn seek_asks_before_its_replay_overflows_the_backlog() {
     let dev = Dev::prepare(&[
         "topic create t --retention-age 1d",
-        "queue create s t --backlog-messages-max 1 --when-full drop-oldest",
+        "queue create s t --max-length 1 --overflow drop-head",
         "publish t failed",
         "consume s --reject --count 1",
         "publish t done",

@@ -1,34 +1,13 @@
-//! Parses durations such as `1h 30m`, and points in time.
+//! Parses points in time.
 
 use quorate_types::Millis;
 use std::ops::Range;
-use std::time::Duration;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 /// The numbers that are accepted as milliseconds since 1970: the years 2001 to 2286. A current time in seconds or in
 /// microseconds is outside this range.
 const PLAUSIBLE_MS: Range<u64> = 1_000_000_000_000..10_000_000_000_000;
-
-/// Parses a duration, such as `7d` or `1h 30m`.
-pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    // humantime 2.4 panics if a sum overflows at the last nanosecond. A short text with short numbers cannot reach that.
-    if text.len() > 64
-        || text
-            .split(|character: char| !character.is_ascii_digit() && !character.is_whitespace())
-            .any(|number| number.len() > 10)
-    {
-        return Err("the duration is too long".to_owned());
-    }
-    // humantime reads `M` as months.
-    if text.contains('M') {
-        return Err(format!(
-            "{text:?} is not a duration: write units in lower case, such as 10m for minutes"
-        ));
-    }
-
-    humantime::parse_duration(text).map_err(|error| format!("{text:?} is not a duration: {error}"))
-}
 
 /// Parses a time in RFC 3339, or in milliseconds since 1970.
 ///
@@ -55,7 +34,8 @@ pub fn parse_time(text: &str) -> Result<Millis, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::syntax::format_duration;
+    use crate::syntax::{format_duration, parse_duration};
+    use std::time::Duration;
 
     #[test]
     fn duration_is_formatted_as_it_is_typed() {

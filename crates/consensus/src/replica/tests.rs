@@ -13,8 +13,8 @@ use futures::FutureExt;
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use parking_lot::Mutex;
 use quorate_machine::{
-    Annotations, Answer, Batch, Envelope, KeyHash, Machine, MessageOptions, Op, Origin, Publish, PublishRun,
-    QueueConfig, Reply, SessionOp, SessionOwner, ShardOp, Start, TopicConfig, block, entry,
+    Answer, Batch, Declare, Envelope, KeyHash, Machine, MessageOptions, Op, Origin, Publish, PublishRun,
+    Reply, SessionOp, SessionOwner, ShardOp, Start, block, entry,
 };
 use quorate_storage::{Checkpoint, Record, SimDisk, SimStore, Storage, StorageError, StorageOptions};
 use quorate_types::{
@@ -75,24 +75,8 @@ impl Fixture {
         let reply = fixture.apply(Envelope { origin: Origin::Unnumbered, op: open }, Bytes::new()).await;
         let Ok(Answer::SessionOpened { session }) = reply else { panic!("{reply:?}") };
         fixture.session = session;
-        fixture
-            .execute(ShardOp::CreateTopic {
-                topic: topic(),
-                config: TopicConfig::default(),
-                annotations: Annotations::new(),
-            })
-            .await
-            .unwrap();
-        let config = QueueConfig::default();
-        fixture
-            .execute(ShardOp::CreateQueue {
-                queue: queue(),
-                config: Box::new(config),
-                create_topic: false,
-                annotations: Annotations::new(),
-            })
-            .await
-            .unwrap();
+        fixture.execute(ShardOp::from(Declare::topic(topic(), Default::default()))).await.unwrap();
+        fixture.execute(ShardOp::from(Declare::queue(queue(), Default::default()))).await.unwrap();
         let filter = Filter::parse("#").unwrap();
         fixture
             .execute(ShardOp::Bind {
@@ -322,12 +306,7 @@ async fn one_message_to_many_queues_causes_no_early_checkpoint() {
     let mut fixture = Fixture::new().await;
     for number in 0..600 {
         let queue = QueueName::parse(&format!("s{number}")).unwrap();
-        let create = ShardOp::CreateQueue {
-            queue: queue.clone(),
-            config: Box::default(),
-            create_topic: false,
-            annotations: Annotations::new(),
-        };
+        let create = ShardOp::from(Declare::queue(queue.clone(), Default::default()));
         let selectors = vec![Filter::parse("#").unwrap().into()];
         let bind =
             ShardOp::Bind { topic: topic(), queue, selectors, start: Start::Latest, create_topic: false };

@@ -2,13 +2,14 @@
 
 use super::Done;
 use super::dialog::{Dialog, Field, Input};
+use super::settings::{Edits, with_new_settings};
 use crate::pages::Tab;
 use crate::view::shorten;
 use crate::visit::{Failure, Visit};
-use quorate_amqp::topology::ExchangeKind;
 use quorate_broker::{exchange_kind, typed_binding};
-use quorate_client::syntax::{parse_arguments, parse_duration, parse_start};
-use quorate_client::{Start, TopicSettings, v1};
+use quorate_client::Start;
+use quorate_client::syntax::{parse_arguments, parse_start};
+use quorate_topology::{ExchangeKind, Family, is_standard_exchange};
 use quorate_types::Permission::Configure;
 
 const FILTER_HINT: &str = "Words are separated by dots. * matches one word, and # any number of words.";
@@ -20,81 +21,75 @@ pub(super) fn require_some_name(visit: &Visit) -> Result<(), Failure> {
 
 pub(super) async fn topic_dialog(visit: &Visit) -> Result<Dialog, Failure> {
     require_some_name(visit)?;
-    let retention = Field::new(visit, "retention-age", "Retain messages for", "");
-    let mut dialog = Dialog::new(visit, Tab::Topics, "Create")
-        .asking("Create a topic", "Publishers send messages to a topic, and its queues receive them.")
+
+    let dialog = Dialog::new(visit, Tab::Topics, "Create")
+        .asking(
+            "Create a topic",
+            "Publishers send messages to a topic, and its queues receive them. AMQP calls it an exchange.",
+        )
         .field(Field::new(visit, "name", "Name", ""))
-        .field(
-            retention.hint("Such as 7d. If empty, a message is kept only until its queues have settled it."),
-        );
-    if visit.shards() > 1 {
-        let spread = Field::new(visit, "spread", "Spread by key", "no").choice(&["no", "yes"]);
-        dialog = dialog.field(spread.hint("Stores the topic on all shards. This cannot be changed later."));
-    }
-    Ok(dialog.command(visit.command("topic create", "NAME").option("retention-age", "7d")))
+        .command(visit.command("topic create", "NAME").option("retention-age", "7d"));
+    Ok(with_new_settings(visit, dialog, Family::Topic))
 }
 
 pub(super) async fn topic(visit: &Visit) -> Result<Done, Failure> {
-    let (name, age, spread_by_key) = (
-        visit.name().trim(),
-        visit.params.given("retention-age").map(str::trim),
-        visit.params.get("spread") == "yes",
-    );
-    let mut settings = TopicSettings::default();
-    settings.retention_age(age.map(parse_duration).transpose().map_err(Failure::invalid)?);
-    visit.client.create_topic(name, v1::TopicConfig { spread_by_key, ..settings.into() }).await?;
-    let command =
-        visit.command("topic create", name).options("retention-age", age).flag("spread", spread_by_key);
+    let name = visit.name().trim();
+    let edits = Edits::of(visit, Family::Topic)?;
+    visit.client.create_topic(name, edits.settings.clone()).await?;
+
     Ok(Done::new(visit.link_to("/topic", name), format!("The topic {} is ready.", shorten(name)))
-        .with_command(&command))
+        .with_command(&edits.add_to(visit.command("topic create", name))))
 }
 
 pub(super) async fn queue_dialog(visit: &Visit) -> Result<Dialog, Failure> {
     require_some_name(visit)?;
     let start = Field::new(visit, "start", "Start", "latest").choice(&["latest", "earliest"]);
-    let kind = Field::new(visit, "kind", "Kind", "shared").choice(&[
-        "shared",
-        "key-shared",
-        "failover",
-        "exclusive",
-    ]);
-    Ok(Dialog::new(visit, Tab::Queues, "Create")
-        .asking(
-            "Create a queue",
-            "It keeps the matching messages of a topic until a consumer has processed them.",
-        )
+
+    let dialog = Dialog::new(visit, Tab::Queues, "Create")
+        .asking("Create a queue", "It keeps its messages until a consumer has processed them.")
         .field(Field::new(visit, "name", "Name", ""))
-        .field(Field::new(visit, "topic", "Topic", ""))
+        .field(
+            Field::new(visit, "topic", "Topic", "")
+                .hint("If empty, the queue receives only the messages that are sent to its name."),
+        )
         .field(Field::new(visit, "filter", "Routing key", "#").hint(FILTER_HINT))
         .field(start.hint("latest receives only new messages. earliest also receives the retained ones."))
-        .field(kind.hint("How the messages are divided among consumers. This cannot be changed later."))
-        .command(visit.command("queue create", "NAME").argument("TOPIC").argument("#")))
+        .command(visit.command("queue create", "NAME").argument("TOPIC").argument("#"));
+    Ok(with_new_settings(visit, dialog, Family::Queue))
 }
 
 pub(super) async fn queue(visit: &Visit) -> Result<Done, Failure> {
-    let (name, topic) = (visit.name().trim(), visit.params.get("topic").trim());
-    let [filter, start, kind] = [("filter", "#"), ("start", "latest"), ("kind", "shared")]
-        .map(|(name, default)| visit.params.given(name).map(str::trim).unwrap_or(default));
-    let known_kind =
-        v1::QueueKind::from_str_name(&format!("QUEUE_KIND_{}", kind.to_uppercase().replace('-', "_")));
-    let config = v1::QueueConfig {
-        kind: known_kind.ok_or_else(|| Failure::invalid("the kind is unknown"))?.into(),
-        ..Default::default()
-    };
-    // Otherwise a mistyped topic could be created automatically.
-    let source = visit.client.describe_topic(topic).await?.topic;
-    let binding = typed_binding(exchange_kind(topic, source.as_ref()), topic, name, Some(filter), "")
-        .map_err(Failure::Refused)?;
-    visit.client.create_bound_queue(config, binding, parse_start(start).map_err(Failure::invalid)?).await?;
+    let name = visit.name().trim();
+    let start = visit.params.given("start").unwrap_or("latest");
+    let edits = Edits::of(visit, Family::Queue)?;
+    let mut command = visit.command("queue create", name);
+    let mut bindings = Vec::new();
 
-    let command = visit
-        .command("queue create", name)
-        .argument(topic)
-        .argument(filter)
-        .option("start", start)
-        .option("kind", kind);
-    Ok(Done::new(visit.link_to("/queue", name), format!("The queue {} is ready.", shorten(name)))
-        .with_command(&command))
+    if let Some(topic) = visit.params.given("topic").map(str::trim) {
+        // Otherwise a mistyped topic could be created automatically.
+        let source =
+            if is_standard_exchange(topic) { None } else { visit.client.describe_topic(topic).await?.topic };
+        let filter = visit.params.given("filter").map(str::trim);
+        let binding = typed_binding(exchange_kind(topic, source.as_ref()), topic, name, filter, "")
+            .map_err(Failure::Refused)?;
+        command = command.argument(topic).argument(&binding.filter).option("start", start);
+        bindings.push(binding);
+    }
+    visit
+        .client
+        .create_queue_with(
+            name,
+            edits.settings.clone(),
+            bindings,
+            parse_start(start).map_err(Failure::invalid)?,
+        )
+        .await?;
+
+    let next = match visit.client.find_stream(name).await {
+        Some(stream) => visit.link_to("/topic", &stream.name),
+        None => visit.link_to("/queue", name),
+    };
+    Ok(Done::new(next, format!("The queue {} is ready.", shorten(name))).with_command(&edits.add_to(command)))
 }
 
 pub(super) async fn bind_dialog(visit: &Visit) -> Result<Dialog, Failure> {
@@ -102,7 +97,7 @@ pub(super) async fn bind_dialog(visit: &Visit) -> Result<Dialog, Failure> {
     let kind = exchange_kind(visit.name(), visit.client.find_topic(visit.name()).await?.as_ref());
 
     let key = |label, default| Field::new(visit, "filter", label, default);
-    let condition = match kind.unwrap_or(ExchangeKind::Topic) {
+    let condition = match kind {
         ExchangeKind::Topic => Some(key("Routing key", "#").hint(FILTER_HINT)),
         ExchangeKind::Direct => {
             Some(key("Routing key", "").hint("A message must have exactly this key. There are no wildcards."))

@@ -17,6 +17,8 @@ pub(super) struct Dialog {
     pub(super) consequence: Sentence,
     pub(super) facts: Vec<Fact>,
     pub(super) fields: Vec<Field>,
+    /// The index of the first field that is hidden until the viewer asks for more.
+    pub(super) folded_from: Option<usize>,
     /// For a dangerous action: a description such as "name of the topic", and the text that the viewer must type.
     pub(super) typed_name: Option<(&'static str, String)>,
     /// The form changes nothing. It leads to a second dialog, which asks for the confirmation.
@@ -66,6 +68,7 @@ impl Dialog {
             consequence: Sentence::default(),
             facts: Vec::new(),
             fields: Vec::new(),
+            folded_from: None,
             typed_name: None,
             is_first_step: false,
             button: action.to_owned(),

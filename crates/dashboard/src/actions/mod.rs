@@ -7,7 +7,6 @@
 mod cluster;
 mod create;
 mod dead_letters;
-mod declare;
 mod delete_topic;
 mod dialog;
 mod links;
@@ -61,8 +60,6 @@ pub(crate) const ACTIONS: &[Action] = actions! {
     "discard": dead_letters::discard_dialog, dead_letters::discard;
     "create-queue": create::queue_dialog, create::queue;
     "create-topic": create::topic_dialog, create::topic;
-    "declare-queue": declare::queue_dialog, declare::queue;
-    "declare-exchange": declare::exchange_dialog, declare::exchange;
     "bind": create::bind_dialog, create::bind;
     "unbind": unbind::dialog, unbind::unbind;
     "delete-topic": delete_topic::dialog, delete_topic::delete;

@@ -37,11 +37,7 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
     let dead = match counters().map(|part| part.dead).sum::<u64>() {
         0 => String::new(),
         // The messages of a delayed exchange count as dead letters from when they are due until they are routed.
-        dead if queue
-            .config
-            .as_ref()
-            .is_some_and(|config| config.queue_type() == v1::QueueType::Internal) =>
-        {
+        dead if queue.settings().queue_type().is_internal() => {
             format!("the {} that {} due, and ", dead.counted_exactly("message"), dead.choose("is", "are"))
         }
         dead => format!("its {}, and ", dead.counted_exactly("dead letter")),
@@ -177,16 +173,18 @@ fn undo(topics: &[(String, Option<v1::Topic>)], age_ms: u64) -> Undo {
     let (mut retaining, mut losses) = (Vec::new(), Vec::new());
     for (name, topic) in topics {
         let name = shorten(name);
-        let Some(v1::Topic { config: Some(config), bytes, .. }) = topic else {
+        let Some(topic) = topic else {
             losses.push(format!("it is not known whether {name} retains messages"));
             continue;
         };
-        let retention = format!("{name} {}", describe_retention(config));
-        match (config.retention_ms, config.retention_bytes) {
+        let config = topic.config();
+        let retention = format!("{name} {}", describe_retention(&config));
+        match (config.retention_age, config.retention_bytes) {
             (None, None) => losses.push(retention),
             // Unsettled messages are kept beyond both limits, but only until they are purged.
             (age_max, bytes_max)
-                if age_max.is_some_and(|max| max <= age_ms) || bytes_max.is_some_and(|max| max < *bytes) =>
+                if age_max.is_some_and(|max| max.as_millis() <= age_ms.into())
+                    || bytes_max.is_some_and(|max| max < topic.bytes) =>
             {
                 retaining.push(retention + ", so the oldest cannot be restored")
             }
@@ -204,10 +202,13 @@ fn undo(topics: &[(String, Option<v1::Topic>)], age_ms: u64) -> Undo {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate_topology::Declaration;
+    use quorate_topology::Settings;
 
     fn topic(name: &str, retention_ms: Option<u64>) -> (String, Option<v1::Topic>) {
-        let config = Some(v1::TopicConfig { retention_ms, ..Default::default() });
-        (name.to_owned(), Some(v1::Topic { config, ..Default::default() }))
+        let declaration =
+            Some((&Declaration::new(&Settings::new().with("retention-age", retention_ms))).into());
+        (name.to_owned(), Some(v1::Topic { declaration, ..Default::default() }))
     }
 
     #[test]
@@ -228,8 +229,9 @@ mod tests {
         assert_eq!(undo(std::slice::from_ref(&orders), 1_000), possible("orders retains messages for 1m"));
         let too_old = possible("orders retains messages for 1m, so the oldest cannot be restored");
         assert_eq!(undo(std::slice::from_ref(&orders), 90_000), too_old);
-        let config = Some(v1::TopicConfig { retention_bytes: Some(1_000), ..Default::default() });
-        let too_large = ("logs".to_owned(), Some(v1::Topic { config, bytes: 5_000, ..Default::default() }));
+        let declaration = Some((&Declaration::new(&Settings::new().retention_bytes(1_000))).into());
+        let too_large =
+            ("logs".to_owned(), Some(v1::Topic { declaration, bytes: 5_000, ..Default::default() }));
         assert_eq!(
             undo(&[too_large], 0),
             possible("logs retains the newest 1 kB of messages, so the oldest cannot be restored")

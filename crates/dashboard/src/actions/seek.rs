@@ -57,8 +57,9 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
         .fact("Removed", format!("{unsettled}{}, and any that arrive before you confirm", oldest))
         .fact("Deleted for good", lost);
     for (topic, details) in bound_topics(visit, &details).await.iter().take(TOPICS_DESCRIBED_MAX) {
-        let config = details.as_ref().and_then(|details| details.config.as_ref());
-        let retention = config.map_or("has a retention that you may not see".to_owned(), describe_retention);
+        let config = details.as_ref().map(v1::Topic::config);
+        let retention =
+            config.as_ref().map_or("has a retention that you may not see".to_owned(), describe_retention);
         dialog = dialog.fact("Topic", format!("{} {retention}", shorten(topic)));
     }
     Ok(dialog

@@ -7,42 +7,52 @@ use super::dialog::{Dialog, Field};
 use super::{Done, queue_to_change, require_typed_name};
 use crate::view::{Command, Count, shorten};
 use crate::visit::{Failure, Visit};
-use quorate_client::{ConfigureMode, QueueSettings, Setting, SettingTable, TopicSettings, ValueForm, v1};
+use quorate_client::{ConfigureMode, v1};
+use quorate_topology::{
+    Declaration, Family, Form, Setting, Settings, ValueKind, is_stream_topic, stream_name, table,
+};
 use quorate_types::Permission::Configure;
 
 /// The settings that the viewer has edited.
-struct Edits<S> {
-    settings: S,
+pub(super) struct Edits {
+    pub(super) settings: Settings,
     /// Each option with its new value.
     options: Vec<(&'static str, String)>,
 }
 
-impl<S: SettingTable> Edits<S> {
-    fn of(visit: &Visit) -> Result<Self, Failure> {
-        let mut settings = S::default();
-        let mut options = Vec::new();
+impl Edits {
+    /// An empty field stands for the default.
+    pub(super) fn of(visit: &Visit, family: Family) -> Result<Self, Failure> {
+        let mut edits = Self { settings: Settings::new(), options: Vec::new() };
 
-        for setting @ Setting { option, label, .. } in S::ALL.iter().filter(|_| visit.is_submitted) {
-            let original = visit.params.get(&original_name(option));
-            if let Some(text) = visit.params.find(option).map(str::trim).filter(|text| *text != original) {
-                setting
-                    .set(&mut settings, text)
-                    .map_err(|error| Failure::invalid(format!("{label}: {error}")))?;
-                options.push((*option, text.to_owned()));
-            }
+        for setting @ Setting { key, .. } in family.settings().filter(|_| visit.is_submitted) {
+            let original = visit.params.get(&original_name(key));
+            let Some(text) = visit.params.find(key).map(str::trim).filter(|text| *text != original) else {
+                continue;
+            };
+            let text = if text.is_empty() { setting.reset_word() } else { text };
+
+            edits.settings.insert(
+                key,
+                setting.parse(text).map_err(|error| Failure::invalid(format!("{key}: {error}")))?,
+            );
+            edits.options.push((key, text.to_owned()));
         }
-        if options.is_empty() {
-            Err(Failure::invalid("no setting was edited"))
-        } else {
-            Ok(Self { settings, options })
-        }
+        Ok(edits)
+    }
+
+    fn of_change(visit: &Visit, family: Family) -> Result<Self, Failure> {
+        Some(Self::of(visit, family)?)
+            .filter(|edits| !edits.options.is_empty())
+            .ok_or_else(|| Failure::invalid("no setting was edited"))
+    }
+
+    pub(super) fn add_to(&self, command: Command) -> Command {
+        self.options.iter().fold(command, |command, (option, value)| command.option(option, value))
     }
 
     fn command(&self, start: Command, deleted: v1::Deletion) -> Command {
-        self.options
-            .iter()
-            .fold(start, |command, (option, value)| command.option(option, value))
-            .flag("yes", deleted.messages > 0)
+        self.add_to(start).flag("yes", deleted.messages > 0)
     }
 
     /// The dialog that confirms a deletion. The edits are in its target URL instead of in fields, so the viewer
@@ -76,22 +86,47 @@ fn original_name(option: &str) -> String {
     format!("old-{option}")
 }
 
-/// Adds a field for each setting to a dialog.
-fn form<S: SettingTable>(visit: &Visit, mut dialog: Dialog, config: &S::Config) -> Dialog {
-    for setting @ Setting { option, label, summary, details, .. } in S::ALL {
-        let current = setting.value_in(config);
+/// Adds a field for each setting of a new object. All but the type are folded away.
+pub(super) fn with_new_settings(visit: &Visit, mut dialog: Dialog, family: Family) -> Dialog {
+    dialog.folded_from = Some(dialog.fields.len() + 1);
+
+    for setting in family.settings().filter(|setting| {
+        setting.form != Form::Policy && (visit.shards() > 1 || setting.key != table::SPREAD.key)
+    }) {
+        // A crafted link must not fill in a value that the viewer cannot see.
+        let submitted = visit.params.find(setting.key).filter(|_| visit.is_submitted);
+        let initial = if setting.key == table::QUEUE_TYPE.key { setting.default } else { "" };
+        dialog.fields.push(field(setting, submitted.unwrap_or(initial)));
+    }
+    dialog
+}
+
+fn field(setting: &'static Setting, value: &str) -> Field {
+    let Setting { key, summary, details, .. } = setting;
+    let field = Field::with_value(key, key, value)
+        .hint(format!("{summary}. {details} If empty: {}.", setting.describe_defaults()));
+
+    match setting.kind {
+        ValueKind::Flag => field.choice(&["", "false", "true"]),
+        ValueKind::Choice(words) => field.choice(&[&[""], words].concat()),
+        _ => field,
+    }
+}
+
+/// Adds a field for each changeable setting, with the object's own value.
+fn form(visit: &Visit, mut dialog: Dialog, declaration: &Declaration, family: Family) -> Dialog {
+    for setting in declaration
+        .object_type(family)
+        .settings()
+        .filter(|setting| setting.form != Form::Policy && !setting.is_fixed)
+    {
+        let option = setting.key;
+        let current = declaration.current.get(setting).map(|value| setting.format(value)).unwrap_or_default();
         // Ignore parameters until the form is submitted, so that a crafted link cannot fill in values.
         let submitted =
             |name: &str| visit.params.find(name).filter(|_| visit.is_submitted).unwrap_or(&current);
         dialog.target = dialog.target.with(&original_name(option), submitted(&original_name(option)));
-        let field = Field::with_value(option, label, submitted(option))
-            .hint(format!("{summary}. {details}").trim_end());
-
-        dialog.fields.push(match setting.form {
-            ValueForm::Boolean => field.choice(&["false", "true"]),
-            ValueForm::Choice(words) => field.choice(words),
-            ValueForm::Text(_) => field,
-        });
+        dialog.fields.push(field(setting, submitted(option)));
     }
     dialog.asking(
         format!("Change the settings of {}", shorten(visit.name())),
@@ -116,20 +151,20 @@ fn done(visit: &Visit, path: &str, command: &Command, deleted: v1::Deletion) -> 
 }
 
 pub(super) async fn queue_dialog(visit: &Visit) -> Result<Dialog, Failure> {
-    let config = queue_to_change(visit).await?.0.config.unwrap_or_default();
+    let declaration = queue_to_change(visit).await?.0.settings();
     let (name, dialog) = (visit.name(), Dialog::of_queue(visit, "Change settings"));
     let command = visit.command("queue configure", name);
-    if let Ok(edits) = Edits::<QueueSettings>::of(visit)
+    if let Ok(edits) = Edits::of_change(visit, Family::Queue)
         && let Ok(deleted) = visit.client.configure_queue(name, &edits.settings, ConfigureMode::DryRun).await
         && deleted.messages > 0
     {
         return Ok(edits.confirmation(visit, dialog, command, deleted));
     }
-    Ok(form::<QueueSettings>(visit, dialog, &config).command(command.option("max-attempts", "N")))
+    Ok(form(visit, dialog, &declaration, Family::Queue).command(command.option("delivery-limit", "N")))
 }
 
 pub(super) async fn configure_queue(visit: &Visit) -> Result<Done, Failure> {
-    let edits = Edits::<QueueSettings>::of(visit)?;
+    let edits = Edits::of_change(visit, Family::Queue)?;
     let configure = |mode| visit.client.configure_queue(visit.name(), &edits.settings, mode);
     let deleted = configure(permitted_mode(visit, configure(ConfigureMode::DryRun).await?)?).await?;
     let command = edits.command(visit.command("queue configure", visit.name()), deleted);
@@ -140,21 +175,28 @@ pub(super) async fn topic_dialog(visit: &Visit) -> Result<Dialog, Failure> {
     let (name, dialog) = (visit.name(), Dialog::of_topic(visit, "Change settings"));
     visit.require(Configure, name)?;
     let topic = visit.client.describe_topic(name).await?.topic.unwrap_or_default();
-    let command = visit.command("topic configure", name);
-    if let Ok(edits) = Edits::<TopicSettings>::of(visit)
+    let command = topic_command(visit);
+    if let Ok(edits) = Edits::of_change(visit, Family::of_topic(visit.name()))
         && let Ok(deleted) = visit.client.configure_topic(name, &edits.settings, ConfigureMode::DryRun).await
         && deleted.messages > 0
     {
         return Ok(edits.confirmation(visit, dialog, command, deleted));
     }
-    Ok(form::<TopicSettings>(visit, dialog, &topic.config.unwrap_or_default())
-        .command(command.option("retention-age", "DURATION")))
+    Ok(form(visit, dialog, &topic.settings(), Family::Topic)
+        .command(command.option(if is_stream_topic(name) { "max-age" } else { "retention-age" }, "DURATION")))
 }
 
 pub(super) async fn configure_topic(visit: &Visit) -> Result<Done, Failure> {
-    let edits = Edits::<TopicSettings>::of(visit)?;
+    let edits = Edits::of_change(visit, Family::of_topic(visit.name()))?;
     let configure = |mode| visit.client.configure_topic(visit.name(), &edits.settings, mode);
     let deleted = configure(permitted_mode(visit, configure(ConfigureMode::DryRun).await?)?).await?;
-    let command = edits.command(visit.command("topic configure", visit.name()), deleted);
+    let command = edits.command(topic_command(visit), deleted);
     Ok(done(visit, "/topic", &command, deleted))
+}
+
+fn topic_command(visit: &Visit) -> Command {
+    match stream_name(visit.name()) {
+        Some(stream) => visit.command("queue configure", stream),
+        None => visit.command("topic configure", visit.name()),
+    }
 }

@@ -43,7 +43,7 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
         .fact("Undo", "Bind it again. It misses the messages that are published in between.")
         .dangerous(visit, "name of the topic", "Remove the binding");
 
-    if details.topic.and_then(|topic| topic.config).is_some_and(|config| config.delete_when_unused) {
+    if details.topic.is_some_and(|topic| topic.config().delete_when_unused) {
         dialog = dialog
             .fact("Also deleted", format!("{topic} with its retained messages, if this is its last binding"));
     }

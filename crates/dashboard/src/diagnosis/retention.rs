@@ -1,13 +1,13 @@
 //! Puts the retention of a topic into words.
 
-use crate::view::{Count, format_duration_ms};
-use quorate_client::v1;
+use crate::view::{Count, format_duration};
+use quorate_topology::TopicConfig;
 
 /// Says which settled messages a topic keeps. The text follows the topic's name.
-pub(crate) fn describe_retention(config: &v1::TopicConfig) -> String {
+pub(crate) fn describe_retention(config: &TopicConfig) -> String {
     let size_max = config.retention_bytes.filter(|bytes| *bytes < u64::MAX);
 
-    match (config.retention_ms.map(format_duration_ms), size_max.map(u64::size)) {
+    match (config.retention_age.map(format_duration), size_max.map(u64::size)) {
         (Some(age), Some(size)) => format!("retains messages for {age}, up to {size}"),
         (Some(age), None) => format!("retains messages for {age}"),
         (None, Some(size)) => format!("retains the newest {size} of messages"),

@@ -36,7 +36,7 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Failure> {
         let purpose = stats.health.unwrap_or_default().purpose();
         // The temporary queues of replies are listed only if they are behind.
         let is_ordinary =
-            purpose == v1::QueuePurpose::Unspecified && !quorate_amqp::topology::is_reserved(&stats.name);
+            purpose == v1::QueuePurpose::Unspecified && !quorate_topology::is_reserved(&stats.name);
 
         is_ordinary || Backlog::is_behind_at(stats, visit.sample.clock_ms)
     };

@@ -5,14 +5,14 @@ use super::routes::{describe_dead_letters, describe_delay, topic_label};
 use super::{Page, Tab, link, remedies};
 use crate::diagnosis::Explain;
 use crate::view::{
-    Advice, Button, Count, Fact, Level, Sentence, ThroughputChart, UNKNOWN, Url, Verdict, format_duration_ms,
-    shorten,
+    Advice, Button, Count, Fact, Level, Sentence, ThroughputChart, UNKNOWN, Url, Verdict, shorten,
 };
 use crate::visit::{Failure, Search, Visit};
 use askama::Template;
 use quorate_client::stats::{Backlog, Condition, Counter, Key, stats_of};
-use quorate_client::syntax::{format_backoff, format_binding, format_lifetime, format_queue_type};
+use quorate_client::syntax::format_binding;
 use quorate_client::{CallError, Reason, v1};
+use quorate_topology::Family;
 use quorate_types::HIDDEN_NAME;
 use quorate_types::Permission::{Configure, Consume, Publish};
 use std::cmp::Reverse;
@@ -53,7 +53,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
         Err(error) => return Err(explain_missing(visit, error).await),
     };
     let queue = details.queue.take().unwrap_or_default();
-    let (backlog, config) = (visit.backlog(stats_of(&queue)), queue.config.clone().unwrap_or_default());
+    let (backlog, config) = (visit.backlog(stats_of(&queue)), queue.config());
     let (connections, messages, links) =
         tokio::join!(connections(visit, &queue), Messages::load(visit, &queue), links(visit));
     let stopped_link = stopped_link(&backlog, &links);
@@ -122,8 +122,7 @@ async fn explain_missing(visit: &Visit, error: CallError) -> Failure {
 
 /// Both actions use the default exchange, which cannot reach the broker's own queues or those on several shards.
 fn message_buttons(visit: &Visit, queue: &v1::Queue) -> Vec<Button> {
-    let is_internal =
-        queue.config.as_ref().is_some_and(|config| config.queue_type() == v1::QueueType::Internal);
+    let is_internal = queue.settings().queue_type().is_internal();
     if is_internal || visit.shards() > 1 || !visit.may(Publish, quorate_types::DEFAULT_EXCHANGE) {
         return Vec::new();
     }
@@ -216,12 +215,12 @@ fn changes(visit: &Visit, backlog: &Backlog, can_replay: bool) -> Vec<(Button, S
 }
 
 fn facts(visit: &Visit, queue: &v1::Queue, details: &v1::DescribeQueueResponse) -> Vec<Fact> {
-    let (config, counters) = (queue.config.clone().unwrap_or_default(), queue.counters.unwrap_or_default());
+    let (config, counters) = (queue.config(), queue.counters.unwrap_or_default());
 
-    let mut facts = vec![Fact::new("Type", format_queue_type(queue))];
+    let mut facts = vec![Fact::new("Type", queue.type_name())];
     facts.extend(details.bindings.iter().take(LISTED_MAX).map(|binding| binding_fact(visit, binding)));
     match details.bindings.len() {
-        0 if config.queue_type() != v1::QueueType::Internal => {
+        0 if !config.queue_type.is_internal() => {
             facts.push(
                 Fact::new("Binding", "only the default exchange")
                     .note("It receives the messages whose routing key is its name."),
@@ -230,7 +229,6 @@ fn facts(visit: &Visit, queue: &v1::Queue, details: &v1::DescribeQueueResponse) 
         count if count > LISTED_MAX => facts.push(Fact::new("Bindings", format!("{count} in all"))),
         _ => {}
     }
-    let kind = config.kind().as_str_name().trim_start_matches("QUEUE_KIND_").to_lowercase().replace('_', "-");
     let outcomes = [
         (counters.acked, "acked"),
         (counters.ready, "ready"),
@@ -245,24 +243,13 @@ fn facts(visit: &Visit, queue: &v1::Queue, details: &v1::DescribeQueueResponse) 
     let outcomes: Vec<String> =
         outcomes.map(|(count, outcome)| format!("{} {outcome}", count.grouped())).collect();
     facts.extend([
-        Fact::new("Kind", kind),
-        Fact::new("Max attempts", config.max_attempts.map_or("no limit".to_owned(), |max| max.to_string())),
-        Fact::new("Backoff", format_backoff(config.backoff.as_ref())),
         Fact::new("Dead letters", describe_dead_letters(visit, &config)),
         Fact::new("Routed so far", counters.routed.grouped()).note(outcomes.join(", ")),
     ]);
-    let durations =
-        [("Ack timeout", config.lease_timeout_ms.filter(|ms| *ms > 0)), ("Time to live", config.ttl_ms)];
-    facts.extend(
-        durations.into_iter().filter_map(|(name, ms)| Some(Fact::new(name, format_duration_ms(ms?)))),
-    );
-
-    let lifetime = format_lifetime(&config, details.owner.as_ref());
-    facts.extend(lifetime.into_iter().map(|condition| Fact::new("Deleted", condition)));
-    if config.priority_max > 0 {
-        facts.push(Fact::new("Priorities", format!("0 to {}", config.priority_max)));
-    }
-    facts.extend(Fact::annotations(&config.annotations));
+    facts.extend(details.owner.map(|v1::QueueOwner { node, connection }| {
+        Fact::new("Deleted", format!("when its owner, connection {connection} of node {node}, closes"))
+    }));
+    facts.extend(Fact::settings(&queue.settings(), Family::Queue, &queue.policies));
     facts.extend(
         details
             .marks

@@ -6,11 +6,12 @@ use crate::diagnosis::{Explain, describe_retention};
 use crate::view::{Button, Count, Level, Pager, Sentence, Url, Verdict};
 use crate::visit::{Failure, Visit};
 use askama::Template;
-use quorate_amqp::topology::{STREAM_PREFIX, is_reserved, stream_name};
 use quorate_client::stats::{Backlog, Condition, Counter, Key, stats_of};
-use quorate_client::syntax::{format_binding, format_queue_type};
+use quorate_client::syntax::format_binding;
 use quorate_client::v1::{self, QueueOrder, QueueState};
+use quorate_topology::{is_reserved, stream_name};
 use quorate_types::Permission::Configure;
+use quorate_types::STREAM_PREFIX;
 use std::cmp::Reverse;
 
 /// Only the list by name has pages. Any other order changes between two requests, so pages would repeat and skip rows.
@@ -62,7 +63,7 @@ struct Queues<'a> {
 
 struct Row {
     backlog: Backlog,
-    queue_type: &'static str,
+    queue_type: String,
     policies: String,
     bindings: String,
     state: String,
@@ -114,8 +115,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     let scope = if matches!(order, Order::ByRate(_)) { " with measured rates" } else { "" };
     let heading = format!("{}{scope}, {description}", list.total.counted("queue"));
     // AMQP needs a virtual host with one shard.
-    let form = if visit.shards() == 1 { "/actions/declare-queue" } else { "/actions/create-queue" };
-    let create = Button::link("Create a queue", visit.link(form));
+    let create = Button::link("Create a queue", visit.link("/actions/create-queue"));
     let create = visit.viewer.may_some(Configure, &visit.vhost).then_some(create);
     let streams = if state == QueueState::Unspecified { streams(visit).await? } else { Default::default() };
     let mut verdict = verdict(visit, list.total + streams.total == 0 && !is_filtered);
@@ -141,7 +141,7 @@ async fn streams(visit: &Visit) -> Result<v1::ListTopicsResponse, Failure> {
 
 /// The template calls this function.
 fn retention(stream: &v1::Topic) -> String {
-    stream.config.as_ref().map(describe_retention).unwrap_or_default()
+    describe_retention(&stream.config())
 }
 
 fn more_button(visit: &Visit, total: u64, is_extended: bool) -> Button {
@@ -244,9 +244,7 @@ impl Row {
         if let Some(fourth) = bindings.get_mut(3) {
             "…".clone_into(fourth);
         }
-        if bindings.is_empty()
-            && queue.config.as_ref().is_some_and(|config| config.queue_type() != v1::QueueType::Internal)
-        {
+        if bindings.is_empty() && !queue.settings().queue_type().is_internal() {
             bindings.push("default exchange".to_owned());
         }
 
@@ -258,7 +256,7 @@ impl Row {
         };
         Self {
             backlog,
-            queue_type: format_queue_type(queue),
+            queue_type: queue.type_name(),
             policies: queue.policies.join(", "),
             bindings: bindings.join(", "),
             state,

@@ -1,9 +1,10 @@
 //! The evidence for the condition of a queue, and what an operator can do about it.
 
-use crate::view::{Advice, Button, Count, Now, format_duration_ms, format_rough_duration};
+use crate::view::{Advice, Button, Count, Now, format_duration, format_rough_duration};
 use crate::visit::Visit;
 use quorate_client::stats::{Backlog, Condition};
 use quorate_client::v1;
+use quorate_topology::QueueConfig;
 use quorate_types::Permission::Configure;
 
 /// The figures that support the verdict of a queue: the unacked messages, the waiting ones, and the oldest.
@@ -39,11 +40,11 @@ pub(super) fn evidence(backlog: &Backlog, now: Now) -> String {
 pub(super) fn remedies(
     visit: &Visit,
     backlog: &Backlog,
-    config: &v1::QueueConfig,
+    config: &QueueConfig,
     holder: Option<&v1::ClientConnection>,
 ) -> Vec<Advice> {
     let name = &backlog.stats.name;
-    let has_one_active = matches!(config.kind(), v1::QueueKind::Exclusive | v1::QueueKind::Failover);
+    let has_one_active = config.kind.has_single_active_consumer();
     let mut remedies = match backlog.condition {
         Condition::Paused => {
             let button = Button::post("Resume", visit.link_to("/actions/resume", name)).primary();
@@ -69,7 +70,7 @@ pub(super) fn remedies(
         Condition::Unserved => {
             vec![Advice::new(
                 "Start another consumer.",
-                "The attached ones have stopped their deliveries, or serve only other shards.",
+                "The attached ones have stopped their deliveries, or serve only a part of the queue.",
             )]
         }
         Condition::Stuck => for_stuck_consumers(visit, config, has_one_active, holder),
@@ -118,10 +119,9 @@ fn for_stopped_link(visit: &Visit) -> Advice {
         .button(Button::link("Open the links", visit.link("/links")))
 }
 
-fn for_missing_consumer(backlog: &Backlog, config: &v1::QueueConfig) -> Advice {
+fn for_missing_consumer(backlog: &Backlog, config: &QueueConfig) -> Advice {
     let has_never_had_one = backlog.last_progress_ms == 0;
-    let explanation = if has_never_had_one && config.ttl_ms.is_some() && !config.dead_letter_topic.is_empty()
-    {
+    let explanation = if has_never_had_one && config.ttl.is_some() && config.dead_letter_topic.is_some() {
         "If this queue only delays messages, start the consumer of the queue to which they expire."
     } else {
         "It receives the waiting messages at once, on any node."
@@ -131,9 +131,9 @@ fn for_missing_consumer(backlog: &Backlog, config: &v1::QueueConfig) -> Advice {
 }
 
 /// Says when a consumer loses a message that it does not ack.
-fn end_of_lease(config: &v1::QueueConfig) -> String {
-    match config.lease_timeout_ms.filter(|ms| *ms > 0) {
-        Some(ms) => format!("after the ack timeout of {}", format_duration_ms(ms)),
+fn end_of_lease(config: &QueueConfig) -> String {
+    match config.lease_timeout {
+        Some(timeout) => format!("after the lease timeout of {}", format_duration(timeout)),
         None => "when the channel or connection of that consumer closes".to_owned(),
     }
 }
@@ -147,7 +147,7 @@ fn describe_client(consumer: &v1::ConnectedConsumer) -> String {
 
 fn for_stuck_consumers(
     visit: &Visit,
-    config: &v1::QueueConfig,
+    config: &QueueConfig,
     has_one_active: bool,
     holder: Option<&v1::ClientConnection>,
 ) -> Vec<Advice> {
@@ -180,7 +180,7 @@ fn for_stuck_consumers(
     [Some(restart), second, close].into_iter().flatten().collect()
 }
 
-fn for_failing_messages(visit: &Visit, name: &str, config: &v1::QueueConfig) -> Vec<Advice> {
+fn for_failing_messages(visit: &Visit, name: &str, config: &QueueConfig) -> Vec<Advice> {
     let look = Advice::new(
         "Look at the messages below.",
         "Messages with many attempts are failing. The consumer's log should say why.",
@@ -188,7 +188,7 @@ fn for_failing_messages(visit: &Visit, name: &str, config: &v1::QueueConfig) -> 
     let limit = config.max_attempts.is_none().then(|| {
         let advice =
             Advice::new("Or limit the attempts.", "A message that keeps failing then becomes a dead letter.");
-        advice.button(visit.configure_button("Set max attempts", "/actions/configure-queue", name))
+        advice.button(visit.configure_button("Set a delivery limit", "/actions/configure-queue", name))
     });
     [Some(look), limit].into_iter().flatten().collect()
 }

@@ -1,9 +1,9 @@
 //! Names the places that messages come from and go to, in the words of AMQP.
 
-use crate::view::{Sentence, format_duration_ms};
+use crate::view::{Sentence, format_duration};
 use crate::visit::Visit;
-use quorate_amqp::topology::{DEFAULT_EXCHANGE, stream_name};
-use quorate_client::v1;
+use quorate_topology::{QueueConfig, stream_name};
+use quorate_types::DEFAULT_EXCHANGE;
 
 /// The name under which AMQP clients know a topic. A stream has no prefix.
 pub(super) fn topic_label(topic: &str) -> &str {
@@ -11,11 +11,11 @@ pub(super) fn topic_label(topic: &str) -> &str {
 }
 
 /// Where a queue sends its dead letters, such as "the exchange work, with the routing key retry".
-fn dead_letter_destination(visit: &Visit, config: &v1::QueueConfig) -> Sentence {
-    let topic = config.dead_letter_topic.as_str();
+fn dead_letter_destination(visit: &Visit, config: &QueueConfig) -> Sentence {
+    let topic = config.dead_letter_topic.as_ref().map_or("", |topic| topic.as_str());
     let exchange = Sentence::from("the exchange ").link(topic, visit.link_to("/topic", topic));
 
-    match (topic, &config.dead_letter_routing_key) {
+    match (topic, config.dead_letter_routing_key.as_ref().map(|key| key.as_str())) {
         (DEFAULT_EXCHANGE, Some(queue)) => {
             Sentence::from("the queue ").link(queue, visit.link_to("/queue", queue))
         }
@@ -26,9 +26,9 @@ fn dead_letter_destination(visit: &Visit, config: &v1::QueueConfig) -> Sentence 
 }
 
 /// Says when the messages of a delay queue leave it, and where they go.
-pub(super) fn describe_delay(visit: &Visit, config: &v1::QueueConfig) -> Sentence {
-    let when = match config.ttl_ms {
-        Some(ms) => format!("After at most {}", format_duration_ms(ms)),
+pub(super) fn describe_delay(visit: &Visit, config: &QueueConfig) -> Sentence {
+    let when = match config.ttl {
+        Some(ttl) => format!("After at most {}", format_duration(ttl)),
         None => "When its own delay ends".to_owned(),
     };
 
@@ -36,14 +36,14 @@ pub(super) fn describe_delay(visit: &Visit, config: &v1::QueueConfig) -> Sentenc
 }
 
 /// Says what happens to the messages that a queue gives up on.
-pub(super) fn describe_dead_letters(visit: &Visit, config: &v1::QueueConfig) -> Sentence {
-    let limits = config.dead_letters.unwrap_or_default();
-    let mut text = if !config.dead_letter_topic.is_empty() {
+pub(super) fn describe_dead_letters(visit: &Visit, config: &QueueConfig) -> Sentence {
+    let limits = config.dead_letters;
+    let mut text = if config.dead_letter_topic.is_some() {
         Sentence::from("sent to ").then(dead_letter_destination(visit, config))
-    } else if limits.messages_max == Some(0) {
+    } else if limits.messages_max == 0 {
         return "dropped".into();
     } else {
-        format!("kept for {}", format_duration_ms(limits.age_ms.unwrap_or_default())).into()
+        format!("kept for {}", format_duration(limits.age)).into()
     };
 
     if config.drop_rejected {

@@ -4,9 +4,9 @@ use super::Page;
 use crate::view::{Command, Count, Url, Verdict, join_with_and, shorten};
 use crate::visit::{Failure, Visit};
 use askama::Template;
-use quorate_amqp::topology::stream_topic;
 use quorate_client::syntax::format_object_kind;
 use quorate_client::v1::{self, ObjectKind};
+use quorate_topology::stream_topic;
 use quorate_types::QueueName;
 
 /// A user would not read more rows. A longer text finds the others.

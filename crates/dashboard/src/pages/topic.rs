@@ -5,15 +5,13 @@ use super::topic_messages::Messages;
 use super::topics::{is_discarding, publish_rate, receivers};
 use super::{Page, Tab};
 use crate::diagnosis::describe_retention;
-use crate::view::{
-    Button, Count, Fact, Figure, Level, Sparkline, Url, Verdict, format_duration_ms, format_rate, shorten,
-};
+use crate::view::{Button, Count, Fact, Figure, Level, Sparkline, Url, Verdict, format_rate, shorten};
 use crate::visit::{Failure, Visit};
 use askama::Template;
-use quorate_amqp::topology::is_stream_topic;
 use quorate_client::stats::{Counter, Key};
-use quorate_client::syntax::{format_binding, format_queue_type, format_topic_binding};
+use quorate_client::syntax::{format_binding, format_topic_binding};
 use quorate_client::v1;
+use quorate_topology::{Family, Routing, TopicConfig, is_stream_topic};
 use quorate_types::Permission::{Configure, Publish};
 
 /// Maximum number of arrows in the drawing of the bindings. `quorate topic describe` lists all of them.
@@ -52,7 +50,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     visit.require_shard_leaders()?;
     let mut details = visit.client.describe_topic(visit.name()).await?;
     let topic = details.topic.take().unwrap_or_default();
-    let config = topic.config.clone().unwrap_or_default();
+    let config = topic.config();
     let mut arrows = arrows(visit, &details, &config, &bound_queues(visit, &details).await);
     let more_arrows = arrows.split_off(arrows.len().min(DRAWN_MAX)).len() as u64;
     let messages = Messages::load(visit, &topic).await;
@@ -65,19 +63,15 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
         more_arrows,
         has_sessions: visit.name() == quorate_types::mqtt::TOPIC
             && visit.vhost_sample().is_some_and(|sample| sample.mqtt_sessions > 0),
-        routes_by_name: config.routing() == v1::Routing::Name,
-        facts: facts(&config),
+        routes_by_name: config.routing == Routing::Name,
+        facts: facts(&topic),
         messages,
     };
     Ok(Page { is_live: !Messages::is_search(visit), ..Page::new(verdict(visit, &topic, &config), &body)? })
 }
 
 fn kind_of(topic: &v1::Topic) -> String {
-    if is_stream_topic(&topic.name) {
-        topic.type_name.clone()
-    } else {
-        format!("{} exchange", topic.type_name)
-    }
+    if is_stream_topic(&topic.name) { topic.type_name() } else { format!("{} exchange", topic.type_name()) }
 }
 
 /// The queues in the drawing. It is useful without their types, so a failure is ignored.
@@ -92,7 +86,7 @@ async fn bound_queues(visit: &Visit, details: &v1::DescribeTopicResponse) -> Vec
     list.map(|list| list.queues).unwrap_or_default()
 }
 
-fn verdict(visit: &Visit, topic: &v1::Topic, config: &v1::TopicConfig) -> Verdict {
+fn verdict(visit: &Visit, topic: &v1::Topic, config: &TopicConfig) -> Verdict {
     let name = shorten(topic_label(&topic.name));
     let answer = match publish_rate(visit, &topic.name) {
         _ if is_discarding(visit, &topic.name) => {
@@ -167,7 +161,7 @@ fn figures(visit: &Visit, topic: &v1::Topic) -> Vec<Figure> {
 fn arrows(
     visit: &Visit,
     details: &v1::DescribeTopicResponse,
-    config: &v1::TopicConfig,
+    config: &TopicConfig,
     bound: &[v1::Queue],
 ) -> Vec<Arrow> {
     let arrow = |filter: String, target: &str, kind: &str, path| Arrow {
@@ -178,7 +172,7 @@ fn arrows(
     };
     let queues = details.bindings.iter().map(|binding| {
         let queue = bound.iter().find(|queue| queue.name == binding.queue);
-        let queue_type = queue.map(|queue| format!("{} ", format_queue_type(queue))).unwrap_or_default();
+        let queue_type = queue.map(|queue| format!("{} ", queue.type_name())).unwrap_or_default();
         let kind = format!("{queue_type}queue{}", visit.pause_mark(&visit.vhost, &binding.queue));
         arrow(format_binding(binding), &binding.queue, &kind, "/queue")
     });
@@ -186,36 +180,15 @@ fn arrows(
         let kind = if is_stream_topic(&binding.to) { "stream" } else { "exchange" };
         arrow(format_topic_binding(binding), &binding.to, kind, "/topic")
     });
-    let alternate = Some(&config.alternate_topic).filter(|name| !name.is_empty());
+    let alternate = config.alternate_topic.as_ref().map(|name| name.as_str());
     let alternate =
         alternate.map(|name| arrow("all others".to_owned(), name, "alternate exchange", "/topic"));
     queues.chain(topics).chain(alternate).collect()
 }
 
-/// The declaration, and the settings that differ from their defaults.
-fn facts(config: &v1::TopicConfig) -> Vec<Fact> {
-    let values = [
-        ("Retention age", config.retention_ms.map(format_duration_ms)),
-        ("Retention size", config.retention_bytes.filter(|bytes| *bytes < u64::MAX).map(u64::size)),
-        ("Time to live", config.ttl_ms.map(format_duration_ms)),
-        ("Message ID window", config.message_id_window_ms.map(format_duration_ms)),
-    ];
-    let flags = [
-        ("Compacted", config.compacted),
-        ("Spread by key", config.spread_by_key),
-        ("Deleted when unused", config.delete_when_unused),
-    ];
-
-    let mut facts: Vec<Fact> = Fact::annotations(&config.annotations).collect();
-    facts.extend(values.into_iter().filter_map(|(name, value)| Some(Fact::new(name, value?))));
-    facts.extend(flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| Fact::new(name, "yes")));
-    facts.extend(config.internal.then(|| Fact::new("Internal", "yes")));
-    facts.extend(config.delayed.then(|| Fact::new("Holds delayed messages", "yes")));
-    facts.extend(config.message_ids_max.map(|max| Fact::new("Most message IDs", max.to_string())));
-    if config.routing() == v1::Routing::Hash {
-        let is_routing_key = ["", "routing_key"].contains(&config.hash_input.as_str());
-        facts.push(Fact::new("Hash input", if is_routing_key { "routing key" } else { &config.hash_input }));
-    }
+fn facts(topic: &v1::Topic) -> Vec<Fact> {
+    let mut facts = vec![Fact::new("Type", topic.type_name())];
+    facts.extend(Fact::settings(&topic.settings(), Family::Topic, &topic.policies));
     facts
 }
 

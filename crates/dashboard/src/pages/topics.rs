@@ -5,9 +5,9 @@ use super::routes::topic_label;
 use crate::view::{Button, Count, Level, Pager, Sentence, Verdict, format_rate};
 use crate::visit::{Failure, Visit};
 use askama::Template;
-use quorate_amqp::topology::is_stream_topic;
 use quorate_client::stats::{Counter, Key};
 use quorate_client::v1;
+use quorate_topology::{Routing, is_stream_topic};
 use quorate_types::Permission::Configure;
 use std::time::Duration;
 
@@ -103,10 +103,10 @@ pub(super) fn publish_rate(visit: &Visit, topic: &str) -> Option<f64> {
 
 /// Says who receives the messages of a topic, such as "2 queues and 1 topic".
 pub(super) fn receivers(topic: &v1::Topic) -> String {
-    let has_alternate = topic.config.as_ref().is_some_and(|config| !config.alternate_topic.is_empty());
+    let has_alternate = topic.config().alternate_topic.is_some();
     let (queues, topics) =
         (u64::from(topic.bound_queues), u64::from(topic.bound_topics) + u64::from(has_alternate));
-    let routes_by_name = topic.config.as_ref().is_some_and(|config| config.routing() == v1::Routing::Name);
+    let routes_by_name = topic.config().routing == Routing::Name;
 
     match (queues, topics) {
         _ if is_stream_topic(&topic.name) => queues.counted("consumer"),

@@ -17,7 +17,7 @@ pub(crate) use json::indent_json;
 pub(crate) use numbers::{Count, UNKNOWN, format_rate};
 pub(crate) use parts::{Advice, Button, Fact, Figure, Level, Pager, TOKEN_FIELD, Verdict};
 pub(crate) use quorate_client::syntax::Command;
-pub(crate) use quorate_types::units::{format_duration_ms, format_rounded_ms};
+pub(crate) use quorate_types::units::{format_duration, format_rounded_ms};
 pub(crate) use sentence::{Sentence, join_with_and};
 pub(crate) use times::{Now, format_rough_duration};
 pub(crate) use url::{Params, Url};

@@ -3,8 +3,7 @@
 use super::{Count, Sentence, Sparkline, Url};
 use askama::Template;
 use askama::filters::HtmlSafe;
-use quorate_amqp::topology::label_annotations;
-use std::collections::BTreeMap;
+use quorate_topology::{Declaration, Family, Source};
 
 /// The hidden field that every form with `method="post"` contains. Pages are shared among viewers, so the server fills in each
 /// viewer's token just before it sends a page. Text from clients cannot produce this string, because it is escaped.
@@ -140,11 +139,24 @@ impl Fact {
         Self { name: name.into(), value: value.into(), note: String::new() }
     }
 
-    /// The facts in the annotations of a topic or queue, such as the type of an exchange.
-    pub(crate) fn annotations(annotations: &BTreeMap<String, String>) -> impl Iterator<Item = Self> {
-        label_annotations(annotations)
-            .into_iter()
-            .map(|(label, text)| Self::new(label, Sentence::default().code(text)))
+    /// The policies of a topic or a queue, the settings that were given or that depend on its type, and its annotations.
+    pub(crate) fn settings(declaration: &Declaration, family: Family, policies: &[String]) -> Vec<Self> {
+        let mut facts =
+            Vec::from_iter(policies.iter().map(|name| Self::new("Policy", Sentence::default().code(name))));
+
+        for shown in declaration.shown(family) {
+            let is_notable = shown.setting.format(&shown.value) != shown.setting.default;
+            if shown.source != Source::Default || is_notable {
+                facts.push(Self::new(shown.setting.key, shown.to_string()));
+            }
+        }
+        for (name, text) in declaration.current.annotations() {
+            facts.push(
+                Self::new("Annotation", Sentence::default().code(format!("{name}={text}")))
+                    .note("No effect."),
+            );
+        }
+        facts
     }
 
     pub(crate) fn note(self, note: impl Into<String>) -> Self {

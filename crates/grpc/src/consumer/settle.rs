@@ -1,6 +1,6 @@
 //! Validates the settlements that a client sends, and builds the responses to them.
 
-use quorate_machine::{Backoff, SettleResult, Settlement, Verdict};
+use quorate_machine::{SettleResult, Settlement, Verdict};
 use quorate_types::{FailureText, Limits, Reason, Refusal};
 use quorate_wire::{error_of, v1};
 
@@ -68,7 +68,7 @@ fn settlement(at: usize, requested: &v1::Settlement) -> Result<Settlement, Refus
 }
 
 fn nack_after(at: usize, delay_ms: u64) -> Result<Verdict, Refusal> {
-    let max_ms = Backoff::DELAY_MAX.as_millis();
+    let max_ms = Limits::NACK_DELAY_MAX.as_millis();
     let delay = u32::try_from(delay_ms).ok().filter(|ms| u128::from(*ms) <= max_ms);
     delay.map(|delay_ms| Verdict::NackAfter { delay_ms }).ok_or_else(|| {
         let text = format!("settlement {at} has a delay of {delay_ms} ms; the limit is {max_ms} ms (7 days)");

@@ -5,8 +5,9 @@ use super::uri::AmqpUri;
 use quorate_amqp::IncomingMessage;
 use quorate_amqp::codec::method::QueueDeclare;
 use quorate_amqp::codec::{Properties, TableBuilder};
-use quorate_amqp::topology::{PublishRules, QueueDeclaration, StreamDeclaration};
+use quorate_amqp::topology::QueueDeclaration;
 use quorate_broker::LinkSummary;
+use quorate_topology::PublishRules;
 use quorate_types::{QueueName, Refusal};
 use serde_json::{Map, Value as Json};
 use std::time::Duration;
@@ -382,11 +383,7 @@ fn check_queue_arguments(
         arguments: arguments.table(),
         ..Default::default()
     };
-    let checked = if StreamDeclaration::is_requested(&method) {
-        StreamDeclaration::parse(name, &method, &local.virtual_host).map(drop)
-    } else {
-        QueueDeclaration::parse(name, &method, &local.virtual_host).map(drop)
-    };
+    let checked = QueueDeclaration::parse(name, &method, &local.virtual_host).map(drop);
 
     checked.map_err(|exception| invalid(key, format_args!("is invalid: {}", exception.text)))
 }

@@ -15,8 +15,8 @@ use quorate_amqp::codec::TableBuilder;
 use quorate_amqp::codec::method::{
     ChannelOpen, ExchangeBind, ExchangeDeclare, ExchangeDelete, ExchangeUnbind, QueueBind, QueueDeclare,
 };
-use quorate_amqp::topology::{Arguments, Binding};
 use quorate_machine::TopicView;
+use quorate_topology::{Arguments, Binding};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -118,7 +118,7 @@ impl<'a> BindingCopier<'a> {
             bind(&mut self.peer, source, destination, &binding.0, arguments).await?;
         }
         for ((key, _), arguments) in self.copied.iter().filter(|(binding, _)| !local.contains_key(*binding)) {
-            let table = TableBuilder::from_json(&arguments.0);
+            let table = TableBuilder::from_json(arguments);
             let routing_key = key.as_bytes();
             let unbind = ExchangeUnbind {
                 source,
@@ -172,7 +172,7 @@ async fn bind(
     key: &str,
     arguments: &Arguments,
 ) -> Result<(), Problem> {
-    let table = TableBuilder::from_json(&arguments.0);
+    let table = TableBuilder::from_json(arguments);
     let routing_key = key.as_bytes();
 
     peer.call(ExchangeBind {
@@ -200,7 +200,7 @@ fn wanted_bindings(topic: TopicView) -> Bindings {
     selectors
         .map(|selector| {
             let arguments = Binding::arguments_of(selector);
-            ((selector.filter.as_str().to_owned(), serde_json::json!(arguments.0).to_string()), arguments)
+            ((selector.filter.as_str().to_owned(), serde_json::json!(arguments).to_string()), arguments)
         })
         .collect()
 }

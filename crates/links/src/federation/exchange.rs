@@ -7,7 +7,7 @@ use crate::context::{Ending, LinkContext};
 use crate::definition::shovel::{Destination, DestinationKind, Shovel};
 use crate::definition::uri::AmqpUri;
 use crate::shovel;
-use quorate_amqp::topology::ExchangeKind;
+use quorate_topology::ExchangeKind;
 use quorate_types::TopicName;
 use serde_json::{Map, Value as Json};
 use std::time::Duration;

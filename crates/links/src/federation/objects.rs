@@ -3,9 +3,9 @@
 use super::NAME_PREFIX;
 use crate::context::Node;
 use quorate_amqp::client::{Client, ConnectOptions};
-use quorate_amqp::topology::{Arguments, ExchangeKind, Upstreams, is_reserved};
 use quorate_broker::LinkTerm;
 use quorate_machine::{LinkKind, Shard};
+use quorate_topology::{Arguments, ExchangeKind, Family, QueueType, Upstreams, is_reserved};
 use quorate_types::{QueueId, QueueName, TopicName};
 use std::sync::Arc;
 
@@ -38,20 +38,16 @@ impl FederatedObject {
 
     /// A link cannot publish to an internal exchange.
     fn exchange(shard: &Shard, name: &TopicName) -> Option<Self> {
-        let annotations = shard.topic_annotations(name.as_str())?;
-        let upstreams = Upstreams::of(annotations)?;
+        let upstreams = shard.topic_declaration(name.as_str())?.policies.upstreams()?;
+        let config = shard.topic_config(name.as_str())?;
 
-        let is_internal = shard.topic_config(name.as_str())?.is_internal;
-        (!is_internal).then(|| Self {
-            target: Target::Exchange(name.clone(), ExchangeKind::of(annotations)),
-            upstreams,
-        })
+        (!config.is_internal).then(|| Self { target: Target::Exchange(name.clone(), config.kind), upstreams })
     }
 
     /// Each temporary queue would leave a durable one at the upstream.
     fn queue(shard: &Shard, name: &QueueName) -> Option<Self> {
-        let annotations = shard.queue_annotations(name.as_str())?;
-        let upstreams = Upstreams::of(annotations)?;
+        let declaration = shard.queue_declaration(name.as_str())?;
+        let upstreams = declaration.policies.upstreams()?;
 
         let lifetime = &shard.queue_state(name.as_str())?.config.lifetime;
         if lifetime.owner.is_some() || lifetime.delete_when_unused {
@@ -60,10 +56,11 @@ impl FederatedObject {
         if is_reserved(name.as_str()) || name.as_str().starts_with(NAME_PREFIX) {
             return None;
         }
-        Some(Self {
-            target: Target::Queue(name.clone(), Arguments::from_annotations(annotations)),
-            upstreams,
-        })
+        // The upstream can be RabbitMQ, which knows neither the type of a standard queue nor its defaults.
+        let is_standard = declaration.queue_type() == QueueType::Standard;
+        let arguments =
+            if is_standard { Arguments::new() } else { declaration.first.to_arguments(Family::Queue) };
+        Some(Self { target: Target::Queue(name.clone(), arguments), upstreams })
     }
 }
 

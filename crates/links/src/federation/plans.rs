@@ -7,9 +7,9 @@ use crate::definition::shovel::{Destination, DestinationKind};
 use crate::definition::uri::AmqpUri;
 use crate::definition::{Definition, redact};
 use crate::plan::Plan;
-use quorate_amqp::topology::Upstreams;
 use quorate_broker::LinkVersion;
 use quorate_machine::{Link, LinkId, LinkKey, LinkKind};
+use quorate_topology::Upstreams;
 use quorate_types::Refusal;
 use ring::digest::{SHA256, digest};
 use serde_json::{Map, Value as Json};
@@ -187,7 +187,7 @@ impl<'a> Selected<'a> {
                 let mut shovel =
                     upstream.shovel(remote_name, Destination { keeps_address: true, ..destination });
                 shovel.source.on_demand = true;
-                shovel.source.queue_arguments.clone_from(&arguments.0);
+                shovel.source.queue_arguments.clone_from(arguments);
 
                 Definition::Shovel(shovel.into())
             }

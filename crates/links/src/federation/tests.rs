@@ -5,8 +5,8 @@ use super::plans::{LINKS_MAX, plans};
 use super::{summarize_set, summarize_upstream};
 use crate::definition::Definition;
 use crate::plan::Plan;
-use quorate_amqp::topology::{Arguments, ExchangeKind, Upstreams};
 use quorate_machine::{Link, LinkKey, LinkKind, LinkPause};
+use quorate_topology::{Arguments, ExchangeKind, Upstreams};
 use quorate_types::{QueueName, TopicName};
 use serde_json::{Value as Json, json};
 

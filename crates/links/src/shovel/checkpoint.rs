@@ -12,8 +12,8 @@ use bytes::{Buf, BufMut, Bytes};
 use quorate_amqp::client::{Event, Input};
 use quorate_amqp::codec::method::{BasicAck, BasicConsume, BasicPublish, QueueDeclare, TxCommit};
 use quorate_amqp::codec::{TableBuilder, Value};
-use quorate_amqp::topology::LINK_QUEUE_PREFIX;
 use quorate_machine::LinkId;
+use quorate_topology::LINK_QUEUE_PREFIX;
 use ring::hmac;
 use tokio::time::timeout;
 

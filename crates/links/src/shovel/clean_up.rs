@@ -9,7 +9,7 @@ use crate::definition::shovel::{DeleteAfter, Shovel, SourceKind};
 use crate::definition::uri::AmqpUri;
 use quorate_amqp::codec::Method;
 use quorate_amqp::codec::method::{QueueDelete, QueueUnbind};
-use quorate_amqp::topology::is_link_queue;
+use quorate_topology::is_link_queue;
 use std::time::Duration;
 use tokio::time::sleep;
 

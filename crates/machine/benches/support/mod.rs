@@ -4,11 +4,10 @@
 
 use bytes::{Bytes, BytesMut};
 use criterion::Criterion;
-use quorate_machine::block;
 use quorate_machine::{
-    Annotations, Answer, Applied, Batch, ConsumerMode, Deliver, Effect, Envelope, LeaseRun, Machine,
-    MessageOptions, Op, Origin, Publish, PublishRun, Publishes, QueueConfig, SessionOp, Settlement, ShardOp,
-    Start, TopicConfig, Verdict,
+    Answer, Applied, Batch, ConsumerMode, Declare, Deliver, Effect, Envelope, LeaseRun, Machine,
+    MessageOptions, Op, Origin, Publish, PublishRun, Publishes, SessionOp, Settlement, ShardOp, Start,
+    Verdict, block,
 };
 use quorate_types::{
     BootId, ConsumerId, Filter, GroupId, LogId, Millis, NodeId, QueueName, RoutingKey, SessionId, TopicName,
@@ -113,23 +112,13 @@ impl BenchShard {
 
     pub(crate) fn topic(&mut self, name: &str) -> TopicName {
         let topic = TopicName::parse(name).unwrap();
-        self.execute(ShardOp::CreateTopic {
-            topic: topic.clone(),
-            config: TopicConfig::default(),
-            annotations: Annotations::new(),
-        });
+        self.execute(ShardOp::from(Declare::topic(topic.clone(), Default::default())));
         topic
     }
 
     pub(crate) fn queue(&mut self, number: usize) -> QueueName {
         let queue = QueueName::parse(&format!("s{number}")).unwrap();
-        let config = QueueConfig::default();
-        self.execute(ShardOp::CreateQueue {
-            queue: queue.clone(),
-            config: Box::new(config),
-            create_topic: false,
-            annotations: Annotations::new(),
-        });
+        self.execute(ShardOp::from(Declare::queue(queue.clone(), Default::default())));
         queue
     }
 

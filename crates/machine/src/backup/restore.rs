@@ -138,8 +138,8 @@ impl Machine {
             | RowKey::ReadyPage(..)
             | RowKey::DelayedPage(..)
             | RowKey::DeadLetters(..)
-            | RowKey::TopicAnnotations(_)
-            | RowKey::QueueAnnotations(_)
+            | RowKey::TopicDeclaration(_)
+            | RowKey::QueueDeclaration(_)
             | RowKey::QueueMessageIds(..)
             | RowKey::VhostProperties
             | RowKey::Policy(_)

@@ -3,8 +3,6 @@
 //! Each [`Selector`] (a routing key filter with optional header conditions) becomes one binding of a queue. If its
 //! start is in the past, a *backfill* routes the messages that the topic has already stored.
 
-use crate::QueueType;
-use crate::config::TopicConfig;
 use crate::context::Context;
 use crate::expected::Expected;
 use crate::op::Start;
@@ -12,6 +10,7 @@ use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Entity, Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
 use crate::shard::{Binding, RemovedBinding, STEPS_PER_BINDING, Shard, Topic};
+use quorate_topology::Declaration;
 use quorate_types::{QueueId, QueueName, Selector, TopicId, TopicName, simulation};
 use std::collections::BTreeSet;
 
@@ -20,64 +19,81 @@ impl Shard {
     /// selectors that are already bound. With `create_topic`, a missing topic is created with default settings.
     pub(crate) fn bind(
         &mut self,
-        (topic, name): (&TopicName, &QueueName),
+        topic: &TopicName,
+        name: &QueueName,
         selectors: &[Selector],
         start: Start,
         create_topic: bool,
         ctx: &mut Context,
     ) -> Reply {
-        let id = self.queue_id(name)?;
+        self.queue_id(name)?;
         self.check_binding_cost(self.unbound_selectors(topic, name, selectors), ctx)?;
         if create_topic && self.find_topic(topic.as_str()).is_none() {
             Self::check_binding_to_new_topic(topic, selectors, start, ctx)?;
+            self.add_topic(topic, &Declaration::NONE, ctx)?;
         }
 
-        let default = TopicConfig::default();
-        let topic = self.get_or_create_topic(topic.as_str(), create_topic.then_some(&default), ctx)?;
-        let (Some(topic), Some(state)) =
-            (self.topics.get_mut(&topic).expected(), self.queues.get_mut(&id).expected())
+        check_binding(self.named_topic(topic.as_str())?, selectors, start)?;
+        self.add_bindings(topic, name, selectors, start, ctx)
+    }
+
+    /// Adds the selectors that are not bound yet. The caller has checked their cost, and that the topic allows them.
+    pub(super) fn add_bindings(
+        &mut self,
+        topic: &TopicName,
+        name: &QueueName,
+        selectors: &[Selector],
+        start: Start,
+        ctx: &mut Context,
+    ) -> Reply {
+        let id = self.queue_id(name)?;
+        let new_selectors: BTreeSet<&Selector> = self.unbound_selectors(topic, name, selectors).collect();
+        let count = count_new_bindings(new_selectors.len(), ctx)?;
+        let topic = self.named_topic(topic.as_str())?;
+        let Some(from) = self.start_of_binding(topic, name, selectors, start)? else {
+            return Ok(Answer::Done);
+        };
+
+        let topic_id = topic.id;
+        let Some((topic, queue)) = self.topics.get_mut(&topic_id).zip(self.queues.get_mut(&id)).expected()
         else {
             return Ok(Answer::Done);
         };
-        refuse_if!(topic.routes_by_name(), Invalid::BindingWithNameRouting(topic.name.clone()));
-
-        if topic.routes_by_hash() && (compares_headers(selectors) || start != Start::Latest) {
-            return Err(Invalid::ReplayWithHashRouting(topic.name.clone()).into());
-        }
-
-        refuse_if!(
-            topic.config.has_delays && start != Start::Latest,
-            Invalid::ReplayWithDelays(topic.name.clone())
-        );
-
-        let existing = topic.bindings.get(&id);
-        let is_new = |selector: &&Selector| existing.is_none_or(|existing| !existing.contains_key(*selector));
-        let new_selectors: BTreeSet<&Selector> = selectors.iter().filter(is_new).collect();
-        if new_selectors.is_empty() {
-            return Ok(Answer::Done);
-        }
-
-        let count = count_new_bindings(new_selectors.len(), ctx)?;
-        if start != Start::Latest && existing.is_some() {
-            return Err(OpError::AlreadyBound { queue: name.clone(), topic: topic.name.clone() });
-        }
-        let from = match start {
-            Start::Offset(offset) if state.config.queue_type == QueueType::StreamReader => {
-                offset.max(topic.first_offset())
-            }
-            _ => start_offset(topic, start)?,
-        };
         for selector in new_selectors {
             self.last_binding += 1;
-            let binding = Binding { number: self.last_binding, from };
-            topic.bind(id, selector.clone(), binding);
-            ctx.touch(RowKey::Binding(topic.id, id, self.last_binding));
+            topic.bind(id, selector.clone(), Binding { number: self.last_binding, from });
+            ctx.touch(RowKey::Binding(topic_id, id, self.last_binding));
         }
-        state.topics.insert(topic.id);
-        state.binding_count += count;
-        let topic = topic.id;
-        self.start_backfill((topic, id), from, ctx);
+        queue.topics.insert(topic_id);
+        queue.binding_count += count;
+
+        self.start_backfill((topic_id, id), from, ctx);
         Ok(Answer::Done)
+    }
+
+    /// The offset at which new bindings of a queue start. `None` if no selector is new. The queue need not exist yet.
+    pub(super) fn start_of_binding(
+        &self,
+        topic: &Topic,
+        name: &QueueName,
+        selectors: &[Selector],
+        start: Start,
+    ) -> Result<Option<u64>, OpError> {
+        if self.unbound_selectors(&topic.name, name, selectors).next().is_none() {
+            return Ok(None);
+        }
+
+        let queue = self.queue_names.get(name);
+        if start != Start::Latest && queue.is_some_and(|id| topic.bindings.contains_key(id)) {
+            return Err(OpError::AlreadyBound { queue: name.clone(), topic: topic.name.clone() });
+        }
+
+        match start {
+            Start::Offset(offset) if queue.is_some_and(|id| self.is_stream_reader(*id)) => {
+                Ok(Some(offset.max(topic.first_offset())))
+            }
+            _ => start_offset(topic, start).map(Some),
+        }
     }
 
     /// The selectors that do not bind this topic to this queue yet.
@@ -94,7 +110,7 @@ impl Shard {
     }
 
     /// Makes the checks of [`Self::bind`] before the topic is created, so that a refused bind leaves no topic behind.
-    fn check_binding_to_new_topic(
+    pub(super) fn check_binding_to_new_topic(
         topic: &TopicName,
         selectors: &[Selector],
         start: Start,
@@ -253,12 +269,24 @@ impl Shard {
     }
 }
 
+/// Checks that the way in which a topic routes allows these bindings to a queue.
+pub(super) fn check_binding(topic: &Topic, selectors: &[Selector], start: Start) -> Result<(), Invalid> {
+    let replays = start != Start::Latest;
+    refuse_if!(topic.routes_by_name(), Invalid::BindingWithNameRouting(topic.name.clone()));
+    refuse_if!(
+        topic.routes_by_hash() && (replays || compares_headers(selectors)),
+        Invalid::ReplayWithHashRouting(topic.name.clone())
+    );
+    refuse_if!(topic.config.has_delays && replays, Invalid::ReplayWithDelays(topic.name.clone()));
+    Ok(())
+}
+
 fn compares_headers(selectors: &[Selector]) -> bool {
     selectors.iter().any(|selector| selector.headers.is_some())
 }
 
 /// Limits the work of one operation. The total is limited by the virtual host's share of memory.
-fn count_new_bindings(count: usize, ctx: &Context) -> Result<u32, Limit> {
+pub(super) fn count_new_bindings(count: usize, ctx: &Context) -> Result<u32, Limit> {
     let max = ctx.limits.bindings_max;
 
     u32::try_from(count).ok().filter(|count| *count <= max).ok_or(Limit::Bindings { max })

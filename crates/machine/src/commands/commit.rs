@@ -6,8 +6,6 @@
 use super::publish::{self, ValidatedPublish};
 use super::settle;
 use crate::PublishView;
-use crate::QueueType;
-use crate::config::TopicConfig;
 use crate::context::Context;
 use crate::message::options::{KeyHash, ShortKey};
 use crate::op::applied::{Answer, Effect, Reply};
@@ -17,8 +15,8 @@ use crate::op::{Commit, CommitSettle, ConsumerToken};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::shard::NewIds;
 use crate::shard::{ClaimedKeys, Projection, RoutingPlan, Shard};
-use quorate_types::Millis;
-use quorate_types::{ConsumerId, QueueId, QueueName, TopicId, TopicName, simulation};
+use quorate_topology::{Declaration, QueueType};
+use quorate_types::{ConsumerId, Millis, QueueId, QueueName, TopicId, TopicName, simulation};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One settlement of a commit, with its consumer and queue resolved.
@@ -72,7 +70,7 @@ impl Shard {
                 TargetTopic::Existing(id) => id,
                 TargetTopic::New(name) => match self.topic_names.get(name.as_str()) {
                     Some(id) => id,
-                    None => self.insert_topic(&name, &TopicConfig::default(), ctx),
+                    None => self.insert_topic(&name, &Declaration::NONE, ctx),
                 },
             };
             // This also finds a message id that occurs twice in this commit.
@@ -94,7 +92,7 @@ impl Shard {
     fn settles_last(&self, pending: &PendingSettlement<'_>) -> bool {
         pending.settlement.verdict != Verdict::Ack
             && self.queue_config(pending.queue).is_some_and(|config| {
-                config.queue_type != QueueType::Native && config.backlog.excludes_leased
+                config.queue_type != QueueType::Standard && config.backlog.excludes_leased
             })
     }
 
@@ -172,7 +170,7 @@ impl Shard {
                         let queue = pending.name.clone();
                         return Err(OpError::CommitOutOfKeyOrder { queue, position });
                     }
-                } else if queue.config.requeues(verdict, lease.label.attempts_used(attempt)) {
+                } else if verdict.keeps_message(&queue.config, lease.label.attempts_used(attempt)) {
                     first_requeued.insert(key, position);
                 }
             }

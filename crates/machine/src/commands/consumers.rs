@@ -5,8 +5,6 @@
 //! inherits the leases that it says it still holds.
 
 use super::kept_leases::KeptLeases;
-use crate::QueueType;
-use crate::config::QueueKind;
 use crate::context::{Context, STEPS_PER_LEASE};
 use crate::expected::Expected;
 use crate::op::applied::{Answer, Effect, Reply};
@@ -14,6 +12,7 @@ use crate::op::settlement::LeaseRange;
 use crate::op::{ConsumerIdentity, ConsumerMode};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::shard::{Consumer, Queue, Shard};
+use quorate_topology::{QueueKind, QueueType};
 use quorate_types::{ConsumerId, NodeId, QueueId, QueueName, simulation};
 
 /// A consumer that asks to be attached. [`crate::ShardOp::Attach`] describes the fields.

@@ -9,6 +9,7 @@ mod commit;
 
 mod consumers;
 mod dead_letters;
+mod declare;
 mod drain;
 mod kept_leases;
 mod links;

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeSet;
 
-use crate::QueueType;
 use crate::context::Context;
 use crate::expected::Expected;
 use crate::message::finished::Outcome;
@@ -14,6 +13,7 @@ use crate::op::applied::{Answer, Reply};
 use crate::op::publishes::{RunView, Runs};
 use crate::shard::{Admission, Messages, MoveState, Queue, Room, RoutingPlan, Target, Topic};
 use crate::shard::{Block, Content, DeadRun, Shard};
+use quorate_topology::QueueType;
 use quorate_types::{QueueId, TopicId, simulation};
 
 /// Pending dead letters that are in one block, and have the same routing key and options.

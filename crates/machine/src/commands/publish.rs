@@ -6,7 +6,6 @@
 //! the topic refers with a [`Block`].
 
 use crate::block;
-use crate::config::TopicConfig;
 use crate::context::Context;
 use crate::message::options::KeyHash;
 use crate::op::applied::{Answer, Appended, Reply};
@@ -66,8 +65,7 @@ impl Shard {
         }
         self.check_key_limits(publish.runs, routing.as_ref(), &mut ClaimedKeys::new(), &ctx.limits)?;
 
-        let default = TopicConfig::default();
-        let id = self.get_or_create_topic(publish.topic, publish.create_topic.then_some(&default), ctx)?;
+        let id = self.get_or_create_topic(publish.topic, publish.create_topic, ctx)?;
         Ok(self.store(id, routing, publish, checked, fragment, ctx))
     }
 

@@ -2,68 +2,52 @@
 //!
 //! The *backlog* is a queue's unsettled messages. It is measured one topic block at a time.
 
-use crate::QueueType;
-use crate::config::annotations::{AnnotationChange, Annotations};
-use crate::config::backlog::BacklogLimit;
-use crate::config::settings::{ConfigureMode, Deletion, QueueSetting};
-use crate::config::{QueueConfig, QueueKind, TopicConfig};
+use crate::Declare;
+use crate::config::deletion::Deletion;
 use crate::context::Context;
 use crate::expected::Expected;
 use crate::op::DeleteConditions;
 use crate::op::applied::{Answer, Reply};
-use crate::op_error::{Entity, Invalid, InvalidSetting, Limit, OpError, refuse_if};
+use crate::op_error::{Entity, Limit, OpError, refuse_if};
 use crate::shard::messages_for_bytes;
-use crate::shard::{Annotated, BlockPart, Queue, Shard};
-use quorate_types::{QueueId, QueueName, Shards, TopicName};
+use crate::shard::{BlockPart, ObjectId, Queue, Shard};
+use quorate_topology::{BacklogLimit, Declaration, QueueConfig, QueueType, Settings};
+use quorate_types::{Limits, QueueId, QueueName, TopicName};
 use std::time::Duration;
-
-/// The retention of an automatically created dead-letter topic. It may have no queue yet, and would lose its
-/// dead letters without retention. A week gives an operator time to investigate.
-const DEAD_LETTER_TOPIC_RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 /// Steps for each block of a backlog that is measured against a new limit. Dropping a block costs about as much as
 /// ending a lease.
 const STEPS_PER_BLOCK: u64 = crate::context::STEPS_PER_LEASE;
 
 impl Shard {
-    /// Creates a queue, without bindings. Only renews it if it already exists with the same settings.
-    pub(crate) fn create_queue(
-        &mut self,
+    /// Checks that the shard is open, and within its limits after it has added this queue.
+    pub(super) fn check_room_for_queue(
+        &self,
         name: &QueueName,
-        config: &QueueConfig,
-        annotations: &Annotations,
-        create_topic: bool,
-        ctx: &mut Context,
-    ) -> Reply {
-        validate(name, config, self.place.shards)?;
-
-        // An abandoned queue would be deleted right after the answer that it exists.
-        if let Some(abandoned) = self.find_queue(name.as_str()).filter(|s| s.abandonment.is_some()) {
-            ctx.count_steps(abandoned.deletion_steps());
-            self.start_queue_deletion(abandoned.id, ctx);
-        }
-
-        if let Some(existing) = self.find_queue(name.as_str()) {
-            let declared = existing.declared().with(&[QueueSetting::Policy(config.policy.clone())]);
-            refuse_if!(declared != *config, OpError::QueueExists(name.clone()));
-            self.renew(existing.id, ctx);
-            return Ok(Answer::Created { is_new: false });
-        }
-
+        declaration: &Declaration,
+        limits: &Limits,
+    ) -> Result<(), OpError> {
         self.check_open(Entity::Queue(name.clone()))?;
-        let max = ctx.limits.queues_max;
+
+        let max = limits.queues_max;
         refuse_if!(self.queue_names.len() >= max as usize, Limit::Queues { max });
-        if !config.queue_type.is_internal() {
+        if !declaration.queue_type().is_internal() {
             self.check_can_add_queue(name.as_str())?;
         }
-        self.annotations.check_room(None, annotations, &ctx.limits)?;
-        if let Some(topic) = &config.dead_letter_topic {
-            self.ensure_dead_letter_topic(name, topic, create_topic, ctx)?;
-        }
+        Ok(self.declarations.check_room(&Declaration::NONE, declaration, limits)?)
+    }
 
+    /// Creates a queue without checks. The name must be unused, and [`Self::check_room_for_queue`] must have passed.
+    pub(super) fn insert_queue(
+        &mut self,
+        name: &QueueName,
+        config: QueueConfig,
+        declaration: &Declaration,
+        ctx: &mut Context,
+    ) {
         self.last_queue_id += 1;
         let id = QueueId::new(self.last_queue_id);
-        let mut queue = Queue::new(id, name.clone(), config.clone());
+        let mut queue = Queue::new(id, name.clone(), config);
         queue.next_position = self.first_position;
         queue.restart_expiry(ctx.now);
 
@@ -71,9 +55,19 @@ impl Shard {
         self.config_counts.add(id, &queue.config);
         self.queues.insert(id, queue);
         self.queue_names.insert(name.clone(), id);
-        self.annotations.set(Annotated::Queue(id), annotations.clone(), ctx);
+        self.declarations.set(ObjectId::Queue(id), declaration.clone(), ctx);
         ctx.touch_queue(id);
-        Ok(Answer::Created { is_new: true })
+    }
+
+    /// Creates a queue of the broker's own, unless it exists.
+    pub(crate) fn declare_internal_queue(
+        &mut self,
+        name: &QueueName,
+        queue_type: QueueType,
+        settings: Settings,
+        ctx: &mut Context,
+    ) -> Reply {
+        self.declare(&Declare::queue(name.clone(), Declaration::internal(queue_type, settings)), ctx)
     }
 
     /// Restarts the time after which an unused queue expires.
@@ -83,25 +77,15 @@ impl Shard {
         Ok(Answer::Done)
     }
 
-    /// Checks that the dead-letter topic is usable, after creating it if `create` is set. It need not exist. In a
-    /// virtual host with several shards it must be spread by key, because the queue exists on every shard.
-    fn ensure_dead_letter_topic(
-        &mut self,
+    /// The dead-letter topic need not exist. With several shards it must be spread by key, because the queue exists on every shard.
+    pub(super) fn check_dead_letter_topic(
+        &self,
         name: &QueueName,
-        topic: &TopicName,
-        create: bool,
-        ctx: &mut Context,
+        topic: Option<&TopicName>,
     ) -> Result<(), OpError> {
-        let topic_config = TopicConfig {
-            retention_age: Some(DEAD_LETTER_TOPIC_RETENTION),
-            spread_by_key: self.place.shards.is_sharded(),
-            ..TopicConfig::default()
-        };
-        if create {
-            self.get_or_create_topic(topic.as_str(), Some(&topic_config), ctx)?;
-        }
-
+        let Some(topic) = topic else { return Ok(()) };
         let sender = Entity::Queue(name.clone());
+
         match self.optional_target_topic(topic, sender.clone())? {
             Some(id) => self.check_on_every_shard(id, sender),
             None => Ok(()),
@@ -175,30 +159,17 @@ impl Shard {
         Ok(Answer::Purged { messages })
     }
 
-    /// Changes some settings of a queue while it is in use.
-    ///
-    /// Existing leases and delays keep their deadlines.
-    pub(crate) fn configure_queue(
-        &mut self,
-        name: &QueueName,
-        settings: &[QueueSetting],
-        annotation_changes: &[AnnotationChange],
-        mode: ConfigureMode,
+    /// Checks a new configuration of a queue, and counts the messages that it would delete.
+    pub(super) fn preview_queue_config(
+        &self,
+        id: QueueId,
+        config: &QueueConfig,
         ctx: &mut Context,
-    ) -> Reply {
-        let queue = self.named_queue(name)?;
-        let id = queue.id;
-        let declared = queue.declared().with(settings);
-        let config = declared.effective();
-        validate(name, &declared, self.place.shards)?;
-        if let Some(topic) = &config.dead_letter_topic {
-            self.ensure_dead_letter_topic(name, topic, false, ctx)?;
-        }
-
-        let queue = self.named_queue(name)?;
+    ) -> Result<Deletion, OpError> {
+        let Some(queue) = self.queues.get(&id).expected() else { return Ok(Deletion::default()) };
+        self.check_dead_letter_topic(&queue.name, config.dead_letter_topic.as_ref())?;
         ctx.count_steps(u64::from(queue.binding_count));
 
-        let annotations = self.annotations.changed(Annotated::Queue(id), annotation_changes, &ctx.limits)?;
         let mut deletion = self.beyond_backlog_limit(queue, &config.backlog, ctx);
         if config.dead_letters != queue.config.dead_letters {
             ctx.count_steps(queue.dead_letters.run_count() as u64);
@@ -207,16 +178,11 @@ impl Shard {
 
         // A shorter expiry removes no message at once, but later deletes a queue that has no consumer.
         let expiry = |config: &QueueConfig| config.lifetime.expires_after.unwrap_or(Duration::MAX);
-        if queue.consumers.is_empty() && expiry(&config) < expiry(&queue.config) {
+        if queue.consumers.is_empty() && expiry(config) < expiry(&queue.config) {
             deletion.messages = queue.backlog() + queue.counters.dead;
         }
 
-        let answer = deletion.reply(mode, Entity::Queue(name.clone()))?;
-        if mode != ConfigureMode::DryRun {
-            self.annotations.set(Annotated::Queue(id), annotations, ctx);
-            self.replace_config(id, declared, ctx);
-        }
-        Ok(answer)
+        Ok(deletion)
     }
 
     /// Counts the oldest messages that a new backlog limit would remove from the queue. The stored size stands for the payload of
@@ -279,9 +245,17 @@ impl Shard {
         })
     }
 
-    pub(super) fn replace_config(&mut self, id: QueueId, declared: QueueConfig, ctx: &mut Context) {
+    /// Existing leases and delays keep their deadlines.
+    pub(super) fn replace_queue_declaration(
+        &mut self,
+        id: QueueId,
+        declaration: Declaration,
+        ctx: &mut Context,
+    ) {
         let Some(queue) = self.queues.get_mut(&id).expected() else { return };
-        let config = declared.effective();
+        let mut config = declaration.queue_config();
+        config.lifetime.owner = queue.config.lifetime.owner;
+        self.declarations.set(ObjectId::Queue(id), declaration, ctx);
 
         if config.backlog.tracks_bytes() != queue.tracks_bytes() {
             queue.unmeasured_from = config.backlog.tracks_bytes().then_some(0);
@@ -293,42 +267,10 @@ impl Shard {
         self.config_counts.add(id, &config);
 
         let has_new_expiry = config.lifetime.expires_after != queue.config.lifetime.expires_after;
-        queue.declared = (declared != config).then(|| Box::new(declared));
         queue.config = config;
         ctx.touch_queue(id);
         if has_new_expiry {
             self.renew(id, ctx);
         }
     }
-}
-
-/// Checks the settings of a new or reconfigured queue.
-fn validate(name: &QueueName, config: &QueueConfig, shards: Shards) -> Result<(), Invalid> {
-    check_settings(config, shards)
-        .and_then(|()| check_settings(&config.effective(), shards))
-        .map_err(|problem| Invalid::Setting { queue: name.clone(), problem })
-}
-
-fn check_settings(config: &QueueConfig, shards: Shards) -> Result<(), InvalidSetting> {
-    refuse_if!(
-        config.lease_timeout.is_some_and(|timeout| timeout.as_millis() == 0),
-        InvalidSetting::ZeroLeaseTimeout
-    );
-    refuse_if!(config.max_attempts == Some(0), InvalidSetting::ZeroAttempts);
-    let has_key_order = config.kind == QueueKind::KeyShared;
-    refuse_if!(config.has_priorities() && has_key_order, InvalidSetting::PrioritiesWithKeyOrder);
-    config.dead_letters.check()?;
-    refuse_if!(config.ttl.is_some_and(|ttl| ttl.as_millis() == 0), InvalidSetting::ZeroTtl);
-
-    let has_zero_window = config.message_id_window.is_some_and(|window| window.as_millis() == 0);
-    refuse_if!(has_zero_window || config.message_ids_max == Some(0), InvalidSetting::ZeroMessageIdWindow);
-    let has_dead_letters = config.has_dead_letters();
-    refuse_if!(config.dead_letter_expired && !has_dead_letters, InvalidSetting::ExpiredWithoutDeadLetters);
-    if config.queue_type == QueueType::Native || config.backlog.is_set() {
-        config.backlog.check(has_dead_letters)?;
-    }
-
-    // A reply queue exists on only one shard.
-    config.lifetime.check(if config.queue_type == QueueType::Reply { Shards::ONE } else { shards })?;
-    config.backoff.check()
 }

@@ -5,7 +5,6 @@
 //! consumer in the same attempt. A settlement names a range of positions, which can include several leases or parts of
 //! leases. Messages in the range that the consumer does not hold are counted as stale and left unchanged.
 
-use crate::config::backoff::Backoff;
 use crate::context::Context;
 use crate::context::STEPS_PER_LEASE;
 use crate::expected::Expected;
@@ -16,6 +15,7 @@ use crate::op::settlement::{Settlement, Verdict};
 use crate::op::{ConsumerIdentity, ShardOp};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::shard::{Consumer, Lease, LeaseEndReason, LeasePart, Queue, QueuedRun, Shard};
+use quorate_topology::Backoff;
 use quorate_types::{ConsumerId, Millis, QueueId, simulation};
 use std::ops::Bound::{Excluded, Included};
 use std::time::Duration;

@@ -1,71 +1,52 @@
 //! Creates, configures and deletes topics.
 
-use crate::config::TopicConfig;
-use crate::config::annotations::{AnnotationChange, Annotations};
-use crate::config::settings::{ConfigureMode, Deletion, TopicSetting};
+use crate::config::deletion::Deletion;
 use crate::context::Context;
 use crate::expected::Expected;
-use crate::names::{RETAINED_TOPIC, STANDARD_EXCHANGES, stream_name};
+use crate::names::RETAINED_TOPIC;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Entity, Invalid, Limit, OpError, refuse_if};
 use crate::shard::Target;
-use crate::shard::{Annotated, Block, Shard, Topic};
+use crate::shard::{Block, ObjectId, Shard, Topic};
+use quorate_topology::{Declaration, TopicConfig, is_standard_exchange, stream_name};
 use quorate_types::{Limits, Millis, QueueId, TopicId, TopicName};
-use std::time::Duration;
 
 impl Shard {
-    /// Creates a topic. Does nothing if it already exists with the same settings.
-    pub(crate) fn create_topic(
-        &mut self,
-        name: &TopicName,
-        config: &TopicConfig,
-        annotations: &Annotations,
-        ctx: &mut Context,
-    ) -> Reply {
-        validate(name, config)?;
-        if let Some(existing) = self.find_topic(name.as_str()) {
-            refuse_if!(
-                existing.declared().with(&[TopicSetting::Policy(config.policy.clone())]) != *config,
-                OpError::TopicExists(name.clone())
-            );
-            return Ok(Answer::Created { is_new: false });
-        }
-
-        self.annotations.check_room(None, annotations, &ctx.limits)?;
-        let id = self.add_topic(name, config, ctx)?;
-        self.annotations.set(Annotated::Topic(id), annotations.clone(), ctx);
-        Ok(Answer::Created { is_new: true })
-    }
-
-    /// Returns the id of the topic. If it does not exist and `create` is given, creates it with those settings.
+    /// Returns the id of the topic. With `create`, a missing topic is created with the default settings.
     pub(super) fn get_or_create_topic(
         &mut self,
         name: &str,
-        create: Option<&TopicConfig>,
+        create: bool,
         ctx: &mut Context,
     ) -> Result<TopicId, OpError> {
-        match (self.topic_id(name), create) {
-            (Err(_), Some(config)) => {
-                let name = TopicName::parse(name).map_err(|_| Invalid::TopicName)?;
-                self.add_topic(&name, config, ctx)
-            }
-            (result, _) => result,
+        match self.topic_id(name) {
+            Err(_) if create => self.add_topic(
+                &TopicName::parse(name).map_err(|_| Invalid::TopicName)?,
+                &Declaration::NONE,
+                ctx,
+            ),
+            result => result,
         }
     }
 
-    fn add_topic(
+    /// Creates a topic whose name is unused.
+    pub(super) fn add_topic(
         &mut self,
         name: &TopicName,
-        config: &TopicConfig,
+        declaration: &Declaration,
         ctx: &mut Context,
     ) -> Result<TopicId, OpError> {
+        let config = declaration.topic_config();
+        validate(name, &config)?;
+        self.declarations.check_room(&Declaration::NONE, declaration, &ctx.limits)?;
         self.check_can_add_topic(name, 0, &ctx.limits)?;
-        self.check_home(name, config)?;
-        self.check_alternate(name, &config.effective())?;
+        self.check_home(name, &config)?;
+        self.check_alternate(name, &config)?;
+
         if config.has_delays {
             self.add_delay_queue(name, ctx)?;
         }
-        Ok(self.insert_topic(name, config, ctx))
+        Ok(self.insert_topic(name, declaration, ctx))
     }
 
     /// Checks that the shard is open and has room for this topic, in addition to `pending` other new topics.
@@ -86,12 +67,14 @@ impl Shard {
     pub(super) fn insert_topic(
         &mut self,
         name: &TopicName,
-        config: &TopicConfig,
+        declaration: &Declaration,
         ctx: &mut Context,
     ) -> TopicId {
         self.last_topic_id += 1;
         let id = TopicId::new(self.last_topic_id);
-        let topic = Topic::new(id, name.clone(), config.clone());
+        let topic = Topic::new(id, name.clone(), declaration.topic_config());
+
+        self.declarations.set(ObjectId::Topic(id), declaration.clone(), ctx);
         self.topic_names.insert(name.clone(), id);
         self.alternate_users.add(topic.config.alternate_topic.as_ref(), id);
         self.topics.insert(id, topic);
@@ -99,47 +82,41 @@ impl Shard {
         id
     }
 
-    /// Changes some settings of a topic.
-    ///
-    /// Messages, keys and message ids that the new settings do not retain are deleted by this log entry, or by later
-    /// ticks if there are many.
-    pub(crate) fn configure_topic(
-        &mut self,
-        name: &TopicName,
-        settings: &[TopicSetting],
-        annotation_changes: &[AnnotationChange],
-        mode: ConfigureMode,
+    /// Checks a new configuration of a topic, and counts the messages that it would delete.
+    pub(super) fn preview_topic_config(
+        &self,
+        id: TopicId,
+        config: &TopicConfig,
         ctx: &mut Context,
-    ) -> Reply {
-        let topic = self.named_topic(name.as_str())?;
-        let id = topic.id;
-        let declared = topic.declared().with(settings);
-        let config = declared.effective();
-        validate(name, &declared)?;
+    ) -> Result<Deletion, OpError> {
+        let Some(topic) = self.topics.get(&id).expected() else { return Ok(Deletion::default()) };
+        validate(&topic.name, config)?;
         if config.alternate_topic != topic.config.alternate_topic {
-            self.check_alternate(name, &config)?;
+            self.check_alternate(&topic.name, config)?;
         }
-
-        let annotations = self.annotations.changed(Annotated::Topic(id), annotation_changes, &ctx.limits)?;
 
         // Only a change of the retention needs a visit to every block.
         let retention =
             |config: &TopicConfig| (config.retention_age, config.retention_bytes, config.compacted);
         let mut deletion = Deletion::default();
-        if retention(&config) != retention(&topic.config) {
+        if retention(config) != retention(&topic.config) {
             ctx.count_steps(topic.blocks.len() as u64);
-            deletion = topic.deleted_by(&config, ctx.now);
+            deletion = topic.deleted_by(config, ctx.now);
         }
-        let answer = deletion.reply(mode, Entity::Topic(name.clone()))?;
-        if mode != ConfigureMode::DryRun {
-            self.replace_topic_config(id, declared, ctx);
-            self.annotations.set(Annotated::Topic(id), annotations, ctx);
-        }
-        Ok(answer)
+        Ok(deletion)
     }
 
-    fn replace_topic_config(&mut self, id: TopicId, declared: TopicConfig, ctx: &mut Context) {
-        let config = declared.effective();
+    /// Messages, keys and message ids that the new settings do not retain are deleted by this log entry, or by later
+    /// ticks if there are many.
+    pub(super) fn replace_topic_declaration(
+        &mut self,
+        id: TopicId,
+        declaration: Declaration,
+        ctx: &mut Context,
+    ) {
+        let config = declaration.topic_config();
+        self.declarations.set(ObjectId::Topic(id), declaration, ctx);
+
         let Some(topic) = self.topics.get_mut(&id).expected() else { return };
 
         self.alternate_users.remove(topic.config.alternate_topic.as_ref(), id);
@@ -151,7 +128,6 @@ impl Shard {
                 topic.mark_block_superseded(first, Some(topic.next_offset), ctx);
             }
         }
-        topic.declared = (declared != config).then(|| Box::new(declared));
         topic.config = config;
         ctx.touch_topic(id);
 
@@ -192,9 +168,8 @@ impl Shard {
             let delay_queue = topic.delay_queue().and_then(|name| self.queue_names.get(&name).copied());
             topic.is_deleted = true;
             self.topic_names.remove(&topic.name);
-            self.annotations.remove(Annotated::Topic(id), ctx);
             // The default settings retain only unsettled messages. The topic is removed with the last of them.
-            self.replace_topic_config(id, TopicConfig::default(), ctx);
+            self.replace_topic_declaration(id, Declaration::NONE, ctx);
 
             for queue in queues {
                 self.unbind_all(id, queue, ctx);
@@ -245,20 +220,14 @@ impl Shard {
     }
 }
 
-/// Refuses settings that are out of range.
+/// Refuses a configuration that this topic cannot have.
 fn validate(name: &TopicName, config: &TopicConfig) -> Result<(), OpError> {
-    let is_zero = |setting: Option<Duration>| setting.is_some_and(|time| time.as_millis() == 0);
-    refuse_if!(is_zero(config.ttl), Invalid::ZeroTtl(name.clone()));
-    refuse_if!(
-        is_zero(config.message_id_window) || config.message_ids_max == Some(0),
-        Invalid::ZeroMessageIdWindow(name.clone())
-    );
     refuse_if!(
         config.has_delays && (config.has_retention() || config.compacted),
         Invalid::ReplayWithDelays(name.clone())
     );
     refuse_if!(
-        config.delete_when_unused && STANDARD_EXCHANGES.contains(&name.as_str()),
+        config.delete_when_unused && is_standard_exchange(name.as_str()),
         Invalid::Internal(Entity::Topic(name.clone()))
     );
     Ok(())

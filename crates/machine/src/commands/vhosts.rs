@@ -5,13 +5,13 @@
 //! progress fail.
 
 use crate::context::Context;
-use crate::names::STANDARD_EXCHANGES;
 use crate::op::NodeRecord;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
 use crate::shard::{Closing, Shard};
 use crate::system::{Placement, ReplicaCount, System, VhostView};
+use quorate_topology::STANDARD_EXCHANGES;
 use quorate_types::{GroupId, ShardPlace, Shards, VhostId, VhostName};
 
 /// The most virtual hosts in a cluster.
@@ -135,7 +135,7 @@ impl Shard {
         refuse_if!(self.vhost.properties.is_protected, OpError::VhostProtected);
 
         let standard: Vec<_> =
-            STANDARD_EXCHANGES.iter().filter_map(|name| self.topic_names.get(name)).collect();
+            STANDARD_EXCHANGES.iter().filter_map(|(name, _)| self.topic_names.get(name)).collect();
         let topics = self.topic_names.len() - standard.len();
         let queues = self.queue_names.len();
         refuse_if!(topics > 0 || queues > 0, OpError::VhostNotEmpty { topics, queues });

@@ -34,9 +34,6 @@ pub struct Link {
 }
 
 impl Link {
-    /// The start of the name of a queue in which a link keeps its checkpoint.
-    pub const QUEUE_PREFIX: &str = "amq.link.";
-
     /// Creates the row of a new link that runs.
     pub fn new(key: LinkKey, id: LinkId, owner: Option<UserName>, definition: String) -> Self {
         Self {

@@ -1,18 +1,19 @@
 //! The settings that belong to a virtual host as a whole: its policies, its limits and its description.
 
+use quorate_topology::{Policy, PolicyKind, QueueType};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{KeyHash, QueueType};
+use crate::KeyHash;
 
 /// The settings of a virtual host with one shard. A copy shares the policies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VhostConfig {
     /// The settings other than policies. They share one row.
     pub properties: VhostProperties,
-    /// By [`PolicyKind::key`]. Each has a row of its own.
+    /// By [`policy_key`]. Each has a row of its own.
     pub(crate) policies: BTreeMap<KeyHash, Arc<Policy>>,
 }
 
@@ -54,43 +55,6 @@ pub enum VhostSetting {
     Tags(Vec<String>),
 }
 
-/// Settings for all objects whose names match a pattern (<https://www.rabbitmq.com/docs/policies>).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Policy {
-    /// The set to which the policy belongs.
-    pub kind: PolicyKind,
-    /// The name, which is unique in the set.
-    pub name: String,
-    /// A regular expression that can match anywhere in a name.
-    pub pattern: String,
-    /// `all`, `exchanges`, `queues`, `classic_queues`, `quorum_queues` or `streams`.
-    pub apply_to: String,
-    /// Of the matching policies in a set, only the one with the highest priority applies.
-    pub priority: i64,
-    /// RabbitMQ's keys, and their values.
-    pub definition: BTreeMap<String, PolicyValue>,
-}
-
-/// The two sets of policies.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum PolicyKind {
-    /// An ordinary policy.
-    User,
-    /// A policy that sets upper limits, which neither settings nor ordinary policies can raise.
-    Operator,
-}
-
-/// The value of a key in a [`Policy`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum PolicyValue {
-    /// A switch.
-    Flag(bool),
-    /// A count, a size in bytes, or a time in milliseconds.
-    Integer(i64),
-    /// A name, or one of several choices.
-    Text(String),
-}
-
 impl VhostConfig {
     /// The policies of one kind, sorted by name.
     pub fn policies(&self, kind: PolicyKind) -> Vec<&Arc<Policy>> {
@@ -101,7 +65,7 @@ impl VhostConfig {
 
     /// Looks up a policy.
     pub fn policy(&self, kind: PolicyKind, name: &str) -> Option<&Arc<Policy>> {
-        self.policies.get(&kind.key(name))
+        self.policies.get(&policy_key(kind, name))
     }
 
     /// Applies a change, and returns the change that would undo it.
@@ -113,10 +77,12 @@ impl VhostConfig {
         match setting {
             Setting::Policy(policy) => {
                 let deletion = Setting::NoPolicy(policy.kind, policy.name.clone());
-                self.policies.insert(policy.kind.key(&policy.name), policy).map_or(deletion, Setting::Policy)
+                self.policies
+                    .insert(policy_key(policy.kind, &policy.name), policy)
+                    .map_or(deletion, Setting::Policy)
             }
             Setting::NoPolicy(kind, ref name) => {
-                self.policies.remove(&kind.key(name)).map_or(setting, Setting::Policy)
+                self.policies.remove(&policy_key(kind, name)).map_or(setting, Setting::Policy)
             }
             Setting::QueuesMax(max) => Setting::QueuesMax(replace(&mut own.queues_max, max)),
             Setting::ConnectionsMax(max) => Setting::ConnectionsMax(replace(&mut own.connections_max, max)),
@@ -130,9 +96,7 @@ impl VhostConfig {
     }
 }
 
-impl PolicyKind {
-    /// Identifies the policy of this kind with a name. The key of a row has a fixed size, so it cannot hold the name.
-    pub(crate) fn key(self, name: &str) -> KeyHash {
-        KeyHash::of(&[&[self as u8], name.as_bytes()].concat())
-    }
+/// Identifies a policy. The key of a row has a fixed size, so it cannot hold the name.
+pub(crate) fn policy_key(kind: PolicyKind, name: &str) -> KeyHash {
+    KeyHash::of(&[&[kind as u8], name.as_bytes()].concat())
 }

@@ -7,6 +7,7 @@ use crate::paged::{PagedMap, Record, RowSource};
 use crate::rows::{self, RowKey};
 use crate::shard::{Block, DelayedRun, ReadyRun};
 use quorate_fuzz::{Codec, InputStats, InvalidValue, Source, Target, run};
+use quorate_topology::Declaration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt::Debug;
@@ -40,7 +41,7 @@ macro_rules! with_row_type {
             }
             RowKey::TopicBinding(..) => $function::<quorate_types::Selector>($($argument),*),
             RowKey::VhostProperties => $function::<crate::VhostProperties>($($argument),*),
-            RowKey::Policy(_) => $function::<crate::Policy>($($argument),*),
+            RowKey::Policy(_) => $function::<quorate_topology::Policy>($($argument),*),
             RowKey::Link(_) => $function::<crate::Link>($($argument),*),
             RowKey::MqttFilter(..) => $function::<crate::shard::SessionFilter>($($argument),*),
             RowKey::Will(_) => $function::<crate::shard::StoredWill>($($argument),*),
@@ -53,7 +54,7 @@ macro_rules! with_row_type {
             RowKey::Cancelled(..) => $function::<()>($($argument),*),
             RowKey::Superseded(..) => $function::<u64>($($argument),*),
             RowKey::DeadLetters(..) => $function::<rows::queue::DeadLetterPage>($($argument),*),
-            RowKey::TopicAnnotations(_) | RowKey::QueueAnnotations(_) => $function::<crate::Annotations>($($argument),*),
+            RowKey::TopicDeclaration(_) | RowKey::QueueDeclaration(_) => $function::<Declaration>($($argument),*),
             RowKey::Restore => $function::<crate::op::restore::RestoreProgress>($($argument),*),
             RowKey::RestoredVhost(_) => $function::<crate::RestoreToken>($($argument),*),
             RowKey::User(_) => $function::<crate::UserRecord>($($argument),*),

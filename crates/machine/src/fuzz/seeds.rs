@@ -1,11 +1,12 @@
 //! Sample states and operations from which the fuzz targets start.
 
 use crate::{
-    Annotations, Answer, Batch, ConsumerMode, DeleteConditions, Envelope, Machine, MessageOptions,
-    NodeRecord, Op, Origin, Publish, PublishRun, QueueConfig, QueueKind, Reply, SeekTo, SessionOp,
-    SessionOwner, Settlement, ShardOp, Start, SystemOp, TopicConfig, Verdict, block,
+    Answer, Batch, ConsumerMode, Declare, DeleteConditions, Envelope, Machine, MessageOptions, NodeRecord,
+    Op, Origin, Publish, PublishRun, Reply, SeekTo, SessionOp, SessionOwner, Settlement, ShardOp, Start,
+    SystemOp, Verdict, block,
 };
 use bytes::Bytes;
+use quorate_topology::{Declaration, Settings};
 use quorate_types::{
     BootId, ConsumerId, Filter, GroupId, Incarnation, LogId, MarkName, Millis, NodeId, ProducerName,
     QueueName, RoutingKey, Selector, SessionId, TopicName, VhostName,
@@ -117,33 +118,19 @@ impl Driver {
 pub(super) fn shard() -> Driver {
     let mut driver = Driver::new(Machine::new(SHARD));
     driver.open_node_session(1);
-    let compacted = TopicConfig { compacted: true, ..TopicConfig::default() };
-    let deduplicated =
-        TopicConfig { message_id_window: Some(Duration::from_secs(60)), ..TopicConfig::default() };
-    let retained = TopicConfig { retention_bytes: Some(1 << 20), ..TopicConfig::default() };
+    let compacted = Settings::new().compact(true);
+    let deduplicated = Settings::new().deduplication_window(Duration::from_secs(60));
+    let retained = Settings::new().retention_bytes(1 << 20);
     for (name, config) in
-        [("dead", TopicConfig::default()), ("keys", compacted), ("orders", retained), ("ids", deduplicated)]
+        [("dead", Settings::new()), ("keys", compacted), ("orders", retained), ("ids", deduplicated)]
     {
-        driver.op(ShardOp::CreateTopic {
-            topic: topic(name),
-            config,
-            annotations: Annotations::from_iter([("owner", name)]),
-        });
+        driver.op(Declare::topic(topic(name), Declaration::new(&config.annotation("owner", Some(name)))).into());
     }
     driver.apply_in_session(publish("orders", b"", 3)).unwrap();
-    let plain = QueueConfig::default();
-    let with_dead_letters = QueueConfig {
-        kind: QueueKind::Failover,
-        dead_letter_topic: Some(topic("dead")),
-        ..QueueConfig::default()
-    };
+    let plain = Settings::new();
+    let with_dead_letters = Settings::new().single_active_consumer(true).dead_letter_exchange("dead");
     for (name, config) in [("s-1", plain), ("s-2", with_dead_letters)] {
-        driver.op(ShardOp::CreateQueue {
-            queue: queue(name),
-            config: Box::new(config),
-            create_topic: false,
-            annotations: Annotations::from_iter([("owner", name)]),
-        });
+        driver.op(Declare::queue(queue(name), Declaration::new(&config.annotation("owner", Some(name)))).into());
     }
     let selector =
         Selector { filter: Filter::parse("a.*").unwrap(), headers: None, arguments: Box::default() };
@@ -203,15 +190,8 @@ pub(super) fn follow_up_ops() -> Vec<(Op, Bytes)> {
     let seek =
         Op::Shard(ShardOp::Seek { queue: queue("s-1"), to: SeekTo::Start(Start::Time(Millis::new(0))) });
     let (topic_9, queue_9) = (topic("t9"), queue("s9"));
-    let (topic, config) = (topic_9.clone(), TopicConfig::default());
-    let create_topic = Op::Shard(ShardOp::CreateTopic { topic, config, annotations: Annotations::new() });
-    let (queue, config) = (queue_9.clone(), QueueConfig::default());
-    let create = Op::Shard(ShardOp::CreateQueue {
-        queue,
-        config: Box::new(config),
-        create_topic: false,
-        annotations: Annotations::new(),
-    });
+    let create_topic = Declare::topic(topic_9.clone(), Declaration::NONE).into();
+    let create = Declare::queue(queue_9.clone(), Declaration::NONE).into();
     let selectors =
         vec![Selector { filter: Filter::parse("#").unwrap(), headers: None, arguments: Box::default() }];
     let start = Start::Latest;

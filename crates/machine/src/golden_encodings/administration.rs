@@ -11,10 +11,8 @@ use crate::op::restore::RestoreStep;
 use crate::op::restore::ShardHeader;
 use crate::op::restore::VhostRestore;
 use crate::system::definitions::{Fingerprint, KnownFiles};
-use crate::{
-    Link, LinkChange, LinkKey, LinkKind, LinkPause, Policy, PolicyKind, PolicyValue, QueueType, VhostConfig,
-    VhostProperties, VhostSetting,
-};
+use crate::{Link, LinkChange, LinkKey, LinkKind, LinkPause, VhostConfig, VhostProperties, VhostSetting};
+use quorate_topology::{Policy, PolicyKind, QueueType, SettingValue};
 
 use crate::op::applied::Answer;
 use crate::op::{ShardOp, SystemOp};
@@ -221,7 +219,7 @@ pub(super) fn examples() -> Vec<Example> {
 }
 
 pub(super) fn policy() -> Policy {
-    let values = [PolicyValue::Flag(true), PolicyValue::Integer(-1), PolicyValue::Text("dead".into())];
+    let values = [SettingValue::Flag(true), SettingValue::Integer(-1), SettingValue::Text("dead".into())];
 
     Policy {
         kind: PolicyKind::Operator,

@@ -1,9 +1,8 @@
 //! Examples of [`OpError`]: the position of every variant, and complete errors with each kind of argument.
 
 use super::Example;
-use crate::op_error::{
-    Entity, Invalid, InvalidMessage, InvalidSetting, Limit, OpError, RestoreError, WrongShard,
-};
+use crate::op_error::{Entity, Invalid, InvalidMessage, Limit, OpError, RestoreError, WrongShard};
+use quorate_topology::{Family, Problem, SettingError};
 use quorate_types::{QueueName, TopicName};
 use serde::de::DeserializeOwned;
 use serde::de::value::{Error, StrDeserializer};
@@ -21,9 +20,10 @@ fn positions<T: DeserializeOwned + Debug>(kind: &'static str) -> Vec<Example> {
 pub(super) fn examples() -> Vec<Example> {
     let topic = || TopicName::parse("orders").unwrap();
     let queue = || QueueName::parse("billing").unwrap();
-    let problem = InvalidSetting::BackoffCapTooLow { cap_ms: 1, first_ms: 300 };
+    let problem =
+        SettingError { family: Family::Queue, key: "expires".into(), problem: Problem::OutOfRange(-1) };
     let errors: [(&str, OpError); 6] = [
-        ("invalid", Invalid::Setting { queue: queue(), problem }.into()),
+        ("invalid", Invalid::Setting { object: Entity::Queue(queue()), problem: Box::new(problem) }.into()),
         ("limit", Limit::Keys { topic: topic(), max: 70_000 }.into()),
         ("wrong_shard", WrongShard::Key { topic: topic(), shard: 1, home: 2, shards: 4 }.into()),
         ("restore", RestoreError::UnreadableRow(vec![5, 1]).into()),
@@ -34,7 +34,7 @@ pub(super) fn examples() -> Vec<Example> {
         errors.map(|(name, error)| Example::value("error", name, error)).into(),
         positions::<OpError>("op_error"),
         positions::<Invalid>("invalid"),
-        positions::<InvalidSetting>("invalid_setting"),
+        positions::<Problem>("setting_problem"),
         positions::<InvalidMessage>("invalid_message"),
         positions::<Limit>("limit"),
         positions::<WrongShard>("wrong_shard"),

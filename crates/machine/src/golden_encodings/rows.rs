@@ -2,10 +2,9 @@
 
 use super::Example;
 use super::values::{
-    annotations, consumer, label, node_record, queue, queue_config, selector, topic, topic_config, vhost,
+    consumer, declaration, label, node_record, queue, queue_config, selector, topic, topic_config, vhost,
 };
 use crate::codec::{decode_row, encode_row};
-use crate::config::{QueueConfig, TopicConfig};
 use crate::context::Context;
 use crate::message::counters::MessageCounters;
 use crate::message::options::{KeyHash, Label};
@@ -25,6 +24,7 @@ use crate::shard::{
 };
 use crate::system::{Placement, VhostView};
 use bytes::Bytes;
+use quorate_topology::{QueueConfig, TopicConfig};
 use quorate_types::{
     BootId, GroupId, Incarnation, Limits, LogId, MarkName, Millis, NodeId, ProducerName, QueueId, SessionId,
     ShardPlace, Shards, TopicId, UserName, VhostId, Voter,
@@ -320,8 +320,8 @@ fn queue_rows() -> Vec<Example> {
     };
     let bytes = encode_row(&(&name, &mark));
     let decode = |bytes: &[u8]| decode_row(bytes).map(|(name, stored)| (name, Mark { number: 7, ..stored }));
-    all.extend(Example::plain_row((RowKey::TopicAnnotations(TOPIC), ""), annotations()));
-    all.extend(Example::plain_row((RowKey::QueueAnnotations(QUEUE), ""), annotations()));
+    all.extend(Example::plain_row((RowKey::TopicDeclaration(TOPIC), ""), declaration()));
+    all.extend(Example::plain_row((RowKey::QueueDeclaration(QUEUE), ""), declaration()));
     all.extend(Example::plain_row((RowKey::VhostProperties, ""), super::administration::vhost_properties()));
     all.extend(Example::plain_row(
         (RowKey::Policy(KeyHash::of(b"cap")), ""),

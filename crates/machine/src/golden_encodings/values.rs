@@ -2,12 +2,7 @@
 
 use super::Example;
 use crate::codec::entry;
-use crate::config::annotations::{AnnotationChange, Annotations};
-use crate::config::backlog::{BacklogLimit, WhenFull};
-use crate::config::backoff::Backoff;
-use crate::config::lifetime::{Lifetime, Owner};
-use crate::config::settings::{ConfigureMode, Deletion, QueueSetting, TopicSetting};
-use crate::config::{DeadLetterLimits, QueueConfig, QueueKind, Routing, TopicConfig};
+use crate::config::deletion::{ConfigureMode, Deletion};
 use crate::message::options::{KeyHash, Label, MessageOptions};
 use crate::message::provenance::DeathReason;
 use crate::op::applied::{Answer, Appended, Deliver, Discarded, Effect, LeaseRun, SettleResult};
@@ -25,7 +20,12 @@ use crate::sessions::SessionKind;
 use crate::sessions::owner::SessionOwner;
 use crate::sessions::producers::Producer;
 use crate::shard::{Abandonment, Holding};
+use crate::{Declare, Entity};
 use bytes::Bytes;
+use quorate_topology::{
+    AppliedPolicies, BacklogLimit, Backoff, DeadLetterLimits, Declaration, ExchangeKind, Lifetime, Owner,
+    QueueConfig, QueueKind, Routing, SettingValue, Settings, TopicConfig, WhenFull, table,
+};
 use quorate_types::message::{Header, Value};
 use quorate_types::{
     BootId, ConsumerId, Filter, FilterKind, GroupId, HeaderMatch, Incarnation, Kind, LogId, MarkName,
@@ -82,12 +82,14 @@ pub(super) fn topic_config() -> TopicConfig {
         message_id_window: Some(Duration::from_secs(3_600)),
         spread_by_key: true,
         routing: Routing::Name,
-        hash_input: crate::HashInput::Header("customer".into()),
+        hash_input: quorate_topology::HashInput::Header("customer".into()),
         delete_when_unused: true,
         message_ids_max: Some(9),
         is_internal: true,
         has_delays: false,
-        policy: Some(Box::default()),
+        kind: ExchangeKind::Headers,
+        has_routing_key_as_key: true,
+        ignores_message_id_property: false,
     }
 }
 
@@ -105,7 +107,7 @@ pub(super) fn queue_config() -> QueueConfig {
             bytes_max: 1 << 20,
             keeps_all: true,
         },
-        retry_type: Some(crate::RetryType::Returned),
+        retry_type: Some(quorate_topology::RetryType::Returned),
         dead_letter_expired: true,
         backlog: BacklogLimit {
             messages_max: Some(1_000),
@@ -125,8 +127,8 @@ pub(super) fn queue_config() -> QueueConfig {
         drop_rejected: false,
         message_id_window: Some(Duration::from_secs(8)),
         message_ids_max: Some(9),
-        queue_type: crate::QueueType::Quorum,
-        policy: Some(Box::default()),
+        queue_type: quorate_topology::QueueType::Quorum,
+        consumer_timeout: None,
     }
 }
 
@@ -134,15 +136,16 @@ fn owner() -> Owner {
     Owner { session: SessionId::new(300), connection: 70_000 }
 }
 
-pub(super) fn annotations() -> Annotations {
-    Annotations::from_iter([("owner", "billing team"), ("tier", "1")])
-}
-
-fn annotation_changes() -> Vec<AnnotationChange> {
-    vec![
-        AnnotationChange { key: "owner".to_owned(), value: Some("billing team".to_owned()) },
-        AnnotationChange { key: "tier".to_owned(), value: None },
-    ]
+pub(super) fn declaration() -> Declaration {
+    let policies = AppliedPolicies {
+        policy: Some("p".into()),
+        operator_policy: None,
+        definition: Settings::new().max_length(5),
+    };
+    Declaration {
+        policies,
+        ..Declaration::new(&Settings::new().auto_delete(true).annotation("owner", Some("billing team")))
+    }
 }
 
 pub(super) fn selector() -> Selector {
@@ -219,26 +222,20 @@ fn metadata_ops() -> Vec<ShardOp> {
     let mark = MarkName::parse("before-the-release").unwrap();
     let filter = Filter::parse("orders.#").unwrap();
     vec![
-        ShardOp::CreateTopic { topic: topic("orders"), config: topic_config(), annotations: annotations() },
-        ShardOp::ConfigureTopic {
-            topic: topic("orders"),
-            settings: vec![TopicSetting::Ttl(None)],
+        Declare {
+            owner: Some(owner()),
+            bindings: [(topic("orders"), vec![selector()])].into(),
+            create_topics: true,
+            ..Declare::queue(queue(), declaration())
+        }
+        .into(),
+        ShardOp::Configure {
+            object: Entity::Topic(topic("orders")),
+            changes: Settings::new().reset(table::TTL),
+            policies: Some(Box::new(declaration().policies)),
             mode: ConfigureMode::DryRun,
-            annotations: annotation_changes(),
-        },
-        ShardOp::ConfigureQueue {
-            queue: queue(),
-            settings: vec![QueueSetting::MaxAttempts(Some(5))],
-            mode: ConfigureMode::AllowDeletion,
-            annotations: annotation_changes(),
         },
         ShardOp::DeleteTopic { topic: topic("orders"), if_unused: true },
-        ShardOp::CreateQueue {
-            queue: queue(),
-            config: Box::new(queue_config()),
-            create_topic: true,
-            annotations: annotations(),
-        },
         ShardOp::DeleteQueue {
             queue: queue(),
             conditions: DeleteConditions { if_unused: true, if_empty: false, owner: Some(owner()) },
@@ -524,10 +521,8 @@ fn nested_values() -> Vec<Example> {
 fn settings() -> Vec<Example> {
     let modes = [ConfigureMode::KeepMessages, ConfigureMode::AllowDeletion, ConfigureMode::DryRun];
     let mut all = Vec::from(modes.map(|mode| Example::variant("configure_mode", mode)));
-    let of_topic = topic_config().into_settings().into_iter();
-    all.extend(of_topic.map(|setting| Example::variant("topic_setting", setting)));
-    let of_queue = queue_config().into_settings().into_iter();
-    all.extend(of_queue.map(|setting| Example::variant("queue_setting", setting)));
+    let values = [SettingValue::Flag(true), SettingValue::Integer(-1), "text".into(), SettingValue::Unset];
+    all.extend(values.map(|value| Example::variant("setting_value", value)));
     all
 }
 

@@ -2,12 +2,10 @@
 
 use crate::op::restore::RestoreStep;
 use crate::op::restore::VhostRestore;
+use quorate_topology::{Backoff, QueueKind, Routing, SettingValue, WhenFull};
 
-use crate::config::backlog::WhenFull;
-use crate::config::backoff::Backoff;
+use crate::config::deletion::ConfigureMode;
 use crate::config::link::{LinkChange, LinkKind, LinkPause};
-use crate::config::settings::{ConfigureMode, QueueSetting, TopicSetting};
-use crate::config::{QueueKind, Routing};
 use crate::message::provenance::DeathReason;
 use crate::op::applied::{Answer, Effect};
 use crate::op::batch::Origin;
@@ -56,7 +54,7 @@ variants! {
     "op" Op { Session Shard System Tick RaiseVersion }
     "session_op" SessionOp { OpenNodeSession OpenSession OpenProducer DeleteProducer CloseSession ExpireNode SetNodeFailure }
     "shard_op" ShardOp {
-        CreateTopic ConfigureTopic DeleteTopic CreateQueue ConfigureQueue DeleteQueue RenewQueue Bind Unbind
+        Declare Configure DeleteTopic DeleteQueue RenewQueue Bind Unbind
         BindTopic UnbindTopic Publish Commit Cancel Attach Detach SetCredit MakePassive Pull Settle SetPaused Purge Seek PreviewSeek Mark DeleteMark
         ResolveDeadLetters Backfill Rewrite MoveDeadLetters CloseShard CloseForRestore OpenShard Restore
         ConfigureVhost Measure ChangeLink Mqtt
@@ -73,7 +71,7 @@ variants! {
     "key" RowKey {
         Meta Limits Session ReplyPage Topic Binding Block Queue Leases Consumer Node Vhost Placement Backfill ShardStatus Mark
         ExpiredProducers TopicBinding MessageIds KeyIndex BlockPage Restore RestoredVhost User Role Quota NodeStatus GroupMove RemovedNode Drain
-        FencedProducers Superseded DeadLetters TopicAnnotations QueueAnnotations Cancelled
+        FencedProducers Superseded DeadLetters TopicDeclaration QueueDeclaration Cancelled
         ReadyPage DelayedPage EntryPage
         QueueMessageIds VhostProperties Policy Link MqttFilter Will Retained Replicas DefinitionFiles DefinitionEntries
     }
@@ -96,14 +94,9 @@ variants! {
     "abandonment" Abandonment { LastConsumerLeft OwnerEnded }
     "run_place" RunLocation { Queued Dead }
     "configure_mode" ConfigureMode { KeepMessages AllowDeletion DryRun }
-    "topic_setting" TopicSetting { RetentionAge RetentionBytes Ttl AlternateTopic Compacted MessageIdWindow DeleteWhenUnused MessageIdsMax Policy }
+    "setting_value" SettingValue { Flag Integer Text Unset }
     "routing" Routing { Filters Name Hash }
     "filter_kind" FilterKind { Pattern Exact All }
-    "queue_setting" QueueSetting {
-        LeaseTimeout MaxAttempts IsolateLastAttempt Backoff DeadLetterTopic DeadLetterExpired DeadLetterAge DeadLetterMessagesMax DeadLetterBytesMax
-        BacklogMessagesMax BacklogBytesMax WhenFull DeleteWhenUnused ExpiresAfter DeadLetterRoutingKey Ttl BacklogExcludesLeased
-        DeadLetterAtLeastOnce DropRejected MessageIdWindow MessageIdsMax Policy KeepDeadLetters RetryType
-    }
     "backoff" Backoff { None Fixed Linear Exponential }
     "when_full" WhenFull { RejectPublish DropOldest DeadLetterOldest DeadLetterNewest }
     "queue_kind" QueueKind { Shared Exclusive Failover KeyShared }

@@ -2,14 +2,15 @@
 
 use super::{GroupState, Machine};
 use crate::commands::NewConsumer;
-use crate::config::lifetime::{Lifetime, Owner};
 use crate::context::Context;
 use crate::op::applied::{Answer, Reply};
 use crate::op::{ConsumerMode, MqttOp, Op, SessionOp, ShardOp, SystemOp};
 use crate::op_error::{Invalid, OpError, refuse_if};
 use crate::sessions::Sessions;
 use crate::shard::Shard;
-use quorate_types::{ConsumerId, NodeId, QueueName, SessionId};
+use crate::{Declare, Entity};
+use quorate_topology::Owner;
+use quorate_types::{ConsumerId, NodeId, SessionId};
 
 impl Machine {
     /// Executes an operation that has passed the sequence number check.
@@ -72,30 +73,24 @@ impl Machine {
         ctx: &mut Context,
     ) -> Reply {
         match op {
-            ShardOp::CreateTopic { topic, config, annotations } => {
-                self.require_shard()?.create_topic(topic, config, annotations, ctx)
+            ShardOp::Declare(declare) => {
+                check_owner(declare, &self.sessions)?;
+                self.require_shard()?.declare(declare, ctx)
             }
-            ShardOp::ConfigureTopic { topic, settings, annotations, mode } => {
-                self.require_shard()?.configure_topic(topic, settings, annotations, *mode, ctx)
+            ShardOp::Configure { object, changes, policies, mode } => {
+                self.require_shard()?.configure(object, changes, policies.as_deref(), *mode, ctx)
             }
             ShardOp::DeleteTopic { topic, if_unused } => {
                 self.require_shard()?.delete_topic(topic, *if_unused, ctx)
             }
 
-            ShardOp::CreateQueue { queue, config, annotations, create_topic } => {
-                check_owner(queue, config.lifetime, &self.sessions)?;
-                self.require_shard()?.create_queue(queue, config, annotations, *create_topic, ctx)
-            }
-            ShardOp::ConfigureQueue { queue, settings, annotations, mode } => {
-                self.require_shard()?.configure_queue(queue, settings, annotations, *mode, ctx)
-            }
             ShardOp::DeleteQueue { queue, conditions } => {
                 self.require_shard()?.delete_queue(queue, *conditions, ctx)
             }
             ShardOp::RenewQueue { queue } => self.require_shard()?.renew_queue(queue, ctx),
 
             ShardOp::Bind { topic, queue, selectors, start, create_topic } => {
-                self.require_shard()?.bind((topic, queue), selectors, *start, *create_topic, ctx)
+                self.require_shard()?.bind(topic, queue, selectors, *start, *create_topic, ctx)
             }
             ShardOp::Unbind { topic, queue, selector } => {
                 self.require_shard()?.unbind(topic, queue, selector, ctx)
@@ -305,11 +300,9 @@ fn check_shard_origin(op: &ShardOp, origin: Option<SessionId>, sessions: &Sessio
         | ShardOp::DeleteMark { .. }
         | ShardOp::ResolveDeadLetters { .. } => require_session(origin),
 
-        ShardOp::CreateTopic { .. }
-        | ShardOp::ConfigureTopic { .. }
+        ShardOp::Declare(_)
+        | ShardOp::Configure { .. }
         | ShardOp::DeleteTopic { .. }
-        | ShardOp::CreateQueue { .. }
-        | ShardOp::ConfigureQueue { .. }
         | ShardOp::DeleteQueue { .. }
         | ShardOp::RenewQueue { .. }
         | ShardOp::Bind { .. }
@@ -342,8 +335,10 @@ fn node_of_consumer(
 }
 
 /// Refuses an owner without an open node session, because its queue would never be deleted.
-fn check_owner(name: &QueueName, lifetime: Lifetime, sessions: &Sessions) -> Result<(), OpError> {
-    let Some(Owner { session, .. }) = lifetime.owner else { return Ok(()) };
+fn check_owner(declare: &Declare, sessions: &Sessions) -> Result<(), OpError> {
+    let (Entity::Queue(name), Some(Owner { session, .. })) = (&declare.object, declare.owner) else {
+        return Ok(());
+    };
     refuse_if!(sessions.node(session).is_none(), OpError::OwnerNotFound { queue: name.clone(), session });
     Ok(())
 }

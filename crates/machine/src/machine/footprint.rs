@@ -5,9 +5,8 @@
 
 use crate::sessions::Sessions;
 use crate::shard::{BindingCost, Queue, Shard, Topic};
-use crate::{
-    AnnotationChange, Machine, MqttOp, Op, QueueType, SessionOp, ShardOp, SystemOp, VhostSetting, codec,
-};
+use crate::{Declare, Entity, Machine, MqttOp, Op, SessionOp, ShardOp, SystemOp, VhostSetting, codec};
+use quorate_topology::{Family, QueueType};
 
 use quorate_types::{Selector, TopicName};
 
@@ -74,7 +73,7 @@ impl Machine {
         let Some(shard) = self.shard() else { return footprint };
 
         footprint.object_bytes +=
-            2 * shard.annotations.bytes() + shard.vhost.policies.len() as u64 * POLICY_BYTES;
+            2 * shard.declarations.memory_bytes() + shard.vhost.policies.len() as u64 * POLICY_BYTES;
         footprint.object_bytes += shard.links.0.len() as u64 * LINK_BYTES;
         footprint.message_bytes +=
             shard.entries.memory_bytes() + shard.consumers.len() as u64 * CONSUMER_BYTES;
@@ -143,6 +142,23 @@ impl Shard {
         self.find_queue(queue).map_or(0, |found| (found.ready.len() + found.delayed.len()) as u64)
     }
 
+    fn declaration_growth(&self, declare: &Declare) -> Growth {
+        let mut bytes = 0;
+        if self.find_object(&declare.object).is_none() {
+            bytes += if declare.object.family() == Family::Topic { TOPIC_BYTES } else { QUEUE_BYTES };
+            bytes += 2 * declare.declaration.memory_bytes();
+        }
+
+        if let Entity::Queue(queue) = &declare.object {
+            let new = declare
+                .bindings
+                .iter()
+                .flat_map(|(topic, selectors)| self.unbound_selectors(topic, queue, selectors));
+            bytes += new.map(|selector| BindingCost::of(selector).memory_bytes).sum::<u64>();
+        }
+        objects(bytes).of_queue(declare.declaration.queue_type())
+    }
+
     /// The match has no wildcard, so that each new operation needs a decision.
     fn growth(&self, op: &ShardOp) -> Growth {
         match op {
@@ -152,19 +168,9 @@ impl Shard {
             | ShardOp::Backfill { .. }
             | ShardOp::MoveDeadLetters { .. } => Growth::Messages,
 
-            ShardOp::CreateTopic { topic, annotations, .. } => match self.find_topic(topic.as_str()) {
-                Some(_) => Growth::None,
-                None => objects(TOPIC_BYTES + 2 * annotations.bytes()),
-            },
-            ShardOp::CreateQueue { queue, config, annotations, .. } => {
-                match self.find_queue(queue.as_str()) {
-                    Some(_) => Growth::None,
-                    None => objects(QUEUE_BYTES + 2 * annotations.bytes()).of_queue(config.queue_type),
-                }
-            }
-            ShardOp::ConfigureTopic { annotations, .. } | ShardOp::ConfigureQueue { annotations, .. } => {
-                objects(annotations.iter().map(annotation_bytes).sum())
-            }
+            ShardOp::Declare(declare) => self.declaration_growth(declare),
+            // An operator must be able to set a limit while memory is short.
+            ShardOp::Configure { changes, .. } => objects(2 * changes.annotation_bytes()),
             ShardOp::Bind { topic, queue, selectors, .. } => {
                 let queue_type = self.find_queue(queue.as_str()).map(|found| found.config.queue_type);
                 bindings(self.unbound_selectors(topic, queue, selectors))
@@ -299,10 +305,6 @@ fn bindings<'a>(new: impl Iterator<Item = &'a Selector>) -> Growth {
 
 fn mark_bytes(queue: &Queue) -> u64 {
     (1 + queue.topics.len() as u64) * KEY_BYTES
-}
-
-fn annotation_bytes(change: &AnnotationChange) -> u64 {
-    change.value.as_ref().map_or(0, |value| 2 * (change.key.len() + value.len()) as u64)
 }
 
 fn setting_bytes(setting: &VhostSetting) -> u64 {

@@ -17,12 +17,12 @@ pub struct MessageOptions {
     /// Hash of the message's key.
     pub key: KeyHash,
     /// Hash of the id that the publisher gave the message, for topics that deduplicate
-    /// ([`crate::TopicConfig::message_id_window`]).
+    /// ([`quorate_topology::TopicConfig::message_id_window`]).
     pub message_id: KeyHash,
     /// Whether the message has a key and an empty payload. In a compacted topic such a message deletes its key.
     pub tombstone: bool,
 
-    /// The priority, from 0 to [`Self::PRIORITY_MAX`]. See [`crate::QueueConfig::priority_max`].
+    /// The priority, from 0 to [`Self::PRIORITY_MAX`]. See [`quorate_topology::QueueConfig::priority_max`].
     pub priority: u8,
     /// The time to live in milliseconds, counted from the earliest delivery time. 0 means no limit.
     pub ttl_ms: u64,

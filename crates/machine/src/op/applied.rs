@@ -1,7 +1,7 @@
 //! The result of applying a batch: replies for the proposers, effects for the nodes, and the messages that were
 //! finished.
 
-use crate::config::settings::Deletion;
+use crate::config::deletion::Deletion;
 use crate::message::finished::FinishedRun;
 use crate::op::DeadLetterRange;
 use crate::op::restore::ContentHash;

@@ -1,6 +1,6 @@
 //! The conditions of a request to delete a queue.
 
-use crate::config::lifetime::Owner;
+use quorate_topology::Owner;
 use serde::{Deserialize, Serialize};
 
 /// The conditions that a queue must meet to be deleted. They are checked in the order `owner`, `if_empty`,

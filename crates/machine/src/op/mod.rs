@@ -9,6 +9,7 @@ mod blocks;
 mod consumer_mode;
 mod content_hash;
 mod dead_letters;
+pub(crate) mod declare;
 mod delete_conditions;
 mod identity;
 pub(crate) mod mqtt;

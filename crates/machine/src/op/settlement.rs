@@ -1,5 +1,6 @@
 //! Settlements: the requests with which a consumer acks, nacks, rejects, releases or extends its leases.
 
+use quorate_topology::QueueConfig;
 use quorate_types::FailureText;
 use serde::{Deserialize, Serialize};
 
@@ -111,12 +112,12 @@ pub enum Verdict {
     /// The message was not processed. It is requeued at its old position and redelivered after the queue's
     /// backoff. After its last attempt it is treated as by `Reject`.
     Nack,
-    /// The message cannot be processed and becomes a dead letter. [`crate::DeadLetterLimits`] says when it is dropped
+    /// The message cannot be processed and becomes a dead letter. [`quorate_topology::DeadLetterLimits`] says when it is dropped
     /// or requeued instead.
     Reject,
     /// Like `Nack`, but with an explicit delay instead of the queue's backoff.
     NackAfter {
-        /// The delay in milliseconds, at most [`crate::Backoff::DELAY_MAX`]. With 0 the message is ready immediately.
+        /// The delay in milliseconds, at most [`quorate_topology::Backoff::DELAY_MAX`]. With 0 the message is ready immediately.
         delay_ms: u32,
     },
     /// The message is still being processed. Its lease is extended to a full lease timeout from now.
@@ -124,11 +125,17 @@ pub enum Verdict {
     /// No application has seen the message. It is ready again immediately, at its old position, and the attempt does
     /// not count.
     Release,
-    /// AMQP's `basic.nack`. Like `Nack`, but no failure in a queue that has a [`crate::RetryType`].
+    /// AMQP's `basic.nack`. Like `Nack`, but no failure in a queue that has a [`quorate_topology::RetryType`].
     Return,
 }
 
 impl Verdict {
+    /// Whether a message stays in its queue after this verdict in this attempt.
+    pub(crate) fn keeps_message(self, config: &QueueConfig, attempt: u32) -> bool {
+        let is_free = self == Self::Release || (self == Self::Return && config.retry_type.is_some());
+        is_free || (self.requeues_message() && !config.is_last_attempt(attempt))
+    }
+
     /// Whether the consumer asks for the message to be delivered again.
     pub(crate) fn requeues_message(self) -> bool {
         matches!(self, Self::Nack | Self::NackAfter { .. } | Self::Release | Self::Return)

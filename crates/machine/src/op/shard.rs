@@ -8,11 +8,10 @@ use super::{
     Commit, ConsumerIdentity, ConsumerMode, DeadLetterAction, DeadLetterRange, DeadLetterRun,
     DeadLetterSource, DeleteConditions, Match, MqttOp, Op, Rewrite, SeekTo, Start,
 };
-use crate::config::annotations::{AnnotationChange, Annotations};
-use crate::config::settings::{ConfigureMode, QueueSetting, TopicSetting};
-use crate::config::{QueueConfig, TopicConfig};
+use crate::config::deletion::ConfigureMode;
 use crate::op::restore::Restore;
-use crate::{LinkChange, MeasuredRun, VhostSetting};
+use crate::{Declare, Entity, LinkChange, MeasuredRun, VhostSetting};
+use quorate_topology::{AppliedPolicies, Route, Settings};
 use quorate_types::{
     ConsumerId, MarkName, QueueId, QueueName, Selector, ShardPlace, TopicId, TopicName, UserName,
 };
@@ -21,28 +20,17 @@ use serde::{Deserialize, Serialize};
 /// An operation of a shard. The system group refuses it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ShardOp {
-    // Topics, queues and bindings.
-    /// Creates a topic. Does nothing if the topic already exists with the same settings. Its alternate topic, if any,
-    /// must exist.
-    ///
-    /// Answer: [`crate::Answer::Created`].
-    CreateTopic {
-        /// The name of the topic.
-        topic: TopicName,
-        /// The settings of the topic.
-        config: TopicConfig,
-        /// The annotations of a new topic. An existing topic keeps its own, and they need not be equal.
-        annotations: Annotations,
-    },
-    /// Changes some settings of a topic. Answer: [`crate::Answer::Configured`].
-    ConfigureTopic {
-        /// The topic to change.
-        topic: TopicName,
-        /// The settings that change.
-        settings: Vec<TopicSetting>,
-        /// The annotations that change.
-        annotations: Vec<AnnotationChange>,
-        /// Whether retained messages may be deleted.
+    /// Creates a topic, a queue or a stream. Answer: [`crate::Answer::Created`].
+    Declare(Box<Declare>),
+    /// Changes some settings of a topic, a queue or a stream while it is in use. Answer: [`crate::Answer::Configured`].
+    Configure {
+        /// The object to change. A stream can be named as a queue or by its topic.
+        object: Entity,
+        /// Only the settings that change, so that concurrent changes of others are not undone.
+        changes: Settings,
+        /// Replaces the policies of the object.
+        policies: Option<Box<AppliedPolicies>>,
+        /// Whether messages and dead letters beyond the new limits may be deleted.
         mode: ConfigureMode,
     },
     /// Deletes a topic with its bindings and its retained messages. Messages that were already routed stay in their
@@ -53,31 +41,6 @@ pub enum ShardOp {
         /// Refuse (`TOPIC_HAS_BINDINGS`) if the topic has a binding to a queue or to another topic.
         if_unused: bool,
     },
-    /// Creates a queue without bindings. Its dead-letter topic need not exist.
-    ///
-    /// A queue that already exists with the same settings is only renewed. Refused (`OWNER_NOT_FOUND`) if the
-    /// session of its owner is not an open node session. Answer: [`crate::Answer::Created`].
-    CreateQueue {
-        /// The name of the queue.
-        queue: QueueName,
-        /// The settings of the queue.
-        config: Box<QueueConfig>,
-        /// The annotations of a new queue. An existing one keeps its own, and they need not be equal.
-        annotations: Annotations,
-        /// Whether to create the dead-letter topic if it does not exist (the gateway's `auto_create_topics` setting).
-        create_topic: bool,
-    },
-    /// Changes some settings of a queue. Its consumers stay attached. Answer: [`crate::Answer::Configured`].
-    ConfigureQueue {
-        /// The queue to change.
-        queue: QueueName,
-        /// The settings that change.
-        settings: Vec<QueueSetting>,
-        /// The annotations that change.
-        annotations: Vec<AnnotationChange>,
-        /// Whether messages and dead letters beyond the new limits may be deleted.
-        mode: ConfigureMode,
-    },
     /// Deletes a queue; its consumers are closed with `QUEUE_NOT_FOUND`. Answer:
     /// [`crate::Answer::Purged`].
     DeleteQueue {
@@ -86,7 +49,7 @@ pub enum ShardOp {
         /// The conditions that the queue must meet.
         conditions: DeleteConditions,
     },
-    /// Restarts the time after which an unused queue is deleted ([`crate::Lifetime::expires_after`]).
+    /// Restarts the time after which an unused queue is deleted ([`quorate_topology::Lifetime::expires_after`]).
     RenewQueue {
         /// The queue to renew.
         queue: QueueName,
@@ -364,6 +327,20 @@ pub enum ShardOp {
 }
 
 impl ShardOp {
+    /// The operation that adds a route to a topic.
+    pub fn add_route(source: TopicName, route: Route) -> Self {
+        match route {
+            Route::ToQueue(queue, selector) => Self::Bind {
+                topic: source,
+                queue,
+                selectors: vec![selector],
+                start: Start::Latest,
+                create_topic: false,
+            },
+            Route::ToTopic(to, selector) => Self::BindTopic { from: source, to, selectors: vec![selector] },
+        }
+    }
+
     /// The publishes of an operation that stores new messages.
     pub fn publishes(&self) -> Option<&Publishes> {
         match self {

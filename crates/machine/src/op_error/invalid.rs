@@ -2,6 +2,7 @@
 //!
 //! Variants are encoded by their position, so add new ones at the end.
 
+use quorate_topology::SettingError;
 use quorate_types::{
     ConsumerId, GroupId, NodeId, ProducerName, QueueName, SessionId, ShardsError, TopicName,
 };
@@ -44,14 +45,12 @@ pub enum Invalid {
     NoNodes,
     #[error("the topic name is invalid: use 1 to 255 bytes without control characters")]
     TopicName,
-    #[error("the time to live of topic {0} is less than 1 ms: choose a longer one, or none")]
-    ZeroTtl(TopicName),
-    #[error(
-        "the message id window of topic {0} is less than 1 ms or holds no id: choose a larger one, or none"
-    )]
-    ZeroMessageIdWindow(TopicName),
-    #[error("invalid settings for queue {queue}: {problem}")]
-    Setting { queue: QueueName, problem: InvalidSetting },
+    #[error("invalid settings for {object}: {problem}")]
+    Setting { object: Entity, problem: Box<SettingError> },
+    #[error("the name is too long for a stream")]
+    StreamName,
+    #[error("stream {0} cannot receive older messages: bind it from the latest message")]
+    ReplayIntoStream(QueueName),
     #[error(
         "topic {0} routes by hash, so it cannot be replayed and its bindings cannot compare headers: bind from the latest message, without headers"
     )]
@@ -60,8 +59,6 @@ pub enum Invalid {
         "topic {0} holds delayed messages, so it cannot be retained, compacted or replayed: bind another topic to it for that"
     )]
     ReplayWithDelays(TopicName),
-    #[error("topic {0} cannot hold delayed messages, because its virtual host has several shards")]
-    DelaysWithShards(TopicName),
     #[error("{0} belongs to the broker, so it cannot be changed or used in this way")]
     Internal(Entity),
     #[error("{0} cannot be both a queue and a stream: choose another name")]
@@ -169,51 +166,6 @@ pub enum Invalid {
     MqttWithShards,
     #[error("a message that is retained or has QoS 1 or 2 must be alone in its publish")]
     MqttPublishInBatch,
-}
-
-/// An invalid setting of a queue, or an invalid combination of settings.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
-pub enum InvalidSetting {
-    #[error("the lease timeout is less than 1 ms; choose a longer one")]
-    ZeroLeaseTimeout,
-    #[error("the limit of attempts is 0; allow at least 1, or set no limit")]
-    ZeroAttempts,
-    #[error("priorities would break the key order of a key-shared queue; choose one of the two")]
-    PrioritiesWithKeyOrder,
-    #[error(
-        "dead letters would be kept for less than 1 ms; choose a longer time, or allow 0 dead letters to drop them"
-    )]
-    ZeroDeadLetterAge,
-    #[error(
-        "the limit of dead letters is 0 bytes; allow at least 1 byte, or allow 0 dead letters to drop them"
-    )]
-    ZeroDeadLetterBytes,
-    #[error("expired messages would be dead-lettered, but no dead letters are kept; allow at least 1")]
-    ExpiredWithoutDeadLetters,
-    #[error("the backlog limit is 0; allow at least 1, or set no limit")]
-    ZeroBacklog,
-    #[error("an action for a full backlog needs a backlog limit; set a number of messages or bytes")]
-    WhenFullWithoutLimit,
-    #[error("a full backlog would dead-letter messages, but no dead letters are kept; allow at least 1")]
-    WhenFullWithoutDeadLetters,
-    #[error("the first delay of the backoff is less than 1 ms; choose a longer delay, or no backoff")]
-    ZeroBackoff,
-    #[error(
-        "the backoff is capped at {cap_ms} ms, below its first delay of {first_ms} ms; choose a higher cap"
-    )]
-    BackoffCapTooLow { cap_ms: u64, first_ms: u64 },
-    #[error("the backoff goes up to {cap_ms} ms, and the limit is {max_ms} ms (7 days); choose a lower cap")]
-    BackoffTooLong { cap_ms: u64, max_ms: u64 },
-    #[error("the time to live is less than 1 ms; choose a longer one, or none")]
-    ZeroTtl,
-    #[error("the queue would expire after less than 1 ms; choose a longer time, or none")]
-    ZeroExpiry,
-    #[error("the message id window is less than 1 ms or holds no id; choose a larger one, or none")]
-    ZeroMessageIdWindow,
-    #[error(
-        "a queue cannot be deleted automatically in a virtual host with several shards; use a virtual host with one shard"
-    )]
-    LifetimeWithShards,
 }
 
 /// An invalid option of a message.

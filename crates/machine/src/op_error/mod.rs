@@ -10,11 +10,12 @@ mod invalid;
 mod limit;
 mod version;
 
-pub use invalid::{Invalid, InvalidMessage, InvalidSetting, RestoreError};
+pub use invalid::{Invalid, InvalidMessage, RestoreError};
 pub use limit::Limit;
 pub use version::UnsupportedVersion;
 
 use crate::LinkKey;
+use quorate_topology::{Family, SettingError};
 use quorate_types::mqtt::{ClientId, TopicFilter};
 use quorate_types::{
     BootId, ConsumerId, GroupId, MarkName, NodeId, ProducerName, QueueId, QueueName, Reason, Refusal,
@@ -125,8 +126,8 @@ pub enum OpError {
     // Topics, queues and bindings.
     #[error("topic {0} does not exist")]
     TopicNotFound(String),
-    #[error("topic {0} already exists with other settings: configure it, or choose another name")]
-    TopicExists(TopicName),
+    #[error("{object} already exists with another value of {setting}: configure it, or choose another name")]
+    Differs { object: Entity, setting: String },
     #[error("topic {topic} is the dead-letter topic of queue {queue}: reconfigure or delete the queue first")]
     UsedAsDeadLetterTopic { topic: TopicName, queue: QueueName },
     #[error("topic {topic} is the alternate topic of topic {of}: reconfigure or delete topic {of} first")]
@@ -141,8 +142,6 @@ pub enum OpError {
     QueueNotFound(QueueName),
     #[error("queue {0} was deleted")]
     QueueDeleted(QueueName),
-    #[error("queue {0} already exists with other settings: configure it, or choose another name")]
-    QueueExists(QueueName),
     #[error(
         "the new settings of {of} would delete {messages} messages ({bytes} bytes): allow the deletion, or choose higher limits"
     )]
@@ -342,11 +341,34 @@ pub enum WrongShard {
     ExistingTopic { topic: TopicName, shard: u32 },
 }
 
-/// The topic or queue that an error refers to.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A topic or a queue, by its name.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Entity {
     Topic(TopicName),
     Queue(QueueName),
+}
+
+impl Entity {
+    /// The name.
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Topic(name) => name.as_str(),
+            Self::Queue(name) => name.as_str(),
+        }
+    }
+
+    /// The part of the table that has its settings.
+    pub fn family(&self) -> Family {
+        match self {
+            Self::Topic(_) => Family::Topic,
+            Self::Queue(_) => Family::Queue,
+        }
+    }
+
+    /// The error for one of its settings.
+    pub fn invalid(&self, problem: SettingError) -> OpError {
+        Invalid::Setting { object: self.clone(), problem: Box::new(problem) }.into()
+    }
 }
 
 impl OpError {
@@ -382,12 +404,12 @@ impl OpError {
             | Self::RestoreComplete => Reason::VhostChanged,
             Self::VhostRestoring => Reason::VhostRestoring,
             Self::TopicNotFound(_) => Reason::TopicNotFound,
-            Self::TopicExists(_) => Reason::TopicExists,
+            Self::Differs { object: Entity::Topic(_), .. } => Reason::TopicExists,
             Self::UsedAsDeadLetterTopic { .. } | Self::UsedAsAlternateTopic { .. } => Reason::TopicInUse,
             Self::TopicHasBindings(_) => Reason::TopicHasBindings,
             Self::TargetNotSpread { .. } | Self::CommitAcrossShards(_) => Reason::CrossShard,
             Self::QueueNotFound(_) | Self::QueueDeleted(_) => Reason::QueueNotFound,
-            Self::QueueExists(_) => Reason::QueueExists,
+            Self::Differs { object: Entity::Queue(_), .. } => Reason::QueueExists,
             Self::WouldDeleteMessages { .. } => Reason::WouldDeleteMessages,
             Self::MarkNotFound { .. } => Reason::MarkNotFound,
             Self::LinkNotFound(_) => Reason::LinkNotFound,

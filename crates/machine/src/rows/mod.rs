@@ -138,10 +138,10 @@ pub(crate) enum RowKey {
     Superseded(TopicId, u64),
     /// A page of the dead letters of a queue.
     DeadLetters(QueueId, u64),
-    /// The annotations of a topic. Absent if it has none.
-    TopicAnnotations(TopicId),
-    /// The annotations of a queue. Absent if it has none.
-    QueueAnnotations(QueueId),
+    /// The declaration of a topic. Absent if it has none.
+    TopicDeclaration(TopicId),
+    /// The declaration of a queue. Absent if it has none.
+    QueueDeclaration(QueueId),
     /// A scheduled message that was cancelled, by its offset. The value is empty.
     Cancelled(TopicId, u64),
     /// A page of the ready runs of a queue, by its lowest position.
@@ -246,8 +246,8 @@ mod tests {
             RowKey::FencedProducers,
             RowKey::Superseded(TopicId::new(1), 255),
             RowKey::DeadLetters(QueueId::new(1), 7),
-            RowKey::TopicAnnotations(TopicId::new(1)),
-            RowKey::QueueAnnotations(QueueId::new(1)),
+            RowKey::TopicDeclaration(TopicId::new(1)),
+            RowKey::QueueDeclaration(QueueId::new(1)),
             RowKey::ReadyPage(QueueId::new(1), 7),
             RowKey::DelayedPage(QueueId::new(1), 7),
             RowKey::EntryPage(7),

@@ -83,11 +83,11 @@ pub(crate) mod stored_counters {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{QueueConfig, QueueKind};
     use crate::message::options::{KeyHash, Label};
     use crate::message::provenance::DeathReason;
     use crate::op::ConsumerIdentity;
     use crate::shard::{Consumer, Holding, MarkedOffset, Pause, ReadyRun};
+    use quorate_topology::{QueueConfig, QueueKind};
     use quorate_types::{ConsumerId, FailureText, Millis, NodeId, QueueName, SessionId, TopicId, UserName};
     use serde::{Deserialize, Serialize};
 

@@ -6,8 +6,8 @@
 
 use super::page_entries;
 use crate::codec::{DecodeError, check_counters, decode_row, encode_row};
-use crate::config::TopicConfig;
 use crate::shard::{KeyIndex, LatestEntry, MessageIdRecord, MessageIds, Topic};
+use quorate_topology::TopicConfig;
 use quorate_types::{Selector, TopicId, TopicName, simulation};
 use serde::{Deserialize, Serialize};
 
@@ -64,7 +64,7 @@ pub(crate) struct TopicRow {
 pub(crate) fn encode(topic: &Topic) -> Vec<u8> {
     encode_row(&TopicRow {
         name: topic.name.clone(),
-        config: topic.declared().clone(),
+        config: topic.config.clone(),
         retained_from: topic.retained_from,
         next_offset: topic.next_offset,
         appended_bytes: topic.appended_bytes,

@@ -5,9 +5,9 @@
 
 use super::queue::packed_runs::MESSAGES;
 use super::{ConfigCounts, Consumer, Queue, Shard, Topic};
-use crate::config::QueueKind;
 use crate::message::counters::MessageCounters;
 use crate::op::ConsumerMode;
+use quorate_topology::QueueKind;
 use quorate_types::{ConsumerId, Limits, Millis};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -68,8 +68,8 @@ impl Shard {
         }
         let mut violations = self.violations();
         violations.extend(
-            self.dangling_annotations()
-                .map(|owner| Violation(format!("{owner:?} is deleted but has annotations"))),
+            self.dangling_declarations()
+                .map(|owner| Violation(format!("{owner:?} is deleted but has a declaration"))),
         );
         for queue in self.queues.values() {
             let mut report = |problem: &str| violations.push(Violation::in_queue(queue, problem));

@@ -12,8 +12,8 @@
 //! by a crashed node causes at most a refusal, because a later revision supersedes it.
 
 use super::Shard;
-use crate::config::lifetime::Lifetime;
 use crate::op_error::{Entity, OpError};
+use quorate_topology::Lifetime;
 use serde::{Deserialize, Serialize};
 
 /// Whether a shard accepts new topics and queues.

@@ -1,4 +1,4 @@
-//! Deletes queues: on request, or because their [`Lifetime`](crate::Lifetime) has ended.
+//! Deletes queues: on request, or because their [`Lifetime`](quorate_topology::Lifetime) has ended.
 //!
 //! Every log entry ends by deleting the queues that are due. A queue is therefore gone before the reply to
 //! the operation that removed its last consumer. If more are due than one entry can delete, the leader proposes ticks.
@@ -7,7 +7,7 @@
 //! pending, the shard asks for ticks at shrinking intervals. An entry that comes much later than the next tick reveals an outage.
 
 use super::sets::set_member;
-use super::{Annotated, Queue, Shard};
+use super::{ObjectId, Queue, Shard};
 use crate::context::{Context, STEPS_PER_LEASE};
 use crate::op::ConsumerMode;
 use crate::op::applied::Effect;
@@ -240,7 +240,7 @@ impl Shard {
 
         queue.deleting = true;
         self.queue_names.remove(&queue.name);
-        self.annotations.remove(Annotated::Queue(id), ctx);
+        self.declarations.remove(ObjectId::Queue(id), ctx);
         self.first_position = self.first_position.max(queue.next_position);
         self.config_counts.remove(id, &queue.config);
         self.lifetimes.update(queue);

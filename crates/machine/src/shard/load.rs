@@ -2,12 +2,12 @@
 //! collections are split into pages: rows that each cover a fixed range of positions, offsets or numbers.
 
 use super::timers::TimerTask;
-use super::{Annotated, Closing, Consumer, Mark, ReadyRun, Shard};
+use super::{Closing, Consumer, Mark, ObjectId, ReadyRun, Shard};
 use crate::codec::encode_row;
-use crate::config::TopicConfig;
 use crate::op_error::refuse_if;
 use crate::rows::queue::{DeadLetterPage, LeasePage, MarkRow, numbers_per_page, positions_per_page};
 use crate::rows::{self, LoadError, RowKey};
+use quorate_topology::TopicConfig;
 use quorate_types::{QueueId, SessionId, TopicId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -39,8 +39,8 @@ impl Shard {
                 let name_and_mark = queue(id)?.marks.iter().find(|(_, mark)| mark.number == number);
                 name_and_mark.as_ref().map(encode_row)
             }
-            RowKey::TopicAnnotations(id) => self.annotations.row(Annotated::Topic(id)),
-            RowKey::QueueAnnotations(id) => self.annotations.row(Annotated::Queue(id)),
+            RowKey::TopicDeclaration(id) => self.declarations.row(ObjectId::Topic(id)),
+            RowKey::QueueDeclaration(id) => self.declarations.row(ObjectId::Queue(id)),
             RowKey::QueueMessageIds(id, page) => rows::topic::encode_id_page(&queue(id)?.message_ids, page),
             RowKey::VhostProperties => self.properties_row(),
             RowKey::Policy(key) => self.vhost.policies.get(&key).map(encode_row),
@@ -87,7 +87,7 @@ impl Shard {
         keys.extend(self.properties_row().map(|_| RowKey::VhostProperties));
         keys.extend(self.vhost.policies.keys().copied().map(RowKey::Policy));
         keys.extend(self.links.0.keys().copied().map(RowKey::Link));
-        keys.extend(self.annotations.row_keys());
+        keys.extend(self.declarations.row_keys());
         keys.extend(self.mqtt_row_keys());
         keys.extend(self.consumers.values().map(Consumer::row_key));
         keys.extend((self.closing != Closing::default()).then_some(RowKey::ShardStatus));
@@ -144,8 +144,8 @@ impl Shard {
                 let previous = marks.insert(name, Mark { number, ..mark });
                 refuse_if!(previous.is_some(), LoadError::contradiction(key));
             }
-            RowKey::TopicAnnotations(id) => self.load_annotations(Annotated::Topic(id), bytes)?,
-            RowKey::QueueAnnotations(id) => self.load_annotations(Annotated::Queue(id), bytes)?,
+            RowKey::TopicDeclaration(id) => self.load_declaration(ObjectId::Topic(id), bytes)?,
+            RowKey::QueueDeclaration(id) => self.load_declaration(ObjectId::Queue(id), bytes)?,
             RowKey::ShardStatus => (self.closing, self.place) = rows::decode(key, bytes)?,
             RowKey::Restore => self.restoring = Some(rows::decode(key, bytes)?),
             RowKey::VhostProperties => Arc::make_mut(&mut self.vhost).properties = rows::decode(key, bytes)?,

@@ -9,10 +9,10 @@
 //!
 //! A field described as *derived* is not stored in a row. It is rebuilt from other state when the shard is loaded.
 
-mod annotations;
 mod check;
 mod closing;
 mod compaction;
+mod declarations;
 
 mod delivery;
 mod entries;
@@ -35,14 +35,14 @@ use crate::op::restore::RestoreProgress;
 use crate::op_error::OpError;
 use crate::paged::PagedMap;
 use crate::{Links, VhostConfig};
-pub(crate) use annotations::Annotated;
-use annotations::AnnotationStore;
 pub use check::Violation;
 pub(crate) use closing::Closing;
 pub use compaction::CompactableBlock;
 use compaction::CompactionIndex;
 pub(crate) use compaction::key_index::{ClaimedKeys, KeyIndex, LatestEntry};
 pub use compaction::sparse::SparseSearch;
+use declarations::DeclarationStore;
+pub(crate) use declarations::ObjectId;
 pub(crate) use entries::RetainedEntry;
 pub use pages::entries_in_row;
 
@@ -122,7 +122,7 @@ pub struct Shard {
     /// one of those cannot match a message of a new queue with the same name.
     pub(crate) first_position: u64,
     pub(crate) consumers: BTreeMap<ConsumerId, Consumer>,
-    pub(crate) annotations: AnnotationStore,
+    pub(crate) declarations: DeclarationStore,
     pub(crate) vhost: Arc<VhostConfig>,
     pub(crate) links: Arc<Links>,
     pub(crate) mqtt: MqttState,

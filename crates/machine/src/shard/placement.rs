@@ -5,9 +5,9 @@
 //! node with a stale view therefore cannot store data where readers would not find it.
 
 use super::{Shard, Topic};
-use crate::config::TopicConfig;
 use crate::op::publishes::PublishView;
 use crate::op_error::{Entity, OpError, WrongShard};
+use quorate_topology::TopicConfig;
 use quorate_types::{ShardPlace, TopicId, TopicName};
 
 impl Shard {

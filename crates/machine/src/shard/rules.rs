@@ -1,5 +1,11 @@
 //! The rules of a virtual host that bind every protocol: its settings, its limit on queues, and its internal objects.
 
+use crate::config::vhost::policy_key;
+use crate::{
+    Answer, DEFAULT_EXCHANGE, Declare, Entity, Invalid, KeyHash, Limit, LoadError, OpError, Reply, Shard,
+    ShardOp, Verdict, VhostConfig, VhostProperties, VhostSetting,
+};
+use quorate_topology::{Policy, QueueType, is_standard_exchange};
 use std::sync::Arc;
 
 use quorate_types::mqtt::is_reserved_queue;
@@ -7,13 +13,9 @@ use quorate_types::{ConsumerId, QueueName};
 
 use crate::codec::{encode_row, encoded_len};
 use crate::context::Context;
-use crate::names::{DELAY_PREFIX, STANDARD_EXCHANGES};
+use crate::names::DELAY_PREFIX;
 use crate::op_error::refuse_if;
 use crate::rows::{self, RowKey};
-use crate::{
-    Answer, DEFAULT_EXCHANGE, Entity, Invalid, KeyHash, Limit, LoadError, OpError, Policy, QueueSetting,
-    QueueType, Reply, Shard, ShardOp, Verdict, VhostConfig, VhostProperties, VhostSetting,
-};
 
 /// Room for 10,000 policies of 300 bytes. All of them still fit into one log entry, and into one response.
 const POLICY_BYTES_MAX: usize = 3 << 20;
@@ -48,8 +50,8 @@ impl Shard {
         self.vhost = Arc::new(config);
         for setting in settings {
             ctx.touch(match setting {
-                VhostSetting::Policy(policy) => RowKey::Policy(policy.kind.key(&policy.name)),
-                VhostSetting::NoPolicy(kind, name) => RowKey::Policy(kind.key(name)),
+                VhostSetting::Policy(policy) => RowKey::Policy(policy_key(policy.kind, &policy.name)),
+                VhostSetting::NoPolicy(kind, name) => RowKey::Policy(policy_key(*kind, name)),
                 _ => RowKey::VhostProperties,
             });
         }
@@ -71,17 +73,14 @@ impl Shard {
     /// Refuses an operation that would break an object of the broker. An operator may still purge delayed messages.
     pub(crate) fn check_not_internal(&self, op: &ShardOp) -> Result<(), Invalid> {
         let object = match op {
-            ShardOp::DeleteTopic { topic, .. } if STANDARD_EXCHANGES.contains(&topic.as_str()) => {
+            ShardOp::DeleteTopic { topic, .. } if is_standard_exchange(topic.as_str()) => {
                 Entity::Topic(topic.clone())
             }
-            ShardOp::ConfigureTopic { topic, .. } if topic.as_str() == DEFAULT_EXCHANGE => {
+            ShardOp::Configure { object: Entity::Topic(topic), .. } if topic.as_str() == DEFAULT_EXCHANGE => {
                 Entity::Topic(topic.clone())
             }
-            ShardOp::CreateQueue { queue, config, .. } if config.queue_type == QueueType::Delay => {
-                Entity::Queue(queue.clone())
-            }
-            ShardOp::CreateQueue { queue, .. }
-            | ShardOp::ConfigureQueue { queue, .. }
+            ShardOp::Declare(declare) if declares_internal_queue(declare) => declare.object.clone(),
+            ShardOp::Configure { object: Entity::Queue(queue), .. }
             | ShardOp::DeleteQueue { queue, .. }
             | ShardOp::Bind { queue, .. }
             | ShardOp::Attach { queue, .. }
@@ -104,14 +103,8 @@ impl Shard {
     /// and delete them.
     fn misused_mqtt_queue<'a>(&'a self, op: &'a ShardOp) -> Option<&'a QueueName> {
         let name = match op {
-            ShardOp::CreateQueue { queue, config, .. } if config.queue_type.is_mqtt() => return Some(queue),
-            ShardOp::ConfigureQueue { settings, .. }
-                if settings.iter().all(|setting| matches!(setting, QueueSetting::Policy(_))) =>
-            {
-                return None;
-            }
-            ShardOp::CreateQueue { queue, .. }
-            | ShardOp::ConfigureQueue { queue, .. }
+            ShardOp::Configure { changes, .. } if changes.is_empty() => return None,
+            ShardOp::Configure { object: Entity::Queue(queue), .. }
             | ShardOp::Bind { queue, .. }
             | ShardOp::Unbind { queue, .. }
             | ShardOp::Seek { queue, .. } => queue,
@@ -142,9 +135,22 @@ impl Shard {
 
     pub(super) fn load_policy(&mut self, key: KeyHash, bytes: &[u8]) -> Result<(), LoadError> {
         let policy: Policy = rows::decode(RowKey::Policy(key), bytes)?;
-        refuse_if!(policy.kind.key(&policy.name) != key, LoadError::contradiction(RowKey::Policy(key)));
+        refuse_if!(
+            policy_key(policy.kind, &policy.name) != key,
+            LoadError::contradiction(RowKey::Policy(key))
+        );
 
         Arc::make_mut(&mut self.vhost).policies.insert(key, Arc::new(policy));
         Ok(())
     }
+}
+
+/// Whether the type or the name is that of a queue which only the shard itself creates.
+fn declares_internal_queue(declare: &Declare) -> bool {
+    let Entity::Queue(name) = &declare.object else { return false };
+    let queue_type = declare.declaration.queue_type();
+    queue_type == QueueType::Delay
+        || queue_type.is_mqtt()
+        || name.as_str().starts_with(DELAY_PREFIX)
+        || is_reserved_queue(name.as_str())
 }

@@ -6,6 +6,7 @@ pub mod field;
 mod headers;
 mod properties;
 pub mod protobuf;
+mod routing_keys;
 mod table;
 
 pub use headers::{
@@ -14,4 +15,5 @@ pub use headers::{
     payload_bytes,
 };
 pub use properties::Properties;
+pub use routing_keys::{BCC, CC, append_further_routing_keys, keys_in};
 pub use table::{Array, ArrayBuilder, Entry, Table, TableBuilder, Value};

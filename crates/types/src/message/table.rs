@@ -58,6 +58,15 @@ pub enum Value<'a> {
 }
 
 impl<'a> Table<'a> {
+    /// The entries as JSON. Of several with one name, the first counts.
+    pub fn to_json(self) -> serde_json::Map<String, serde_json::Value> {
+        let mut object = serde_json::Map::new();
+        for entry in self.entries() {
+            object.entry(String::from_utf8_lossy(entry.name)).or_insert_with(|| entry.value.to_json());
+        }
+        object
+    }
+
     /// Validates the entries of a table, which are not preceded by their total length.
     ///
     /// # Errors
@@ -136,15 +145,7 @@ impl<'a> Value<'a> {
             Self::Timestamp(seconds) => seconds.into(),
             Self::String(bytes) => String::from_utf8_lossy(bytes).into(),
             Self::Array(array) => array.values().map(Value::to_json).collect(),
-            Self::Table(table) => {
-                let mut object = serde_json::Map::new();
-                for entry in table.entries() {
-                    object
-                        .entry(String::from_utf8_lossy(entry.name))
-                        .or_insert_with(|| entry.value.to_json());
-                }
-                object.into()
-            }
+            Self::Table(table) => table.to_json().into(),
         }
     }
 }

@@ -2,7 +2,6 @@
 
 import json
 import re
-import subprocess
 import sys
 import time
 
@@ -32,16 +31,6 @@ worker.main()
 def cluster(start_cluster):
     with start_cluster(has_tls=True) as cluster:
         yield cluster
-
-
-@pytest.fixture(scope="module")
-def stubs(tmp_path_factory):
-    """Generates the stubs as the example's README does, and returns their directory."""
-    directory = tmp_path_factory.mktemp("stubs")
-    options = [f"-I{ROOT}/proto", f"--python_out={directory}", f"--grpc_python_out={directory}"]
-
-    subprocess.run([sys.executable, "-m", "grpc_tools.protoc", *options, *ROOT.glob("proto/quorate/v1/*.proto")], check=True)
-    return directory
 
 
 @pytest.fixture

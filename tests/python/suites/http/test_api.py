@@ -60,7 +60,7 @@ def test_default_exchange_works_in_both_directions(api, channel):
 
 
 def test_cloud_events_pass_in_both_modes_and_are_stored_once(api):
-    api.create_queue(topic_options="--message-id-window 10m")
+    api.create_queue(topic_options="--deduplication-window 10m")
     attributes = {"type": "order.paid", "source": "/shop", "datacontenttype": "application/json", "region": "eu"}
 
     for first_mode, second_mode in [(to_binary, to_structured), (to_structured, to_binary)]:
@@ -98,7 +98,7 @@ def test_idempotency_key_needs_a_window(cluster, api):
     paths = {"topic": f"topics/{api.name}/messages", "queue": f"topics/amq.default/messages?routing_key={api.name}"}
 
     for kind, path in paths.items():
-        remedy = f"{kind} configure {api.name} --message-id-window 10m"
+        remedy = f"{kind} configure {api.name} --deduplication-window 10m"
         assert_problem(api.post(path, b"", once), 400, "INVALID_ARGUMENT", remedy)
 
         cluster.run(remedy)
@@ -112,7 +112,7 @@ def test_idempotency_key_needs_a_window(cluster, api):
 
 def test_full_queue_refuses_the_message_for_all_queues(cluster, api):
     api.create_queue()
-    cluster.run(f"queue create {api.name}.full {api.name} --backlog-messages-max 1")
+    cluster.run(f"queue create {api.name}.full {api.name} --max-length 1")
     api.publish(b"first")
 
     response = api.post(f"topics/{api.name}/messages", b"second")
@@ -233,7 +233,7 @@ def test_large_messages_beyond_the_limit_of_a_pull_keep_their_attempt(api):
 
 
 def test_pull_keeps_a_queue_from_expiring_and_does_not_delete_it(api):
-    api.create_queue("--expires-after 6s --delete-when-unused")
+    api.create_queue("--expires 6s --auto-delete")
     assert api.pull("wait_ms=9000") == []
 
     for _ in range(2):
@@ -247,7 +247,7 @@ def test_pull_waits_for_a_paused_queue_and_refuses_a_single_active_consumer(clus
     cluster.run(f"queue pause {api.name}")
     assert api.pull("wait_ms=300") == []
 
-    cluster.run(f"queue create {api.name}.single {api.name} --kind failover")
+    cluster.run(f"queue create {api.name}.single {api.name} --single-active-consumer")
     assert_problem(api.post(f"queues/{api.name}.single/pull"), 409, "QUEUE_EXCLUSIVE")
 
 

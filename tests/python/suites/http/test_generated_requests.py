@@ -33,7 +33,7 @@ def schemathesis(tmp_path_factory):
 
 @pytest.fixture(scope="module", autouse=True)
 def fill_queue(cluster):
-    cluster.run("topic create orders --message-id-window 10m")
+    cluster.run("topic create orders --deduplication-window 10m")
     cluster.run("queue create packing orders")
     cluster.run("publish orders", stdin="a book\n" * 50_000)
 

@@ -207,7 +207,7 @@ def test_webhook_has_the_current_permissions_of_its_owner(cluster, api, start_re
 def test_message_is_retried_after_the_requested_time_and_dies_only_at_the_limit_of_its_queue(
     cluster, api, start_receiver, create_webhook
 ):
-    api.create_queue("--max-attempts 2")
+    api.create_queue("--delivery-limit 1")
     receiver = start_receiver(lambda handler, _: handler.reply(503, {"Retry-After": 7}))
     create_webhook(receiver.url)
     api.publish(b"a book")
@@ -226,7 +226,7 @@ def test_message_is_retried_after_the_requested_time_and_dies_only_at_the_limit_
 
 
 def test_status_410_pauses_the_link_and_costs_no_attempt(cluster, api, start_receiver, create_webhook):
-    api.create_queue("--max-attempts 1")
+    api.create_queue("--delivery-limit 0")
     receiver = start_receiver(lambda handler, _: handler.reply(410))
     create_webhook(receiver.url)
     api.publish(b"a book")
@@ -243,7 +243,7 @@ def test_status_410_pauses_the_link_and_costs_no_attempt(cluster, api, start_rec
 
 
 def test_failing_server_does_not_use_up_the_attempts_of_the_backlog(api, start_receiver, create_webhook):
-    api.create_queue("--max-attempts 1")
+    api.create_queue("--delivery-limit 0")
     publish_all(api, [{"payload": str(number)} for number in range(200)])
     receiver = start_receiver(lambda handler, _: handler.reply(500 if len(handler.server.requests) <= 6 else 204))
     create_webhook(receiver.url, "--parallel 1")
@@ -265,7 +265,7 @@ def test_request_may_outlast_the_lease_timeout(api, start_receiver, create_webho
 
 
 def test_each_key_stays_in_order_while_requests_fail_and_the_leader_dies(cluster, api, start_receiver, create_webhook):
-    api.create_queue("--kind key-shared")
+    api.create_queue("--key-ordered")
     leader = cluster.nodes[2]
     eventually(lambda: cluster.make_leader(leader))
     publish_all(api, [{"key": f"k{number % 10}", "payload": str(number)} for number in range(300)])
@@ -337,7 +337,7 @@ def test_hostile_servers_cost_bounded_time_and_delay_no_other_webhook(cluster, a
     hostile = start_receiver(lambda handler, request: HOSTILE[request.path[1:].replace("-", " ")][0](handler))
     names = {behaviour: f"{api.name}.{behaviour.replace(' ', '-')}" for behaviour in HOSTILE}
     for behaviour, name in names.items():
-        cluster.run(f"queue create {name} {api.name}.hostile --max-attempts 1")
+        cluster.run(f"queue create {name} {api.name}.hostile --delivery-limit 0")
         create_webhook(f"{hostile.url}/{behaviour.replace(' ', '-')}", "--request-timeout 10s", name)
 
     receiver = start_receiver()
@@ -356,7 +356,7 @@ def test_hostile_servers_cost_bounded_time_and_delay_no_other_webhook(cluster, a
 
 
 def test_connection_that_the_server_has_closed_costs_no_attempt(api, start_receiver, create_webhook):
-    api.create_queue("--max-attempts 1")
+    api.create_queue("--delivery-limit 0")
     receiver = start_receiver(lambda handler, _: (handler.reply(200), close(handler)))
     create_webhook(receiver.url, "--parallel 1")
 
@@ -366,7 +366,7 @@ def test_connection_that_the_server_has_closed_costs_no_attempt(api, start_recei
 
 
 def test_large_responses_cost_no_attempt(api, start_receiver, create_webhook):
-    api.create_queue("--max-attempts 1")
+    api.create_queue("--delivery-limit 0")
     receiver = start_receiver(lambda handler, _: handler.reply(200, {"X-Padding": "x" * 30_000}))
     create_webhook(receiver.url, "--parallel 1")
 

@@ -206,7 +206,7 @@ def create_topology(cluster):
 
     for name in QUEUES:
         cluster.run(f"queue create {name} {TOPIC} {name}")
-    cluster.run(f"topic configure {TOPIC} --message-id-window {MESSAGE_ID_WINDOW}")
+    cluster.run(f"topic configure {TOPIC} --deduplication-window {MESSAGE_ID_WINDOW}")
     admin.put(f"queues/{ARCHIVE}/{SHOVEL}", {"durable": True})
 
     # The shovel connects to its destination over the network, as it would to another cluster.

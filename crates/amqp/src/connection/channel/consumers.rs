@@ -6,8 +6,8 @@
 use super::Context;
 use super::prefetch::Prefetch;
 use crate::request::{AttachedConsumer, Request};
-use crate::topology::is_reply_address;
 use quorate_machine::ConsumerToken;
+use quorate_topology::is_reply_address;
 use quorate_types::{ConsumerId, QueueName};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -9,13 +9,14 @@ use crate::codec::method::{
     BasicCancel, BasicCancelOk, BasicConsume, BasicDeliver, BasicGet, BasicGetEmpty, BasicGetOk, LinkNative,
     LinkPosition,
 };
-use crate::connection::Activity;
 use crate::exception::{Exception, ReplyCode};
 use crate::message::StoredMessage;
 use crate::request::{Call, ConsumeRequest, Deliveries, Pulled};
-use crate::topology::{ConsumerArguments, DIRECT_REPLY_TO, Resource, generate_name};
+use crate::topology::{ConsumerArguments, DIRECT_REPLY_TO, Resource};
 use quorate_machine::Verdict;
+use quorate_topology::generate_name;
 use quorate_types::{ConsumerId, QueueName};
+use quorate_wire::Activity;
 
 impl Channel {
     pub(super) fn consume(

@@ -8,15 +8,14 @@ use crate::codec::method::{
     QueuePurge, QueueUnbind, QueueUnbindOk,
 };
 use crate::codec::{Method, MethodId, Table};
-use crate::connection::Activity;
 use crate::exception::{Exception, ReplyCode};
 use crate::request::Call;
 use crate::topology::{
-    Binding, DIRECT_REPLY_TO, Destination, ExchangeDeclaration, QueueDeclaration, Resource,
-    StreamDeclaration, generate_name, is_link_queue, is_reply_address, is_reserved, parse_exchange_name,
-    parse_queue_name,
+    DIRECT_REPLY_TO, QueueDeclaration, Resource, parse_exchange, parse_exchange_name, parse_queue_name,
 };
+use quorate_topology::{Binding, Destination, generate_name, is_link_queue, is_reply_address, is_reserved};
 use quorate_types::QueueName;
+use quorate_wire::Activity;
 
 impl Channel {
     pub(super) fn declare_exchange(
@@ -27,7 +26,8 @@ impl Channel {
         let call = if method.passive {
             Call::InspectExchange(parse_exchange_name(method.exchange)?)
         } else {
-            Call::DeclareExchange(ExchangeDeclaration::parse(method, &context.virtual_host)?)
+            let (name, declaration) = parse_exchange(method, &context.virtual_host)?;
+            Call::DeclareExchange(name, Box::new(declaration))
         };
 
         self.change_topology(
@@ -118,8 +118,6 @@ impl Channel {
             Call::InspectQueue(queue.clone())
         } else if is_reserved(queue.as_str()) && !may_be_reserved {
             return Err(Resource::queue(queue.as_str(), &context.virtual_host).reserved());
-        } else if StreamDeclaration::is_requested(method) {
-            Call::DeclareStream(StreamDeclaration::parse(queue.clone(), method, &context.virtual_host)?)
         } else {
             Call::DeclareQueue(QueueDeclaration::parse(queue.clone(), method, &context.virtual_host)?)
         };

@@ -3,9 +3,8 @@
 use super::consumers::{Consumer, Role};
 use super::prefetch::Prefetch;
 use super::{Channel, Phase};
-use crate::connection::ChannelUse;
 use quorate_types::ConsumerId;
-use quorate_wire::v1;
+use quorate_wire::{ChannelUse, v1};
 
 /// A channel is described again after each new consumer, so the work must not grow with their number.
 const CONSUMERS_MAX: usize = 100;

@@ -9,6 +9,7 @@ use crate::codec::Properties;
 use crate::exception::{Exception, ReplyCode};
 use crate::topology::{DIRECT_REPLY_TO, QueueDeclaration};
 use bytes::BytesMut;
+use quorate_topology::{Declaration, REPLY_ADDRESS_PREFIX};
 
 impl Channel {
     /// Returns the queue for a consumer of the pseudo-queue.
@@ -20,7 +21,11 @@ impl Channel {
             return Err(ReplyCode::PreconditionFailed.because("reply consumer cannot acknowledge"));
         }
 
-        QueueDeclaration::for_replies(&*context.settings.entropy, &context.virtual_host)
+        QueueDeclaration::internal(
+            REPLY_ADDRESS_PREFIX,
+            Declaration::for_replies(),
+            &*context.settings.entropy,
+        )
     }
 }
 

@@ -6,17 +6,18 @@ use super::direct_replies::with_reply_address;
 use super::{Channel, Context, Progress};
 use crate::codec::method::{BasicAck, BasicNack, BasicPublish, BasicReturn, ConfirmSelect, ConfirmSelectOk};
 use crate::codec::{ContentHeader, Frame, FrameKind, Properties};
-use crate::connection::Activity;
 use crate::connection::batch::{Message, Publish};
 use crate::exception::{Exception, ReplyCode};
 use crate::message::{self, StoredMessage};
 use crate::native_fields::native_fields;
 use crate::publish_options::IncomingMessage;
 use crate::request::{Call, KeyCheck};
-use crate::topology::{DEFAULT_EXCHANGE, Resource, exchange_of_topic, parse_exchange_name};
+use crate::topology::{Resource, parse_exchange_name};
 use bytes::Bytes;
 use quorate_machine::{Appended, Discarded, MessageOptions, block};
-use quorate_types::{Reason, Refusal, RoutingKey, routing_keys};
+use quorate_topology::exchange_name;
+use quorate_types::{DEFAULT_EXCHANGE, Reason, Refusal, RoutingKey, routing_keys};
+use quorate_wire::Activity;
 
 /// The largest body, as in RabbitMQ. The shard's limit for a message leaves room for the largest properties.
 const BODY_BYTES_MAX: u64 = 16 << 20;
@@ -385,7 +386,7 @@ impl Channel {
                 let method = BasicReturn {
                     reply_code: NO_ROUTE,
                     reply_text: b"NO_ROUTE",
-                    exchange: exchange_of_topic(publish.topic.as_str()),
+                    exchange: exchange_name(publish.topic.as_str()).as_bytes(),
                     routing_key: message.routing_key(),
                 };
                 context.send_message(self.number, method, &message);

@@ -5,9 +5,9 @@ use std::iter;
 
 use super::unacked::TagRun;
 use super::{Channel, Context};
-use crate::connection::Activity;
 use crate::exception::{Exception, ReplyCode};
 use quorate_machine::Verdict;
+use quorate_wire::Activity;
 
 impl Channel {
     /// Settles one message, or with `multiple` all messages up to it. Tag 0 with `multiple` means all messages.

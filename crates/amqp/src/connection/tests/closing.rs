@@ -5,7 +5,7 @@ use crate::codec::method::{
 use crate::connection::Block;
 use crate::{ReplyCode, Request};
 use quorate_machine::Appended;
-use quorate_types::Reason;
+use quorate_types::{CLOSE_PAUSE, Reason};
 use std::time::Duration;
 
 #[test]
@@ -112,6 +112,6 @@ fn drain_pauses_between_the_last_confirm_and_the_close() {
     harness.answer_publish(vec![Ok(Appended::default())]);
     assert_eq!(harness.output().len(), 1, "only the confirm is sent");
 
-    harness.connection.tick(crate::CLOSE_PAUSE);
+    harness.connection.tick(CLOSE_PAUSE);
     assert!(harness.output()[0].starts_with("0 connection.close"));
 }

@@ -6,11 +6,11 @@ use crate::codec::method::{
 use crate::codec::{
     Frame, FrameKind, LongString, Method, PROTOCOL_HEADER, TableBuilder, Value, encode_content,
 };
-use crate::topology::PublishRules;
 use crate::{AttachedConsumer, Call, Connection, Deliveries, PublishTarget, Reply, Request, Settings};
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 use quorate_machine::{Appended, OpError, Settlement, ShardOp};
+use quorate_topology::PublishRules;
 use quorate_types::{ConsumerId, Entropy, Limits, Parts, SessionId, TopicName};
 use quorate_wire::v1;
 use std::sync::Arc;

@@ -1,29 +1,29 @@
 //! Writes a definitions file.
 //!
-//! An object that was declared over AMQP is written in RabbitMQ's format, so that RabbitMQ can import it. The export then
-//! computes what an import would make of that, and writes every object that would differ into the native section.
+//! Queues, exchanges and bindings are written in RabbitMQ's format, so that RabbitMQ can import them. It ignores the field
+//! `settings`, which has the changes since an object was declared.
 
 use super::access_plan::Access;
 use super::fields::Fields;
 use super::file::{NATIVE, NATIVE_FORMAT};
 use super::host_plan::{HOST_LIMITS, OPERATOR_POLICY};
 use super::link_plan::exported_json;
-use super::native::{self, user_annotations};
+use super::native::{self};
 use super::objects::limits_json;
-use super::objects::{RABBITMQ_VERSION, binding_json, exchange_json, host_json, queue_json};
+use super::objects::{RABBITMQ_VERSION, binding_json, host_json, object_json};
 use super::policies::policy_json;
-use super::steps::Object;
 use super::users::{permissions_json, topic_permissions_json, user_json};
-use super::wanted::Wanted;
+use super::wanted::parse_binding;
 use crate::admin::access::role_to_proto;
 use crate::admin::links::{self, Secrets};
 use crate::admin::read_system;
 use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::data::gateway::Gateway;
 use crate::data::host_settings::HostSettings;
-use quorate_amqp::topology::{Route, is_declared, is_reserved, stream_name};
-use quorate_machine::PolicyKind;
 use quorate_machine::{System, VhostView};
+use quorate_topology::{
+    Declaration, Family, ObjectType, PolicyKind, Route, is_reserved, is_stream_topic, stream_name, table,
+};
 use quorate_types::{GroupId, Reason, Refusal};
 use quorate_wire::v1;
 use serde_json::{Value as Json, json};
@@ -135,7 +135,6 @@ impl Export {
 
     async fn add_vhost(&mut self, gateway: &Gateway, view: &VhostView) -> Result<(), Refusal> {
         let vhost = view.name.as_str();
-        let virtual_host = vhost;
 
         let mut catalog = Catalog::default();
         for (shard, _) in (0..).zip(&view.groups) {
@@ -148,25 +147,23 @@ impl Export {
         catalog.queues.retain(|name, queue| {
             queue.config.lifetime.owner.is_none()
                 && !queue.config.queue_type.is_internal()
-                && !(is_declared(&queue.annotations) && is_reserved(name.as_str()))
+                && !is_reserved(name.as_str())
         });
 
         let settings = Catalog::fetch_settings(gateway, vhost).await?;
         if let [group] = view.groups[..] {
-            self.add_host(virtual_host, &settings);
+            self.add_host(vhost, &settings);
 
             let links = links::fetch(gateway, group, Secrets::Shown).await?.links;
-            for parameter in links.iter().filter_map(|link| exported_json(virtual_host, link)) {
+            for parameter in links.iter().filter_map(|link| exported_json(vhost, link)) {
                 self.push("parameters", parameter);
             }
         } else {
-            self.push_native("vhosts", json!({ "name": vhost, "shards": view.groups.len() }));
+            self.add_sharded_host(vhost, view.groups.len());
         }
 
-        let mut imported = Wanted::new(virtual_host, &[], &settings);
-        imported.add_standard_exchanges();
-        self.add_declarations(virtual_host, &catalog, &mut imported).await;
-        self.add_native_objects(vhost, &catalog, &imported);
+        self.add_objects(vhost, &catalog).await;
+        self.add_bindings(vhost, &catalog).await;
 
         Ok(())
     }
@@ -187,84 +184,61 @@ impl Export {
         }
     }
 
-    /// Writes the objects that RabbitMQ's format can express, and adds them to `imported`.
-    async fn add_declarations(&mut self, virtual_host: &str, catalog: &Catalog, imported: &mut Wanted<'_>) {
+    fn add_sharded_host(&mut self, vhost: &str, shards: usize) {
+        if self.is_for_one_host {
+            self.file["shards"] = shards.into();
+        } else {
+            self.push("vhosts", json!({ "name": vhost, "shards": shards }));
+        }
+    }
+
+    async fn add_objects(&mut self, vhost: &str, catalog: &Catalog) {
         for (name, topic) in &catalog.topics {
-            match stream_name(name.as_str()) {
-                _ if !is_declared(&topic.annotations) => {}
-                Some(stream) => self.declare(
-                    "queues",
-                    queue_json(virtual_host, stream, false, &topic.annotations),
-                    imported,
-                ),
-                None if is_reserved(name.as_str()) => {}
-                None => {
-                    self.declare("exchanges", exchange_json(virtual_host, name.as_str(), topic), imported)
-                }
+            let name = name.as_str();
+            let json = declaration_json(
+                vhost,
+                stream_name(name).unwrap_or(name),
+                Family::of_topic(name),
+                &topic.declaration,
+            );
+            let is_changed = Declaration::of_standard_exchange(name)
+                .is_some_and(|standard| standard.current != topic.declaration.current);
+
+            if is_stream_topic(name) {
+                self.push("queues", json);
+            } else if !is_reserved(name) || is_changed {
+                self.push("exchanges", json);
             }
             tokio::task::consume_budget().await;
         }
 
         for (name, queue) in &catalog.queues {
-            if is_declared(&queue.annotations) {
-                let auto_delete = queue.config.lifetime.delete_when_unused;
-                self.declare(
-                    "queues",
-                    queue_json(virtual_host, name.as_str(), auto_delete, &queue.annotations),
-                    imported,
-                );
-            }
+            self.push("queues", declaration_json(vhost, name.as_str(), Family::Queue, &queue.declaration));
             tokio::task::consume_budget().await;
         }
+    }
 
+    /// A binding goes into the native section if the type of its topic would give it another meaning.
+    async fn add_bindings(&mut self, vhost: &str, catalog: &Catalog) {
         for (source, topic) in &catalog.topics {
             for route in &topic.routes {
-                let json = binding_json(virtual_host, source.as_str(), route);
-                if imported.parse_binding(Fields(&json)).is_ok_and(|(_, parsed)| parsed == *route) {
-                    self.declare("bindings", json, imported);
+                if matches!(route, Route::ToQueue(queue, _) if !catalog.queues.contains_key(queue)) {
+                    continue;
+                }
+
+                let (Route::ToQueue(_, selector) | Route::ToTopic(_, selector)) = route;
+                let json = binding_json(vhost, source.as_str(), route);
+                let imported =
+                    parse_binding(Fields(&json)).and_then(|binding| binding.selector(topic.config.kind));
+                if imported.as_ref() == Ok(selector) {
+                    self.push("bindings", json);
+                } else {
+                    let (list, mut json) = native::binding_json(source, route);
+                    json["vhost"] = vhost.into();
+                    self.push_native(list, json);
                 }
                 tokio::task::consume_budget().await;
             }
-        }
-    }
-
-    fn declare(&mut self, list: &'static str, json: Json, imported: &mut Wanted<'_>) {
-        if imported.add(list, Fields(&json), Object::new(list, "", "")).is_ok() {
-            self.push(list, json);
-        }
-    }
-
-    /// Writes the objects that `imported` lacks, or has with other settings.
-    fn add_native_objects(&mut self, vhost: &str, catalog: &Catalog, imported: &Wanted<'_>) {
-        let mut objects = Vec::new();
-
-        for (name, topic) in &catalog.topics {
-            let is_equal =
-                imported.topics.get(name).is_some_and(|imported| imported.new.config == topic.config);
-            if !is_equal || !user_annotations(&topic.annotations).is_empty() {
-                objects.push(("topics", native::topic_json(name.as_str(), topic)));
-            }
-
-            for route in &topic.routes {
-                let is_left_out =
-                    matches!(route, Route::ToQueue(queue, _) if !catalog.queues.contains_key(queue));
-                if !is_left_out && !imported.routes.contains_key(&(name.clone(), route.clone())) {
-                    objects.push(native::binding_json(name, route));
-                }
-            }
-        }
-
-        for (name, entry) in &catalog.queues {
-            let is_equal =
-                imported.queues.get(name).is_some_and(|imported| imported.new.config == entry.config);
-            if !is_equal || !user_annotations(&entry.annotations).is_empty() {
-                objects.push(("queues", native::queue_json(name.as_str(), entry)));
-            }
-        }
-
-        for (list, mut json) in objects {
-            json["vhost"] = vhost.into();
-            self.push_native(list, json);
         }
     }
 
@@ -281,6 +255,26 @@ impl Export {
 
         append(&mut self.file[NATIVE][list], json);
     }
+}
+
+/// The object as it was first declared, and the `settings` in which it differs from that.
+fn declaration_json(vhost: &str, name: &str, family: Family, declaration: &Declaration) -> Json {
+    let type_key = table::QUEUE_TYPE.key;
+    let type_name = declaration.type_name(family);
+    let is_standard = declaration.object_type(family) == ObjectType::Standard;
+
+    // RabbitMQ has no standard queues, and a missing type would be the default of the importing virtual host.
+    let annotations = declaration.current.filtered(|key| family.setting(key).is_none());
+    let declared = Declaration::new(
+        &declaration.first.changed_by(&annotations).with(type_key, Some(type_name).filter(|_| !is_standard)),
+    );
+    let changes = declared.current.changes_to(&declaration.current.clone().with(type_key, type_name));
+
+    let mut json = object_json(vhost, name, family, &declared);
+    if !changes.is_empty() || is_reserved(name) {
+        json["settings"] = changes.to_json().into();
+    }
+    json
 }
 
 /// The operator policies and limits of a virtual host, which RabbitMQ stores as parameters.

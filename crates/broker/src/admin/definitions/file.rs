@@ -13,11 +13,7 @@ pub(super) const NATIVE_FORMAT: u32 = 1;
 
 /// The lists whose objects belong to a virtual host: in RabbitMQ's format, and in the native section.
 const HOST_LISTS: [&str; 5] = ["parameters", "policies", "exchanges", "queues", "bindings"];
-const NATIVE_LISTS: [&str; 4] = ["topics", "queues", "queue_bindings", "topic_bindings"];
-
-/// Both sections have the lists `queues` and `vhosts`. A [`Part`] stores the native lists under these names.
-pub(super) const NATIVE_QUEUES: &str = "quorate.queues";
-pub(super) const NATIVE_HOSTS: &str = "quorate.vhosts";
+const NATIVE_LISTS: [&str; 2] = ["queue_bindings", "topic_bindings"];
 
 /// The lists whose objects belong to the whole cluster.
 const CLUSTER_LISTS: [&str; 3] = ["users", "permissions", "topic_permissions"];
@@ -46,7 +42,7 @@ impl<'a> Part<'a> {
 
     fn push(&mut self, list: &'static str, item: Fields<'a>) {
         self.lists.entry(list).or_default().push(item);
-        self.is_listed |= matches!(list, "vhosts" | NATIVE_HOSTS);
+        self.is_listed |= list == "vhosts";
     }
 }
 
@@ -88,11 +84,7 @@ impl<'a> File<'a> {
             &[&HOST_LISTS[..], &CLUSTER_LISTS, &["vhosts", "global_parameters", "tags"]].concat(),
             report,
         );
-        report_unknown_lists(
-            native,
-            &[&NATIVE_LISTS[..], &NATIVE_CLUSTER_LISTS, &["vhosts"]].concat(),
-            report,
-        );
+        report_unknown_lists(native, &[&NATIVE_LISTS[..], &NATIVE_CLUSTER_LISTS].concat(), report);
 
         match target {
             Some(target) => file.restrict_to(target, report),
@@ -163,14 +155,10 @@ fn split_by_host<'a>(
         }
     }
 
-    for item in native.list("vhosts")? {
-        push(forced.unwrap_or(item.label("name")), NATIVE_HOSTS, item);
-    }
     for list in NATIVE_LISTS {
         for item in native.list(list)? {
             let vhost = item.optional_text("vhost")?.unwrap_or(VhostName::DEFAULT);
-            let name = if list == "queues" { NATIVE_QUEUES } else { list };
-            push(forced.unwrap_or(vhost), name, item);
+            push(forced.unwrap_or(vhost), list, item);
         }
     }
 

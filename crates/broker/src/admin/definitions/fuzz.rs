@@ -15,12 +15,10 @@ const FILE: &str = r#"{
     "vhosts": [{"name": "/", "tags": "a,b", "default_queue_type": "quorum", "limits": {"max-queues": 5}}],
     "policies": [{"name": "p", "vhost": "/", "pattern": "^q", "priority": 1, "definition": {"max-length": 5, "key-ordered": true}}],
     "parameters": [{"component": "operator_policy", "name": "o", "vhost": "/", "value": {"pattern": "", "definition": {"expires": 9}}}],
-    "exchanges": [{"name": "x", "vhost": "/", "type": "headers", "arguments": {"alternate-exchange": "amq.fanout"}}],
-    "queues": [{"name": "q", "vhost": "/", "arguments": {"x-message-ttl": 7}}, {"name": "s", "vhost": "/", "arguments": {"x-queue-type": "stream"}}],
+    "exchanges": [{"name": "x", "vhost": "/", "type": "headers", "arguments": {"alternate-exchange": "amq.fanout"}}, {"name": "t", "vhost": "/", "type": "topic"}],
+    "queues": [{"name": "q", "vhost": "/", "arguments": {"x-message-ttl": 7}, "settings": {"max-length": 3}}, {"name": "s", "vhost": "/", "arguments": {"x-queue-type": "stream"}}],
     "bindings": [{"source": "x", "destination": "q", "vhost": "/", "arguments": {"x-match": "any", "size": [1.5, null]}}],
     "quorate": {
-        "topics": [{"name": "t", "settings": {"routing": "hash"}}],
-        "queues": [{"name": "q", "settings": {"backoff": {"fixed_ms": 3}}}],
         "queue_bindings": [{"topic": "t", "queue": "q", "headers": {"headers": [{"name": "a", "value": "b"}]}}]
     }
 }"#;

@@ -6,9 +6,8 @@ use super::link_plan::link_kind_of;
 use super::objects::{limit_change, metadata_changes};
 use super::policies::parse_policy;
 use super::steps::{Line, Object, Report};
-use quorate_amqp::topology::problem_with_key;
-use quorate_machine::PolicyKind;
 use quorate_machine::{VhostConfig, VhostSetting};
+use quorate_topology::PolicyKind;
 use quorate_types::Refusal;
 use std::collections::BTreeMap;
 
@@ -108,12 +107,11 @@ impl Planner<'_> {
     /// A policy is kept even if all of its keys are skipped, because it still hides the policies with a lower priority.
     fn add_policy(&mut self, kind: PolicyKind, entry: Fields<'_>, value: Fields<'_>) {
         let name = entry.label("name");
-        let mut policy =
-            entry.text("name").and_then(|name| parse_policy(self.virtual_host, kind, name, value));
+        let mut policy = entry.text("name").and_then(|name| parse_policy(kind, name, value));
 
         if let Ok(policy) = &mut policy {
-            policy.definition.retain(|key, _| {
-                let Some(problem) = problem_with_key(kind, key) else { return true };
+            policy.definition = policy.definition.filtered(|key| {
+                let Some(problem) = kind.problem_with_key(key) else { return true };
                 self.report
                     .skip(Object::new("policy key", self.virtual_host, format!("{key} of {name}")), problem);
                 false

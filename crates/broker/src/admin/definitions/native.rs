@@ -1,46 +1,13 @@
 //! The objects of the section `quorate`. They have the fields of the gRPC API.
 
 use super::fields::Fields;
-use crate::admin::topology::annotations::{AnnotationMap, RESERVED_PREFIX};
 use crate::admin::topology::convert::{binding_to_proto, topic_binding_to_proto};
-use crate::admin::topology::listing::catalog::{QueueEntry, TopicEntry};
 use crate::admin::topology::parse::{parse_selector, parse_topic_selector};
-use crate::admin::topology::settings::{
-    parse_queue_config, parse_topic_config, queue_config_to_proto, topic_config_to_proto,
-};
-use crate::data::host_settings::NewObject;
-use quorate_amqp::topology::Route;
-use quorate_machine::{
-    Annotations, BindingView, QueueConfig, Quota, QuotaTarget, TopicBindingView, TopicConfig,
-};
+use quorate_machine::{BindingView, Quota, QuotaTarget, TopicBindingView};
+use quorate_topology::Route;
 use quorate_types::{Refusal, TopicName};
 use quorate_wire::{self as wire, v1};
 use serde_json::{Value as Json, json};
-
-/// The annotations that do not store an AMQP declaration or policy.
-pub(super) fn user_annotations(annotations: &Annotations) -> AnnotationMap {
-    let own = annotations.iter().filter(|(key, _)| !key.starts_with(RESERVED_PREFIX));
-
-    own.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
-}
-
-pub(super) fn topic_json(name: &str, topic: &TopicEntry) -> Json {
-    let settings = v1::TopicConfig {
-        annotations: user_annotations(&topic.annotations),
-        ..topic_config_to_proto(&topic.config)
-    };
-
-    json!({ "name": name, "settings": settings })
-}
-
-pub(super) fn queue_json(name: &str, entry: &QueueEntry) -> Json {
-    let settings = v1::QueueConfig {
-        annotations: user_annotations(&entry.annotations),
-        ..queue_config_to_proto(&entry.config)
-    };
-
-    json!({ "name": name, "settings": settings })
-}
 
 /// Returns the name of the binding's list, and the binding.
 pub(super) fn binding_json(source: &TopicName, route: &Route) -> (&'static str, Json) {
@@ -66,24 +33,6 @@ pub(super) fn quota_json(target: &QuotaTarget, quota: &Quota) -> Json {
     json
 }
 
-pub(super) fn parse_topic(fields: Fields<'_>) -> Result<NewObject<TopicConfig>, Refusal> {
-    let settings: v1::TopicConfig = fields.nested("settings").deserialize()?;
-
-    Ok(NewObject {
-        annotations: parse_annotations(&settings.annotations)?,
-        config: parse_topic_config(Some(settings))?,
-    })
-}
-
-pub(super) fn parse_queue(fields: Fields<'_>) -> Result<NewObject<QueueConfig>, Refusal> {
-    let settings: v1::QueueConfig = fields.nested("settings").deserialize()?;
-
-    Ok(NewObject {
-        annotations: parse_annotations(&settings.annotations)?,
-        config: parse_queue_config(Some(settings))?,
-    })
-}
-
 pub(super) fn parse_queue_binding(fields: Fields<'_>) -> Result<(TopicName, Route), Refusal> {
     let binding: v1::Binding = fields.deserialize()?;
     let route = Route::ToQueue(wire::queue(&binding.queue)?, parse_selector(&binding)?);
@@ -105,14 +54,4 @@ pub(super) fn parse_quota(fields: Fields<'_>) -> Result<(QuotaTarget, Quota), Re
     };
 
     Ok((target, fields.deserialize()?))
-}
-
-fn parse_annotations(map: &AnnotationMap) -> Result<Annotations, Refusal> {
-    if map.keys().any(|key| key.starts_with(RESERVED_PREFIX)) {
-        return Err(Refusal::invalid(format!(
-            "the key of an annotation must not begin with {RESERVED_PREFIX}"
-        )));
-    }
-
-    Ok(map.iter().collect())
 }

@@ -1,15 +1,13 @@
 //! Queues, exchanges, bindings and virtual hosts in RabbitMQ's JSON form.
 
 use super::fields::{Fields, decode_json};
-use crate::admin::topology::listing::catalog::TopicEntry;
 use crate::data::host_settings::HostSettings;
-use quorate_amqp::codec::TableBuilder;
-use quorate_amqp::codec::method::{ExchangeDeclare, QueueDeclare};
-use quorate_amqp::topology::{
-    Arguments, Binding, DEFAULT_EXCHANGE, ExchangeDeclaration, Route, is_durable, stream_name,
+use quorate_machine::VhostSetting;
+use quorate_topology::Form;
+use quorate_topology::{
+    Binding, Declaration, Family, QueueType, Route, Settings, ValueKind, exchange_name, stream_name,
 };
-use quorate_machine::QueueType;
-use quorate_machine::{Annotations, VhostSetting};
+use quorate_types::message::TableBuilder;
 use quorate_types::{NAME_BYTES_MAX, Refusal};
 use serde_json::Map;
 use serde_json::{Value as Json, json};
@@ -61,57 +59,35 @@ pub fn short_string(text: &str) -> Result<&[u8], Refusal> {
     Ok(text.as_bytes())
 }
 
-/// The `queue.declare` that creates the queue with these fields.
-pub fn queue_method<'a>(
-    name: &'a str,
-    fields: Fields<'_>,
-    arguments: &'a TableBuilder,
-) -> Result<QueueDeclare<'a>, Refusal> {
-    Ok(QueueDeclare {
-        queue: short_string(name)?,
-        durable: fields.flag("durable")?.unwrap_or(true),
-        auto_delete: fields.flag("auto_delete")?.unwrap_or(false),
-        arguments: arguments.table(),
-        ..QueueDeclare::default()
-    })
-}
+/// A queue, a stream or an exchange in RabbitMQ's JSON form.
+pub fn object_json(virtual_host: &str, name: &str, family: Family, declaration: &Declaration) -> Json {
+    let mut json = json!({ "name": exchange_name(name), "vhost": virtual_host, "arguments": declaration.arguments(family) });
 
-/// The `exchange.declare` that creates the exchange with these fields.
-pub fn exchange_method<'a>(
-    name: &'a str,
-    fields: Fields<'a>,
-    arguments: &'a TableBuilder,
-) -> Result<ExchangeDeclare<'a>, Refusal> {
-    Ok(ExchangeDeclare {
-        exchange: short_string(name)?,
-        kind: short_string(fields.optional_text("type")?.unwrap_or("direct"))?,
-        durable: fields.flag("durable")?.unwrap_or(true),
-        auto_delete: fields.flag("auto_delete")?.unwrap_or(false),
-        internal: fields.flag("internal")?.unwrap_or(false),
-        arguments: arguments.table(),
-        ..ExchangeDeclare::default()
-    })
-}
-
-/// Describes a queue or a stream.
-pub fn queue_json(virtual_host: &str, name: &str, auto_delete: bool, annotations: &Annotations) -> Json {
-    json!({
-        "name": name,
-        "vhost": virtual_host,
-        "durable": is_durable(annotations),
-        "auto_delete": auto_delete,
-        "arguments": Arguments::from_annotations(annotations),
-    })
-}
-
-/// An exchange in RabbitMQ's JSON form.
-pub fn exchange_json(virtual_host: &str, topic: &str, entry: &TopicEntry) -> Json {
-    let mut json =
-        queue_json(virtual_host, exchange_name(topic), entry.config.delete_when_unused, &entry.annotations);
-    json["type"] = ExchangeDeclaration::type_of(&entry.annotations).into();
-    json["internal"] = entry.config.is_internal.into();
-
+    for setting in family.settings() {
+        if let Form::Field(field) = setting.form {
+            let default = setting.default_value(declaration.object_type(family));
+            json[field] = declaration.current.get(setting).unwrap_or(&default).to_json();
+        }
+    }
+    if family == Family::Topic {
+        json["type"] = declaration.type_name(family).into();
+    }
     json
+}
+
+/// The inverse of [`object_json`].
+pub(super) fn parse_declaration(family: Family, fields: Fields<'_>) -> Result<Declaration, Refusal> {
+    let mut settings = Settings::from_arguments(family, &fields.map("arguments")?)?;
+
+    for setting in family.settings().filter(|setting| setting.kind == ValueKind::Flag) {
+        if let Form::Field(field) = setting.form {
+            settings.insert(setting.key, fields.flag(field)?.into());
+        }
+    }
+    if family == Family::Topic {
+        settings = settings.topic_type(fields.optional_text("type")?.unwrap_or("direct"));
+    }
+    Ok(Declaration::new(&settings))
 }
 
 /// A binding of the topic `source` in RabbitMQ's JSON form.
@@ -139,7 +115,7 @@ pub fn host_json(name: &str, settings: &HostSettings) -> Json {
     let properties = settings.properties();
     let mut json = json!({ "description": properties.description, "tags": properties.tags });
     if let Some(queue_type) = properties.default_queue_type {
-        json[DEFAULT_QUEUE_TYPE] = queue_type_name(queue_type).into();
+        json[DEFAULT_QUEUE_TYPE] = queue_type.name().into();
     }
     if properties.is_protected {
         json[IS_PROTECTED] = true.into();
@@ -196,14 +172,4 @@ pub fn limits_json(settings: &HostSettings) -> Map<String, Json> {
     let limits = [(MAX_CONNECTIONS, properties.connections_max), (MAX_QUEUES, properties.queues_max)];
 
     limits.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?.into()))).collect()
-}
-
-/// RabbitMQ's name for the type of a queue.
-pub fn queue_type_name(queue_type: QueueType) -> &'static str {
-    if queue_type == QueueType::Quorum { "quorum" } else { "classic" }
-}
-
-/// The name in AMQP, which is empty for the default exchange.
-pub fn exchange_name(topic: &str) -> &str {
-    if topic == DEFAULT_EXCHANGE { "" } else { topic }
 }

@@ -7,9 +7,8 @@ use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::auth::NameMatcher;
 use crate::data::gateway::Gateway;
 use crate::data::host_settings::HostSettings;
-use quorate_amqp::topology::{check_policy_values, definition_json, problem_with_key};
-use quorate_machine::{Answer, ConfigureMode, Op, ShardOp};
-use quorate_machine::{Policy, PolicyKind, PolicyValue};
+use quorate_machine::{Answer, ConfigureMode, Entity, Op, ShardOp};
+use quorate_topology::{Policy, PolicyKind, SettingValue};
 use quorate_types::{GroupId, Reason, Refusal};
 use serde_json::{Value as Json, json};
 use std::time::Duration;
@@ -19,12 +18,7 @@ use tokio::time::{Instant, sleep};
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Parses a policy. The caller must check its keys.
-pub(super) fn parse_policy(
-    virtual_host: &str,
-    kind: PolicyKind,
-    name: &str,
-    fields: Fields<'_>,
-) -> Result<Policy, Refusal> {
+pub(super) fn parse_policy(kind: PolicyKind, name: &str, fields: Fields<'_>) -> Result<Policy, Refusal> {
     let policy = Policy {
         kind,
         name: name.to_owned(),
@@ -38,31 +32,26 @@ pub(super) fn parse_policy(
         definition: fields
             .map("definition")?
             .into_iter()
-            .map(|(key, value)| (key, parse_value(value)))
+            .map(|(key, value)| (key, parse_value(&value)))
             .collect(),
     };
 
     short_string(name)?;
     NameMatcher::of_regex(&policy.pattern)?;
-    check_policy_values(&policy, virtual_host).map_err(Refusal::invalid)?;
+    policy.check_values()?;
 
     Ok(policy)
 }
 
 /// Parses a policy that is set on its own. Unlike an import, this refuses a key that would have no effect.
-pub fn parse_single_policy(
-    virtual_host: &str,
-    kind: PolicyKind,
-    name: &str,
-    fields: Fields<'_>,
-) -> Result<Policy, Refusal> {
-    let policy = parse_policy(virtual_host, kind, name, fields)?;
+pub fn parse_single_policy(kind: PolicyKind, name: &str, fields: Fields<'_>) -> Result<Policy, Refusal> {
+    let policy = parse_policy(kind, name, fields)?;
     if policy.definition.is_empty() {
         return Err(Refusal::invalid("the definition of a policy must have at least one key"));
     }
 
-    for key in policy.definition.keys() {
-        if let Some(problem) = problem_with_key(kind, key) {
+    for (key, _) in policy.definition.iter() {
+        if let Some(problem) = kind.problem_with_key(key) {
             return Err(Refusal::invalid(format_args!("invalid key {key}: {problem}")));
         }
     }
@@ -79,18 +68,14 @@ pub fn policy_json(virtual_host: &str, policy: &Policy) -> Json {
         "pattern": pattern,
         "apply-to": apply_to,
         "priority": priority,
-        "definition": definition_json(policy),
+        "definition": policy.definition.to_json(),
         "vhost": virtual_host,
     })
 }
 
 /// Only keys that Quorate skips have values of other types, such as `ha-params`.
-fn parse_value(value: Json) -> PolicyValue {
-    match value {
-        Json::Bool(is_set) => PolicyValue::Flag(is_set),
-        Json::String(text) => PolicyValue::Text(text),
-        other => other.as_i64().map_or(PolicyValue::Flag(false), PolicyValue::Integer),
-    }
+fn parse_value(value: &Json) -> SettingValue {
+    SettingValue::from_json(value).filter(|_| !value.is_null()).unwrap_or(SettingValue::Flag(false))
 }
 
 /// The operations that the leader proposes for the objects of a catalog if the virtual host has these settings.
@@ -98,11 +83,11 @@ pub(crate) async fn policy_operations(catalog: &Catalog, settings: &HostSettings
     let mut ops = Vec::new();
 
     for (name, topic) in &catalog.topics {
-        ops.extend(settings.configure_topic(name, &topic.config, &topic.annotations));
+        ops.extend(settings.assign_policies(Entity::Topic(name.clone()), &topic.declaration));
         tokio::task::consume_budget().await;
     }
     for (name, queue) in &catalog.queues {
-        ops.extend(settings.configure_queue(name, &queue.config, &queue.annotations));
+        ops.extend(settings.assign_policies(Entity::Queue(name.clone()), &queue.declaration));
         tokio::task::consume_budget().await;
     }
 
@@ -128,11 +113,8 @@ impl Preview {
 
         let mut preview = Self::default();
         for (op, reply) in ops.iter().zip(replies) {
-            let name = match op {
-                ShardOp::ConfigureTopic { topic, .. } => topic.to_string(),
-                ShardOp::ConfigureQueue { queue, .. } => queue.to_string(),
-                _ => continue,
-            };
+            let ShardOp::Configure { object, .. } = op else { continue };
+            let name = object.name().to_owned();
 
             match reply {
                 Ok(Answer::Configured(deletion)) => {
@@ -188,7 +170,7 @@ impl Preview {
 }
 
 fn dry_run(mut op: ShardOp) -> Op {
-    if let ShardOp::ConfigureTopic { mode, .. } | ShardOp::ConfigureQueue { mode, .. } = &mut op {
+    if let ShardOp::Configure { mode, .. } = &mut op {
         *mode = ConfigureMode::DryRun;
     }
 

@@ -1,20 +1,22 @@
 //! Compares the wanted contents of a virtual host with each of its shards, and applies the differences.
 
-use super::file::{NATIVE_HOSTS, Part};
+use super::file::Part;
 use super::host_plan::{self, HostChanges};
-use super::native::user_annotations;
 use super::policies::{Preview, policy_operations};
 use super::steps::{self, Object, Report, Step, final_outcome};
-use super::wanted::{Wanted, WantedObject};
+use super::wanted::{Wanted, WantedObject, destination_of};
 use crate::admin::outdated_links;
 use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::admin::topology::vhosts::create_and_open_vhost;
 use crate::data::gateway::Gateway;
-use crate::data::host_settings::{HostSettings, NewObject};
-use quorate_amqp::topology::is_reserved;
-use quorate_machine::{AnnotationChange, Annotations, ConfigureMode, Op, ShardOp};
-use quorate_machine::{QueueConfig, TopicConfig};
+use crate::data::host_settings::HostSettings;
+use quorate_machine::{ConfigureMode, Entity, Op, ShardOp};
+use quorate_topology::{Declaration, Route};
 use quorate_types::{GroupId, Reason, Refusal, ShardPlace, Shards, TopicName, VhostName};
+use std::collections::BTreeMap;
+
+/// The most bindings that are created together with their queue. It bounds the size of that operation.
+const FIRST_BINDINGS_MAX: usize = 1_000;
 
 /// The steps that import one virtual host.
 pub(super) struct VhostPlan {
@@ -84,16 +86,16 @@ impl VhostPlan {
         let settings = current.with(&changes);
 
         let mut wanted = Wanted::new(virtual_host, &catalogs, &settings);
-        if !shards.is_sharded() && (!changes.is_empty() || uses_amqp(part)) {
+        if !changes.is_empty()
+            || ["exchanges", "queues", "bindings"].iter().any(|list| !part.list(list).is_empty())
+        {
             wanted.add_standard_exchanges();
         }
         wanted.add_all(part, report).await;
 
         let mut plans = Vec::new();
         for (shard, catalog) in shards.numbers().zip(&catalogs) {
-            let mut plan = ShardPlan::default();
-            plan.add_topics(&wanted, catalog, ShardPlace { shard, shards });
-            plan.add_queues(&wanted, catalog);
+            let mut plan = ShardPlan::new(&wanted, catalog, ShardPlace { shard, shards });
 
             if let Some(group) = groups.get(shard as usize) {
                 plan.preview(gateway, *group, catalog, &settings).await?;
@@ -146,83 +148,62 @@ impl VhostPlan {
 }
 
 impl ShardPlan {
-    fn add_topics(&mut self, wanted: &Wanted<'_>, catalog: &Catalog, place: ShardPlace) {
+    fn new(wanted: &Wanted<'_>, catalog: &Catalog, place: ShardPlace) -> Self {
         let is_here = |topic: &TopicName| {
             place.is_home_of(topic.as_str())
-                || wanted.find_topic(topic).is_ok_and(|(config, _)| config.spread_by_key)
+                || wanted.find_topic(topic).is_ok_and(|config| config.spread_by_key)
         };
+        let mut plan = Self::default();
+        let mut new_queues = BTreeMap::new();
 
-        for (name, WantedObject { object, new, has_settings }) in
-            wanted.topics.iter().filter(|(name, _)| is_here(name))
-        {
-            let topic = name.clone();
-            let Some(existing) = catalog.topics.get(name) else {
-                let NewObject { config, annotations } = new.clone();
-                self.topics.push(Step::new(
-                    ShardOp::CreateTopic { topic, config, annotations },
-                    object.clone().map(Object::created),
-                ));
-                continue;
-            };
-
-            let settings = existing
-                .config
-                .changes_to(&TopicConfig { policy: existing.config.policy.clone(), ..new.config.clone() });
-            let annotations = annotation_changes(&existing.annotations, &new.annotations);
-
-            if *has_settings && !(settings.is_empty() && annotations.is_empty()) {
-                let op = ShardOp::ConfigureTopic {
-                    topic,
-                    settings,
-                    annotations,
-                    mode: ConfigureMode::AllowDeletion,
-                };
-                self.settings
-                    .push(Step::new(op, object.clone().map(|object| object.changed("new settings"))));
+        for (name, one) in &wanted.objects {
+            let created = one.object.clone().map(Object::created);
+            match (name, catalog.declaration(name)) {
+                (_, Some(existing)) => plan.add_change(one, existing),
+                (Entity::Topic(topic), None) => {
+                    plan.topics.extend(is_here(topic).then(|| Step::new(one.declare.clone(), created)))
+                }
+                (Entity::Queue(_), None) => {
+                    drop(new_queues.insert(name, (one.declare.clone(), Vec::from_iter(created))))
+                }
             }
         }
 
         for ((source, route), object) in &wanted.routes {
-            if is_here(source) && catalog.topics.get(source).is_none_or(|topic| !topic.routes.contains(route))
+            if !is_here(source)
+                || catalog.topics.get(source).is_some_and(|topic| topic.routes.contains(route))
             {
-                self.routes.push(Step::new(route.clone().bind(source.clone()), [object.clone().created()]));
+                continue;
+            }
+
+            let (Route::ToQueue(_, selector) | Route::ToTopic(_, selector)) = route;
+            match new_queues.get_mut(&destination_of(route)) {
+                Some((declare, lines)) if lines.len() <= FIRST_BINDINGS_MAX => {
+                    declare.bindings.entry(source.clone()).or_default().push(selector.clone());
+                    lines.push(object.clone().created());
+                }
+                _ => plan.routes.push(Step::new(
+                    ShardOp::add_route(source.clone(), route.clone()),
+                    [object.clone().created()],
+                )),
             }
         }
+
+        plan.queues = new_queues.into_values().map(|(declare, lines)| Step::new(declare, lines)).collect();
+        plan
     }
 
-    fn add_queues(&mut self, wanted: &Wanted<'_>, catalog: &Catalog) {
-        for (name, WantedObject { object, new, has_settings }) in &wanted.queues {
-            let queue = name.clone();
-            let Some(existing) = catalog.queues.get(name) else {
-                let NewObject { config, annotations } = new.clone();
-                let op = ShardOp::CreateQueue {
-                    queue,
-                    config: Box::new(config),
-                    annotations,
-                    create_topic: false,
-                };
-                self.queues.push(Step::new(op, object.clone().map(Object::created)));
-                continue;
+    fn add_change(&mut self, wanted: &WantedObject, existing: &Declaration) {
+        let changes = wanted.changes_of(existing);
+        if wanted.has_settings && !changes.is_empty() {
+            let op = ShardOp::Configure {
+                object: wanted.declare.object.clone(),
+                changes,
+                policies: None,
+                mode: ConfigureMode::AllowDeletion,
             };
-            if !has_settings {
-                continue;
-            }
-
-            let settings = existing
-                .config
-                .changes_to(&QueueConfig { policy: existing.config.policy.clone(), ..new.config.clone() });
-            let annotations = annotation_changes(&existing.annotations, &new.annotations);
-
-            if !(settings.is_empty() && annotations.is_empty()) {
-                let op = ShardOp::ConfigureQueue {
-                    queue,
-                    settings,
-                    annotations,
-                    mode: ConfigureMode::AllowDeletion,
-                };
-                self.settings
-                    .push(Step::new(op, object.clone().map(|object| object.changed("new settings"))));
-            }
+            self.settings
+                .push(Step::new(op, wanted.object.clone().map(|object| object.changed("new settings"))));
         }
     }
 
@@ -279,7 +260,7 @@ impl ShardPlan {
 /// The number of shards that the virtual host has, or is created with.
 pub(super) fn shard_count(part: &Part<'_>, groups: &[GroupId]) -> Result<Shards, Refusal> {
     let listed: Option<u32> =
-        part.list(NATIVE_HOSTS).last().map(|entry| entry.integer("shards")).transpose()?.flatten();
+        part.list("vhosts").last().map(|entry| entry.integer("shards")).transpose()?.flatten();
     let existing = u32::try_from(groups.len()).ok().filter(|count| *count > 0);
 
     match (listed, existing) {
@@ -288,23 +269,4 @@ pub(super) fn shard_count(part: &Part<'_>, groups: &[GroupId]) -> Result<Shards,
         }
         _ => Shards::new(existing.or(listed).unwrap_or(1)).map_err(Refusal::invalid),
     }
-}
-
-/// Whether the file needs the standard exchanges. A virtual host for gRPC clients is not cluttered with them.
-fn uses_amqp(part: &Part<'_>) -> bool {
-    let has_amqp_object = ["exchanges", "queues", "bindings"].iter().any(|list| !part.list(list).is_empty());
-    let mut native =
-        ["topics", "queue_bindings", "topic_bindings"].into_iter().flat_map(|list| part.list(list));
-
-    has_amqp_object
-        || native.any(|fields| {
-            ["name", "topic", "from", "to"].iter().any(|field| is_reserved(fields.label(field)))
-        })
-}
-
-/// Sets the annotations that differ. Like objects, annotations that the file lacks are kept.
-fn annotation_changes(old: &Annotations, new: &Annotations) -> Vec<AnnotationChange> {
-    let differing = user_annotations(new).into_iter().filter(|(key, value)| old.get(key) != Some(value));
-
-    differing.map(|(key, value)| AnnotationChange { key, value: Some(value) }).collect()
 }

@@ -1,30 +1,30 @@
 //! Translates the objects of one virtual host into the topics, queues and routes that a shard should have.
 
 use super::fields::Fields;
-use super::file::{NATIVE_QUEUES, Part};
+use super::file::Part;
 use super::native;
-use super::objects::{arguments_of, exchange_method, queue_method};
+use super::objects::{arguments_of, parse_declaration};
 use super::steps::{Object, Report};
 use crate::admin::topology::listing::catalog::Catalog;
-use crate::data::host_settings::{HostSettings, NewObject};
-use quorate_amqp::topology::{
-    Binding, DEFAULT_EXCHANGE, Destination, ExchangeDeclaration, ExchangeKind, QueueDeclaration, Route,
-    StreamDeclaration, is_reserved, is_stream_topic, stream_topic,
+use crate::admin::topology::operations::checked;
+use crate::data::host_settings::HostSettings;
+use quorate_machine::Declare;
+use quorate_machine::Entity;
+use quorate_topology::{
+    Binding, Declaration, Destination, Family, Owner, Route, STANDARD_EXCHANGES, Settings, TopicConfig,
+    is_reserved, is_standard_exchange, is_stream_topic, stream_name, stream_topic,
 };
-use quorate_machine::{Annotations, QueueConfig, TopicConfig};
 use quorate_types::mqtt::is_reserved_queue;
-use quorate_types::{QueueName, Refusal, TopicName};
+use quorate_types::{DEFAULT_EXCHANGE, QueueName, Refusal, TopicName};
 use quorate_wire as wire;
 use std::collections::BTreeMap;
 
-const RESERVED: &str = "only the server creates names that begin with amq.";
-
 /// A topic or queue that the file asks for.
-pub(super) struct WantedObject<C> {
+pub(super) struct WantedObject {
     /// `None` for a standard exchange, which the report does not mention.
     pub(super) object: Option<Object>,
-    pub(super) new: NewObject<C>,
-    /// Whether the file has the settings themselves, so that an existing object is changed to match them.
+    pub(super) declare: Declare,
+    /// Whether the file has the field `settings`, so that an existing object is changed to match it.
     pub(super) has_settings: bool,
 }
 
@@ -35,37 +35,27 @@ pub(super) struct Wanted<'a> {
     catalogs: &'a [Catalog],
     /// The policies after the import.
     settings: &'a HostSettings,
-    pub(super) topics: BTreeMap<TopicName, WantedObject<TopicConfig>>,
-    pub(super) queues: BTreeMap<QueueName, WantedObject<QueueConfig>>,
+    pub(super) objects: BTreeMap<Entity, WantedObject>,
     /// By source and route.
     pub(super) routes: BTreeMap<(TopicName, Route), Object>,
 }
 
 impl<'a> Wanted<'a> {
     pub(super) fn new(virtual_host: &'a str, catalogs: &'a [Catalog], settings: &'a HostSettings) -> Self {
-        Self {
-            virtual_host,
-            catalogs,
-            settings,
-            topics: BTreeMap::new(),
-            queues: BTreeMap::new(),
-            routes: BTreeMap::new(),
-        }
+        Self { virtual_host, catalogs, settings, objects: BTreeMap::new(), routes: BTreeMap::new() }
     }
 
     pub(super) fn add_standard_exchanges(&mut self) {
-        for exchange in ExchangeDeclaration::standard() {
-            self.declare_topic(None, exchange.name.clone(), exchange.config(), exchange.annotations());
+        for declare in STANDARD_EXCHANGES.iter().filter_map(|(name, _)| Declare::standard_exchange(name)) {
+            self.insert(WantedObject { object: None, declare, has_settings: false });
         }
     }
 
-    /// Adds the valid objects, and reports the others. Settings refer to declarations, and bindings to both.
+    /// Adds the valid objects, and reports the others.
     pub(super) async fn add_all(&mut self, part: &Part<'_>, report: &mut Report) {
         let lists = [
             ("exchanges", "exchange"),
             ("queues", "queue"),
-            ("topics", "topic"),
-            (NATIVE_QUEUES, "queue"),
             ("bindings", "binding"),
             ("queue_bindings", "binding"),
             ("topic_bindings", "binding"),
@@ -96,212 +86,151 @@ impl<'a> Wanted<'a> {
     }
 
     /// Adds an object of one of the file's lists.
-    pub(super) fn add(&mut self, list: &str, fields: Fields<'_>, object: Object) -> Result<(), Refusal> {
+    fn add(&mut self, list: &str, fields: Fields<'_>, object: Object) -> Result<(), Refusal> {
         let (source, route) = match list {
-            "topics" => return self.add_topic(fields, object),
-            NATIVE_QUEUES => return self.add_native_queue(fields, object),
             "queue_bindings" => native::parse_queue_binding(fields)?,
             "topic_bindings" => native::parse_topic_binding(fields)?,
-            _ if self.catalogs.len() > 1 => {
-                return Err(Refusal::invalid("its virtual host has several shards, and AMQP needs one"));
-            }
-            "exchanges" => return self.add_exchange(fields, object),
-            "queues" => return self.add_queue(fields, object),
+            "exchanges" => return self.add_object(Family::Topic, fields, object),
+            "queues" => return self.add_object(Family::Queue, fields, object),
             // Every queue has this binding without a declaration.
             _ if fields.text("source")?.is_empty()
                 && fields.get("routing_key") == fields.get("destination") =>
             {
                 return Ok(());
             }
-            _ => self.parse_binding(fields)?,
+            _ => {
+                let binding = parse_binding(fields)?;
+                (binding.source.clone(), self.route_of(binding)?)
+            }
         };
 
         self.find_topic(&source)?;
-        match &route {
-            Route::ToTopic(topic, _) => self.find_topic(topic).map(drop)?,
-            Route::ToQueue(name, _) if self.has_queue(name) => {}
-            Route::ToQueue(name, _) => {
-                return Err(Refusal::invalid(format!("queue {name} does not exist")));
-            }
-        }
+        self.require(&destination_of(&route))?;
 
         self.routes.insert((source, route), object);
         Ok(())
     }
 
-    /// The settings and annotations of a topic that exists or will be created.
-    pub(super) fn find_topic(&self, name: &TopicName) -> Result<(&TopicConfig, &Annotations), Refusal> {
-        let existing = self
-            .catalogs
-            .iter()
-            .find_map(|catalog| catalog.topics.get(name))
-            .map(|topic| (&topic.config, &topic.annotations));
-        let wanted = self.topics.get(name).map(|topic| (&topic.new.config, &topic.new.annotations));
-
-        existing.or(wanted).ok_or_else(|| Refusal::invalid(format!("exchange {name} does not exist")))
+    /// The configuration of a topic that exists or will be created.
+    pub(super) fn find_topic(&self, name: &TopicName) -> Result<TopicConfig, Refusal> {
+        self.require(&entity_of_topic(name)).map(Declaration::topic_config)
     }
 
-    /// Translates a binding of RabbitMQ's format.
-    pub(super) fn parse_binding(&self, fields: Fields<'_>) -> Result<(TopicName, Route), Refusal> {
-        let source = parse_exchange_name(fields.text("source")?)?;
-        let destination = match fields.optional_text("destination_type")?.unwrap_or("queue") {
-            "queue" => Destination::Queue(wire::queue(fields.text("destination")?)?),
-            "exchange" => Destination::Exchange(parse_exchange_name(fields.text("destination")?)?),
-            _ => return Err(Refusal::invalid("destination_type must be queue or exchange")),
-        };
-        let key = fields.optional_text("routing_key")?.unwrap_or_default().to_owned();
+    fn route_of(&self, binding: Binding) -> Result<Route, Refusal> {
+        let selector = binding.selector(self.find_topic(&binding.source)?.kind)?;
 
-        let (_, annotations) = self.find_topic(&source)?;
-        let binding = Binding::new(source, destination, key, arguments_of(fields)?.table());
-        let selector = binding.selector(ExchangeKind::of(annotations)).map_err(Refusal::invalid)?;
-
-        let route = match binding.destination {
-            Destination::Queue(queue) => match self.find_stream(&queue) {
-                Some(topic) => Route::ToTopic(topic, selector),
-                None => Route::ToQueue(queue, selector),
-            },
+        Ok(match binding.destination {
             Destination::Exchange(exchange) => Route::ToTopic(exchange, selector),
-        };
-        Ok((binding.source, route))
+            Destination::Queue(queue) => match stream_topic(&queue) {
+                Some(topic) if self.require(&Entity::Queue(queue.clone()))?.is_stream() => {
+                    Route::ToTopic(topic, selector)
+                }
+                _ => Route::ToQueue(queue, selector),
+            },
+        })
     }
 
-    fn add_exchange(&mut self, fields: Fields<'_>, object: Object) -> Result<(), Refusal> {
-        let arguments = arguments_of(fields)?;
-        let method = exchange_method(fields.text("name")?, fields, &arguments)?;
-        let exchange = ExchangeDeclaration::parse(&method, self.virtual_host).map_err(Refusal::invalid)?;
+    fn add_object(&mut self, family: Family, fields: Fields<'_>, object: Object) -> Result<(), Refusal> {
+        let mut declaration = parse_declaration(family, fields)?;
+        let changes = Settings::from_json(family, &fields.map("settings")?)?;
+        let changed = Declaration::new(&declaration.current.changed_by(&changes));
+        changed.check(family)?;
+        declaration.current = changed.current;
 
-        match self.find_topic(&exchange.name) {
-            Ok((config, annotations)) => {
-                exchange.check_equivalent(config, annotations, self.virtual_host).map_err(Refusal::invalid)?
-            }
-            Err(_) if is_reserved(exchange.name.as_str()) => return Err(Refusal::invalid(RESERVED)),
-            Err(_) => {}
+        let declare = checked(match family {
+            Family::Topic => Declare::topic(parse_exchange_name(fields.text("name")?)?, declaration),
+            Family::Queue => Declare::queue(wire::queue(fields.text("name")?)?, declaration),
+        })?;
+        let wanted =
+            WantedObject { object: Some(object), declare, has_settings: fields.get("settings").is_some() };
+
+        if let Ok(existing) = self.require(&wanted.declare.object) {
+            let queue = self
+                .catalogs
+                .first()
+                .and_then(|catalog| catalog.queues.get(wanted.declare.object.name()))
+                .filter(|_| family == Family::Queue);
+            wanted.check_against(existing, queue.and_then(|queue| queue.config.lifetime.owner))?;
         }
-
-        self.declare_topic(Some(object), exchange.name.clone(), exchange.config(), exchange.annotations());
+        self.insert(wanted);
         Ok(())
     }
 
-    fn add_queue(&mut self, fields: Fields<'_>, object: Object) -> Result<(), Refusal> {
-        let name = wire::queue(fields.text("name")?)?;
-        if is_reserved(name.as_str()) {
-            return Err(Refusal::invalid(RESERVED));
+    fn insert(&mut self, mut wanted: WantedObject) {
+        let is_new =
+            self.catalogs.iter().any(|catalog| catalog.declaration(&wanted.declare.object).is_none());
+        if is_new {
+            self.settings.complete(&mut wanted.declare);
         }
-
-        let arguments = arguments_of(fields)?;
-        let method = queue_method(name.as_str(), fields, &arguments)?;
-        if StreamDeclaration::is_requested(&method) {
-            let stream = StreamDeclaration::parse(name.clone(), &method, self.virtual_host)
-                .map_err(Refusal::invalid)?;
-            return self.add_stream(&stream, object);
+        if wanted.has_settings || !self.objects.contains_key(&wanted.declare.object) {
+            self.objects.insert(wanted.declare.object.clone(), wanted);
         }
-
-        let queue =
-            QueueDeclaration::parse(name.clone(), &method, self.virtual_host).map_err(Refusal::invalid)?;
-        if self.find_stream(&name).is_some() {
-            return Err(Refusal::invalid(queue.differs_from_stream(self.virtual_host)));
-        }
-        if let Some((config, annotations)) = self.find_queue(&name) {
-            queue.check_equivalent(config, annotations, None, self.virtual_host).map_err(Refusal::invalid)?;
-        }
-
-        let new = self.settings.new_queue(&name, queue.config(None), queue.annotations());
-        self.queues.entry(name).or_insert(WantedObject { object: Some(object), new, has_settings: false });
-        Ok(())
     }
 
-    fn add_stream(&mut self, stream: &StreamDeclaration, object: Object) -> Result<(), Refusal> {
-        if let Some((_, annotations)) = self.find_queue(&stream.name) {
-            return Err(Refusal::invalid(stream.differs_from_queue(annotations, self.virtual_host)));
-        }
-        if let Ok((_, annotations)) = self.find_topic(&stream.topic) {
-            stream.check_equivalent(annotations, self.virtual_host).map_err(Refusal::invalid)?;
-        }
-
-        self.declare_topic(Some(object), stream.topic.clone(), stream.config.clone(), stream.annotations());
-        Ok(())
-    }
-
-    fn declare_topic(
-        &mut self,
-        object: Option<Object>,
-        name: TopicName,
-        config: TopicConfig,
-        annotations: Annotations,
-    ) {
-        let new = self.settings.new_topic(&name, config, annotations);
-
-        self.topics.entry(name).or_insert(WantedObject { object, new, has_settings: false });
-    }
-
-    fn add_topic(&mut self, fields: Fields<'_>, object: Object) -> Result<(), Refusal> {
-        let name = wire::topic(fields.text("name")?)?;
-        let new = native::parse_topic(fields)?;
-
-        let fixed = |config: &TopicConfig| (config.routing, config.spread_by_key);
-        if self.find_topic(&name).is_ok_and(|(config, _)| fixed(config) != fixed(&new.config)) {
-            return Err(Refusal::invalid("routing and spread_by_key of an existing topic cannot be changed"));
-        }
-
-        let declared = self.topics.remove(&name);
-        self.topics.insert(name, with_settings(declared, new, object));
-        Ok(())
-    }
-
-    fn add_native_queue(&mut self, fields: Fields<'_>, object: Object) -> Result<(), Refusal> {
-        let name = wire::queue(fields.text("name")?)?;
-        let new = native::parse_queue(fields)?;
-
-        let fixed = |config: &QueueConfig| (config.kind, config.priority_max);
-        let existing = self.catalogs.iter().find_map(|catalog| catalog.queues.get(&name));
-        if existing.is_some_and(|existing| fixed(&existing.config) != fixed(&new.config)) {
-            return Err(Refusal::invalid("kind and priority_max of an existing queue cannot be changed"));
-        }
-
-        let declared = self.queues.remove(&name);
-        self.queues.insert(name, with_settings(declared, new, object));
-        Ok(())
-    }
-
-    fn find_queue(&self, name: &QueueName) -> Option<(&QueueConfig, &Annotations)> {
-        let existing = self
-            .catalogs
-            .iter()
-            .find_map(|catalog| catalog.queues.get(name))
-            .map(|queue| (&queue.config, &queue.annotations));
-
-        existing.or(self.queues.get(name).map(|queue| (&queue.new.config, &queue.new.annotations)))
-    }
-
-    fn has_queue(&self, name: &QueueName) -> bool {
-        self.find_queue(name).is_some()
-    }
-
-    fn find_stream(&self, name: &QueueName) -> Option<TopicName> {
-        stream_topic(name).filter(|topic| self.find_topic(topic).is_ok())
+    /// The declaration of an object that exists or will be created.
+    fn require(&self, object: &Entity) -> Result<&Declaration, Refusal> {
+        let existing = self.catalogs.iter().find_map(|catalog| catalog.declaration(object));
+        let wanted = self.objects.get(object).map(|wanted| &wanted.declare.declaration);
+        let noun = if object.family() == Family::Topic { "exchange" } else { "queue" };
+        existing
+            .or(wanted)
+            .ok_or_else(|| Refusal::invalid(format!("{noun} {} does not exist", object.name())))
     }
 }
 
-/// An object with the given settings. It keeps its AMQP declaration, if the file has one.
-fn with_settings<C>(
-    declared: Option<WantedObject<C>>,
-    mut new: NewObject<C>,
-    object: Object,
-) -> WantedObject<C> {
-    for (key, value) in declared.iter().flat_map(|declared| declared.new.annotations.iter()) {
-        new.annotations.insert(key, value);
+impl WantedObject {
+    /// The changes that give an existing object the settings of the file. It keeps the annotations and fixed settings that the file lacks.
+    pub(super) fn changes_of(&self, existing: &Declaration) -> Settings {
+        let family = self.declare.object.family();
+        let kept =
+            existing.current.filtered(|key| family.setting(key).is_none_or(|setting| setting.is_fixed));
+        let changes = existing.current.changes_to(&kept.changed_by(&self.declare.declaration.current));
+        changes.filtered(|key| family.setting(key).is_none_or(|setting| !setting.is_fixed))
     }
 
-    WantedObject {
-        object: declared.and_then(|declared| declared.object).or(Some(object)),
-        new,
-        has_settings: true,
+    fn check_against(&self, existing: &Declaration, owner: Option<Owner>) -> Result<(), Refusal> {
+        let Declare { object, declaration, .. } = &self.declare;
+        if self.has_settings && owner.is_none() {
+            let family = object.family();
+            let fixed = declaration
+                .current
+                .filtered(|key| family.setting(key).is_some_and(|setting| setting.is_fixed));
+            existing.changed_by(family, &fixed)?.changed_by(family, &self.changes_of(existing))?;
+            return Ok(());
+        }
+        self.declare.compare(existing, owner).map_err(|conflict| self.declare.refusal(&conflict).into())
     }
+}
+
+/// Reads a binding of RabbitMQ's format.
+pub(super) fn parse_binding(fields: Fields<'_>) -> Result<Binding, Refusal> {
+    let source = parse_exchange_name(fields.text("source")?)?;
+    let destination = match fields.optional_text("destination_type")?.unwrap_or("queue") {
+        "queue" => Destination::Queue(wire::queue(fields.text("destination")?)?),
+        "exchange" => Destination::Exchange(parse_exchange_name(fields.text("destination")?)?),
+        _ => return Err(Refusal::invalid("destination_type must be queue or exchange")),
+    };
+
+    let key = fields.optional_text("routing_key")?.unwrap_or_default().to_owned();
+    Ok(Binding::new(source, destination, key, arguments_of(fields)?.table()))
+}
+
+/// The object to which a route leads. A stream has the name of a queue.
+pub(super) fn destination_of(route: &Route) -> Entity {
+    match route {
+        Route::ToQueue(queue, _) => Entity::Queue(queue.clone()),
+        Route::ToTopic(topic, _) => entity_of_topic(topic),
+    }
+}
+
+fn entity_of_topic(topic: &TopicName) -> Entity {
+    let stream = stream_name(topic.as_str()).and_then(|name| QueueName::parse(name).ok());
+    stream.map_or_else(|| Entity::Topic(topic.clone()), Entity::Queue)
 }
 
 fn parse_exchange_name(name: &str) -> Result<TopicName, Refusal> {
     if name.is_empty() || name == DEFAULT_EXCHANGE || is_stream_topic(name) {
-        return Err(Refusal::invalid("the default exchange cannot have bindings"));
+        return Err(Refusal::invalid("the default exchange cannot be declared, and cannot have bindings"));
     }
 
     wire::topic(name)
@@ -321,8 +250,8 @@ fn name_in_report(list: &str, fields: Fields<'_>) -> String {
 
 /// Whether an object exists only in the server that has exported it, or is a binding of such an object.
 fn is_server_named(fields: Fields<'_>) -> bool {
-    let is_standard = |name| ExchangeDeclaration::standard().any(|exchange| exchange.name.as_str() == name);
     let ends = [fields.label("source"), fields.label("destination")];
 
-    is_reserved(fields.label("name")) || ends.into_iter().any(|name| is_reserved(name) && !is_standard(name))
+    is_reserved(fields.label("name"))
+        || ends.into_iter().any(|name| is_reserved(name) && !is_standard_exchange(name))
 }

@@ -8,28 +8,13 @@ use crate::auth::Requirement;
 use crate::auth::{Caller, hide_in_refusal};
 use crate::data::gateway::{Gateway, ShardLocation, VhostShards};
 use crate::data::session;
-use crate::messaging::standard_topic;
 use futures::future::try_join_all;
-use quorate_machine::DeleteConditions;
-use quorate_machine::{Answer, Envelope, Op, OpError, Origin, QueueSetting, ShardOp, TopicSetting};
-use quorate_types::{Permission, QueueName};
-use quorate_types::{Reason, Refusal, TopicName, UserName};
+use quorate_machine::Entity;
+use quorate_machine::{Declare, Envelope, Op, OpError, Origin, ShardOp};
+use quorate_topology::is_reserved;
+use quorate_types::{Permission, QueueName, Reason, Refusal, TopicName, UserName};
 use quorate_wire::peer::query_request::{StoredMessage, Target};
 use quorate_wire::{Scope, change_shards, v1};
-
-pub(crate) async fn create_queue(
-    gateway: &Gateway,
-    request: &v1::CreateQueueRequest,
-    caller: Caller,
-) -> Result<v1::CreateQueueResponse, Refusal> {
-    let (count, max) = (request.bindings.len(), gateway.limits().machine.bindings_max);
-    if count > max as usize {
-        let name = &request.queue;
-        let text = format!("queue {name} would get {count} bindings; the limit of one request is {max}");
-        return Err(Refusal::new(Reason::LimitReached, text));
-    }
-    change(gateway, request, caller).await
-}
 
 pub(crate) async fn delete_topic(
     gateway: &Gateway,
@@ -54,13 +39,11 @@ pub(crate) async fn change<Q: ShardChange>(
         is_administrator: is_administrator(&caller, request.vhost()),
     };
     // Validate the request before contacting any shard.
-    let operations = request.operations(context)?;
-    for op in &operations {
-        if let Op::Shard(op) = op {
-            caller.check_routes(request.vhost(), op)?;
-        }
+    let op = request.operation(context)?;
+    if let Op::Shard(op) = &op {
+        caller.check_routes(request.vhost(), op)?;
     }
-    if let Some(name) = operations.first().and_then(changed_queue) {
+    if let Some(name) = changed_queue(&op) {
         check_unowned(gateway, &caller, request.vhost(), name.as_str()).await?;
     }
     let vhost = gateway.shards(request.vhost()).await?;
@@ -115,45 +98,58 @@ async fn change_shard<Q: ShardChange>(
         let text = format!("shard {} is not the home shard of topic {name}", location.place.shard);
         return Err(Refusal::new(Reason::WrongShard, text));
     }
-    let mut answer = Answer::Done;
-    let mut created = None;
-    for (index, op) in (0..).zip(request.operations(context)?) {
-        if let Op::Shard(ShardOp::Cancel { topic, offset }) = &op {
-            check_backfills_passed(gateway, location, topic, *offset).await?;
-        }
-        if let Op::Shard(ShardOp::Bind { topic, .. } | ShardOp::BindTopic { from: topic, .. }) = &op {
-            create_if_standard(gateway, location, topic).await?;
-        }
-        if let Some(target) = target_topic(&op) {
-            check_target_exists(gateway, location, target).await?;
-        }
-
-        let origin = match request.request_id() {
-            // The client sent no sequence number, so the gateway numbers the operation in this node's session.
-            None => Origin::Unnumbered,
-            Some(v1::RequestId { session, sequence }) => Origin::Session {
-                session: session::from_client(gateway.cluster(), location.group, session)?,
-                sequence: sequence.saturating_add(index),
-            },
-        };
-        if let (Origin::Session { session, .. }, Some(user)) = (&origin, &context.user) {
-            gateway
-                .check_session_user(location.group, *session, session::owner_of_user(user.as_str()))
-                .await?;
-        }
-
-        let queue = changed_queue(&op).cloned();
-        answer =
-            match gateway.call_with_origin(location.group, Envelope { origin, op }, gateway.deadline()).await
-            {
-                Ok(answer) => answer,
-                Err(refusal) => return Err(undo_creation(gateway, location, created, refusal).await),
-            };
-        if answer == (Answer::Created { is_new: true }) {
-            created = queue;
-        }
+    let op = request.operation(context)?;
+    if let Op::Shard(op) = &op {
+        prepare(gateway, location, op).await?;
     }
-    Q::response(&answer)
+
+    let origin = match request.request_id() {
+        // The client sent no sequence number, so the gateway numbers the operation in this node's session.
+        None => Origin::Unnumbered,
+        Some(v1::RequestId { session, sequence }) => Origin::Session {
+            session: session::from_client(gateway.cluster(), location.group, session)?,
+            sequence,
+        },
+    };
+    if let (Origin::Session { session, .. }, Some(user)) = (&origin, &context.user) {
+        gateway.check_session_user(location.group, *session, session::owner_of_user(user.as_str())).await?;
+    }
+
+    Q::response(&gateway.call_with_origin(location.group, Envelope { origin, op }, gateway.deadline()).await?)
+}
+
+/// Creates the standard exchanges that an operation names, and makes the checks that the shard leaves to its callers.
+async fn prepare(gateway: &Gateway, location: ShardLocation, op: &ShardOp) -> Result<(), Refusal> {
+    let (object, settings, creates_target) = match op {
+        ShardOp::Cancel { topic, offset } => {
+            return check_backfills_passed(gateway, location, topic, *offset).await;
+        }
+        ShardOp::Bind { topic, .. } | ShardOp::BindTopic { from: topic, .. } => {
+            return create_if_standard(gateway, location, topic).await;
+        }
+        ShardOp::Declare(declare) => {
+            for topic in declare.bindings.keys() {
+                create_if_standard(gateway, location, topic).await?;
+            }
+            (&declare.object, &declare.declaration.current, declare.create_topics)
+        }
+        ShardOp::Configure { object, changes, .. } => (object, changes, false),
+        _ => return Ok(()),
+    };
+
+    if let Entity::Topic(topic) = object {
+        create_if_standard(gateway, location, topic).await?;
+    }
+
+    let Some(target) = settings.target().filter(|target| *object != Entity::Topic(target.clone())) else {
+        return Ok(());
+    };
+    create_if_standard(gateway, location, &target).await?;
+    if creates_target && !is_reserved(target.as_str()) {
+        Ok(())
+    } else {
+        check_target_exists(gateway, location, &target).await
+    }
 }
 
 /// Creates a standard exchange in a virtual host that no AMQP client has opened yet. A binding would otherwise create it as an
@@ -163,7 +159,7 @@ async fn create_if_standard(
     location: ShardLocation,
     topic: &TopicName,
 ) -> Result<(), Refusal> {
-    let Some(create) = standard_topic(topic.as_str()) else { return Ok(()) };
+    let Some(create) = Declare::standard_exchange(topic.as_str()) else { return Ok(()) };
     if !location.place.is_home_of(topic.as_str()) {
         return Ok(());
     }
@@ -172,22 +168,6 @@ async fn create_if_standard(
         Err(refusal) if refusal.reason != Reason::TopicExists => Err(refusal),
         _ => Ok(()),
     }
-}
-
-/// Deletes a new queue after one of its bindings was refused. Returns the refusal for the client.
-async fn undo_creation(
-    gateway: &Gateway,
-    location: ShardLocation,
-    created: Option<QueueName>,
-    refusal: Refusal,
-) -> Refusal {
-    let Some(queue) = created.filter(|_| refusal.is_final()) else { return refusal };
-
-    // A message that has arrived in the meantime was confirmed, and must stay.
-    let conditions = DeleteConditions { if_unused: true, if_empty: true, owner: None };
-    let deleted =
-        gateway.call(location.group, ShardOp::DeleteQueue { queue, conditions }, gateway.deadline()).await;
-    deleted.err().filter(Refusal::is_retryable).unwrap_or(refusal)
 }
 
 /// Refuses a queue that is exclusive to an AMQP connection, unless the caller administers the virtual host.
@@ -216,8 +196,7 @@ fn is_administrator(caller: &Caller, vhost: &str) -> bool {
 fn changed_queue(op: &Op) -> Option<&QueueName> {
     match op {
         Op::Shard(
-            ShardOp::CreateQueue { queue, .. }
-            | ShardOp::ConfigureQueue { queue, .. }
+            ShardOp::Configure { object: Entity::Queue(queue), .. }
             | ShardOp::DeleteQueue { queue, .. }
             | ShardOp::Bind { queue, .. }
             | ShardOp::Unbind { queue, .. }
@@ -241,28 +220,6 @@ pub(crate) async fn query_spread(
 ) -> Result<Option<bool>, Refusal> {
     let home = vhost.by_number(vhost.shards().home_shard(topic))?.group;
     Ok(gateway.query(home, Target::Topic(topic.to_owned()), gateway.deadline()).await?.spread)
-}
-
-/// The alternate or dead-letter topic that an operation sets, unless the operation creates that topic itself.
-fn target_topic(op: &Op) -> Option<&TopicName> {
-    let Op::Shard(op) = op else { return None };
-
-    match op {
-        // The state machine refuses a topic that is its own alternate, with a better explanation.
-        ShardOp::CreateTopic { topic, config, .. } => {
-            config.alternate_topic.as_ref().filter(|target| *target != topic)
-        }
-        ShardOp::ConfigureTopic { settings, .. } => settings.iter().find_map(|setting| match setting {
-            TopicSetting::AlternateTopic(target) => target.as_ref(),
-            _ => None,
-        }),
-        ShardOp::CreateQueue { config, create_topic: false, .. } => config.dead_letter_topic.as_ref(),
-        ShardOp::ConfigureQueue { settings, .. } => settings.iter().find_map(|setting| match setting {
-            QueueSetting::DeadLetterTopic(target) => target.as_ref(),
-            _ => None,
-        }),
-        _ => None,
-    }
 }
 
 /// Refuses an alternate or dead-letter topic that does not exist, because its name is most likely mistyped. The state

@@ -1,16 +1,15 @@
 //! Converts views (read-only descriptions that the state machine returns) to the messages of `quorate.v1.Admin`.
 
-use super::settings::{queue_config_to_proto, topic_config_to_proto};
 use crate::admin::millis;
 use crate::data::gateway::ShardLocation;
 use crate::data::session;
 use crate::observe::sessions::is_mqtt_session;
 use bytes::Bytes;
-use quorate_amqp::topology::{EffectivePolicy, ExchangeDeclaration, is_stream_topic};
 use quorate_machine::{
-    Annotations, BackfillView, BindingView, ConsumerView, MarkView, NodeSession, Owner, Pause, ProducerView,
-    QueueActivity, QueueHealth, QueuePurpose, QueueView, TopicBindingView, TopicView,
+    BackfillView, BindingView, ConsumerView, MarkView, NodeSession, Pause, ProducerView, QueueActivity,
+    QueueHealth, QueuePurpose, QueueView, TopicBindingView, TopicView,
 };
+use quorate_topology::{Declaration, Owner};
 use quorate_types::message::{Header, HeaderValue};
 use quorate_types::{
     ClusterId, Filter, FilterKind, GroupId, HeaderMatch, MatchRule, Millis, Selector, VhostId,
@@ -74,24 +73,13 @@ pub(crate) fn vhost_to_proto(name: &str, id: VhostId, groups: &[GroupId]) -> v1:
     v1::Vhost { name: name.to_owned(), id: id.get(), groups, ..v1::Vhost::default() }
 }
 
-fn policy_names(annotations: &Annotations) -> Vec<String> {
-    let effective = EffectivePolicy::stored(annotations).unwrap_or_default();
-
-    effective.policy.into_iter().chain(effective.operator_policy).collect()
-}
-
-pub(crate) fn topic_to_proto(group: GroupId, topic: &TopicView, annotations: &Annotations) -> v1::Topic {
+pub(crate) fn topic_to_proto(group: GroupId, topic: &TopicView, declaration: &Declaration) -> v1::Topic {
     let queues = topic.bindings.chunk_by(|a, b| a.queue == b.queue).count();
     let topics = topic.topic_bindings.chunk_by(|a, b| a.to == b.to).count();
-    let type_name = if is_stream_topic(topic.name.as_str()) {
-        "stream"
-    } else {
-        ExchangeDeclaration::type_of(annotations)
-    };
 
     v1::Topic {
         name: topic.name.to_string(),
-        config: Some(topic_config_to_proto(&topic.config)),
+        declaration: Some(declaration.into()),
         first_offset: topic.first_offset,
         next_offset: topic.next_offset,
         messages: topic.messages,
@@ -101,8 +89,7 @@ pub(crate) fn topic_to_proto(group: GroupId, topic: &TopicView, annotations: &An
         message_ids: topic.message_ids,
         keys: topic.keys,
         live_bytes: topic.newest_bytes,
-        type_name: type_name.to_owned(),
-        policies: policy_names(annotations),
+        policies: declaration.policies.names(),
         dead_letters: topic.dead_letters,
         unacked: topic.unacked,
         bound_queues: u32::try_from(queues).unwrap_or(u32::MAX),
@@ -134,10 +121,10 @@ pub(super) fn selector_to_proto(selector: &Selector) -> v1::Binding {
 pub(crate) fn topic_details(
     group: GroupId,
     topic: &TopicView,
-    annotations: &Annotations,
+    declaration: &Declaration,
 ) -> v1::DescribeTopicResponse {
     v1::DescribeTopicResponse {
-        topic: Some(topic_to_proto(group, topic, annotations)),
+        topic: Some(topic_to_proto(group, topic, declaration)),
         bindings: topic
             .bindings
             .iter()
@@ -153,7 +140,7 @@ pub(crate) fn topic_details(
 pub(crate) fn queue_details(
     location: ShardLocation,
     view: &QueueView,
-    annotations: &Annotations,
+    declaration: &Declaration,
     consumers: &[ConsumerView],
     owner: Option<v1::QueueOwner>,
 ) -> v1::DescribeQueueResponse {
@@ -184,7 +171,7 @@ pub(crate) fn queue_details(
     };
     v1::DescribeQueueResponse {
         owner,
-        queue: Some(queue_to_proto(location.group, view, annotations)),
+        queue: Some(queue_to_proto(location.group, view, declaration)),
         bindings: sorted_bindings(view).map(binding_to_proto).collect(),
         consumers: consumers.iter().map(consumer).collect(),
         backfills: view.backfills.iter().map(backfill).collect(),
@@ -246,11 +233,11 @@ pub(crate) fn activity_to_proto(activity: &QueueActivity, purpose: QueuePurpose)
     v1::QueueActivity { intervals: intervals.collect(), last_progress_ms: activity.last_progress.get() }
 }
 
-pub(crate) fn queue_to_proto(group: GroupId, view: &QueueView, annotations: &Annotations) -> v1::Queue {
+pub(crate) fn queue_to_proto(group: GroupId, view: &QueueView, declaration: &Declaration) -> v1::Queue {
     let counters = &view.counters;
     v1::Queue {
         name: view.name.to_string(),
-        config: Some(queue_config_to_proto(&view.config)),
+        declaration: Some(declaration.into()),
         consumers: view.consumers,
         counters: Some(v1::QueueCounters {
             routed: counters.routed,
@@ -271,7 +258,7 @@ pub(crate) fn queue_to_proto(group: GroupId, view: &QueueView, annotations: &Ann
         pause: view.pause.as_ref().map(pause_to_proto),
         health: Some(health_to_proto(&view.health)),
         activity: Some(activity_to_proto(&view.activity, view.health.purpose)),
-        policies: policy_names(annotations),
+        policies: declaration.policies.names(),
         can_replay: view.can_replay,
         credit: view.credit,
         next_position: Some(view.next_position),

@@ -63,7 +63,7 @@ pub(crate) fn topic(mut parts: Vec<(ShardLocation, v1::Topic)>) -> v1::Topic {
     shards.sort_by_key(|part| part.shard);
     let mut parts = parts.into_iter().map(|(_, topic)| topic);
     let Some(mut merged) = parts.next() else { return v1::Topic::default() };
-    if !merged.config.as_ref().is_some_and(|config| config.spread_by_key) {
+    if !merged.config().spread_by_key {
         return merged;
     }
     for part in parts {
@@ -134,7 +134,7 @@ pub(crate) fn queue(parts: Vec<(ShardLocation, v1::Queue)>) -> v1::Queue {
             oldest_stored_ms: part.oldest_stored_ms,
         });
         if merged.name.is_empty() {
-            (merged.name, merged.config, merged.group) = (part.name, part.config, part.group);
+            (merged.name, merged.declaration, merged.group) = (part.name, part.declaration, part.group);
             merged.policies = part.policies;
         }
     }
@@ -192,6 +192,8 @@ pub(crate) fn queue_details(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate_topology::Declaration;
+    use quorate_topology::Settings;
     use quorate_types::{GroupId, ShardPlace, Shards};
 
     fn location(shard: u32) -> ShardLocation {
@@ -224,7 +226,7 @@ mod tests {
     fn only_spread_topics_are_summed_over_shards() {
         let part = |messages, spread_by_key| v1::Topic {
             name: "orders".to_owned(),
-            config: Some(v1::TopicConfig { spread_by_key, ..Default::default() }),
+            declaration: Some((&Declaration::new(&Settings::new().spread(spread_by_key))).into()),
             messages,
             next_offset: 10 * messages,
             ..Default::default()
@@ -293,8 +295,8 @@ mod tests {
 
     #[test]
     fn sizes_are_summed_over_shards() {
-        let config = Some(v1::TopicConfig { spread_by_key: true, ..Default::default() });
-        let part = v1::Topic { config, message_ids: 1, keys: 2, live_bytes: 3, ..Default::default() };
+        let declaration = Some((&Declaration::new(&Settings::new().spread(true))).into());
+        let part = v1::Topic { declaration, message_ids: 1, keys: 2, live_bytes: 3, ..Default::default() };
         let merged = topic(vec![(location(0), part.clone()), (location(1), part)]);
         assert_eq!((merged.message_ids, merged.keys, merged.live_bytes), (2, 4, 6));
 

@@ -1,15 +1,12 @@
 //! `quorate.v1.Admin`: manages virtual hosts, topics, queues, bindings and producers. Any node accepts these calls,
 //! and sends each change to the leaders of the affected shards.
 
-pub(crate) mod annotations;
 pub(crate) mod changes;
 pub(crate) mod convert;
 pub(crate) mod listing;
 pub(super) mod merge;
-mod operations;
+pub(super) mod operations;
 pub(crate) mod parse;
 pub(crate) mod queries;
-pub(crate) mod settings;
 pub(crate) mod typed_binding;
-mod update_mask;
 pub(crate) mod vhosts;

@@ -1,17 +1,16 @@
 //! Translates change requests into operations of the state machine.
 
 use super::parse::{parse_seek, parse_selector, parse_start, parse_topic_selector};
-use super::settings::{parse_queue_config, parse_topic_config};
-use super::{annotations, update_mask};
 use crate::data::gateway::unexpected_answer;
 use crate::data::session::owner_of_user;
+use quorate_machine::Declare;
 use quorate_machine::{
     Answer, ConfigureMode, DeadLetterAction, DeadLetterRange, DeadLetterSource, DeleteConditions, Deletion,
-    Op, SessionOp, ShardOp,
+    Entity, Op, SessionOp, ShardOp,
 };
+use quorate_topology::{Declaration, Family, QueueType, Settings, is_reserved, is_standard_exchange};
 use quorate_types::{Refusal, UserName};
-use quorate_wire::{self as wire, ChangeRequest, mark, producer, queue, topic, v1};
-use std::collections::BTreeMap;
+use quorate_wire::{ChangeRequest, mark, producer, queue, topic, v1};
 
 /// The inputs of a change that are not part of its request.
 #[derive(Debug, Default)]
@@ -24,16 +23,15 @@ pub(crate) struct ChangeContext {
     pub(super) is_administrator: bool,
 }
 
-/// An admin request that can be translated into operations on a shard.
+/// An admin request that can be translated into an operation on a shard.
 pub(crate) trait ShardChange: ChangeRequest {
-    /// The operations that make the change on one shard, in order. If the request has a sequence number, the first
-    /// operation uses it, and each further one uses the next number.
+    /// The operation that makes the change on one shard.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` if a field of the request is not valid.
-    fn operations(&self, context: &ChangeContext) -> Result<Vec<Op>, Refusal>;
+    fn operation(&self, context: &ChangeContext) -> Result<Op, Refusal>;
 
-    /// Builds a shard's response from its answer to the last operation.
+    /// Builds a shard's response from its answer.
     ///
     /// # Errors
     /// `NOT_READY` if the answer has an unexpected type, which means that the leader runs an incompatible version.
@@ -42,14 +40,14 @@ pub(crate) trait ShardChange: ChangeRequest {
     }
 }
 
-/// Implements [`ShardChange`] for requests that become a single operation. Each entry has the form
+/// Implements [`ShardChange`] for requests that need no context. Each entry has the form
 /// `Request: |request| operation;`. If the response has fields, `, |answer| response` follows the operation.
-macro_rules! single_operations {
+macro_rules! plain_changes {
     ($($request:ident: |$this:ident| $op:expr $(, |$answer:ident| $response:expr)?;)*) => {$(
         impl ShardChange for v1::$request {
-            fn operations(&self, _: &ChangeContext) -> Result<Vec<Op>, Refusal> {
+            fn operation(&self, _: &ChangeContext) -> Result<Op, Refusal> {
                 let $this = self;
-                Ok(vec![$op.into()])
+                Ok($op.into())
             }
 
             $(fn response($answer: &Answer) -> Result<Self::Response, Refusal> {
@@ -59,11 +57,10 @@ macro_rules! single_operations {
     )*};
 }
 
-single_operations! {
-    CreateTopicRequest: |r| ShardOp::CreateTopic {
-        topic: topic(&r.topic)?,
-        config: parse_topic_config(r.config.clone())?,
-        annotations: annotations::of_new(r.config.as_ref().map(|config| &config.annotations)),
+plain_changes! {
+    CreateTopicRequest: |r| {
+        let settings = Settings::from_texts(Family::Topic, &r.settings, &[]);
+        checked(Declare::topic(topic(&r.topic)?, Declaration::new(&settings)))?
     };
     DeleteTopicRequest: |r| ShardOp::DeleteTopic { topic: topic(&r.topic)?, if_unused: r.if_unused };
     DeleteQueueRequest: |r| ShardOp::DeleteQueue {
@@ -75,20 +72,20 @@ single_operations! {
     DeleteMarkRequest: |r| ShardOp::DeleteMark { queue: queue(&r.queue)?, mark: mark(&r.mark)? };
 
     ConfigureTopicRequest:
-        |r| ShardOp::ConfigureTopic {
-            topic: topic(&r.topic)?,
-            settings: update_mask::topic_settings(r)?,
-            mode: configure_mode(r.dry_run, r.allow_deletion),
-            annotations: annotations::changes(r.config.as_ref().map(|config| &config.annotations), r.update_mask.as_ref()),
-        },
+        |r| ShardOp::Configure {
+        object: Entity::Topic(topic(&r.topic)?),
+        changes: Settings::from_texts(Family::of_topic(&r.topic), &r.settings, &r.reset),
+        policies: None,
+        mode: configure_mode(r.dry_run, r.allow_deletion),
+    },
         |answer| v1::ConfigureTopicResponse { deleted: Some(deletion(answer)?) };
     ConfigureQueueRequest:
-        |r| ShardOp::ConfigureQueue {
-            queue: queue(&r.queue)?,
-            settings: update_mask::queue_settings(r)?,
-            mode: configure_mode(r.dry_run, r.allow_deletion),
-            annotations: annotations::changes(r.config.as_ref().map(|config| &config.annotations), r.update_mask.as_ref()),
-        },
+        |r| ShardOp::Configure {
+        object: Entity::Queue(queue(&r.queue)?),
+        changes: Settings::from_texts(Family::Queue, &r.settings, &r.reset),
+        policies: None,
+        mode: configure_mode(r.dry_run, r.allow_deletion),
+    },
         |answer| v1::ConfigureQueueResponse { deleted: Some(deletion(answer)?) };
     PurgeQueueRequest:
         |r| ShardOp::Purge { queue: queue(&r.queue)?, before: r.before_position },
@@ -145,78 +142,71 @@ single_operations! {
 }
 
 impl ShardChange for v1::CreateQueueRequest {
-    fn operations(&self, context: &ChangeContext) -> Result<Vec<Op>, Refusal> {
-        let (queue, create_topics) = (queue(&self.queue)?, context.create_topics);
-        let is_foreign = |b: &&v1::Binding| !b.queue.is_empty() && b.queue != self.queue;
-        if let Some(binding) = self.bindings.iter().find(is_foreign) {
-            let other = &binding.queue;
-            let text = format!("a binding of queue {queue} names queue {other:?}");
-            return Err(Refusal::invalid(text));
-        }
-        let config = parse_queue_config(self.config.clone())?;
-        let mut operations = vec![Op::Shard(ShardOp::CreateQueue {
-            queue,
-            config: Box::new(config),
-            create_topic: create_topics,
-            annotations: annotations::of_new(self.config.as_ref().map(|config| &config.annotations)),
-        })];
-        let mut by_topic: BTreeMap<&str, Vec<&v1::Binding>> = BTreeMap::new();
+    fn operation(&self, context: &ChangeContext) -> Result<Op, Refusal> {
+        let settings = Settings::from_texts(Family::Queue, &self.settings, &[]);
+        let declaration = Declaration::new(&settings).or_type(QueueType::Standard.name());
+        let mut declare = Declare {
+            start: parse_start(self.start),
+            create_topics: context.create_topics && !declaration.is_stream(),
+            ..Declare::queue(queue(&self.queue)?, declaration)
+        };
+
         for binding in &self.bindings {
-            by_topic.entry(&binding.topic).or_default().push(binding);
+            if !binding.queue.is_empty() && binding.queue != self.queue {
+                return Err(Refusal::invalid(format!(
+                    "a binding of queue {} names queue {:?}",
+                    self.queue, binding.queue
+                )));
+            }
+            declare.bindings.entry(topic(&binding.topic)?).or_default().push(parse_selector(binding)?);
         }
-        for binding in &self.bindings {
-            // Only the first bind of a topic can start at older messages, so it includes the selectors (routing key filter
-            // and header conditions) of the topic's other bindings. Their own binds change nothing, but are sent
-            // because the client counts one sequence number per binding.
-            let bindings = by_topic.remove(binding.topic.as_str()).unwrap_or_else(|| vec![binding]);
-            operations.push(bind(&binding.topic, &self.queue, &bindings, self.start, create_topics)?);
-        }
-        Ok(operations)
+        Ok(checked(declare)?.into())
     }
 }
 
 impl ShardChange for v1::BindRequest {
-    fn operations(&self, context: &ChangeContext) -> Result<Vec<Op>, Refusal> {
+    fn operation(&self, context: &ChangeContext) -> Result<Op, Refusal> {
         let binding = self.binding.clone().unwrap_or_default();
-        let (topic, queue) = (&binding.topic, &binding.queue);
-        Ok(vec![bind(topic, queue, &[&binding], self.start, context.create_topics)?])
+        Ok(Op::Shard(ShardOp::Bind {
+            topic: topic(&binding.topic)?,
+            queue: queue(&binding.queue)?,
+            selectors: vec![parse_selector(&binding)?],
+            start: parse_start(self.start),
+            create_topic: context.create_topics,
+        }))
     }
 }
 
 impl ShardChange for v1::DeleteProducerRequest {
-    fn operations(&self, context: &ChangeContext) -> Result<Vec<Op>, Refusal> {
+    fn operation(&self, context: &ChangeContext) -> Result<Op, Refusal> {
         let user = context
             .user
             .as_ref()
             .filter(|_| !context.is_administrator)
             .map(|user| owner_of_user(user.as_str()));
 
-        Ok(vec![SessionOp::DeleteProducer { producer: producer(&self.producer)?, user }.into()])
+        Ok(SessionOp::DeleteProducer { producer: producer(&self.producer)?, user }.into())
     }
 }
 
 impl ShardChange for v1::PauseQueueRequest {
-    fn operations(&self, context: &ChangeContext) -> Result<Vec<Op>, Refusal> {
+    fn operation(&self, context: &ChangeContext) -> Result<Op, Refusal> {
         let queue = queue(&self.queue)?;
-        Ok(vec![ShardOp::SetPaused { queue, paused: true, user: context.user.clone() }.into()])
+        Ok(ShardOp::SetPaused { queue, paused: true, user: context.user.clone() }.into())
     }
 }
 
-/// Binds a topic to a queue with the selectors of these bindings.
-fn bind(
-    topic: &str,
-    queue: &str,
-    bindings: &[&v1::Binding],
-    start: Option<v1::Start>,
-    create_topic: bool,
-) -> Result<Op, Refusal> {
-    Ok(Op::Shard(ShardOp::Bind {
-        topic: wire::topic(topic)?,
-        queue: wire::queue(queue)?,
-        selectors: bindings.iter().map(|binding| parse_selector(binding)).collect::<Result<_, _>>()?,
-        start: parse_start(start),
-        create_topic,
-    }))
+/// Refuses invalid settings, and the names that only the broker may create.
+pub(crate) fn checked(declare: Declare) -> Result<Declare, Refusal> {
+    let Declare { object, declaration, .. } = &declare;
+    if is_reserved(object.name())
+        && !(object.family() == Family::Topic && is_standard_exchange(object.name()))
+    {
+        return Err(Refusal::invalid("only the server creates names that begin with amq."));
+    }
+
+    declaration.check(object.family()).map_err(|problem| object.invalid(problem))?;
+    Ok(declare)
 }
 
 /// Converts the ranges of dead letters in a request. No ranges means all dead letters.
@@ -251,63 +241,5 @@ fn purged_messages(answer: &Answer) -> Result<u64, Refusal> {
     match *answer {
         Answer::Purged { messages } => Ok(messages),
         _ => Err(unexpected_answer(answer)),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use quorate_machine::Start;
-    use quorate_types::Reason;
-
-    #[test]
-    fn many_bindings_do_not_take_quadratic_time() {
-        let binding = |number| v1::Binding {
-            topic: format!("t{number}"),
-            filter: "#".to_owned(),
-            ..Default::default()
-        };
-        let bindings = (0..30_000).map(binding).collect();
-        let request = v1::CreateQueueRequest { queue: "s".to_owned(), bindings, ..Default::default() };
-        let started = tokio::time::Instant::now();
-        assert_eq!(request.operations(&ChangeContext::default()).unwrap().len(), 30_001);
-        assert!(started.elapsed().as_secs() < 5, "{:?}", started.elapsed());
-    }
-
-    #[test]
-    fn first_bind_of_each_topic_has_all_its_selectors() {
-        let binding = |topic: &str, filter: &str| v1::Binding {
-            topic: topic.to_owned(),
-            filter: filter.to_owned(),
-            ..Default::default()
-        };
-        let request = v1::CreateQueueRequest {
-            queue: "s".to_owned(),
-            bindings: vec![binding("a", "x"), binding("b", "y"), binding("a", "z")],
-            start: Some(v1::Start { from: Some(v1::start::From::Offset(0)) }),
-            ..Default::default()
-        };
-        let operations = request.operations(&ChangeContext::default()).unwrap();
-        assert_eq!(operations.len() as u64, request.sequence_numbers());
-        let bound: Vec<(String, Vec<String>)> = operations
-            .into_iter()
-            .filter_map(|op| match op {
-                Op::Shard(ShardOp::Bind { topic, selectors, start: Start::Offset(0), .. }) => {
-                    Some((topic.to_string(), selectors.iter().map(|s| s.filter.to_string()).collect()))
-                }
-                _ => None,
-            })
-            .collect();
-        let expected = [("a", vec!["x", "z"]), ("b", vec!["y"]), ("a", vec!["z"])];
-        let expected =
-            expected.map(|(t, filters)| (t.to_owned(), filters.into_iter().map(str::to_owned).collect()));
-        assert_eq!(bound, expected);
-
-        let foreign = v1::Binding { queue: "other".to_owned(), ..binding("a", "x") };
-        let request = v1::CreateQueueRequest { bindings: vec![foreign], ..request };
-        assert_eq!(
-            request.operations(&ChangeContext::default()).map_err(|r| r.reason),
-            Err(Reason::InvalidArgument)
-        );
     }
 }

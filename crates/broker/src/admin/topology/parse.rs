@@ -1,5 +1,5 @@
 //! Converts the fields of `quorate.v1.Admin` requests to the types of the state machine. Names, filters and enum values
-//! are checked here. The module `settings` converts the settings of topics and queues.
+//! are checked here.
 
 use quorate_machine::{SeekTo, Start};
 use quorate_types::message::{Header, HeaderValue};

@@ -1,7 +1,6 @@
 //! Queries about topics, queues and producers. Each query is sent to all relevant shards, and their responses
 //! are merged. The lists of topics and queues are in [`super::listing`].
 
-use super::annotations;
 use crate::admin::hidden_names::as_seen_by;
 use crate::admin::stopped_links::mark_queues;
 use crate::admin::topology::changes::query_spread;
@@ -31,11 +30,8 @@ pub(crate) async fn fetch_topic(
         let shard = shard_of(location, machine)?;
         let view = shard.topic(&name).ok_or_else(|| OpError::TopicNotFound(name.to_string()))?;
 
-        let stored = shard.topic_annotations(name.as_str()).cloned().unwrap_or_default();
+        let stored = shard.topic_declaration(name.as_str()).cloned().unwrap_or_default();
         let mut details = topic_details(location.group, &view, &stored);
-        if let Some(config) = details.topic.as_mut().and_then(|topic| topic.config.as_mut()) {
-            config.annotations = annotations::to_proto(Some(&stored));
-        }
 
         // Messages that are due count as dead letters until they are routed.
         let holder = quorate_machine::delay_queue(name.as_str()).and_then(|queue| shard.queue(&queue));
@@ -73,11 +69,8 @@ pub(crate) async fn fetch_queue(
         let owner =
             view.config.lifetime.owner.and_then(|owner| owner_to_proto(owner, &machine.node_sessions()));
 
-        let stored = shard.queue_annotations(name.as_str()).cloned().unwrap_or_default();
+        let stored = shard.queue_declaration(name.as_str()).cloned().unwrap_or_default();
         let mut details = queue_details(location, &view, &stored, &shard.consumers_of_queue(&name), owner);
-        if let Some(config) = details.queue.as_mut().and_then(|queue| queue.config.as_mut()) {
-            config.annotations = annotations::to_proto(Some(&stored));
-        }
         details.key_window_full = shard.is_key_window_full(name.as_str(), machine.limits());
 
         Ok(details)

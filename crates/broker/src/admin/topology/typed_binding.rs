@@ -2,22 +2,19 @@
 
 use super::convert::selector_to_proto;
 use crate::admin::definitions::objects::parse_arguments;
-use quorate_amqp::codec::TableBuilder;
-use quorate_amqp::topology::{Binding, Destination, ExchangeDeclaration, ExchangeKind, is_declared};
+use quorate_topology::{Binding, Declaration, Destination, ExchangeKind};
+use quorate_types::message::TableBuilder;
 use quorate_types::{Filter, Refusal};
 use quorate_wire::{self as wire, v1};
 
-/// The kind of exchange that the topic `name` is, or will be if it is a standard exchange. `None` for any other missing topic,
-/// and for a topic that was not declared over AMQP. Both route by patterns.
-pub fn exchange_kind(name: &str, topic: Option<&v1::Topic>) -> Option<ExchangeKind> {
-    let annotations = match topic.and_then(|topic| topic.config.as_ref()) {
-        Some(config) => config.annotations.iter().collect(),
-        None => {
-            ExchangeDeclaration::standard().find(|exchange| exchange.name.as_str() == name)?.annotations()
-        }
-    };
-
-    is_declared(&annotations).then(|| ExchangeKind::of(&annotations))
+/// The kind that the topic `name` has, or gets when a binding creates it.
+pub fn exchange_kind(name: &str, topic: Option<&v1::Topic>) -> ExchangeKind {
+    topic
+        .map(v1::Topic::settings)
+        .or_else(|| Declaration::of_standard_exchange(name))
+        .unwrap_or_default()
+        .topic_config()
+        .kind
 }
 
 /// The binding that AMQP's `queue.bind` creates from an exchange of this [kind](exchange_kind).
@@ -27,13 +24,12 @@ pub fn exchange_kind(name: &str, topic: Option<&v1::Topic>) -> Option<ExchangeKi
 /// # Errors
 /// `INVALID_ARGUMENT` if a name is malformed, or if the key or the arguments do not fit the kind.
 pub fn typed_binding(
-    kind: Option<ExchangeKind>,
+    kind: ExchangeKind,
     topic: &str,
     queue: &str,
     key: Option<&str>,
     arguments: &str,
 ) -> Result<v1::Binding, Refusal> {
-    let kind = kind.unwrap_or(ExchangeKind::Topic);
     let has_patterns = kind == ExchangeKind::Topic;
     let key = key.unwrap_or(if has_patterns { Filter::ALL } else { "" });
 
@@ -41,7 +37,7 @@ pub fn typed_binding(
     let source = wire::topic(topic)?;
     let declared =
         Binding::new(source.clone(), Destination::Exchange(source), key.to_owned(), arguments.table());
-    let selector = declared.selector(kind).map_err(Refusal::invalid)?;
+    let selector = declared.selector(kind)?;
 
     let mut binding =
         v1::Binding { topic: topic.to_owned(), queue: queue.to_owned(), ..selector_to_proto(&selector) };
@@ -57,7 +53,7 @@ mod tests {
     use super::*;
 
     fn filter(kind: ExchangeKind, key: Option<&str>) -> (String, v1::FilterKind) {
-        let binding = typed_binding(Some(kind), "orders", "packing", key, "").unwrap();
+        let binding = typed_binding(kind, "orders", "packing", key, "").unwrap();
         (binding.filter.clone(), binding.filter_kind())
     }
 
@@ -68,16 +64,13 @@ mod tests {
         assert_eq!(filter(ExchangeKind::Fanout, Some("a")), ("a".to_owned(), v1::FilterKind::All));
         assert_eq!(filter(ExchangeKind::Topic, None), ("#".to_owned(), v1::FilterKind::Unspecified));
         assert_eq!(filter(ExchangeKind::Topic, Some("")), (String::new(), v1::FilterKind::Pattern));
-        assert!(
-            typed_binding(Some(ExchangeKind::ConsistentHash), "orders", "packing", Some("#"), "").is_err()
-        );
+        assert!(typed_binding(ExchangeKind::ConsistentHash, "orders", "packing", Some("#"), "").is_err());
     }
 
     #[test]
     fn arguments_are_a_condition_only_on_a_headers_exchange() {
-        let headers = |kind| {
-            typed_binding(Some(kind), "orders", "packing", None, r#"{"format":"pdf"}"#).unwrap().headers
-        };
+        let headers =
+            |kind| typed_binding(kind, "orders", "packing", None, r#"{"format":"pdf"}"#).unwrap().headers;
 
         assert_eq!(headers(ExchangeKind::Headers).unwrap().headers[0].name, "format");
         assert_eq!(headers(ExchangeKind::Fanout), None);

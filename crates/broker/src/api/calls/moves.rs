@@ -8,10 +8,10 @@ use crate::admin::links::{self, Secrets};
 use crate::admin::topology::listing::catalog::{Catalog, Names, QueueEntry};
 use crate::auth::Requirement::{self, AllRoutingKeys, Impersonate, OnAllNames, OnName};
 use crate::auth::vhost_or_default;
-use quorate_amqp::topology::{DEFAULT_EXCHANGE, Route, stream_topic};
-use quorate_machine::{Link, LinkChange, LinkKey, LinkKind, OpError, QueueKind, QueueType, ShardOp};
+use quorate_machine::{Link, LinkChange, LinkKey, LinkKind, OpError, ShardOp};
+use quorate_topology::{QueueKind, QueueType, Route, stream_topic};
 use quorate_types::Permission::{Administer, Consume, Publish};
-use quorate_types::{QueueName, Refusal, TopicName};
+use quorate_types::{DEFAULT_EXCHANGE, QueueName, Refusal, TopicName};
 use quorate_wire::v1::start_move_request::Destination;
 use quorate_wire::{self as wire, v1};
 use serde_json::{Value as Json, json};
@@ -213,7 +213,7 @@ fn may_route(catalog: &Catalog, from: &TopicName, to: &QueueName) -> bool {
         }
         let Some(topic) = catalog.topics.get(&name).filter(|_| seen.insert(name.clone())) else { continue };
 
-        pending.extend(topic.config.effective().alternate_topic);
+        pending.extend(topic.config.alternate_topic.clone());
         for route in &topic.routes {
             match route {
                 Route::ToQueue(queue, _) if queue == to => return true,

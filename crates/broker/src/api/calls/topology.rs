@@ -1,12 +1,14 @@
 //! The calls for virtual hosts, topics, queues, bindings and producers.
 
 use super::calls;
-use crate::admin::topology::annotations::{AnnotationMap, changes_reserved_key};
 use crate::admin::topology::{changes, listing, queries, vhosts};
 use crate::auth::Requirement::{self, AnyInVhost, AnyOnName, OnAllNames, OnName};
 use crate::auth::vhost_or_default;
-use quorate_types::Permission::{Administer, Configure, Consume, Publish};
+use quorate_topology::{ValueKind, table};
+use quorate_types::DEFAULT_EXCHANGE;
+use quorate_types::Permission::{Configure, Consume, Publish};
 use quorate_wire::v1;
+use std::collections::BTreeMap;
 
 calls! {
     |admin, request|
@@ -25,13 +27,13 @@ calls! {
     }
 
     create_topic(v1::CreateTopicRequest) -> v1::CreateTopicResponse {
-        needs: topic(&request.vhost, &request.topic, request.config.as_ref(), None),
+        needs: settings(&request.vhost, &request.topic, &request.settings),
         audit: audit_name(&request.vhost, &request.topic),
         handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
     configure_topic(v1::ConfigureTopicRequest) -> v1::ConfigureTopicResponse {
-        needs: topic(&request.vhost, &request.topic, request.config.as_ref(), request.update_mask.as_ref()),
+        needs: settings(&request.vhost, &request.topic, &request.settings),
         audit: audit_name(&request.vhost, &request.topic),
         handler: changes::change(admin.gateway(), request, admin.caller()),
     }
@@ -57,11 +59,11 @@ calls! {
     create_queue(v1::CreateQueueRequest) -> v1::CreateQueueResponse {
         needs: queue(request),
         audit: audit_name(&request.vhost, &request.queue),
-        handler: changes::create_queue(admin.gateway(), request, admin.caller()),
+        handler: changes::change(admin.gateway(), request, admin.caller()),
     }
 
     configure_queue(v1::ConfigureQueueRequest) -> v1::ConfigureQueueResponse {
-        needs: configure_queue(request),
+        needs: settings(&request.vhost, &request.queue, &request.settings),
         audit: audit_name(&request.vhost, &request.queue),
         handler: changes::change(admin.gateway(), request, admin.caller()),
     }
@@ -181,61 +183,29 @@ calls! {
     }
 }
 
-/// The permission to change the annotations of a request, if the permission to configure does not suffice.
-fn annotations<'a>(
+/// Permissions to create or configure an object. An alternate or dead-letter topic receives its messages, so setting one needs the
+/// same permissions as [`bind_topic`].
+fn settings<'a>(
     vhost: &'a str,
-    map: Option<&AnnotationMap>,
-    mask: Option<&v1::FieldMask>,
-) -> Option<Requirement<'a>> {
-    changes_reserved_key(map, mask).then_some(OnAllNames(Administer, vhost))
-}
-
-/// Permissions to create or configure a topic. An alternate topic receives the messages that match no binding, so
-/// setting one needs the same permissions as [`bind_topic`]. A topic that routes by name reaches every queue
-/// without a binding, so its creator must be allowed to publish to all names.
-fn topic<'a>(
-    vhost: &'a str,
-    topic: &'a str,
-    config: Option<&'a v1::TopicConfig>,
-    mask: Option<&v1::FieldMask>,
+    name: &'a str,
+    settings: &'a BTreeMap<String, String>,
 ) -> Vec<Requirement<'a>> {
-    let alternate = config.map(|config| config.alternate_topic.as_str()).filter(|name| !name.is_empty());
-    let forwarding =
-        alternate.map(|alternate| [OnName(Consume, vhost, topic), OnName(Publish, vhost, alternate)]);
-    let routes_by_name = config.is_some_and(|config| config.routing() == v1::Routing::Name);
-
-    let mut needs = vec![OnName(Configure, vhost, topic)];
-    needs.extend(forwarding.into_iter().flatten());
-    needs.extend(routes_by_name.then_some(OnAllNames(Publish, vhost)));
-    needs.extend(annotations(vhost, config.map(|config| &config.annotations), mask));
+    let mut needs = vec![OnName(Configure, vhost, name)];
+    for target in table::ALL
+        .iter()
+        .filter(|setting| setting.kind == ValueKind::Topic)
+        .filter_map(|setting| settings.get(setting.key))
+    {
+        needs.push(OnName(Consume, vhost, name));
+        needs.push(OnName(Publish, vhost, if target.is_empty() { DEFAULT_EXCHANGE } else { target }));
+    }
     needs
 }
 
-/// Permissions to create a queue, which consumes its bound topics and publishes to its dead-letter topic.
+/// Permissions to create a queue, which consumes its bound topics.
 fn queue(request: &v1::CreateQueueRequest) -> Vec<Requirement<'_>> {
-    let vhost = &request.vhost;
-    let mut needs = vec![OnName(Configure, vhost, &request.queue)];
-    if let Some(config) = request.config.as_ref().filter(|config| !config.dead_letter_topic.is_empty()) {
-        needs.push(OnName(Publish, vhost, &config.dead_letter_topic));
-    }
-    needs.extend(request.bindings.iter().map(|binding| OnName(Consume, vhost, &binding.topic)));
-    needs.extend(annotations(vhost, request.config.as_ref().map(|config| &config.annotations), None));
-    needs
-}
-
-/// Permissions to configure a queue. A new dead-letter topic receives messages of the queue, so the
-/// caller must be allowed to consume them.
-fn configure_queue(request: &v1::ConfigureQueueRequest) -> Vec<Requirement<'_>> {
-    let mut needs = vec![OnName(Configure, &request.vhost, &request.queue)];
-    if let Some(config) = request.config.as_ref().filter(|config| !config.dead_letter_topic.is_empty()) {
-        needs.extend([
-            OnName(Consume, &request.vhost, &request.queue),
-            OnName(Publish, &request.vhost, &config.dead_letter_topic),
-        ]);
-    }
-
-    let map = request.config.as_ref().map(|config| &config.annotations);
-    needs.extend(annotations(&request.vhost, map, request.update_mask.as_ref()));
+    let mut needs = settings(&request.vhost, &request.queue, &request.settings);
+    needs.extend(request.bindings.iter().map(|binding| OnName(Consume, &request.vhost, &binding.topic)));
     needs
 }
 
@@ -274,46 +244,15 @@ pub(super) fn audit_name(vhost: &str, name: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate_topology::Settings;
 
     #[test]
     fn alternate_topic_needs_consume_and_publish_permissions() {
-        let config = |to: &str| v1::TopicConfig { alternate_topic: to.to_owned(), ..Default::default() };
+        let alternate = Settings::new().alternate_exchange("copy").to_texts();
         let configures = OnName(Configure, "shop", "payments");
-        assert_eq!(topic("shop", "payments", Some(&config("")), None), [configures]);
+        assert_eq!(settings("shop", "payments", &BTreeMap::new()), [configures]);
         let forwarding = [configures, OnName(Consume, "shop", "payments"), OnName(Publish, "shop", "copy")];
-        assert_eq!(topic("shop", "payments", Some(&config("copy")), None), forwarding);
-    }
-
-    #[test]
-    fn only_an_administrator_may_set_or_remove_amqp_annotations() {
-        let administer = OnAllNames(Administer, "");
-
-        for (key, is_reserved) in [("amqp.type", true), ("amqp", false), ("owner", false)] {
-            let annotations = AnnotationMap::from([(key.to_owned(), "direct".to_owned())]);
-            let topic_config = v1::TopicConfig { annotations: annotations.clone(), ..Default::default() };
-            let config = Some(v1::QueueConfig { annotations, ..Default::default() });
-            let mask = v1::FieldMask { paths: vec![format!("annotations.{key}")] };
-
-            let create = v1::CreateQueueRequest { config: config.clone(), ..Default::default() };
-            let set = v1::ConfigureQueueRequest { config, ..Default::default() };
-            let remove = v1::ConfigureQueueRequest { update_mask: Some(mask.clone()), ..Default::default() };
-            let all_needs = [
-                topic("", "t", Some(&topic_config), None),
-                topic("", "t", None, Some(&mask)),
-                queue(&create),
-                configure_queue(&set),
-                configure_queue(&remove),
-            ];
-
-            assert_eq!(all_needs.map(|needs| needs.contains(&administer)), [is_reserved; 5], "{key}");
-        }
-    }
-
-    #[test]
-    fn routing_by_name_needs_permission_to_publish_to_all_names() {
-        let config = v1::TopicConfig { routing: v1::Routing::Name.into(), ..Default::default() };
-        let needs = [OnName(Configure, "shop", "direct"), OnAllNames(Publish, "shop")];
-        assert_eq!(topic("shop", "direct", Some(&config), None), needs);
+        assert_eq!(settings("shop", "payments", &alternate), forwarding);
     }
 
     #[test]

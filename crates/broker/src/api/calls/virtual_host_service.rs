@@ -2,15 +2,15 @@
 
 use super::{Admin, calls};
 use crate::admin::definitions::fields::{Fields, decode_json};
-use crate::admin::definitions::objects::{metadata_changes, queue_type_name};
+use crate::admin::definitions::objects::metadata_changes;
 use crate::admin::definitions::policies::parse_single_policy;
 use crate::admin::topology::listing::catalog::{Catalog, Names};
 use crate::admin::topology::listing::search;
 use crate::admin::topology::vhosts::close_and_delete_vhost;
 use crate::auth::Requirement::{AnyInVhost, OnAllNames};
 use crate::auth::vhost_or_default;
-use quorate_amqp::topology::{definition_json, is_reserved, is_stream_reader, is_stream_topic};
-use quorate_machine::{ConfigureMode, Policy, PolicyKind, QueueType};
+use quorate_machine::ConfigureMode;
+use quorate_topology::{Policy, PolicyKind, QueueType, is_reserved, is_stream_reader, is_stream_topic};
 use quorate_types::Permission::{Administer, Observe};
 use quorate_types::Refusal;
 use quorate_wire::{self as wire, v1};
@@ -94,8 +94,7 @@ async fn describe(
 
     Ok(v1::GetVhostSettingsResponse {
         description: properties.description.clone(),
-        default_queue_type: queue_type_name(properties.default_queue_type.unwrap_or(QueueType::Classic))
-            .to_owned(),
+        default_queue_type: properties.default_queue_type.unwrap_or(QueueType::Classic).name().to_owned(),
         policies: policies.map(|policy| policy_to_proto(policy)).collect(),
         may_change_policies: may_change(PolicyKind::User),
         may_change_operator_policies: may_change(PolicyKind::Operator),
@@ -109,7 +108,7 @@ fn policy_to_proto(policy: &Policy) -> v1::Policy {
         pattern: policy.pattern.clone(),
         apply_to: policy.apply_to.clone(),
         priority: policy.priority,
-        definition: Json::from(definition_json(policy)).to_string(),
+        definition: Json::from(policy.definition.to_json()).to_string(),
     }
 }
 
@@ -172,7 +171,7 @@ async fn change_policy(
         }
         None
     } else {
-        Some(parse_policy(host.name.as_str(), kind, given)?)
+        Some(parse_policy(kind, given)?)
     };
 
     let mode = match (request.dry_run, request.allow_deletion) {
@@ -185,7 +184,7 @@ async fn change_policy(
     Ok(v1::ChangePolicyResponse { removed_messages })
 }
 
-fn parse_policy(virtual_host: &str, kind: PolicyKind, policy: &v1::Policy) -> Result<Policy, Refusal> {
+fn parse_policy(kind: PolicyKind, policy: &v1::Policy) -> Result<Policy, Refusal> {
     if policy.name.is_empty() {
         return Err(Refusal::invalid("a policy needs a name"));
     }
@@ -201,5 +200,5 @@ fn parse_policy(virtual_host: &str, kind: PolicyKind, policy: &v1::Policy) -> Re
         "priority": policy.priority,
         "definition": decode_json(policy.definition.as_bytes())?,
     });
-    parse_single_policy(virtual_host, kind, &policy.name, Fields(&fields))
+    parse_single_policy(kind, &policy.name, Fields(&fields))
 }

@@ -13,10 +13,10 @@ use crate::auth::Requirement::{AnyInVhost, ChangePolicies, OnAllNames};
 use crate::auth::VisibleNames;
 use crate::data::host_settings::HostSettings;
 use quorate_machine::{
-    AccessChange, ConfigureMode, DeleteConditions, Op, OpError, ShardOp, System, SystemOp,
+    AccessChange, ConfigureMode, DeleteConditions, LinkChange, Op, OpError, ShardOp, System, SystemOp,
     TopicPermissionChange, UserChange, VhostSetting, VhostView,
 };
-use quorate_machine::{LinkChange, Policy, PolicyKind};
+use quorate_topology::{Policy, PolicyKind};
 use quorate_types::Permission::Administer;
 use quorate_types::{GroupId, NodeId, Reason, Refusal, VhostName};
 use quorate_wire::v1;

@@ -2,8 +2,7 @@
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_amqp::first_and_last_death;
-use quorate_machine::{BlockSlice, Provenance};
+use quorate_machine::{BlockSlice, Provenance, first_and_last_death};
 use quorate_wire::{add_headers, replace_routing_key, v1};
 
 /// Appends origin headers to messages that came from another topic, and gives dead letters their new routing key, if

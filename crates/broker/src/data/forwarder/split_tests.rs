@@ -4,13 +4,13 @@ use super::budget::Budget;
 use super::handle::{Command, Completion, ForwarderOptions, Numbering, OnCallerGone, Operation};
 use super::queue::{NextStep, Queue};
 use crate::data::batcher::Outcome;
+use quorate_machine::{
+    Answer, Batch, Declare, Envelope, Machine, MessageOptions, NewMessage, Op, Origin, PublishBatch, Reply,
+    SessionOp, ShardOp, Start, block,
+};
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use quorate_machine::{
-    Answer, Batch, Envelope, Machine, MessageOptions, NewMessage, Op, Origin, PublishBatch, Reply, SessionOp,
-    ShardOp, Start, block,
-};
 use quorate_types::{
     BootId, Filter, GroupId, Limits, LogId, Millis, NodeId, QueueName, Rope, SessionId, TopicName,
 };
@@ -54,12 +54,7 @@ impl Leader {
         let mut leader = Self { machine, accepted: Vec::new() };
 
         let queue = QueueName::parse("all").unwrap();
-        leader.run(ShardOp::CreateQueue {
-            queue: queue.clone(),
-            config: Box::default(),
-            annotations: Default::default(),
-            create_topic: false,
-        });
+        leader.run(ShardOp::from(Declare::queue(queue.clone(), Default::default())));
         for topic in TOPICS {
             leader.run(ShardOp::Bind {
                 topic: TopicName::parse(topic).unwrap(),

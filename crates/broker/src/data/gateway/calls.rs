@@ -82,8 +82,8 @@ impl Gateway {
             if let Op::Shard(ShardOp::ConfigureVhost(changes)) = &op {
                 local_group.settings().check_cost_of(changes)?;
             }
-            if let Op::Shard(op) = &mut op {
-                local_group.settings().add_policies(op);
+            if let Op::Shard(ShardOp::Declare(declare)) = &mut op {
+                local_group.settings().complete(declare);
             }
             self.pressure().admit(&local_group.group, &op)?;
 

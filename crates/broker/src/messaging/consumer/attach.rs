@@ -9,8 +9,11 @@ use crate::messaging::{Holders, ShardClient};
 use crate::net::ConsumerDetails;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, LeaseRange, Op, ShardOp};
-use quorate_machine::{ConsumerToken, Entity, Invalid, OpError, Owner, Shard};
+use quorate_machine::{
+    Answer, ConsumerIdentity, ConsumerMode, ConsumerToken, Entity, Invalid, LeaseRange, Op, OpError, Shard,
+    ShardOp,
+};
+use quorate_topology::Owner;
 use quorate_types::mqtt::is_reserved_queue;
 use quorate_types::{ConsumerId, QueueName, Reason, Refusal, SessionId};
 use std::sync::Arc;

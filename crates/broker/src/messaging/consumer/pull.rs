@@ -7,9 +7,8 @@ use super::{AttachRequest, Consumer, DeliveryRun, ReadLimits};
 use crate::data::quotas::OpenStream;
 use crate::messaging::ShardClient;
 use futures::future::{BoxFuture, try_join_all};
-use quorate_machine::{
-    Answer, ConsumerIdentity, ConsumerMode, ConsumerToken, OpError, Shard, ShardOp, stream_topic,
-};
+use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, ConsumerToken, OpError, Shard, ShardOp};
+use quorate_topology::stream_topic;
 use quorate_types::{QueueName, Reason, Refusal};
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,8 +2,8 @@
 
 use super::delivery_limits;
 use super::snapshot::SourceQueue;
-use quorate_amqp::topology::is_reserved;
-use quorate_client::v1::{self, WhenFull};
+use quorate_client::v1::{self};
+use quorate_topology::is_reserved;
 
 /// Why no link may consume a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,7 +105,5 @@ pub(super) fn is_delay_queue(queue: &SourceQueue) -> bool {
 
 /// Whether the queue makes room for a new message by removing its oldest one.
 pub(super) fn evicts(destination: &v1::Queue) -> bool {
-    let limit = destination.config.as_ref().and_then(|config| config.backlog.as_ref());
-
-    limit.is_some_and(|limit| matches!(limit.when_full(), WhenFull::DropOldest | WhenFull::DeadLetterOldest))
+    destination.config().backlog.evicts_oldest()
 }

@@ -11,6 +11,7 @@ use clap::{ArgGroup, Args};
 use quorate_client::syntax::format_binding;
 use quorate_client::{Client, Start, v1};
 use quorate_node::{exchange_kind, typed_binding};
+use quorate_topology::ExchangeKind;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -21,8 +22,7 @@ pub(in crate::commands) struct ConditionArgs {
     filter: Option<String>,
     /// How the filter is compared with a routing key.
     ///
-    /// Without this option the filter is a pattern, in which '*' and '#' must be whole words. For an AMQP exchange, its type
-    /// decides.
+    /// Without this option, the type of the topic decides.
     #[arg(long, value_name = "KIND", value_parser = one_of(FILTER_KINDS))]
     filter_kind: Option<v1::FilterKind>,
     #[command(flatten)]
@@ -44,7 +44,7 @@ impl ConditionArgs {
         queue: &str,
     ) -> Result<v1::Binding, Failure> {
         let kind = match self.filter_kind {
-            Some(_) => None,
+            Some(_) => ExchangeKind::Topic,
             None => exchange_kind(topic, client.find_topic(topic).await?.as_ref()),
         };
         let arguments = self.headers.arguments.clone().unwrap_or_default();

@@ -5,9 +5,9 @@ use crate::output::Output;
 use crate::output::counters::unsettled;
 use crate::output::failure::Failure;
 use clap::Args;
-use quorate_amqp::topology::stream_name;
 use quorate_client::Client;
 use quorate_client::v1::{self, QueueOrder, QueueState};
+use quorate_topology::stream_name;
 use std::num::NonZeroU32;
 
 #[derive(Args, Debug)]
@@ -69,7 +69,7 @@ fn stream_as_queue(topic: v1::Topic) -> v1::Queue {
 
     v1::Queue {
         name: stream_name(&topic.name).unwrap_or(&topic.name).to_owned(),
-        config: None,
+        declaration: topic.declaration,
         counters: Some(counters),
         consumers: topic.bound_queues,
         group: topic.group,

@@ -12,7 +12,6 @@ mod settings;
 mod show;
 mod stream;
 
-use super::choices::Choices;
 use super::inspect::{self, PeekArgs};
 use crate::connect::clients::ClientArgs;
 use crate::output::counters::{counters_of, unsettled};
@@ -21,7 +20,7 @@ use crate::output::{Output, counted};
 use binding::Binding;
 use clap::Subcommand;
 use quorate_client::syntax::{Command, parse_seek_target, parse_start};
-use quorate_client::{Client, SeekTo, Start, v1};
+use quorate_client::{Client, SeekTo, Start};
 use serde_json::json;
 use settings::ConfigureArgs;
 use stream::or_stream;
@@ -31,31 +30,31 @@ A queue receives each message that matches one of its bindings, once. A binding 
 filter for routing keys: '*' matches one word, and '#' any number of words.
 
 Examples:
-  quorate queue create emails --type quorum --argument x-dead-letter-exchange=failed
-  quorate queue create packing orders '*.paid'              create, and bind to orders where *.paid matches
-  quorate queue create archive orders                       all messages of orders
-  quorate queue create careful orders --max-attempts 5 --backoff exponential:1s:10m --dead-letter-topic failed
-  quorate queue create ledger orders --kind failover        one consumer at a time, others wait
-  quorate queue create billing orders --kind key-shared     many consumers, ordered per key
-  quorate queue create latest orders --backlog-messages-max 1000 --when-full drop-oldest
-  quorate queue create audit orders --start earliest        including retained messages
+  quorate queue create emails --type quorum --dead-letter-exchange failed
+  quorate queue create packing orders '*.paid'                create, and bind to orders where *.paid matches
+  quorate queue create archive orders                         all messages of orders
+  quorate queue create careful orders --delivery-limit 4 --backoff exponential:1s:10m --dead-letter-exchange failed
+  quorate queue create ledger orders --single-active-consumer  one consumer at a time, others wait
+  quorate queue create billing orders --key-ordered           many consumers, ordered per key
+  quorate queue create latest orders --max-length 1000 --overflow drop-head
+  quorate queue create audit orders --start earliest          including retained messages
   quorate queue bind archive returns '#'
   quorate queue bind vip orders --header tier=gold --header tier=platinum --match any
-  quorate queue configure packing --max-attempts 5 --lease-timeout 2m
+  quorate queue configure packing --delivery-limit 4 --lease-timeout 2m
   quorate queue configure packing --topic orders --filter '*.paid' --filter '*.free'
   quorate queue list --state behind --sort oldest
   quorate queue describe packing
   quorate queue pause packing
   quorate queue resume packing
-  quorate queue purge packing                               count the messages
+  quorate queue purge packing                                 count the messages
   quorate queue purge packing --yes
-  quorate queue purge packing --before-position 1200 --yes  keep newer messages
+  quorate queue purge packing --before-position 1200 --yes    keep newer messages
   quorate queue mark packing before-release
   quorate queue seek packing mark:before-release
   quorate queue seek audit time:2026-01-31T12:00:00Z
   quorate queue peek packing --state unacked
   quorate queue peek packing --header correlation_id=order-42
-  quorate queue peek packing --state dead                   dead letters; see `quorate redrive`";
+  quorate queue peek packing --state dead                     dead letters; see `quorate redrive`";
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = EXAMPLES, mut_subcommands = ClientArgs::add_to)]
@@ -64,8 +63,7 @@ pub(crate) enum QueueCommand {
     ///
     /// If the queue already exists with the same settings, the binding is added to its other bindings.
     ///
-    /// The queue is the one that an AMQP application would declare. With one of Quorate's own settings, or with a topic that
-    /// is no AMQP exchange, it has the defaults for gRPC clients instead: it delays retries, and keeps rejected messages.
+    /// Without --type, a new queue is a standard queue. An AMQP application can declare it without arguments.
     #[command(alias = "declare")]
     Create(create::CreateArgs),
     /// List the queues and streams of the virtual host.
@@ -76,6 +74,8 @@ pub(crate) enum QueueCommand {
         queue: String,
     },
     /// Change the given settings of a queue, and keep all others.
+    ///
+    /// The value `none` switches a limit off, and `default` restores the value of the type.
     Configure(ConfigureArgs),
     /// Delete a queue and close its consumers.
     Delete {
@@ -164,14 +164,6 @@ pub(crate) enum QueueCommand {
     /// Show a queue's unsettled messages without consuming them.
     Peek(PeekArgs),
 }
-
-/// The ways in which a queue divides messages among its consumers.
-const KINDS: Choices<v1::QueueKind> = &[
-    ("shared", v1::QueueKind::Shared, "Each message goes to any one consumer"),
-    ("exclusive", v1::QueueKind::Exclusive, "Only one consumer may attach"),
-    ("failover", v1::QueueKind::Failover, "One consumer receives all messages; the others wait"),
-    ("key-shared", v1::QueueKind::KeyShared, "Messages with the same key go to the same consumer"),
-];
 
 pub(crate) async fn run(command: QueueCommand, args: ClientArgs, output: Output) -> Result<(), Failure> {
     // Wrong usage is reported even if no node is reachable.

@@ -1,39 +1,23 @@
-//! The options that `quorate queue create` and `configure` share, and the implementation of `configure`.
+//! `quorate queue configure`.
 
-use crate::commands::annotations::AnnotationArgs;
 use crate::commands::configure::{Confirmation, suggest_yes};
-use crate::commands::setting_args::SettingArgs;
+use crate::commands::setting_args::QueueChangeArgs;
+use crate::commands::setting_output::note_ineffective;
 use crate::output::Output;
 use crate::output::failure::Failure;
 use clap::Args;
 use quorate_client::syntax::format_binding;
-use quorate_client::{Client, QueueSettings, Start};
+use quorate_client::{Client, Start};
 use quorate_node::{exchange_kind, typed_binding};
+use quorate_topology::{Family, Settings};
 use quorate_types::Filter;
-
-/// The settings that can be changed after creation.
-#[derive(Args, Debug, Default, PartialEq)]
-pub(super) struct Settings {
-    #[command(flatten)]
-    values: SettingArgs<QueueSettings>,
-    #[command(flatten)]
-    annotations: AnnotationArgs,
-}
-
-impl From<Settings> for QueueSettings {
-    fn from(args: Settings) -> Self {
-        let SettingArgs(mut settings) = args.values;
-        args.annotations.apply(&mut settings, Self::annotation);
-        settings
-    }
-}
 
 #[derive(Args, Debug)]
 pub(crate) struct ConfigureArgs {
     /// Name of the queue.
     queue: String,
     #[command(flatten)]
-    settings: Settings,
+    settings: QueueChangeArgs,
     /// Replace the routing key filters for --topic; may be repeated.
     ///
     /// Messages that are already in the queue stay, and so do bindings that select by headers.
@@ -49,7 +33,7 @@ pub(crate) struct ConfigureArgs {
 impl ConfigureArgs {
     /// Returns true if no option asks for a change.
     pub(super) fn is_empty(&self) -> bool {
-        self.settings == Settings::default() && self.topic.is_none()
+        self.settings.0.is_empty() && self.topic.is_none()
     }
 }
 
@@ -61,12 +45,21 @@ pub(super) async fn configure(client: &Client, args: ConfigureArgs, output: Outp
         client.describe_topic(topic).await?;
     }
 
-    let deleted = client.configure_queue(&queue, &settings.into(), confirmation.mode()).await;
+    let deleted = client.configure_queue(&queue, &settings.0, confirmation.mode()).await;
     let deleted = deleted.map_err(suggest_yes)?;
     if let Some(topic) = topic {
         replace_filters(client, &topic, &queue, &filter).await?;
     }
+    note_effect(client, &queue, &settings.0, output).await;
     confirmation.report(("queue", &queue), deleted, output)
+}
+
+pub(super) async fn note_effect(client: &Client, name: &str, given: &Settings, output: Output) {
+    if !given.is_empty()
+        && let Some(queue) = client.describe_queue(name).await.unwrap_or_default().queue
+    {
+        note_ineffective(given, &queue.settings(), Family::Queue, output);
+    }
 }
 
 /// Adds the new filters before it removes the old ones, so that a message that matches both is never missed.

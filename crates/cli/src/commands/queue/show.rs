@@ -1,15 +1,14 @@
 //! `quorate queue describe`, and the text and JSON forms of a queue that `list` also uses.
 
-use super::KINDS;
 use super::binding::bindings_document;
 use super::consumer_clients::ConsumerClients;
-use crate::commands::annotations::{format_annotations, policies_cell};
-use crate::commands::choices::word_for;
 use crate::commands::queue_state::current_state;
+use crate::commands::setting_output::{policies_cell, settings_text, with_settings};
 use crate::commands::{link, time};
 use crate::output::failure::Failure;
 use crate::output::{Column, Output, counted};
-use quorate_client::{Client, QueueSettings, SettingTable, syntax, v1};
+use quorate_client::{Client, syntax, v1};
+use quorate_topology::{Family, QueueConfig};
 use serde_json::{Value, json};
 
 pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Failure> {
@@ -19,17 +18,16 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
     let links = client.links_of_queue(name).await.unwrap_or_default();
     let queue = description.queue.clone().unwrap_or_default();
     let counters = queue.counters.unwrap_or_default();
-    let config = queue.config.clone().unwrap_or_default();
+    let config = queue.config();
     let mut lines = Vec::new();
     let mut line = |label: &str, value: String| lines.push(format!("{label:<15}{value}"));
     line("queue", queue.name.clone());
-    line("type", syntax::format_queue_type(&queue).to_owned());
+    line("type", queue.type_name().to_owned());
     line("state", state_text(&queue));
     links.iter().for_each(|one| line("consumed by", link::summary(one)));
     if let Some(pause) = &queue.pause {
         line("paused", pause_text(pause));
     }
-    line("kind", word_for(KINDS, config.kind()).to_owned());
     line("priorities", priorities_text(&config));
     if description.key_window_full {
         line("key window", "FULL: later keys wait until earlier messages are settled".to_owned());
@@ -46,11 +44,8 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
     if let Some(text) = queue.dead_letters.as_ref().and_then(dead_letters_text) {
         line("dead letters", text);
     }
-    for (label, text) in format_annotations(&config.annotations) {
-        line(&label, text);
-    }
-    for condition in syntax::format_lifetime(&config, description.owner.as_ref()) {
-        line("deleted", condition);
+    if let Some(v1::QueueOwner { node, connection }) = description.owner {
+        line("deleted", format!("when its owner, connection {connection} of node {node}, closes"));
     }
     for (label, count) in named_counters(&counters) {
         line(label, count.to_string());
@@ -82,21 +77,12 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
         line("consumer", format!("{name} on node {node}: {state}{}", clients.text(consumer)));
     }
 
-    let text = format!("{}\n\n{}", lines.join("\n"), settings_text(&config));
+    let text = format!(
+        "{}\n\n{}",
+        lines.join("\n"),
+        settings_text(&queue.settings(), Family::Queue, &queue.policies)
+    );
     output.result(text, &description_document(&description, &clients, &links))
-}
-
-/// Lists the settings with the names and values that `quorate queue configure` accepts.
-fn settings_text(config: &v1::QueueConfig) -> String {
-    let settings = QueueSettings::ALL;
-    let width = settings.iter().map(|setting| setting.option.len()).max().unwrap_or_default();
-
-    let mut lines = vec!["settings".to_owned()];
-    for setting in settings {
-        lines.push(format!("  {:<width$}  {}", setting.option, setting.value_in(config)));
-    }
-
-    lines.join("\n")
 }
 
 fn description_document(
@@ -105,12 +91,11 @@ fn description_document(
     links: &[v1::Link],
 ) -> Value {
     let queue = description.queue.clone().unwrap_or_default();
-    let annotations = queue.config.as_ref().map(|config| config.annotations.clone());
 
     let mut document = document(&queue);
     document["owner"] = description.owner.as_ref().map(owner_document).into();
     document["key_window_full"] = description.key_window_full.into();
-    document["annotations"] = json!(annotations.unwrap_or_default());
+    document["annotations"] = queue.settings().current.annotations().collect();
     document["catching_up"] = description.backfills.iter().map(backfill_document).collect();
     document["marks"] = description.marks.iter().map(mark_document).collect();
     document["attached"] =
@@ -121,11 +106,8 @@ fn description_document(
     document
 }
 
-fn priorities_text(config: &v1::QueueConfig) -> String {
-    if config.queue_type() == v1::QueueType::Quorum
-        && config.priority_max == 0
-        && config.kind() != v1::QueueKind::KeyShared
-    {
+fn priorities_text(config: &QueueConfig) -> String {
+    if config.has_quorum_priorities() {
         return "normal (0 to 4) and high".to_owned();
     }
 
@@ -137,12 +119,13 @@ fn state_text(queue: &v1::Queue) -> String {
     let health = queue.health.unwrap_or_default();
     let mut text = current_state(queue);
 
-    if let Some(config) = queue.config.as_ref().filter(|_| health.purpose() == v1::QueuePurpose::Delay) {
+    let config = queue.config();
+    if let Some(topic) = config.dead_letter_topic.filter(|_| health.purpose() == v1::QueuePurpose::Delay) {
         text += &match &config.dead_letter_routing_key {
-            Some(name) if config.dead_letter_topic == quorate_types::DEFAULT_EXCHANGE => {
+            Some(name) if topic.as_str() == quorate_types::DEFAULT_EXCHANGE => {
                 format!(", then sends them to queue {name}")
             }
-            _ => format!(", then sends them to topic {}", config.dead_letter_topic),
+            _ => format!(", then sends them to topic {topic}"),
         };
     }
     if let Some(at_ms) = health.next_release_ms {
@@ -238,7 +221,7 @@ fn named_counters(counters: &v1::QueueCounters) -> [(&'static str, u64); 11] {
 
 pub(super) const COLUMNS: &[Column<v1::Queue>] = &[
     ("QUEUE", |queue| queue.name.clone()),
-    ("TYPE", |queue| type_name(queue).to_owned()),
+    ("TYPE", v1::Queue::type_name),
     ("POLICY", |queue| policies_cell(&queue.policies)),
     ("READY", |queue| queue.counters.unwrap_or_default().ready.to_string()),
     ("UNACKED", |queue| queue.counters.unwrap_or_default().leased.to_string()),
@@ -251,41 +234,16 @@ pub(super) const COLUMNS: &[Column<v1::Queue>] = &[
     ("STATE", state_of_row),
 ];
 
-/// In a list, a stream is a queue without settings.
-fn type_name(queue: &v1::Queue) -> &'static str {
-    if queue.config.is_some() { syntax::format_queue_type(queue) } else { "stream" }
-}
-
 fn state_of_row(queue: &v1::Queue) -> String {
-    if queue.config.is_some() { current_state(queue) } else { "retains messages".to_owned() }
+    if queue.settings().is_stream() { "retains messages".to_owned() } else { current_state(queue) }
 }
 
 pub(super) fn document(queue: &v1::Queue) -> Value {
-    let config = queue.config.clone().unwrap_or_default();
     let mut document = json!({
         "queue": queue.name,
         "consumers": queue.consumers,
-        "kind": word_for(KINDS, config.kind()),
-        "lease_timeout_ms": lease_timeout_ms(&config),
-        "max_attempts": config.max_attempts,
-        "isolate_last_attempt": config.isolate_last_attempt,
-        "backoff": config.backoff.as_ref().map(|backoff| syntax::format_backoff(Some(backoff))),
-        "dead_letter_expired": config.dead_letter_expired,
-        "dead_letter_at_least_once": config.dead_letter_at_least_once,
-        "delayed_retry_type": config.retry_type,
-        "keep_dead_letters": config.dead_letters.unwrap_or_default().keeps_all,
-        "drop_rejected": config.drop_rejected,
-        "message_id_window_ms": config.message_id_window_ms,
-        "message_ids_max": config.message_ids_max,
-        "dead_letter_routing_key": config.dead_letter_routing_key,
-        "ttl_ms": config.ttl_ms,
-        "backlog": backlog_document(config.backlog.as_ref()),
         "backlog_bytes": queue.backlog_bytes,
-        "priority_max": config.priority_max,
-        "delete_when_unused": config.delete_when_unused,
-        "expires_after_ms": config.expires_after_ms,
-        "dead_letters": dead_letters_document(queue, config.dead_letters.unwrap_or_default()),
-        "dead_letter_topic": Some(config.dead_letter_topic).filter(|topic| !topic.is_empty()),
+        "dead_letters": dead_letters_document(queue),
         "oldest_unsettled": queue.oldest_unsettled,
         "oldest_stored_ms": queue.oldest_stored_ms,
         "oldest_due_ms": queue.oldest_due_ms,
@@ -294,7 +252,6 @@ pub(super) fn document(queue: &v1::Queue) -> Value {
         "pause": queue.pause.as_ref().map(pause_document),
         "group": queue.group,
     });
-    document["type"] = type_name(queue).into();
     document["policies"] = json!(queue.policies);
     document["state"] = state_of_row(queue).into();
     document["queued_dead_letters"] = queue.health.unwrap_or_default().queued_dead_letters.into();
@@ -302,38 +259,20 @@ pub(super) fn document(queue: &v1::Queue) -> Value {
         document[name] = count.into();
     }
     document["shards"] = queue.shards.iter().map(shard_document).collect();
-    document
-}
-
-fn backlog_document(limit: Option<&v1::BacklogLimit>) -> Value {
-    let Some(limit) = limit else { return Value::Null };
-    json!({
-        "messages_max": limit.messages_max,
-        "bytes_max": limit.bytes_max,
-        "when_full": syntax::format_when_full(limit.when_full()),
-        "excludes_unacked": limit.excludes_leased,
-    })
+    with_settings(document, &queue.settings(), Family::Queue)
 }
 
 fn owner_document(owner: &v1::QueueOwner) -> Value {
     json!({ "node": owner.node, "connection": owner.connection })
 }
 
-/// `None` if leases do not expire.
-fn lease_timeout_ms(config: &v1::QueueConfig) -> Option<u64> {
-    config.lease_timeout_ms.filter(|ms| *ms > 0)
-}
-
 fn pause_document(pause: &v1::Pause) -> Value {
     json!({ "user": Some(&pause.user).filter(|user| !user.is_empty()), "at_ms": pause.at_ms })
 }
 
-fn dead_letters_document(queue: &v1::Queue, limits: v1::DeadLetterLimits) -> Value {
+fn dead_letters_document(queue: &v1::Queue) -> Value {
     let dead_letters = queue.dead_letters.unwrap_or_default();
     json!({
-        "age_ms": limits.age_ms,
-        "messages_max": limits.messages_max,
-        "bytes_max": limits.bytes_max,
         "bytes": dead_letters.bytes,
         "first_ends_ms": dead_letters.oldest_expires_at_ms,
         "full": dead_letters.full,

@@ -4,10 +4,9 @@
 use super::Cluster;
 use bytes::Bytes;
 use quorate_consensus::{Group, ProposeError};
-use quorate_machine::block;
 use quorate_machine::{
-    Annotations, Answer, Batch, DeleteConditions, Envelope, KeyHash, MessageOptions, Op, Origin, Publish,
-    PublishRun, QueueConfig, Reply, SessionOp, SessionOwner, ShardOp, Start, TopicConfig, entry,
+    Answer, Batch, Declare, DeleteConditions, Envelope, KeyHash, MessageOptions, Op, Origin, Publish,
+    PublishRun, Reply, SessionOp, SessionOwner, ShardOp, Start, block, entry,
 };
 use quorate_types::{Filter, LogId, Millis, QueueName, RoutingKey, SessionId, TopicName};
 use std::time::Duration;
@@ -37,11 +36,7 @@ pub fn tick() -> Bytes {
 
 /// Returns an entry whose bytes contain `name` but which has no block.
 pub fn marker(name: &str) -> Bytes {
-    let op = Op::Shard(ShardOp::CreateTopic {
-        topic: TopicName::parse(name).unwrap(),
-        config: TopicConfig::default(),
-        annotations: Annotations::new(),
-    });
+    let op = Op::Shard(ShardOp::from(Declare::topic(TopicName::parse(name).unwrap(), Default::default())));
     entry::encode(&batch(vec![leader_op(op)], Bytes::new()))
 }
 
@@ -75,28 +70,8 @@ impl Publisher {
         })
         .await;
         let mut publisher = Self { session, sequence: 0 };
-        publisher
-            .execute(
-                cluster,
-                ShardOp::CreateTopic {
-                    topic: topic(),
-                    config: TopicConfig::default(),
-                    annotations: Annotations::new(),
-                },
-            )
-            .await;
-        let config = QueueConfig::default();
-        publisher
-            .execute(
-                cluster,
-                ShardOp::CreateQueue {
-                    queue: queue(),
-                    config: Box::new(config),
-                    create_topic: false,
-                    annotations: Annotations::new(),
-                },
-            )
-            .await;
+        publisher.execute(cluster, ShardOp::from(Declare::topic(topic(), Default::default()))).await;
+        publisher.execute(cluster, ShardOp::from(Declare::queue(queue(), Default::default()))).await;
         let filter = Filter::parse("#").unwrap();
         publisher
             .execute(

@@ -1,17 +1,15 @@
 //! Opens the connection of an MQTT session, and changes what happens after it.
 
-use super::queue_config;
 use crate::commands::NewConsumer;
-use crate::config::QueueConfig;
-use crate::config::lifetime::Lifetime;
 use crate::context::Context;
 use crate::expected::Expected;
 use crate::op::applied::{Answer, Effect, Reply};
 use crate::op::{MqttConnect, MqttWill};
 use crate::op_error::{Entity, Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
+use crate::shard::ObjectId;
 use crate::shard::{Consumer, Shard, StoredWill};
-use crate::{Annotations, QueueType};
+use quorate_topology::{Declaration, QueueType, Settings};
 use quorate_types::{ConsumerId, QueueId, simulation};
 use std::time::Duration;
 
@@ -33,7 +31,7 @@ impl Shard {
         let resumed = resumed.filter(|id| self.take_over_session(*id, connect, ctx));
 
         if resumed.is_none() {
-            self.create_queue(&name, &queue_config(QueueType::MqttSession), &Annotations::new(), false, ctx)?;
+            self.declare_internal_queue(&name, QueueType::MqttSession, Settings::new(), ctx)?;
         }
         let will = connect.will.as_ref().map(|will| self.add_will(connect, will, ctx));
 
@@ -188,17 +186,16 @@ impl Shard {
     }
 
     fn set_session_expiry(&mut self, id: QueueId, expiry_secs: u32, ctx: &mut Context) {
-        let Some(declared) = self.queues.get(&id).expected().map(|queue| queue.declared()) else { return };
-        let is_limited = (1..u32::MAX).contains(&expiry_secs);
-        let lifetime = Lifetime {
-            owner: None,
-            delete_when_unused: expiry_secs == 0,
-            expires_after: is_limited.then(|| Duration::from_secs(expiry_secs.into())),
+        let session = Settings::new().queue_type(QueueType::MqttSession.name());
+        let current = match expiry_secs {
+            0 => session.auto_delete(true),
+            u32::MAX => session,
+            secs => session.expires(Duration::from_secs(secs.into())),
         };
 
-        if declared.lifetime != lifetime {
-            let declared = QueueConfig { lifetime, ..declared.clone() };
-            self.replace_config(id, declared, ctx);
+        let old = self.declarations.get(ObjectId::Queue(id));
+        if old.current != current {
+            self.replace_queue_declaration(id, Declaration { current, ..old.clone() }, ctx);
         }
     }
 }

@@ -5,9 +5,6 @@ mod handshake;
 mod publish;
 mod subscribe;
 
-use crate::QueueType;
-use crate::config::backoff::Backoff;
-use crate::config::{DeadLetterLimits, QueueConfig};
 use crate::op_error::OpError;
 use crate::shard::{Session, Shard};
 use quorate_types::{ConsumerId, QueueId};
@@ -27,17 +24,5 @@ impl Shard {
         let session = self.queues.get_mut(&id).and_then(|queue| queue.mqtt.as_deref_mut());
 
         session.ok_or(OpError::ConsumerNotFound(consumer))
-    }
-}
-
-/// The settings of a session or a shared subscription. MQTT sends a message again only on a new connection.
-fn queue_config(queue_type: QueueType) -> QueueConfig {
-    QueueConfig {
-        queue_type,
-        lease_timeout: None,
-        isolate_last_attempt: false,
-        backoff: Backoff::None,
-        dead_letters: DeadLetterLimits { messages_max: 0, ..DeadLetterLimits::default() },
-        ..QueueConfig::default()
     }
 }

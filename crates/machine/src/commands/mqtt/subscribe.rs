@@ -1,6 +1,5 @@
 //! Adds and removes the filters of an MQTT session, with their bindings and shared subscriptions.
 
-use super::queue_config;
 use crate::context::Context;
 use crate::expected::Expected;
 use crate::op::Start;
@@ -8,7 +7,7 @@ use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
 use crate::shard::{SessionFilter, Shard};
-use crate::{Annotations, QueueType};
+use quorate_topology::{QueueType, Settings};
 use quorate_types::mqtt::{self, RetainHandling, Subscription, TopicFilter};
 use quorate_types::{ConsumerId, QueueId, QueueName, TopicName};
 
@@ -144,7 +143,7 @@ impl Shard {
             return Ok(());
         }
         self.topic_id(mqtt::TOPIC)?;
-        self.create_queue(name, &queue_config(QueueType::MqttShare), &Annotations::new(), false, ctx)?;
+        self.declare_internal_queue(name, QueueType::MqttShare, Settings::new(), ctx)?;
 
         let bound = self.bind_to_mqtt_topic(name, filter, ctx);
         if bound.is_err() {
@@ -161,7 +160,7 @@ impl Shard {
     ) -> Result<(), OpError> {
         let selectors = [filter.binding().into()];
 
-        self.bind((&mqtt_topic()?, queue), &selectors, Start::Latest, false, ctx).map(drop)
+        self.bind(&mqtt_topic()?, queue, &selectors, Start::Latest, false, ctx).map(drop)
     }
 
     /// Removes the binding of an ended filter, unless another filter needs it. `a/+` and `a/*` have the same binding.

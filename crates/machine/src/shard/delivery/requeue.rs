@@ -1,10 +1,10 @@
 //! Requeuing: messages whose lease ended without an ack or a reject become ready again, wait for a backoff, or are
 //! dead-lettered after their last attempt.
 
-use crate::QueueConfig;
 use crate::context::Context;
 use crate::expected::Expected;
 use crate::message::provenance::{DeathCause, DeathReason};
+use quorate_topology::QueueConfig;
 
 use crate::op::ConsumerMode;
 use crate::shard::{DelayedRun, Holding, Lease, QueuedRun, Shard};

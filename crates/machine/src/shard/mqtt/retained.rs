@@ -4,7 +4,6 @@
 //! so no client can use it. A subscription enqueues its matches, which then have positions and precede newer messages.
 
 use super::RetainedMessage;
-use crate::config::TopicConfig;
 use crate::context::Context;
 use crate::expected::Expected;
 use crate::message::options::{KeyHash, Label, MessageOptions};
@@ -14,6 +13,7 @@ use crate::op_error::{Limit, refuse_if};
 use crate::rows::RowKey;
 use crate::shard::timers::TimerTask;
 use crate::shard::{Admission, Block, ReadyRun, RoutingPlan, STEPS_PER_ROUTE, Shard, Topic};
+use quorate_topology::TopicConfig;
 use quorate_types::mqtt::{TopicFilter, TopicPath};
 use quorate_types::{QueueId, TopicId, TopicName};
 

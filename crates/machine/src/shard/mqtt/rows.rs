@@ -3,11 +3,11 @@
 use super::SessionFilter;
 use super::retained_index::RetainedMessage;
 use super::shares::Shares;
-use crate::QueueType;
 use crate::codec::encode_row;
 use crate::op_error::refuse_if;
 use crate::rows::{self, LoadError, RowKey};
 use crate::shard::{Queue, Shard};
+use quorate_topology::QueueType;
 use quorate_types::QueueId;
 use quorate_types::mqtt::ClientId;
 

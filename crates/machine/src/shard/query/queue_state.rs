@@ -1,9 +1,7 @@
 //! A cheap look at one queue, for requests that need only its settings and two counts.
 
-use crate::TopicConfig;
-use crate::config::QueueConfig;
 use crate::shard::Shard;
-use crate::shard::{Queue, Topic};
+use quorate_topology::QueueConfig;
 use quorate_types::{ConsumerId, Limits, QueueId, QueueName, SessionId};
 
 /// The settings of a queue, and how much it is used.
@@ -95,16 +93,6 @@ impl Shard {
     /// The settings of a queue, even if it was deleted and only its dead letters remain.
     pub fn queue_config(&self, id: QueueId) -> Option<&QueueConfig> {
         self.queues.get(&id).map(|queue| &queue.config)
-    }
-
-    /// The settings of a queue before its policies are applied.
-    pub fn declared_queue_config(&self, name: &str) -> Option<&QueueConfig> {
-        self.find_queue(name).map(Queue::declared)
-    }
-
-    /// The settings of a topic before its policies are applied.
-    pub fn declared_topic_config(&self, name: &str) -> Option<&TopicConfig> {
-        self.find_topic(name).map(Topic::declared)
     }
 
     /// Whether a key-shared queue has ready messages for which its key window has no room.

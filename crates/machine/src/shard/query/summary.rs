@@ -1,8 +1,8 @@
 //! Summaries of queues: the few values that are needed to filter, sort and add up all of them. This module also
 //! defines when a queue is *behind*.
 
-use crate::Link;
 use crate::shard::{Queue, QueuePurpose, ReadyRun, Shard};
+use quorate_topology::LINK_QUEUE_PREFIX;
 use quorate_types::{BEHIND_AFTER, Millis, QueueName};
 
 /// The most ready runs, and the most leases, that a search for the oldest message examines. It bounds the cost of a summary.
@@ -104,7 +104,7 @@ impl Shard {
 
         match purpose {
             // The checkpoint of a link stays until the link replaces it.
-            _ if queue.name.as_str().starts_with(Link::QUEUE_PREFIX) => None,
+            _ if queue.name.as_str().starts_with(LINK_QUEUE_PREFIX) => None,
             QueuePurpose::Work | QueuePurpose::DeadEnd => {
                 let ready = self.earliest_due(queue.ready.iter().map(|(_, run)| *run));
                 ready.into_iter().chain(leased()).min()

@@ -1,7 +1,5 @@
 //! Read-only queries on a shard, and the point-in-time views of topics, queues and consumers that they return.
 
-use crate::QueueType;
-use crate::config::{QueueConfig, TopicConfig};
 use crate::message::counters::MessageCounters;
 use crate::message::provenance::Provenance;
 use crate::op::ConsumerMode;
@@ -10,6 +8,7 @@ use crate::shard::topic::BlockPart;
 use crate::shard::{
     Consumer, DeadLettersView, Mark, MarkedOffset, Pause, Queue, QueueActivity, QueueHealth, Shard, Topic,
 };
+use quorate_topology::{QueueConfig, QueueType, TopicConfig};
 use quorate_types::{ConsumerId, MarkName, Millis, NodeId, QueueId, QueueName, Selector, TopicId, TopicName};
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};

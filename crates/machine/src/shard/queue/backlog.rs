@@ -9,14 +9,14 @@
 
 use super::packed_runs::BYTES;
 use super::search::clip;
-use crate::config::backlog::WhenFull;
+use crate::PendingRun;
 use crate::context::Context;
 use crate::message::finished::Outcome;
 use crate::message::options::Label;
 use crate::message::provenance::DeathReason;
 use crate::shard::sets::wrapping_after;
 use crate::shard::{Queue, QueuedRun, ReadyRun, RemovedRun, Shard};
-use crate::{PendingRun, QueueType};
+use quorate_topology::{QueueType, WhenFull};
 use quorate_types::{QueueId, simulation};
 
 /// Messages whose sizes the leader must read and propose in [`crate::ShardOp::Measure`].
@@ -62,7 +62,7 @@ impl Queue {
 
         let front = self
             .front()
-            .filter(|_| self.config.has_priorities() && self.config.queue_type != QueueType::Native);
+            .filter(|_| self.config.has_priorities() && self.config.queue_type != QueueType::Standard);
         self.unleased_ending_after(front.unwrap_or(0)).next()
     }
 

@@ -12,8 +12,7 @@
 //! continue where it ran out.
 
 use super::dead_letter_retry::Retry;
-use crate::config::DeadLetterLimits;
-use crate::config::settings::Deletion;
+use crate::config::deletion::Deletion;
 use crate::context::Context;
 use crate::expected::Expected;
 use crate::message::finished::{FinishedRun, Outcome};
@@ -23,6 +22,7 @@ use crate::rows::RowKey;
 use crate::rows::queue::numbers_per_page;
 use crate::shard::Target;
 use crate::shard::{Queue, ReadyRun, RemovedRun, Shard};
+use quorate_topology::DeadLetterLimits;
 use quorate_types::{FailureText, Millis, QueueId, QueueName, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,7 +4,6 @@
 //! routing keys, so the leader reads them and proposes [`crate::ShardOp::MoveDeadLetters`]. A message is in
 //! exactly one place at all times.
 
-use crate::QueueType;
 use crate::context::Context;
 use crate::expected::Expected;
 use crate::message::finished::Outcome;
@@ -12,6 +11,7 @@ use crate::message::provenance::{Death, DeathCause, DeathReason};
 use crate::shard::MoveState;
 use crate::shard::sets::wrapping_after;
 use crate::shard::{DeadRun, Queue, RemovedRun, Shard};
+use quorate_topology::QueueType;
 use quorate_types::{QueueId, TopicId};
 
 /// The oldest dead letters that the leader must move out of one queue.
@@ -25,7 +25,7 @@ pub struct PendingDeadLetters {
     pub needs_content: bool,
     /// Whether the move needs their [sizes](crate::DeadLetterRun::payload_bytes).
     pub needs_sizes: bool,
-    /// Whether the messages have only been [delayed](crate::TopicConfig::has_delays), and so keep their options.
+    /// Whether the messages have only been [delayed](quorate_topology::TopicConfig::has_delays), and so keep their options.
     pub were_delayed: bool,
 }
 

@@ -131,7 +131,7 @@ impl Shard {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::QueueConfig;
+    use quorate_topology::QueueConfig;
     use quorate_types::{MarkName, QueueId, QueueName};
 
     fn mark(number: u64) -> Mark {

@@ -28,9 +28,6 @@ use super::delivery::key_affinity::KeyAffinity;
 use super::delivery::round_robin::{Rank, RoundRobin};
 use super::lifetime::Abandonment;
 use super::topic::users::TopicUsers;
-use crate::QueueType;
-use crate::config::QueueConfig;
-use crate::config::queue_type::QUORUM_HIGH_PRIORITY;
 use crate::context::Context;
 use crate::message::counters::MessageCounters;
 use crate::message::options::{Label, ShortKey};
@@ -43,6 +40,7 @@ use activity::QueueActivity;
 use dead_letter_store::DeadLetters;
 use mark::Mark;
 use purpose::Usage;
+use quorate_topology::{QUORUM_HIGH_PRIORITY, QueueConfig, QueueType};
 use quorate_types::{ConsumerId, MarkName, Millis, QueueId, QueueName, TopicId, UserName, simulation};
 use run::{DelayedRun, Lease, QueuedRun, ReadyRun};
 use serde::{Deserialize, Serialize};
@@ -59,8 +57,6 @@ pub(crate) struct Queue {
     pub(crate) name: QueueName,
     /// The effective settings.
     pub(crate) config: QueueConfig,
-    /// The declared settings, if they differ from the effective ones.
-    pub(crate) declared: Option<Box<QueueConfig>>,
     #[serde(with = "stored_counters")]
     pub(crate) counters: MessageCounters,
     /// Waiting messages from this position on may lack the size that the limit in bytes needs.
@@ -159,13 +155,10 @@ pub struct Pause {
 }
 
 impl Queue {
-    pub(crate) fn new(id: QueueId, name: QueueName, declared: QueueConfig) -> Self {
-        let config = declared.effective();
-
+    pub(crate) fn new(id: QueueId, name: QueueName, config: QueueConfig) -> Self {
         Self {
             id,
             name,
-            declared: (declared != config).then(|| Box::new(declared)),
             config,
             counters: MessageCounters::default(),
             unmeasured_from: None,
@@ -204,10 +197,6 @@ impl Queue {
             topics: BTreeSet::new(),
             binding_count: 0,
         }
-    }
-
-    pub(crate) fn declared(&self) -> &QueueConfig {
-        self.declared.as_deref().unwrap_or(&self.config)
     }
 
     /// Whether grants must wait because the queue is paused, is being deleted or purged, or has expired

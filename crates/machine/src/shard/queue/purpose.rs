@@ -3,9 +3,10 @@
 //! Both can have a time to live, a dead-letter topic and no consumer. A queue *delays* messages if no application takes
 //! them from it, and an application uses the queue to which they expire. If neither queue is used, a consumer is missing.
 
+use crate::MessageOptions;
 use crate::op::publishes::{RunView, Runs};
 use crate::shard::{Content, Messages, Queue, Shard, Topic};
-use crate::{MessageOptions, QueueType};
+use quorate_topology::QueueType;
 use quorate_types::{Millis, QueueId, TopicId};
 use serde::{Deserialize, Serialize};
 

@@ -15,7 +15,8 @@ use crate::context::Context;
 use crate::expected::Expected;
 use crate::op_error::refuse_if;
 use crate::shard::{Queue, ReadyRun};
-use crate::{BacklogLimit, DeathReason, OpError, Runs, Settlement, Shard, Verdict, WhenFull};
+use crate::{DeathReason, OpError, Runs, Settlement, Shard, Verdict};
+use quorate_topology::{BacklogLimit, WhenFull};
 
 /// The shortest time to live, which stands for AMQP's 0: the message expires unless a consumer takes it at once.
 const TTL_MIN: Duration = Duration::from_millis(1);
@@ -254,7 +255,7 @@ impl Shard {
             let count = end.saturating_sub(settlement.first.max(position));
 
             let is_requeued =
-                queue.config.requeues(settlement.verdict, lease.label.attempts_used(lease.attempt));
+                settlement.verdict.keeps_message(&queue.config, lease.label.attempts_used(lease.attempt));
 
             let change = match (room.limit.excludes_leased, is_requeued) {
                 (true, true) => u64::saturating_add,

@@ -3,7 +3,6 @@
 use super::Route;
 use super::arrivals::{Arrival, Arrivals};
 use super::range_set::{MessageRange, difference, union};
-use crate::QueueType;
 use crate::context::Context;
 use crate::expected::Expected;
 use crate::op::applied::{Appended, Discarded};
@@ -11,6 +10,7 @@ use crate::op::publishes::Runs;
 use crate::rows::RowKey;
 use crate::shard::{Admission, MessageIdRecord, Target};
 use crate::shard::{Block, ReadyRun, Shard, Topic};
+use quorate_topology::QueueType;
 use quorate_types::{TopicId, simulation};
 use std::borrow::Cow;
 use std::time::Duration;

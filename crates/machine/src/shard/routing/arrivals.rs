@@ -9,7 +9,8 @@ use super::range_set::{MessageRange, NumberedRuns};
 use crate::message::options::Label;
 use crate::shard::Queue;
 use crate::shard::mqtt::MqttState;
-use crate::{KeyHash, MessageOptions, QueueType, RunView, Runs};
+use crate::{KeyHash, MessageOptions, RunView, Runs};
+use quorate_topology::QueueType;
 
 /// Consecutive messages that a queue can store as one run.
 #[derive(Clone, Copy)]

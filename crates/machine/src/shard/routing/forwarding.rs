@@ -7,7 +7,6 @@
 use super::append::{StoredRoute, discarded_ranges, keyed_ranges};
 use super::arrivals::Arrivals;
 use super::range_set::{MessageRange, difference, intersection, starting_within, union};
-use crate::config::TopicConfig;
 use crate::context::Context;
 use crate::expected::Expected;
 use crate::op::applied::{Appended, Discarded};
@@ -17,8 +16,8 @@ use crate::shard::Block;
 use crate::shard::topic::BlockPart;
 use crate::shard::{Admission, MessageIdRecord, Target};
 use crate::shard::{NumberedRuns, Route, RoutingPlan, Shard, Topic, TopicRouting};
-use quorate_types::simulation;
-use quorate_types::{QueueId, TopicId, TopicName};
+use quorate_topology::TopicConfig;
+use quorate_types::{QueueId, TopicId, TopicName, simulation};
 use std::borrow::Cow;
 
 /// The ID of a message in a topic to which it is forwarded.

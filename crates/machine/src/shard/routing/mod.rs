@@ -29,12 +29,12 @@ mod shapes;
 
 use super::Queue;
 use super::{Shard, Topic};
-use crate::config::{HashInput, Routing};
 use crate::expected::Expected;
 use crate::op::publishes::Runs;
 use arrivals::UsedOptions;
 use copies::SharedRoute;
 use messages::Messages;
+use quorate_topology::{HashInput, Routing};
 use quorate_types::{QueueId, TopicId, simulation};
 use range_set::{MessageRange, difference, run_starts, union, union_by_target};
 use receivers::Receivers;

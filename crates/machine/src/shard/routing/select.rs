@@ -6,8 +6,8 @@ use super::range_set::difference;
 use super::range_set::{MessageRange, union_by_target};
 use super::routing_key_index::{SearchBuffers, Target};
 use super::take_steps;
-use crate::QueueType;
 use crate::shard::{Shard, Topic};
+use quorate_topology::QueueType;
 use quorate_types::{routing_keys, simulation};
 
 /// Destinations, each with messages that go there.

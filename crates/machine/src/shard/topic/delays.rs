@@ -3,12 +3,12 @@
 //! Such a topic has a queue of the type [`QueueType::Delay`], in which a message expires when it is due. The leader then
 //! moves it back to the topic like a dead letter, but without a death. Only then do the bindings decide where it goes.
 
+use quorate_topology::{QueueType, Settings};
 use quorate_types::{QueueName, TopicName};
 
 use super::Topic;
 use crate::context::Context;
-use crate::op_error::refuse_if;
-use crate::{Annotations, Invalid, OpError, QueueConfig, QueueType, Shard, delay_queue};
+use crate::{Invalid, OpError, Shard, delay_queue};
 
 impl Topic {
     /// The queue that holds the delayed messages, if the topic has delays.
@@ -20,15 +20,8 @@ impl Topic {
 impl Shard {
     /// Creates the queue for a topic that is about to be created.
     pub(crate) fn add_delay_queue(&mut self, topic: &TopicName, ctx: &mut Context) -> Result<(), OpError> {
-        refuse_if!(self.place.shards.is_sharded(), Invalid::DelaysWithShards(topic.clone()));
-
         let name = delay_queue(topic.as_str()).ok_or(Invalid::TopicName)?;
-        let config = QueueConfig {
-            queue_type: QueueType::Delay,
-            dead_letter_topic: Some(topic.clone()),
-            dead_letter_expired: true,
-            ..QueueConfig::default()
-        };
-        self.create_queue(&name, &config, &Annotations::new(), false, ctx).map(drop)
+        let settings = Settings::new().dead_letter_exchange(topic.as_str());
+        self.declare_internal_queue(&name, QueueType::Delay, settings, ctx).map(drop)
     }
 }

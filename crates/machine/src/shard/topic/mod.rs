@@ -22,13 +22,13 @@ use super::compaction::key_index::KeyIndex;
 use super::compaction::superseded::SupersededBlocks;
 use super::routing::backfill::Backfill;
 use super::routing::binding_index::BindingIndex;
-use crate::config::TopicConfig;
 use crate::context::Context;
 use crate::names::RETAINED_TOPIC;
 use crate::paged::{Keyed, PagedMap};
 use crate::rows::RowKey;
 use block::{BY_SETTLED, BYTES, MESSAGES, NEWEST_BYTES};
 use message_ids::MessageIds;
+use quorate_topology::TopicConfig;
 use std::borrow::Cow;
 
 use quorate_types::{Millis, QueueId, Selector, TopicId, TopicName};
@@ -120,8 +120,6 @@ pub(crate) struct Topic {
     pub(crate) sources: BTreeSet<TopicId>,
     /// By queue and binding number.
     pub(crate) removed_bindings: BTreeMap<(QueueId, u64), RemovedBinding>,
-    /// The declared settings, if they differ from the effective ones.
-    pub(crate) declared: Option<Box<TopicConfig>>,
     /// In a stream, the first offset within the retention. An older message is stored only until its consumer has settled it.
     pub(crate) retained_from: u64,
     pub(crate) id: TopicId,
@@ -129,13 +127,10 @@ pub(crate) struct Topic {
 }
 
 impl Topic {
-    pub(crate) fn new(id: TopicId, name: TopicName, declared: TopicConfig) -> Self {
-        let config = declared.effective();
-
+    pub(crate) fn new(id: TopicId, name: TopicName, config: TopicConfig) -> Self {
         Self {
             id,
             name,
-            declared: (declared != config).then(|| Box::new(declared)),
             config,
             retained_from: 0,
             next_offset: 0,
@@ -154,10 +149,6 @@ impl Topic {
             superseded: SupersededBlocks::default(),
             cancelled: BTreeSet::new(),
         }
-    }
-
-    pub(crate) fn declared(&self) -> &TopicConfig {
-        self.declared.as_deref().unwrap_or(&self.config)
     }
 
     /// Whether clients can find the topic by its name.

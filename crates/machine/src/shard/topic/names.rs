@@ -7,7 +7,7 @@ use quorate_types::{TopicId, TopicName};
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::stream_name;
+use quorate_topology::stream_name;
 
 /// Minimum number of hash slots per name. At this load, only about one name in fifty finds both of its slots occupied.
 const SLOTS_PER_NAME: usize = 4;

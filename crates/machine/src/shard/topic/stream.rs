@@ -4,7 +4,8 @@ use quorate_types::{Millis, QueueId, TopicId};
 
 use super::Topic;
 use crate::context::Context;
-use crate::{Outcome, QueueType, Shard, stream_name};
+use crate::{Outcome, Shard};
+use quorate_topology::{QueueType, stream_name};
 
 /// The oldest block of a stream that is within the retention.
 pub(crate) struct OldestRetained {

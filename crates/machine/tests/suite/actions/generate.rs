@@ -10,7 +10,8 @@ use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::strategy::Union;
-use quorate_machine::{Annotations, ConsumerMode, DeadLetterRange, LeaseRange, Settlement, Verdict};
+use quorate_machine::{ConsumerMode, DeadLetterRange, LeaseRange, Settlement, Verdict};
+use quorate_topology::Settings;
 use std::ops::Range;
 
 /// Strategies with their weights. The weights of all tables have the same unit.
@@ -144,10 +145,7 @@ fn queue_actions(names: &'static Names) -> Table {
     table![
         6 => create_queue(names),
         5 => create_short_lived_queue(names),
-        5 => (queue(), settings::queue_changes(names), vec(settings::annotation_change(), 1))
-            .prop_map(|(queue, settings, annotations)| {
-                Action::ConfigureQueue { queue, settings, annotations }
-            }),
+        5 => (queue(), settings::queue_changes(names)).prop_map(|(queue, changes)| Action::ConfigureQueue { queue, changes }),
         1 => queue().prop_map(Action::delete_queue),
         1 => delete_queue_with_conditions(names),
         1 => queue().prop_map(|queue| Action::RenewQueue { queue }),
@@ -212,7 +210,7 @@ prop_compose! {
         config in settings::short_lived_queue_config(names),
         owner in owner(),
     ) -> Action {
-        let annotations = Annotations::new();
+        let annotations = Settings::new();
         Action::CreateQueue { node, queue, config, owner, create_topic: false, annotations }
     }
 }

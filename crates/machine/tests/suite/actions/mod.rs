@@ -14,10 +14,8 @@ pub(crate) use messages::{Options, Publication, Run, ScannedMessage};
 pub(crate) use settings::{plain_queue_config, queue_config, valid_queue_config};
 pub(crate) use translate::Translator;
 
-use quorate_machine::{
-    AnnotationChange, Annotations, ConsumerMode, DeadLetterRange, LeaseRange, QueueConfig, QueueSetting,
-    Settlement, TopicConfig, Verdict,
-};
+use quorate_machine::{ConsumerMode, DeadLetterRange, LeaseRange, Settlement, Verdict};
+use quorate_topology::{QueueConfig, Settings, TopicConfig};
 
 /// The name of a topic, queue, mark or producer, or the text of a routing key or filter.
 pub(crate) type Name = &'static str;
@@ -89,7 +87,7 @@ pub(crate) enum Action {
     CreateTopic {
         topic: Name,
         config: TopicConfig,
-        annotations: Annotations,
+        annotations: Settings,
     },
     ConfigureTopic {
         topic: Name,
@@ -117,12 +115,11 @@ pub(crate) enum Action {
         config: QueueConfig,
         owner: OwnerChoice,
         create_topic: bool,
-        annotations: Annotations,
+        annotations: Settings,
     },
     ConfigureQueue {
         queue: Name,
-        settings: Vec<QueueSetting>,
-        annotations: Vec<AnnotationChange>,
+        changes: Settings,
     },
     DeleteQueue {
         node: usize,
@@ -264,7 +261,7 @@ pub(crate) enum Action {
 /// Constructors for the actions with which tests set up a shard.
 impl Action {
     pub(crate) fn create_topic(topic: Name, config: TopicConfig) -> Self {
-        Self::CreateTopic { topic, config, annotations: Annotations::new() }
+        Self::CreateTopic { topic, config, annotations: Settings::new() }
     }
 
     pub(crate) fn create_queue(queue: Name, config: QueueConfig) -> Self {
@@ -274,7 +271,7 @@ impl Action {
             config,
             owner: OwnerChoice::None,
             create_topic: false,
-            annotations: Annotations::new(),
+            annotations: Settings::new(),
         }
     }
 

@@ -6,10 +6,9 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::select;
-use quorate_machine::QueueType;
-use quorate_machine::{
-    AnnotationChange, Annotations, BacklogLimit, Backoff, DeadLetterLimits, Lifetime, QueueConfig, QueueKind,
-    QueueSetting, RetryType, Routing, TopicConfig, WhenFull,
+use quorate_topology::{
+    BacklogLimit, Backoff, DeadLetterLimits, Lifetime, ObjectType, QueueConfig, QueueKind, QueueType,
+    RetryType, Routing, Settings, TopicConfig, WhenFull, table,
 };
 use quorate_types::RoutingKey;
 use std::ops::Range;
@@ -92,21 +91,25 @@ prop_compose! {
     }
 }
 
-/// Generates new values for about half of the settings.
-pub(super) fn queue_changes(names: &'static Names) -> impl Strategy<Value = Vec<QueueSetting>> {
-    let count = QueueConfig::default().into_settings().len();
-
-    (valid_queue_config(names), vec(any::<bool>(), count)).prop_map(|(config, is_changed)| {
-        let settings = config.into_settings().into_iter().zip(is_changed);
-        settings.filter_map(|(setting, is_changed)| is_changed.then_some(setting)).collect()
-    })
+/// Generates new values for about half of the settings and annotations.
+pub(super) fn queue_changes(names: &'static Names) -> impl Strategy<Value = Settings> {
+    (valid_queue_config(names), annotations(), vec(any::<bool>(), table::ALL.len())).prop_map(
+        |(config, annotations, is_changed)| {
+            let settings = common::replacing_all(&common::queue_settings(&config), ObjectType::Standard);
+            let entries = settings.iter().chain(annotations.iter()).zip(is_changed);
+            entries
+                .filter(|(_, is_changed)| *is_changed)
+                .map(|((key, value), _)| (key, value.clone()))
+                .collect()
+        },
+    )
 }
 
 prop_compose! {
     /// Generates each setting independently, so the settings may contradict each other.
     fn unchecked_queue_config(names: &'static Names)(
         lease_timeout in option::weighted(0.85, prop_oneof![Just(LEASE_TIMEOUT), duration(1_000..20_000)]),
-        max_attempts in option::weighted(0.7, 0u32..4),
+        max_attempts in option::weighted(0.7, 1u32..4),
         isolate_last_attempt in prop::bool::weighted(0.7),
         (backoff, retry_type) in (backoff(), option::weighted(0.3, select(&RetryType::ALL))).boxed(),
         (dead_letter_topic, dead_letter_routing_key, ttl) in (
@@ -124,7 +127,7 @@ prop_compose! {
             prop::bool::weighted(0.3),
             prop::bool::weighted(0.1),
             option::weighted(0.2, duration(1..20_000)),
-            select(&[QueueType::Native, QueueType::Classic, QueueType::Quorum]),
+            select(&[QueueType::Standard, QueueType::Classic, QueueType::Quorum]),
         ),
     ) -> QueueConfig {
         QueueConfig {
@@ -147,27 +150,21 @@ prop_compose! {
             message_id_window,
             message_ids_max: Some(2),
             queue_type,
-            policy: None,
+            consumer_timeout: None,
         }
     }
 }
 
 /// Changes the settings for which the state machine would refuse a queue.
 fn make_valid(mut config: QueueConfig) -> QueueConfig {
-    if config.max_attempts == Some(0) {
-        config.max_attempts = None;
+    if config.dead_letter_topic.is_none() {
+        config.dead_letter_routing_key = None;
+    }
+    if config.backoff == Backoff::None {
+        config.retry_type = config.retry_type.and(Some(RetryType::Disabled));
     }
     if config.kind == QueueKind::KeyShared {
         config.priority_max = 0;
-    }
-    if !config.backlog.is_set() {
-        config.backlog = BacklogLimit::default();
-    }
-
-    let needs_dead_letters =
-        config.dead_letter_expired || config.backlog.when_full == WhenFull::DeadLetterOldest;
-    if needs_dead_letters && config.dead_letter_topic.is_none() {
-        config.dead_letters.messages_max = config.dead_letters.messages_max.max(1);
     }
 
     config
@@ -214,17 +211,9 @@ prop_compose! {
     }
 }
 
-pub(super) fn annotations() -> impl Strategy<Value = Annotations> {
-    vec((select(ANNOTATION_KEYS), select(ANNOTATION_VALUES)), 0..3)
-        .prop_map(|pairs| pairs.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
-}
-
-prop_compose! {
-    /// Generates a change that sets or removes an annotation.
-    pub(super) fn annotation_change()(
-        key in select(ANNOTATION_KEYS),
-        value in option::weighted(0.35, select(ANNOTATION_VALUES)),
-    ) -> AnnotationChange {
-        AnnotationChange { key: key.to_owned(), value: value.map(str::to_owned) }
-    }
+/// Generates changes that set or remove annotations.
+pub(super) fn annotations() -> impl Strategy<Value = Settings> {
+    vec((select(ANNOTATION_KEYS), option::weighted(0.7, select(ANNOTATION_VALUES))), 0..3).prop_map(|pairs| {
+        pairs.into_iter().fold(Settings::new(), |all, (key, value)| all.annotation(key, value))
+    })
 }

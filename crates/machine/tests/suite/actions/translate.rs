@@ -7,10 +7,11 @@ use super::{
 use crate::common::{self, Driver, Step, queue_name};
 use bytes::Bytes;
 use quorate_machine::{
-    Answer, CommitSettle, ConfigureMode, ConsumerIdentity, ConsumerMode, ConsumerView, DeleteConditions,
-    Envelope, KeyHash, NodeFailure, Op, Origin, Owner, Publish, Reply, SeekTo, SessionOp, SessionOwner,
-    Settlement, ShardOp, Start,
+    Answer, CommitSettle, ConsumerIdentity, ConsumerMode, ConsumerView, Declare, DeleteConditions, Envelope,
+    KeyHash, NodeFailure, Op, Origin, Publish, Reply, SeekTo, SessionOp, SessionOwner, Settlement, ShardOp,
+    Start,
 };
+use quorate_topology::Owner;
 use quorate_types::{BootId, ConsumerId, Millis, NodeId, SessionId, ShardPlace};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -195,11 +196,9 @@ fn sending_node(action: &Action) -> usize {
 /// Translates the actions on topics, producers and the whole shard. Returns `None` for other actions.
 fn topic_op(action: &Action) -> Option<Op> {
     let op = match *action {
-        Action::CreateTopic { topic, ref config, ref annotations } => ShardOp::CreateTopic {
-            topic: common::topic(topic),
-            config: config.clone(),
-            annotations: annotations.clone(),
-        },
+        Action::CreateTopic { topic, ref config, ref annotations } => {
+            common::declare_topic(topic, config, annotations).into()
+        }
         Action::ConfigureTopic { topic, ref config } => {
             return Some(common::configure_topic(common::topic(topic), config.clone()));
         }
@@ -237,20 +236,10 @@ fn queue_op(action: &Action, session: SessionId) -> Option<Op> {
             let mut config = config.clone();
             config.lifetime.owner = resolve_owner(owner, session);
 
-            let annotations = annotations.clone();
-            ShardOp::CreateQueue {
-                queue: queue_name(queue),
-                config: Box::new(config),
-                create_topic,
-                annotations,
-            }
+            Declare { create_topics: create_topic, ..common::declare_queue(queue, &config, annotations) }
+                .into()
         }
-        Action::ConfigureQueue { queue, ref settings, ref annotations } => ShardOp::ConfigureQueue {
-            queue: queue_name(queue),
-            settings: settings.clone(),
-            mode: ConfigureMode::AllowDeletion,
-            annotations: annotations.clone(),
-        },
+        Action::ConfigureQueue { queue, ref changes } => common::configure_queue(queue, changes.clone()),
         Action::DeleteQueue { queue, if_unused, if_empty, owner, .. } => {
             let conditions = DeleteConditions { if_unused, if_empty, owner: resolve_owner(owner, session) };
             ShardOp::DeleteQueue { queue: queue_name(queue), conditions }

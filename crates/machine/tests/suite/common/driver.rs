@@ -11,8 +11,9 @@ use bytes::{Bytes, BytesMut};
 use quorate_machine::{
     Answer, Applied, Batch, CommitSettle, ConsumerView, Effect, Envelope, FinishedRun, Machine,
     MessageOptions, Op, Origin, Publish, QueueView, Reply, SessionOp, SettleResult, Settlement, Shard,
-    ShardOp, Start, SystemOp, TopicConfig, TopicView, Verdict,
+    ShardOp, Start, SystemOp, TopicView, Verdict,
 };
+use quorate_topology::TopicConfig;
 use quorate_types::{BootId, ConsumerId, GroupId, Limits, LogId, Millis, NodeId, QueueId, SessionId};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -6,19 +6,22 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod driver;
+mod settings;
 
 pub use driver::{Driver, Step};
+pub use settings::{
+    configure, configure_queue, declare_queue, declare_topic, queue_settings, replacing_all, topic_settings,
+};
 
 use bytes::{Bytes, BytesMut};
-use quorate_machine::MeasuredRun;
 use quorate_machine::{
-    Annotations, Answer, Appended, Backoff, BlockSlice, Commit, CommitSettle, CompactableBlock,
-    CompactedBlock, ConfigureMode, ConsumerIdentity, DeadLetterAction, DeadLetterRange, DeadLetterRun,
-    DeadLetterSource, Effect, Envelope, KeyHash, LeaseRun, Match, MessageOptions, NodeRecord, Op, Origin,
-    Publish, PublishRun, Publishes, QueueConfig, Reply, RetainedRun, Rewrite, Scan, SessionOp, SessionOwner,
-    Shard, ShardOp, SparseSearch, Start, TopicConfig,
+    Answer, Appended, BlockSlice, Commit, CommitSettle, CompactableBlock, CompactedBlock, ConfigureMode,
+    ConsumerIdentity, ConsumerMode, DeadLetterAction, DeadLetterRange, DeadLetterRun, DeadLetterSource,
+    DeleteConditions, Effect, Entity, Envelope, KeyHash, LeaseRun, Match, MeasuredRun, MessageOptions,
+    NodeRecord, Op, Origin, Publish, PublishRun, Publishes, Reply, RetainedRun, Rewrite, Scan, SessionOp,
+    SessionOwner, Shard, ShardOp, SparseSearch, Start, block,
 };
-use quorate_machine::{ConsumerMode, DeleteConditions, block};
+use quorate_topology::{Backoff, ObjectType, QueueConfig, Settings, TopicConfig};
 use quorate_types::message::{Header, Headers};
 use quorate_types::{
     ConsumerId, Filter, GroupId, HeaderMatch, Incarnation, MarkName, MatchRule, Millis, NodeId, ProducerName,
@@ -101,17 +104,17 @@ pub fn mark(name: &str) -> MarkName {
 }
 
 pub fn create_topic(name: &str, config: TopicConfig) -> Op {
-    Op::Shard(ShardOp::CreateTopic { topic: topic(name), config, annotations: Annotations::new() })
+    declare_topic(name, &config, &Settings::new()).into()
 }
 
 /// Replaces all settings, even if that deletes messages.
 pub fn configure_topic(topic: TopicName, config: TopicConfig) -> Op {
-    Op::Shard(ShardOp::ConfigureTopic {
-        topic,
-        settings: config.into_settings(),
-        mode: ConfigureMode::AllowDeletion,
-        annotations: Vec::new(),
-    })
+    configure(
+        Entity::Topic(topic),
+        replacing_all(&topic_settings(&config), ObjectType::Topic),
+        ConfigureMode::AllowDeletion,
+    )
+    .into()
 }
 
 /// The default settings, except that a failed message is ready again at once.
@@ -120,12 +123,7 @@ pub fn without_backoff() -> QueueConfig {
 }
 
 pub fn create_queue(name: &str, config: QueueConfig) -> Op {
-    Op::Shard(ShardOp::CreateQueue {
-        queue: queue_name(name),
-        config: Box::new(config),
-        create_topic: false,
-        annotations: Annotations::new(),
-    })
+    declare_queue(name, &config, &Settings::new()).into()
 }
 
 /// Deletes a queue without conditions.

@@ -7,10 +7,8 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::select;
-use quorate_machine::{
-    BacklogLimit, ConfigureMode, MeasuredRun, MessageOptions, NewMessage, PublishBatch, QueueConfig,
-    QueueSetting, ShardOp, WhenFull,
-};
+use quorate_machine::{MeasuredRun, MessageOptions, NewMessage, PublishBatch, ShardOp};
+use quorate_topology::{BacklogLimit, QueueConfig, Settings, WhenFull};
 use quorate_types::{ConsumerId, SessionId};
 
 use crate::common::{self, Driver, Step};
@@ -53,6 +51,10 @@ impl PlainQueue {
             self.dead += 1;
         }
         if self.has_zero_ttl {
+            // A queue that keeps the messages that it drops also keeps those that expire.
+            if self.limit.when_full == WhenFull::DeadLetterOldest {
+                self.dead += self.waiting.len() as u64;
+            }
             self.waiting.clear();
         }
         false
@@ -205,15 +207,9 @@ fn new_byte_limit_evicts_by_the_measured_sizes() {
     let step = publish_step(&mut driver, session, &[100, 3, 3, 3]);
     driver.apply(&[step]);
 
-    let settings = vec![QueueSetting::BacklogBytesMax(Some(9)), QueueSetting::WhenFull(WhenFull::DropOldest)];
     driver.run_ok(
         session,
-        ShardOp::ConfigureQueue {
-            queue: common::queue_name("q"),
-            settings,
-            annotations: Vec::new(),
-            mode: ConfigureMode::AllowDeletion,
-        },
+        common::configure_queue("q", Settings::new().max_length_bytes(9).overflow("drop-head")),
     );
     driver.machine = driver.reloaded();
     assert_eq!(driver.queue("q").counters.ready, 4);

@@ -1,11 +1,10 @@
 //! The limits of annotations, and their way through rows and backups.
 
-use crate::common::{Driver, SHARD, queue_name, reason, topic};
+use crate::common::{Driver, SHARD, configure, queue_name, reason, topic};
 use crate::properties::backup::backup_and_restore;
 use proptest::prelude::*;
-use quorate_machine::{
-    AnnotationChange, Annotations, ConfigureMode, DeleteConditions, Shard, ShardOp, TopicConfig,
-};
+use quorate_machine::{ConfigureMode, Declare, DeleteConditions, Entity, Shard, ShardOp};
+use quorate_topology::{Declaration, Settings};
 use quorate_types::{Limits, Reason};
 use std::collections::BTreeMap;
 
@@ -49,9 +48,9 @@ impl Owner {
     fn operation(self, action: &Action) -> ShardOp {
         match *action {
             Action::Create { key, value_bytes } => {
-                self.create(Annotations::from_iter([(key, "v".repeat(value_bytes))]))
+                self.create(&Settings::new().annotation(key, Some(&"v".repeat(value_bytes))))
             }
-            Action::Set { key, value_bytes } => self.change(key, Some("v".repeat(value_bytes))),
+            Action::Set { key, value_bytes } => self.change(key, Some(&"v".repeat(value_bytes))),
             Action::Remove { key } => self.change(key, None),
             Action::Delete => match self {
                 Self::Topic(name) => ShardOp::DeleteTopic { topic: topic(name), if_unused: false },
@@ -62,32 +61,19 @@ impl Owner {
         }
     }
 
-    fn create(self, annotations: Annotations) -> ShardOp {
+    fn create(self, annotations: &Settings) -> ShardOp {
         match self {
-            Self::Topic(name) => {
-                ShardOp::CreateTopic { topic: topic(name), config: TopicConfig::default(), annotations }
-            }
-            Self::Queue(name) => ShardOp::CreateQueue {
-                queue: queue_name(name),
-                config: Box::default(),
-                annotations,
-                create_topic: false,
-            },
+            Self::Topic(name) => Declare::topic(topic(name), Declaration::new(annotations)).into(),
+            Self::Queue(name) => Declare::queue(queue_name(name), Declaration::new(annotations)).into(),
         }
     }
 
-    fn change(self, key: &str, value: Option<String>) -> ShardOp {
-        let annotations = vec![AnnotationChange { key: key.to_owned(), value }];
-        let mode = ConfigureMode::KeepMessages;
-
-        match self {
-            Self::Topic(name) => {
-                ShardOp::ConfigureTopic { topic: topic(name), settings: Vec::new(), annotations, mode }
-            }
-            Self::Queue(name) => {
-                ShardOp::ConfigureQueue { queue: queue_name(name), settings: Vec::new(), annotations, mode }
-            }
-        }
+    fn change(self, key: &str, value: Option<&str>) -> ShardOp {
+        let object = match self {
+            Self::Topic(name) => Entity::Topic(topic(name)),
+            Self::Queue(name) => Entity::Queue(queue_name(name)),
+        };
+        configure(object, Settings::new().annotation(key, value), ConfigureMode::KeepMessages)
     }
 
     fn not_found(self) -> Reason {
@@ -119,10 +105,11 @@ fn expected(mut model: Model, owner: Owner, action: &Action) -> Result<Model, Re
 fn assert_matches_model(shard: &Shard, model: &Model) {
     for owner in OWNERS {
         let found = match owner {
-            Owner::Topic(name) => shard.topic_annotations(name),
-            Owner::Queue(name) => shard.queue_annotations(name),
+            Owner::Topic(name) => shard.topic_declaration(name),
+            Owner::Queue(name) => shard.queue_declaration(name),
         };
-        let lengths = found.map(|found| found.iter().map(|(key, value)| (key, value.len())).collect());
+        let lengths =
+            found.map(|found| found.current.annotations().map(|(key, value)| (key, value.len())).collect());
         assert_eq!(lengths, model.get(&owner).cloned(), "{owner:?}");
     }
 }

@@ -4,9 +4,8 @@
 
 use crate::common::{self, Driver, SHARD, Step, topic};
 use quorate_fuzz::freed_bytes;
-use quorate_machine::{
-    BacklogLimit, KeyHash, Machine, MessageOptions, QueueConfig, QueueKind, TopicConfig, Verdict,
-};
+use quorate_machine::{KeyHash, Machine, MessageOptions, Verdict};
+use quorate_topology::{BacklogLimit, QueueConfig, QueueKind, TopicConfig};
 use quorate_types::SessionId;
 use std::time::Duration;
 

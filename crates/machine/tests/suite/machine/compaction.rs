@@ -10,10 +10,8 @@ use crate::machine::events::{Event, any_event, apply_event};
 use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_fuzz::cases;
-use quorate_machine::{
-    Answer, KeyHash, MessageOptions, Publish, PublishRun, QueueConfig, Reply, ShardOp, TopicConfig, Verdict,
-    block,
-};
+use quorate_machine::{Answer, KeyHash, MessageOptions, Publish, PublishRun, Reply, ShardOp, Verdict, block};
+use quorate_topology::{QueueConfig, TopicConfig};
 use quorate_types::{Limits, Millis, Reason, RoutingKey, SessionId};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,7 +1,8 @@
 //! Tests of the dead letters that a queue retains.
 
 use crate::common::{self, Driver, SHARD, bind, bind_from, queue_name, selector, topic};
-use quorate_machine::{Answer, DeadLetterRange, Op, QueueConfig, SeekTo, ShardOp, Start, Verdict};
+use quorate_machine::{Answer, DeadLetterRange, Op, SeekTo, ShardOp, Start, Verdict};
+use quorate_topology::QueueConfig;
 use quorate_types::{Limits, SessionId};
 
 /// Creates 20 dead letters, each in its own block, with a budget of 4 transitions per entry. They stay in queue

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use quorate_machine::{
-    Appended, BacklogLimit, DeadLetterRange, KeyHash, MessageOptions, NewMessage, Op, PublishBatch,
-    QueueConfig, QueueType, Routing, ShardOp, TopicConfig, VhostSetting,
+    Appended, DeadLetterRange, KeyHash, MessageOptions, NewMessage, Op, PublishBatch, ShardOp, VhostSetting,
 };
+use quorate_topology::{BacklogLimit, QueueConfig, QueueType, Routing, TopicConfig};
 use quorate_types::{Reason, SessionId};
 
 use crate::common::{self, BODY, Driver, Step, queue_name, topic};

@@ -1,7 +1,8 @@
 //! Tests of the consumers of a node that has failed, while its session is still open.
 
 use crate::common::{self, Driver, bind, create_queue, identity, positions, queue_name};
-use quorate_machine::{ConsumerIdentity, ConsumerMode, Effect, NodeFailure, QueueConfig, SessionOp, ShardOp};
+use quorate_machine::{ConsumerIdentity, ConsumerMode, Effect, NodeFailure, SessionOp, ShardOp};
+use quorate_topology::QueueConfig;
 use quorate_types::{ConsumerId, Limits, SessionId};
 
 struct TwoNodes {

@@ -1,7 +1,8 @@
 //! Tests of the limits on forwarding messages from topic to topic.
 
 use crate::common::{self, Driver, SHARD, create_topic, reason, topic};
-use quorate_machine::{Op, QueueConfig, ShardOp, TopicConfig, Verdict};
+use quorate_machine::{Op, ShardOp, Verdict};
+use quorate_topology::{QueueConfig, TopicConfig};
 use quorate_types::{Filter, Limits, Reason, SessionId};
 
 fn bind_topic(from: &str, to: &str, filters: &[&str]) -> Op {

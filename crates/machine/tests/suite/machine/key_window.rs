@@ -2,7 +2,8 @@
 
 use crate::common::{self, Driver, SHARD};
 use crate::properties::backup::backup_and_restore;
-use quorate_machine::{KeyHash, MessageOptions, QueueConfig, QueueKind, Verdict};
+use quorate_machine::{KeyHash, MessageOptions, Verdict};
+use quorate_topology::{QueueConfig, QueueKind};
 use quorate_types::{ConsumerId, Limits, SessionId};
 
 fn key_shared_with_window(runs: u32) -> (Driver, SessionId) {

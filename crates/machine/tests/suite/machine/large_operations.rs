@@ -6,10 +6,8 @@
 use crate::common::{
     self, Driver, SHARD, bind, bind_from, create_topic, positions, queue_name, route_by_routing_key, topic,
 };
-use quorate_machine::{
-    Answer, BacklogLimit, Effect, MessageOptions, Op, QueueConfig, SeekTo, SessionOp, ShardOp, Start,
-    TopicConfig, Verdict, WhenFull,
-};
+use quorate_machine::{Answer, Effect, MessageOptions, Op, SeekTo, SessionOp, ShardOp, Start, Verdict};
+use quorate_topology::{BacklogLimit, QueueConfig, TopicConfig, WhenFull};
 use quorate_types::{ConsumerId, Limits, SessionId};
 use std::time::Duration;
 

@@ -2,9 +2,8 @@
 
 use crate::common::{self, Driver, SHARD, bind, create_queue, delete_queue, queue_name, reason};
 use crate::properties::backup::backup_and_restore;
-use quorate_machine::{
-    Answer, ConsumerMode, DeleteConditions, Lifetime, Op, Owner, QueueConfig, SessionOp, ShardOp, Verdict,
-};
+use quorate_machine::{Answer, ConsumerMode, DeleteConditions, Op, SessionOp, ShardOp, Verdict};
+use quorate_topology::{Lifetime, Owner, QueueConfig};
 use quorate_types::{ConsumerId, Limits, Reason, SessionId};
 use std::time::Duration;
 

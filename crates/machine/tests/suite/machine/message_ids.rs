@@ -1,7 +1,8 @@
 //! Tests of deduplication by message id: a topic remembers a bounded number of ids, and expires them in bounded steps.
 
 use crate::common::{self, Driver, SHARD, create_topic, publish_with, topic};
-use quorate_machine::{KeyHash, MessageOptions, Op, Reply, ShardOp, TopicConfig};
+use quorate_machine::{KeyHash, MessageOptions, Op, Reply, ShardOp};
+use quorate_topology::TopicConfig;
 use quorate_types::{Limits, Reason, SessionId};
 use std::time::Duration;
 

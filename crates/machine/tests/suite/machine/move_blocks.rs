@@ -6,9 +6,8 @@ use crate::machine::events::{Event, any_event, apply_event};
 use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_fuzz::cases;
-use quorate_machine::{
-    MessageOptions, Publish, PublishRun, QueueConfig, Settlement, ShardOp, TopicConfig, Verdict, block,
-};
+use quorate_machine::{MessageOptions, Publish, PublishRun, Settlement, ShardOp, Verdict, block};
+use quorate_topology::{QueueConfig, TopicConfig};
 use quorate_types::{Limits, Millis, RoutingKey, SessionId};
 use std::time::Duration;
 
@@ -155,7 +154,7 @@ fn trickle(messages: u64, settings: QueueConfig) -> (Driver, SessionId) {
 
 #[test]
 fn single_messages_are_moved_and_released_when_settled() {
-    let limit = quorate_machine::BacklogLimit { bytes_max: Some(1 << 20), ..Default::default() };
+    let limit = quorate_topology::BacklogLimit { bytes_max: Some(1 << 20), ..Default::default() };
     let (mut driver, session) = trickle(1_000, QueueConfig { backlog: limit, ..QueueConfig::default() });
     let bytes = driver.queue("s").backlog_bytes;
     assert_eq!(driver.state().movable_entries(), 1_000);

@@ -1,9 +1,8 @@
 //! Tests that an operator's move costs no message.
 
 use crate::common::{Driver, bind, create_queue, identity, queue_name, reason};
-use quorate_machine::{
-    BacklogLimit, CommitSettle, ConsumerMode, Lifetime, QueueConfig, Settlement, ShardOp, Verdict, WhenFull,
-};
+use quorate_machine::{CommitSettle, ConsumerMode, Settlement, ShardOp, Verdict};
+use quorate_topology::{BacklogLimit, Lifetime, QueueConfig, WhenFull};
 use quorate_types::{ConsumerId, Reason};
 
 /// A mover that holds the three messages of the queue `from`. They have one attempt, and the queue ends with its last consumer. The queue `to` evicts its third message.

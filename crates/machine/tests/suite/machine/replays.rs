@@ -2,7 +2,8 @@
 
 use crate::common::{self, Driver, SHARD, queue_name};
 use crate::properties::backup::backup_and_restore;
-use quorate_machine::{MessageOptions, SeekTo, ShardOp, Start, TopicConfig, Verdict};
+use quorate_machine::{MessageOptions, SeekTo, ShardOp, Start, Verdict};
+use quorate_topology::TopicConfig;
 use quorate_types::{Limits, SessionId};
 
 const RUNS_MAX: u32 = 10;

@@ -7,10 +7,11 @@ use crate::common::{self, Driver, SHARD, Step};
 use crate::properties::backup::backup_and_restore;
 use bytes::Bytes;
 use quorate_machine::{
-    Answer, EncodedRow, Envelope, KeyHash, MessageOptions, Op, Origin, QueueConfig, QueueKind, Reply,
-    Restore, RestoreError, RestoreStep, RestoreToken, SessionOp, SessionOwner, ShardBackup, ShardOp,
-    SystemOp, TopicConfig, Verdict, VhostRestore,
+    Answer, EncodedRow, Envelope, KeyHash, MessageOptions, Op, Origin, Reply, Restore, RestoreError,
+    RestoreStep, RestoreToken, SessionOp, SessionOwner, ShardBackup, ShardOp, SystemOp, Verdict,
+    VhostRestore,
 };
+use quorate_topology::{QueueConfig, QueueKind, TopicConfig};
 use quorate_types::{ConsumerId, ProducerName, Reason, ShardPlace, VhostId, VhostName};
 use std::time::Duration;
 

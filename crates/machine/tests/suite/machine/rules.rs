@@ -5,9 +5,10 @@ use crate::common::{
     self, Driver, Step, bind, delivered, opened_session, positions, queue_name, reason, topic,
 };
 use quorate_machine::{
-    Answer, Appended, Batch, BlockSlice, Effect, Envelope, KeyHash, LeaseRun, Machine, Op, Origin,
-    QueueConfig, Reply, SessionOp, SessionOwner, SettleResult, Settlement, ShardOp, TopicConfig, Verdict,
+    Answer, Appended, Batch, BlockSlice, Effect, Envelope, KeyHash, LeaseRun, Machine, Op, Origin, Reply,
+    SessionOp, SessionOwner, SettleResult, Settlement, ShardOp, Verdict,
 };
+use quorate_topology::{QueueConfig, TopicConfig};
 use quorate_types::{BootId, ConsumerId, Limits, LogId, Millis, NodeId, Reason, SessionId};
 use std::time::Duration;
 

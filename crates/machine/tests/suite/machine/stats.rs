@@ -1,7 +1,8 @@
 //! Tests that a shard's stats agree with its views, and list no more topics than requested.
 
 use crate::common::{Driver, bind, create_queue, queue_name, topic};
-use quorate_machine::{BacklogLimit, QueueConfig, QueueStats, ShardOp, TopicStats};
+use quorate_machine::{QueueStats, ShardOp, TopicStats};
+use quorate_topology::{BacklogLimit, QueueConfig};
 
 fn setup() -> Driver {
     let (mut driver, session) = Driver::shard();

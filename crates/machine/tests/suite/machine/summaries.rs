@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use crate::common::{Driver, bind, create_queue, delete_queue, discard_queued, queue_name, redrive, topic};
 use quorate_machine::{
-    ConsumerMode, DeadLetterRange, MessageOptions, QueueConfig, QueueKind, QueuePurpose, QueueSummary,
-    QueueType, ShardOp, Verdict,
+    ConsumerMode, DeadLetterRange, MessageOptions, QueuePurpose, QueueSummary, ShardOp, Verdict,
 };
+use quorate_topology::{QueueConfig, QueueKind, QueueType};
 use quorate_types::{ConsumerId, Millis, SessionId};
 
 const HOUR_MS: u64 = 3_600_000;

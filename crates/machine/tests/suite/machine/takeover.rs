@@ -2,9 +2,9 @@
 
 use crate::common::{self, Driver, identity, queue_name};
 use quorate_machine::{
-    Answer, ConsumerMode, Effect, LeaseRange, LeaseRun, Op, QueueConfig, QueueKind, Reply, SessionOp,
-    ShardOp, Verdict,
+    Answer, ConsumerMode, Effect, LeaseRange, LeaseRun, Op, Reply, SessionOp, ShardOp, Verdict,
 };
+use quorate_topology::{QueueConfig, QueueKind};
 use quorate_types::{ConsumerId, Limits, NodeId, Reason, SessionId};
 
 const CREDIT: u32 = 10_000;

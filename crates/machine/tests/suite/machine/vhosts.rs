@@ -6,9 +6,8 @@
 use crate::common::{self, Driver, create_topic, topic};
 use proptest::prelude::*;
 use quorate_fuzz::cases;
-use quorate_machine::{
-    Annotations, Answer, Op, QueueConfig, QueueView, Reply, ShardOp, SystemOp, TopicConfig, VhostView,
-};
+use quorate_machine::{Answer, Op, QueueView, Reply, ShardOp, SystemOp, VhostView};
+use quorate_topology::{QueueConfig, TopicConfig};
 use quorate_types::{GroupId, ShardPlace, VhostName};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -167,15 +166,7 @@ impl Cluster {
             Action::CreateQueue(pick) => {
                 let (queue, config) = (common::queue_name("s"), QueueConfig::default());
                 let group = shard(pick, &self.shards);
-                drop(self.deliver(&(
-                    group,
-                    Op::Shard(ShardOp::CreateQueue {
-                        queue,
-                        config: Box::new(config),
-                        create_topic: false,
-                        annotations: Annotations::new(),
-                    }),
-                )));
+                drop(self.deliver(&(group, common::create_queue(queue.as_str(), config))));
             }
             Action::DeleteQueue(pick) => {
                 let group = shard(pick, &self.shards);

@@ -3,9 +3,10 @@
 
 use crate::common::{self, Driver, SHARD, Step, bind, bind_from, create_queue, opened_session, reason};
 use quorate_machine::{
-    Answer, BacklogLimit, CommitSettle, ConsumerMode, KeyHash, MessageOptions, Op, QueueConfig, QueueKind,
-    SessionOp, SessionOwner, Settlement, ShardOp, Start, Verdict, WhenFull,
+    Answer, CommitSettle, ConsumerMode, KeyHash, MessageOptions, Op, SessionOp, SessionOwner, Settlement,
+    ShardOp, Start, Verdict,
 };
+use quorate_topology::{BacklogLimit, QueueConfig, QueueKind, WhenFull};
 use quorate_types::{ConsumerId, Limits, Reason, SessionId};
 use std::time::Duration;
 

@@ -4,7 +4,8 @@ use crate::common::PAYLOAD_BYTES;
 use crate::model::case::TOPICS;
 use crate::model::queue::{Message, MessageState, ModelQueue};
 use crate::model::shard::{Model, static_name};
-use quorate_machine::{DeathReason, PublishView, QueueConfig, WhenFull};
+use quorate_machine::{DeathReason, PublishView};
+use quorate_topology::{QueueConfig, WhenFull};
 use quorate_types::Reason;
 use std::collections::BTreeMap;
 
@@ -53,16 +54,6 @@ impl ModelQueue {
 /// Whether a message can become a dead letter at all.
 pub(crate) fn can_dead_letter(config: &QueueConfig) -> bool {
     config.dead_letters.messages_max > 0 || config.dead_letter_topic.is_some()
-}
-
-pub(crate) fn has_invalid_limit(config: &QueueConfig) -> bool {
-    let limit = config.backlog;
-    let zero_limit = limit.messages_max == Some(0) || limit.bytes_max == Some(0);
-    let no_limit = limit.messages_max.is_none() && limit.bytes_max.is_none();
-    let no_target = limit.when_full == WhenFull::DeadLetterOldest && !can_dead_letter(config);
-    (zero_limit && !limit.excludes_leased)
-        || no_target
-        || (no_limit && limit.when_full != WhenFull::RejectPublish)
 }
 
 impl Model {

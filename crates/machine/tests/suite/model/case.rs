@@ -7,8 +7,9 @@ use crate::model::shard::Model;
 use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::select;
-use quorate_machine::{Annotations, QueueConfig, QueueKind, Routing, TopicConfig};
-use quorate_machine::{QueueType, WhenFull};
+use quorate_topology::{
+    Declaration, QueueConfig, QueueKind, QueueType, Routing, Settings, TopicConfig, WhenFull,
+};
 use std::time::Duration;
 
 /// The first two topics receive dead letters, and the other two forward messages. No topic does both, because the model
@@ -110,7 +111,7 @@ impl Case {
         match &mut action {
             Action::CreateTopic { topic, config, annotations } => {
                 *config = self.adapt_topic_config(topic, config);
-                *annotations = Annotations::new();
+                *annotations = Settings::new();
             }
             Action::ConfigureTopic { topic, config } => {
                 // An automatically created dead-letter topic keeps its initial settings.
@@ -129,7 +130,7 @@ impl Case {
             }
             Action::CreateQueue { config, annotations, .. } => {
                 self.adapt_queue_config(config);
-                *annotations = Annotations::new();
+                *annotations = Settings::new();
             }
             Action::Bind { topic, start_offset, create_topic, .. } => {
                 *start_offset = start_offset.filter(|_| *topic == RETAINING_TOPIC);
@@ -206,18 +207,20 @@ impl Case {
         }
 
         // `machine/destinations.rs` tests these settings, and dead letters that wait for a full queue.
-        config.queue_type = QueueType::Native;
+        config.queue_type = QueueType::Standard;
         config.dead_letter_at_least_once = false;
         config.drop_rejected = false;
         config.message_id_window = None;
         if self.queue.dead_letter_topic.is_none() {
             config.dead_letter_topic = None;
+            config.dead_letter_routing_key = None;
         } else if config.backlog.is_set() && config.backlog.when_full == WhenFull::RejectPublish {
             config.backlog.when_full = WhenFull::DropOldest;
         }
 
         // Such a limit makes grants in the middle of an operation. `machine/admission.rs` has a model for that.
-        config.backlog.excludes_leased &= config.backlog.when_full == WhenFull::DropOldest;
+        let derived = Declaration::new(&common::queue_settings(config)).queue_config();
+        config.backlog.excludes_leased &= derived.backlog.when_full == WhenFull::DropOldest;
         if config.backlog.excludes_leased {
             config.kind = QueueKind::Shared;
             config.isolate_last_attempt = false;

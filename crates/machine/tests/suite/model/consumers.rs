@@ -3,7 +3,8 @@
 use crate::model::case::QUEUES;
 use crate::model::queue::MessageState;
 use crate::model::shard::{Model, check_credit, static_name};
-use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, LeaseRange, LeaseRun, QueueKind};
+use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, LeaseRange, LeaseRun};
+use quorate_topology::QueueKind;
 use quorate_types::{ConsumerId, Reason, SessionId};
 
 #[derive(Clone, Debug, Default)]

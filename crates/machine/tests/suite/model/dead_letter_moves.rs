@@ -5,7 +5,8 @@ use crate::model::queue::{Message, MessageState, ModelQueue};
 use crate::model::requeue::ExpectedProvenance;
 use crate::model::shard::Model;
 use crate::model::topics::StoredMessage;
-use quorate_machine::{DeathReason, KeyHash, MessageOptions, QueueKind};
+use quorate_machine::{DeathReason, KeyHash, MessageOptions};
+use quorate_topology::QueueKind;
 use quorate_types::QueueId;
 
 /// The final state of a message that a queue gave up on and does not keep.

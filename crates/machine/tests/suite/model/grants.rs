@@ -4,7 +4,8 @@ use crate::model::consumers::ModelConsumer;
 use crate::model::queue::{Message, MessageState, check_key, is_grantable_by_key};
 use crate::model::requeue::lease_deadline;
 use crate::model::shard::Model;
-use quorate_machine::{LeaseRun, QueueConfig, QueueKind};
+use quorate_machine::LeaseRun;
+use quorate_topology::{QueueConfig, QueueKind};
 use quorate_types::{ConsumerId, TopicId};
 
 impl Model {

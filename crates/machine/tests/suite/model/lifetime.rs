@@ -2,7 +2,8 @@
 
 use crate::model::queue::MessageState;
 use crate::model::shard::Model;
-use quorate_machine::{Answer, DeleteConditions, Lifetime};
+use quorate_machine::{Answer, DeleteConditions};
+use quorate_topology::Lifetime;
 use quorate_types::{Reason, SessionId};
 
 impl Model {

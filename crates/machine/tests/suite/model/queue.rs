@@ -3,7 +3,8 @@
 use crate::common;
 use crate::model::copies::{Copies, Location};
 use crate::model::topics::StoredMessage;
-use quorate_machine::{DeathReason, MessageOptions, QueueConfig, QueueKind};
+use quorate_machine::{DeathReason, MessageOptions};
+use quorate_topology::{QueueConfig, QueueKind};
 use quorate_types::{ConsumerId, FailureText, QueueId, TopicId};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

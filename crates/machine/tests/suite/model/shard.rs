@@ -1,7 +1,6 @@
 //! The model of a shard: its state, and the operations that have no module of their own.
 
 use crate::common;
-use crate::model::backlog;
 use crate::model::case::{FILTERS, QUEUES, TOPICS};
 use crate::model::consumers::ModelConsumer;
 use crate::model::message_ids::MessageIds;
@@ -10,12 +9,13 @@ use crate::model::queue::{Message, MessageState, ModelQueue, is_held};
 use crate::model::requeue::{ExpectedProvenance, completes};
 use crate::model::topics::{DeletedTopic, StoredMessage};
 use quorate_machine::{
-    Answer, Appended, Backoff, Commit, DeadLetterAction, DeadLetterSource, Deletion, LeaseRun,
-    MessageOptions, Op, OpError, QueueConfig, QueueKind, Reply, RunView, SessionOp, Settlement, ShardOp,
-    Start, TopicConfig, Verdict,
+    Answer, Appended, Commit, DeadLetterAction, DeadLetterSource, Declare, Deletion, Entity, LeaseRun,
+    MessageOptions, Op, OpError, Reply, RunView, SessionOp, Settlement, ShardOp, Start, Verdict,
 };
+use quorate_topology::{Backoff, Declaration, Family, Settings};
 use quorate_types::{ConsumerId, LogId, QueueId, Reason, Selector, SessionId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 #[derive(Clone, Default)]
 pub(crate) struct Model {
@@ -37,6 +37,8 @@ pub(crate) struct Model {
     /// Bindings between topics: (source, target, filter).
     pub(crate) topic_bindings: BTreeSet<(&'static str, &'static str, &'static str)>,
     pub(crate) alternates: BTreeMap<&'static str, &'static str>,
+    /// The declaration of the newest object with each name.
+    pub(crate) declarations: BTreeMap<Entity, Declaration>,
     pub(crate) last_queue: u64,
     /// Positions that deleted queues have used.
     pub(crate) used_positions: usize,
@@ -92,10 +94,15 @@ impl Model {
                 Ok(Answer::Published { outcomes, log_id: LogId::default() })
             }
             ShardOp::Commit(commit) => self.commit(commit),
-            ShardOp::CreateTopic { topic, config, .. } => self.create_topic(topic, config),
-            ShardOp::ConfigureTopic { topic, settings, .. } => {
+            ShardOp::Declare(declare) => match &declare.object {
+                Entity::Topic(topic) => self.create_topic(topic, declare),
+                Entity::Queue(queue) => self.create_queue(queue.as_str(), declare),
+            },
+            ShardOp::Configure { object: object @ Entity::Topic(topic), changes, .. } => {
                 // The test cases name all settings, and never shorten a retention.
-                self.configure_topic(topic, &TopicConfig::default().with(settings))?;
+                self.configure_topic(topic, &Declaration::new(changes).topic_config())?;
+                let declaration = self.declarations.entry(object.clone()).or_default();
+                declaration.current = declaration.current.changed_by(changes);
                 Ok(Answer::Configured(Deletion::default()))
             }
             ShardOp::BindTopic { from, to, selectors } => {
@@ -106,9 +113,6 @@ impl Model {
             }
             ShardOp::DeleteTopic { topic, if_unused } => {
                 self.delete_topic(static_name(&TOPICS, topic.as_str()), *if_unused)
-            }
-            ShardOp::CreateQueue { queue, config, create_topic, .. } => {
-                self.create_queue(queue.as_str(), config, *create_topic)
             }
             ShardOp::DeleteQueue { queue, conditions } => self.delete_queue(queue.as_str(), *conditions),
             ShardOp::RenewQueue { queue } => self.renew(queue.as_str()).map(|()| Answer::Done),
@@ -418,40 +422,36 @@ impl Model {
         self.topics.insert(name, (TopicId::new(self.last_topic), Vec::new()));
     }
 
-    fn create_queue(
-        &mut self,
-        name: &str,
-        config: &QueueConfig,
-        create_topic: bool,
-    ) -> Result<Answer, Reason> {
+    fn create_queue(&mut self, name: &str, declare: &Declare) -> Result<Answer, Reason> {
         let name = static_name(&QUEUES, name);
+        let mut config = declare.declaration.queue_config();
+        config.lifetime.owner = declare.owner;
         self.check_lifetime(config.lifetime)?;
-        let conflicting = config.priority_max > 0 && config.kind == QueueKind::KeyShared;
-        let no_target = config.dead_letter_expired && !backlog::can_dead_letter(config);
-        if config.max_attempts == Some(0) || conflicting || no_target || backlog::has_invalid_limit(config) {
-            return Err(Reason::InvalidArgument);
-        }
+        declare.declaration.check(Family::Queue).or(Err(Reason::InvalidArgument))?;
+
         if let Some(queue) = self.queues.get(name) {
-            if queue.config != *config {
-                return Err(Reason::QueueExists);
-            }
+            declare
+                .compare(&self.declarations[&declare.object], queue.config.lifetime.owner)
+                .or(Err(Reason::QueueExists))?;
             self.renew(name)?;
             return Ok(Answer::Created { is_new: false });
         }
         self.check_open()?;
         if let Some(topic) = config.dead_letter_topic.as_ref().map(|t| static_name(&TOPICS, t.as_str()))
             && !self.topics.contains_key(topic)
-            && create_topic
+            && declare.create_topics
         {
             self.add_topic(topic);
+            let week = Settings::new().retention_age(Duration::from_secs(7 * 24 * 60 * 60));
+            self.declarations.insert(Entity::Topic(common::topic(topic)), Declaration::new(&week));
             self.auto_created.insert(topic);
             self.retained.insert(topic);
         }
+        self.declarations.insert(declare.object.clone(), declare.declaration.clone());
         self.last_queue += 1;
         let id = QueueId::new(self.last_queue);
         let messages = vec![Message::vacant(); self.used_positions];
-        self.queues
-            .insert(name, ModelQueue { name, id, messages, config: config.clone(), ..ModelQueue::default() });
+        self.queues.insert(name, ModelQueue { name, id, messages, config, ..ModelQueue::default() });
         self.renew(name)?;
         Ok(Answer::Created { is_new: true })
     }

@@ -6,9 +6,8 @@ use crate::model::copies::Location;
 use crate::model::queue::ModelQueue;
 use crate::model::requeue::ExpectedProvenance;
 use crate::model::shard::{Model, static_name};
-use quorate_machine::{
-    Answer, Appended, Discarded, MessageOptions, PublishView, Routing, RunView, TopicConfig,
-};
+use quorate_machine::{Answer, Appended, Declare, Discarded, MessageOptions, PublishView, RunView};
+use quorate_topology::{Routing, TopicConfig};
 use quorate_types::{Filter, Reason, TopicId, TopicName};
 use std::collections::BTreeSet;
 
@@ -21,19 +20,17 @@ fn ttl_of(config: &TopicConfig) -> Option<u64> {
 }
 
 impl Model {
-    pub(crate) fn create_topic(&mut self, topic: &TopicName, config: &TopicConfig) -> Result<Answer, Reason> {
+    pub(crate) fn create_topic(&mut self, topic: &TopicName, declare: &Declare) -> Result<Answer, Reason> {
+        let config = &declare.declaration.topic_config();
         let name = static_name(&TOPICS, topic.as_str());
         let alternate = config.alternate_topic.as_ref().map(|to| static_name(&TOPICS, to.as_str()));
         if self.topics.contains_key(name) {
-            let current = (self.alternates.get(name).copied(), self.ttl.get(name).copied());
-            let same = !self.auto_created.contains(name)
-                && current == (alternate, ttl_of(config))
-                && self.routes_by_name.contains(name) == (config.routing == Routing::Name)
-                && self.delete_when_unused.contains(name) == config.delete_when_unused
-                && self.ids.windows.get(name) == config.message_id_window.as_ref();
-            return if same { Ok(Answer::Created { is_new: false }) } else { Err(Reason::TopicExists) };
+            declare.compare(&self.declarations[&declare.object], None).or(Err(Reason::TopicExists))?;
+            return Ok(Answer::Created { is_new: false });
         }
+
         self.check_open()?;
+        self.declarations.insert(declare.object.clone(), declare.declaration.clone());
         self.add_topic(name);
         self.routes_by_name.extend((config.routing == Routing::Name).then_some(name));
         self.delete_when_unused.extend(config.delete_when_unused.then_some(name));

@@ -5,11 +5,11 @@ use crate::common::{self, queue_name, topic};
 use crate::properties::scenario::{ROUTING_KEYS, TOPICS};
 use proptest::prelude::*;
 use quorate_machine::{
-    Batch, Commit, CommitSettle, CompactedBlock, ConfigureMode, ConsumerIdentity, ConsumerMode, Envelope,
-    KeyHash, Match, MessageOptions, MovedBlock, MovedFragments, Op, Origin, Publish, PublishRun, Publishes,
-    QueueSetting, RetainedRun, Rewrite, RunLocation, RunRef, SeekTo, SessionOp, SessionOwner, Settlement,
-    ShardOp, Start, SystemOp, TopicConfig,
+    Batch, Commit, CommitSettle, CompactedBlock, ConsumerIdentity, ConsumerMode, Envelope, KeyHash, Match,
+    MessageOptions, MovedBlock, MovedFragments, Op, Origin, Publish, PublishRun, Publishes, RetainedRun,
+    Rewrite, RunLocation, RunRef, SeekTo, SessionOp, SessionOwner, Settlement, ShardOp, Start, SystemOp,
 };
+use quorate_topology::{Settings, TopicConfig};
 use quorate_types::{
     BootId, ConsumerId, Millis, NodeId, QueueId, RoutingKey, SessionId, ShardPlace, Shards, TopicId,
 };
@@ -98,12 +98,11 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
         ),
         consumer().prop_map(|consumer| Op::Shard(ShardOp::MakePassive { consumer })),
         consumer().prop_map(|consumer| Op::Shard(ShardOp::Pull { consumer })),
-        number().prop_map(|seconds| Op::Shard(ShardOp::ConfigureQueue {
-            queue: queue_name("s0"),
-            settings: vec![QueueSetting::ExpiresAfter(Some(Duration::from_secs(seconds)))],
-            annotations: Vec::new(),
-            mode: ConfigureMode::KeepMessages,
-        })),
+        number().prop_map(|seconds| common::configure_queue(
+            "s0",
+            Settings::new().expires(Duration::from_secs(seconds))
+        )
+        .into()),
         number().prop_map(|offset| Op::Shard(ShardOp::Cancel { topic: topic(TOPICS[0]), offset })),
         (
             number(),

@@ -16,9 +16,8 @@ use bytes::Bytes;
 use malformed::malformed_batch;
 use proptest::prelude::*;
 use quorate_fuzz::is_full_run;
-use quorate_machine::{
-    Applied, Batch, Machine, MessageOptions, Op, QueueConfig, ShardOp, Start, TopicConfig, Verdict,
-};
+use quorate_machine::{Applied, Batch, Machine, MessageOptions, Op, ShardOp, Start, Verdict};
+use quorate_topology::{QueueConfig, TopicConfig};
 use quorate_types::{LogId, Millis};
 use runner::{limits, new_machine, run_scenario};
 use scenario::{FILTERS, ROUTING_KEYS, Scenario, scenarios};

@@ -3,7 +3,7 @@
 use crate::actions::{Action, Names, any_action, delete_everything, valid_queue_config};
 use proptest::collection::vec;
 use proptest::prelude::*;
-use quorate_machine::{QueueConfig, TopicConfig};
+use quorate_topology::{QueueConfig, TopicConfig};
 
 pub(crate) const TOPICS: [&str; 3] = ["t0", "t1", "t2"];
 pub(crate) const ROUTING_KEYS: [&str; 4] = ["a.b", "a", "c.b", ""];

@@ -44,8 +44,8 @@ def compare(steps, reference, server, pace):
             expected, observed = [session.observed for session in sessions]
             if expected["result"] == SKIPPED:
                 continue
-            if step.action == "queue" and expected["result"] != "ok":
-                return None  # Shrinking has left arguments that RabbitMQ refuses for this queue type.
+            if step.action == "queue" and expected["result"] != "ok" and observed["result"] == "ok" and is_extension(step):
+                return None
             done.append(step)
             if step.action not in SYNCHRONOUS:
                 expected, observed = wait_for_rest(sessions, pace)
@@ -54,6 +54,13 @@ def compare(steps, reference, server, pace):
                 values = {name: pair for name, pair in pairs.items() if pair[0] != pair[1]}
                 return None if is_allowed(step, values, *sessions) else Difference(done, values)
     return None
+
+
+def is_extension(step):
+    """Whether a queue has an argument that RabbitMQ allows only for the other type. Quorate accepts it for both."""
+    if "x_queue_type" in step.options:
+        return bool(step.options.keys() & {"x_queue_mode", "x_max_priority", "auto_delete"})
+    return bool(step.options.keys() & {"x_quorum_initial_group_size", "x_delivery_limit", "x_dead_letter_strategy"})
 
 
 def is_allowed(step, values, reference, tested):

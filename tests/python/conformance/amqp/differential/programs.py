@@ -26,6 +26,15 @@ PATTERNS = ["#", "*", "a.*", "a.#", "#.b", "*.#", "a", ""]
 TYPED_VALUES = [1, Field("l", 1), 1.0, True, "true", None]
 LIMITS = ["x_max_length", "x_max_length_bytes", "x_message_ttl", "x_delivery_limit"]
 DEAD_LETTER_TARGET = ["x_dead_letter_exchange", "x_dead_letter_routing_key"]
+# Arguments that are unknown, that belong to another type, or that lack the arguments which they need.
+FOREIGN_ARGUMENTS = [
+    ("max_length", 0), ("x_unknown", 1), ("alternate_exchange", "x0"), ("x_max_age", "1s"), ("x_queue_mode", "lazy"),
+    ("x_quorum_initial_group_size", 1), ("x_overflow", "drop-head"), ("x_overflow", "none"), ("x_expires", 0),
+    ("x_message_ttl", "1"), ("x_dead_letter_routing_key", "a"), ("x_dead_letter_strategy", "at-most-once"),
+    ("x_delayed_retry_min", 60_000), ("x_consumer_timeout", 3_600_000),
+]
+# An exchange must ignore these.
+QUEUE_ARGUMENTS = {"x-message-ttl": 0, "x-max-length": 0, "x-max-length-bytes": 1, "x-queue-type": "stream"}
 FOREIGN_KEYS = [("x_queue_mode", "lazy"), ("x_max_age", "1h"), ("x_max_in_memory_bytes", 9), ("x_target_group_size", 1),
                 ("x_queue_version", 2), ("x_queue_leader_locator", "balanced"), ("x_initial_cluster_size", 1)]
 LONG_TTL_MS = 600_000  # A TTL is either 0 or longer than the program, so no result depends on the clock.
@@ -127,7 +136,8 @@ class Generator:
 
     def exchange(self, name):
         return step("exchange", name, self.types[name], alternate=self.uses("alternate") and self.downstream(name),
-                    internal=self.uses("internal", .3), auto_delete=self.uses("auto-delete"))
+                    internal=self.uses("internal", .3), auto_delete=self.uses("auto-delete"),
+                    ignored=QUEUE_ARGUMENTS if self.foreign_keys.random() < .2 else None)
 
     def queue(self, name):
         quorum = self.uses("quorum", .6)
@@ -152,7 +162,12 @@ class Generator:
             options["x_single_active_consumer"] = True
         if not quorum and "tx" not in self.features and self.uses("auto-delete", .3):
             options["auto_delete"] = True
-        return Step("queue", (name,), self.with_foreign_key(self.with_policies(options)) if self.uses("policy", .7) else options)
+        if self.uses("policy", .7):
+            options = self.with_foreign_key(self.with_policies(options))
+        return Step("queue", (name,), self.foreign_arguments() | options)
+
+    def foreign_arguments(self):
+        return dict([self.foreign_keys.choice(FOREIGN_ARGUMENTS)]) if self.foreign_keys.random() < .2 else {}
 
     def with_foreign_key(self, options):
         """Adds a key for which some types of queue skip the whole policy."""

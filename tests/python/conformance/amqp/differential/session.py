@@ -154,8 +154,8 @@ class Session:
     def transactional(self, channel):
         self.tx_channels.add(channel)
 
-    def exchange(self, name, kind, alternate=None, **flags):
-        arguments = {"alternate-exchange": alternate} if alternate else {}
+    def exchange(self, name, kind, alternate=None, ignored=(), **flags):
+        arguments = dict(ignored) | ({"alternate-exchange": alternate} if alternate else {})
         self.call("exchange.declare", exchange=name, type=kind, durable=True, arguments=arguments, **flags)
 
     def queue(self, name, auto_delete=False, policy=(), operator_policy=(), **options):

@@ -196,7 +196,7 @@ def test_invalid_definitions_are_refused(admin, hosts):
         ("parameters/federation-upstream/{}/bad", {"value": {"uri": uri, "max-hops": 2}}, "max-hops"),
         ("parameters/federation-upstream/{}/bad", {"value": {"uri": "amqp://192.0.2.1"}}, "allow"),
         ("parameters/federation-upstream-set/{}/bad", {"value": [{"upstream": "a", "uri": uri}]}, "uri"),
-        ("policies/{}/bad", {"pattern": "", "definition": both}, "together"),
+        ("policies/{}/bad", {"pattern": "", "definition": both}, "combined"),
         ("operator-policies/{}/bad", {"pattern": "", "definition": {"federation-upstream": "a"}}, "operator"),
     ]:
         response = admin.request("PUT", path.format(hosts.near), body)

@@ -81,7 +81,7 @@ def test_consumers_have_their_states(admin, amqp):
 
 def test_arguments_show_a_changed_limit(admin, amqp):
     amqp.queue_declare("capped", durable=True, arguments={"x-max-length": 5, "team": "a"})
-    admin.command("queue configure capped --vhost figures --backlog-messages-max 9")
+    admin.command("queue configure capped --vhost figures --max-length 9")
 
     assert get_queue(admin, "capped")["arguments"] == {"x-max-length": 9, "team": "a"}
 

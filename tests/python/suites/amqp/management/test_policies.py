@@ -1,6 +1,7 @@
 """Policies change queues and exchanges that are in use."""
 
 import json
+import re
 import uuid
 
 import pytest
@@ -71,8 +72,8 @@ def test_key_order_applies_only_to_new_queues(admin, amqp):
     put_policy(admin, "keyed", {"key-ordered": True})
     amqp.queue_declare("keyed-new")
 
-    assert "key-shared" not in admin.command("queue describe keyed-old")
-    assert "key-shared" in admin.command("queue describe keyed-new")
+    assert not re.search("key-ordered +true", admin.command("queue describe keyed-old"))
+    assert re.search("key-ordered +true", admin.command("queue describe keyed-new"))
 
 
 def test_policy_survives_the_death_of_the_leader(cluster, admin, amqp, cleanup):

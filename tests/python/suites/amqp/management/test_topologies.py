@@ -53,7 +53,7 @@ def test_operator_policy_binds_a_queue_until_it_is_deleted(admin, open_channel):
     admin.put("operator-policies/%2F/cap", {"pattern": "^capped", "definition": {"max-length": 2}})
     channel = open_channel(admin)
     admin.command("queue create capped amq.topic capped")
-    admin.command("queue configure capped --backlog-messages-max 4 --when-full drop-oldest")
+    admin.command("queue configure capped --max-length 4 --overflow drop-head")
 
     publish_numbers(channel, "", "capped", 5)
     assert drain(channel, "capped") == ["3", "4"]

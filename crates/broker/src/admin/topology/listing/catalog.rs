@@ -5,12 +5,12 @@ use super::{Source, list_shards, query, sources};
 use crate::data::gateway::{Gateway, ShardLocation};
 use crate::data::host_settings::HostSettings;
 use futures::future::BoxFuture;
-use quorate_amqp::topology::Route;
 use quorate_consensus::run_blocking;
 use quorate_machine::{
-    Annotations, ConsumerMode, MessageCounters, QueueBytes, QueueConfig, Shard, TopicConfig,
+    ConsumerMode, Entity, MessageCounters, QueueBytes, Shard, VhostConfig, VhostProperties, VhostSetting,
+    delay_queue,
 };
-use quorate_machine::{Policy, PolicyKind, VhostConfig, VhostProperties, VhostSetting, delay_queue};
+use quorate_topology::{Declaration, Policy, PolicyKind, QueueConfig, Route, TopicConfig, stream_topic};
 use quorate_types::mqtt::is_reserved_queue;
 use quorate_types::{Millis, QueueName, Reason, Refusal, TopicName};
 use quorate_wire::peer::ListResponse;
@@ -40,10 +40,10 @@ pub struct Catalog {
 /// A topic in a [`Catalog`].
 #[derive(Default, Serialize, Deserialize)]
 pub struct TopicEntry {
-    /// The declared settings.
+    /// The behaviour that follows from the declaration.
     pub config: TopicConfig,
-    /// The annotations, which include an AMQP declaration.
-    pub annotations: Annotations,
+    /// The settings and the policies.
+    pub declaration: Declaration,
     /// The bindings that start at the topic, without the subscriptions of MQTT clients.
     pub routes: BTreeSet<Route>,
     /// Number of messages that the topic has ever received. `unrouted` of them matched no binding.
@@ -63,10 +63,10 @@ pub struct TopicEntry {
 /// A queue in a [`Catalog`].
 #[derive(Serialize, Deserialize)]
 pub struct QueueEntry {
-    /// The declared settings.
+    /// The behaviour that follows from the declaration.
     pub config: QueueConfig,
-    /// The annotations, which include an AMQP declaration.
-    pub annotations: Annotations,
+    /// The settings and the policies.
+    pub declaration: Declaration,
     /// Number of messages in each state.
     pub counters: MessageCounters,
     /// Number of attached consumers.
@@ -162,6 +162,18 @@ impl Catalog {
         Ok(HostSettings::new(Arc::new(config)))
     }
 
+    /// The name of a queue also finds a stream.
+    pub(crate) fn declaration(&self, object: &Entity) -> Option<&Declaration> {
+        match object {
+            Entity::Topic(name) => self.topics.get(name).map(|topic| &topic.declaration),
+            Entity::Queue(name) => self
+                .queues
+                .get(name)
+                .map(|queue| &queue.declaration)
+                .or_else(|| self.declaration(&Entity::Topic(stream_topic(name)?))),
+        }
+    }
+
     pub(super) fn of_vhost(shard: &Shard) -> Self {
         let config = shard.vhost_config();
         let policies =
@@ -190,9 +202,9 @@ impl Catalog {
 
             let holder = delay_queue(view.name.as_str()).and_then(|name| shard.queue_summary(name.as_str()));
             let entry = TopicEntry {
-                config: shard.declared_topic_config(view.name.as_str()).cloned().unwrap_or(view.config),
+                config: view.config,
                 delayed: holder.map_or(0, |holder| holder.unleased + holder.dead),
-                annotations: shard.topic_annotations(view.name.as_str()).cloned().unwrap_or_default(),
+                declaration: shard.topic_declaration(view.name.as_str()).cloned().unwrap_or_default(),
                 routes: to_queues.chain(to_topics).collect(),
                 received: view.next_offset,
                 unrouted: view.unrouted,
@@ -213,10 +225,10 @@ impl Catalog {
             let only_consumer =
                 (view.consumers == 1).then(|| shard.consumers_of_queue(&view.name).pop()).flatten();
             let entry = QueueEntry {
-                config: shard.declared_queue_config(view.name.as_str()).cloned().unwrap_or(view.config),
+                config: view.config,
                 unmoved: view.dead_letters.unmoved,
                 is_paused: view.pause.is_some(),
-                annotations: shard.queue_annotations(view.name.as_str()).cloned().unwrap_or_default(),
+                declaration: shard.queue_declaration(view.name.as_str()).cloned().unwrap_or_default(),
                 counters: view.counters,
                 consumers: view.consumers,
                 bytes: shard

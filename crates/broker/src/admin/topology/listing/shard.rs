@@ -4,6 +4,7 @@ use super::catalog::Catalog;
 use crate::admin::topology::convert::{queue_to_proto, topic_to_proto};
 use quorate_consensus::{Group, run_blocking};
 use quorate_machine::{QueueSummary, Shard, TopicView};
+use quorate_topology::{Declaration, Settings};
 use quorate_types::{Millis, QueueName, Reason, Refusal, TopicName};
 use quorate_wire::peer::list_query::Kind;
 use quorate_wire::peer::{self, ListQuery, ListResponse};
@@ -41,13 +42,14 @@ fn build_response(replica: &Group, query: &ListQuery) -> Result<ListResponse, Re
         Kind::Queues => {
             let names: Vec<QueueName> = names().map(wire::queue).collect::<Result<_, _>>()?;
             let views = read(replica, |shard| {
-                let annotated =
-                    |name: &QueueName| shard.queue(name).zip(shard.queue_annotations(name.as_str()).cloned());
-                names.iter().filter_map(annotated).collect()
+                let with_declaration = |name: &QueueName| {
+                    shard.queue(name).zip(shard.queue_declaration(name.as_str()).map(without_annotations))
+                };
+                names.iter().filter_map(with_declaration).collect()
             });
             response.queues = views
                 .iter()
-                .map(|(view, annotations)| queue_to_proto(replica.id(), view, annotations))
+                .map(|(view, declaration)| queue_to_proto(replica.id(), view, declaration))
                 .collect();
         }
         Kind::TopicNames => {
@@ -59,14 +61,17 @@ fn build_response(replica: &Group, query: &ListQuery) -> Result<ListResponse, Re
         }
         Kind::Topics => {
             let views = read(replica, |shard| {
-                let annotated = |view: TopicView| {
-                    shard.topic_annotations(view.name.as_str()).cloned().map(|found| (view, found))
+                let with_declaration = |view: TopicView| {
+                    shard
+                        .topic_declaration(view.name.as_str())
+                        .map(without_annotations)
+                        .map(|found| (view, found))
                 };
-                shard.topics_named(names()).into_iter().filter_map(annotated).collect()
+                shard.topics_named(names()).into_iter().filter_map(with_declaration).collect()
             });
             response.topics = views
                 .iter()
-                .map(|(view, annotations)| topic_to_proto(replica.id(), view, annotations))
+                .map(|(view, declaration)| topic_to_proto(replica.id(), view, declaration))
                 .collect();
         }
         Kind::TopicCatalog | Kind::QueueCatalog | Kind::VhostCatalog => {
@@ -119,4 +124,13 @@ pub(super) fn summary_from_proto(summary: &peer::QueueSummary) -> Result<QueueSu
         has_consumers: summary.has_consumers,
         is_paused: summary.paused,
     })
+}
+
+/// The annotations of a whole page would not fit into a response.
+fn without_annotations(declaration: &Declaration) -> Declaration {
+    Declaration {
+        first: Settings::new(),
+        current: declaration.current.without_annotations(),
+        policies: declaration.policies.clone(),
+    }
 }

@@ -2,7 +2,7 @@
 
 use super::meter::AmqpTotals;
 use crate::observe::metrics::page::Page;
-use quorate_amqp::{Activity, ActivityCounts};
+use quorate_wire::{Activity, ActivityCounts};
 use std::fmt;
 
 const PROTOCOL: [(&str, &str); 1] = [("protocol", "amqp091")];

@@ -2,7 +2,7 @@
 //! changes when the leadership of a group moves.
 
 use parking_lot::Mutex;
-use quorate_amqp::{ActivityCounts, ChannelUse};
+use quorate_wire::{ActivityCounts, ChannelUse};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

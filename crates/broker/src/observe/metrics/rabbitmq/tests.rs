@@ -1,6 +1,6 @@
 use super::*;
 use parking_lot::Mutex;
-use quorate_amqp::ChannelUse;
+use quorate_wire::ChannelUse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -2,9 +2,8 @@
 
 use super::fixture::{Fixture, client_id, limit, retaining, with_qos};
 use crate::common::{self, reason};
-use quorate_machine::{
-    Answer, DeadLetterRange, MessageOptions, QueueConfig, QueuePolicy, RetainedChange, WhenFull,
-};
+use quorate_machine::{Answer, DeadLetterRange, MessageOptions, RetainedChange};
+use quorate_topology::{QueueConfig, Settings};
 use quorate_types::mqtt::{Qos, RetainHandling};
 use quorate_types::{QueueName, Reason, TopicName};
 use std::time::Duration;
@@ -12,7 +11,7 @@ use std::time::Duration;
 const ALL: DeadLetterRange = DeadLetterRange { first: 0, last: u64::MAX };
 
 /// The absent session `a` may have sent message 1. Message 2 has expired, and message 3 waits.
-fn with_expired_message(shard: &mut Fixture, policy: QueuePolicy) {
+fn with_expired_message(shard: &mut Fixture, policy: Settings) {
     let publisher = shard.connect("publisher");
     let consumer = shard.subscriber("a", "t");
     shard.set_policy("a", policy);
@@ -27,8 +26,8 @@ fn with_expired_message(shard: &mut Fixture, policy: QueuePolicy) {
     shard.restart();
 }
 
-fn keeping_dead_letters() -> QueuePolicy {
-    QueuePolicy { keeps_dead_letters: true, ..QueuePolicy::default() }
+fn keeping_dead_letters() -> Settings {
+    Settings::new().keep_dead_letters(true)
 }
 
 fn redrive(shard: &mut Fixture) -> u64 {
@@ -59,7 +58,7 @@ fn a_redriven_message_follows_the_others_of_its_session() {
 fn a_redrive_does_not_overfill_a_session() {
     let mut shard = Fixture::new();
     with_expired_message(&mut shard, keeping_dead_letters());
-    shard.set_policy("a", QueuePolicy { keeps_dead_letters: true, ..limit(2, WhenFull::DropOldest) });
+    shard.set_policy("a", limit(2, "drop-head").keep_dead_letters(true));
 
     let refused = shard.run(common::redrive(client_id("a").queue_name(), vec![ALL]));
 
@@ -86,7 +85,10 @@ fn a_dead_letter_returns_from_another_queue_to_its_session() {
     shard.run(common::bind("dead", "parked", "#")).unwrap();
 
     let dead_letter_topic = Some(TopicName::parse("dead").unwrap());
-    with_expired_message(&mut shard, QueuePolicy { dead_letter_topic, ..QueuePolicy::default() });
+    with_expired_message(
+        &mut shard,
+        Settings::new().with("dead-letter-exchange", dead_letter_topic.as_ref().map(TopicName::as_str)),
+    );
     shard.driver.move_dead_letters();
     assert_eq!(shard.driver.queue("parked").counters.ready, 1);
 
@@ -103,7 +105,7 @@ fn the_copy_of_a_replaced_retained_message_can_be_redriven() {
     }
 
     let (consumer, _) = shard.open("a", |request| request.credit = 1);
-    shard.set_policy("a", QueuePolicy { ttl: Some(Duration::from_secs(1)), ..keeping_dead_letters() });
+    shard.set_policy("a", keeping_dead_letters().message_ttl(Duration::from_secs(1)));
     shard.subscribe(consumer, "t/+", Qos::AtLeastOnce, RetainHandling::Always);
     shard.driver.advance(2_000);
 

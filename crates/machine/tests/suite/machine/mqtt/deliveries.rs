@@ -2,9 +2,7 @@
 
 use super::fixture::{Fixture, client_id, limit, with_qos};
 use crate::common::reason;
-use quorate_machine::{
-    Answer, HandshakeStep, MessageOptions, QueuePolicy, SESSION_PACKET_IDS, ShardOp, Verdict, WhenFull,
-};
+use quorate_machine::{Answer, HandshakeStep, MessageOptions, SESSION_PACKET_IDS, ShardOp, Verdict};
 use quorate_types::mqtt::{Qos, RetainHandling, TOPIC};
 use quorate_types::{ConsumerId, Reason};
 use std::time::Duration;
@@ -49,11 +47,7 @@ fn a_message_that_may_have_been_sent_does_not_expire() {
 
 #[test]
 fn a_message_that_may_have_been_sent_outlasts_every_policy() {
-    let strict = QueuePolicy {
-        max_attempts: Some(1),
-        ttl: Some(Duration::from_secs(1)),
-        ..limit(2, WhenFull::DropOldest)
-    };
+    let strict = limit(2, "drop-head").delivery_limit(0).message_ttl(Duration::from_secs(1));
     let mut shard = Fixture::new();
     let publisher = with_one_sent_message(&mut shard, with_qos(Qos::AtLeastOnce, 0));
 
@@ -83,7 +77,7 @@ fn a_full_session_causes_neither_loss_nor_duplicates_in_another() {
     let mut shard = Fixture::new();
     let full = shard.subscriber("full", "t");
     shard.disconnect(full);
-    shard.set_policy("full", limit(1, WhenFull::RejectPublish));
+    shard.set_policy("full", limit(1, "reject-publish"));
 
     let other = shard.subscriber("other", "t");
     shard.send(other, "t", 1);
@@ -105,7 +99,7 @@ fn no_message_overtakes_a_refused_one_if_the_client_cannot_be_told() {
     let mut shard = Fixture::new();
     let full = shard.subscriber("full", "t");
     shard.disconnect(full);
-    shard.set_policy("full", limit(1, WhenFull::RejectPublish));
+    shard.set_policy("full", limit(1, "reject-publish"));
 
     let other = shard.subscriber("other", "u");
     let publisher = shard.connect("publisher");

@@ -4,10 +4,11 @@ use crate::common::{self, Driver, SHARD, Step};
 use crate::properties::backup::backup_and_restore;
 use bytes::Bytes;
 use quorate_machine::{
-    Answer, ConfigureMode, Envelope, HandshakeStep, Machine, MessageOptions, MqttConnect, MqttMatch, MqttOp,
-    MqttOptions, MqttSessionView, MqttWill, Op, Origin, Publishes, QueuePolicy, QueueSetting, Reply,
-    RetainedChange, ShardOp, Verdict, WhenFull, block,
+    Answer, ConfigureMode, Entity, Envelope, HandshakeStep, Machine, MessageOptions, MqttConnect, MqttMatch,
+    MqttOp, MqttOptions, MqttSessionView, MqttWill, Op, Origin, Publishes, Reply, RetainedChange, ShardOp,
+    Verdict, block,
 };
+use quorate_topology::{AppliedPolicies, Settings};
 use quorate_types::mqtt::{
     ClientId, Qos, RetainHandling, Subscription, SubscriptionOptions, TOPIC, TopicFilter, TopicPath,
 };
@@ -220,11 +221,11 @@ impl Fixture {
         views.map(|view| (view.name.as_str().to_owned(), self.number_at(view.topic, view.offset))).collect()
     }
 
-    pub(super) fn set_policy(&mut self, client: &str, policy: QueuePolicy) {
-        self.run(ShardOp::ConfigureQueue {
-            queue: client_id(client).queue_name(),
-            settings: vec![QueueSetting::Policy(Some(Box::new(policy)))],
-            annotations: Vec::new(),
+    pub(super) fn set_policy(&mut self, client: &str, definition: Settings) {
+        self.run(ShardOp::Configure {
+            object: Entity::Queue(client_id(client).queue_name()),
+            changes: Settings::new(),
+            policies: Some(Box::new(AppliedPolicies { definition, ..AppliedPolicies::default() })),
             mode: ConfigureMode::AllowDeletion,
         })
         .unwrap();
@@ -307,8 +308,8 @@ pub(super) fn path(text: &str) -> TopicPath {
     TopicPath::parse(text).unwrap()
 }
 
-pub(super) fn limit(messages: u64, when_full: WhenFull) -> QueuePolicy {
-    QueuePolicy { messages_max: Some(messages), when_full: Some(when_full), ..QueuePolicy::default() }
+pub(super) fn limit(messages: u64, overflow: &str) -> Settings {
+    Settings::new().max_length(messages).overflow(overflow)
 }
 
 pub(super) fn with_qos(qos: Qos, packet_id: u16) -> MessageOptions {

@@ -1,7 +1,7 @@
 //! A plain model of MQTT sessions, wills and retained messages. Times are in seconds.
 
 use super::fixture::{FOREVER, filter, path};
-use quorate_machine::{RetainedChange, WhenFull};
+use quorate_machine::RetainedChange;
 use quorate_types::mqtt::{Qos, RetainHandling};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,7 +42,7 @@ pub(super) struct Session {
     pub(super) will: Option<(Message, u64)>,
     pub(super) absent_since: Option<u64>,
     /// Set if the session has a limit.
-    pub(super) when_full: Option<WhenFull>,
+    pub(super) when_full: Option<&'static str>,
     expiry: u32,
 }
 
@@ -60,11 +60,11 @@ impl Session {
     }
 
     fn refuses(&self) -> bool {
-        self.when_full == Some(WhenFull::RejectPublish) && self.deliveries.len() as u64 >= self.capacity()
+        self.when_full == Some("reject-publish") && self.deliveries.len() as u64 >= self.capacity()
     }
 
     fn evict(&mut self) {
-        while self.when_full == Some(WhenFull::DropOldest)
+        while self.when_full == Some("drop-head")
             && self.deliveries.len() as u64 > self.capacity()
             && let Some(oldest) = self.deliveries.iter().position(|delivery| !delivery.is_sent)
         {

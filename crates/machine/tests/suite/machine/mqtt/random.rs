@@ -6,7 +6,7 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::select;
-use quorate_machine::{HandshakeStep, MessageOptions, MqttOp, MqttOptions, RetainedChange, WhenFull};
+use quorate_machine::{HandshakeStep, MessageOptions, MqttOp, MqttOptions, RetainedChange};
 use quorate_types::ConsumerId;
 use quorate_types::mqtt::{Qos, RetainHandling};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +28,7 @@ enum Action {
     },
     /// Is preceded by a connection if the client has none.
     Send(Packet),
-    Limit(WhenFull),
+    Limit(&'static str),
     Purge,
     Delete,
     DeleteRetained(&'static str),
@@ -266,7 +266,7 @@ fn actions() -> impl Strategy<Value = Action> {
         6 => (prop::bool::weighted(0.2), select(vec![0, 3, FOREVER, FOREVER]), will)
             .prop_map(|(clean_start, expiry, will)| Action::Connect { clean_start, expiry, will }),
         30 => packets().prop_map(Action::Send),
-        3 => select(vec![WhenFull::RejectPublish, WhenFull::DropOldest]).prop_map(Action::Limit),
+        3 => select(vec!["reject-publish", "drop-head"]).prop_map(Action::Limit),
         1 => Just(Action::Purge),
         1 => Just(Action::Delete),
         1 => select(FILTERS).prop_map(Action::DeleteRetained),

@@ -2,7 +2,8 @@
 
 use super::fixture::{Fixture, filter, path, retaining};
 use crate::common::{self, reason};
-use quorate_machine::{Answer, MqttOp, MqttStats, RetainedChange, ShardOp, TopicConfig};
+use quorate_machine::{Answer, MqttOp, MqttStats, RetainedChange, ShardOp};
+use quorate_topology::TopicConfig;
 use quorate_types::Reason;
 use quorate_types::mqtt::{Qos, RetainHandling, Subscription, SubscriptionOptions};
 

@@ -2,7 +2,8 @@
 
 use super::fixture::{Fixture, client_id, filter, with_qos};
 use crate::common::{self, reason};
-use quorate_machine::{Effect, MqttOp, QueueConfig, SeekTo, Settlement, ShardOp, Start, Verdict};
+use quorate_machine::{Effect, MqttOp, SeekTo, Settlement, ShardOp, Start, Verdict};
+use quorate_topology::QueueConfig;
 use quorate_types::mqtt::{Qos, RetainHandling, TOPIC};
 use quorate_types::{ConsumerId, Limits, Reason};
 

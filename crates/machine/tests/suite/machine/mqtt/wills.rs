@@ -2,7 +2,7 @@
 
 use super::fixture::{Fixture, client_id, limit, with_qos};
 use crate::common::{Step, reason};
-use quorate_machine::{Answer, Envelope, MqttConnect, MqttOp, MqttWill, Op, Origin, WhenFull};
+use quorate_machine::{Answer, Envelope, MqttConnect, MqttOp, MqttWill, Op, Origin};
 use quorate_types::mqtt::Qos;
 use quorate_types::{ConsumerId, Reason};
 
@@ -54,7 +54,7 @@ fn a_will_reaches_a_full_session() {
     let mut shard = Fixture::new();
     let watcher = shard.subscriber("watcher", "gone");
     shard.disconnect(watcher);
-    shard.set_policy("watcher", limit(1, WhenFull::RejectPublish));
+    shard.set_policy("watcher", limit(1, "reject-publish"));
 
     let device = connect_with_will(&mut shard, 2, 0);
     shard.send(device, "gone", 1);

@@ -2,7 +2,8 @@
 
 use super::{number, number_option, text_option};
 use crate::common::queue_name;
-use quorate_machine::{ConsumerMode, DeleteConditions, Lifetime, Owner, ShardOp};
+use quorate_machine::{ConsumerMode, DeleteConditions, ShardOp};
+use quorate_topology::{Lifetime, Owner};
 use quorate_types::SessionId;
 use std::time::Duration;
 

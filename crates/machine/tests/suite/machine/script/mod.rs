@@ -13,6 +13,7 @@
 //! | `create-topic T [age=MS] [bytes=N] [ttl=MS] [alternate=T] [window=MS] [compacted] [spread] [by-name] [by-hash] [delete-when-unused]`, `configure-topic …`, `delete-topic T [if-unused]` | manage topics |
 //! | `create-queue S [lease=MS] [lease=none] [attempts=N] [no-isolation] [backoff=KIND:MS[:MAX_MS]] [ttl=MS] [dead=T] [dead-routing-key=ROUTING_KEY] [expired] [dead-letters-max=N] [dead-letters-bytes=N] [dead-letters-age=MS] [priority-max=N] [KIND] [messages-max=N] [bytes-max=N] [excludes-leased] [drop-oldest] [dead-letter-oldest] [auto]`, `delete-queue S`, `purge S` | manage queues |
 //! | `create-queue S … [owner=SESSION.CONNECTION] [delete-when-unused] [expires=MS]`, `renew S` | limit and renew the lifetime of a queue |
+//! | `create-queue S … [bind=T:FILTER]… [start=OFFSET]` | create a queue together with its bindings |
 //! | `delete-queue S [if-unused] [if-empty] [owner=SESSION.CONNECTION]` | delete a queue under conditions |
 //! | `change-topic T OPTION… [yes] [dry-run]`, `change-queue S …` | change only the named settings; `!OPTION` resets one |
 //! | `@KEY=VALUE`, `@KEY` | options of `create-…` and `change-…` that set or remove an annotation |
@@ -57,9 +58,12 @@ mod show;
 use crate::common::{self, Driver, Step, mark, node_record, queue_name, topic};
 use bytes::Bytes;
 use quorate_machine::{
-    BacklogLimit, Backoff, CommitSettle, ConfigureMode, ConsumerIdentity, DeadLetterLimits, DeadLetterRange,
-    Envelope, KeyHash, Machine, Match, MessageOptions, Op, Origin, Publish, QueueConfig, QueueKind, Routing,
-    SeekTo, SessionOp, SessionOwner, Settlement, ShardOp, Start, SystemOp, TopicConfig, Verdict, WhenFull,
+    CommitSettle, ConfigureMode, ConsumerIdentity, DeadLetterRange, Declare, Entity, Envelope, KeyHash,
+    Machine, Match, MessageOptions, Op, Origin, Publish, SeekTo, SessionOp, SessionOwner, Settlement,
+    ShardOp, Start, SystemOp, Verdict,
+};
+use quorate_topology::{
+    BacklogLimit, Backoff, DeadLetterLimits, QueueConfig, QueueKind, Routing, Settings, TopicConfig, WhenFull,
 };
 use quorate_types::{
     BootId, ConsumerId, GroupId, Millis, NodeId, QueueId, RoutingKey, SessionId, ShardPlace, Shards, TopicId,
@@ -331,41 +335,34 @@ fn session_op(name: &str, args: &[&str]) -> Option<Op> {
 
 fn metadata_op(name: &str, args: &[&str]) -> Option<Op> {
     Some(match (name, args) {
-        ("create-topic", [t, options @ ..]) => Op::Shard(ShardOp::CreateTopic {
-            topic: topic(t),
-            config: topic_config(options),
-            annotations: annotations::parse(options),
-        }),
+        ("create-topic", [t, options @ ..]) => {
+            let header = Settings::new().with("hash-header", text_option(options, "hash-header"));
+            common::declare_topic(t, &topic_config(options), &annotations::parse(header, options)).into()
+        }
         ("configure-topic", [t, options @ ..]) => common::configure_topic(topic(t), topic_config(options)),
         ("change-topic", [t, options @ ..]) => {
-            let settings = named_settings(options, |options| topic_config(options).into_settings());
-            Op::Shard(ShardOp::ConfigureTopic {
-                topic: topic(t),
-                settings,
-                mode: mode(options),
-                annotations: annotations::parse_changes(options),
-            })
+            let changes = named_settings(options, |options| common::topic_settings(&topic_config(options)));
+            common::configure(Entity::Topic(topic(t)), changes, mode(options)).into()
         }
         ("change-queue", [s, options @ ..]) => {
-            let settings = named_settings(options, |options| queue_config(options).into_settings());
-            Op::Shard(ShardOp::ConfigureQueue {
-                queue: queue_name(s),
-                settings,
-                mode: mode(options),
-                annotations: annotations::parse_changes(options),
-            })
+            let changes = named_settings(options, |options| common::queue_settings(&queue_config(options)));
+            common::configure(Entity::Queue(queue_name(s)), changes, mode(options)).into()
         }
         ("delete-topic", [t, options @ ..]) => {
             Op::Shard(ShardOp::DeleteTopic { topic: topic(t), if_unused: options.contains(&"if-unused") })
         }
         ("create-queue", [s, options @ ..]) => {
-            let create_topic = options.contains(&"auto");
-            Op::Shard(ShardOp::CreateQueue {
-                queue: queue_name(s),
-                config: Box::new(queue_config(options)),
-                create_topic,
-                annotations: annotations::parse(options),
-            })
+            let mut declare = common::declare_queue(
+                s,
+                &queue_config(options),
+                &annotations::parse(Settings::new(), options),
+            );
+            for (name, filter) in
+                options.iter().filter_map(|option| option.strip_prefix("bind=")?.split_once(':'))
+            {
+                declare.bindings.entry(topic(name)).or_default().push(common::selector(filter));
+            }
+            Declare { create_topics: options.contains(&"auto"), start: start(options), ..declare }.into()
         }
         ("delete-queue", [s, options @ ..]) => lifetime::delete(s, options).into(),
         ("renew", [s]) => ShardOp::RenewQueue { queue: queue_name(s) }.into(),
@@ -535,14 +532,14 @@ fn dead_letters(ranges: &[&str]) -> Vec<DeadLetterRange> {
 }
 
 /// The settings that `options` name. An option with a leading `!` resets its setting.
-fn named_settings<S: PartialEq>(options: &[&str], settings: impl Fn(&[&str]) -> Vec<S>) -> Vec<S> {
+fn named_settings(options: &[&str], settings: impl Fn(&[&str]) -> Settings) -> Settings {
     let names: Vec<&str> = options.iter().map(|option| option.trim_start_matches('!')).collect();
-    let is_named = settings(&names).into_iter().zip(settings(&[])).map(|(named, default)| named != default);
-    settings(options)
-        .into_iter()
-        .zip(is_named)
-        .filter_map(|(setting, is_named)| is_named.then_some(setting))
-        .collect()
+    let wanted = settings(options);
+    let [set, reset] = [&[][..], &names].map(|other| settings(other).changes_to(&wanted));
+    annotations::parse(
+        set.iter().chain(reset.iter()).map(|(key, value)| (key, value.clone())).collect(),
+        options,
+    )
 }
 
 fn mode(options: &[&str]) -> ConfigureMode {
@@ -555,7 +552,6 @@ fn mode(options: &[&str]) -> ConfigureMode {
 
 fn topic_config(options: &[&str]) -> TopicConfig {
     TopicConfig {
-        hash_input: text_option(options, "hash").map(|input| input.parse().unwrap()).unwrap_or_default(),
         retention_age: number_option(options, "age").map(Duration::from_millis),
         retention_bytes: number_option(options, "bytes"),
         ttl: number_option(options, "ttl").map(Duration::from_millis),

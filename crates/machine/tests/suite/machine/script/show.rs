@@ -165,7 +165,7 @@ fn shard(shard: &Shard, lines: &mut Vec<String>) {
             "topic {}: first {first} next {next} stored {messages} unrouted {unrouted}",
             topic.name
         ));
-        lines.extend(annotations::lines(shard.topic_annotations(topic.name.as_str())));
+        lines.extend(annotations::lines(shard.topic_declaration(topic.name.as_str())));
         if topic.keys > 0 {
             lines.push(format!("  compacted: {} keys, {} bytes", topic.keys, topic.newest_bytes));
         }
@@ -179,7 +179,7 @@ fn shard(shard: &Shard, lines: &mut Vec<String>) {
     for queue in shard.queues() {
         let oldest = queue.oldest_unsettled.map_or("none".to_owned(), |p| p.to_string());
         lines.push(format!("queue {}: {} oldest {oldest}", queue.name, format_counters(&queue.counters)));
-        lines.extend(annotations::lines(shard.queue_annotations(queue.name.as_str())));
+        lines.extend(annotations::lines(shard.queue_declaration(queue.name.as_str())));
         if let Some(pause) = &queue.pause {
             let user = pause.user.as_ref().map(|user| format!(" by {user}")).unwrap_or_default();
             lines.push(format!("  paused{user} at {}", pause.at.get()));

@@ -1,0 +1,54 @@
+//! Prints the settings of a topic or a queue.
+
+use crate::output::Output;
+use crate::output::terminal::escape_line;
+use quorate_topology::{Declaration, Family, Settings, Source};
+use serde_json::{Value, json};
+
+/// Lists the policies and annotations, and the settings with the names and values that `configure` accepts.
+pub(super) fn settings_text(declaration: &Declaration, family: Family, policies: &[String]) -> String {
+    let shown = declaration.shown(family);
+    let width = shown.iter().map(|one| one.setting.key.len()).max().unwrap_or_default();
+
+    let mut lines = Vec::from_iter(policies.iter().map(|name| format!("policy {name}")));
+    lines.extend(
+        declaration
+            .current
+            .annotations()
+            .map(|(name, text)| format!("annotation {name}={text} (No effect.)")),
+    );
+    lines.push("settings".to_owned());
+    lines.extend(shown.iter().map(|one| format!("  {:<width$}  {one}", one.setting.key)));
+
+    Vec::from_iter(lines.iter().map(|line| escape_line(line))).join("\n")
+}
+
+/// Adds the type, the settings that apply, and the keys of those without an effect.
+pub(super) fn with_settings(mut document: Value, declaration: &Declaration, family: Family) -> Value {
+    let shown = declaration.shown(family);
+
+    document["type"] = declaration.type_name(family).into();
+    document["settings"] = shown.iter().map(|one| (one.setting.key, one.value.to_json())).collect();
+    document["no_effect"] =
+        json!(Vec::from_iter(shown.iter().filter(|one| one.has_no_effect).map(|one| one.setting.key)));
+    document
+}
+
+/// Points out the settings that were just given, but that have no effect or are overridden.
+pub(super) fn note_ineffective(given: &Settings, declaration: &Declaration, family: Family, output: Output) {
+    for shown in declaration.shown(family) {
+        if given.get(shown.setting).is_some() && (shown.has_no_effect || shown.source == Source::Policy) {
+            output.note(escape_line(&format!("{} is {shown}", shown.setting.key)));
+        }
+    }
+    for (name, _) in
+        given.annotations().filter(|(name, _)| name.starts_with("x-") || family.setting(name).is_some())
+    {
+        output.note(escape_line(&format!("{name} is stored as an annotation, and has no effect")));
+    }
+}
+
+/// The names of policies as a cell of a table.
+pub(super) fn policies_cell(names: &[String]) -> String {
+    if names.is_empty() { "-".to_owned() } else { escape_line(&names.join(",")) }
+}

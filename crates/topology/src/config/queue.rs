@@ -1,0 +1,306 @@
+//! The configuration of a queue.
+
+use super::{BacklogLimit, Backoff, Lifetime, QueueType, RetryType, Values, WhenFull};
+use crate::{Declaration, ObjectType, table};
+use quorate_types::{Millis, RoutingKey, TopicName};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// The behaviour of a queue, which follows from its [`Declaration`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueueConfig {
+    /// A lease that is not settled within this time expires, and its messages are redelivered. With `None`, a
+    /// lease lasts until it is settled or its consumer leaves.
+    pub lease_timeout: Option<Duration>,
+    /// Number of failed attempts after which a message becomes a dead letter, at least 1. `None` means no limit.
+    pub max_attempts: Option<u32>,
+    /// Whether a message gets one more attempt, alone, if its last attempt cannot be blamed on it. That happens when a
+    /// consumer crashes or times out while it holds several messages.
+    ///
+    /// The whole queue waits until a consumer holds nothing. Switch this off if consumers hold messages for long. A
+    /// crash then counts against every message that the consumer held.
+    pub isolate_last_attempt: bool,
+    /// The delay before a message is redelivered after a lease timeout, or a nack without its own delay.
+    pub backoff: Backoff,
+    /// If set, the rules of RabbitMQ 4.3 decide which requeues count as attempts, and which wait for the backoff.
+    pub retry_type: Option<RetryType>,
+    /// The topic that receives dead letters: messages that were rejected or have used up their attempts, and if so
+    /// configured, messages that expired or overflowed the backlog.
+    ///
+    /// Dead letters keep their routing key, key and priority. The leader moves them to the topic, which is looked up by name,
+    /// in a later log entry. They stay in the queue if the topic is missing or is not certain to store them, unless
+    /// the queue keeps no dead letters.
+    pub dead_letter_topic: Option<TopicName>,
+    /// Replaces the routing key of the messages that are moved to the dead-letter topic.
+    pub dead_letter_routing_key: Option<RoutingKey>,
+    /// The time to live of messages that are routed from now on, at least 1 ms. The shortest of this one, the topic's and the
+    /// message's own applies.
+    pub ttl: Option<Duration>,
+    /// How many dead letters stay in the queue, and for how long.
+    pub dead_letters: DeadLetterLimits,
+    /// Whether a waiting message becomes a dead letter when its time to live ends. Otherwise it is dropped and counted
+    /// as expired.
+    pub dead_letter_expired: bool,
+    /// The limit on unsettled messages.
+    pub backlog: BacklogLimit,
+    /// The highest priority that the queue distinguishes. Messages with a higher priority are delivered first, and
+    /// priorities above this one count as this one. 0 switches priorities off. It must be 0 in a key-shared
+    /// queue, which preserves the order of each key.
+    pub priority_max: u8,
+    /// How messages are distributed among the consumers.
+    pub kind: QueueKind,
+    /// When the queue is deleted automatically.
+    pub lifetime: Lifetime,
+    /// Whether a dead letter without a destination is tried again until it has one. It does not expire, and counts towards a
+    /// backlog limit that refuses publishes. Has no effect without a dead-letter topic.
+    pub dead_letter_at_least_once: bool,
+    /// Whether a message that a consumer or the backlog limit rejects is dropped, instead of becoming a dead letter.
+    pub drop_rejected: bool,
+    /// The deduplication window, at least 1 ms. For this long after the queue has received a published message with an id,
+    /// it skips other messages with that id. Dead letters, redrives and replays are never skipped.
+    pub message_id_window: Option<Duration>,
+    /// The most message ids to remember, at least 1. `None` means the shard's limit. The oldest is forgotten to make room.
+    pub message_ids_max: Option<u32>,
+    /// The type with which the queue was created. Cannot be changed.
+    pub queue_type: QueueType,
+    /// How long an AMQP consumer may leave a message unacked before its channel is closed.
+    pub consumer_timeout: Option<Duration>,
+}
+
+/// How many dead letters stay in a queue, and for how long.
+///
+/// Beyond a size limit, the oldest are dropped. A dead letter that awaits its move to the dead-letter topic is never dropped:
+/// if those alone reach a limit, the queue refuses publishes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeadLetterLimits {
+    /// A dead letter is dropped after this time. At least 1 ms.
+    pub age: Duration,
+    /// Maximum number of dead letters. With 0, failed messages are dropped unless a dead-letter topic receives them.
+    pub messages_max: u64,
+    /// Maximum total size, at least 1. The message that reaches the limit is retained even if it exceeds the limit.
+    pub bytes_max: u64,
+    /// Whether the queue refuses publishes at a size limit, and drops no dead letter before its age.
+    pub keeps_all: bool,
+}
+
+/// How a queue distributes messages among its consumers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum QueueKind {
+    /// Each message goes to one consumer that has credit. Consumers with a higher priority are served first, and equal
+    /// ones in round-robin order.
+    #[default]
+    Shared,
+    /// Only one consumer can be attached at a time. A second attach is refused unless it has the same identity.
+    Exclusive,
+    /// Only the active consumer receives messages, and the others are on standby. The active consumer has the highest
+    /// priority; among equals, it attached first.
+    Failover,
+    /// Like `Shared`, but each key sticks to one consumer: while a consumer holds a message of a key, no other consumer
+    /// receives that key. A requeued message is redelivered before all later messages of its key.
+    KeyShared,
+}
+
+/// The configuration of a standard queue without settings.
+impl Default for QueueConfig {
+    fn default() -> Self {
+        Declaration::NONE.queue_config()
+    }
+}
+
+impl Default for DeadLetterLimits {
+    fn default() -> Self {
+        QueueConfig::default().dead_letters
+    }
+}
+
+impl QueueConfig {
+    /// Any combination of valid values has a configuration, so a policy can always be applied. A setting without an effect
+    /// leaves the result unchanged, which is how users learn about it.
+    pub(crate) fn derive(values: &Values) -> Self {
+        let queue_type = QueueType::named(values.text(table::QUEUE_TYPE)).unwrap_or_default();
+        let retry_type = RetryType::named(values.text(table::DELAYED_RETRY_TYPE));
+        let max_attempts = values.small_count(table::DELIVERY_LIMIT).and_then(|limit| limit.checked_add(1));
+        let message_id_window = values.time(table::DEDUPLICATION_WINDOW);
+
+        let dead_letter_topic = values.topic(table::DEAD_LETTER_EXCHANGE);
+        let routing_key =
+            values.given.text(table::DEAD_LETTER_ROUTING_KEY).filter(|_| dead_letter_topic.is_some());
+        // As in RabbitMQ, the strategy needs `reject-publish`, because waiting dead letters can make the queue refuse publishes.
+        let is_at_least_once = values.text(table::DEAD_LETTER_STRATEGY) == "at-least-once"
+            && values.text(table::OVERFLOW) == "reject-publish"
+            && dead_letter_topic.is_some();
+
+        let keeps_all = values.flag(table::KEEP_DEAD_LETTERS);
+        let takes_all = keeps_all || dead_letter_topic.is_some();
+        let keeps_some = values.count(table::DEAD_LETTER_MESSAGES_MAX) > Some(0);
+        let dead_letter_expired = takes_all || (keeps_some && values.flag(table::DEAD_LETTER_EXPIRED));
+
+        // The user has not asked for a default limit, so its messages are kept even where other failed messages are dropped.
+        let has_default_limit = max_attempts.is_some() && values.given.get(table::DELIVERY_LIMIT).is_none();
+        let keeps_only_exhausted = has_default_limit && !takes_all && !keeps_some;
+
+        Self {
+            queue_type,
+            kind: derive_kind(values),
+            priority_max: values.count(table::MAX_PRIORITY).and_then(|max| max.try_into().ok()).unwrap_or(0),
+            lifetime: Lifetime {
+                owner: None,
+                delete_when_unused: values.flag(table::AUTO_DELETE),
+                expires_after: values.time(table::EXPIRES),
+            },
+            lease_timeout: values.time(table::LEASE_TIMEOUT),
+            consumer_timeout: values.time(table::CONSUMER_TIMEOUT).filter(|_| !queue_type.is_internal()),
+            // An MQTT session must keep a message that it may have sent.
+            max_attempts: max_attempts.filter(|_| queue_type != QueueType::MqttSession),
+            isolate_last_attempt: values.flag(table::ISOLATE_LAST_ATTEMPT),
+            backoff: derive_backoff(values, retry_type),
+            retry_type,
+            // With 1 ms instead of 0, a waiting consumer receives the message, as in RabbitMQ.
+            ttl: values.time(table::MESSAGE_TTL).map(|ttl| ttl.max(Duration::from_millis(1))),
+            backlog: derive_backlog(values, dead_letter_expired),
+            dead_letter_topic,
+            dead_letter_routing_key: routing_key.and_then(|key| RoutingKey::parse(key).ok()),
+            dead_letter_at_least_once: is_at_least_once,
+            dead_letter_expired,
+            dead_letters: derive_dead_letters(values, keeps_all || is_at_least_once || keeps_only_exhausted),
+            drop_rejected: values.flag(table::DROP_REJECTED) || keeps_only_exhausted,
+            message_id_window,
+            message_ids_max: message_id_window.and(values.small_count(table::CACHE_SIZE)),
+        }
+    }
+
+    /// Whether `attempt` is the last delivery attempt that a message is allowed.
+    #[inline]
+    pub fn is_last_attempt(&self, attempt: u32) -> bool {
+        self.max_attempts.is_some_and(|max| attempt >= max)
+    }
+
+    /// Whether a nacked message goes to the end, as in a quorum queue of RabbitMQ 4.2 that has no delivery limit. It could
+    /// otherwise block the queue forever.
+    #[inline]
+    pub fn requeues_at_end(&self) -> bool {
+        self.queue_type == QueueType::Quorum
+            && self.max_attempts.is_none()
+            && self.retry_type.is_none()
+            && !self.kind.has_sticky_keys()
+    }
+
+    /// Whether a message that has had this many attempts must be delivered alone.
+    #[inline]
+    pub fn isolates_after(&self, attempts: u32) -> bool {
+        self.isolate_last_attempt && self.is_last_attempt(attempts)
+    }
+
+    /// The deadline of a lease that is granted or extended at `now`.
+    #[inline]
+    pub fn lease_deadline(&self, now: Millis) -> Option<Millis> {
+        self.lease_timeout.map(|timeout| now.after(timeout))
+    }
+
+    /// The time to live of messages from a topic with this time to live.
+    #[inline]
+    pub fn ttl_with(&self, topic_ttl: Option<Duration>) -> Option<Duration> {
+        self.ttl.into_iter().chain(topic_ttl).min()
+    }
+
+    /// Whether messages with a higher priority are delivered first.
+    #[inline]
+    pub fn has_priorities(&self) -> bool {
+        self.priority_max > 0 || self.has_quorum_priorities()
+    }
+
+    /// Whether the queue has the two priorities of a quorum queue.
+    #[inline]
+    pub fn has_quorum_priorities(&self) -> bool {
+        self.queue_type == QueueType::Quorum && self.priority_max == 0 && !self.kind.has_sticky_keys()
+    }
+
+    /// Whether a message can become a dead letter.
+    #[inline]
+    pub fn has_dead_letters(&self) -> bool {
+        self.dead_letters.messages_max > 0 || self.dead_letter_topic.is_some()
+    }
+
+    /// Whether routing needs the priority or the key of a message, and not only its routing key. Once a message is stored,
+    /// these can only be read from its block.
+    #[inline]
+    pub fn routes_by_options(&self) -> bool {
+        self.has_priorities() || self.kind.has_sticky_keys()
+    }
+}
+
+impl QueueKind {
+    /// Whether only one consumer at a time holds messages, so that they are processed in order. Another consumer is
+    /// granted leases only after the previous one holds none.
+    #[must_use]
+    pub fn has_single_active_consumer(self) -> bool {
+        match self {
+            Self::Shared | Self::KeyShared => false,
+            Self::Exclusive | Self::Failover => true,
+        }
+    }
+
+    /// Whether the consumer that holds messages of a key also receives the key's next messages.
+    #[must_use]
+    #[inline]
+    pub fn has_sticky_keys(self) -> bool {
+        self == Self::KeyShared
+    }
+}
+
+fn derive_kind(values: &Values) -> QueueKind {
+    let kinds = [
+        (table::KEY_ORDERED, QueueKind::KeyShared),
+        (table::SINGLE_ACTIVE_CONSUMER, QueueKind::Failover),
+        (table::EXCLUSIVE_CONSUMER, QueueKind::Exclusive),
+    ];
+    kinds.into_iter().find(|(setting, _)| values.flag(setting)).map_or(QueueKind::Shared, |(_, kind)| kind)
+}
+
+fn derive_backoff(values: &Values, retry_type: Option<RetryType>) -> Backoff {
+    match (retry_type, values.time(table::DELAYED_RETRY_MIN)) {
+        (Some(RetryType::Disabled), _) => Backoff::None,
+        (Some(_), Some(step)) => {
+            Backoff::Linear { step, max: values.time(table::DELAYED_RETRY_MAX).unwrap_or(step).max(step) }
+        }
+        _ => Backoff::parse(values.text(table::BACKOFF)).unwrap_or(Backoff::None),
+    }
+}
+
+fn derive_backlog(values: &Values, keeps_dropped: bool) -> BacklogLimit {
+    let mut limit = BacklogLimit {
+        messages_max: values.count(table::MAX_LENGTH),
+        bytes_max: values.count(table::MAX_LENGTH_BYTES),
+        ..BacklogLimit::default()
+    };
+    if !limit.is_set() {
+        return limit;
+    }
+
+    // A limit of 0 would otherwise take every message from its consumer.
+    limit.excludes_leased = !values.flag(table::COUNT_UNACKED) || limit.is_zero();
+    limit.when_full = match values.text(table::OVERFLOW) {
+        "drop-head" if keeps_dropped => WhenFull::DeadLetterOldest,
+        "drop-head" => WhenFull::DropOldest,
+        "reject-publish-dlx" => WhenFull::DeadLetterNewest,
+        _ => WhenFull::RejectPublish,
+    };
+    limit
+}
+
+/// A queue that `needs_room` and has none gets the limit of a standard queue.
+fn derive_dead_letters(values: &Values, needs_room: bool) -> DeadLetterLimits {
+    let messages_max = match values.count(table::DEAD_LETTER_MESSAGES_MAX) {
+        Some(0) if needs_room => {
+            table::DEAD_LETTER_MESSAGES_MAX.default_value(ObjectType::Standard).as_count()
+        }
+        max => max,
+    };
+
+    DeadLetterLimits {
+        age: values.time(table::DEAD_LETTER_AGE).unwrap_or(Duration::MAX),
+        messages_max: messages_max.unwrap_or(u64::MAX),
+        bytes_max: values.count(table::DEAD_LETTER_BYTES_MAX).unwrap_or(u64::MAX),
+        keeps_all: values.flag(table::KEEP_DEAD_LETTERS),
+    }
+}

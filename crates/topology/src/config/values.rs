@@ -1,0 +1,57 @@
+//! Reads the settings of an object, with the defaults of its type.
+
+use crate::{ObjectType, Setting, SettingValue, Settings};
+use quorate_types::{DEFAULT_EXCHANGE, TopicName};
+use std::time::Duration;
+
+/// The settings that are in effect for one object. Each method returns `None` for a setting that is switched off.
+pub(crate) struct Values {
+    pub(crate) object: ObjectType,
+    /// The values from the object and its policies.
+    pub(crate) given: Settings,
+}
+
+impl Values {
+    pub(crate) fn get(&self, setting: &Setting) -> SettingValue {
+        self.given.get(setting).cloned().unwrap_or_else(|| setting.default_value(self.object))
+    }
+
+    pub(crate) fn flag(&self, setting: &Setting) -> bool {
+        self.get(setting) == SettingValue::Flag(true)
+    }
+
+    pub(crate) fn count(&self, setting: &Setting) -> Option<u64> {
+        let value = self.get(setting);
+        value.as_count().filter(|_| value != setting.none.into())
+    }
+
+    pub(crate) fn small_count(&self, setting: &Setting) -> Option<u32> {
+        self.count(setting).map(|count| count.try_into().unwrap_or(u32::MAX))
+    }
+
+    pub(crate) fn time(&self, setting: &Setting) -> Option<Duration> {
+        self.count(setting).map(Duration::from_millis)
+    }
+
+    pub(crate) fn text(&self, setting: &Setting) -> &str {
+        self.given.text(setting).unwrap_or(setting.default_text(self.object))
+    }
+
+    pub(crate) fn topic(&self, setting: &Setting) -> Option<TopicName> {
+        self.given.topic(setting)
+    }
+}
+
+impl Settings {
+    /// The topic that a setting names. An empty name stands for the default exchange.
+    pub fn topic(&self, setting: &Setting) -> Option<TopicName> {
+        let name = self.text(setting)?;
+        TopicName::parse(if name.is_empty() { DEFAULT_EXCHANGE } else { name }).ok()
+    }
+
+    /// The dead-letter or alternate topic to which these settings send messages.
+    pub fn target(&self) -> Option<TopicName> {
+        self.topic(crate::table::DEAD_LETTER_EXCHANGE)
+            .or_else(|| self.topic(crate::table::ALTERNATE_EXCHANGE))
+    }
+}
