@@ -40,7 +40,7 @@ pub struct Limits {
     /// A replay pauses while its queue has this many ready runs. Default 100,000. A run is one message, or
     /// consecutive messages with the same key and options, and takes up to 16 bytes of memory.
     pub replay_runs_max: u32,
-    /// Maximum ready runs at the head of a key-shared queue whose keys are indexed. Default 100,000. Each takes
+    /// Maximum ready runs at the head of a key-ordered queue whose keys are indexed. Default 100,000. Each takes
     /// up to 400 bytes of memory. Runs behind this window are not delivered until it has room for them.
     pub key_window_runs_max: u32,
     /// Maximum runs or blocks that are packed into one row. Default 256, which is also the highest value.

@@ -116,8 +116,8 @@ pub(crate) struct Queue {
     pub(crate) has_dead_letter_topic: bool,
     /// First deliveries happen in position order.
     pub(crate) in_order: bool,
-    /// The queue is key-shared.
-    pub(crate) key_shared: bool,
+    /// The queue is key-ordered.
+    pub(crate) key_ordered: bool,
     /// Key → highest delivered position, ignoring scheduled messages.
     pub(crate) last_position_by_key: BTreeMap<u64, u64>,
     /// The backlog can never exceed its limit. False if a backfill can exceed it.

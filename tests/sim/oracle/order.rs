@@ -1,5 +1,5 @@
 //! Invariant: a publisher's order is preserved in topics, in queues, and in the deliveries to a queue's
-//! only consumer, even if nodes fail. With several key-shared consumers, the order of each key is preserved.
+//! only consumer, even if nodes fail. With several key-ordered consumers, the order of each key is preserved.
 //!
 //! [`super::leases`] checks that each consumer receives messages in the order of its grants.
 
@@ -38,7 +38,7 @@ pub(super) fn check_key_order(history: &mut History, arrival: &ObservedDelivery)
     // A message that was evicted, or dead-lettered when its lease expired, can still be in flight while another
     // consumer receives a later message of the key.
     let can_finish_in_flight = queue.evicts || (queue.limits_attempts && queue.lease_timeout < LONG_LEASE);
-    if !queue.key_shared || can_finish_in_flight || queue.delivered.contains_key(&arrival.position) {
+    if !queue.key_ordered || can_finish_in_flight || queue.delivered.contains_key(&arrival.position) {
         return Ok(());
     }
     match queue.last_position_by_key.insert(key, arrival.position) {

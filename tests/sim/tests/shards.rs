@@ -11,7 +11,7 @@ use std::time::Duration;
 const KEYS: u64 = 9;
 const PER_KEY: u64 = 60;
 
-/// Creates a topic that is spread by key and a key-shared queue. Returns the groups of the shards.
+/// Creates a topic that is spread by key and a key-ordered queue. Returns the groups of the shards.
 async fn prepare(client: Client) -> Vec<GroupId> {
     let client = client.vhost("many");
     let vhost = client.create_vhost("many", 3).await.unwrap();

@@ -21,8 +21,8 @@ const DEAD_LETTER_TOPIC: &str = "d0";
 pub(super) const DEFAULT_LEASE: Duration = Duration::from_secs(30 * 60);
 const KINDS: [QueueKind; 6] = [
     QueueKind::Shared,
-    QueueKind::KeyShared,
-    QueueKind::KeyShared,
+    QueueKind::KeyOrdered,
+    QueueKind::KeyOrdered,
     QueueKind::Exclusive,
     QueueKind::Failover,
     QueueKind::Failover,
@@ -114,9 +114,9 @@ async fn subscribe(shared: &Shared, client: &Client, rng: &mut Rng) {
     let lease_timeout_ms = settings_rng.pick(&[1_000, 2_500, 60_000, 60_000]).unwrap_or(2_500);
     let kind = settings_rng.pick(&KINDS).filter(|_| shared.workload.queue_kinds).unwrap_or_default();
     let has_priorities =
-        shared.workload.delays_and_priorities && kind != QueueKind::KeyShared && settings_rng.percent(40);
+        shared.workload.delays_and_priorities && kind != QueueKind::KeyOrdered && settings_rng.percent(40);
     let settings = choose_redelivery(shared.workload.dead_letters, lease_timeout_ms, &mut settings_rng)
-        .key_ordered(kind == QueueKind::KeyShared)
+        .key_ordered(kind == QueueKind::KeyOrdered)
         .exclusive_consumer(kind == QueueKind::Exclusive)
         .single_active_consumer(kind == QueueKind::Failover)
         .max_priority(if has_priorities { 9 } else { 0 })
@@ -155,8 +155,8 @@ async fn subscribe(shared: &Shared, client: &Client, rng: &mut Rng) {
         queue.evicts = evicts;
         // A backfill is never refused, so it can exceed the limit.
         queue.has_strict_limit = config.backlog.is_set() && (evicts || !from_earliest);
-        queue.key_shared = kind == QueueKind::KeyShared;
-        queue.in_order = !shared.workload.delays_and_priorities && kind != QueueKind::KeyShared;
+        queue.key_ordered = kind == QueueKind::KeyOrdered;
+        queue.in_order = !shared.workload.delays_and_priorities && kind != QueueKind::KeyOrdered;
     }
     crate::trace::line(format_args!("{name} ({kind:?}) is bound to {bindings:?} from {start:?}"));
     shared.queues.borrow_mut().push((number, name));

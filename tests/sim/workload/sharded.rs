@@ -1,6 +1,6 @@
 //! The workload of a virtual host with several shards, which only some seeds have.
 //!
-//! It has a topic that is spread over the shards by key and one that is not. One queue is key-shared. The
+//! It has a topic that is spread over the shards by key and one that is not. One queue is key-ordered. The
 //! consumers of the other are *workers*, which publish a result in the same commit as each ack.
 //!
 //! Offsets, positions and order are per shard, so the oracle sees a separate topic or queue for each shard,
@@ -27,8 +27,8 @@ const SPREAD: &str = "many";
 const SINGLE_SHARD: &str = "hmany";
 /// The topic to which workers publish their results, with the key of the input message.
 const RESULTS: &str = "rmany";
-/// The key-shared queue.
-const KEY_SHARED: &str = "kmany";
+/// The key-ordered queue.
+const KEY_ORDERED: &str = "kmany";
 /// The queue of the workers.
 const WORK: &str = "wmany";
 const LEASE: Duration = Duration::from_secs(30 * 60);
@@ -75,7 +75,7 @@ pub(super) async fn run(shared: Rc<Shared>, host: u64) {
             None => shared.pause(POLL_INTERVAL).await,
         }
     };
-    for (name, workers) in [(KEY_SHARED, false), (KEY_SHARED, false), (WORK, true)] {
+    for (name, workers) in [(KEY_ORDERED, false), (KEY_ORDERED, false), (WORK, true)] {
         let (shared, layout) = (Rc::clone(&shared), Rc::clone(&layout));
         let mut consumer_rng = Rng::new(rng.next(), name);
         let Some(client) = shared.client(&mut consumer_rng, None) else { return };
@@ -110,7 +110,7 @@ async fn set_up(shared: &Shared, client: &Client) -> ShardedVhost {
     }
     let keyed = Settings::new().key_ordered(true);
     let bindings = [(SPREAD, "#"), (SINGLE_SHARD, "#")];
-    retry_until_ok(async || client.create_queue(KEY_SHARED, keyed.clone(), &bindings).await).await;
+    retry_until_ok(async || client.create_queue(KEY_ORDERED, keyed.clone(), &bindings).await).await;
     let work = Settings::new();
     retry_until_ok(async || client.create_queue(WORK, work.clone(), &[(SPREAD, "#")]).await).await;
     let shards = Shards::new(count).unwrap_or(Shards::ONE);
@@ -128,14 +128,14 @@ async fn set_up(shared: &Shared, client: &Client) -> ShardedVhost {
             let number = history.add_queue(&oracle_name(name, shard), bindings);
             if let Some(queue) = history.queues.get_mut(&number) {
                 (queue.bound_at, queue.lease_timeout) = (Some(now()), LEASE);
-                (queue.key_shared, queue.in_order) = (is_keyed, !is_keyed);
+                (queue.key_ordered, queue.in_order) = (is_keyed, !is_keyed);
                 queue.results = (!is_keyed).then(|| ShardedVhost::for_shard(&results, shard));
             }
             number
         };
         shards.numbers().map(of_shard).collect::<Vec<u64>>()
     };
-    let (keyed, work) = (queues(KEY_SHARED, true), queues(WORK, false));
+    let (keyed, work) = (queues(KEY_ORDERED, true), queues(WORK, false));
     ShardedVhost { shards, groups, spread, single_shard, results, keyed, work }
 }
 

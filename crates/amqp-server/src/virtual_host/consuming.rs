@@ -220,7 +220,7 @@ impl VirtualHost {
             Ok(AttachedConsumer {
                 id: consumer.id(),
                 token,
-                may_lose_leases: config.lease_timeout.is_some() || config.kind == QueueKind::KeyShared,
+                may_lose_leases: config.lease_timeout.is_some() || config.kind == QueueKind::KeyOrdered,
                 ack_timeout: config.consumer_timeout,
                 counts_deliveries: config.queue_type == QueueType::Quorum,
                 has_retry_type: config.retry_type.is_some(),

@@ -48,8 +48,8 @@ pub(crate) enum Kind {
     Alternating,
     /// Each message is scheduled at a random time within 30 days.
     Scheduled,
-    /// A key-shared queue in which each message has another key. Also measures a backup.
-    KeyShared,
+    /// A key-ordered queue in which each message has another key. Also measures a backup.
+    KeyOrdered,
 }
 
 /// The result of one kind of backlog in one broker.
@@ -80,12 +80,12 @@ impl Kind {
             Self::Plain => "plain queue",
             Self::Alternating => "publishes that alternate between 100 queues",
             Self::Scheduled => "scheduled at random within 30 days",
-            Self::KeyShared => "key-shared, distinct keys",
+            Self::KeyOrdered => "key-ordered, distinct keys",
         }
     }
 
     async fn create_queues(self, client: &Client) -> Result<()> {
-        let config = Settings::new().key_ordered(self == Self::KeyShared);
+        let config = Settings::new().key_ordered(self == Self::KeyOrdered);
         client.create_topic(TOPIC, Settings::new()).await?;
 
         for queue in 0..if self == Self::Alternating { QUEUES } else { 1 } {
@@ -108,7 +108,7 @@ impl Kind {
             Self::Scheduled => {
                 message.delay(Duration::from_millis(DAY_MS + (scattered >> 8) % (29 * DAY_MS)))
             }
-            Self::KeyShared => message.key(number.to_string()),
+            Self::KeyOrdered => message.key(number.to_string()),
         }
     }
 }
@@ -184,7 +184,7 @@ async fn measure_quorate(cluster: &mut Cluster, result: &mut MemoryResult) -> Re
 
     match kind {
         Kind::Alternating => result.restart_seconds = Some(restart_follower(cluster).await? - empty_restart),
-        Kind::KeyShared => result.backup_percent = Some(back_up(cluster).await?),
+        Kind::KeyOrdered => result.backup_percent = Some(back_up(cluster).await?),
         Kind::Plain | Kind::Scheduled => {}
     }
     Ok(())

@@ -102,8 +102,8 @@ pub(crate) fn memory(results: &Results) -> String {
         2,
     ));
     rows.push(memory_row(
-        "backup of the key-shared queue: added memory, percent",
-        Kind::KeyShared,
+        "backup of the key-ordered queue: added memory, percent",
+        Kind::KeyOrdered,
         |m| m.backup_percent,
         0,
     ));

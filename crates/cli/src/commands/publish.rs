@@ -67,7 +67,7 @@ pub(crate) struct PublishArgs {
     routing_key: String,
     /// Message key, used for ordering, sharding and compaction.
     ///
-    /// Messages with the same key stay in order in key-shared queues, and replace each other in compacted
+    /// Messages with the same key stay in order in key-ordered queues, and replace each other in compacted
     /// topics.
     #[arg(long, short, default_value = "")]
     key: String,

@@ -66,7 +66,7 @@ impl<'a> Dispatcher<'a> {
             shard: Arc::clone(consumer.shard()),
             consumer: consumer.id(),
             origin: u128::from_be_bytes(origin),
-            is_ordered_by_key: kind == QueueKind::KeyShared,
+            is_ordered_by_key: kind == QueueKind::KeyOrdered,
         };
 
         Self {

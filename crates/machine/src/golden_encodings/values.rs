@@ -117,7 +117,7 @@ pub(super) fn queue_config() -> QueueConfig {
         },
         priority_max: 9,
         isolate_last_attempt: true,
-        kind: QueueKind::KeyShared,
+        kind: QueueKind::KeyOrdered,
         lifetime: Lifetime {
             owner: Some(owner()),
             delete_when_unused: true,
@@ -454,7 +454,7 @@ fn nested_values() -> Vec<Example> {
         WhenFull::DeadLetterOldest,
         WhenFull::DeadLetterNewest,
     ];
-    let kinds = [QueueKind::Shared, QueueKind::Exclusive, QueueKind::Failover, QueueKind::KeyShared];
+    let kinds = [QueueKind::Shared, QueueKind::Exclusive, QueueKind::Failover, QueueKind::KeyOrdered];
     let deaths =
         [DeathReason::Rejected, DeathReason::MaxAttempts, DeathReason::Expired, DeathReason::BacklogFull];
     let producer = Producer {

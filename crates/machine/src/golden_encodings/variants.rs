@@ -99,7 +99,7 @@ variants! {
     "filter_kind" FilterKind { Pattern Exact All }
     "backoff" Backoff { None Fixed Linear Exponential }
     "when_full" WhenFull { RejectPublish DropOldest DeadLetterOldest DeadLetterNewest }
-    "queue_kind" QueueKind { Shared Exclusive Failover KeyShared }
+    "queue_kind" QueueKind { Shared Exclusive Failover KeyOrdered }
     "match_rule" MatchRule { All Any }
     "death" DeathReason { Rejected MaxAttempts Expired BacklogFull }
     "party" SessionKind { Client Node Producer }

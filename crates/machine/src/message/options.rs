@@ -40,7 +40,7 @@ pub struct MessageOptions {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct KeyHash(u64, u64);
 
-/// 48 bits of a [`KeyHash`], which a key-shared queue stores with each run; 0 if there is no key. A collision only
+/// 48 bits of a [`KeyHash`], which a key-ordered queue stores with each run; 0 if there is no key. A collision only
 /// makes the queue order two keys as one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct ShortKey(u64);
@@ -71,7 +71,7 @@ impl From<KeyHash> for ShortKey {
 /// left at their defaults.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Label {
-    /// The key, in key-shared queues.
+    /// The key, in key-ordered queues.
     pub(crate) key: ShortKey,
     /// The priority, in queues with priorities.
     pub(crate) priority: u8,

@@ -14,7 +14,7 @@ pub enum ConsumerMode {
     /// The consumer holds and settles leases, but receives a message only by pulling it. Its credit is ignored.
     ///
     /// It does not count as a consumer for exclusivity, for failover, for the queue's [`quorate_topology::Lifetime`] or in
-    /// statistics. In a key-shared queue, a key stays with it until it has settled the key's messages.
+    /// statistics. In a key-ordered queue, a key stays with it until it has settled the key's messages.
     Passive,
     /// Like `Normal`, for an operator's move of messages to another queue. It is no application, so it must cost no message: its
     /// deliveries use up no attempt, and a full queue refuses its commits instead of evicting messages.

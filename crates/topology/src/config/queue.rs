@@ -44,7 +44,7 @@ pub struct QueueConfig {
     /// The limit on unsettled messages.
     pub backlog: BacklogLimit,
     /// The highest priority that the queue distinguishes. Messages with a higher priority are delivered first, and
-    /// priorities above this one count as this one. 0 switches priorities off. It must be 0 in a key-shared
+    /// priorities above this one count as this one. 0 switches priorities off. It must be 0 in a key-ordered
     /// queue, which preserves the order of each key.
     pub priority_max: u8,
     /// How messages are distributed among the consumers.
@@ -97,7 +97,7 @@ pub enum QueueKind {
     Failover,
     /// Like `Shared`, but each key sticks to one consumer: while a consumer holds a message of a key, no other consumer
     /// receives that key. A requeued message is redelivered before all later messages of its key.
-    KeyShared,
+    KeyOrdered,
 }
 
 /// The configuration of a standard queue without settings.
@@ -235,7 +235,7 @@ impl QueueKind {
     #[must_use]
     pub fn has_single_active_consumer(self) -> bool {
         match self {
-            Self::Shared | Self::KeyShared => false,
+            Self::Shared | Self::KeyOrdered => false,
             Self::Exclusive | Self::Failover => true,
         }
     }
@@ -244,13 +244,13 @@ impl QueueKind {
     #[must_use]
     #[inline]
     pub fn has_sticky_keys(self) -> bool {
-        self == Self::KeyShared
+        self == Self::KeyOrdered
     }
 }
 
 fn derive_kind(values: &Values) -> QueueKind {
     let kinds = [
-        (table::KEY_ORDERED, QueueKind::KeyShared),
+        (table::KEY_ORDERED, QueueKind::KeyOrdered),
         (table::SINGLE_ACTIVE_CONSUMER, QueueKind::Failover),
         (table::EXCLUSIVE_CONSUMER, QueueKind::Exclusive),
     ];

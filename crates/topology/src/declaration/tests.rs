@@ -81,7 +81,7 @@ fn policy_orders_only_a_new_queue_that_allows_it() {
 
     assert_eq!(
         [existing, new, unfit].map(|one| one.queue_config().kind),
-        [QueueKind::Shared, QueueKind::KeyShared, QueueKind::Shared]
+        [QueueKind::Shared, QueueKind::KeyOrdered, QueueKind::Shared]
     );
 }
 

@@ -1,4 +1,4 @@
-//! Granting (leasing messages to consumers) in key-shared queues. While a consumer holds a message,
+//! Granting (leasing messages to consumers) in key-ordered queues. While a consumer holds a message,
 //! all other messages with the same key go only to that consumer. Messages are granted in runs that have one
 //! key.
 

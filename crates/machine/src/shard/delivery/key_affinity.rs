@@ -1,4 +1,4 @@
-//! Key affinity in key-shared queues: tracks which consumer may receive which key.
+//! Key affinity in key-ordered queues: tracks which consumer may receive which key.
 //!
 //! Messages with the same key are granted in order. While a consumer holds one of them, the others go only to
 //! that consumer, the key's *holder*. A failed message in backoff blocks later messages with its key, but no

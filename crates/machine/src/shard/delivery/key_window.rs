@@ -1,4 +1,4 @@
-//! The key window: the ready runs at the head of a key-shared queue, whose keys are indexed.
+//! The key window: the ready runs at the head of a key-ordered queue, whose keys are indexed.
 //!
 //! An index of all keys would take hundreds of bytes for each waiting message. So a run enters the index only when a
 //! consumer finds nothing to take among the earlier runs, and a queue without consumers indexes nothing. Until the

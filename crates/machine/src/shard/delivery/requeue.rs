@@ -147,7 +147,7 @@ impl Shard {
     }
 
     /// For each message that was requeued since the last call, revokes and requeues the leases of later messages with
-    /// the same key, to preserve per-key order. Only key-shared queues do this. Their holder finds out when its
+    /// the same key, to preserve per-key order. Only key-ordered queues do this. Their holder finds out when its
     /// settlement is reported as stale.
     pub(crate) fn revoke_out_of_order_leases(&mut self, id: QueueId, ctx: &mut Context) {
         let Some(queue) = self.queues.get_mut(&id) else { return };

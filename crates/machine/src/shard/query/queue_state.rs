@@ -95,7 +95,7 @@ impl Shard {
         self.queues.get(&id).map(|queue| &queue.config)
     }
 
-    /// Whether a key-shared queue has ready messages for which its key window has no room.
+    /// Whether a key-ordered queue has ready messages for which its key window has no room.
     pub fn is_key_window_full(&self, name: &str, limits: &Limits) -> bool {
         self.find_queue(name).is_some_and(|queue| queue.is_key_window_full(limits))
     }

@@ -97,7 +97,7 @@ pub(crate) struct Queue {
     pub(crate) abandonment: Option<Abandonment>,
     /// When the queue is deleted unless it is used before. `None` while it has a consumer.
     pub(crate) expires_at: Option<Millis>,
-    /// In a key-shared queue, the ready runs that start below this position are in `keys`.
+    /// In a key-ordered queue, the ready runs that start below this position are in `keys`.
     pub(crate) keys_indexed_below: u64,
     /// Set in the queue of an MQTT session, until it is deleted.
     pub(crate) mqtt: Option<Box<Session>>,
@@ -110,7 +110,7 @@ pub(crate) struct Queue {
     /// Delayed runs, by first position.
     #[serde(skip)]
     pub(crate) delayed: PagedMap<DelayedRun>,
-    /// Which consumer holds which key, in a key-shared queue. Derived.
+    /// Which consumer holds which key, in a key-ordered queue. Derived.
     #[serde(skip)]
     pub(crate) keys: KeyAffinity,
     /// Deadline and first position of each lease that has a deadline. Derived.

@@ -15,7 +15,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 const KINDS: &[QueueKind] =
-    &[QueueKind::Shared, QueueKind::Exclusive, QueueKind::Failover, QueueKind::KeyShared];
+    &[QueueKind::Shared, QueueKind::Exclusive, QueueKind::Failover, QueueKind::KeyOrdered];
 const POLICIES: &[WhenFull] = &[WhenFull::RejectPublish, WhenFull::DropOldest, WhenFull::DeadLetterOldest];
 const ANNOTATION_KEYS: &[&str] = &["team", "purpose"];
 const ANNOTATION_VALUES: &[&str] = &["x", "y", "z"];
@@ -163,7 +163,7 @@ fn make_valid(mut config: QueueConfig) -> QueueConfig {
     if config.backoff == Backoff::None {
         config.retry_type = config.retry_type.and(Some(RetryType::Disabled));
     }
-    if config.kind == QueueKind::KeyShared {
+    if config.kind == QueueKind::KeyOrdered {
         config.priority_max = 0;
     }
 

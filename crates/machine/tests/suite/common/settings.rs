@@ -27,7 +27,7 @@ pub fn queue_settings(config: &QueueConfig) -> Settings {
         .with("max-priority", Some(u64::from(config.priority_max)).filter(|max| *max > 0))
         .single_active_consumer(config.kind == QueueKind::Failover)
         .exclusive_consumer(config.kind == QueueKind::Exclusive)
-        .key_ordered(config.kind == QueueKind::KeyShared)
+        .key_ordered(config.kind == QueueKind::KeyOrdered)
         .lease_timeout(config.lease_timeout.unwrap_or_default())
         .with("delivery-limit", config.max_attempts.map(|max| i64::from(max) - 1))
         .isolate_last_attempt(config.isolate_last_attempt)

@@ -123,9 +123,9 @@ fn messages_scheduled_at_random_within_thirty_days() {
 }
 
 #[test]
-fn key_shared_with_few_or_distinct_keys() {
+fn key_ordered_with_few_or_distinct_keys() {
     for keys in [1_000, u64::MAX] {
-        let config = QueueConfig { kind: QueueKind::KeyShared, ..QueueConfig::default() };
+        let config = QueueConfig { kind: QueueKind::KeyOrdered, ..QueueConfig::default() };
         let keyed = |backlog: &mut Backlog| MessageOptions {
             key: KeyHash::of(&backlog.random(keys).to_le_bytes()),
             ..plain()

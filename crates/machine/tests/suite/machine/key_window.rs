@@ -1,4 +1,4 @@
-//! Tests of a key-shared queue whose backlog is longer than its key window.
+//! Tests of a key-ordered queue whose backlog is longer than its key window.
 
 use crate::common::{self, Driver, SHARD};
 use crate::properties::backup::backup_and_restore;
@@ -6,13 +6,13 @@ use quorate_machine::{KeyHash, MessageOptions, Verdict};
 use quorate_topology::{QueueConfig, QueueKind};
 use quorate_types::{ConsumerId, Limits, SessionId};
 
-fn key_shared_with_window(runs: u32) -> (Driver, SessionId) {
+fn key_ordered_with_window(runs: u32) -> (Driver, SessionId) {
     let mut driver = Driver::with_limits(
         SHARD,
         Limits { key_window_runs_max: runs, page_records_max: 4, ..Limits::default() },
     );
     let session = driver.open_node_session(1, 1);
-    let config = QueueConfig { kind: QueueKind::KeyShared, ..common::without_backoff() };
+    let config = QueueConfig { kind: QueueKind::KeyOrdered, ..common::without_backoff() };
 
     driver.create_topic(session, "t");
     driver.run_ok(session, common::create_queue("s", config));
@@ -53,7 +53,7 @@ fn drain(driver: &mut Driver, session: SessionId) -> Vec<u64> {
 
 #[test]
 fn key_behind_a_full_window_waits_until_the_window_has_room() {
-    let (mut driver, session) = key_shared_with_window(4);
+    let (mut driver, session) = key_ordered_with_window(4);
     let (slow, _) = driver.attach(session, 1, "s", 2);
     publish(&mut driver, session, "abababc", 0);
 
@@ -71,7 +71,7 @@ fn key_behind_a_full_window_waits_until_the_window_has_room() {
 
 #[test]
 fn key_within_the_window_passes_the_keys_of_a_busy_consumer() {
-    let (mut driver, session) = key_shared_with_window(5);
+    let (mut driver, session) = key_ordered_with_window(5);
     driver.attach(session, 1, "s", 2);
     publish(&mut driver, session, "abababc", 0);
 
@@ -82,7 +82,7 @@ fn key_within_the_window_passes_the_keys_of_a_busy_consumer() {
 
 #[test]
 fn scheduled_messages_that_overfill_the_window_keep_their_order_across_a_restore() {
-    let (mut driver, session) = key_shared_with_window(3);
+    let (mut driver, session) = key_ordered_with_window(3);
     publish(&mut driver, session, "abcabcabca", 1_000);
     publish(&mut driver, session, "z", 0);
 

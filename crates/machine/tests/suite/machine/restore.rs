@@ -78,7 +78,7 @@ fn state_with_several_pages_of_each_kind_is_restored() {
     let (mut driver, session) = Driver::shard();
     let message_id_window = Some(Duration::from_secs(3_600));
     let topic = TopicConfig { message_id_window, compacted: true, ..TopicConfig::default() };
-    let queue = QueueConfig { kind: QueueKind::KeyShared, ..common::without_backoff() };
+    let queue = QueueConfig { kind: QueueKind::KeyOrdered, ..common::without_backoff() };
     driver.run_ok(session, common::create_topic("t", topic));
     driver.run_ok(session, common::create_queue("s", queue));
     driver.run_ok(session, common::bind("t", "s", "#"));

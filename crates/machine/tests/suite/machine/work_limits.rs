@@ -112,7 +112,7 @@ fn eviction_beyond_the_entry_budget_continues_in_ticks() {
 
 #[test]
 fn grants_beyond_the_entry_budget_continue_in_ticks() {
-    for kind in [QueueKind::Shared, QueueKind::KeyShared] {
+    for kind in [QueueKind::Shared, QueueKind::KeyOrdered] {
         // One entry may create 20 leases.
         let mut driver = Driver::with_limits(SHARD, Limits { credit_max: 2, ..Limits::default() });
         let session = driver.open_node_session(1, 1);

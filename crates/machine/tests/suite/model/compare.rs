@@ -183,8 +183,8 @@ impl Pair {
             let ready = (0..queue.messages.len()).filter(|at| ready(&queue.messages[*at]));
             let first = ready.map(|at| queue.rank(at)).min();
             let in_order = first.is_none_or(|first| granted.get(name).is_none_or(|last| *last < first));
-            // In key-shared queues, `Model::grant` checks the order.
-            let keyed = queue.config.kind == QueueKind::KeyShared;
+            // In key-ordered queues, `Model::grant` checks the order.
+            let keyed = queue.config.kind == QueueKind::KeyOrdered;
             assert!(keyed || in_order, "granted out of order");
             let count = |f: &dyn Fn(&MessageState) -> bool| {
                 queue.messages.iter().filter(|m| f(&m.state)).count() as u64

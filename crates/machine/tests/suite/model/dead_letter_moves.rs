@@ -28,10 +28,10 @@ impl ModelQueue {
 
     /// The options by which the queue orders a message.
     fn ordering_options(&self, message: &Message) -> MessageOptions {
-        let is_key_shared = self.config.kind == QueueKind::KeyShared;
+        let is_key_ordered = self.config.kind == QueueKind::KeyOrdered;
 
         MessageOptions {
-            key: if is_key_shared { message.options.key } else { KeyHash::NONE },
+            key: if is_key_ordered { message.options.key } else { KeyHash::NONE },
             priority: message.options.priority.min(self.config.priority_max),
             ..MessageOptions::default()
         }

@@ -16,7 +16,7 @@ impl Model {
         assert_eq!(run.granted_before, holder.granted);
         holder.granted += run.count;
         let config = self.queues[holder.queue].config.clone();
-        let keyed = config.kind == QueueKind::KeyShared;
+        let keyed = config.kind == QueueKind::KeyOrdered;
         let until = lease_deadline(&config, now);
         let messages = &mut self.queues.get_mut(holder.queue).unwrap().messages;
         for i in 0..run.count {
@@ -87,14 +87,14 @@ impl Model {
             QueueKind::Exclusive => others_hold_nothing,
             QueueKind::Failover => first && others_hold_nothing,
             // Any consumer is eligible; `is_grantable_by_key` restricts the messages.
-            QueueKind::KeyShared => true,
+            QueueKind::KeyOrdered => true,
         }
     }
 
     /// The position of the ready message that this consumer can receive next.
     pub(crate) fn next_ready_for(&self, id: ConsumerId) -> Option<usize> {
         let queue = &self.queues[self.consumers[&id].queue];
-        let keyed = queue.config.kind == QueueKind::KeyShared;
+        let keyed = queue.config.kind == QueueKind::KeyOrdered;
         let ready = |m: &Message| matches!(m.state, MessageState::Ready { .. });
         let ready = (0..queue.messages.len()).filter(|at| ready(&queue.messages[*at]));
         let next = ready

@@ -165,7 +165,7 @@ impl ModelQueue {
     }
 
     pub(crate) fn needs_options(&self) -> bool {
-        self.config.priority_max > 0 || self.config.kind == QueueKind::KeyShared
+        self.config.priority_max > 0 || self.config.kind == QueueKind::KeyOrdered
     }
 
     /// Whether the message would form a dead-letter cycle, or would be a second copy.

@@ -63,7 +63,7 @@ impl Model {
         for (name, _, s) in parts {
             let ModelQueue { config, messages, .. } = &self.queues[name];
 
-            for position in (s.first..=s.last).filter(|_| config.kind == QueueKind::KeyShared) {
+            for position in (s.first..=s.last).filter(|_| config.kind == QueueKind::KeyOrdered) {
                 let message = &messages[usize::try_from(position).unwrap()];
                 let key = message.options.key;
                 let is_last_attempt = s.verdict != Verdict::Release
@@ -294,7 +294,7 @@ impl Model {
 
     fn requeue(&mut self, queue: &'static str, position: usize, attempts: u32, delay: u64) {
         let state = &self.queues[queue];
-        if state.config.kind == QueueKind::KeyShared && state.messages[position].options.key.is_some() {
+        if state.config.kind == QueueKind::KeyOrdered && state.messages[position].options.key.is_some() {
             self.requeued.push((queue, position));
         }
         if delay > 0 {

@@ -647,7 +647,7 @@ fn kind(word: &str) -> Option<QueueKind> {
         "shared" => Some(QueueKind::Shared),
         "exclusive" => Some(QueueKind::Exclusive),
         "failover" => Some(QueueKind::Failover),
-        "key-shared" => Some(QueueKind::KeyShared),
+        "key-ordered" => Some(QueueKind::KeyOrdered),
         _ => None,
     }
 }
