@@ -110,8 +110,11 @@ impl Shard {
     fn move_part(&mut self, part: &Part, read: &DeadLetterRun, ctx: &mut Context) -> Result<(), Obstacle> {
         let Some(queue) = self.queues.get(&part.queue).expected() else { return Ok(()) };
         let was_delayed = queue.config.queue_type == QueueType::Delay;
+        // A message that has begun to wait continues to, even if the settings have changed since.
+        let was_waiting = part.dead_run.state != MoveState::Pending;
         let must_arrive =
-            (queue.retains_dead_letters() || queue.config.dead_letter_at_least_once) && !queue.deleting;
+            (was_waiting || queue.retains_dead_letters() || queue.config.dead_letter_at_least_once)
+                && !queue.deleting;
         let unrouted_state = state_without_destination(queue, part);
         let reason = part.dead_run.reason;
 

@@ -145,8 +145,9 @@ impl Shard {
         if conditions.owner.is_some() && conditions.owner != queue.config.lifetime.owner {
             return Err(OpError::WrongOwner(name.clone()));
         }
-        let unmoved = if queue.must_move_dead_letters() { queue.dead_letters.unmoved() } else { 0 };
-        let dead_letters = unmoved + queue.counters.dead - queue.dead_letters.unmoved();
+        // The leader still tries once to move the pending dead letters of a deleted queue.
+        let leaving = if queue.must_move_dead_letters() { 0 } else { queue.dead_letters.pending_count() };
+        let dead_letters = queue.counters.dead - leaving;
         if conditions.if_empty && messages + dead_letters > 0 {
             let messages = messages + dead_letters;
             return Err(OpError::QueueNotEmpty { queue: name.clone(), messages });
@@ -171,9 +172,13 @@ impl Shard {
         ctx.count_steps(u64::from(queue.binding_count));
 
         let mut deletion = self.beyond_backlog_limit(queue, &config.backlog, ctx);
-        if config.dead_letters != queue.config.dead_letters {
+        let may_end_wait = !config.dead_letter_at_least_once
+            && (queue.config.dead_letter_at_least_once
+                || config.dead_letter_topic != queue.config.dead_letter_topic
+                || config.dead_letter_routing_key != queue.config.dead_letter_routing_key);
+        if may_end_wait || config.dead_letters != queue.config.dead_letters {
             ctx.count_steps(queue.dead_letters.run_count() as u64);
-            queue.dead_letters.count_beyond(&config.dead_letters, ctx.now, &mut deletion);
+            queue.dead_letters.count_beyond(&config.dead_letters, may_end_wait, ctx.now, &mut deletion);
         }
 
         // A shorter expiry removes no message at once, but later deletes a queue that has no consumer.

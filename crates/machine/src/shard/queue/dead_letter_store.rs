@@ -198,11 +198,20 @@ impl DeadLetters {
         (count > 0).then_some((number, count))
     }
 
-    /// Adds the dead letters that new limits would drop to `deletion`.
-    pub(crate) fn count_beyond(&self, limits: &DeadLetterLimits, now: Millis, deletion: &mut Deletion) {
-        let RunIndex { mut messages, mut bytes, .. } = self.kept;
+    /// Adds the dead letters that new limits would drop to `deletion`. `with_unmoved` assumes that no dead letter finds a
+    /// destination, so that all are kept.
+    pub(crate) fn count_beyond(
+        &self,
+        limits: &DeadLetterLimits,
+        with_unmoved: bool,
+        now: Millis,
+        deletion: &mut Deletion,
+    ) {
+        let runs = self.runs.values().filter(|run| with_unmoved || run.state == MoveState::Kept);
+        let mut messages = runs.clone().map(|dead| dead.run.count).sum();
+        let mut bytes = if with_unmoved { self.bytes() } else { self.kept.bytes };
 
-        for oldest in self.runs.values().filter(|run| run.state == MoveState::Kept) {
+        for oldest in runs {
             let has_expired = oldest.dead_lettered_at.after(limits.age) <= now;
             let count = if has_expired { oldest.run.count } else { oldest.excess(messages, bytes, limits) };
 
