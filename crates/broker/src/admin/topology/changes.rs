@@ -11,7 +11,7 @@ use crate::data::session;
 use futures::future::try_join_all;
 use quorate_machine::Entity;
 use quorate_machine::{Declare, Envelope, Op, OpError, Origin, ShardOp};
-use quorate_topology::is_reserved;
+use quorate_topology::{is_reserved, table};
 use quorate_types::{Permission, QueueName, Reason, Refusal, TopicName, UserName};
 use quorate_wire::peer::query_request::{StoredMessage, Target};
 use quorate_wire::{Scope, change_shards, v1};
@@ -42,6 +42,7 @@ pub(crate) async fn change<Q: ShardChange>(
     let op = request.operation(context)?;
     if let Op::Shard(op) = &op {
         caller.check_routes(request.vhost(), op)?;
+        Box::pin(check_redirect(gateway, &caller, request.vhost(), op)).await?;
     }
     if let Some(name) = changed_queue(&op) {
         check_unowned(gateway, &caller, request.vhost(), name.as_str()).await?;
@@ -168,6 +169,29 @@ async fn create_if_standard(
         Err(refusal) if refusal.reason != Reason::TopicExists => Err(refusal),
         _ => Ok(()),
     }
+}
+
+/// A change can send dead letters elsewhere without naming their topic. That needs the same permissions as naming it.
+async fn check_redirect(
+    gateway: &Gateway,
+    caller: &Caller,
+    vhost: &str,
+    op: &ShardOp,
+) -> Result<(), Refusal> {
+    let ShardOp::Configure { object: object @ Entity::Queue(queue), changes, .. } = op else { return Ok(()) };
+    let keys = [table::DEAD_LETTER_EXCHANGE.key, table::DEAD_LETTER_ROUTING_KEY.key];
+    if changes.target().is_some() || !changes.iter().any(|(key, _)| keys.contains(&key)) {
+        return Ok(());
+    }
+
+    let catalog = Catalog::fetch(gateway, vhost, 0, Names::NONE, Names::of([queue.as_str()])).await?;
+    let changed =
+        catalog.declaration(object).map(|old| old.changed_by(object.family(), changes)).transpose()?;
+    let Some(topic) = changed.and_then(|new| new.queue_config().dead_letter_topic) else { return Ok(()) };
+
+    caller.check(Requirement::OnName(Permission::Consume, vhost, queue.as_str()))?;
+    caller.check(Requirement::OnName(Permission::Publish, vhost, topic.as_str()))?;
+    caller.check(Requirement::AllRoutingKeys(Permission::Publish, vhost, topic.as_str()))
 }
 
 /// Refuses a queue that is exclusive to an AMQP connection, unless the caller administers the virtual host.
