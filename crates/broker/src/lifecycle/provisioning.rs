@@ -155,7 +155,7 @@ impl Provisioning {
         }
 
         let entries = if applied.is_change(node, file) {
-            self.import_entries(path, &entries, applied).await?
+            self.import_entries(path, entries, applied).await?
         } else {
             entries.fingerprints().filter(|entry| applied.contains(*entry)).collect()
         };
@@ -167,18 +167,16 @@ impl Provisioning {
     async fn import_entries(
         &self,
         path: &Path,
-        entries: &Entries,
+        mut entries: Entries,
         applied: &AppliedDefinitions,
     ) -> Result<Vec<Fingerprint>, Refusal> {
-        let request = v1::ImportDefinitionsRequest {
-            file: entries.changes_since(applied).into(),
-            ..Default::default()
-        };
-
-        let report = match self.import_and_recheck(&request).await {
+        let report = match self.import_and_recheck(entries.changes_since(applied)).await {
             Err(refusal) if self.is_restart && refusal.reason == Reason::WouldDeleteMessages => {
-                tracing::error!(%refusal, "kept the existing definitions: apply the file with `quorate definitions import --yes`");
-                return Ok(entries.fingerprints().filter(|entry| applied.contains(*entry)).collect());
+                tracing::error!(%refusal, "kept the existing definitions, except for access: apply the file with `quorate definitions import --yes`");
+
+                // A revoked permission must not wait for that.
+                entries.keep_only_access_changes(applied);
+                self.import_and_recheck(entries.changes_since(applied)).await?
             }
             outcome => outcome?,
         };
@@ -198,10 +196,8 @@ impl Provisioning {
 
     /// Nodes that start together import at the same time, and each skips objects that another has just created. A second import
     /// skips only the objects that are really wrong.
-    async fn import_and_recheck(
-        &self,
-        request: &v1::ImportDefinitionsRequest,
-    ) -> Result<v1::ImportDefinitionsResponse, Refusal> {
+    async fn import_and_recheck(&self, file: String) -> Result<v1::ImportDefinitionsResponse, Refusal> {
+        let request = &v1::ImportDefinitionsRequest { file: file.into(), ..Default::default() };
         let mut first = definitions::import(&self.service, &Caller::Unrestricted, request).await?;
         if !first.objects.iter().any(is_skipped) {
             return Ok(first);

@@ -65,6 +65,22 @@ def test_mistakes_stop_no_node_and_their_correction_applies_what_was_skipped(clu
     restart(second, mistyped, loses_disk=True)
 
 
+def test_queue_beyond_a_limit_is_created_when_the_limit_is_raised(cluster):
+    for limit in (1, 2):
+        restart(cluster.nodes[0], {"vhosts": [{"name": "/", "limits": {"max-queues": limit}}], "queues": [QUEUE, {**QUEUE, "name": "news"}]})
+
+    assert [queue["name"] for queue in export(cluster)["queues"]] == ["mail", "news"]
+
+
+def test_file_that_would_delete_messages_still_changes_users(cluster):
+    cluster.run("queue create two --type classic")
+    cluster.run("publish --queue two kept")
+
+    restart(cluster.nodes[0], {**policies(one=1, two=0), "users": [{"name": "ada", "password": "a long password", "tags": []}]})
+    assert limits(cluster) == [1, 2]
+    assert [user["name"] for user in export(cluster)["users"]] == ["ada", "admin"]
+
+
 def file_of(node):
     return node.log.with_suffix(".json")
 

@@ -67,6 +67,14 @@ impl Entries {
         self.entries.iter().map(|entry| entry.fingerprint)
     }
 
+    /// Forgets the changes of everything but users, roles and permissions.
+    pub(crate) fn keep_only_access_changes(&mut self, applied: &AppliedDefinitions) {
+        self.entries.retain(|entry| {
+            applied.contains(entry.fingerprint)
+                || ["users", "roles", "permissions"].iter().any(|list| entry.list.ends_with(list))
+        });
+    }
+
     /// A file with only the entries that were not applied.
     pub(crate) fn changes_since(&self, applied: &AppliedDefinitions) -> String {
         let mut file = self.outline.clone();
@@ -99,16 +107,24 @@ impl Entry {
     fn may_be_skipped_as(&self, object: &v1::ImportedObject) -> bool {
         let fields = Fields(&self.value);
 
+        let has_name = fields.label("name") == object.name && fields.label("vhost") == object.virtual_host;
+
         match object.kind.as_str() {
-            "virtual host" => fields.label("vhost") == object.name,
+            "virtual host" => {
+                fields.label(if self.list == "/vhosts" { "name" } else { "vhost" }) == object.name
+            }
             "binding" => self.list.ends_with("bindings"),
-            "user" => self.list == "/users" && fields.label("name") == object.name,
+            kind @ ("exchange" | "queue" | "role" | "user") => {
+                has_name && self.list.ends_with(&format!("/{kind}s"))
+            }
+            "policy" => has_name && self.list == "/policies",
+            "quota" => self.list.ends_with("/quotas"),
             "permission" => self.list.ends_with("permissions") && fields.label("user") == object.name,
             "topic permission" => {
                 self.list == "/topic_permissions"
                     && object.name.starts_with(&format!("{} on ", fields.label("user")))
             }
-            _ => false,
+            _ => has_name && self.list == "/parameters",
         }
     }
 }

@@ -37,7 +37,7 @@ struct ShardPlan {
     /// Changes of existing objects.
     settings: Vec<Step>,
     policy_preview: Preview,
-    removed_by_settings: u64,
+    removed_with_settings: u64,
 }
 
 impl VhostPlan {
@@ -113,7 +113,10 @@ impl VhostPlan {
     }
 
     pub(super) fn removed_messages(&self) -> u64 {
-        self.shards.iter().map(|plan| plan.policy_preview.removed_messages + plan.removed_by_settings).sum()
+        self.shards
+            .iter()
+            .map(|plan| plan.policy_preview.removed_messages.max(plan.removed_with_settings))
+            .sum()
     }
 
     /// Reports the steps without applying them.
@@ -214,15 +217,26 @@ impl ShardPlan {
         catalog: &Catalog,
         host: &HostSettings,
     ) -> Result<(), Refusal> {
-        self.policy_preview = Preview::new(gateway, group, policy_operations(catalog, host).await).await?;
+        let policy_ops = policy_operations(catalog, host).await;
+        self.policy_preview = Preview::new(gateway, group, policy_ops.clone()).await?;
+        if self.settings.is_empty() {
+            return Ok(());
+        }
 
-        let mut ops = Vec::new();
-        for step in &self.settings {
-            if let Op::Shard(op) = &step.op {
-                ops.push(op.clone());
+        // A policy and a setting can remove messages together that neither removes alone.
+        let mut combined = BTreeMap::new();
+        for op in
+            policy_ops.into_iter().map(Op::Shard).chain(self.settings.iter().map(|step| step.op.clone()))
+        {
+            if let Op::Shard(ShardOp::Configure { object, changes, mut policies, mode }) = op {
+                if let Some(ShardOp::Configure { policies: assigned, .. }) = combined.remove(&object) {
+                    policies = assigned;
+                }
+                combined.insert(object.clone(), ShardOp::Configure { object, changes, policies, mode });
             }
         }
-        self.removed_by_settings = Preview::new(gateway, group, ops).await?.removed_messages;
+        self.removed_with_settings =
+            Preview::new(gateway, group, combined.into_values().collect()).await?.removed_messages;
 
         Ok(())
     }

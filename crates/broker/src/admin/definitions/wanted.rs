@@ -11,8 +11,8 @@ use crate::data::host_settings::HostSettings;
 use quorate_machine::Declare;
 use quorate_machine::Entity;
 use quorate_topology::{
-    Binding, Declaration, Destination, Family, Owner, Route, STANDARD_EXCHANGES, Settings, TopicConfig,
-    is_reserved, is_standard_exchange, is_stream_topic, stream_name, stream_topic,
+    Binding, Declaration, Destination, Family, ObjectType, Owner, Route, STANDARD_EXCHANGES, Settings,
+    TopicConfig, is_reserved, is_standard_exchange, is_stream_topic, stream_name, stream_topic, table,
 };
 use quorate_types::mqtt::is_reserved_queue;
 use quorate_types::{DEFAULT_EXCHANGE, QueueName, Refusal, TopicName};
@@ -24,7 +24,7 @@ pub(super) struct WantedObject {
     /// `None` for a standard exchange, which the report does not mention.
     pub(super) object: Option<Object>,
     pub(super) declare: Declare,
-    /// Whether the file has the field `settings`, so that an existing object is changed to match it.
+    /// Whether the entry has all settings, so that an existing object is changed to match it.
     pub(super) has_settings: bool,
 }
 
@@ -141,7 +141,7 @@ impl<'a> Wanted<'a> {
             Family::Topic => Declare::topic(parse_exchange_name(fields.text("name")?)?, declaration),
             Family::Queue => Declare::queue(wire::queue(fields.text("name")?)?, declaration),
         })?;
-        let wanted =
+        let mut wanted =
             WantedObject { object: Some(object), declare, has_settings: fields.get("settings").is_some() };
 
         if let Ok(existing) = self.require(&wanted.declare.object) {
@@ -151,6 +151,7 @@ impl<'a> Wanted<'a> {
                 .and_then(|catalog| catalog.queues.get(wanted.declare.object.name()))
                 .filter(|_| family == Family::Queue);
             wanted.check_against(existing, queue.and_then(|queue| queue.config.lifetime.owner))?;
+            wanted.has_settings |= wanted.repeats_first_declaration(existing);
         }
         self.insert(wanted);
         Ok(())
@@ -186,6 +187,15 @@ impl WantedObject {
             existing.current.filtered(|key| family.setting(key).is_none_or(|setting| setting.is_fixed));
         let changes = existing.current.changes_to(&kept.changed_by(&self.declare.declaration.current));
         changes.filtered(|key| family.setting(key).is_none_or(|setting| !setting.is_fixed))
+    }
+
+    /// Such an entry is what an export had before the object was changed. The export of a standard queue always has `settings`.
+    fn repeats_first_declaration(&self, existing: &Declaration) -> bool {
+        let untyped =
+            |declaration: &Declaration| declaration.first.filtered(|key| key != table::QUEUE_TYPE.key);
+
+        existing.object_type(self.declare.object.family()) != ObjectType::Standard
+            && untyped(existing) == untyped(&self.declare.declaration)
     }
 
     fn check_against(&self, existing: &Declaration, owner: Option<Owner>) -> Result<(), Refusal> {
