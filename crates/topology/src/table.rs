@@ -230,6 +230,7 @@ settings! {
         key: "lease-timeout",
         summary: "Redeliver a message that is not settled in time",
         kind: Time(0, TIME_MS_MAX),
+        details: "A later ack does not count. An AMQP consumer cannot extend its lease.",
         none: Some(0),
         default_of: &[(Standard, "30m")],
     }
@@ -237,7 +238,7 @@ settings! {
         key: "consumer-timeout",
         summary: "Close an AMQP channel that leaves a message unacked this long",
         kind: Time(1, TIME_MS_MAX),
-        default_of: &[(Classic, "30m"), (Quorum, "30m")],
+        default: "30m",
         policy: Some(Combine::Own),
         compare: Compare::Never,
     }
@@ -260,7 +261,7 @@ settings! {
         summary: "After a crash in the last attempt, retry each message alone",
         kind: Flag,
         details: "The queue waits until a consumer holds no other message. Otherwise, the crash counts against \
-            every message that the consumer held.",
+            every message that the consumer held. Needs delivery-limit.",
         default: "false",
         default_of: &[(Standard, "true")],
     }
@@ -268,8 +269,8 @@ settings! {
         key: "backoff",
         summary: "Delay after a nack or a lease timeout",
         kind: ValueKind::Backoff,
-        details: "One of none, fixed:DELAY, linear:STEP:MAX and exponential:FIRST:MAX. delayed-retry-min \
-            replaces it.",
+        details: "One of none, fixed:DELAY, linear:STEP:MAX and exponential:FIRST:MAX. The delayed-retry \
+            settings replace it.",
         default_of: &[(Standard, "exponential:100ms:1m")],
     }
     DELAYED_RETRY_TYPE, delayed_retry_type(&str) {
@@ -283,7 +284,7 @@ settings! {
         key: "delayed-retry-min",
         summary: "The delay that each attempt adds",
         kind: Time(1, RETRY_MS_MAX),
-        details: "Needs delayed-retry-type.",
+        details: "Needs a delayed-retry-type other than disabled.",
         policy: Some(Combine::Own),
         compare: Compare::Always,
     }
@@ -318,7 +319,8 @@ settings! {
         key: "dead-letter-strategy",
         summary: "Whether a dead letter is retried until it is routed",
         kind: Choice(&["at-most-once", "at-least-once"]),
-        details: "at-least-once needs a dead-letter exchange and the overflow reject-publish.",
+        details: "at-least-once needs a dead-letter exchange and the overflow reject-publish. In a queue \
+            that keeps dead letters, they always wait for a destination that is only full.",
         default: "at-most-once",
         policy: Some(Combine::Own),
         policy_skips: &[Classic, Stream],
@@ -359,12 +361,14 @@ settings! {
         key: "dead-letter-bytes-max",
         summary: "Maximum size of the dead letters that the queue keeps",
         kind: Size(1),
+        details: "Needs dead-letter-messages-max.",
         default: "1GiB",
     }
     DEAD_LETTER_AGE, dead_letter_age(Duration) {
         key: "dead-letter-age",
         summary: "Delete a kept dead letter after this time",
         kind: Time(1, TIME_MS_MAX),
+        details: "Needs dead-letter-messages-max.",
         default: "7d",
     }
 
@@ -469,7 +473,8 @@ settings! {
         key: "deduplication-window",
         summary: "Skip messages that repeat a message ID within this time",
         kind: Time(1, TIME_MS_MAX),
-        details: "The type x-message-deduplication uses cache-ttl instead.",
+        details: "The type x-message-deduplication uses cache-ttl instead. For a queue, an AMQP message \
+            needs the header x-deduplication-header.",
         types: &[Standard, Classic, Quorum, Topic],
         policy: Some(Combine::Own),
         compare: Compare::Always,

@@ -223,10 +223,6 @@ impl Shard {
 /// Refuses a configuration that this topic cannot have.
 fn validate(name: &TopicName, config: &TopicConfig) -> Result<(), OpError> {
     refuse_if!(
-        config.has_delays && (config.has_retention() || config.compacted),
-        Invalid::ReplayWithDelays(name.clone())
-    );
-    refuse_if!(
         config.delete_when_unused && is_standard_exchange(name.as_str()),
         Invalid::Internal(Entity::Topic(name.clone()))
     );

@@ -1,7 +1,7 @@
 //! The configuration of a queue.
 
 use super::{BacklogLimit, Backoff, Lifetime, QueueType, RetryType, Values, WhenFull};
-use crate::{Declaration, ObjectType, table};
+use crate::{Declaration, ObjectType, Settings, table};
 use quorate_types::{Millis, RoutingKey, TopicName};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -118,8 +118,12 @@ impl QueueConfig {
     /// leaves the result unchanged, which is how users learn about it.
     pub(crate) fn derive(values: &Values) -> Self {
         let queue_type = QueueType::named(values.text(table::QUEUE_TYPE)).unwrap_or_default();
-        let retry_type = RetryType::named(values.text(table::DELAYED_RETRY_TYPE));
-        let max_attempts = values.small_count(table::DELIVERY_LIMIT).and_then(|limit| limit.checked_add(1));
+
+        // An MQTT session must keep a message that it may have sent, and must send it again before any other.
+        let defaults = Values { object: values.object, given: Settings::new() };
+        let retries = if queue_type == QueueType::MqttSession { &defaults } else { values };
+        let retry_type = RetryType::named(retries.text(table::DELAYED_RETRY_TYPE));
+        let max_attempts = retries.small_count(table::DELIVERY_LIMIT).and_then(|limit| limit.checked_add(1));
         let message_id_window = values.time(table::DEDUPLICATION_WINDOW);
 
         let dead_letter_topic = values.topic(table::DEAD_LETTER_EXCHANGE);
@@ -148,12 +152,11 @@ impl QueueConfig {
                 delete_when_unused: values.flag(table::AUTO_DELETE),
                 expires_after: values.time(table::EXPIRES),
             },
-            lease_timeout: values.time(table::LEASE_TIMEOUT),
+            lease_timeout: retries.time(table::LEASE_TIMEOUT),
             consumer_timeout: values.time(table::CONSUMER_TIMEOUT).filter(|_| !queue_type.is_internal()),
-            // An MQTT session must keep a message that it may have sent.
-            max_attempts: max_attempts.filter(|_| queue_type != QueueType::MqttSession),
+            max_attempts,
             isolate_last_attempt: values.flag(table::ISOLATE_LAST_ATTEMPT),
-            backoff: derive_backoff(values, retry_type),
+            backoff: derive_backoff(retries, retry_type),
             retry_type,
             // With 1 ms instead of 0, a waiting consumer receives the message, as in RabbitMQ.
             ttl: values.time(table::MESSAGE_TTL).map(|ttl| ttl.max(Duration::from_millis(1))),
@@ -167,6 +170,18 @@ impl QueueConfig {
             message_id_window,
             message_ids_max: message_id_window.and(values.small_count(table::CACHE_SIZE)),
         }
+    }
+
+    /// Resets the fields that no new message can reach, so that queues with equal behaviour compare as equal.
+    pub(crate) fn without_unused(mut self) -> Self {
+        self.isolate_last_attempt &= self.max_attempts.is_some();
+        self.drop_rejected &= self.has_dead_letters();
+        if self.dead_letters.messages_max == 0 {
+            self.dead_letters.age = Duration::MAX;
+            self.dead_letters.bytes_max = u64::MAX;
+        }
+
+        self
     }
 
     /// Whether `attempt` is the last delivery attempt that a message is allowed.

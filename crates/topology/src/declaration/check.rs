@@ -148,7 +148,16 @@ fn queue_problem(values: &Values) -> Option<(&'static Setting, Problem)> {
 }
 
 fn topic_problem(values: &Values) -> Option<(&'static Setting, Problem)> {
-    let lacks_routing =
-        TopicConfig::derive(values).has_delays && values.given.get(table::DELAYED_TYPE).is_none();
-    lacks_routing.then(|| (table::TOPIC_TYPE, Problem::Needs(table::DELAYED_TYPE.key.into())))
+    if !TopicConfig::derive(values).has_delays {
+        return None;
+    }
+    if values.given.get(table::DELAYED_TYPE).is_none() {
+        return Some((table::TOPIC_TYPE, Problem::Needs(table::DELAYED_TYPE.key.into())));
+    }
+
+    // A replay would deliver messages before their time.
+    let retaining = [table::RETENTION_AGE, table::RETENTION_BYTES, table::COMPACT]
+        .into_iter()
+        .find(|setting| values.flag(setting) || values.count(setting).is_some())?;
+    Some((retaining, Problem::Excludes(table::DELAYED_TYPE.key.into())))
 }

@@ -64,7 +64,7 @@ fn has_no_effect(values: &Values, setting: &Setting) -> bool {
         ObjectType::Topic | ObjectType::Stream => {
             TopicConfig::derive(values) == TopicConfig::derive(&without)
         }
-        _ => QueueConfig::derive(values) == QueueConfig::derive(&without),
+        _ => QueueConfig::derive(values).without_unused() == QueueConfig::derive(&without).without_unused(),
     }
 }
 

@@ -167,3 +167,28 @@ fn unknown_arguments_keep_their_types_and_set_nothing() {
     assert!(settings.without_annotations().is_empty());
     assert_eq!(json!(settings.to_arguments(Family::Queue)), arguments);
 }
+
+#[test]
+fn mqtt_session_ignores_the_settings_for_retries() {
+    let second = Duration::from_secs(1);
+    let retries = Settings::new()
+        .delayed_retry_type("all")
+        .delayed_retry_min(second)
+        .delivery_limit(1)
+        .lease_timeout(second);
+    let session = |settings| Declaration::internal(crate::QueueType::MqttSession, settings).queue_config();
+
+    assert_eq!(session(retries), session(Settings::new()));
+}
+
+#[test]
+fn settings_for_dead_letters_have_no_effect_in_a_queue_without_any() {
+    let settings = Settings::new()
+        .dead_letter_age(Duration::from_secs(1))
+        .dead_letter_bytes_max(1)
+        .drop_rejected(true)
+        .isolate_last_attempt(true);
+    let shown = queue("classic", &settings).shown(Family::Queue);
+
+    assert_eq!(shown.iter().filter(|shown| shown.has_no_effect).count(), 4);
+}

@@ -90,9 +90,11 @@ fn annotation_text(json: &Json) -> String {
     }
 }
 
+/// Only canonical JSON counts. Its escapes double with each level of quotes, which bounds the recursion.
 fn annotation_json(text: &str) -> Json {
     serde_json::from_str(text)
         .ok()
+        .filter(|json| serde_json::to_string(json).is_ok_and(|canonical| canonical == text))
         .filter(|json| annotation_text(json) == text)
         .unwrap_or_else(|| text.into())
 }

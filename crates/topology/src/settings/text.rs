@@ -179,7 +179,7 @@ pub fn parse_age(text: &str) -> Option<Duration> {
 }
 
 fn format_age(age: Duration) -> String {
-    let secs = age.as_secs();
+    let secs = age.as_secs().saturating_add((age.subsec_nanos() > 0).into());
     let (unit, unit_secs) =
         AGE_UNITS.into_iter().find(|(_, unit_secs)| secs.is_multiple_of(*unit_secs)).unwrap_or(('s', 1));
     format!("{}{unit}", secs / unit_secs)
