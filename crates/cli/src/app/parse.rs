@@ -11,6 +11,7 @@ use crate::output::failure::{Exit, Failure};
 use crate::output::{Format, Output};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, FromArgMatches};
+use quorate_topology::{ValueKind, table};
 use std::ffi::{OsStr, OsString};
 
 /// The id of `--profile`.
@@ -42,7 +43,7 @@ impl Invocation {
 /// Parses the arguments. If there is no command to run, prints the error, help or version and returns the exit status.
 pub(crate) fn parse(arguments: Vec<OsString>) -> Result<(Cli, Invocation), Exit> {
     let mut command = help::command();
-    let mut arguments = move_options_behind_command(&command, arguments);
+    let mut arguments = move_options_behind_command(&command, join_flag_values(arguments));
     let profile_command = without_connection_variables(command.clone());
     // Errors are ignored here, because the profile may supply an option that another option requires.
     let first = profile_command.clone().ignore_errors(true).try_get_matches_from(&arguments);
@@ -62,6 +63,29 @@ pub(crate) fn parse(arguments: Vec<OsString>) -> Result<(Cli, Invocation), Exit>
     let (command, typed) = innermost_subcommand(&matches);
     let client = has_client_args(typed).then(|| ClientArgs::from_arg_matches(typed).ok()).flatten();
     Ok((cli, Invocation { command, client, is_vhost_typed, arguments: typed.clone() }))
+}
+
+/// Reads `--auto-delete false` as `--auto-delete=false`. The flag would otherwise be switched on, and `false` would be a name.
+fn join_flag_values(arguments: Vec<OsString>) -> Vec<OsString> {
+    let mut rest = arguments.into_iter().peekable();
+    let mut joined = Vec::new();
+
+    while let Some(mut word) = rest.next_if(|word| word != "--") {
+        let key = word.to_str().and_then(|word| word.strip_prefix("--"));
+        let is_flag =
+            table::ALL.iter().any(|setting| setting.kind == ValueKind::Flag && Some(setting.key) == key);
+        let is_value = |next: &OsString| {
+            ["true", "false", "default"].iter().any(|value| next.eq_ignore_ascii_case(value))
+        };
+
+        if let Some(value) = rest.next_if(|next| is_flag && is_value(next)) {
+            word.push("=");
+            word.push(value);
+        }
+        joined.push(word);
+    }
+
+    joined.into_iter().chain(rest).collect()
 }
 
 /// Lets the connection options precede the command, as in `quorate -p shop queue list`. They are not global options, because

@@ -2,7 +2,7 @@
 
 use crate::output::Output;
 use crate::output::terminal::escape_line;
-use quorate_topology::{Declaration, Family, Settings, Source};
+use quorate_topology::{Declaration, Family, SettingValue, Settings, Source};
 use serde_json::{Value, json};
 
 /// Lists the policies and annotations, and the settings with the names and values that `configure` accepts.
@@ -37,7 +37,11 @@ pub(super) fn with_settings(mut document: Value, declaration: &Declaration, fami
 /// Points out the settings that were just given, but that have no effect or are overridden.
 pub(super) fn note_ineffective(given: &Settings, declaration: &Declaration, family: Family, output: Output) {
     for shown in declaration.shown(family) {
-        if given.get(shown.setting).is_some() && (shown.has_no_effect || shown.source == Source::Policy) {
+        let Some(value) = given.get(shown.setting) else { continue };
+        // An existing object can have been changed since it was created with this value.
+        let differs = *value != SettingValue::Unset && *value != shown.value;
+
+        if differs || shown.has_no_effect || shown.source == Source::Policy {
             output.note(escape_line(&format!("{} is {shown}", shown.setting.key)));
         }
     }

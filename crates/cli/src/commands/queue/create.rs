@@ -1,15 +1,15 @@
 //! `quorate queue create`: creates a queue or a stream, together with its first binding.
 
 use super::binding::bindings_document;
-use super::settings::note_effect;
 use crate::commands::setting_args::{NewQueueArgs, SettingArgs};
+use crate::commands::setting_output::note_ineffective;
 use crate::output::Output;
 use crate::output::failure::Failure;
 use clap::Args;
 use quorate_client::syntax::{Command, format_binding, parse_start};
 use quorate_client::{Client, Start, v1};
 use quorate_node::{exchange_kind, typed_binding};
-use quorate_topology::Declaration;
+use quorate_topology::{Declaration, Family};
 use serde_json::json;
 
 /// The output names at most this many bindings, so that it stays one readable line.
@@ -47,7 +47,17 @@ pub(super) async fn run(client: &Client, args: CreateArgs, output: Output) -> Re
         return output.result(format!("stream {name} is ready"), &json!({ "queue": name, "type": "stream" }));
     }
 
-    note_effect(client, &name, &settings, output).await;
+    if let Some(queue) = client.describe_queue(&name).await.unwrap_or_default().queue {
+        let actual = queue.settings();
+        note_ineffective(&settings, &actual, Family::Queue, output);
+
+        if actual.queue_type() != Declaration::new(&settings).queue_type() {
+            output.note(format!(
+                "it already exists as a {} queue, and keeps the defaults of that type",
+                actual.queue_type().name()
+            ));
+        }
+    }
     report(client, &name, binding, output).await
 }
 

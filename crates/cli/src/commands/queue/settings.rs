@@ -54,7 +54,7 @@ pub(super) async fn configure(client: &Client, args: ConfigureArgs, output: Outp
     confirmation.report(("queue", &queue), deleted, output)
 }
 
-pub(super) async fn note_effect(client: &Client, name: &str, given: &Settings, output: Output) {
+async fn note_effect(client: &Client, name: &str, given: &Settings, output: Output) {
     if !given.is_empty()
         && let Some(queue) = client.describe_queue(name).await.unwrap_or_default().queue
     {

@@ -164,7 +164,10 @@ fn dead_letters_text(dead_letters: &v1::DeadLetterStats) -> Option<String> {
         parts.push(format!("the oldest expires at {}", time::format_millis(expires_ms)));
     }
     if dead_letters.full {
-        parts.push("FULL: the oldest are dropped, or publishes are refused".to_owned());
+        parts.push(
+            "FULL: the oldest are dropped, unless keep-dead-letters is set or they await their move"
+                .to_owned(),
+        );
     }
 
     (!parts.is_empty()).then(|| parts.join("; "))
