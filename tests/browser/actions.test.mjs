@@ -213,7 +213,7 @@ test("setting that would delete messages asks first", async (t) => {
   const tab = await newTab(t, shop);
   await tab.open("/topic?name=logs");
   await tab.press("Change settings");
-  await tab.fill({ "Retention age": "none" });
+  await tab.fill({ "retention-age": "none" });
   await tab.press("Change settings");
   assert.equal(await tab.text("h1"), "Delete 3 messages from logs?");
   await tab.audit();
@@ -228,15 +228,14 @@ test("topic and queue are created and bound, and the queue is deleted", async (t
   const tab = await newTab(t, shop);
   await tab.open("/topics");
   await tab.press("Create a topic");
-  await tab.fill({ Name: "orders", "Retain messages for": "2h" });
+  await tab.fill({ Name: "orders", "retention-age": "2h" });
   await tab.press("Create");
-  assert.equal((await shop.topic("orders")).retention_ms, 7_200_000);
+  assert.equal((await shop.topic("orders")).settings["retention-age"], 7_200_000);
   await tab.open("/queues");
   await tab.press("Create a queue");
-  await tab.press("Create a queue for gRPC clients");
-  await tab.fill({ Name: "packing", Topic: "orders", "Routing key": "*.paid", Kind: "failover" });
+  await tab.fill({ Name: "packing", Topic: "orders", "Routing key": "*.paid", "single-active-consumer": "true" });
   await tab.press("Create");
-  assert.equal((await shop.queue("packing")).kind, "failover");
+  assert.equal((await shop.queue("packing")).settings["single-active-consumer"], true);
   await tab.open("/topic?name=orders");
   await tab.press("Bind");
   await tab.fill({ "Its name": "packing", "Routing key": "*.free" });

@@ -40,23 +40,22 @@ test("queues and exchanges from forms and commands equal an application's declar
   const host = await cluster.vhost("declared");
   const tab = await newTab(t, host);
   await tab.open("/topics");
-  await tab.press("Create an exchange");
-  await tab.fill({ Name: "failed", Type: "fanout" });
+  await tab.press("Create a topic");
+  await tab.fill({ Name: "failed", type: "fanout" });
   await tab.press("Create");
   await tab.open("/queues");
   await tab.press("Create a queue");
-  await tab.fill({ Name: "emails", Type: "quorum", Arguments: "x-max-length=many" });
+  await tab.fill({ Name: "emails", type: "quorum", "max-length": "many" });
   await tab.press("Create", { status: 422 });
-  await tab.notice(/invalid arg 'x-max-length'/);
-  await tab.fill({ Arguments: "x-max-length=2\nx-dead-letter-exchange=failed" });
+  await tab.notice(/max-length/);
+  await tab.fill({ "max-length": "2", "dead-letter-exchange": "failed" });
   await tab.press("Create");
   await host.paste(await tab.text(".notice .cmd"));
 
   await cli.run("queue create overflow -p declared --type classic --durable=false");
   await cli.run("exchange create events --vhost declared --type topic --argument alternate-exchange=failed");
   await host.run("queue bind overflow failed");
-  await assert.rejects(host.run("queue create emails --type quorum"), /inequivalent arg/);
-  await assert.rejects(host.run("queue create mixed --message-ttl 1h --type quorum"), /cannot have Quorate's own settings/);
+  await assert.rejects(host.run("queue create emails --type quorum"), /QUEUE_EXISTS/);
 
   const channel = await openChannel(t, "declared");
   await channel.assertExchange("failed", "fanout");

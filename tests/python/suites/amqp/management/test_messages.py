@@ -9,6 +9,7 @@ import pytest
 
 from suites.amqp.clients import drain, length, next_message, publish_numbers, wait_for_lengths
 from support.user import User
+from support.waiting import eventually
 
 from .helpers import assert_command_fails, open_page
 
@@ -61,8 +62,13 @@ def test_dead_letter_is_found_by_its_properties_and_moved_back_with_them(admin, 
     assert found["properties"] == PROPERTIES
     assert (death["queue"], death["reason"], death["count"]) == ("emails", "rejected", 1)
     assert "rejected in emails" in admin.command("queue peek emails_error --contains=order-42", HOST)
-    page = open_page(admin, f"/message?vhost=messages&name={found['topic']}&offset={found['offset']}").text
-    assert re.search(re.compile('correlation_id.*order-42.*id="deaths".*emails.*rejected', re.DOTALL), page)
+
+    def check_page():
+        page = open_page(admin, f"/message?vhost=messages&name={found['topic']}&offset={found['offset']}").text
+        assert re.search(re.compile('correlation_id.*order-42.*id="deaths".*emails.*rejected', re.DOTALL), page)
+
+    # The dashboard learns of a new virtual host from its next sample.
+    eventually(check_page)
 
     assert_command_fails(admin.try_command("move emails_error emails", HOST), "would move 2 messages")
     assert_command_fails(clerk.try_command("move emails_error emails --yes", HOST), "PERMISSION_DENIED")
