@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 /// The commit to upgrade from. It has the same disk formats and peer protocol as this tree. Until 1.0, a change that
 /// replaces a format must set this to a commit that already has the new format.
-pub(crate) const OLDER_COMMIT: &str = "094e8c30494608650f909f8b01b3c3d7d888b6be";
+pub(crate) const OLDER_COMMIT: &str = "9bc4a3037897048f71a50d9ca7fe280304dfc426";
 
 /// The paths of both binaries.
 #[derive(Clone, Debug)]
