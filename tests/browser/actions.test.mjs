@@ -199,7 +199,7 @@ test("form saves only the edited settings", async (t) => {
   await tab.press("Change settings");
   await tab.fill({ "delivery-limit": "many" });
   await tab.press("Change settings", { status: 422 });
-  await tab.notice(/delivery-limit/);
+  await tab.notice(/Delivery-limit/);
   await shop.run("queue configure refunds --lease-timeout 2m");
   await tab.fill({ "delivery-limit": "7" });
   await tab.press("Change settings");

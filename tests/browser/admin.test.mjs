@@ -47,7 +47,7 @@ test("queues and exchanges from forms and commands equal an application's declar
   await tab.press("Create a queue");
   await tab.fill({ Name: "emails", type: "quorum", "max-length": "many" });
   await tab.press("Create", { status: 422 });
-  await tab.notice(/max-length/);
+  await tab.notice(/Max-length/);
   await tab.fill({ "max-length": "2", "dead-letter-exchange": "failed" });
   await tab.press("Create");
   await host.paste(await tab.text(".notice .cmd"));
@@ -75,7 +75,7 @@ test("declaration needs the permissions that it needs over AMQP", async () => {
 
   await app.run("queue create own -p narrow --type quorum");
   await assert.rejects(app.run("queue create other -p narrow --type quorum"), /PERMISSION_DENIED/);
-  await assert.rejects(app.run("queue create own.2 -p narrow --argument x-dead-letter-exchange=other"), /write access/);
+  await assert.rejects(app.run("queue create own.2 -p narrow --argument x-dead-letter-exchange=other"), /needs publish/);
   await assert.rejects(app.run("queue create own -p / --type quorum"), /PERMISSION_DENIED/);
 });
 

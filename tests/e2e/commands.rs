@@ -222,7 +222,7 @@ async fn configure_keeps_other_settings_and_asks_before_it_deletes(cluster: &Clu
         run_json(cluster, &["topic", "configure", "prices", "--compact=false", "--ttl", "none", "--yes"])
             .await?;
     assert_eq!(json[0]["deleted"]["messages"], 1);
-    assert_eq!((topic().await?.settings().current, topic().await?.messages), (plain, 0));
+    assert_eq!((topic().await?.settings().current, topic().await?.messages), (plain.compact(false), 0));
     Ok(())
 }
 
@@ -236,7 +236,7 @@ async fn queue_is_configured_while_a_consumer_is_attached(cluster: &Cluster) -> 
     };
     configure("--delivery-limit 0 --topic jobs --filter urgent").await?;
     let (_, described) = run_json(cluster, &["queue", "describe", "jobs"]).await?;
-    assert_eq!(described[0]["backoff"], "exponential:100ms:1m");
+    assert_eq!(described[0]["settings"]["backoff"], "exponential:100ms:1m");
     configure("--backoff none --lease-timeout 1m --dead-letter-exchange none --dead-letter-expired").await?;
     configure("--dead-letter-age 1d --dead-letter-messages-max 5 --dead-letter-bytes-max 1MB").await?;
     configure("--max-length 9 --max-length-bytes 1MB --overflow drop-head").await?;
@@ -257,8 +257,8 @@ async fn unused_queues_are_deleted(cluster: &Cluster) -> Result<()> {
 
     let (_, screen) = run_json(cluster, &["queue", "describe", "screen"]).await?;
     let (_, report) = run_json(cluster, &["queue", "describe", "report"]).await?;
-    assert_eq!(screen[0]["delete_when_unused"], true);
-    assert_eq!(report[0]["expires_after_ms"], 3_600_000);
+    assert_eq!(screen[0]["settings"]["auto-delete"], true);
+    assert_eq!(report[0]["settings"]["expires"], 3_600_000);
 
     let client = cluster.client(0)?;
     client.consume("screen", ConsumerOptions::default()).await?.close().await;

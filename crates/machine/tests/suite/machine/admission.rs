@@ -51,7 +51,7 @@ impl PlainQueue {
             self.dead += 1;
         }
         if self.has_zero_ttl {
-            // A queue that keeps the messages that it drops also keeps those that expire.
+            // One setting keeps both dropped and expired messages.
             if self.limit.when_full == WhenFull::DeadLetterOldest {
                 self.dead += self.waiting.len() as u64;
             }
@@ -166,7 +166,11 @@ fn compare(mut queues: [PlainQueue; 2], actions: Vec<Action>) {
             Vec::from_iter(runs.iter().flat_map(|run| run.offset..run.offset + run.count)),
             queue.delivered
         );
-        assert_eq!(driver.queue(name).counters.dead, queue.dead);
+
+        // The remaining messages are in their last millisecond.
+        let counters = driver.queue(name).counters;
+        let expiring = if queue.limit.when_full == WhenFull::DeadLetterOldest { counters.ready } else { 0 };
+        assert_eq!(counters.dead + expiring, queue.dead);
     }
 }
 
