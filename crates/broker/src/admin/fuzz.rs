@@ -25,7 +25,7 @@ fn record_result<T>(seen: &InputStats, read: &Result<T, Refusal>) {
     }
 }
 
-/// Whatever gRPC accepts can be shown, and has the same meaning as arguments.
+/// Valid settings from gRPC can be shown, and have the same meaning as arguments.
 fn fuzz_settings(family: Family, source: &mut Source<'_>, seen: &InputStats) {
     let rows = Vec::from_iter(family.settings().filter(|setting| setting.argument().is_some()));
     let mut texts = std::collections::BTreeMap::new();

@@ -55,7 +55,7 @@ pub struct TopicConfig {
     /// Whether the topic holds a message with the header `x-delay` for that many milliseconds, and routes it only then. The
     /// messages wait in a queue. Excludes retention and compaction, and cannot be changed.
     pub has_delays: bool,
-    /// What the key and the arguments of a new binding mean.
+    /// The meaning of the key and the arguments of a new binding.
     pub kind: ExchangeKind,
     /// See [`PublishRules::has_routing_key_as_key`].
     pub has_routing_key_as_key: bool,

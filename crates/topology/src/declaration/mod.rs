@@ -1,4 +1,4 @@
-//! Everything that decides the behaviour of one topic, queue or stream.
+//! The settings and policies that decide the behaviour of one topic, queue or stream.
 
 mod check;
 mod compare;
