@@ -6,6 +6,7 @@
 //!
 //! Every replica runs this code. So a change to a default or to a check needs a new version of the state machine.
 
+pub mod generate;
 pub mod table;
 
 mod binding;
